@@ -40,3 +40,19 @@ fn a_connection_that_replaces_another_has_everybody_look() {
     // The old one has ended, and the new one is there.
     assert_eq!([heard.recv(), heard.recv()], [Ok(suspect()), Ok(suspect())]);
 }
+
+/// The engine's connection is opened by one task for all who need it, so a wait without end would stop every renewal.
+#[test]
+fn a_connection_that_broke_before_its_subscription_says_so() {
+    let server = TestServer::start();
+    let backend = backend(&server.url(), Arc::new(drop));
+    let listening = engine::block_on(async move {
+        let (server, deadline) = (&backend.topology.named, Moment::now() + Duration::from_secs(30));
+        let connection = server.engine_connection(deadline).await.unwrap();
+        connection.close(wire::broken("it was cut"));
+        let listening =
+            connection.listen(server.engines_listener(), false, &server.speaker, deadline);
+        tokio::time::timeout(Duration::from_secs(5), listening).await
+    });
+    assert!(listening.unwrap().expect("it waits for ever").unwrap_err().is_retryable());
+}

@@ -64,7 +64,8 @@ impl LoopConnection {
     ) -> impl Future<Output = Result<()>> + use<> {
         let (send, confirmed) = oneshot::channel();
         let mut state = self.state();
-        state.subscribing = Some(send);
+        // A connection that is closed would never confirm, and never drop the sender either.
+        state.subscribing = state.open.is_some().then_some(send);
         self.subscribe(&mut state, listener, messages_only, speaker, deadline);
         answer_from(confirmed)
     }
