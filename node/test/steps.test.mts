@@ -192,7 +192,11 @@ test("a function that failed to get the lock a second time hides no lock of the 
             }
         },
         () => lock.acquire().finally(() => assert.rejects(lock.release(), failed)),
-        () => Promise.all([lock.acquire(), lock.acquire()]),
+        () => {
+            const both = [lock.acquire(), lock.acquire()];
+            // The one that fails later would otherwise get the lock at its release.
+            return Promise.all(both).finally(() => Promise.allSettled(both));
+        },
     ];
     for (const inner of ways) {
         await lock.acquire();
