@@ -53,7 +53,7 @@ lint:
 	@scripts/lint.sh
 
 fmt:
-	@scripts/setup.sh lint
+	@scripts/setup.sh fmt
 	@scripts/lint.sh --fix
 
 bench:

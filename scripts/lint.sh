@@ -34,8 +34,6 @@ if [[ "$fix" == --fix ]]; then
     cargo fmt "${rslock[@]}"
     cargo fmt --manifest-path bindings/uniffi/generate/Cargo.toml
     scripts/generate.sh
-    # Node's declarations are written by its build.
-    (cd node && is_current sources.sha256) || scripts/build-node.sh
     "${GO%go}gofmt" -w "${go_folders[@]}"
     rubocop --autocorrect --format quiet bindings/ruby conformance/drivers/ruby.rb scripts/api || true
     "${biome[@]}" --write "${biome_files[@]}"

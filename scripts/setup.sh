@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Sets up what the other scripts need, as far as it is missing; quick when nothing is.
 # setup.sh demo: what `make demo` needs.  setup.sh lint: the tools that check and format, and nothing built by cargo.
-# setup.sh all: what tests and bench need as well.
+# setup.sh fmt: the same, with current declarations for Node.  setup.sh all: what tests and bench need as well.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
@@ -200,7 +200,9 @@ find_missing_packages
 [[ ${#missing[@]} == 0 ]] || install_packages
 make_venv
 [[ "$scope" == demo ]] || install_tools
-if [[ "$scope" == lint ]]; then
+if [[ "$scope" == lint || "$scope" == fmt ]]; then
+    # The build of Node's native module writes its declarations, which TypeScript may already rely on.
+    [[ "$scope" == lint ]] || (cd node && is_current sources.sha256) || scripts/build-node.sh
     # Types are checked against what TypeScript declares.
     scripts/build-node.sh lib
     scripts/install-go.sh
