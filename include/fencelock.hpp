@@ -226,6 +226,12 @@ public:
       return fencelock_options_set_label(handle(), label.data(), label.size(), error);
     });
   }
+  /// Whether Lease::leave waits for the server's answer. Default true.
+  Options &confirm_release(bool confirm) {
+    return set([&](auto error) {
+      return fencelock_options_set_confirm_release(handle(), confirm ? 1 : 0, error);
+    });
+  }
   /// How many of a Redis' replicas must have the lock before an acquire returns. Default 0.
   Options &min_replicas(std::uint32_t count) {
     return set(
@@ -387,6 +393,14 @@ public:
   }
   bool release(std::error_code &code) noexcept {
     return detail::coded(code, [&] { return fencelock_release(handle(), nullptr); });
+  }
+  /// As release(), without the wait for the answer if Options::confirm_release is off. Unlike the
+  /// destructor, it reports a loss that the client knows of.
+  void leave() {
+    detail::throwing([&](auto error) { return fencelock_leave(handle(), error); });
+  }
+  bool leave(std::error_code &code) noexcept {
+    return detail::coded(code, [&] { return fencelock_leave(handle(), nullptr); });
   }
 
   fencelock_lease *handle() const noexcept { return handle_.get(); }

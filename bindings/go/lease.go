@@ -2,6 +2,7 @@ package fencelock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -127,7 +128,24 @@ func (l *Lease) Renew(ctx context.Context) error {
 // ErrUnavailable if the server did not confirm. After ErrUnavailable, the release is repeated in the background.
 func (l *Lease) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	answer := l.engine.Release()
+	return l.released(ctx, l.engine.Release())
+}
+
+// Close ends the lease's scope, as in `defer lease.Close()`. It is Unlock without a context, and does not wait for the
+// server's answer if [ConfirmRelease] is off. After Unlock or Close it does nothing.
+//
+// Close fails with ErrLost if the lease was lost, and with ErrUnavailable if it has waited for the server in vain.
+func (l *Lease) Close() error {
+	defer runtime.KeepAlive(l)
+	err := l.released(context.Background(), l.engine.Leave())
+	if err != nil && errors.Is(err, ErrNotHeld) {
+		return nil
+	}
+	return err
+}
+
+// released ends a lease whose release has begun, and waits for the answer.
+func (l *Lease) released(ctx context.Context, answer func(context.Context) error) error {
 	l.end()
 	err := answer(ctx)
 	if err == nil {

@@ -62,7 +62,7 @@ func (c *Client) WithLock(
 		return err
 	}
 	defer func() {
-		released := lease.Unlock(context.WithoutCancel(ctx))
+		released := lease.Close()
 		// A release without confirmation is no reason to do the work again.
 		if errors.Is(released, ErrLost) {
 			err = errors.Join(err, released)

@@ -44,6 +44,13 @@ func MaxHold(limit time.Duration) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.MaxHold = &limit }}
 }
 
+// ConfirmRelease is whether [Client.WithLock] and [Lease.Close] wait for the server's answer. Without that wait, a
+// section takes one round trip instead of two. A loss that only the answer shows is then logged, not returned.
+// [Lease.Unlock] always waits. Default true.
+func ConfirmRelease(confirm bool) LockOption {
+	return LockOption{set: func(o *engine.Lock) { o.ConfirmRelease = &confirm }}
+}
+
 // MinReplicas is how many replicas of the server must have the lock before it is granted or renewed. Default 0.
 func MinReplicas(count int) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.MinReplicas = &count }}

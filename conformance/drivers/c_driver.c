@@ -81,6 +81,9 @@ static fencelock_options *describe(const struct request *request) {
     fencelock_options_set_shared(options, 1, NULL);
   if (field(request, "slots") != NULL)
     fencelock_options_set_slots(options, (uint32_t)number(request, "slots"), NULL);
+  if (field(request, "confirm_release") != NULL)
+    fencelock_options_set_confirm_release(options, (int32_t)number(request, "confirm_release"),
+                                          NULL);
   if (field(request, "linger") != NULL)
     fencelock_options_set_linger_ms(options, number(request, "linger"), NULL);
   if (label != NULL)
@@ -383,6 +386,9 @@ static void carry_out(const struct request *request, struct text *out) {
     status = fencelock_lease_renew(get(&leases, value(request, "lease"), 0), &error);
   } else if (strcmp(op, "release") == 0) {
     status = fencelock_release(get(&leases, value(request, "lease"), 0), &error);
+    append(out, "ok at=%llu", at);
+  } else if (strcmp(op, "leave") == 0) {
+    status = fencelock_leave(get(&leases, value(request, "lease"), 0), &error);
     append(out, "ok at=%llu", at);
   } else if (strcmp(op, "drop") == 0) {
     fencelock_lease_free(get(&leases, value(request, "lease"), 1));

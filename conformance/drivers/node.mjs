@@ -62,6 +62,7 @@ const describe = ({ client, name, ttl, renew, max_hold: maxHold, label, min_repl
         shared: kind.shared !== undefined,
         slots: kind.slots === undefined ? undefined : Number(kind.slots),
         linger: ms(kind.linger),
+        confirmRelease: kind.confirm_release !== "0",
     });
 
 function claim(lease) {
@@ -165,6 +166,11 @@ const OPERATIONS = {
     async release({ lease }) {
         const at = now();
         await leases.get(lease).release();
+        return ok({ at });
+    },
+    async leave({ lease }) {
+        const at = now();
+        await leases.get(lease)[Symbol.asyncDispose]();
         return ok({ at });
     },
     async drop({ lease }) {

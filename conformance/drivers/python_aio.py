@@ -54,6 +54,7 @@ def describe(args: Fields) -> fencelock.aio.Lock:
         shared="shared" in args,
         slots=int(args["slots"]) if "slots" in args else None,
         linger=int(args["linger"]) / 1000 if "linger" in args else None,
+        confirm_release=args.get("confirm_release") != "0",
         label=args.get("label", ""),
     )
 
@@ -169,6 +170,13 @@ async def release(args: Fields) -> str:
     return ok(at=at)
 
 
+async def leave(args: Fields) -> str:
+    at = now()
+    async with leases[args["lease"]]:
+        pass
+    return ok(at=at)
+
+
 async def drop(args: Fields) -> str:
     at = now()
     del leases[args["lease"]]
@@ -237,7 +245,7 @@ OPERATIONS: dict[str, Operation] = {
     **{
         operation.__name__: operation
         for operation in [
-            *(hello, connect, close, acquire, cancel, held, check, renew, release, drop),
+            *(hello, connect, close, acquire, cancel, held, check, renew, release, leave, drop),
             *(inspect, force_release, sections, block, fork, together, once, finish),
         ]
     },

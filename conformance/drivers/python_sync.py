@@ -67,6 +67,8 @@ def describe(args: Fields) -> fencelock.Lock:
         kind["slots"] = int(args["slots"])
     if "linger" in args:
         kind["linger"] = int(args["linger"]) / 1000
+    if "confirm_release" in args:
+        kind["confirm_release"] = args["confirm_release"] == "1"
     return clients[args["client"]].lock(
         args["name"],
         ttl=int(args.get("ttl", "10000")) / 1000,
@@ -184,6 +186,12 @@ def release(args: Fields) -> str:
     return ok(at=at)
 
 
+def leave(args: Fields) -> str:
+    at = now()
+    leases[args["lease"]].__exit__(None, None, None)
+    return ok(at=at)
+
+
 def drop(args: Fields) -> str:
     at = now()
     del leases[args["lease"]]
@@ -261,7 +269,7 @@ OPERATIONS: dict[str, Callable[[Fields], str]] = {
     **{
         operation.__name__: operation
         for operation in [
-            *(connect, close, acquire, cancel, held, check, renew, release, drop),
+            *(connect, close, acquire, cancel, held, check, renew, release, leave, drop),
             *(inspect, force_release, sections, block, read_files, fork, in_child),
             *(together, once, finish),
         ]

@@ -118,6 +118,12 @@ class Request
     "at=#{at}"
   end
 
+  def leave
+    at = now
+    lease.leave
+    "at=#{at}"
+  end
+
   def drop
     at = now
     LEASES.delete(@args[:lease])
@@ -170,7 +176,8 @@ class Request
       @args[:name],
       ttl: seconds(:ttl) || 10, renew: @args[:renew] != "0", max_hold: seconds(:max_hold),
       min_replicas: @args[:min_replicas].to_i, label: @args[:label].to_s,
-      shared: @args.key?(:shared), slots: @args[:slots]&.to_i, linger: seconds(:linger)
+      shared: @args.key?(:shared), slots: @args[:slots]&.to_i, linger: seconds(:linger),
+      confirm_release: @args[:confirm_release] != "0"
     )
   end
 

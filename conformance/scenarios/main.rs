@@ -23,6 +23,7 @@ mod networks;
 mod outages;
 mod processes;
 mod recipes;
+mod scopes;
 mod secrets;
 mod servers;
 mod sharing;
@@ -60,6 +61,7 @@ fn main() -> ExitCode {
         exclusion::ALL,
         waiting::ALL,
         leases::ALL,
+        scopes::ALL,
         loss::ALL,
         processes::ALL,
         connections::ALL,

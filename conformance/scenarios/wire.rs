@@ -13,6 +13,8 @@ use crate::{SLACK, between, millis};
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("reply_to_acquire_lost", reply_to_acquire_lost).on(Backend::Redis),
     Scenario::solo("reply_to_try_lost", reply_to_try_lost).on(Backend::Redis),
+    Scenario::solo("a_slow_try_is_not_in_its_own_way", a_slow_try_is_not_in_its_own_way)
+        .on(Backend::Redis),
     Scenario::pair("reply_to_join_lost", reply_to_join_lost).on(Backend::Redis),
     Scenario::pair("reply_to_release_lost", reply_to_release_lost).on(Backend::Redis),
     Scenario::solo("reply_to_renewal_lost", reply_to_renewal_lost).on(Backend::Redis),
@@ -29,7 +31,7 @@ pub(crate) const ALL: &[Scenario] = &[
 ];
 
 /// A party behind a proxy, whose scripts the server knows.
-fn behind(stage: &Stage) -> (Proxy, Party) {
+pub(crate) fn behind(stage: &Stage) -> (Proxy, Party) {
     let proxy = Proxy::start(stage.server.port());
     let party = stage.party_at(0, &proxy.url());
     party.acquire("warm").lease().release().unwrap();
@@ -65,6 +67,20 @@ fn reply_to_try_lost(stage: &Stage) {
     assert_eq!(last_fence(stage, "lost-reply"), lease.fence, "one grant");
     lease.release().unwrap();
     stage.nothing_left("lost-reply");
+}
+
+/// Threads of Go, Java and Ruby withdraw an attempt after 0.3 s, and have it made again in the background.
+fn a_slow_try_is_not_in_its_own_way(stage: &Stage) {
+    let (proxy, party) = behind(stage);
+    // The server has forgotten the script that withdraws, so that the withdrawal takes two round trips.
+    let other = stage.party(0);
+    let _taken = other.acquire("taken").ttl(60_000).lease();
+    party.acquire("taken").timeout(50).fault();
+    stage.await_queue("taken", 0);
+    stage.redis::<()>(&["SCRIPT", "FLUSH"]);
+    assert!(other.acquire("taken").attempt().is_none());
+    proxy.slow_down(200);
+    assert!(party.acquire("x").attempt().is_some(), "nobody else wants the lock");
 }
 
 fn reply_to_join_lost(stage: &Stage) {

@@ -114,6 +114,8 @@ pub struct Wish {
     pub max_hold: Option<Duration>,
     /// `linger=`
     pub linger: Option<Duration>,
+    /// `confirm_release=`
+    pub confirm_release: Option<bool>,
     /// `min_replicas=`
     pub min_replicas: Option<u32>,
     /// `shared=`
@@ -141,6 +143,7 @@ impl Wish {
                 renew: fields.get("renew").map(|renew| renew == "1"),
                 max_hold: fields.millis("max_hold")?,
                 linger: fields.millis("linger")?,
+                confirm_release: fields.get("confirm_release").map(|confirm| confirm == "1"),
                 min_replicas: fields.get("min_replicas").and_then(|count| count.parse().ok()),
                 shared: fields.get("shared").is_some(),
                 slots: fields.get("slots").and_then(|count| count.parse().ok()),
@@ -168,6 +171,9 @@ macro_rules! describe {
         }
         if let Some(time) = $wish.linger {
             lock = lock.linger(time);
+        }
+        if let Some(confirm) = $wish.confirm_release {
+            lock = lock.confirm_release(confirm);
         }
         if let Some(count) = $wish.min_replicas {
             lock = lock.min_replicas(count);

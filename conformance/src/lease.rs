@@ -130,12 +130,21 @@ impl Lease {
 
     /// Begins to release it.
     pub fn start_release(&self) -> Releasing {
+        self.start_ending("release")
+    }
+
+    fn start_ending(&self, op: &str) -> Releasing {
         let begun = boot_nanos();
-        Releasing {
-            lease: self.clone(),
-            request: self.driver.send("release", &self.fields()),
-            begun,
-        }
+        Releasing { lease: self.clone(), request: self.driver.send(op, &self.fields()), begun }
+    }
+
+    /// Ends its scope.
+    ///
+    /// # Errors
+    ///
+    /// What the driver said.
+    pub fn leave(&self) -> Result<(), Fault> {
+        self.start_ending("leave").outcome()
     }
 
     /// Releases it.

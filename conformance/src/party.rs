@@ -137,6 +137,11 @@ impl Wish {
         self.with("linger", ms)
     }
 
+    /// The end of its scope waits for no answer.
+    pub fn unconfirmed(self) -> Self {
+        self.with("confirm_release", 0)
+    }
+
     /// How many replicas must have it.
     pub fn min_replicas(self, count: u32) -> Self {
         self.with("min_replicas", count)

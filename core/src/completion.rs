@@ -98,6 +98,19 @@ fn begin_acquire(
     begun.map(|call| Doing::Call(call).into()).map_err(|error| error.at(wanted.name()))
 }
 
+/// Makes a single attempt again that took too long for its thread. The first one may hold the lock
+/// until the server has its withdrawal, and this one would find the lock taken.
+async fn attempt_behind_withdrawal(wanted: Lock) -> Result<Lease> {
+    let description = &wanted.0.description;
+    if let Ok(session) = description.shared.session() {
+        let limit = session.response_timeout / 2;
+        // A server that is silent for so long fails the attempt, too.
+        let _ = tokio::time::timeout(limit, session.backend.until_withdrawn()).await;
+    }
+    let lease = acquire(description.clone(), machine::ONCE).await?;
+    lease.map(Lease).ok_or_else(|| busy().at(wanted.name()))
+}
+
 impl Client {
     /// As [`crate::Client::connect_with`], for a client made by [`lazy`](Self::lazy).
     ///
@@ -204,7 +217,11 @@ impl Lock {
             match begin_here(description, patience, &mut a_moment_passed()).map_err(at)? {
                 Ok(Ok(Some(lease))) => return Ok(Started::Done(Lease(lease))),
                 Ok(Ok(None)) => return Err(at(busy())),
-                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {}
+                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && patience.waits() => {}
+                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {
+                    return begin(attempt_behind_withdrawal(self.clone()), done)
+                        .map(Started::Begun);
+                }
                 Ok(Err(error)) => return Err(at(error)),
                 Err(call) => {
                     let name = description.lock.name.clone();
@@ -280,6 +297,14 @@ impl Lease {
     #[doc(hidden)]
     pub fn hand_on(&self) -> Option<Result<()>> {
         self.0.hand_on()
+    }
+
+    /// Ends the lease's scope without blocking, if its lock lingers or has `confirm_release` off.
+    /// The release goes out on this loop's connection, or on the calling thread's. If this returns
+    /// false, nothing was done: release the lease, which also reports a loss.
+    #[doc(hidden)]
+    pub fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
+        self.0.leave_at_once(event_loop)
     }
 
     /// Releases the lock in the background, if the lease has not ended. The result is not reported.

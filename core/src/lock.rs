@@ -138,6 +138,20 @@ impl Lock {
         self.set(|options| options.linger = Some(time))
     }
 
+    /// Whether [`with`](Self::with) and [`Lease::leave`] wait for the server's answer to
+    /// their release. Default true.
+    ///
+    /// Without that wait, a critical section takes one round trip instead of two. The release is
+    /// sent when the scope ends, and repeated in the background until the server has it. A lease
+    /// that the client knows to be lost is still an error. A loss that only the answer shows is
+    /// logged as a warning. Other clients may find the lock taken for a moment longer.
+    ///
+    /// [`Lease::release`] always waits for the answer. Dropping a lease never does.
+    #[must_use]
+    pub fn confirm_release(self, confirm: bool) -> Self {
+        self.set(|options| options.confirm_release = confirm)
+    }
+
     /// How many of a Redis' replicas must have the lock before an acquire returns, 0 to 100. So the
     /// lease outlives the loss of the primary, if one of these replicas takes over. Default 0, or
     /// the URL's `min_replicas`.
@@ -352,7 +366,7 @@ impl Acquire {
     {
         let lease = self.await?;
         let done = lease.guard(work(&lease)).await?;
-        let released = lease.release().await;
+        let released = lease.leave().await;
         let value = done?;
         match released {
             // Lost at the last moment: the work may have gone on without the lock.

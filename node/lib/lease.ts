@@ -217,7 +217,7 @@ export class Lease implements AsyncDisposable {
 
     /**
      * Releases the lease at the end of an `await using` scope, unless it was released before. The release waits up to 1 s for the
-     * server's answer. Without an answer, it logs a warning.
+     * server's answer, unless `confirmRelease` is off. Without an answer, it logs a warning.
      *
      * @throws {LockLostError} The lease was lost, and `check()` has not thrown that. The language would make a `SuppressedError` of
      *   two errors.
@@ -229,8 +229,16 @@ export class Lease implements AsyncDisposable {
         }
     }
 
-    /** Ends the lease's scope, and returns the error of a loss. @internal */
-    async end(): Promise<LockLostError | undefined> {
+    /** Ends the lease's scope, and returns the error of a loss. Only a wait for the server needs a promise. @internal */
+    end(): Promise<LockLostError | undefined> | undefined {
+        if (this.lock.leavesAtOnce && !this.#released && port.leave(this.#number)) {
+            this.#over();
+            return undefined;
+        }
+        return this.#releaseInScope();
+    }
+
+    async #releaseInScope(): Promise<LockLostError | undefined> {
         try {
             await this.#release(RELEASE_LIMIT);
         } catch (error) {

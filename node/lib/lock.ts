@@ -39,6 +39,8 @@ export class Lock {
     readonly #hasRoomForOthers: boolean;
     /** Whether the client may keep the lock between its callers. Then a caller needs no turn of the event loop. @internal */
     readonly lingers: boolean;
+    /** Whether the end of a scope may need no answer of the server. @internal */
+    readonly leavesAtOnce: boolean;
     readonly #options: LockOptions;
     /** This lock, and those that are acquired with it. */
     #together: readonly Lock[] = [this];
@@ -60,6 +62,7 @@ export class Lock {
         this.#lasting = renew && maxHold === undefined;
         this.#hasRoomForOthers = shared || slots !== undefined;
         this.lingers = options.linger !== undefined;
+        this.leavesAtOnce = this.lingers || options.confirmRelease === false;
     }
 
     /** Makes the lock that `Client.lock` describes. @internal */

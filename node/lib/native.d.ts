@@ -77,6 +77,11 @@ export declare class Port {
    * nothing, and returns false.
    */
   handOn(lease: number): boolean
+  /**
+   * Ends the lease's scope, and frees its number, if no answer has to be waited for. Otherwise
+   * it does nothing, and returns false.
+   */
+  leave(lease: number): boolean
   /** Renews the lease now. */
   beginRenew(lease: number): number
   /**
@@ -187,6 +192,8 @@ export interface LockParts {
   slots?: number
   /** ms. */
   linger?: number
+  /** Whether the end of a scope waits for the server's answer. */
+  confirmRelease?: boolean
 }
 
 /** A line of the log. */

@@ -75,6 +75,11 @@ export interface LockOptions {
      * next task gets the lock in microseconds. By default, each release goes to the server.
      */
     linger?: number | undefined;
+    /**
+     * Whether the end of a `using` waits for the server's answer. Without that wait, a section takes one round trip instead of two. A
+     * loss that only the answer shows is then logged, not thrown. `release()` always waits. Default true.
+     */
+    confirmRelease?: boolean | undefined;
 }
 
 /** How to wait for a lock. */
@@ -141,6 +146,7 @@ const LOCK: Record<keyof LockOptions, Check> = {
     shared: flag,
     slots: (value, what) => whole(value, what, 1),
     linger: ms,
+    confirmRelease: flag,
 };
 
 const ACQUIRE: Record<keyof AcquireOptions, Check> = { timeout: ms, signal: abortable };

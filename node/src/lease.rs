@@ -86,6 +86,18 @@ impl Port {
         released
     }
 
+    /// Ends the lease's scope, and frees its number, if no answer has to be waited for. Otherwise
+    /// it does nothing, and returns false.
+    #[napi(catch_unwind)]
+    pub fn leave(&self, lease: u32) -> bool {
+        let end = |event_loop: &_| self.lease(lease, |held| held.leave_at_once(Some(event_loop)));
+        let has_left = self.on_loop(end).flatten().unwrap_or(false);
+        if has_left {
+            drop(self.take(lease));
+        }
+        has_left
+    }
+
     /// Renews the lease now.
     #[napi(catch_unwind)]
     pub fn begin_renew(&self, lease: u32) -> u32 {

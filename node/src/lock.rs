@@ -37,6 +37,7 @@ impl Lock {
             shared: parts.shared.unwrap_or(false),
             slots: parts.slots,
             linger: parts.linger.map(millis),
+            confirm_release: parts.confirm_release,
         };
         let inner = client.inner.lock(name).settings(&settings);
         Self::checked(inner, port)

@@ -51,6 +51,8 @@ pub struct LockParts {
     pub slots: Option<u32>,
     /// ms.
     pub linger: Option<f64>,
+    /// Whether the end of a scope waits for the server's answer.
+    pub confirm_release: Option<bool>,
 }
 
 /// Converts ms, which TypeScript has checked. A time beyond the clock's range is endless.

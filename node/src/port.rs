@@ -156,6 +156,11 @@ impl Port {
         self.0.leases.borrow().get(&lease).map(look)
     }
 
+    /// Calls a function with the loop; `None` if the environment has ended.
+    pub(crate) fn on_loop<T>(&self, call: impl FnOnce(&EventLoop) -> T) -> Option<T> {
+        self.0.queue.borrow().as_ref().map(|queue| call(queue.event_loop()))
+    }
+
     /// Keeps a lease, and returns its number.
     pub(crate) fn add(&self, lease: blocking::Lease) -> u32 {
         self.0.add(lease)

@@ -105,6 +105,13 @@ impl Lease {
         Ok(released.is_some())
     }
 
+    /// Ends the lease's scope, if no answer has to be waited for. Otherwise it does nothing, and
+    /// returns false. The release goes out on this port's connection, or on the thread's.
+    #[pyo3(signature = (port, /))]
+    fn leave_at_once(&self, port: Option<&Port>) -> bool {
+        self.inner.leave_at_once(port.map(Port::event_loop))
+    }
+
     /// As `renew`.
     #[pyo3(signature = (port, number, /))]
     fn begin_renew(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {

@@ -22,7 +22,8 @@ impl Lock {
     /// Describes a lock, and refuses options that can't be used. Durations are in seconds.
     #[new]
     #[pyo3(signature = (
-        client, name, ttl, renew, max_hold, label, min_replicas, shared, slots, linger, /
+        client, name, ttl, renew, max_hold, label, min_replicas, shared, slots, linger,
+        confirm_release, /
     ))]
     #[expect(clippy::too_many_arguments, reason = "each is an option of Python's")]
     fn new(
@@ -37,6 +38,7 @@ impl Lock {
         shared: bool,
         slots: Option<u32>,
         linger: Option<f64>,
+        confirm_release: bool,
     ) -> PyResult<Self> {
         let time = |time: Option<f64>| time.map(|time| seconds(py, time)).transpose();
         let settings = LockSettings {
@@ -49,6 +51,7 @@ impl Lock {
             shared,
             slots,
             linger: time(linger)?,
+            confirm_release: Some(confirm_release),
         };
         let inner = client.inner.lock(text(name)?).settings(&settings);
         inner.check().map_err(|error| failed(py, &error))?;

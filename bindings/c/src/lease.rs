@@ -300,6 +300,25 @@ pub unsafe extern "C" fn fencelock_release(
     })
 }
 
+/// Ends the lease's scope. That is `fencelock_release`, unless
+/// `fencelock_options_set_confirm_release` has turned the wait for the answer off. Then the release
+/// is sent, and repeated in the background until the server has it. The lease still has to be
+/// freed. Any thread.
+///
+/// Errors: as `fencelock_release`. Without the wait, `FENCELOCK_LOST` only for a loss that the
+/// client knows of, and never `FENCELOCK_UNAVAILABLE`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_leave(
+    lease: *mut fencelock_lease,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    guard("fencelock_leave", error, || {
+        let lease = handle::find::<Lease>(lease)?;
+        refuse_inside()?;
+        Ok(lease.inner.leave()?)
+    })
+}
+
 /// Begins to release the lock, and returns at once. From then on, the lease is not held. The result
 /// comes as an event `FENCELOCK_EVENT_RELEASE` with this `userdata` from `fencelock_next_event`.
 /// The lease may be freed before that. Any thread.

@@ -186,6 +186,23 @@ pub unsafe extern "C" fn fencelock_options_set_label(
     })
 }
 
+/// Sets whether `fencelock_leave` waits for the server's answer: 1, the default, or 0. Without that
+/// wait, a critical section takes one round trip instead of two. A loss that only the answer shows
+/// is then logged as a warning. `fencelock_release` always waits. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_confirm_release(
+    options: *mut fencelock_options,
+    confirm: i32,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    change("fencelock_options_set_confirm_release", options, error, |settings: &mut Settings| {
+        settings.lock.confirm_release = Some(confirm != 0);
+        Ok(())
+    })
+}
+
 /// Sets how many of a Redis' replicas must have the lock before an acquire returns. If fewer answer
 /// in time, the lock is released, and the error `FENCELOCK_UNAVAILABLE` gives their number. The
 /// lease is also renewed only while so many replicas have it. Default 0. Any thread.

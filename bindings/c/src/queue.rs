@@ -225,6 +225,18 @@ impl Queue {
         Ok(lease.release_or_begin(self.released(userdata))?)
     }
 
+    /// As [`release_or_begin`](Self::release_or_begin), for the end of a scope. The release goes out
+    /// on the connection that the caller's next acquire will take.
+    pub(crate) fn leave_or_begin(
+        &self,
+        lease: &blocking::Lease,
+        may_block: bool,
+        userdata: usize,
+    ) -> Result<bool, Failure> {
+        let event_loop = (!may_block).then(|| self.completions.event_loop());
+        Ok(lease.leave_at_once(event_loop) || self.release_or_begin(lease, may_block, userdata)?)
+    }
+
     /// What a release that begins now tells its outcome to.
     fn released(&self, userdata: usize) -> impl FnOnce(Result<(), Error>) + Send + 'static {
         let (sender, telling) = (self.sender.clone(), Counted::among(&self.releasing));

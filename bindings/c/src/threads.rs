@@ -7,6 +7,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use std::{io, ptr};
 
+use fencelock::blocking;
+
 use crate::boundary::{Out, guard};
 use crate::callbacks::{pointer, refuse_inside};
 use crate::cancel::fencelock_cancel;
@@ -185,15 +187,43 @@ pub unsafe extern "C" fn fencelock_release_or_begin(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     guard("fencelock_release_or_begin", error, || {
-        let done = Out::new(done, "done")?;
-        let lease = handle::find::<Lease>(lease)?;
-        refuse_inside()?;
-        let queue = lease.client.events.queue()?;
-        let userdata = userdata.expose_provenance();
-        let released = queue.release_or_begin(&lease.inner, may_block != 0, userdata)?;
-        done.set(i32::from(released));
-        Ok(())
+        end(Queue::release_or_begin, lease, may_block, userdata, done)
     })
+}
+
+/// As `fencelock_release_or_begin`, for the end of a scope. If the lock needs no confirmation
+/// (`fencelock_leave`), the call does not block, and `*done` is 1 once the release is sent. Any
+/// thread.
+///
+/// Errors: as `fencelock_leave`. After an error, there is no event.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_leave_or_begin(
+    lease: *mut fencelock_lease,
+    may_block: i32,
+    userdata: *mut c_void,
+    done: *mut i32,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    guard("fencelock_leave_or_begin", error, || {
+        end(Queue::leave_or_begin, lease, may_block, userdata, done)
+    })
+}
+
+/// Ends a lease in one of the queue's two ways.
+fn end(
+    how: fn(&Queue, &blocking::Lease, bool, usize) -> Result<bool, Failure>,
+    lease: *mut fencelock_lease,
+    may_block: i32,
+    userdata: *mut c_void,
+    done: *mut i32,
+) -> Result<(), Failure> {
+    let done = Out::new(done, "done")?;
+    let lease = handle::find::<Lease>(lease)?;
+    refuse_inside()?;
+    let queue = lease.client.events.queue()?;
+    let is_done = how(&queue, &lease.inner, may_block != 0, userdata.expose_provenance())?;
+    done.set(i32::from(is_done));
+    Ok(())
 }
 
 /// As `fencelock_next_event`, but waits for an event if there is none: for `timeout_ms` ms at most,

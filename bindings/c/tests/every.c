@@ -76,6 +76,8 @@ CALL(lease_renew, handle, where)
 CALL(release, handle, where)
 CALL(begin_release, handle, NULL, where)
 CALL(release_or_begin, handle, 1, NULL, &out.number, where)
+CALL(leave, handle, where)
+CALL(leave_or_begin, handle, 1, NULL, &out.number, where)
 CALL(lease_watch, handle, NULL, where)
 CALL(lease_on_lost, handle, on_lost, NULL, where)
 CALL(lease_abandon, handle, where)
@@ -88,6 +90,7 @@ CALL(event_free, handle)
 CALL(options_new, &out.options, where)
 CALL(options_set_ttl_ms, handle, 1000, where)
 CALL(options_set_renew, handle, 1, where)
+CALL(options_set_confirm_release, handle, 1, where)
 CALL(options_set_max_hold_ms, handle, 1000, where)
 CALL(options_set_try_within_ms, handle, 1000, where)
 CALL(options_set_label, handle, "x", 1, where)
@@ -175,6 +178,8 @@ static const struct export EXPORTS[] = {
     EXPORT(release, LEASE, 0),
     EXPORT(begin_release, LEASE, 0),
     EXPORT(release_or_begin, LEASE, 0),
+    EXPORT(leave, LEASE, 0),
+    EXPORT(leave_or_begin, LEASE, 0),
     EXPORT(lease_watch, LEASE, 0),
     EXPORT(lease_on_lost, LEASE, 0),
     EXPORT(lease_abandon, LEASE, 0),
@@ -187,6 +192,7 @@ static const struct export EXPORTS[] = {
     EXPORT(options_new, NONE, 0),
     EXPORT(options_set_ttl_ms, OPTIONS, 0),
     EXPORT(options_set_renew, OPTIONS, 0),
+    EXPORT(options_set_confirm_release, OPTIONS, 0),
     EXPORT(options_set_max_hold_ms, OPTIONS, 0),
     EXPORT(options_set_try_within_ms, OPTIONS, 0),
     EXPORT(options_set_label, OPTIONS, 0),

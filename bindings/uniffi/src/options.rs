@@ -69,6 +69,9 @@ pub struct LockOptions {
     /// A text that is shown to clients that inspect the lock.
     #[uniffi(default = "")]
     pub label: String,
+    /// Whether the end of a scope waits for the server's answer to its release.
+    #[uniffi(default = true)]
+    pub confirm_release: bool,
 }
 
 /// A time that is less than nothing is too short.
@@ -124,5 +127,6 @@ pub fn keep_options(options: LockOptions) -> Result<i64, CallFailed> {
         settings.lock.shared = options.shared;
         settings.lock.slots = options.slots.map(count);
         settings.lock.linger = options.linger.map(millis);
+        settings.lock.confirm_release = Some(options.confirm_release);
     })?)
 }

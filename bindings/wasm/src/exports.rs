@@ -10,7 +10,7 @@ use crate::records::{Outcome, Record};
 use crate::time::{moment, ms};
 
 /// Grows with a change that hosts have to know of.
-const VERSION: i32 = 1;
+const VERSION: i32 = 2;
 
 macro_rules! export {
     ($(fn $name:ident($($arg:ident: $type:ty),*) $(-> $out:ty)? $body:block)*) => {$(
@@ -54,6 +54,9 @@ export! {
     }
     fn hand_on(lease: u32, now: f64) -> i32 {
         with_client(|client, _| client.hand_on(lease, moment(now)).into())
+    }
+    fn leave(lease: u32, now: f64) -> i32 {
+        with_client(|client, _| client.leave(lease, moment(now)).into())
     }
     fn mark_done(lease: u32, call: u32, now: f64) {
         with_client(|client, _| client.mark_done(lease, call, moment(now)));

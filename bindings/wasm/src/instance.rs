@@ -196,8 +196,8 @@ impl Instance {
     }
 
     fn describe_lock(&self, length: usize) -> Result<Lock> {
-        let mut input = Input::new(self.input(length), 11);
-        let name = input.text(8).unwrap_or_default();
+        let mut input = Input::new(self.input(length), 12);
+        let name = input.text(9).unwrap_or_default();
         let settings = LockSettings {
             ttl: input.time(0),
             renew: input.flag(1),
@@ -206,12 +206,13 @@ impl Instance {
             shared: input.flag(4).unwrap_or(false),
             slots: input.count(5),
             linger: input.time(6),
-            label: input.text(9),
+            confirm_release: input.flag(7),
+            label: input.text(10),
         };
         let client = self.client.as_ref().ok_or_else(fencelock::portable::closed)?;
         let lock = client.lock(&name, &settings)?;
-        match input.text(10) {
-            Some(tick) => client.once(&lock, &tick, input.time(7)),
+        match input.text(11) {
+            Some(tick) => client.once(&lock, &tick, input.time(8)),
             None => Ok(lock),
         }
     }

@@ -152,6 +152,9 @@ func (r request) options() []fencelock.LockOption {
 	if _, has := r.args["max_hold"]; has {
 		options = append(options, fencelock.MaxHold(r.millis("max_hold", 0)))
 	}
+	if r.args["confirm_release"] == "0" {
+		options = append(options, fencelock.ConfirmRelease(false))
+	}
 	if _, has := r.args["linger"]; has {
 		options = append(options, fencelock.Linger(r.millis("linger", 0)))
 	}
@@ -287,6 +290,9 @@ func (r request) carryOut() (string, error) {
 	case "release":
 		at := now()
 		return fmt.Sprintf("at=%d", at), r.lease().Unlock(r.ctx)
+	case "leave":
+		at := now()
+		return fmt.Sprintf("at=%d", at), r.lease().Close()
 	case "drop":
 		at := now()
 		leases.Delete(r.args["lease"])

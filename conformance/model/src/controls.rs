@@ -1,11 +1,14 @@
 //! Bugs put in on purpose, one at a time: the searches that find nothing must find each of them.
 
+use std::sync::Arc;
+
 use fencelock::model::PlantedBug;
 
 use crate::clients::Clients;
 use crate::controls_of_sharers::{of_lingering, of_sharers};
 use crate::lab::{Bug, Rule};
 use crate::search::Report;
+use crate::setting::{Fault, Setting};
 use crate::suite::named;
 
 /// A bug on purpose, and the rules of which one must catch it.
@@ -20,6 +23,8 @@ pub struct Control {
     portable: Option<&'static str>,
     bug: Bug,
     blind: Option<Rule>,
+    /// Those faults of its setting that it needs, if the others would make the search many times as long.
+    needs: Option<&'static [Fault]>,
 }
 
 impl std::fmt::Debug for Control {
@@ -35,18 +40,28 @@ impl Control {
         clients == Clients::Native || self.portable.is_some()
     }
 
+    /// The same, searched for with these faults alone.
+    pub(crate) const fn needing(self, faults: &'static [Fault]) -> Self {
+        Self { needs: Some(faults), ..self }
+    }
+
     /// Searches with the bug, until it is found or there were `enough` states.
     ///
     /// # Panics
     ///
-    /// If the setting does not exist.
+    /// If it needs a fault that its setting does not have.
     pub fn run(&self, clients: Clients, enough: usize) -> Report {
         let setting = match clients {
             Clients::Native => self.setting,
             Clients::Portable => self.portable.unwrap_or_default(),
         };
         match named(setting) {
-            Some(setting) => clients.search(&setting, Some(self.bug), self.blind, enough),
+            Some(setting) => {
+                let faults = self.needs.unwrap_or(setting.faults);
+                assert!(faults.iter().all(|fault| setting.faults.contains(fault)), "{faults:?}");
+                let setting = Arc::new(Setting { faults, ..Setting::clone(&setting) });
+                clients.search(&setting, Some(self.bug), self.blind, enough)
+            }
             None => Report::none(setting),
         }
     }
@@ -121,7 +136,7 @@ pub(crate) const fn control(
     bug: Bug,
     caught_by: &'static [Rule],
 ) -> Control {
-    Control { name, setting, portable: Some(setting), bug, caught_by, blind: None }
+    Control { name, setting, portable: Some(setting), bug, caught_by, blind: None, needs: None }
 }
 
 /// Those that show where another server takes a lock over.
@@ -139,7 +154,8 @@ fn of_several_servers() -> Vec<Control> {
             "a slot that moves",
             Scripts(plain_del_in_move),
             &[Rule::LeaseTimes, Rule::Exclusion],
-        ),
+        )
+        .needing(&[Fault::Move, Fault::Reset]),
     ]
 }
 
@@ -252,6 +268,15 @@ fn of_one_server_too() -> Vec<Control> {
             Logic(PlantedBug::KeeperAsleep),
             &[Rule::Told],
         ),
+        Control {
+            portable: None,
+            ..control(
+                "a single attempt that overtakes its own release",
+                "one who does not wait for its releases",
+                Logic(PlantedBug::ReleaseOvertaken),
+                &[Rule::Own],
+            )
+        },
         Control {
             portable: None,
             ..control(

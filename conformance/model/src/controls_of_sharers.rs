@@ -5,6 +5,7 @@ use fencelock::model::PlantedBug;
 
 use crate::controls::{Control, control, put, put_in};
 use crate::lab::{Bug, Rule};
+use crate::setting::Fault;
 
 fn old_sharers_kept(_: &str, text: &str) -> String {
     put(text, "call('DEL', H, I)\n  put(holder", "put(holder")
@@ -91,7 +92,8 @@ pub(crate) fn of_lingering() -> Vec<Control> {
             forgets,
             Scripts(turn_of_anybody),
             &[Rule::FailedOver, Rule::LeaseTimes, Rule::Fence, Rule::Store, Rule::Exclusion],
-        ),
+        )
+        .needing(&[Fault::Flush]),
         control(
             "a fence that is given out and not recorded",
             wanted,
@@ -121,7 +123,8 @@ pub(crate) fn of_sharers() -> Vec<Control> {
             "a writer behind two readers, one for a short time",
             Scripts(last_ttl_recorded),
             &[Rule::LeaseTimes],
-        ),
+        )
+        .needing(&[]),
         control(
             "a lock that is not shortened when its longest holder leaves",
             brief,
@@ -133,7 +136,8 @@ pub(crate) fn of_sharers() -> Vec<Control> {
             deploy,
             Scripts(places_of_the_dead),
             &[Rule::HandOn],
-        ),
+        )
+        .needing(&[Fault::Abandon]),
         control(
             "ends that stay when the clock is set back",
             "slots when the clock is set back",

@@ -41,6 +41,8 @@ pub enum Rule {
     Ends,
     /// Where others wait, a client does not keep the lock for its own callers for longer than it said.
     Turns,
+    /// A caller does not find the lock taken by a lease that it has released.
+    Own,
     /// A server without memory renews what it has granted.
     Memory,
 }
@@ -103,13 +105,15 @@ pub enum Seen {
     Part,
     /// Somebody who was let in beside another at the wish of that one's client.
     LetIn,
+    /// A holder who went on while its release was on its way.
+    Unconfirmed,
     /// A path that was played to its end, where nothing was left behind.
     Drained,
 }
 
 impl Seen {
     /// All of them.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::GrantByReply,
         Self::GrantByMessage,
         Self::GrantByPoll,
@@ -130,6 +134,7 @@ impl Seen {
         Self::Together,
         Self::Part,
         Self::LetIn,
+        Self::Unconfirmed,
         Self::Drained,
     ];
 }

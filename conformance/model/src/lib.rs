@@ -11,6 +11,7 @@ mod controls;
 mod controls_of_sharers;
 mod drain;
 mod event;
+mod fingerprint;
 mod holders;
 mod lab;
 mod ledger;

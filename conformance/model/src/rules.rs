@@ -9,7 +9,7 @@ use crate::holders::may_hold_together;
 use crate::lab::{Lab, Rule, Seen};
 use crate::ledger::Grant;
 use crate::server::Server;
-use crate::setting::{Fault, LINGER};
+use crate::setting::{Fault, LINGER, Party};
 use crate::tokens::token_number;
 use crate::user::Held;
 use crate::wire::{ScriptCall, Wire, token_name};
@@ -152,6 +152,14 @@ impl World {
         if !self.ledger.beyond && self.now < until {
             let name = token_name(token);
             lab.broken(Rule::Truth, format!("{name} was held, and is told to have been lost"));
+        }
+    }
+
+    /// A single attempt has found the lock taken.
+    pub(crate) fn check_busy(&self, lab: &mut Lab) {
+        let is_alone = matches!(self.setting.parties[..], [Party { callers: 1, .. }]);
+        if is_alone && !self.ledger.troubled {
+            lab.broken(Rule::Own, "the lock is taken by a lease that this caller has released");
         }
     }
 

@@ -79,6 +79,10 @@ impl Search<'_> {
             let mut next = Vec::new();
             for (world, from) in std::mem::take(&mut level) {
                 found = self.follow(&world, from, &mut next);
+                if self.seen.len() >= enough {
+                    // No level follows this one, which is the largest by far.
+                    next.clear();
+                }
                 if found.is_some() {
                     break;
                 }

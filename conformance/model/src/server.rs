@@ -1,13 +1,14 @@
 //! The server: the shipped scripts on the fake keyspace, and what can be seen of the lock there.
 
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use fencelock::model::{Moment, Reply, Token};
 use fencelock_reference::keyspace::Data;
 use fencelock_reference::{Keyspace, Published, Scripts};
 
+use crate::fingerprint::fingerprint;
 use crate::wire::ScriptCall;
 
 /// Where the server's clock stands when a story begins, in µs: fences have 16 digits.
@@ -69,9 +70,7 @@ impl Server {
     }
 
     fn put(&mut self, keyspace: Arc<Keyspace>) {
-        let mut hasher = DefaultHasher::new();
-        keyspace.hash(&mut hasher);
-        self.hash = hasher.finish();
+        self.hash = fingerprint(&keyspace);
         self.keyspace = keyspace;
     }
 
@@ -183,9 +182,7 @@ impl Runner {
         server: &mut Server,
         call: &ScriptCall,
     ) -> (Reply, Arc<[Published]>) {
-        let mut hasher = DefaultHasher::new();
-        call.hash(&mut hasher);
-        let key = (server.hash, hasher.finish());
+        let key = (server.hash, fingerprint(call));
         if let Some(ran) = self.remembered.get(&key) {
             server.keyspace = ran.keyspace.clone();
             server.hash = ran.hash;

@@ -17,6 +17,8 @@ pub(crate) struct Party {
     pub(crate) wants: &'static [Mode],
     /// It hands the lock on among its callers.
     pub(crate) lingers: bool,
+    /// Its holders wait for the answer to their release.
+    pub(crate) confirms: bool,
     /// Its leases are for half the time.
     pub(crate) brief: bool,
     /// It has connected, and hears messages, before the story begins.
@@ -30,6 +32,7 @@ pub(crate) const PARTY: Party = Party {
     mode: PushMode::Channel,
     wants: &[Mode::Exclusive],
     lingers: false,
+    confirms: true,
     brief: false,
     connected: true,
 };
@@ -37,6 +40,8 @@ pub(crate) const PARTY: Party = Party {
 pub(crate) const READER: Party = Party { wants: &[Mode::Shared], ..PARTY };
 /// One that wants one of two slots.
 pub(crate) const ONE_OF_TWO: Party = Party { wants: &[Mode::Slots(2)], ..PARTY };
+/// One whose holders go on while their release is on its way.
+pub(crate) const UNCONFIRMED: Party = Party { confirms: false, ..PARTY };
 /// One that hears of no grant.
 pub(crate) const NO_PUSH: Party = Party { mode: PushMode::None, ..PARTY };
 
@@ -135,8 +140,17 @@ impl Setting {
     /// Whether every client is like every other: then it does not matter which begins.
     pub(crate) fn symmetric(&self) -> bool {
         let like = |a: &Party, b: &Party| {
-            (a.callers, a.renew, a.mode, a.connected, a.wants, a.brief, a.lingers)
-                == (b.callers, b.renew, b.mode, b.connected, b.wants, b.brief, b.lingers)
+            (a.callers, a.renew, a.mode, a.connected, a.wants, a.brief, a.lingers, a.confirms)
+                == (
+                    b.callers,
+                    b.renew,
+                    b.mode,
+                    b.connected,
+                    b.wants,
+                    b.brief,
+                    b.lingers,
+                    b.confirms,
+                )
         };
         self.parties.iter().all(|party| like(party, &self.parties[0]))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fencelock::model::{Mode, Patience};
 
 use crate::clients::Clients;
-use crate::setting::{Fault, NO_PUSH, ONE_OF_TWO, PARTY, Party, READER, Setting};
+use crate::setting::{Fault, NO_PUSH, ONE_OF_TWO, PARTY, Party, READER, Setting, UNCONFIRMED};
 
 use Fault::{
     Abandon, Back, Crash, Cut, Discard, Drop, Evict, EvictQueue, Flush, Foreign, Forward, Full,
@@ -14,6 +14,7 @@ use Fault::{
 };
 
 const FOREVER: &[Patience] = &[Patience::Forever];
+const ONCE_OR_FOREVER: &[Patience] = &[Patience::Once(Duration::MAX), Patience::Forever];
 /// As long as the shortest wait that makes a difference, and longer than a heartbeat.
 const ANY: &[Patience] =
     &[Patience::Once(Duration::MAX), Patience::For(Duration::from_secs(4)), Patience::Forever];
@@ -136,6 +137,7 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
         .chain(of_several_servers())
         .chain(of_sharers())
         .chain(of_lingering())
+        .chain(of_unconfirmed())
         .map(Arc::new)
         .collect()
 }
@@ -249,6 +251,26 @@ fn of_lingering() -> Vec<Setting> {
     ]
 }
 
+/// Those in which a holder's next attempt may overtake its release.
+fn of_unconfirmed() -> Vec<Setting> {
+    let again = |setting| Setting { patiences: ONCE_OR_FOREVER, rounds: 2, ..setting };
+    vec![
+        Setting {
+            rounds: 3,
+            ..again(setting(
+                "one who does not wait for its releases",
+                vec![UNCONFIRMED],
+                &[Slow, Cut, Reset],
+            ))
+        },
+        again(setting(
+            "releases that nobody waits for, on a bad network",
+            vec![UNCONFIRMED, PARTY],
+            &[Slow, Twice, Reset, Crash],
+        )),
+    ]
+}
+
 /// Those in which another server takes a lock over.
 fn of_several_servers() -> Vec<Setting> {
     let plain = Party { renew: false, ..PARTY };
@@ -352,6 +374,11 @@ fn walked_by_sharers() -> Vec<Setting> {
             "lingering locks, anything at all",
             vec![Party { callers: 3, lingers: true, ..PARTY }; 2],
             ALL,
+        )),
+        long(setting(
+            "releases that nobody waits for, anything inside the promise",
+            vec![Party { confirms: false, ..either }, UNCONFIRMED],
+            INSIDE,
         )),
         long(setting("slots, anything at all", vec![two_or_three, two_or_three], ALL)),
     ]

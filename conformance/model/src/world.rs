@@ -1,13 +1,13 @@
 //! The world: one server, a few clients, connections between them, and the time.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use fencelock::model::Moment;
 use fencelock_reference::Keyspace;
 
 use crate::event::{Event, Way};
+use crate::fingerprint::fingerprint;
 use crate::lab::{Lab, Rule, Seen, Violation};
 use crate::ledger::Ledger;
 use crate::server::{START, Server};
@@ -59,24 +59,16 @@ impl World {
         world
     }
 
-    /// A number for the state: states that differ have different ones, but for one case in many
-    /// millions.
+    /// The number by which the state is known again.
     pub(crate) fn number(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        self.now.hash(&mut hasher);
-        self.server.hash(&mut hasher);
-        self.clients.hash(&mut hasher);
-        self.wires.hash(&mut hasher);
-        self.ledger.hash(&mut hasher);
-        self.budget.hash(&mut hasher);
-        self.is_moving.hash(&mut hasher);
-        self.replica.hash(&mut hasher);
-        self.lost.hash(&mut hasher);
-        hasher.finish()
+        let Self { now, server, clients, wires, ledger, budget, replica, lost, is_moving, .. } =
+            self;
+        fingerprint(&(now, server, clients, wires, ledger, budget, is_moving, replica, lost))
     }
 
+    /// A client that is about to change.
     pub(crate) fn client(&mut self, c: usize) -> &mut Whole {
-        Arc::make_mut(&mut self.clients[c])
+        Arc::make_mut(&mut self.clients[c]).changing()
     }
 
     pub(crate) fn wire(&mut self, conn: Conn) -> Option<&mut Wire> {

@@ -134,6 +134,11 @@ impl Driver {
                 self.take(fields)?.release().await.map_err(|e| fault(&e))?;
                 Ok(Fields::default().with("at", at))
             }
+            "leave" => {
+                let at = boot_nanos();
+                self.take(fields)?.leave().await.map_err(|e| fault(&e))?;
+                Ok(Fields::default().with("at", at))
+            }
             "drop" => {
                 let at = boot_nanos();
                 drop(self.take(fields)?);

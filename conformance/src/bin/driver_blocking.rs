@@ -108,9 +108,10 @@ impl Driver {
             }
             "check" => self.lease(fields)?.check().map_err(|e| fault(&e)).and(ok),
             "renew" => self.lease(fields)?.renew().map_err(|e| fault(&e)).and(ok),
-            "release" => {
+            op @ ("release" | "leave") => {
                 let (at, lease) = (boot_nanos(), self.lease(fields)?);
-                lease.release().map_err(|e| fault(&e))?;
+                let ended = if op == "leave" { lease.leave() } else { lease.release() };
+                ended.map_err(|e| fault(&e))?;
                 Ok(Fields::default().with("at", at))
             }
             "drop" => {

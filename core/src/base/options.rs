@@ -169,11 +169,14 @@ pub struct LockSettings {
     pub slots: Option<u32>,
     /// How long the client may keep the lock for its own callers once somebody else waits.
     pub linger: Option<Duration>,
+    /// Whether the end of a scope waits for the server's answer to its release.
+    pub confirm_release: Option<bool>,
 }
 
 /// The options of a lock.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub(crate) struct LockOptions {
     pub(crate) ttl: Duration,
     pub(crate) renew: bool,
@@ -184,6 +187,8 @@ pub(crate) struct LockOptions {
     pub(crate) slots: Option<u32>,
     /// How long the lock may stay with this client once another client wants it.
     pub(crate) linger: Option<Duration>,
+    /// Whether the end of a scope waits for the server's answer to its release.
+    pub(crate) confirm_release: bool,
     /// Whether the leases are the client's own, and its callers hold parts of them (`linger`). Then
     /// nobody is to be warned about these leases themselves.
     pub(crate) is_outer: bool,
@@ -203,6 +208,7 @@ impl Default for LockOptions {
             shared: false,
             slots: None,
             linger: None,
+            confirm_release: true,
             is_outer: false,
             once: None,
         }
@@ -212,8 +218,17 @@ impl Default for LockOptions {
 impl LockOptions {
     /// Changes what these settings name.
     pub(crate) fn set(&mut self, settings: &LockSettings) {
-        let LockSettings { ttl, renew, max_hold, label, min_replicas, shared, slots, linger } =
-            settings;
+        let LockSettings {
+            ttl,
+            renew,
+            max_hold,
+            label,
+            min_replicas,
+            shared,
+            slots,
+            linger,
+            confirm_release,
+        } = settings;
         self.ttl = ttl.unwrap_or(self.ttl);
         self.renew = renew.unwrap_or(self.renew);
         self.max_hold = max_hold.or(self.max_hold);
@@ -224,6 +239,7 @@ impl LockOptions {
         self.shared |= shared;
         self.slots = slots.or(self.slots);
         self.linger = linger.or(self.linger);
+        self.confirm_release = confirm_release.unwrap_or(self.confirm_release);
     }
 
     pub(crate) fn check(&self) -> Result<()> {

@@ -28,6 +28,8 @@ pub enum PlantedBug {
     NotConfirmed,
     /// A wait loop is not woken.
     NotWoken,
+    /// A single attempt takes no notice of a release of its own client that it has overtaken.
+    ReleaseOvertaken,
     /// A wait goes on under its old token although the server has removed that one from the queue.
     TokenReused,
 }

@@ -244,6 +244,12 @@ impl Lock {
         Self(self.0.renew(renew))
     }
 
+    /// Whether [`Lease::leave`] waits for the server's answer: [`crate::Lock::confirm_release`].
+    #[must_use]
+    pub fn confirm_release(self, confirm: bool) -> Self {
+        Self(self.0.confirm_release(confirm))
+    }
+
     /// As [`crate::Lock::min_replicas`].
     #[must_use]
     pub fn min_replicas(self, count: u32) -> Self {
@@ -449,6 +455,17 @@ impl Lease {
     #[doc(hidden)]
     pub fn release_with(&self, interrupt: Option<Interrupt<'_>>) -> Result<()> {
         self.0.release_blocking(interrupt)
+    }
+
+    /// Ends the lease's scope. That is a [`release`](Self::release), which waits for the server's
+    /// answer unless the lock has [`confirm_release`](Lock::confirm_release) off.
+    ///
+    /// # Errors
+    ///
+    /// As [`release`](Self::release). Without the wait, only `Lost` for a loss that the client
+    /// knows of, and `NotHeld`.
+    pub fn leave(&self) -> Result<()> {
+        if self.leave_at_once(None) { Ok(()) } else { self.release() }
     }
 
     /// As [`crate::Lease::abandon`].

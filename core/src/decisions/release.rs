@@ -44,6 +44,11 @@ impl Default for Repetition {
 }
 
 impl Repetition {
+    /// Whether the release was sent only once so far.
+    pub(crate) fn is_first(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// How long to wait before it is sent again, 20 ms to 1 s; `None` when that is enough.
     pub(crate) fn again(&mut self, answer: &Result<Released>) -> Option<Duration> {
         if !answer.as_ref().is_err_and(Error::is_retryable) {

@@ -84,6 +84,12 @@ impl Client {
         self.change(now, |machine| machine.hand_on(lease, now))
     }
 
+    /// Ends a lease's scope at once, if its lock lingers or has `confirm_release` off: its number is nobody's then. False
+    /// if nothing was done: [`release`](Self::release) it then, which also reports a loss.
+    pub fn leave(&mut self, lease: u32, now: Moment) -> bool {
+        self.change(now, |machine| machine.leave(lease, now))
+    }
+
     /// Renews a lease now, for its full TTL: [`Event::Done`](super::Event::Done) or [`Event::Failed`](super::Event::Failed).
     pub fn renew(&mut self, lease: u32, call: u32, now: Moment) {
         self.change(now, |machine| machine.renew(lease, call, now));

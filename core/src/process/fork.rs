@@ -85,7 +85,8 @@ pub(crate) fn notice_stripping() {
     // The look takes a system call. Every call of a lock begins here, so we look once per tick.
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = tick();
-    if LAST.swap(now, Ordering::Relaxed) == now {
+    // A look is cheaper than a swap.
+    if LAST.load(Ordering::Relaxed) == now || LAST.swap(now, Ordering::Relaxed) == now {
         return;
     }
     let generation = GENERATION.load(Ordering::Acquire);

@@ -379,7 +379,7 @@ impl LockDescription {
             let grant = state.machine.grant(lease)?;
             Lease::new(&session, &state.machine, lease, grant).ok()
         });
-        session.follow(state, Manner::Engine);
+        session.follow_if_needed(state);
         lease
     }
 }

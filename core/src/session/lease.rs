@@ -41,6 +41,8 @@ pub struct Lease {
     is_done: bool,
     /// Whether the lock lingers: the client has it, and hands it on when this lease is released.
     is_part: bool,
+    /// Whether the end of its scope waits for the server's answer.
+    confirms: bool,
     /// Whether it was released, and its number is nobody's.
     is_over: AtomicBool,
     /// Those of the locks that were taken together with this one's, until somebody takes them out.
@@ -82,7 +84,7 @@ impl Lease {
         grant: Granted,
     ) -> Result<Self> {
         let facts = machine.facts(number).ok_or_else(Error::closed)?;
-        let Facts { claim, replicas, is_done, is_part } = facts;
+        let Facts { claim, replicas, is_done, is_part, confirms } = facts;
         Ok(Self {
             session: Native::new(session.clone()),
             number,
@@ -91,6 +93,7 @@ impl Lease {
             replicas,
             is_done,
             is_part,
+            confirms,
             is_over: AtomicBool::new(false),
             others: Mutex::default(),
         })
@@ -315,6 +318,21 @@ impl Lease {
         self.released(call, own, answer)
     }
 
+    /// Ends the lease's scope. That is a [`release`](Self::release), which waits for the server's
+    /// answer unless the lock has [`confirm_release`](crate::Lock::confirm_release) off.
+    ///
+    /// # Errors
+    ///
+    /// As [`release`](Self::release). Without the wait, only `Lost` for a loss that the client
+    /// knows of.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`release`](Self::release).
+    pub async fn leave(self) -> Result<()> {
+        if self.leave_at_once(None) { Ok(()) } else { self.release().await }
+    }
+
     /// As [`release`](Self::release), on the calling thread; callable through a reference, so
     /// that a second release has an answer.
     pub(crate) fn release_blocking(&self, interrupt: Option<Interrupt<'_>>) -> Result<()> {
@@ -398,7 +416,7 @@ impl Lease {
         let mut state = session.state();
         if self.is_part && state.machine.hand_on(self.number, Moment::now()) {
             state.tell(self.number, None);
-            session.follow(state, Manner::Engine);
+            session.follow_if_needed(state);
             self.is_over.store(true, Ordering::Release);
             return Ok(None);
         }
@@ -435,6 +453,22 @@ impl Lease {
             state.tell(self.number, None);
             session.follow(state, Manner::Leaving(event_loop));
         }
+    }
+
+    /// Ends its scope, if no answer has to be waited for. Otherwise this does nothing, and returns false.
+    pub(crate) fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
+        if self.confirms && !self.is_part || self.is_over() {
+            return false;
+        }
+        let Ok(session) = self.session() else { return false };
+        let mut state = session.state();
+        let has_left = state.machine.leave(self.number, Moment::now());
+        if has_left {
+            state.tell(self.number, None);
+            self.is_over.store(true, Ordering::Release);
+        }
+        session.follow(state, Manner::Leaving(event_loop));
+        has_left
     }
 
     /// Gives the lock back to the client, if it lingers there; `None` if it does not.

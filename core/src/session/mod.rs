@@ -321,6 +321,14 @@ impl Session {
         turned
     }
 
+    /// The same after a step that leaves nothing to do as a rule, as with a lock that lingers. To see that is cheaper.
+    pub(crate) fn follow_if_needed(self: &Arc<Self>, state: MutexGuard<'_, State>) {
+        let rests = state.timer_at.is_some_and(|timer| state.machine.rests_until(timer));
+        if !rests || !state.tasks.is_empty() || state.machine.is_busy() != state.busy.is_some() {
+            self.follow(state, Manner::Engine);
+        }
+    }
+
     /// Takes an order of the machine's.
     fn take(
         self: &Arc<Self>,

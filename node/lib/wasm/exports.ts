@@ -1,7 +1,7 @@
 /** What the module exports. bindings/wasm/README.md says what each does, and what a record is. */
 
 /** The version of that interface for which this host is written. */
-export const VERSION = 1;
+export const VERSION = 2;
 
 /** What the module tells, by a record's kind. */
 export const Kind = {
@@ -41,6 +41,7 @@ export interface Exports {
     give_up(call: number, now: number): void;
     release(lease: number, call: number, limit: number, now: number): void;
     hand_on(lease: number, now: number): number;
+    leave(lease: number, now: number): number;
     renew(lease: number, call: number, now: number): void;
     mark_done(lease: number, call: number, now: number): void;
     discard(lease: number, now: number): void;

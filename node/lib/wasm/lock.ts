@@ -80,8 +80,19 @@ export class Lock implements Native.Lock {
             return this.#described.number;
         }
         const { instance } = session.runner;
-        const { ttl, renew, maxHold, minReplicas, shared, slots, linger, keep, name, label, tick } = this.parts;
-        const numbers = [ttl, flag(renew), maxHold, minReplicas, flag(shared), slots, linger, keep];
+        const { ttl, renew, maxHold, minReplicas, shared, slots, linger, confirmRelease, keep, name, label, tick } =
+            this.parts;
+        const numbers = [
+            ttl,
+            flag(renew),
+            maxHold,
+            minReplicas,
+            flag(shared),
+            slots,
+            linger,
+            flag(confirmRelease),
+            keep,
+        ];
         const others: number[] = [];
         for (const other of this.others) {
             const described = other.#describe(session);

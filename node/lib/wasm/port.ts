@@ -339,15 +339,24 @@ export class Port implements Native.Port, Listener {
     }
 
     handOn(lease: number): boolean {
+        return this.#endBy("hand_on", lease);
+    }
+
+    leave(lease: number): boolean {
+        return this.#endBy("leave", lease);
+    }
+
+    /** Ends a lease without a wait, if that is possible. At the end of a scope its release is written at once. */
+    #endBy(way: "hand_on" | "leave", lease: number): boolean {
         const held = this.#leases.get(lease);
-        let handed = false;
+        let isOver = false;
         held?.session.begin((calls, now) => {
-            handed = calls.hand_on(held.lease, now) === 1;
-        }, false);
-        if (handed) {
+            isOver = calls[way](held.lease, now) === 1;
+        }, way === "leave");
+        if (isOver) {
             this.#forget(lease);
         }
-        return handed;
+        return isOver;
     }
 
     discard(lease: number): void {

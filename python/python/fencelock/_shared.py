@@ -114,6 +114,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
     __slots__ = (
         "__weakref__",
         "_client",
+        "_confirm_release",
         "_entries",
         "_key",
         "_label",
@@ -145,6 +146,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         shared: bool,
         slots: int | None,
         linger: Duration | None,
+        confirm_release: bool,
         on_lost: OnLost[LeaseT] | None,
     ) -> None:
         """Made by `Client.lock` only."""
@@ -163,6 +165,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         self._shared = flag(shared, "shared")
         self._slots = None if slots is None else whole(slots, "slots", 1)
         self._linger = optional_seconds(linger, "linger")
+        self._confirm_release = flag(confirm_release, "confirm_release")
         self._native = _native.Lock(
             client._native,
             name,
@@ -174,6 +177,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
             shared,
             self._slots,
             self._linger,
+            confirm_release,
         )
 
     @property
@@ -220,6 +224,11 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
     def linger(self) -> float | None:
         """How many seconds this client may keep the lock while another one waits; None: never."""
         return self._linger
+
+    @property
+    def confirm_release(self) -> bool:
+        """Whether the end of a `with` waits for the server's answer to its release."""
+        return self._confirm_release
 
     def _taking(self, native: _native.Lock) -> Self:
         """Copies the lock, with another description for the engine."""

@@ -170,6 +170,7 @@ class Client(ClientBase):
         shared: bool = False,
         slots: int | None = None,
         linger: Duration | None = None,
+        confirm_release: bool = True,
         on_lost: Callable[[Lease], object] | None = None,
         **refused: Never,
     ) -> Lock:
@@ -194,6 +195,9 @@ class Client(ClientBase):
             linger: How many seconds this client may keep the lock for its own threads while
                 another client waits: 0.001 to 1, such as 0.02. The next thread gets the lock in
                 microseconds. By default, each release goes to the server.
+            confirm_release: Whether the end of a `with` waits for the server's answer.
+                Without that wait, a section takes one round trip instead of two. A loss that only
+                the answer shows is then logged, not raised. `release()` always waits. Default True.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             refused: Other arguments of redis-py's `lock`. The error says what to write instead.
 
@@ -212,6 +216,7 @@ class Client(ClientBase):
             shared=shared,
             slots=slots,
             linger=linger,
+            confirm_release=confirm_release,
             on_lost=on_lost,
         )
 

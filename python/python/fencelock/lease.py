@@ -77,6 +77,10 @@ class Lease(LeaseBase):
         """Releases at the end of a scope."""
         if in_tasks:
             end_scope(self)
+        if not self._lock._confirm_release:
+            hub = _green.here()
+            if self._native.leave_at_once(None if hub is None else hub.native):
+                return
         self.release()
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:

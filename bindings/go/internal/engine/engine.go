@@ -52,6 +52,8 @@ type Lease interface {
 	MarkDone(ctx context.Context) error
 	// Release releases the lock: it is not held from here on. The function that it returns waits for the server's answer.
 	Release() (answer func(context.Context) error)
+	// Leave is Release for the end of a scope: a lock with ConfirmRelease off has no answer to wait for.
+	Leave() (answer func(context.Context) error)
 	// Watch has a loss told, once, to a function that must not block.
 	Watch(lost func(error))
 	// Unwatch has it told no more.
@@ -77,6 +79,7 @@ type Lock struct {
 	Name                 string
 	TTL, MaxHold, Linger *time.Duration
 	Renew, Shared        *bool
+	ConfirmRelease       *bool
 	MinReplicas, Slots   *int
 	Label                *string
 	// Tick makes it the lock of a job that runs once for each; it is remembered for Keep, 0 for the default.
@@ -138,6 +141,9 @@ const Unanswered = "the caller did not wait for the answer"
 
 // InBackground is what a release fails with whose caller did not wait for the answer.
 const InBackground = "the context was done; the release goes on in the background"
+
+// Answered is the answer of a release that nobody has to wait for.
+func Answered(context.Context) error { return nil }
 
 // timerGrace is how much later than a context's the engine's own time limit may be, which says more: whether
 // somebody has the lock, or the server is silent.

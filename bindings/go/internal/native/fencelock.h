@@ -982,6 +982,17 @@ int32_t fencelock_lease_renew(fencelock_lease *lease, fencelock_error **error);
 int32_t fencelock_release(fencelock_lease *lease, fencelock_error **error);
 
 /**
+ * Ends the lease's scope. That is `fencelock_release`, unless
+ * `fencelock_options_set_confirm_release` has turned the wait for the answer off. Then the release
+ * is sent, and repeated in the background until the server has it. The lease still has to be
+ * freed. Any thread.
+ *
+ * Errors: as `fencelock_release`. Without the wait, `FENCELOCK_LOST` only for a loss that the
+ * client knows of, and never `FENCELOCK_UNAVAILABLE`.
+ */
+int32_t fencelock_leave(fencelock_lease *lease, fencelock_error **error);
+
+/**
  * Begins to release the lock, and returns at once. From then on, the lease is not held. The result
  * comes as an event `FENCELOCK_EVENT_RELEASE` with this `userdata` from `fencelock_next_event`.
  * The lease may be freed before that. Any thread.
@@ -1177,6 +1188,17 @@ int32_t fencelock_options_set_label(fencelock_options *options,
                                     fencelock_error **error);
 
 /**
+ * Sets whether `fencelock_leave` waits for the server's answer: 1, the default, or 0. Without that
+ * wait, a critical section takes one round trip instead of two. A loss that only the answer shows
+ * is then logged as a warning. `fencelock_release` always waits. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_confirm_release(fencelock_options *options,
+                                              int32_t confirm,
+                                              fencelock_error **error);
+
+/**
  * Sets how many of a Redis' replicas must have the lock before an acquire returns. If fewer answer
  * in time, the lock is released, and the error `FENCELOCK_UNAVAILABLE` gives their number. The
  * lease is also renewed only while so many replicas have it. Default 0. Any thread.
@@ -1301,6 +1323,19 @@ int32_t fencelock_release_or_begin(fencelock_lease *lease,
                                    void *userdata,
                                    int32_t *done,
                                    fencelock_error **error);
+
+/**
+ * As `fencelock_release_or_begin`, for the end of a scope. If the lock needs no confirmation
+ * (`fencelock_leave`), the call does not block, and `*done` is 1 once the release is sent. Any
+ * thread.
+ *
+ * Errors: as `fencelock_leave`. After an error, there is no event.
+ */
+int32_t fencelock_leave_or_begin(fencelock_lease *lease,
+                                 int32_t may_block,
+                                 void *userdata,
+                                 int32_t *done,
+                                 fencelock_error **error);
 
 /**
  * As `fencelock_next_event`, but waits for an event if there is none: for `timeout_ms` ms at most,

@@ -76,12 +76,16 @@ func (l *lease) await(ctx context.Context, call func() error) error {
 	return err
 }
 
-func (l *lease) Release() func(context.Context) error {
+func (l *lease) Release() func(context.Context) error { return l.release(false) }
+
+func (l *lease) Leave() func(context.Context) error { return l.release(true) }
+
+func (l *lease) release(leaves bool) func(context.Context) error {
 	number := l.calls.number()
 	var done C.int32_t
 	var failed *C.fencelock_error
 	l.calls.begin()
-	status := C.fencelock_go_release(l.native, l.calls.isAlone(), C.uintptr_t(number), &done, &failed)
+	status := C.fencelock_go_release(l.native, flag(leaves), l.calls.isAlone(), C.uintptr_t(number), &done, &failed)
 	return func(ctx context.Context) error {
 		defer l.calls.end()
 		if status != C.FENCELOCK_OK || done != 0 {

@@ -63,9 +63,11 @@
 #pragma weak fencelock_lease_replicas
 #pragma weak fencelock_lease_slot
 #pragma weak fencelock_lease_watch
+#pragma weak fencelock_leave_or_begin
 #pragma weak fencelock_options_add_lock
 #pragma weak fencelock_options_free
 #pragma weak fencelock_options_new
+#pragma weak fencelock_options_set_confirm_release
 #pragma weak fencelock_options_set_label
 #pragma weak fencelock_options_set_linger_ms
 #pragma weak fencelock_options_set_max_hold_ms
@@ -89,8 +91,11 @@ static inline int32_t fencelock_go_acquire(fencelock_client *client, const char 
                                     (void *)call, outcome, error);
 }
 
-static inline int32_t fencelock_go_release(fencelock_lease *lease, int32_t may_block,
-                                           uintptr_t call, int32_t *done, fencelock_error **error) {
+static inline int32_t fencelock_go_release(fencelock_lease *lease, int32_t leaves,
+                                           int32_t may_block, uintptr_t call, int32_t *done,
+                                           fencelock_error **error) {
+  if (leaves)
+    return fencelock_leave_or_begin(lease, may_block, (void *)call, done, error);
   return fencelock_release_or_begin(lease, may_block, (void *)call, done, error);
 }
 
@@ -102,7 +107,8 @@ static inline int32_t fencelock_go_watch(fencelock_lease *lease, uintptr_t call,
 // Whether the library is there, and is the one that this header describes.
 static inline int32_t fencelock_go_is_there(void) {
 #ifndef FENCELOCK_REQUIRED
-  if (!fencelock_abi_version)
+  // An older library has the same version of the ABI, but lacks the newest function.
+  if (!fencelock_abi_version || !fencelock_leave_or_begin)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

@@ -119,6 +119,9 @@ func newOptions(from *engine.Lock) (*C.fencelock_options, error) {
 	set(&s, from.Linger, func(limit time.Duration, e **C.fencelock_error) C.int32_t {
 		return C.fencelock_options_set_linger_ms(to, millis(limit), e)
 	})
+	set(&s, from.ConfirmRelease, func(confirm bool, e **C.fencelock_error) C.int32_t {
+		return C.fencelock_options_set_confirm_release(to, flag(confirm), e)
+	})
 	set(&s, from.Label, func(label string, e **C.fencelock_error) C.int32_t {
 		bytes, length := text(label)
 		return C.fencelock_options_set_label(to, bytes, length, e)

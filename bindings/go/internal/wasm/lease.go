@@ -141,7 +141,7 @@ type lease struct {
 	number int32
 	fence  uint64
 	name   string
-	// Whether the server has confirmed its release.
+	// Whether its release is over for the holder.
 	isReleased atomic.Bool
 }
 
@@ -207,6 +207,16 @@ func (l *lease) Release() func(context.Context) error {
 		}
 		return err
 	}
+}
+
+func (l *lease) Leave() func(context.Context) error {
+	hasLeft := false
+	l.session.run(func(now float64) { hasLeft = l.session.module.Xleave(l.number, now) != 0 })
+	if !hasLeft {
+		return l.Release()
+	}
+	l.isReleased.Store(true)
+	return engine.Answered
 }
 
 func (l *lease) Watch(lost func(error)) {

@@ -198,6 +198,7 @@ func (s *session) putLock(lock *engine.Lock) int32 {
 	number(&d, lock.Shared, flag)
 	number(&d, lock.Slots, count)
 	number(&d, lock.Linger, millis)
+	number(&d, lock.ConfirmRelease, flag)
 	var keep *time.Duration
 	if lock.Keep > 0 {
 		keep = &lock.Keep

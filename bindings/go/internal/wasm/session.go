@@ -15,7 +15,7 @@ import (
 )
 
 // version is that of the module's interface for which this host is written.
-const version = 1
+const version = 2
 
 // never is the wake-up time of a module that waits for nothing.
 var never = math.Inf(1)

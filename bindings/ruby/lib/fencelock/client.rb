@@ -66,6 +66,8 @@ module Fencelock
     # - `slots`: how many may hold the lock at a time, 1 to 1024: a semaphore. {Lease#slot} is a holder's slot.
     # - `linger`: how long this client may keep the lock for its own threads while another client waits: 0.001 to 1,
     #   such as 0.02. The next thread gets the lock in microseconds. By default, each release goes to the server.
+    # - `confirm_release`: whether {Lock#synchronize} waits for the server's answer. Without that wait, a section takes
+    #   one round trip instead of two. A loss that only the answer shows is then logged, not raised. Default true.
     def lock(name, ttl: nil, max_hold: nil, linger: nil, **options)
       times = {ttl:, max_hold:, linger:}.compact.to_h { |option, time| [option, Fencelock.millis(option, time)] }
       options = FencelockCalls::LockOptions.new(**times, **options)

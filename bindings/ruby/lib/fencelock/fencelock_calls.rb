@@ -325,6 +325,7 @@ private_constant :UniffiHandleMap
     RustBuffer.check_lower_Optionali32(v.slots)
     RustBuffer.check_lower_Optionali64(v.linger)
 
+
   end
 
   def self.alloc_from_TypeLockOptions(v)
@@ -575,7 +576,8 @@ class RustBufferStream
       shared: read_bool,
       slots: read_Optionali32,
       linger: read_Optionali64,
-      label: read_string
+      label: read_string,
+      confirm_release: read_bool
     )
   end
 
@@ -781,6 +783,7 @@ class RustBufferBuilder
     self.write_Optionali32(v.slots)
     self.write_Optionali64(v.linger)
     self.write_string(v.label)
+    self.write_bool(v.confirm_release)
   end
 
   # The Error type CallFailed - write for callback error returns.
@@ -1663,9 +1666,9 @@ end
 
   # Record type LockOptions
 class LockOptions
-  attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label
+  attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label, :confirm_release
 
-  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: 0, shared: false, slots: nil, linger: nil, label: "")
+  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: 0, shared: false, slots: nil, linger: nil, label: "", confirm_release: true)
     @ttl = ttl
     @renew = renew
     @max_hold = max_hold
@@ -1674,6 +1677,7 @@ class LockOptions
     @slots = slots
     @linger = linger
     @label = label
+    @confirm_release = confirm_release
   end
 
   def ==(other)
@@ -1699,6 +1703,9 @@ class LockOptions
       return false
     end
     if @label != other.label
+      return false
+    end
+    if @confirm_release != other.confirm_release
       return false
     end
 

@@ -103,17 +103,11 @@ module Fencelock
     # {UnavailableError} if the server did not confirm the release, which is repeated in the background.
     #
     # In a handler of Signal.trap, it does not wait for the server, and raises none of these.
-    def release
-      number = begin_release or return
-      failure = @client.events.settle(number).failure
-      raise failure if failure
-    rescue ThreadError
-      raise unless @holding.first
+    def release = finish(:fencelock_release_or_begin)
 
-      # A handler of Signal.trap can't lock a mutex.
-      Thread.new { release }
-      nil
-    end
+    # Ends the lease's scope: as {#release}, without the wait if the lock has `confirm_release` off.
+    # @api private
+    def leave = finish(:fencelock_leave_or_begin)
 
     # Releases the lock without waiting for the answer, unless the lease has ended.
     # @api private
@@ -140,8 +134,20 @@ module Fencelock
 
     def released_before = Error.of(FencelockCalls.released_before(@name))
 
-    # Begins a release. Returns the number of the call that an event will answer; nil if the release is done.
-    def begin_release
+    def finish(function)
+      number = begin_release(function) or return
+      failure = @client.events.settle(number).failure
+      raise failure if failure
+    rescue ThreadError
+      raise unless @holding.first
+
+      # A handler of Signal.trap can't lock a mutex.
+      Thread.new { release }
+      nil
+    end
+
+    # Begins a release. Returns the number of the call that an event will answer; nil if nothing is left to wait for.
+    def begin_release(function)
       # An exception from outside must not come between the release and its record.
       Thread.handle_interrupt(Object => :never) do
         raise released_before unless @holding.first
@@ -151,7 +157,7 @@ module Fencelock
         handle = @holding.pop or raise released_before
         @client.events.forget(@watch) if @watch
         results = Native.results
-        status = Native.fencelock_release_or_begin(handle, 1, number, results.done, results.error)
+        status = Native.public_send(function, handle, 1, number, results.done, results.error)
         @lost_reason = Fencelock.loss(Native.ask(:fencelock_lease_lost_reason, handle, :int32)) unless status.zero?
         Native.fencelock_lease_free(handle)
         raise Fencelock.taken(results.error) unless status.zero?

@@ -95,7 +95,7 @@ module Fencelock
     private
 
     def release(lease)
-      lease.release
+      lease.leave
     rescue UnavailableError
       # A release without confirmation is no reason to do the work again.
     end

@@ -25,6 +25,7 @@ module Fencelock
     attach_function :fencelock_acquire_or_begin,
                     %i[uint64 buffer_in size_t uint64 uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_release_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
+    attach_function :fencelock_leave_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_lease_renew, %i[uint64 pointer], :int32, blocking
     attach_function :fencelock_lease_mark_done, %i[uint64 pointer], :int32, blocking
 

@@ -24,7 +24,7 @@ module Fencelock
         begin
           take_others(first, others)
           result = yield(first, *others)
-          others.each(&:release)
+          others.each(&:leave)
           result
         ensure
           others.each(&:give_back)

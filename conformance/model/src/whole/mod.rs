@@ -4,7 +4,8 @@
 mod bytes;
 mod player;
 
-use std::sync::Arc;
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, OnceLock};
 
 use fencelock::ErrorKind;
 use fencelock::model::{Mode, Moment, Patience, Token};
@@ -13,6 +14,7 @@ use fencelock::portable::{Client, Event, LockSettings};
 pub(crate) use self::bytes::marked;
 use self::bytes::{commands, encode, push};
 use crate::event::Who;
+use crate::fingerprint::fingerprint;
 use crate::lab::{Lab, Seen};
 use crate::setting::{LINGER, Setting};
 use crate::tokens::LOCK;
@@ -21,7 +23,7 @@ use crate::wire::{Command, Conn, Inbound, Wire, name};
 use crate::world::World;
 
 /// One client, and those who use it.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 pub(crate) struct Whole {
     client: Client,
     alive: bool,
@@ -29,6 +31,15 @@ pub(crate) struct Whole {
     callers: Vec<Caller>,
     /// The number of the last call.
     calls: u32,
+    /// Its fingerprint, which is kept because most steps change another client or none.
+    number: OnceLock<u64>,
+}
+
+impl Hash for Whole {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { client, alive, stalled, callers, calls, number } = self;
+        number.get_or_init(|| fingerprint(&(client, alive, stalled, callers, calls))).hash(state);
+    }
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -59,6 +70,12 @@ enum Doing {
 }
 
 impl Whole {
+    /// Forgets its fingerprint.
+    pub(crate) fn changing(&mut self) -> &mut Self {
+        self.number.take();
+        self
+    }
+
     fn next_call(&mut self) -> u32 {
         self.calls += 1;
         self.calls
@@ -82,6 +99,7 @@ fn settings(setting: &Setting, who: Who) -> LockSettings {
         shared: wants == Mode::Shared,
         slots: if let Mode::Slots(count) = wants { Some(count.into()) } else { None },
         linger: party.lingers.then_some(LINGER),
+        confirm_release: Some(party.confirms),
         ..LockSettings::default()
     }
 }
@@ -155,6 +173,7 @@ impl World {
             Event::Acquired { call, lease, fence, .. } => self.acquired(c, call, lease, fence, lab),
             Event::Busy { call } => {
                 lab.saw(Seen::Busy);
+                self.check_busy(lab);
                 self.ended(c, call);
             }
             Event::Done { call, .. } => self.ended(c, call),

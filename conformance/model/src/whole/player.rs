@@ -33,6 +33,7 @@ impl Whole {
             stalled: false,
             callers: vec![caller; usize::from(callers)],
             calls: 0,
+            number: std::sync::OnceLock::new(),
         }
     }
 
@@ -134,12 +135,17 @@ impl World {
 
     /// A holder gives the lock back.
     pub(crate) fn release(&mut self, who: Who, lab: &mut Lab) {
-        let now = self.now;
+        let (now, confirms) = (self.now, self.setting.parties[who.client].confirms);
         let whole = self.client(who.client);
         let caller = usize::from(who.caller);
         let (Doing::Holds { lease } | Doing::Shares { lease }) = whole.callers[caller].doing else {
             return;
         };
+        if !confirms && whole.client.leave(lease, now) {
+            whole.callers[caller].doing = Doing::Idle;
+            lab.saw(Seen::Unconfirmed);
+            return self.settle(who.client, lab);
+        }
         let seen = whole.client.lease(lease).map(|seen| (seen.token, seen.until));
         let held = seen.filter(|_| whole.client.clone().is_held(lease, now));
         let call = whole.next_call();

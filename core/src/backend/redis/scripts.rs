@@ -15,10 +15,17 @@ pub(crate) struct Script {
     pub(crate) is_numbered: bool,
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Text {
     pub(crate) source: String,
     pub(crate) sha1: String,
+}
+
+/// The model checker hashes each request, and a source has up to 20 KB.
+impl std::hash::Hash for Text {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        self.sha1.hash(state);
+    }
 }
 
 impl Text {

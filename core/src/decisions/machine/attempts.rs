@@ -46,12 +46,14 @@ pub(super) struct Attempt {
     /// Its number among the waiters. A caller that may wait is one of them from the start: the message about the grant may come
     /// before the answer.
     waiter: Option<u64>,
-    /// The request that is under way; `None` once the wait loop looks after it.
+    /// The request that is under way; `None` once the wait loop looks after it, or while it is held back.
     request: Option<u64>,
     /// The listener that it has named.
     listener: u32,
     /// Whether that is the second one with this token. The first may still be on its way, too.
     repeated: bool,
+    /// Of a single attempt: the leases of its lock whose release was unconfirmed when it began.
+    behind: Vec<u32>,
 }
 
 impl Machine {
@@ -75,6 +77,8 @@ impl Machine {
         let waiter = patience
             .queues(hearing.arrives)
             .then(|| self.waits.table.enter(&claim, caller, patience.until(since), self.now));
+        let behind =
+            if patience.waits() { Vec::new() } else { self.unconfirmed.of(&lock.name).to_vec() };
         let attempt = Attempt {
             lock: lock.clone(),
             patience,
@@ -84,6 +88,7 @@ impl Machine {
             request: None,
             listener: hearing.by,
             repeated: false,
+            behind,
         };
         self.attempt(caller, attempt);
     }
@@ -138,9 +143,15 @@ impl Machine {
             }
             Decision::Busy { withdraw } => {
                 if withdraw {
-                    self.withdraw(attempt.claim, true, self.now);
+                    self.withdraw(claim.clone(), true, self.now);
                 }
-                self.ended(caller, Ok(None));
+                let deadline = self.attempt_deadline(&attempt);
+                if attempt.behind.is_empty() || deadline <= self.now {
+                    return self.ended(caller, Ok(None));
+                }
+                let behind = std::mem::take(&mut attempt.behind);
+                self.attempts.insert(caller, attempt);
+                self.hold_back(caller, &claim.name, behind, deadline);
             }
             Decision::Wait(answer) => self.go_on_waiting(caller, attempt, &answer),
             Decision::Again(_) if self.now < self.attempt_deadline(&attempt) => {
@@ -151,6 +162,18 @@ impl Machine {
             Decision::Failed { error, withdraw } => {
                 self.attempt_failed(caller, attempt, error, withdraw);
             }
+        }
+    }
+
+    /// Makes a single attempt again that was held back. Its answer is the last.
+    pub(super) fn try_again(&mut self, caller: Caller) {
+        self.stop_holding_back(caller);
+        let Some(Attempt { lock, patience, since, .. }) = self.attempts.remove(&caller) else {
+            return;
+        };
+        self.begin(caller, &lock, patience, since, Hearing::default());
+        if let Some(attempt) = self.attempts.get_mut(&caller) {
+            attempt.behind.clear();
         }
     }
 
@@ -207,6 +230,7 @@ impl Machine {
     pub(super) fn give_up_attempt(&mut self, caller: Caller) -> bool {
         let Some(attempt) = self.attempts.remove(&caller) else { return false };
         let Attempt { claim, waiter, request, repeated, .. } = attempt;
+        self.stop_holding_back(caller);
         if planted_bug::is_active(PlantedBug::CancelElsewhere)
             && let Some(request) = request
         {

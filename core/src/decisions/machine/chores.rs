@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::attempts::Caller;
 use super::numbered::Numbered;
-use super::{Answered, Ask, Machine, Purpose, earliest, how_released};
-use crate::backend::Claim;
+use super::{Answered, Ask, Machine, Purpose, Servers, earliest, how_released};
 use crate::backend::withdrawal::{Withdrawal, failure};
+use crate::backend::{Claim, Released};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
 use crate::base::remark::Remark;
@@ -39,6 +39,8 @@ pub(super) enum Chore {
     Goodbye(Box<Waiter<Caller>>),
     /// A wish goes on after a pause.
     GoOn(Caller),
+    /// A single attempt has waited long enough for a release of its own client.
+    TryAgain(Caller),
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +88,7 @@ impl Chores {
         self.all.values().filter_map(|chore| match chore {
             Chore::Withdraw { claim, .. } | Chore::Release { claim, .. } => Some(&**claim),
             Chore::Goodbye(waiter) => Some(&*waiter.claim),
-            Chore::GoOn(_) => None,
+            Chore::GoOn(_) | Chore::TryAgain(_) => None,
         })
     }
 
@@ -154,12 +156,18 @@ impl Machine {
                 self.chores.remove(number);
                 return self.go_on(caller);
             }
+            Some(&mut Chore::TryAgain(caller)) => return self.try_again(caller),
             Some(Chore::Goodbye(_)) | None => return,
         };
         self.ask(Purpose::Chore(number), ask, deadline);
     }
 
-    pub(super) fn chore_answered(&mut self, number: u32, answer: Result<Answered>) {
+    pub(super) fn chore_answered(
+        &mut self,
+        number: u32,
+        answer: Result<Answered>,
+        servers: &dyn Servers,
+    ) {
         let now = self.now;
         match self.chores.all.get_mut(&number) {
             Some(Chore::Goodbye(_)) => self.said_goodbye(number, answer.is_ok()),
@@ -174,21 +182,25 @@ impl Machine {
                 }
                 self.remarks.extend(remark);
             }
-            Some(Chore::Release { lease, repetition, .. }) => {
+            Some(Chore::Release { lease, repetition, until, .. }) => {
                 let (lease, answer) = (*lease, how_released(answer));
+                // An earlier request may have freed the lock, and a late one finds that it has lapsed.
+                let is_telling = repetition.is_first() && now < *until;
                 if let Some(pause) = repetition.again(&answer) {
                     return self.chores.again(number, now + pause);
                 }
-                if let Err(error) = answer
-                    && error.kind() != ErrorKind::Closed
-                {
-                    let text = format!("a release in the background failed: {error}");
-                    self.remark(Remark::warning(text));
+                match answer {
+                    Ok(Released::NotHeld) if is_telling => self.warn_of_unconfirmed(lease, servers),
+                    Err(error) if error.kind() != ErrorKind::Closed => {
+                        let text = format!("a release in the background failed: {error}");
+                        self.remark(Remark::warning(text));
+                    }
+                    _ => {}
                 }
                 self.chores.remove(number);
                 self.was_released(lease);
             }
-            Some(Chore::GoOn(_)) | None => {}
+            Some(Chore::GoOn(_) | Chore::TryAgain(_)) | None => {}
         }
     }
 }

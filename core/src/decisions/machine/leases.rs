@@ -91,6 +91,8 @@ pub(crate) struct Facts {
     pub(crate) is_done: bool,
     /// Whether its lock lingers, so that its release needs no request.
     pub(crate) is_part: bool,
+    /// Whether the end of its scope waits for the server's answer.
+    pub(crate) confirms: bool,
 }
 
 /// What a lease says of a job that runs once.
@@ -364,6 +366,7 @@ impl Machine {
             replicas: lease.replicas,
             is_done: matches!(lease.job, Job::Done),
             is_part: lease.part.is_some(),
+            confirms: lease.lock.options.confirm_release,
         })
     }
 
@@ -393,8 +396,10 @@ impl Machine {
             return Err(Error::not_held("the lease was released before"));
         };
         // A lost lease never comes back, so the first look notes it.
-        if let Some(reason) = self.leases.state(found).overdue(now) {
-            self.lose(lease, found.why_over(reason));
+        match self.leases.state(found).overdue(now) {
+            None if found.is_held() => return Ok(()),
+            None => {}
+            Some(reason) => self.lose(lease, found.why_over(reason)),
         }
         let Some(found) = self.leases.all.get(&lease) else {
             return Err(Error::not_held("the lease was released before"));
@@ -457,6 +462,17 @@ impl Machine {
         let held = self.check(lease, now);
         self.now = now;
         held.is_ok() && self.release_part(lease)
+    }
+
+    /// Ends a lease's scope without a wait for the server, if its lock lingers or needs no confirmation: its number is
+    /// nobody's then. False if nothing was done: the host has to [`release`](Self::release) it.
+    pub(crate) fn leave(&mut self, lease: u32, now: Moment) -> bool {
+        let at_once = |lease: &Lease| lease.part.is_some() || !lease.lock.options.confirm_release;
+        let leaves = self.is_held(lease, now) && self.leases.all.get(&lease).is_some_and(at_once);
+        if leaves {
+            self.drop_lease(lease, now);
+        }
+        leaves
     }
 
     /// Ends a part of the client's lease; false if it is none.
@@ -544,9 +560,12 @@ impl Machine {
     }
 
     /// Its holder does not want it any more, and waits for nothing.
-    #[cfg(not(target_family = "wasm"))]
     pub(crate) fn drop_lease(&mut self, lease: u32, now: Moment) {
         self.now = now;
+        let found = self.leases.all.get(&lease);
+        if let Some(found) = found.filter(|found| found.is_held() && found.part.is_none()) {
+            self.unconfirmed.add(&found.claim.name, lease);
+        }
         self.release_unwanted(lease);
     }
 

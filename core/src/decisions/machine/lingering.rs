@@ -80,6 +80,12 @@ impl Lingering {
         self.all.is_empty()
     }
 
+    /// Whether the server may have to be asked for one.
+    #[cfg(not(target_family = "wasm"))]
+    pub(super) fn wants_to_ask(&self) -> bool {
+        !self.to_ask.is_empty()
+    }
+
     /// When something is due.
     pub(super) fn next(&self) -> Moment {
         earliest(&self.due)

@@ -18,6 +18,7 @@ pub(crate) mod numbered;
 #[cfg(feature = "model")]
 mod observed;
 mod tokens;
+mod unconfirmed;
 mod waits;
 mod warnings;
 mod wishes;
@@ -45,6 +46,7 @@ use self::closing::Closing;
 use self::leases::Leases;
 use self::lingering::Lingering;
 use self::numbered::Numbered;
+use self::unconfirmed::Unconfirmed;
 use self::waits::Waits;
 use self::warnings::Warnings;
 use self::wishes::Wish;
@@ -93,6 +95,7 @@ pub(crate) struct Machine {
     attempts: Numbered<Caller, Attempt>,
     waits: Waits,
     leases: Leases,
+    unconfirmed: Unconfirmed,
     lingering: Lingering,
     warnings: Warnings,
     chores: Chores,
@@ -120,6 +123,7 @@ impl Machine {
             attempts: Numbered::default(),
             waits: Waits::default(),
             leases: Leases::default(),
+            unconfirmed: Unconfirmed::default(),
             lingering: Lingering::new(lets_linger),
             warnings: Warnings::default(),
             chores: Chores::default(),
@@ -173,6 +177,15 @@ impl Machine {
         !self.chores.is_empty() || !self.lingering.is_empty()
     }
 
+    /// Whether it has nothing to do or to say until this moment, which is still to come.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn rests_until(&self, moment: Moment) -> bool {
+        let is_silent = self.orders.is_empty() && self.events.is_empty() && self.remarks.is_empty();
+        let is_working =
+            self.is_closing() || self.waits.is_woken() || self.lingering.wants_to_ask();
+        is_silent && !is_working && self.now < moment && moment <= self.wake_at()
+    }
+
     /// Does what is due, until nothing is. `is_awaited`: some order was not answered yet.
     pub(crate) fn tend(&mut self, is_awaited: bool) {
         loop {
@@ -213,7 +226,7 @@ impl Machine {
             Purpose::Renew { wanted } => self.renewed(wanted, answer, servers),
             Purpose::LetLapse { call } => self.left(call, answer),
             Purpose::Release { lease } => self.released(lease, how_released(answer), servers),
-            Purpose::Chore(chore) => self.chore_answered(chore, answer),
+            Purpose::Chore(chore) => self.chore_answered(chore, answer, servers),
         }
     }
 

@@ -45,6 +45,12 @@ impl Waits {
         self.woken.pop_front()
     }
 
+    /// Whether a wait loop is to plan now.
+    #[cfg(not(target_family = "wasm"))]
+    pub(super) fn is_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
     fn wake(&mut self, name: &str) {
         self.woken.extend(self.names.get(name));
     }

@@ -170,6 +170,11 @@ async def unswerving(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> None
         raise
 
 
+def leave_at_once(lease: _native.Lease) -> bool:
+    """Ends a lease's scope without a wait, on the running loop's connection; false if it can't."""
+    return lease.leave_at_once(here(running_loop()).native)
+
+
 _ports: dict[int, ref[Port]] = {}
 """The ports by their loops' `id`. A new loop may have the `id` of an earlier one."""
 

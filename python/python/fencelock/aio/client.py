@@ -149,6 +149,7 @@ class Client(ClientBase):
         shared: bool = False,
         slots: int | None = None,
         linger: Duration | None = None,
+        confirm_release: bool = True,
         on_lost: Callable[[Lease], object] | None = None,
         on_loss: OnLoss = "cancel",
         **refused: Never,
@@ -174,6 +175,9 @@ class Client(ClientBase):
             linger: How many seconds this client may keep the lock for its own tasks while another
                 client waits: 0.001 to 1, such as 0.02. The next task gets the lock in
                 microseconds. By default, each release goes to the server.
+            confirm_release: Whether the end of an `async with` waits for the server's answer.
+                Without that wait, a section takes one round trip instead of two. A loss that only
+                the answer shows is then logged, not raised. `release()` always waits. Default True.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             on_loss: With `"cancel"`, a lost lease cancels the body of its `async with`. With
                 `"event"` the body goes on, and has to check the lease. Default `"cancel"`.
@@ -194,6 +198,7 @@ class Client(ClientBase):
             shared=shared,
             slots=slots,
             linger=linger,
+            confirm_release=confirm_release,
             on_lost=on_lost,
             on_loss=on_loss,
         )

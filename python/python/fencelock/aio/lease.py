@@ -12,7 +12,7 @@ from fencelock import _events, _hints, _options
 from fencelock._scopes import begin_scope, end_scope, here
 from fencelock._shared import LeaseBase
 from fencelock.aio._body import Body
-from fencelock.aio._port import outcome, unswerving, watch
+from fencelock.aio._port import leave_at_once, outcome, unswerving, watch
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
 from fencelock.lease import note_loss
 
@@ -145,13 +145,16 @@ class Lease(LeaseBase):
     ) -> None:
         """Releases the lease, unless the body has. Waits up to 1 s for the server's answer.
 
-        If the task is cancelled meanwhile, it notices after this wait.
+        If the task is cancelled meanwhile, it notices after this wait. A lock with
+        `confirm_release` off does not wait.
 
         Raises:
             LockLostError: The lease was lost, and nothing else ended the body.
         """
         by_loss = self._bodies.pop().end(exc)
         end_scope(self)
+        if not self._lock._confirm_release and leave_at_once(self._native):
+            return
         try:
             if not self._hand_on():
                 await unswerving(self._native.begin_release, RELEASE_LIMIT)

@@ -70,6 +70,7 @@ class Lock(LockBase[Lease]):
         shared: bool,
         slots: int | None,
         linger: Duration | None,
+        confirm_release: bool,
         on_lost: OnLost[Lease] | None,
         on_loss: OnLoss,
     ) -> None:
@@ -89,6 +90,7 @@ class Lock(LockBase[Lease]):
             shared=shared,
             slots=slots,
             linger=linger,
+            confirm_release=confirm_release,
             on_lost=on_lost,
         )
         self._on_loss = on_loss

@@ -348,6 +348,7 @@ impl Machine {
         let claim = lease.claim.clone();
         self.leases.schedule.remove(&claim.token);
         self.outer_released(number, &claim.name);
+        self.confirmed(number, &claim.name);
         self.look_for_straggler(number);
         self.tidy(number);
     }

@@ -137,6 +137,7 @@ final class Driver {
             .renew(!"0".equals(args.get("renew")))
             .label(args.getOrDefault("label", ""))
             .minReplicas(Integer.parseInt(args.getOrDefault("min_replicas", "0")))
+            .confirmRelease(!"0".equals(args.get("confirm_release")))
             .shared(args.containsKey("shared"));
     if (args.containsKey("slots")) {
       lock = lock.slots(Integer.parseInt(args.get("slots")));
@@ -245,6 +246,9 @@ final class Driver {
         return "";
       case "release":
         lease().release();
+        return "at=" + at;
+      case "leave":
+        lease().close();
         return "at=" + at;
       case "drop":
         LEASES.remove(args.get("lease"));

@@ -61,8 +61,19 @@ struct State {
     listener: Option<Listener>,
     /// Notifies the caller that waits until the connection listens.
     subscribing: Option<oneshot::Sender<Result<()>>>,
+    /// The last release that nobody waits for, if only such releases were outstanding before it.
+    unawaited: Option<RequestId>,
     /// Keeps the connection alive until its last answer, once its owner has gone.
     kept: Option<Arc<LoopConnection>>,
+}
+
+impl State {
+    /// Whether no caller waits for an answer here. Then there is nothing to gather a request with.
+    fn is_alone(&self) -> bool {
+        self.open.as_ref().is_some_and(|Open { wire, .. }| {
+            !wire.is_busy() || self.unawaited == Some(wire.last_request())
+        })
+    }
 }
 
 /// An open socket, and the requests on it.
@@ -141,6 +152,7 @@ impl LoopConnection {
             alarm: Moment::NEVER,
             listener: None,
             subscribing: None,
+            unawaited: None,
             kept: None,
         };
         let watched = event_loop.watch(descriptor, |token| {
@@ -207,8 +219,8 @@ impl LoopConnection {
         purpose: Purpose,
         put: impl FnOnce(&mut Wire<Purpose>, Purpose) -> R,
     ) -> Option<R> {
+        let alone = state.is_alone();
         if let Some(open) = &mut state.open {
-            let alone = !open.wire.is_busy();
             let put = put(&mut open.wire, purpose);
             let next = times.deadline.min(open.wire.silent_at());
             self.send(state, alone, next);

@@ -136,15 +136,22 @@ impl LoopConnection {
         done: Done<Released>,
     ) {
         let mut state = self.state();
-        self.put_release(&mut state, call, deadline, done);
+        let alone = state.is_alone();
+        state.unawaited = self.put_release(&mut state, call, deadline, done).filter(|_| alone);
         self.write_if_there_is_room(&mut state);
     }
 
-    fn put_release(&self, state: &mut State, call: Call, deadline: Moment, done: Done<Released>) {
+    fn put_release(
+        &self,
+        state: &mut State,
+        call: Call,
+        deadline: Moment,
+        done: Done<Released>,
+    ) -> Option<RequestId> {
         let times = until(deadline);
         self.request(state, times, Purpose::Release(done), |wire, purpose| {
             wire.call(call, times, purpose)
-        });
+        })
     }
 }
 

@@ -84,10 +84,10 @@ public class Lease internal constructor(
 
     /** Releases the lock, and suspends until the server answers. The errors are those of [releaseBlocking]. */
     @JvmSynthetic
-    public suspend fun release() {
-        val number = beginRelease(false)
-        if (number != null) client.events.outcome(number).await().failure?.let { throw it }
-    }
+    public suspend fun release(): Unit = await(beginRelease(false))
+
+    /** Ends the lease's scope in a coroutine. */
+    internal suspend fun leave(): Unit = await(beginRelease(false, leaves = true))
 
     /**
      * Releases the lock. The first waiter gets it at once.
@@ -97,10 +97,7 @@ public class Lease internal constructor(
      * @throws UnavailableException if the server did not confirm the release, which is repeated in the background
      */
     @JvmName("release")
-    public fun releaseBlocking() {
-        val number = beginRelease(mayBlock())
-        if (number != null) client.events.outcome(number).join().failure?.let { throw it }
-    }
+    public fun releaseBlocking(): Unit = join(beginRelease(mayBlock()))
 
     /** Releases the lock as [releaseBlocking], without blocking. */
     public fun releaseAsync(): CompletableFuture<Void> {
@@ -112,12 +109,12 @@ public class Lease internal constructor(
     /**
      * Releases the lock, unless it was released before. If the lease was lost, a `try` with the lease ends with a
      * [LockLostException], even if the work was done. A release that the server did not confirm is only logged, as it
-     * is no reason to do the work again.
+     * is no reason to do the work again. With [Lock.confirmRelease] off, the call does not wait for the server.
      */
     override fun close() {
         if (holding.handle == 0L) return
         try {
-            releaseBlocking()
+            join(beginRelease(mayBlock(), leaves = true))
         } catch (unconfirmed: UnavailableException) {
             log.log(System.Logger.Level.WARNING, "a release was not confirmed: ${unconfirmed.message}")
         }
@@ -182,12 +179,26 @@ public class Lease internal constructor(
         ensure(call(handle, error), error)
     }
 
-    /** Begins a release. Returns the number of the call that an event will answer; null if the release is done. */
-    private fun beginRelease(mayBlock: Boolean): Long? {
+    private suspend fun await(release: Long?) {
+        if (release != null) client.events.outcome(release).await().failure?.let { throw it }
+    }
+
+    private fun join(release: Long?) {
+        if (release != null) client.events.outcome(release).join().failure?.let { throw it }
+    }
+
+    /**
+     * Begins a release, which `leaves` a scope or not. Returns the number of the call that an event will answer; null if
+     * nothing is left to wait for.
+     */
+    private fun beginRelease(mayBlock: Boolean, leaves: Boolean = false): Long? {
         val (handle, number) = holding.take() to client.events.number()
         if (handle == 0L) throw releasedBefore(name).toException()
         val (done, error) = IntArray(1) to LongArray(1)
-        val status = Native.fencelock_release_or_begin(handle, if (mayBlock) 1 else 0, number, done, error)
+        val blocks = if (mayBlock) 1 else 0
+        val status =
+            if (leaves) Native.fencelock_leave_or_begin(handle, blocks, number, done, error)
+            else Native.fencelock_release_or_begin(handle, blocks, number, done, error)
         client.events.forget(holding.watch)
         if (status != 0) holding.lost = lostReasonOf(handle)
         Native.fencelock_lease_free(handle)

@@ -92,6 +92,13 @@ public class Lock private constructor(
     @JvmSynthetic
     public fun linger(limit: KotlinDuration): Lock = linger(limit.toJavaDuration())
 
+    /**
+     * Whether [withLock] and [Lease.close] wait for the server's answer. Without that wait, a section takes one round
+     * trip instead of two. A loss that only the answer shows is then logged, not thrown. `release` always waits.
+     * Default true.
+     */
+    public fun confirmRelease(confirm: Boolean): Lock = with { copy(confirmRelease = confirm) }
+
     /** A text about the holder that [Client.inspect] shows, such as a host's name: 128 bytes at most. */
     public fun label(label: String): Lock = with { copy(label = label) }
 
@@ -171,7 +178,7 @@ public class Lock private constructor(
         } finally {
             val isLast = failure == null || failure is CancellationException && currentCoroutineContext().isActive
             try {
-                withContext(NonCancellable) { lease.release() }
+                withContext(NonCancellable) { lease.leave() }
             } catch (lost: LockLostException) {
                 if (isLast) throw lost
             } catch (_: FencelockException) {

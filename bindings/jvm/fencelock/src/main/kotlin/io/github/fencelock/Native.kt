@@ -36,6 +36,10 @@ internal object Native {
         lease: Long, mayBlock: Int, call: Long, done: IntArray, error: LongArray,
     ): Int
 
+    external fun fencelock_leave_or_begin(
+        lease: Long, mayBlock: Int, call: Long, done: IntArray, error: LongArray,
+    ): Int
+
     external fun fencelock_lease_replicas(lease: Long, replicas: IntArray, error: LongArray?): Int
 
     external fun fencelock_lease_slot(lease: Long, slot: IntArray, error: LongArray?): Int

@@ -1492,6 +1492,11 @@ data class LockOptions (
      * A text that is shown to clients that inspect the lock.
      */
     val `label`: kotlin.String = ""
+    ,
+    /**
+     * Whether the end of a scope waits for the server's answer to its release.
+     */
+    val `confirmRelease`: kotlin.Boolean = true
 
 ){
 
@@ -1516,6 +1521,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterOptionalInt.read(buf),
             FfiConverterOptionalLong.read(buf),
             FfiConverterString.read(buf),
+            FfiConverterBoolean.read(buf),
         )
     }
 
@@ -1527,7 +1533,8 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterBoolean.allocationSize(value.`shared`) +
             FfiConverterOptionalInt.allocationSize(value.`slots`) +
             FfiConverterOptionalLong.allocationSize(value.`linger`) +
-            FfiConverterString.allocationSize(value.`label`)
+            FfiConverterString.allocationSize(value.`label`) +
+            FfiConverterBoolean.allocationSize(value.`confirmRelease`)
     )
 
     override fun write(value: LockOptions, buf: ByteBuffer) {
@@ -1539,6 +1546,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterOptionalInt.write(value.`slots`, buf)
             FfiConverterOptionalLong.write(value.`linger`, buf)
             FfiConverterString.write(value.`label`, buf)
+            FfiConverterBoolean.write(value.`confirmRelease`, buf)
     }
 }
 
