@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import sys
+import time
 from collections.abc import Awaitable
 
 import fencelock.aio
@@ -27,8 +28,17 @@ async def main() -> None:
     def take(name: str, ttl: float) -> Awaitable[fencelock.aio.Lease]:
         return client.lock(name, ttl=ttl).acquire()
 
+    async def scopes(name: str, count: int) -> list[int]:
+        lock, samples = client.lock(name, confirm_release=False), []
+        for _ in range(count):
+            start = time.monotonic_ns()
+            async with lock:
+                pass
+            samples.append(time.monotonic_ns() - start)
+        return samples
+
     keep = Keep(take, fencelock.aio.Lease.is_held)
-    await serve("fencelock-aio", acquire, fencelock.aio.Lease.release, keep=keep)
+    await serve("fencelock-aio", acquire, fencelock.aio.Lease.release, keep=keep, scopes=scopes)
 
 
 asyncio.run(main())

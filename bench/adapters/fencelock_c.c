@@ -8,6 +8,7 @@
 
 static fencelock_client *client;
 static fencelock_lease *lease;
+static fencelock_options *unconfirmed;
 
 static void must(int32_t status, fencelock_error *error) {
   if (status != FENCELOCK_OK)
@@ -33,6 +34,13 @@ static void acquire(const char *lock) { lease = take(lock, NULL); }
 static void release(const char *lock) {
   (void)lock;
   give_back(lease);
+}
+
+static void scope(const char *lock) {
+  fencelock_error *error = NULL;
+  fencelock_lease *taken = take(lock, unconfirmed);
+  must(fencelock_leave(taken, &error), error);
+  fencelock_lease_free(taken);
 }
 
 struct waiter {
@@ -103,10 +111,12 @@ static int drop(void) {
 
 int main(int argc, char **argv) {
   static const struct contender contender = {.name = "fencelock-c",
-                                             .operations = "pair,handoff,loop,cycle,crowd,keep",
+                                             .operations =
+                                                 "pair,scope,handoff,loop,cycle,crowd,keep",
                                              .hold = acquire,
                                              .wait = acquire,
                                              .release = release,
+                                             .scope = scope,
                                              .crowd = crowd,
                                              .keep = keep,
                                              .drop = drop};
@@ -114,7 +124,10 @@ int main(int argc, char **argv) {
   if (argc != 2)
     die("usage: fencelock_c redis://HOST:PORT");
   must(fencelock_connect(argv[1], NULL, &client, &error), error);
+  must(fencelock_options_new(&unconfirmed, &error), error);
+  must(fencelock_options_set_confirm_release(unconfirmed, 0, &error), error);
   serve(&contender);
+  fencelock_options_free(unconfirmed);
   fencelock_client_close(client, NULL);
   fencelock_client_free(client);
   return 0;

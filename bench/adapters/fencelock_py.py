@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import sys
+import time
 
 import fencelock
 from py_serve import Keep, serve
@@ -25,8 +26,17 @@ def main() -> None:
     def take(name: str, ttl: float) -> fencelock.Lease:
         return client.lock(name, ttl=ttl).acquire()
 
+    def scopes(name: str, count: int) -> list[int]:
+        lock, samples = client.lock(name, confirm_release=False), []
+        for _ in range(count):
+            start = time.monotonic_ns()
+            with lock:
+                pass
+            samples.append(time.monotonic_ns() - start)
+        return samples
+
     keep = Keep(take, fencelock.Lease.is_held)
-    serve("fencelock-python", acquire, fencelock.Lease.release, keep=keep)
+    serve("fencelock-python", acquire, fencelock.Lease.release, keep=keep, scopes=scopes)
 
 
 main()

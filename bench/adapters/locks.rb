@@ -6,6 +6,16 @@ require "securerandom"
 
 def now = Process.clock_gettime(Process::CLOCK_MONOTONIC, :nanosecond)
 
+# The answer that says how long each of so many calls of the block took.
+def samples(count)
+  times = Array.new(count) do
+    start = now
+    yield
+    now - start
+  end
+  "ok #{times.join(" ")}"
+end
+
 # redis-rb with the usual two commands: SET NX PX, and a script that compares and deletes. Asked each 10 ms.
 class Bare
   RELEASE = 'return redis.call("get", KEYS[1]) == ARGV[1] and redis.call("del", KEYS[1])'
@@ -33,9 +43,16 @@ class Ours
   end
 
   def acquire(name) = @known[name].acquire.method(:release)
+
+  # A scope that doesn't wait for its release.
+  def scope(name)
+    lock = @client.lock(name, confirm_release: false)
+    -> { lock.synchronize { nil } }
+  end
 end
 
 locks = {"fencelock" => Ours, "redis" => Bare}.fetch(ARGV[0]).new(ARGV[1])
+ops = "pair,handoff,flight,cycle#{",scope" if locks.respond_to?(:scope)}"
 held = {}
 pass = ->(name) { locks.acquire(name).call }
 $stdout.sync = true
@@ -44,14 +61,9 @@ $stdin.each_line do |line|
   numbers.map!(&:to_i)
   puts(
     case request
-    when "hello" then "ok name=#{ARGV[0]} ops=pair,handoff,flight,cycle poll_ms=#{ARGV[0] == "redis" ? 10 : 0}"
-    when "pair"
-      samples = Array.new(numbers[0]) do
-        start = now
-        pass[name]
-        now - start
-      end
-      "ok #{samples.join(" ")}"
+    when "hello" then "ok name=#{ARGV[0]} ops=#{ops} poll_ms=#{ARGV[0] == "redis" ? 10 : 0}"
+    when "pair" then samples(numbers[0]) { pass[name] }
+    when "scope" then locks.scope(name).then { |scope| samples(numbers[0]) { scope.call } }
     when "cycle"
       start = now
       numbers[0].times { pass[name] }

@@ -43,13 +43,16 @@ def serve(
     poll_ms: int = 0,
     keep: Keep[Held] | None = None,
     threads: bool = True,
+    scopes: Callable[[str, int], list[int]] | None = None,
 ) -> None:
     """Answer the runner until it closes our standard input. ``acquire`` waits without limit.
 
     ``threads``: whether many threads may call ``acquire`` for one lock.
+    ``scopes``: how long each of so many scopes takes that don't wait for their release.
     """
     held: dict[str, Held] = {}
     ops = "pair,handoff,loop,cycle" + ",crowd" * threads + ",keep" * (keep is not None)
+    ops += ",scope" * (scopes is not None)
 
     def section(lock: str, hold_s: float) -> Section:
         requested = now_ns()
@@ -73,6 +76,8 @@ def serve(
                     release(acquire(lock))
                     samples.append(now_ns() - start)
                 say("ok", *samples)
+            case ["scope", lock, count] if scopes:
+                say("ok", *scopes(lock, int(count)))
             case ["loop", lock, until, hold_us]:
                 sections = []
                 while now_ns() < int(until):

@@ -29,10 +29,12 @@ async def serve(
     release: Callable[[Held], Awaitable[None]],
     poll_ms: int = 0,
     keep: Keep[Held] | None = None,
+    scopes: Callable[[str, int], Awaitable[list[int]]] | None = None,
 ) -> None:
     """Answer the runner until it closes our standard input. ``acquire`` waits without limit."""
     held: dict[str, Held] = {}
     ops = "pair,handoff,loop,flight,cycle,crowd" + ",keep" * (keep is not None)
+    ops += ",scope" * (scopes is not None)
 
     async def sections(lock: str, count: int) -> None:
         for _ in range(count):
@@ -68,6 +70,8 @@ async def serve(
                     await release(await acquire(lock))
                     samples.append(now_ns() - start)
                 say("ok", *samples)
+            case ["scope", lock, count] if scopes:
+                say("ok", *await scopes(lock, int(count)))
             case ["loop", lock, until, hold_us]:
                 done = []
                 while now_ns() < int(until):

@@ -39,12 +39,19 @@ static void *room(size_t count, size_t size) {
   return found;
 }
 
-static void pairs(const struct contender *c, const char *lock, int n) {
+static void pair(const struct contender *c, const char *lock) {
+  c->hold(lock);
+  c->release(lock);
+}
+
+static void scope(const struct contender *c, const char *lock) { c->scope(lock); }
+
+static void time_each(void (*each)(const struct contender *, const char *),
+                      const struct contender *c, const char *lock, int n) {
   long long *samples = room((size_t)n, sizeof *samples);
   for (int i = 0; i < n; i++) {
     long long start = now_ns();
-    c->hold(lock);
-    c->release(lock);
+    each(c, lock);
     samples[i] = now_ns() - start;
   }
   printf("ok");
@@ -101,10 +108,8 @@ static void timed(const struct contender *c, const char *op, const char *lock, i
   if (strcmp(op, "flight") == 0) {
     c->flight(lock, n, times);
   } else {
-    for (int i = 0; i < n; i++) {
-      c->hold(lock);
-      c->release(lock);
-    }
+    for (int i = 0; i < n; i++)
+      pair(c, lock);
   }
   printf("ok %lld\n", now_ns() - start);
 }
@@ -117,7 +122,9 @@ void serve(const struct contender *c) {
     if (fields == 1 && strcmp(op, "hello") == 0) {
       printf("ok name=%s ops=%s poll_ms=0\n", c->name, c->operations);
     } else if (fields == 3 && strcmp(op, "pair") == 0 && n > 0) {
-      pairs(c, lock, (int)n);
+      time_each(pair, c, lock, (int)n);
+    } else if (fields == 3 && strcmp(op, "scope") == 0 && c->scope != NULL) {
+      time_each(scope, c, lock, (int)n);
     } else if (fields == 3 && strcmp(op, "cycle") == 0) {
       timed(c, op, lock, (int)n, 0);
     } else if (fields == 4 && strcmp(op, "flight") == 0 && c->flight != NULL) {

@@ -12,6 +12,8 @@ struct contender {
   const char *name, *operations;
   void (*hold)(const char *), (*wait)(const char *), (*release)(const char *);
   // NULL where `operations` does not name it.
+  // One scope that does not wait for its release.
+  void (*scope)(const char *lock);
   // So many locks at once, each acquired and released so often.
   void (*flight)(const char *lock, int tasks, int sections);
   // So many waiters for one lock, each for one section; calls say_waiting when all are on the way.

@@ -10,6 +10,15 @@ func newFencelock(client *fencelock.Client) contender {
 	ctx := context.Background()
 	return contender{
 		name: "fencelock-go",
+		scope: func(name string) lock {
+			return func() (release, error) {
+				lease, err := client.Lock(ctx, name, fencelock.ConfirmRelease(false))
+				if err != nil {
+					return nil, err
+				}
+				return lease.Close, nil
+			}
+		},
 		describe: func(name string) lock {
 			return func() (release, error) {
 				lease, err := client.Lock(ctx, name)

@@ -21,6 +21,8 @@ type contender struct {
 	pollMs int
 	// describe makes a lock of this name, for one goroutine at a time.
 	describe func(name string) lock
+	// scope makes one whose release waits for no answer; nil if there is none.
+	scope func(name string) lock
 }
 
 type server struct {
@@ -57,7 +59,10 @@ func (s *server) described(name string) lock {
 
 func (s *server) answer(words []string) (string, error) {
 	if len(words) == 1 && words[0] == "hello" {
-		const ops = "pair,handoff,loop,flight,cycle,crowd"
+		ops := "pair,handoff,loop,flight,cycle,crowd"
+		if s.who.scope != nil {
+			ops += ",scope"
+		}
 		return fmt.Sprintf("ok name=%s ops=%s poll_ms=%d", s.who.name, ops, s.who.pollMs), nil
 	}
 	if len(words) > 1 {
@@ -69,6 +74,8 @@ func (s *server) answer(words []string) (string, error) {
 		switch request := words[0]; {
 		case request == "pair" && len(numbers) == 1:
 			return pairs(s.described(name), numbers[0])
+		case request == "scope" && len(numbers) == 1 && s.who.scope != nil:
+			return pairs(s.who.scope(name), numbers[0])
 		case request == "cycle" && len(numbers) == 1:
 			return cycles(s.described(name), numbers[0])
 		case request == "loop" && len(numbers) == 2:

@@ -5,6 +5,7 @@ import { described, serve, url } from "./serve.mjs";
 
 const client = await connect(url);
 const lock = described((name) => client.lock(name, { ttl: 10_000 }));
+const unconfirmed = described((name) => client.lock(name, { confirmRelease: false }));
 await serve(
     "fencelock-node",
     (name) => lock(name).acquire(),
@@ -14,6 +15,8 @@ await serve(
             take: (name, ttl) => client.lock(name, { ttl }).acquire(),
             isHeld: (lease) => lease.isHeld(),
         },
+        // Node 20 has no `await using`, which makes these calls.
+        scope: async (name) => (await unconfirmed(name).acquire())[Symbol.asyncDispose](),
         end: () => client.close(),
     },
 );

@@ -20,10 +20,11 @@ const AT_ONCE = 1000;
 
 /**
  * Answers the runner until it closes our standard input. `acquire` waits without limit. `keep`: how a lease of its own
- * TTL in ms is taken that is renewed (`take`), and whether it is held yet (`isHeld`).
+ * TTL in ms is taken that is renewed (`take`), and whether it is held yet (`isHeld`). `scope`: one scope that doesn't
+ * wait for its release.
  */
-export async function serve(name, acquire, release, { pollMs = 0, keep, end = () => {} } = {}) {
-    const ops = `pair,handoff,loop,flight,cycle,crowd${keep ? ",keep" : ""}`;
+export async function serve(name, acquire, release, { pollMs = 0, keep, scope, end = () => {} } = {}) {
+    const ops = `pair,handoff,loop,flight,cycle,crowd${keep ? ",keep" : ""}${scope ? ",scope" : ""}`;
     const held = new Map();
     const say = (answer) => process.stdout.write(`${answer}\n`);
 
@@ -52,6 +53,15 @@ export async function serve(name, acquire, release, { pollMs = 0, keep, end = ()
             for (let i = 0; i < Number(count); i++) {
                 const start = now();
                 await release(await acquire(lock));
+                samples.push(now() - start);
+            }
+            say(`ok ${samples.join(" ")}`);
+        },
+        async scope(lock, count) {
+            const samples = [];
+            for (let i = 0; i < Number(count); i++) {
+                const start = now();
+                await scope(lock);
                 samples.push(now() - start);
             }
             say(`ok ${samples.join(" ")}`);

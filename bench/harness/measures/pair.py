@@ -10,6 +10,13 @@ from harness.figures import Panel, head, ratio_cell, row, summary, time_cells
 from harness.measure import Measure
 
 
+def samples(entrant: Entrant, request: str, count: int) -> list[int]:
+    """How many ns each of so many pairs or scopes takes."""
+    # The warm-up: caches were filled by somebody else since this one's last turn.
+    entrant.one.ask(f"{request} {entrant.lock} {max(10, count // 5)}")
+    return [int(n) for n in entrant.one.ask(f"{request} {entrant.lock} {count}")]
+
+
 class Pair(Measure[list[int]]):
     key = "m1"
     name = "an uncontended pair (acquire and release)"
@@ -23,9 +30,7 @@ class Pair(Measure[list[int]]):
         self._pairs = pairs
 
     def turn(self, entrant: Entrant) -> list[int]:
-        # The warm-up: caches were filled by somebody else since this one's last turn.
-        entrant.one.ask(f"pair {entrant.lock} {max(10, self._pairs // 5)}")
-        return [int(n) for n in entrant.one.ask(f"pair {entrant.lock} {self._pairs}")]
+        return samples(entrant, "pair", self._pairs)
 
     def figures(self) -> dict[str, dict[str, Any]]:
         floor = self.turns.get(FLOOR)

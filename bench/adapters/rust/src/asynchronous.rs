@@ -54,7 +54,7 @@ impl Async {
 
 impl Contender for Async {
     fn ops(&self) -> &'static str {
-        "pair,handoff,loop,flight,cycle,crowd,keep"
+        "pair,scope,handoff,loop,flight,cycle,crowd,keep"
     }
 
     fn flight(&mut self, lock: &str, tasks: usize, sections: usize) -> Result<i64> {
@@ -142,6 +142,19 @@ impl Contender for Async {
             for _ in 0..count {
                 let start = now();
                 lock.acquire().await?.release().await?;
+                samples.push(now() - start);
+            }
+            Ok(samples)
+        })
+    }
+
+    fn scopes(&mut self, lock: &str, count: usize) -> Result<Vec<i64>> {
+        let lock = self.lock(lock).confirm_release(false);
+        self.on_worker(async move {
+            let mut samples = Vec::with_capacity(count);
+            for _ in 0..count {
+                let start = now();
+                lock.with(async |_| fencelock::Result::Ok(())).await?;
                 samples.push(now() - start);
             }
             Ok(samples)

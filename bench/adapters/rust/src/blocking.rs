@@ -40,7 +40,7 @@ impl Blocking {
 
 impl Contender for Blocking {
     fn ops(&self) -> &'static str {
-        "pair,handoff,loop,cycle,crowd,keep"
+        "pair,scope,handoff,loop,cycle,crowd,keep"
     }
 
     fn pairs(&mut self, lock: &str, count: usize) -> Result<Vec<i64>> {
@@ -52,6 +52,16 @@ impl Contender for Blocking {
             samples.push(now() - start);
         }
         Ok(samples)
+    }
+
+    fn scopes(&mut self, lock: &str, count: usize) -> Result<Vec<i64>> {
+        let lock = self.lock(lock).confirm_release(false);
+        let scope = |_| {
+            let start = now();
+            lock.acquire()?.leave()?;
+            Ok(now() - start)
+        };
+        (0..count).map(scope).collect()
     }
 
     fn cycle(&mut self, lock: &str, count: usize) -> Result<i64> {

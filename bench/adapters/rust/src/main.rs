@@ -19,7 +19,9 @@ trait Contender {
     fn ops(&self) -> &'static str;
     /// Acquires and releases so often; how long each pair took.
     fn pairs(&mut self, lock: &str, count: usize) -> Result<Vec<i64>>;
-    /// The same, and how long it took in all.
+    /// The same with scopes that don't wait for their release.
+    fn scopes(&mut self, lock: &str, count: usize) -> Result<Vec<i64>>;
+    /// Acquires and releases so often; how long it took in all.
     fn cycle(&mut self, lock: &str, count: usize) -> Result<i64>;
     /// One section after the other, until this moment.
     fn sections(&mut self, lock: &str, until: i64, hold: Duration) -> Result<Vec<Section>>;
@@ -74,9 +76,10 @@ fn serve(mode: &str, contender: &mut dyn Contender) -> Result<()> {
             ["hello"] => {
                 writeln!(out, "ok name=fencelock-rust-{mode} ops={} poll_ms=0", contender.ops())?;
             }
-            ["pair", lock, count] => {
+            [request @ ("pair" | "scope"), lock, count] => {
+                let each = if request == "pair" { Contender::pairs } else { Contender::scopes };
                 write!(out, "ok")?;
-                for nanos in contender.pairs(lock, count.parse()?)? {
+                for nanos in each(contender, lock, count.parse()?)? {
                     write!(out, " {nanos}")?;
                 }
                 writeln!(out)?;

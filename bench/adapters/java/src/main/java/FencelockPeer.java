@@ -29,13 +29,14 @@ final class FencelockPeer implements Peer {
 
     @Override
     public String features() {
-        return "name=fencelock-jvm ops=warm,pair,handoff,loop,flight,cycle,crowd";
+        return "name=fencelock-jvm ops=warm,pair,scope,handoff,loop,flight,cycle,crowd";
     }
 
     @Override
     public void warm(String name) throws Exception {
         String own = name + ":" + ProcessHandle.current().pid();
         pairs(own, WARM_PAIRS);
+        scopes(own, WARM_PAIRS);
         CompletableFuture<?> rival = CompletableFuture.runAsync(() -> {
             try {
                 pairs(own, WARM_WAITS);
@@ -54,6 +55,18 @@ final class FencelockPeer implements Peer {
         for (int i = 0; i < count; i++) {
             long start = System.nanoTime();
             lock.acquire().release();
+            samples[i] = System.nanoTime() - start;
+        }
+        return samples;
+    }
+
+    @Override
+    public long[] scopes(String name, int count) throws InterruptedException {
+        Lock lock = client.lock(name).confirmRelease(false);
+        long[] samples = new long[count];
+        for (int i = 0; i < count; i++) {
+            long start = System.nanoTime();
+            lock.acquire().close();
             samples[i] = System.nanoTime() - start;
         }
         return samples;

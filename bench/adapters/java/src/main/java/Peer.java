@@ -12,6 +12,11 @@ interface Peer extends AutoCloseable {
     /** How long each of so many pairs took. */
     long[] pairs(String name, int count) throws Exception;
 
+    /** How long each of so many scopes took that don't wait for their release. */
+    default long[] scopes(String name, int count) throws Exception {
+        throw new UnsupportedOperationException("scope");
+    }
+
     /** How long so many pairs took in all. */
     long cycles(String name, long count) throws Exception;
 

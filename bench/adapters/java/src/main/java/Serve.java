@@ -45,6 +45,8 @@ public final class Serve {
                 return "ok";
             case "pair":
                 return listed(peer.pairs(words[1], (int) numbers[0]));
+            case "scope":
+                return listed(peer.scopes(words[1], (int) numbers[0]));
             case "cycle":
                 return "ok " + peer.cycles(words[1], numbers[0]);
             case "loop":
