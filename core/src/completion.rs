@@ -210,6 +210,18 @@ impl Lock {
         timeout: Option<Duration>,
         done: impl FnOnce(Result<Lease>) + Send + 'static,
     ) -> Result<Started<Lease>> {
+        self.acquire_or_begin_lazily(event_loop, timeout, || done)
+    }
+
+    /// As [`acquire_or_begin`](Self::acquire_or_begin), but the callback is made only if an operation
+    /// begins. Most calls need none.
+    #[doc(hidden)]
+    pub fn acquire_or_begin_lazily<D: FnOnce(Result<Lease>) + Send + 'static>(
+        &self,
+        event_loop: &EventLoop,
+        timeout: Option<Duration>,
+        done: impl FnOnce() -> D,
+    ) -> Result<Started<Lease>> {
         let description = &self.0.description;
         let at = |error: Error| error.at(&description.lock.name);
         let (since, patience) = (Moment::now(), lock::patience(timeout));
@@ -219,12 +231,12 @@ impl Lock {
                 Ok(Ok(None)) => return Err(at(busy())),
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && patience.waits() => {}
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {
-                    return begin(attempt_behind_withdrawal(self.clone()), done)
+                    return begin(attempt_behind_withdrawal(self.clone()), done())
                         .map(Started::Begun);
                 }
                 Ok(Err(error)) => return Err(at(error)),
                 Err(call) => {
-                    let name = description.lock.name.clone();
+                    let (name, done) = (description.lock.name.clone(), done());
                     call.on_end(move |outcome| {
                         let lease = outcome.and_then(|lease| lease.ok_or_else(busy));
                         done(lease.map(Lease).map_err(|error| error.at(&name)));
@@ -237,7 +249,7 @@ impl Lock {
         let left = |time: Duration| {
             time.saturating_sub(Moment::now().since(since)).max(time.min(Duration::from_millis(1)))
         };
-        self.begin_acquire(event_loop, timeout.map(left), done).map(Started::Begun)
+        self.begin_acquire(event_loop, timeout.map(left), done()).map(Started::Begun)
     }
 
     /// The lock, if it lingers in this client and nobody uses it at the moment: for callers to whom even a turn of

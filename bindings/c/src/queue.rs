@@ -46,8 +46,8 @@ pub(crate) struct Queue {
     sender: Sender<Happening>,
     ready: Mutex<VecDeque<Happening>>,
     begun: Arc<Mutex<HashMap<u64, Arc<Begun>>>>,
-    /// The number of releases that have yet to report their outcome.
-    releasing: Arc<AtomicUsize>,
+    /// The number of calls beside these that may still report an outcome.
+    unreported: Arc<AtomicUsize>,
     last: AtomicU64,
 }
 
@@ -84,7 +84,7 @@ impl Queue {
             threads: Threads::default(),
             ready: Mutex::default(),
             begun: Arc::default(),
-            releasing: Arc::default(),
+            unreported: Arc::default(),
             last: AtomicU64::new(0),
         })
     }
@@ -100,7 +100,7 @@ impl Queue {
 
     /// Whether something was begun that is not decided yet.
     pub(crate) fn is_busy(&self) -> bool {
-        self.releasing.load(Ordering::Acquire) > 0 || !open(&self.begun).is_empty()
+        self.unreported.load(Ordering::Acquire) > 0 || !open(&self.begun).is_empty()
     }
 
     pub(crate) fn give_up(&self) {
@@ -188,23 +188,31 @@ impl Queue {
         userdata: usize,
     ) -> Result<Started<Lease, Arc<Cancel>>, Failure> {
         let (client, lock) = (&wish.client, &wish.lock);
-        let (begun, done) = self.begin(client, lock, userdata);
+        // Until an operation is registered, this keeps the reader of events from ending at a close.
+        let _calling = Counted::among(&self.unreported);
+        let mut begun = None;
+        let mut done = || {
+            let (registered, done) = self.begin(client, lock, userdata);
+            begun = Some(registered);
+            done
+        };
         let event_loop = self.completions.event_loop();
         let started = match self.threads.enter().filter(|_| may_block) {
-            Some(_turn) => lock.acquire_or_begin(event_loop, timeout, done),
-            None => lock.begin_acquire(event_loop, timeout, done).map(completion::Started::Begun),
+            Some(_turn) => lock.acquire_or_begin_lazily(event_loop, timeout, done),
+            None => lock.begin_acquire(event_loop, timeout, done()).map(completion::Started::Begun),
         };
         let operation = match started {
             Ok(completion::Started::Begun(operation)) => operation,
             Ok(completion::Started::Done(lease)) => {
-                open(&self.begun).remove(&begun.number);
                 return Ok(Started::Done(Lease::new(lease, client)));
             }
             Err(error) => {
-                open(&self.begun).remove(&begun.number);
+                begun.inspect(|begun| begun.drop_operation());
                 return Err(error.into());
             }
         };
+        let begun =
+            begun.ok_or_else(|| Failure::internal("an acquire has begun without a callback"))?;
         begun.keep(operation);
         let cancel = Arc::new(Cancel::new());
         cancel.covers(&begun);
@@ -239,7 +247,7 @@ impl Queue {
 
     /// What a release that begins now tells its outcome to.
     fn released(&self, userdata: usize) -> impl FnOnce(Result<(), Error>) + Send + 'static {
-        let (sender, telling) = (self.sender.clone(), Counted::among(&self.releasing));
+        let (sender, telling) = (self.sender.clone(), Counted::among(&self.unreported));
         move |outcome| {
             let what = What::Released(outcome.map_err(Failure::from));
             sender.send(Happening { userdata, what });

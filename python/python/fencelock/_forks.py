@@ -14,7 +14,8 @@ from fencelock import _native
 
 ForgetT = TypeVar("ForgetT", bound=Callable[[], object])
 
-_generation = _native.fork_generation()
+generation = _native.fork_generation()
+"""The engine's number of this process, as `notice` saw it last."""
 _forgetting: list[Callable[[], object]] = []
 
 
@@ -26,13 +27,13 @@ def after_fork(forget: ForgetT) -> ForgetT:
 
 def notice() -> int:
     """Forgets the parent's state after a fork. Returns the engine's number of this process."""
-    global _generation
-    generation = _native.fork_generation()
-    if generation != _generation:
-        _generation = generation
+    global generation
+    now = _native.fork_generation()
+    if now != generation:
+        generation = now
         for forget in _forgetting:
             forget()
-    return generation
+    return now
 
 
 os.register_at_fork(after_in_child=notice)

@@ -65,8 +65,9 @@ LOCK_ACQUIRE: Final = {
     "blocking_timeout": "give timeout for how long to wait",
     "sleep": _SLEEP,
     "token": "leave it out: each lease makes its own",
+    "confirm_release": "write client.lock(name, confirm_release=False)",
 }
-"""Arguments of redis-py's `Lock.acquire` that ours lacks."""
+"""Arguments of redis-py's `Lock.acquire` that ours lacks, and one that belongs to the lock."""
 
 DISTRIBUTED_LOCK: Final = {
     "timeout": "in redis-py the TTL: give ttl for how long a crashed holder blocks others, and "
@@ -77,6 +78,7 @@ DISTRIBUTED_LOCK: Final = {
     "shared": "use fencelock.connect(url).lock(name, shared=True)",
     "slots": "use fencelock.connect(url).lock(name, slots=count)",
     "linger": "use fencelock.connect(url).lock(name, linger=seconds)",
+    "confirm_release": "use fencelock.connect(url).lock(name, confirm_release=False)",
 }
 """Arguments of redis-py's `Lock` and of our `Lock` that `DistributedLock` lacks."""
 

@@ -28,42 +28,38 @@ FORGET_AT: Final = 64
 """How many leases of a thread are remembered before the first clean-up."""
 
 
-class Taken(threading.local):
-    """The leases that the calling thread acquired, by their locks."""
+class Leases:
+    """The leases that one thread acquired, by their locks."""
+
+    __slots__ = ("_known", "_most")
 
     def __init__(self) -> None:
-        self.leases: dict[Key, ref[Lease]] = {}
-        self.most = FORGET_AT
+        self._known: dict[Key, ref[Lease]] = {}
+        self._most = FORGET_AT
 
     def add(self, key: Key, lease: Lease) -> None:
         """Remembers a lease."""
-        leases = self.leases
-        leases[key] = ref(lease)
-        if len(leases) > self.most:
-            held = {key: known for key, known in leases.items() if _is_held(known)}
-            self.leases, self.most = held, max(FORGET_AT, 2 * len(held))
+        known = self._known
+        known[key] = ref(lease)
+        if len(known) > self._most:
+            self._known = {key: lease for key, lease in known.copy().items() if self.holds(key)}
+            self._most = max(FORGET_AT, 2 * len(self._known))
+
+    def holds(self, key: Key) -> bool:
+        """Whether the thread holds this lock."""
+        known = self._known.get(key)
+        lease = None if known is None else known()
+        return lease is not None and lease._native.is_held()
 
 
-def _is_held(known: ref[Lease]) -> bool:
-    lease = known()
-    return lease is not None and lease.is_held()
+class Taken(threading.local):
+    """The leases of the calling thread. Only programs that may have asyncio tasks keep them."""
+
+    def __init__(self) -> None:
+        self.leases = Leases()
 
 
 taken = Taken()
-
-
-def remember(key: Key, lease: Lease) -> None:
-    """Remembers a lease of the calling thread, if the program may have asyncio tasks."""
-    if "asyncio" in sys.modules:
-        taken.add(key, lease)
-
-
-def waits_for_itself(key: Key) -> bool:
-    """Whether the calling thread holds the lock that it is about to wait for."""
-    if "asyncio" not in sys.modules:
-        return False
-    known = taken.leases.get(key)
-    return known is not None and _is_held(known)
 
 
 def refuse_behind_interrupted() -> None:

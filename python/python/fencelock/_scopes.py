@@ -143,6 +143,9 @@ Web frameworks enter generators on a thread for other code, in a separate contex
 next work is therefore not inside. A scope ends with its lease."""
 
 
+innermost = _inside.get
+"""Returns the innermost scope of the caller's context, which may have ended; None without one."""
+
 in_tasks: dict[Key, tuple[Place, ref[LeaseBase]]] = {}
 """The scopes of asyncio tasks. None of them ends while a call blocks the thread of their loop."""
 
@@ -251,9 +254,10 @@ def _waits_for_its_end(lease: LeaseBase | None) -> bool:
 
 def here(task: object = None) -> Place:
     """Returns the caller's place. Pass the asyncio task if it is known, as the search is slow."""
-    if task is None and in_event_loop():
-        task = sys.modules["asyncio"].current_task()
-    greenlet = _green.greenlet() if "greenlet" in sys.modules else None
+    modules = sys.modules
+    if task is None and "asyncio" in modules and in_event_loop():
+        task = modules["asyncio"].current_task()
+    greenlet = _green.greenlet() if "greenlet" in modules else None
     return (
         this_thread.number,
         None if task is None else ref(task),

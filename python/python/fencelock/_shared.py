@@ -146,7 +146,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         shared: bool,
         slots: int | None,
         linger: Duration | None,
-        confirm_release: bool,
+        confirm_release: bool = True,
         on_lost: OnLost[LeaseT] | None,
     ) -> None:
         """Made by `Client.lock` only."""
@@ -297,10 +297,6 @@ class LeaseBase(metaclass=_hints.Explained):
         # This keeps the client from being collected, so the interpreter's exit closes it.
         self._lock = lock
         self._callbacks: dict[int, Callable[[Any], object]] | None = None
-
-    def _hand_on(self) -> bool:
-        """Releases the lock to its own client, if that keeps it. This needs no request."""
-        return self._lock._linger is not None and self._native.hand_on()
 
     def _keep(self, callback: Callable[[Any], object]) -> int:
         """Keeps a callback for `_lost`, for as long as the lease exists."""

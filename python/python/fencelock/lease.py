@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
@@ -62,9 +63,9 @@ class Lease(LeaseBase):
                 background until the lease ends.
         """
         try:
-            if self._hand_on():
+            if self._lock._linger is not None and self._native.hand_on():
                 return
-            hub = _green.here()
+            hub = _green.here() if "greenlet" in sys.modules else None
             if hub is None:
                 self._native.release()
             else:
@@ -78,7 +79,7 @@ class Lease(LeaseBase):
         if in_tasks:
             end_scope(self)
         if not self._lock._confirm_release:
-            hub = _green.here()
+            hub = _green.here() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):
                 return
         self.release()

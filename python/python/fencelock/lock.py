@@ -10,8 +10,16 @@ from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
 from fencelock import _ending, _events, _green, _hints, _native
 from fencelock._options import Duration, deferred, optional_seconds, time_to_wait
-from fencelock._own_waits import remember, told, waits_for_itself
-from fencelock._scopes import Place, begin_scope, here, refuse_inner, refuse_to_block_holder
+from fencelock._own_waits import taken, told
+from fencelock._scopes import (
+    Place,
+    begin_scope,
+    here,
+    in_tasks,
+    innermost,
+    refuse_inner,
+    refuse_to_block_holder,
+)
 from fencelock._shared import LockBase
 from fencelock.errors import LockLostError, WouldDeadlockError
 from fencelock.lease import Lease, leave
@@ -77,7 +85,10 @@ class Lock(LockBase[Lease]):
         """
         if refused:
             _hints.refuse("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
-        return self._acquire(time_to_wait(timeout), None)
+        lease = self._take(None if timeout is None else time_to_wait(timeout), None)
+        # This is `_acquire` without its call.
+        lease._native.handed_over = True
+        return lease
 
     def _acquire(self, limit: float | None, place: Place | None) -> Lease:
         """As `acquire`. If a place is given, the caller's scope begins there."""
@@ -89,12 +100,13 @@ class Lock(LockBase[Lease]):
 
     def _take(self, limit: float | None, place: Place | None) -> Lease:
         """As `_acquire`, but a lease that is dropped before its hand-over is released."""
-        lease = self._take_lingering(place)
-        if lease is not None:
+        # Most calls need none of these checks, and a condition is cheaper than a call.
+        if self._linger is not None and (lease := self._take_lingering(place)) is not None:
             return lease
-        if limit != 0:
+        key, waits = self._key, limit != 0
+        if waits and innermost() is not None:
             try:
-                refuse_inner(self._key, limited=limit is not None)
+                refuse_inner(key, limited=limit is not None)
             except WouldDeadlockError:
                 # One more may hold the lock, unless a waiter needs it alone.
                 lease = self._try_take(None, place) if self._has_room_for_others() else None
@@ -103,19 +115,21 @@ class Lock(LockBase[Lease]):
                 return lease
         if _events.running != _native.fork_generation():
             _events.start()
-        hub = _green.here()
-        if hub is None:
-            if limit != 0:
-                refuse_to_block_holder(self._key, limited=limit is not None)
-            if limit != 0 and waits_for_itself(self._key):
-                with told(self._key):
-                    native = self._native.acquire(limit)
-            else:
+        if "greenlet" in sys.modules and (hub := _green.here()) is not None:
+            return self._held(hub.run(self._native.begin_acquire, limit), place)
+        if "asyncio" not in sys.modules:
+            return self._held(self._native.acquire(limit), place)
+        if waits and in_tasks:
+            refuse_to_block_holder(key, limited=limit is not None)
+        own = taken.leases
+        if waits and own.holds(key):
+            with told(key):
                 native = self._native.acquire(limit)
-            lease = self._held(native, place)
-            remember(self._key, lease)
-            return lease
-        return self._held(hub.run(self._native.begin_acquire, limit), place)
+        else:
+            native = self._native.acquire(limit)
+        lease = self._held(native, place)
+        own.add(key, lease)
+        return lease
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
@@ -190,14 +204,15 @@ class Lock(LockBase[Lease]):
         Raises:
             LockLostError: The body ended well, but the lease was lost.
         """
-        entry = self._entries.entry()
+        entries = self._entries
+        entry = entries.entry()
         try:
             leave(entry[1]._leave, exc)
         except LockLostError:
-            self._entries.end(entry)
+            entries.end(entry)
             raise
         # Not in a `finally`: after an exception of the program's, the entry is still needed.
-        self._entries.end(entry)
+        entries.end(entry)
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorates a function: each call holds the lock, as in a `with`.

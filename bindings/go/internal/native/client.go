@@ -16,6 +16,7 @@ import (
 type client struct {
 	native *C.fencelock_client
 	calls  *calls
+	known  knownOptions
 }
 
 func (library) Connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, error) {
@@ -45,7 +46,10 @@ func (library) Connect(ctx context.Context, from *engine.ClientOptions) (engine.
 	return c, nil
 }
 
-func (c *client) Free() { C.fencelock_client_free(c.native) }
+func (c *client) Free() {
+	c.known.free()
+	C.fencelock_client_free(c.native)
+}
 
 func (c *client) Close(grace time.Duration) error {
 	var failed *C.fencelock_error
@@ -56,11 +60,11 @@ func (c *client) Close(grace time.Duration) error {
 }
 
 func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine.Lock) ([]engine.Lease, error) {
-	options, err := c.lockOptions(locks)
+	options, isOwn, err := c.lockOptions(locks)
 	if err != nil {
 		return nil, err
 	}
-	if options != nil {
+	if isOwn {
 		defer C.fencelock_options_free(options)
 	}
 	number := c.calls.number()

@@ -86,9 +86,13 @@ func (l *lease) release(leaves bool) func(context.Context) error {
 	var failed *C.fencelock_error
 	l.calls.begin()
 	status := C.fencelock_go_release(l.native, flag(leaves), l.calls.isAlone(), C.uintptr_t(number), &done, &failed)
+	if status == C.FENCELOCK_OK && done != 0 {
+		l.calls.end()
+		return engine.Answered
+	}
 	return func(ctx context.Context) error {
 		defer l.calls.end()
-		if status != C.FENCELOCK_OK || done != 0 {
+		if status != C.FENCELOCK_OK {
 			return taken(status, failed)
 		}
 		select {

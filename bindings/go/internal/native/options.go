@@ -70,14 +70,12 @@ func clientOptions(to *C.fencelock_client_options, from *engine.ClientOptions) e
 }
 
 // lockOptions makes C's options of a lock, and of those that are taken together with it; nil for the defaults. The
-// caller frees them.
-func (c *client) lockOptions(locks []engine.Lock) (*C.fencelock_options, error) {
-	plain := locks[0]
-	plain.Name = ""
-	if len(locks) == 1 && plain == (engine.Lock{}) {
-		return nil, nil
+// caller frees them if they are its own.
+func (c *client) lockOptions(locks []engine.Lock) (options *C.fencelock_options, isOwn bool, err error) {
+	if len(locks) == 1 && locks[0].Tick == nil {
+		return c.known.of(&locks[0])
 	}
-	options, err := newOptions(&locks[0])
+	options, err = newOptions(&locks[0])
 	for i := 1; err == nil && i < len(locks); i++ {
 		var other *C.fencelock_options
 		if other, err = newOptions(&locks[i]); err == nil {
@@ -89,9 +87,9 @@ func (c *client) lockOptions(locks []engine.Lock) (*C.fencelock_options, error) 
 	}
 	if err != nil {
 		C.fencelock_options_free(options)
-		return nil, err
+		return nil, false, err
 	}
-	return options, nil
+	return options, true, nil
 }
 
 func newOptions(from *engine.Lock) (*C.fencelock_options, error) {

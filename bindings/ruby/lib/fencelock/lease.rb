@@ -149,12 +149,14 @@ module Fencelock
     # Begins a release. Returns the number of the call that an event will answer; nil if nothing is left to wait for.
     def begin_release(function)
       # An exception from outside must not come between the release and its record.
-      Thread.handle_interrupt(Object => :never) do
+      Thread.handle_interrupt(UNINTERRUPTED) do
         raise released_before unless @holding.first
 
         # This line comes before the handle is taken. If it raises, the lease is still held.
         number = @client.events.number
         handle = @holding.pop or raise released_before
+        # To run the finalizer would cost more than all else here.
+        ObjectSpace.undefine_finalizer(self)
         @client.events.forget(@watch) if @watch
         results = Native.results
         status = Native.public_send(function, handle, 1, number, results.done, results.error)

@@ -110,13 +110,13 @@ module Fencelock
       call = @client.events.call(waiting.first).wait
       raise call.failure if call.failure
     ensure
-      Thread.handle_interrupt(Object => :never) { decide(taken, *waiting) } if waiting&.any?
+      Thread.handle_interrupt(UNINTERRUPTED) { decide(taken, *waiting) } if waiting&.any?
     end
 
     # Puts the lease into `taken` if the lock was free. Otherwise puts two numbers into `waiting`: that of the call that
     # an event will answer, and the handle that cancels the call.
     def begin_acquire(taken, waiting, timeout)
-      Thread.handle_interrupt(Object => :never) do
+      Thread.handle_interrupt(UNINTERRUPTED) do
         results = Native.results
         outcome = results.outcome
         number = @client.events.number
@@ -125,10 +125,10 @@ module Fencelock
         )
         raise Fencelock.taken(results.error) unless status.zero?
 
-        if outcome[:lease].zero?
+        if (lease = outcome[:lease]).zero?
           waiting.push(number, outcome[:cancel])
         else
-          taken << Lease.new(@client, @name, outcome[:lease], outcome[:fence])
+          taken << Lease.new(@client, @name, lease, outcome[:fence])
         end
       end
     end

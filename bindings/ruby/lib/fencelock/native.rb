@@ -12,6 +12,10 @@ module Fencelock
                      "only for #{there.empty? ? "none" : there.join(", ")}; build the gem on such a machine: make gem"
   end
 
+  # The mask of Thread.handle_interrupt that defers every exception from outside. A literal would be made at each call.
+  UNINTERRUPTED = {Object => :never}.freeze
+  private_constant :UNINTERRUPTED
+
   # The C library's functions that acquire and release, as a call through uniffi takes longer than the server does.
   # include/fencelock.h documents them. Its pointers to handles are numbers here.
   module Native

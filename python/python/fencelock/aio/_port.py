@@ -187,7 +187,8 @@ def _find(loop: asyncio.AbstractEventLoop) -> Port | None:
 
 def here(loop: asyncio.AbstractEventLoop) -> Port:
     """Returns the running loop's port. The first call opens it."""
-    _forks.notice()
+    if _forks.generation != _native.fork_generation():
+        _forks.notice()
     port = _find(loop)
     if port is None:
         _events.start()

@@ -55,8 +55,8 @@ class Lease(LeaseBase):
 
     def __init__(self, native: _native.Lease, lock: Lock) -> None:
         """Made by `Lock.acquire` only."""
-        super().__init__(native, lock)
-        self._cancels = lock.on_loss == "cancel"
+        LeaseBase.__init__(self, native, lock)
+        self._cancels = lock._on_loss == "cancel"
         self._bodies: list[Body] = []
 
     async def renew(self) -> None:
@@ -82,7 +82,7 @@ class Lease(LeaseBase):
                 background until the lease ends.
         """
         try:
-            if not self._hand_on():
+            if self._lock._linger is None or not self._native.hand_on():
                 await outcome(self._native.begin_release, None)
         except LockLostError:
             self._await_callbacks()
@@ -156,7 +156,7 @@ class Lease(LeaseBase):
         if not self._lock._confirm_release and leave_at_once(self._native):
             return
         try:
-            if not self._hand_on():
+            if self._lock._linger is None or not self._native.hand_on():
                 await unswerving(self._native.begin_release, RELEASE_LIMIT)
         except NotHeldError:
             # The body has released the lease.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, Never, ParamSpec, TypeAlias, Typ
 
 from fencelock import _hints
 from fencelock._options import Duration, optional_seconds, time_to_wait
-from fencelock._scopes import Place, begin_scope, here, refuse_inner, statement
+from fencelock._scopes import Place, begin_scope, here, innermost, refuse_inner, statement
 from fencelock._shared import ClientBase, LockBase, OnLost
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import outcome, running_loop
@@ -70,7 +70,7 @@ class Lock(LockBase[Lease]):
         shared: bool,
         slots: int | None,
         linger: Duration | None,
-        confirm_release: bool,
+        confirm_release: bool = True,
         on_lost: OnLost[Lease] | None,
         on_loss: OnLoss,
     ) -> None:
@@ -132,14 +132,13 @@ class Lock(LockBase[Lease]):
         """
         if refused:
             _hints.refuse("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
-        return Entering(self._acquire(time_to_wait(timeout), None))
+        return Entering(self._acquire(None if timeout is None else time_to_wait(timeout), None))
 
     async def _acquire(self, limit: float | None, place: Place | None) -> Lease:
         """As `acquire`. If a place is given, the caller's scope begins there."""
-        lease = self._take_lingering(place)
-        if lease is not None:
+        if self._linger is not None and (lease := self._take_lingering(place)) is not None:
             return lease
-        if limit != 0:
+        if limit != 0 and innermost() is not None:
             try:
                 # `asyncio.timeout` and `wait_for` are limits that we don't see.
                 refuse_inner(self._key, limited=True)
