@@ -67,3 +67,13 @@ have_go_link_anew() {
     GOFLAGS="-ldflags=-X=main.library=$(stat -c %Y "$CARGO_TARGET_DIR/installed/lib/libfencelock.a")"
     export GOFLAGS
 }
+
+# Vets the Go packages below this folder, except the module's translation: it is generated, and has 100,000 lines.
+vet_go() {
+    local packages
+    mapfile -t packages < <("$GO" list "$@" ./... | grep -v '/internal/module$')
+    "$GO" vet "$@" "${packages[@]}"
+}
+
+# Maven ends before HotSpot's second compiler has paid for itself.
+export MAVEN_OPTS="${MAVEN_OPTS:--XX:TieredStopAtLevel=1 -XX:+UseSerialGC}"

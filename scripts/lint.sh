@@ -103,8 +103,8 @@ else
 fi
 check . cargo fmt "${rslock[@]}" --check
 check . go_format
-# The module's translation has code that nothing reaches. What needs the C library is vetted by test-go.sh.
-check bindings/go env CGO_ENABLED=0 "$GO" vet -unreachable=false ./...
+# What needs the C library is vetted by test-go.sh.
+CGO_ENABLED=0 check bindings/go vet_go
 check . rubocop --format quiet bindings/ruby conformance/drivers/ruby.rb scripts/api
 # What was released stays.
 check . scripts/check_api.sh
