@@ -1,6 +1,6 @@
-// A network between clients and a server on this machine: delay SERVER_PORT ROUND_TRIP_US. It prints
-// its own port, and passes each byte on half the round trip after it came. While bytes are on their
-// way it does not sleep, as timers are too coarse for that: give it a core of its own.
+// A network between clients and a server on this machine: delay SERVER_PORT ROUND_TRIP_US. It
+// prints its own port, and passes each byte on half the round trip after it came. While bytes are
+// on their way it does not sleep, as timers are too coarse for that: give it a core of its own.
 #include <arpa/inet.h>
 #include <netinet/tcp.h>
 #include <stdio.h>

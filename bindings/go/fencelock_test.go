@@ -45,6 +45,34 @@ func expect(t *testing.T, err error, kinds ...error) {
 	}
 }
 
+func TestCloseEndsALeaseOnceAndCancelsItsContext(t *testing.T) {
+	client := connect(t)
+	for _, confirm := range []bool{true, false} {
+		lease := locked(t, client, "a", ConfirmRelease(confirm))
+		held := lease.Context()
+		if err := errors.Join(lease.Close(), lease.Close()); err != nil {
+			t.Fatal(err)
+		}
+		expect(t, context.Cause(held), ErrNotHeld)
+		expect(t, lease.Unlock(t.Context()), ErrNotHeld)
+	}
+}
+
+func TestEachCallHasItsOwnOptionsHoweverManyThereAre(t *testing.T) {
+	client := connect(t)
+	for round := range 200 {
+		label := strings.Repeat("x", round%100)
+		lease := locked(t, client, "a", Label(label))
+		seen, err := client.Inspect(t.Context(), "a")
+		if err = errors.Join(err, lease.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if seen.Holders[0].Label != label {
+			t.Fatalf("the label is %q, not %q", seen.Holders[0].Label, label)
+		}
+	}
+}
+
 func TestALeaseIsHeldUntilItIsUnlocked(t *testing.T) {
 	client := connect(t)
 	first := locked(t, client, "a")

@@ -4,6 +4,7 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 
+use crate::millis;
 use crate::wire::behind;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -12,6 +13,8 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("an_unconfirmed_release_is_not_waited_for", is_not_waited_for)
         .on(Backend::Redis),
     Scenario::solo("an_unconfirmed_release_reports_losses", reports_losses).on(Backend::Redis),
+    Scenario::solo("an_unconfirmed_release_reports_a_restart", reports_a_restart)
+        .on(Backend::Redis),
     Scenario::solo("an_unconfirmed_release_is_not_overtaken", is_not_overtaken).on(Backend::Redis),
     Scenario::pair("an_unconfirmed_release_frees_the_lock", frees_the_lock),
 ];
@@ -64,6 +67,22 @@ fn reports_losses(stage: &Stage) {
     let lease = party.acquire("known").ttl(100).unrenewed().unconfirmed().lease();
     lease.lost();
     assert_eq!(lease.leave().unwrap_err().fields.get("loss"), Some("expired"));
+    // Further warnings are summed up, at the latest when the client closes.
+    party.close();
+    let summary = "leases lost in the last 10 s: 1";
+    eventually("the log sums up", || party.driver().transcript().contains(summary).then_some(()));
+}
+
+/// The scope ends while the server is down, which then comes back without the lease.
+fn reports_a_restart(stage: &Stage) {
+    let party = stage.party(0);
+    let lease = party.acquire("x").ttl(LONG).unconfirmed().lease();
+    stage.server.kill();
+    assert!(lease.loss_within(millis(100)).is_none(), "the client can't know yet");
+    lease.leave().unwrap();
+    stage.server.restart_empty();
+    let is_told = || party.driver().transcript().contains("lease lost").then_some(());
+    eventually("the log tells of the loss", is_told);
 }
 
 /// A server that has forgotten the script of the release gets it again, behind the holder's next attempt.

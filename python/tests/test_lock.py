@@ -53,6 +53,20 @@ def test_timeout_zero_makes_one_attempt(
         assert waiters(raw, name) == 0
 
 
+def test_confirm_release_is_an_option_of_the_lock(client: fencelock.Client, name: str) -> None:
+    assert client.lock(name).confirm_release is True
+    lock = client.lock(name, confirm_release=False)
+    assert lock.confirm_release is False
+    with lock as lease:
+        pass
+    with pytest.raises(fencelock.NotHeldError):
+        lease.release()
+    with pytest.raises(fencelock.InvalidArgumentError, match="give True or False"):
+        client.lock(name, confirm_release=0)  # type: ignore[arg-type]
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"client\.lock\(name, confirm_"):
+        lock.acquire(confirm_release=False)  # type: ignore[arg-type]
+
+
 def test_lock_keeps_what_it_was_described_with(client: fencelock.Client, name: str) -> None:
     lock = client.lock(name, ttl=timedelta(seconds=2), renew=False, max_hold=3, label="nightly")
     assert (lock.name, lock.ttl, lock.renew, lock.max_hold) == (name, 2.0, False, 3.0)

@@ -15,8 +15,8 @@ pub(crate) type Done<T> = Box<dyn FnOnce(Result<T>) + Send>;
 
 /// The fast path for callers on an event loop: the loop's thread sends the command, and reads the
 /// answer at one of its turns. Call these methods on the loop's thread, or a runtime's. Callbacks
-/// run in a turn, or on the engine's thread if the connection is closed. They are dropped with the
-/// loop.
+/// run in a turn, or on the engine's thread if the connection is closed or the loop is blocked. They
+/// are dropped with the loop.
 pub(crate) trait Pipeline: Send + Sync {
     /// Attempts as [`Backend::attempt`]. The number that it returns names the attempt for
     /// [`give_up`](Self::give_up). If the loop is dropped before the answer, the claim is withdrawn

@@ -35,18 +35,20 @@ impl ReleaseOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Repetition {
     pause: Duration,
+    /// Whether the server may have carried out an earlier request.
+    maybe_done: bool,
 }
 
 impl Default for Repetition {
     fn default() -> Self {
-        Self { pause: Duration::from_millis(20) }
+        Self { pause: Duration::from_millis(20), maybe_done: false }
     }
 }
 
 impl Repetition {
-    /// Whether the release was sent only once so far.
-    pub(crate) fn is_first(&self) -> bool {
-        *self == Self::default()
+    /// Whether an earlier request may have freed the lock. Then "not held" shows no loss.
+    pub(crate) fn maybe_done(&self) -> bool {
+        self.maybe_done
     }
 
     /// How long to wait before it is sent again, 20 ms to 1 s; `None` when that is enough.
@@ -55,6 +57,7 @@ impl Repetition {
             return None;
         }
         let pause = self.pause;
+        self.maybe_done |= answer.as_ref().is_err_and(Error::is_ambiguous);
         self.pause = (pause * 2).min(Duration::from_secs(1));
         Some(pause)
     }

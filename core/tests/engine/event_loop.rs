@@ -119,6 +119,32 @@ fn connection_that_ran(stage: &Stage, command: &str) -> String {
 }
 
 #[test]
+fn a_release_that_nobody_waits_for_needs_no_turn_of_the_loop() {
+    let stage = Stage::new();
+    let (mut here, client) = at_defaults(&stage);
+    let first = here.acquire(&client, "a").unwrap();
+    here.release(&first).unwrap();
+    let lease = here.acquire(&client, "a").unwrap();
+    // The server answers the release by asking for the script's text.
+    stage.ask::<()>("SCRIPT FLUSH");
+    lease.give_back_by(&here.event_loop);
+    eventually("the lock is free", || stage.is_clean("a"));
+}
+
+#[test]
+fn an_acquire_behind_a_release_that_nobody_waits_for_is_written_at_once() {
+    let stage = Stage::new();
+    let (mut here, client) = at_defaults(&stage);
+    let lease = here.acquire(&client, "a").unwrap();
+    let (send, outcomes) = channel();
+    here.event_loop.take_unsent();
+    lease.give_back_by(&here.event_loop);
+    let _operation = here.begin(&client, "a", None, &send);
+    assert!(!here.event_loop.take_unsent(), "it waits for a flush");
+    assert!(here.next(&outcomes).unwrap().fence() > lease.fence());
+}
+
+#[test]
 fn a_pair_is_two_calls_on_the_loops_own_connection() {
     let stage = Stage::new();
     let (mut here, client) = at_defaults(&stage);

@@ -25,7 +25,7 @@ func New(v0 Xhost) *Module {
 	m._host = v0
 	m.t0 = make([]any, 156)
 	m.memory = make([]byte, 0x50000)
-	m.elements = [][]any{{m.fn166, m.fn48, m.fn49, m.fn514, m.fn536, m.fn30, m.fn64, m.fn19, m.fn31, m.fn72, m.fn90, m.fn23, m.fn537, m.fn1136, m.fn186, m.fn188, m.fn210, m.fn211, m.fn58, m.fn542, m.fn559, m.fn1324, m.fn411, m.fn1022, m.fn53, m.fn554, m.fn1341, m.fn1139, m.fn386, m.fn391, m.fn397, m.fn458, m.fn456, m.fn1384, m.fn484, m.fn515, m.fn534, m.fn535, m.fn544, m.fn545, m.fn546, m.fn541, m.fn562, m.fn18, m.fn934, m.fn949, m.fn951, m.fn959, m.fn976, m.fn984, m.fn1006, m.fn1004, m.fn228, m.fn1021, m.fn1028, m.fn1026, m.fn1224, m.fn1303, m.fn1024, m.fn1023, m.fn1396, fn36, fn167, m.fn173, fn1387, fn175, fn172, fn168, fn1389, m.fn170, fn169, m.fn1390, fn37, fn38, m.fn1391, m.fn35, m.fn14, m.fn29, m.fn16, m.fn22, m.fn1395, m.fn1397, m.fn645, m.fn25, m.fn24, m.fn65, m.fn13, m.fn118, fn163, m.fn39, m.fn41, m.fn43, m.fn44, m.fn42, m.fn164, m.fn45, m.fn46, m.fn40, m.fn504, m.fn509, m.fn510, m.fn511, m.fn512, m.fn508, m.fn518, m.fn519, m.fn520, m.fn521, m.fn547, m.fn548, m.fn549, m.fn550, m.fn551, m.fn552, m.fn553, m.fn646, m.fn694, m.fn603, m.fn763, m.fn1407, m.fn1140, m.fn1253, m.fn1154, m.fn1151, m.fn1120, m.fn1072, m.fn193, m.fn1360, m.fn1362, m.fn1373, m.fn1374, m.fn1375, m.fn1376, m.fn1377, m.fn1378, m.fn1379, m.fn1366, m.fn1367, m.fn1368, m.fn1369, m.fn1358, m.fn1359, m.fn1372, fn1385, fn1386, fn1388, m.fn1392, m.fn1401, m.fn1405, m.fn1402, m.fn558, m.fn1399, m.fn1400, m.fn1403, m.fn1404}}
+	m.elements = [][]any{{m.fn166, m.fn48, m.fn49, m.fn511, m.fn533, m.fn30, m.fn64, m.fn19, m.fn31, m.fn72, m.fn90, m.fn23, m.fn534, m.fn1137, m.fn186, m.fn188, m.fn210, m.fn211, m.fn58, m.fn539, m.fn556, m.fn1325, m.fn411, m.fn1022, m.fn53, m.fn551, m.fn1342, m.fn1140, m.fn386, m.fn391, m.fn397, m.fn458, m.fn456, m.fn1385, m.fn577, m.fn512, m.fn531, m.fn532, m.fn541, m.fn542, m.fn543, m.fn538, m.fn559, m.fn18, m.fn934, m.fn949, m.fn951, m.fn959, m.fn976, m.fn984, m.fn1006, m.fn1004, m.fn228, m.fn1021, m.fn1028, m.fn1026, m.fn1225, m.fn1304, m.fn1024, m.fn1023, m.fn1397, fn36, fn167, m.fn173, fn1388, fn175, fn172, fn168, fn1390, m.fn170, fn169, m.fn1391, fn37, fn38, m.fn1392, m.fn35, m.fn14, m.fn29, m.fn16, m.fn22, m.fn1396, m.fn1398, m.fn643, m.fn25, m.fn24, m.fn65, m.fn13, m.fn118, fn163, m.fn39, m.fn41, m.fn43, m.fn44, m.fn42, m.fn164, m.fn45, m.fn46, m.fn40, m.fn501, m.fn506, m.fn507, m.fn508, m.fn509, m.fn505, m.fn515, m.fn516, m.fn517, m.fn518, m.fn544, m.fn545, m.fn546, m.fn547, m.fn548, m.fn549, m.fn550, m.fn644, m.fn692, m.fn601, m.fn761, m.fn1408, m.fn1141, m.fn1254, m.fn1155, m.fn1152, m.fn1121, m.fn1072, m.fn193, m.fn1361, m.fn1363, m.fn1374, m.fn1375, m.fn1376, m.fn1377, m.fn1378, m.fn1379, m.fn1380, m.fn1367, m.fn1368, m.fn1369, m.fn1370, m.fn1359, m.fn1360, m.fn1373, fn1386, fn1387, fn1389, m.fn1393, m.fn1402, m.fn1406, m.fn1403, m.fn555, m.fn1400, m.fn1401, m.fn1404, m.fn1405}}
 	table_init(m.t0, m.elements[0], i32(1), 0, len(m.elements[0]))
 	m.elements[0] = nil
 	memory_init(m.memory, data0, uint32(i32(0x20000)), 0, len(data0))
@@ -86,7 +86,7 @@ func (m *Module) fn4(v0, v1 int32) int32 {
 		t1 := m.fn157(v0)
 		return t1
 	}
-	t0 := m.fn563(v1, v0)
+	t0 := m.fn560(v1, v0)
 	return t0
 }
 func (m *Module) fn5(v0, v1 int32) {
@@ -311,7 +311,7 @@ func (m *Module) fn10(v0, v1, v2 int32) {
 				}
 				v4 = v5 << 1
 				if v4 <= i32(-1) {
-					m.fn497()
+					m.fn494()
 					mem = m.memory
 					panic("unreachable")
 				}
@@ -367,7 +367,7 @@ func (m *Module) fn11(v0, v1 int32) int32 {
 	}
 }
 func (m *Module) fn12(v0, v1 int32) {
-	m.fn501(v1, v0)
+	m.fn498(v1, v0)
 	panic("unreachable")
 }
 func (m *Module) fn13(v0, v1 int32) int32 {
@@ -576,7 +576,7 @@ l1:
 					t16 := int32(load32(mem, uint64(uint32(v0))+4))
 					t17 := v11
 					v1 = t16
-					t18 := m.fn522(t17, v1, v12, v2, v3)
+					t18 := m.fn519(t17, v1, v12, v2, v3)
 					mem = m.memory
 					if t18 != 0 {
 						goto l11
@@ -629,7 +629,7 @@ l1:
 				{
 					if uint32(v7&i32(0xffff)) >= uint32(v8&i32(0xffff)) {
 						v10 = i32(1)
-						t21 := m.fn522(v11, v9, v12, v2, v3)
+						t21 := m.fn519(v11, v9, v12, v2, v3)
 						mem = m.memory
 						if t21 != 0 {
 							goto l11
@@ -675,7 +675,7 @@ l1:
 		t29 := int32(load32(mem, uint64(uint32(v0))+4))
 		t30 := v7
 		v11 = t29
-		t31 := m.fn522(t30, v11, v12, v2, v3)
+		t31 := m.fn519(t30, v11, v12, v2, v3)
 		mem = m.memory
 		if t31 != 0 {
 			goto l11
@@ -810,13 +810,13 @@ func (m *Module) fn17(v0, v1 int64, v2 int32) int32 {
 				v7 = i32(39)
 				goto l3
 			}
-			m.fn1409(v3+i32(96), v0, i64(0), i64(-3239302430493349267), i64(0))
+			m.fn1410(v3+i32(96), v0, i64(0), i64(-3239302430493349267), i64(0))
 			mem = m.memory
-			m.fn1409(v3+i32(112), v1, i64(0), i64(-3239302430493349267), i64(0))
+			m.fn1410(v3+i32(112), v1, i64(0), i64(-3239302430493349267), i64(0))
 			mem = m.memory
-			m.fn1409(v3+i32(80), v0, i64(0), i64(0x39a5652fb1137856), i64(0))
+			m.fn1410(v3+i32(80), v0, i64(0), i64(0x39a5652fb1137856), i64(0))
 			mem = m.memory
-			m.fn1409(v3+i32(128), v1, i64(0), i64(0x39a5652fb1137856), i64(0))
+			m.fn1410(v3+i32(128), v1, i64(0), i64(0x39a5652fb1137856), i64(0))
 			mem = m.memory
 			t3 := int64(load64(mem, uint64(uint32(v3))+128))
 			t4 := v3 + i32(144)
@@ -857,7 +857,7 @@ func (m *Module) fn17(v0, v1 int64, v2 int32) int32 {
 			v1 = t15 | v4<<13
 			t19 := v1
 			v4 = int64(uint64(v4) >> 51)
-			m.fn1409(t4, t19, v4, i64(-10000000000000000), i64(0))
+			m.fn1410(t4, t19, v4, i64(-10000000000000000), i64(0))
 			mem = m.memory
 			t20 := int64(load64(mem, uint64(uint32(v3))+144))
 			t21 := v2
@@ -911,13 +911,13 @@ func (m *Module) fn17(v0, v1 int64, v2 int32) int32 {
 			if p43 != 0 {
 				goto l2
 			}
-			m.fn1409(v3+i32(16), v1, i64(0), i64(-3239302430493349267), i64(0))
+			m.fn1410(v3+i32(16), v1, i64(0), i64(-3239302430493349267), i64(0))
 			mem = m.memory
-			m.fn1409(v3+i32(32), v4, i64(0), i64(-3239302430493349267), i64(0))
+			m.fn1410(v3+i32(32), v4, i64(0), i64(-3239302430493349267), i64(0))
 			mem = m.memory
-			m.fn1409(v3, v1, i64(0), i64(0x39a5652fb1137856), i64(0))
+			m.fn1410(v3, v1, i64(0), i64(0x39a5652fb1137856), i64(0))
 			mem = m.memory
-			m.fn1409(v3+i32(48), v4, i64(0), i64(0x39a5652fb1137856), i64(0))
+			m.fn1410(v3+i32(48), v4, i64(0), i64(0x39a5652fb1137856), i64(0))
 			mem = m.memory
 			t45 := int64(load64(mem, uint64(uint32(v3))+48))
 			t46 := v3 + i32(64)
@@ -956,7 +956,7 @@ func (m *Module) fn17(v0, v1 int64, v2 int32) int32 {
 			}
 			v4 = t59 + int64(uint32(p60))
 			v0 = t57 | v4<<13
-			m.fn1409(t46, v0, int64(uint64(v4)>>51), i64(-10000000000000000), i64(0))
+			m.fn1410(t46, v0, int64(uint64(v4)>>51), i64(-10000000000000000), i64(0))
 			mem = m.memory
 			t61 := int64(load64(mem, uint64(uint32(v3))+64))
 			t62 := v2
@@ -1338,7 +1338,7 @@ func (m *Module) fn28(v0, v1, v2 int32) {
 			panic("unreachable")
 		}
 	l1:
-		m.fn566(v0)
+		m.fn563(v0)
 		return
 	}
 }
@@ -1398,7 +1398,7 @@ func (m *Module) fn32(v0, v1, v2 int32) int32 {
 							goto l5
 						}
 					}
-					t2 := m.fn517(v1, v2)
+					t2 := m.fn514(v1, v2)
 					mem = m.memory
 					v5 = t2
 					goto l5
@@ -2226,7 +2226,7 @@ func (m *Module) fn54(v0, v1, v2 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v3))+8, uint32(v2))
 	store32(mem, uint64(uint32(v3))+4, uint32(v1))
-	m.fn502(v3+i32(32), v3+i32(4))
+	m.fn499(v3+i32(32), v3+i32(4))
 	mem = m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v3))+32))
@@ -2266,7 +2266,7 @@ func (m *Module) fn54(v0, v1, v2 int32) {
 				if uint32(v1) <= uint32(v2) {
 					goto l5
 				}
-				m.fn498(v3+i32(12), i32(0), v1)
+				m.fn495(v3+i32(12), i32(0), v1)
 				mem = m.memory
 				t5 := int32(load32(mem, uint64(uint32(v3))+12))
 				v2 = t5
@@ -2293,7 +2293,7 @@ func (m *Module) fn54(v0, v1, v2 int32) {
 				if uint32(v2-v1) > uint32(i32(2)) {
 					goto l8
 				}
-				m.fn498(v3+i32(12), v1, i32(3))
+				m.fn495(v3+i32(12), v1, i32(3))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v3))+16))
 				v5 = t9
@@ -2317,7 +2317,7 @@ func (m *Module) fn54(v0, v1, v2 int32) {
 			store64(mem, uint64(uint32(v3))+24, uint64(t16))
 		l13:
 			{
-				m.fn502(v3+i32(32), v3+i32(24))
+				m.fn499(v3+i32(32), v3+i32(24))
 				mem = m.memory
 				t17 := int32(load32(mem, uint64(uint32(v3))+32))
 				v6 = t17
@@ -2337,7 +2337,7 @@ func (m *Module) fn54(v0, v1, v2 int32) {
 					if uint32(v1) <= uint32(t20-v2) {
 						goto l10
 					}
-					m.fn498(v3+i32(12), v2, v1)
+					m.fn495(v3+i32(12), v2, v1)
 					mem = m.memory
 					t21 := int32(load32(mem, uint64(uint32(v3))+16))
 					v5 = t21
@@ -2366,7 +2366,7 @@ func (m *Module) fn54(v0, v1, v2 int32) {
 					if uint32(t24-v2) > uint32(i32(2)) {
 						goto l14
 					}
-					m.fn498(v3+i32(12), v2, i32(3))
+					m.fn495(v3+i32(12), v2, i32(3))
 					mem = m.memory
 					t25 := int32(load32(mem, uint64(uint32(v3))+16))
 					v5 = t25
@@ -3123,7 +3123,7 @@ func (m *Module) fn80(v0 int32, v1 float64) {
 			goto l2
 		}
 		if uint32(v6) < uint32(i32(1075)) {
-			m.fn1409(v2+i32(32), i64_shl(v5, int64(v6+i32(-1023)))&i64(0xfffffffffffff), i64(0), i64(1000000000), i64(0))
+			m.fn1410(v2+i32(32), i64_shl(v5, int64(v6+i32(-1023)))&i64(0xfffffffffffff), i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t1 := int64(load64(mem, uint64(uint32(v2))+32))
 			v3 = t1
@@ -3166,11 +3166,11 @@ func (m *Module) fn80(v0 int32, v1 float64) {
 		v4 = i32(0)
 		goto l1
 	l2:
-		m.fn1411(v2+i32(16), v7, i64(0), (v6+i32(-979))&i32(0xffff))
+		m.fn1412(v2+i32(16), v7, i64(0), (v6+i32(-979))&i32(0xffff))
 		mem = m.memory
 		t7 := int64(load64(mem, uint64(uint32(v2))+16))
 		t8 := int64(load64(mem, uint64(uint32(v2))+24))
-		m.fn1409(v2, t7, t8, i64(1000000000), i64(0))
+		m.fn1410(v2, t7, t8, i64(1000000000), i64(0))
 		mem = m.memory
 		t9 := int64(load64(mem, uint64(uint32(v2))+8))
 		v3 = t9
@@ -3272,7 +3272,7 @@ func (m *Module) fn82(v0 int32, v1 float64) {
 		if int64(math.Float64bits(v1))&i64(0x7fffffffffffffff) > i64(0x7fefffffffffffff) {
 			goto l0
 		}
-		t1 := fn1410(v1, float64(0))
+		t1 := fn1411(v1, float64(0))
 		mem = m.memory
 		m.fn80(v2, t1)
 		mem = m.memory
@@ -4402,7 +4402,7 @@ func (m *Module) fn115(v0 int32) {
 			return
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))))
-		m.fn574(t3)
+		m.fn571(t3)
 	}
 }
 func (m *Module) fn116(v0 int32) {
@@ -4840,7 +4840,7 @@ func (m *Module) fn141(v0 int32, v1 int64, v2 int32) {
 		if v2 == i32(1000000000) {
 			goto l0
 		}
-		m.fn1409(v3, v1, i64(0), i64(1000), i64(0))
+		m.fn1410(v3, v1, i64(0), i64(1000), i64(0))
 		mem = m.memory
 		t1 := int64(load64(mem, uint64(uint32(v3))))
 		t2 := v3
@@ -4953,7 +4953,7 @@ func (m *Module) fn144(v0, v1, v2 int32) {
 	store16(mem, uint64(uint32(v3))+28, uint16(i32(1)))
 	store32(mem, uint64(uint32(v3))+24, uint32(v2))
 	store32(mem, uint64(uint32(v3))+20, uint32(v3+i32(12)))
-	m.fn516(v3 + i32(20))
+	m.fn513(v3 + i32(20))
 	panic("unreachable")
 }
 func (m *Module) fn145(v0, v1, v2 int32) {
@@ -6365,7 +6365,7 @@ func (m *Module) fn157(v0 int32) int32 {
 					store32(mem, uint64(uint32(v0))+8, uint32(v1))
 					goto l53
 				}
-				m.fn1380(v0, v1)
+				m.fn1381(v0, v1)
 				mem = m.memory
 				goto l53
 			l51:
@@ -6652,7 +6652,7 @@ func (m *Module) fn157(v0 int32) int32 {
 										}
 										t151 := v1
 										v7 = v7 & i32(-8)
-										m.fn564(t151, v7)
+										m.fn561(t151, v7)
 										mem = m.memory
 										v2 = v7 + v2
 										v1 = v1 + v7
@@ -6691,7 +6691,7 @@ func (m *Module) fn157(v0 int32) int32 {
 										store32(mem, uint64(uint32(v0))+8, uint32(v2))
 										goto l82
 									}
-									m.fn1380(v0, v2)
+									m.fn1381(v0, v2)
 									mem = m.memory
 									goto l82
 								}
@@ -6778,7 +6778,7 @@ func (m *Module) fn157(v0 int32) int32 {
 											store32(mem, uint64(uint32(v1))+8, uint32(v0))
 											goto l65
 										}
-										m.fn1380(v1, v0)
+										m.fn1381(v1, v0)
 										mem = m.memory
 										goto l65
 									}
@@ -6918,12 +6918,12 @@ l0:
 						t10 := int32(load32(mem, uint64(uint32(v6))+24))
 						v5 = t10
 						if v5 != 0 {
-							t12 := m.fn500(v8, v5, v4, v3)
+							t12 := m.fn497(v8, v5, v4, v3)
 							mem = m.memory
 							v5 = t12
 							goto l7
 						}
-						m.fn1406(v6+i32(8), v4, v3)
+						m.fn1407(v6+i32(8), v4, v3)
 						mem = m.memory
 						t11 := int32(load32(mem, uint64(uint32(v6))+8))
 						v5 = t11
@@ -6931,7 +6931,7 @@ l0:
 					}
 				}
 			l5:
-				m.fn1406(v6, v4, v3)
+				m.fn1407(v6, v4, v3)
 				mem = m.memory
 				t13 := int32(load32(mem, uint64(uint32(v6))))
 				v5 = t13
@@ -6963,7 +6963,7 @@ l9:
 }
 func (m *Module) fn160(v0, v1 int32) {
 	if v0 == 0 {
-		m.fn497()
+		m.fn494()
 		panic("unreachable")
 	}
 	m.fn12(v0, v1)
@@ -7017,7 +7017,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(i32(0)))
 	goto l3
 l1:
-	m.fn578(v5+i32(8), v3, v4, v2)
+	m.fn575(v5+i32(8), v3, v4, v2)
 	mem = m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v5))+8))
@@ -7069,7 +7069,7 @@ func (m *Module) fn164(v0, v1, v2, v3 int32) {
 					goto l1
 				}
 				v5 = i32(7)
-				t7 := m.fn1408(v1, i32(151770), i32(7))
+				t7 := m.fn1409(v1, i32(151770), i32(7))
 				mem = m.memory
 				if t7 == 0 {
 					goto l2
@@ -7309,7 +7309,7 @@ l7:
 	m.g0 = v2 + i32(112)
 }
 func (m *Module) fn171(v0, v1, v2 int32) {
-	m.fn485(v0, v1, v2, i32(151242), i32(1))
+	m.fn1095(v0, v1, v2, i32(151242), i32(1))
 }
 func fn172(v0, v1, v2 int32) {
 }
@@ -7524,7 +7524,7 @@ l163:
 				if uint64(t5) > uint64(i64(1)) {
 					goto l2
 				}
-				t6 := m.fn662(v31)
+				t6 := m.fn660(v31)
 				mem = m.memory
 				if t6 != 0 {
 					goto l5
@@ -7700,7 +7700,7 @@ l5:
 									p198 = i64(-1)
 								}
 								v43 = p198
-								m.fn1163(t197, v43)
+								m.fn1164(t197, v43)
 								mem = m.memory
 								t199 := int32(load32(mem, uint64(uint32(v0))+572))
 								v34 = t199
@@ -7712,7 +7712,7 @@ l5:
 							l65:
 								{
 									if v31 == v56 {
-										m.fn1143(v34, v35)
+										m.fn1144(v34, v35)
 										mem = m.memory
 										{
 											t230 := int32(load32(mem, uint64(uint32(v0))+824))
@@ -7722,7 +7722,7 @@ l5:
 											m.fn328(v0+i32(568), v54, v37, i32(40))
 											mem = m.memory
 											t231 := int64(load64(mem, uint64(uint32(v0))+568))
-											m.fn1409(v0+i32(224), t231, i64(0), i64(1000000000), i64(0))
+											m.fn1410(v0+i32(224), t231, i64(0), i64(1000000000), i64(0))
 											mem = m.memory
 											t232 := int64(load64(mem, uint64(uint32(v0))+224))
 											t233 := v0 + i32(568)
@@ -7745,7 +7745,7 @@ l5:
 											if uint64(v50) < uint64(v59) {
 												p240 = i64(-1)
 											}
-											m.fn1163(t233, p240)
+											m.fn1164(t233, p240)
 											mem = m.memory
 											t241 := int32(load32(mem, uint64(uint32(v0))+576))
 											v56 = t241 << 5
@@ -7770,7 +7770,7 @@ l5:
 												t248 := int64(load64(mem, uint64(uint32(v30))))
 												store64(mem, uint64(uint32(v0))+1240, uint64(t248))
 												{
-													t249 := m.fn1164(v0 + i32(1240))
+													t249 := m.fn1165(v0 + i32(1240))
 													mem = m.memory
 													v30 = t249
 													if v30 == 0 {
@@ -7785,7 +7785,7 @@ l5:
 													m.fn328(v0+i32(568), t251, t252, i32(40))
 													mem = m.memory
 													t253 := int64(load64(mem, uint64(uint32(v0))+568))
-													m.fn1409(v0+i32(208), t253, i64(0), i64(1000000000), i64(0))
+													m.fn1410(v0+i32(208), t253, i64(0), i64(1000000000), i64(0))
 													mem = m.memory
 													t254 := int64(load64(mem, uint64(uint32(v30))+48))
 													t255 := int64(load64(mem, uint64(uint32(v0))+208))
@@ -7814,7 +7814,7 @@ l5:
 													t263 := int32(load32(mem, uint64(uint32(v30))+80))
 													m.fn268(v21, t263)
 													mem = m.memory
-													t264 := m.fn818(i32(209344), v0+i32(1240))
+													t264 := m.fn816(i32(209344), v0+i32(1240))
 													mem = m.memory
 													v30 = t264
 													if v30 == 0 {
@@ -7834,7 +7834,7 @@ l5:
 													mem = m.memory
 													store64(mem, uint64(uint32(v30))+56, uint64(v59))
 													mem[uint64(uint32(v30))+85] = byte(i32(1))
-													t270 := m.fn1165(v30)
+													t270 := m.fn1166(v30)
 													mem = m.memory
 													t271 := v30
 													v50 = t270
@@ -7856,7 +7856,7 @@ l5:
 												goto l73
 											}
 										l71:
-											m.fn1143(v52, v33)
+											m.fn1144(v52, v33)
 											mem = m.memory
 										}
 									l70:
@@ -7906,7 +7906,7 @@ l5:
 									store64(mem, uint64(uint32(v0))+1248, uint64(v53))
 									store64(mem, uint64(uint32(v0))+1240, uint64(v36))
 									v31 = v31 + i32(32)
-									t210 := m.fn1164(v0 + i32(1240))
+									t210 := m.fn1165(v0 + i32(1240))
 									mem = m.memory
 									v30 = t210
 									if v30 == 0 {
@@ -7985,7 +7985,7 @@ l5:
 												p303 = v54
 											}
 											v54 = p303
-											t304 := m.fn818(i32(209344), v0+i32(1240))
+											t304 := m.fn816(i32(209344), v0+i32(1240))
 											mem = m.memory
 											v30 = t304
 											if v30 == 0 {
@@ -8005,7 +8005,7 @@ l5:
 											mem = m.memory
 											store64(mem, uint64(uint32(v30))+56, uint64(v59))
 											mem[uint64(uint32(v30))+85] = byte(i32(1))
-											t310 := m.fn1165(v30)
+											t310 := m.fn1166(v30)
 											mem = m.memory
 											t311 := v30
 											v50 = t310
@@ -8030,7 +8030,7 @@ l5:
 										t281 := int32(load32(mem, uint64(uint32(v30))+80))
 										m.fn268(v27, t281)
 										mem = m.memory
-										t282 := m.fn818(i32(209344), v0+i32(1240))
+										t282 := m.fn816(i32(209344), v0+i32(1240))
 										mem = m.memory
 										v30 = t282
 										if v30 == 0 {
@@ -8049,7 +8049,7 @@ l5:
 										m.fn994(i32(209376), v0+i32(568))
 										mem = m.memory
 										store64(mem, uint64(uint32(v30))+64, uint64(i64(-1)))
-										t288 := m.fn1165(v30)
+										t288 := m.fn1166(v30)
 										mem = m.memory
 										t289 := v30
 										v50 = t288
@@ -8067,7 +8067,7 @@ l5:
 										mem = m.memory
 										goto l65
 									}
-									t218 := m.fn818(i32(209344), v0+i32(1240))
+									t218 := m.fn816(i32(209344), v0+i32(1240))
 									mem = m.memory
 									v30 = t218
 									if v30 == 0 {
@@ -8085,7 +8085,7 @@ l5:
 									store64(mem, uint64(uint32(v0))+568, uint64(t223))
 									m.fn994(i32(209376), v0+i32(568))
 									mem = m.memory
-									t224 := m.fn1165(v30)
+									t224 := m.fn1166(v30)
 									mem = m.memory
 									t225 := v30
 									v50 = t224
@@ -8144,7 +8144,7 @@ l5:
 													goto l5
 												}
 												t347 := int32(load32(mem, uint64(uint32(v52))))
-												t348 := m.fn670(i32(209312), t347)
+												t348 := m.fn668(i32(209312), t347)
 												mem = m.memory
 												v33 = t348
 												v31 = i32(0)
@@ -8175,7 +8175,7 @@ l5:
 														store32(mem, uint64(uint32(v0))+568, uint32(v34))
 														store32(mem, uint64(uint32(v0))+580, uint32(v0+i32(1600)))
 														{
-															t360 := m.fn720(v0 + i32(568))
+															t360 := m.fn718(v0 + i32(568))
 															mem = m.memory
 															v30 = t360
 															if v30 == 0 {
@@ -8199,7 +8199,7 @@ l5:
 															store64(mem, uint64(uint32(v0))+808, uint64(t364))
 														l91:
 															{
-																t365 := m.fn720(v0 + i32(808))
+																t365 := m.fn718(v0 + i32(808))
 																mem = m.memory
 																v56 = t365
 																if v56 == 0 {
@@ -8214,7 +8214,7 @@ l5:
 																	if v30 != t366 {
 																		goto l90
 																	}
-																	m.fn723(v0+i32(1240), i32(1))
+																	m.fn721(v0+i32(1240), i32(1))
 																	mem = m.memory
 																	t367 := int32(load32(mem, uint64(uint32(v0))+1244))
 																	v42 = t367
@@ -8232,7 +8232,7 @@ l5:
 														store32(mem, uint64(uint32(v0))+272, uint32(i32(0)))
 														store64(mem, uint64(uint32(v0))+264, uint64(i64(0x400000000)))
 													l92:
-														m.fn1166(v0+i32(264), v33)
+														m.fn1167(v0+i32(264), v33)
 														mem = m.memory
 														m.fn109(v32, v34)
 														mem = m.memory
@@ -8242,7 +8242,7 @@ l5:
 													t350 := v0 + i32(568)
 													t351 := v0 + i32(808)
 													v30 = t349
-													t352 := m.fn670(i32(209312), v30)
+													t352 := m.fn668(i32(209312), v30)
 													mem = m.memory
 													p353 := t351
 													if t352 == v33 {
@@ -8281,9 +8281,9 @@ l5:
 											v30 = t342
 											t345 := int32(load32(mem, uint64(uint32(v30))+8))
 											t346 := int32(load32(mem, uint64(uint32(v30+i32(12)))))
-											m.fn793(t343, t344, t345, t346)
+											m.fn791(t343, t344, t345, t346)
 											mem = m.memory
-											m.fn486(i32(209480), v0+i32(568))
+											m.fn883(i32(209480), v0+i32(568))
 											mem = m.memory
 										}
 									l83:
@@ -8292,7 +8292,7 @@ l5:
 									}
 									t330 := int32(load32(mem, uint64(uint32(v42+v31))))
 									v30 = t330
-									m.fn857(i32(209048), v30, i32(1))
+									m.fn855(i32(209048), v30, i32(1))
 									mem = m.memory
 									t331 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
 									t332 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
@@ -8336,7 +8336,7 @@ l5:
 						t188 := int32(load32(mem, uint64(uint32(i32(0)))+209420))
 						t189 := int32(load32(mem, uint64(uint32(i32(0)))+209424))
 						v30 = int32(v50)
-						t190 := m.fn1162(t188, t189, v30)
+						t190 := m.fn1163(t188, t189, v30)
 						mem = m.memory
 						v31 = t190
 						if v31 == 0 {
@@ -8358,9 +8358,9 @@ l5:
 								v31 = t835
 								m.fn964(v0+i32(808), i32(209416), v30)
 								mem = m.memory
-								m.fn825(v0 + i32(808))
+								m.fn823(v0 + i32(808))
 								mem = m.memory
-								m.fn1185(v31)
+								m.fn1186(v31)
 								mem = m.memory
 								goto l5
 							}
@@ -8408,7 +8408,7 @@ l5:
 							if v52 != 0 {
 								p851 = t844
 							}
-							m.fn1409(t841, p851, i64(0), i64(1000000000), i64(0))
+							m.fn1410(t841, p851, i64(0), i64(1000000000), i64(0))
 							mem = m.memory
 							t852 := int64(load64(mem, uint64(uint32(v0))+160))
 							v50 = t852
@@ -8439,11 +8439,11 @@ l5:
 							v52 = t860
 							m.fn964(v0+i32(808), i32(209416), v30)
 							mem = m.memory
-							m.fn825(v0 + i32(808))
+							m.fn823(v0 + i32(808))
 							mem = m.memory
 							t861 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 							t862 := int32(load32(mem, uint64(uint32(i32(0)))+0x33100))
-							t863 := m.fn874(t861, t862, v52, v56)
+							t863 := m.fn872(t861, t862, v52, v56)
 							mem = m.memory
 							v31 = t863
 							if v31 == 0 {
@@ -8498,7 +8498,7 @@ l5:
 								l260:
 									store32(mem, uint64(uint32(v0))+808, uint32(i32(2)))
 									store32(mem, uint64(uint32(v0))+812, uint32(v30))
-									m.fn876(i32(209048), v52, v56, v0+i32(808))
+									m.fn874(i32(209048), v52, v56, v0+i32(808))
 									mem = m.memory
 									goto l261
 								}
@@ -8518,7 +8518,7 @@ l5:
 									goto l261
 								case 4:
 									t875 := int32(load32(mem, uint64(uint32(v0))+1240))
-									m.fn1186(v0+i32(184), t875)
+									m.fn1187(v0+i32(184), t875)
 									mem = m.memory
 									mem[uint64(uint32(v0))+808] = byte(i32(8))
 									t876 := int64(load64(mem, uint64(uint32(v0))+184))
@@ -8528,7 +8528,7 @@ l5:
 									goto l261
 								case 5:
 									t877 := int32(load32(mem, uint64(uint32(v0))+1240))
-									m.fn1186(v0+i32(192), t877)
+									m.fn1187(v0+i32(192), t877)
 									mem = m.memory
 									mem[uint64(uint32(v0))+808] = byte(i32(9))
 									t878 := int64(load64(mem, uint64(uint32(v0))+192))
@@ -8543,7 +8543,7 @@ l5:
 								{
 									t880 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 									t881 := int32(load32(mem, uint64(uint32(i32(0)))+0x33100))
-									t882 := m.fn874(t880, t881, i32(1), v56)
+									t882 := m.fn872(t880, t881, i32(1), v56)
 									mem = m.memory
 									v31 = t882
 									if v31 == 0 {
@@ -8562,7 +8562,7 @@ l5:
 						case 4:
 							t831 := int32(load32(mem, uint64(uint32(v31))+4))
 							t832 := int32(load32(mem, uint64(uint32(v31))+8))
-							m.fn1184(t831, t832)
+							m.fn1185(t831, t832)
 							mem = m.memory
 							goto l5
 						default:
@@ -8603,7 +8603,7 @@ l5:
 													t432 := int32(load32(mem, uint64(uint32(i32(0)))+209544))
 													t433 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
 													v37 = int32(v38)
-													t434 := m.fn843(t432, t433, v37)
+													t434 := m.fn841(t432, t433, v37)
 													mem = m.memory
 													v31 = t434
 													if v31 != 0 {
@@ -8698,7 +8698,7 @@ l5:
 																}
 																mem[uint64(uint32(v0))+808] = byte(i32(2))
 																store32(mem, uint64(uint32(v0))+812, uint32(v49))
-																m.fn846(v0+i32(556), v0+i32(808))
+																m.fn844(v0+i32(556), v0+i32(808))
 																mem = m.memory
 																goto l124
 															}
@@ -8720,7 +8720,7 @@ l5:
 																	v36 = t443
 																	if uint64(v36) <= uint64(v50) {
 																		mem[uint64(uint32(v0))+808] = byte(i32(6))
-																		m.fn846(v0+i32(556), v0+i32(808))
+																		m.fn844(v0+i32(556), v0+i32(808))
 																		mem = m.memory
 																		mem[uint64(uint32(v30))+144] = byte(i32(1))
 																		mem[uint64(uint32(v30))+136] = byte(i32(2))
@@ -8734,7 +8734,7 @@ l5:
 																}
 															l121:
 																t444 := int64(load64(mem, uint64(uint32(v30))+16))
-																m.fn1409(v0+i32(112), t444, i64(0), i64(1000000000), i64(0))
+																m.fn1410(v0+i32(112), t444, i64(0), i64(1000000000), i64(0))
 																mem = m.memory
 																t445 := int64(load64(mem, uint64(uint32(v0))+112))
 																t446 := v36
@@ -8844,13 +8844,13 @@ l5:
 												store32(mem, uint64(uint32(v0))+268, uint32(v52+v42*i32(56)))
 											l136:
 												{
-													m.fn792(v0+i32(1240), v0+i32(264))
+													m.fn790(v0+i32(1240), v0+i32(264))
 													mem = m.memory
 													t488 := int32(load32(mem, uint64(uint32(v0))+1240))
 													if t488 == i32(-0x7fffffff) {
 														goto l135
 													}
-													m.fn787(i32(209480), i32(1))
+													m.fn785(i32(209480), i32(1))
 													mem = m.memory
 													v31 = v0 + i32(1240)
 												l137:
@@ -8880,7 +8880,7 @@ l5:
 														if uint32(v31) >= uint32(t499) {
 															goto l136
 														}
-														m.fn792(v0+i32(808), v0+i32(264))
+														m.fn790(v0+i32(808), v0+i32(264))
 														mem = m.memory
 														t500 := int32(load32(mem, uint64(uint32(v0))+808))
 														if t500 == i32(-0x7fffffff) {
@@ -8897,9 +8897,11 @@ l5:
 													}
 												}
 											l135:
+												m.fn483(i64(-1))
+												mem = m.memory
 												store32(mem, uint64(uint32(v0))+808, uint32(i32(-0x7ffffff3)))
 												store64(mem, uint64(uint32(v0))+816, uint64(v38))
-												m.fn866(i32(209448), v0+i32(808))
+												m.fn864(i32(209448), v0+i32(808))
 												mem = m.memory
 												goto l5
 											case 2:
@@ -9017,7 +9019,7 @@ l5:
 																v30 = t624
 																store32(mem, uint64(uint32(t625))+1240, uint32(v30))
 																store32(mem, uint64(uint32(v0))+1244, uint32(v30+v31*i32(176)))
-																m.fn707(v0+i32(72), v0+i32(1240))
+																m.fn705(v0+i32(72), v0+i32(1240))
 																mem = m.memory
 																v33 = i32(4)
 																v42 = i32(0)
@@ -9045,7 +9047,7 @@ l5:
 																	store64(mem, uint64(uint32(v0))+568, uint64(v38))
 																l183:
 																	{
-																		m.fn707(v0+i32(56), v0+i32(568))
+																		m.fn705(v0+i32(56), v0+i32(568))
 																		mem = m.memory
 																		t631 := int32(load32(mem, uint64(uint32(v0))+56))
 																		if t631 != i32(1) {
@@ -9105,7 +9107,7 @@ l5:
 																if v30 == 0 {
 																	goto l187
 																}
-																m.fn1110(v30 + i32(16))
+																m.fn1111(v30 + i32(16))
 																mem = m.memory
 																store32(mem, uint64(uint32(v30))+16, uint32(i32(2)))
 																goto l186
@@ -9135,9 +9137,9 @@ l5:
 																		{
 																			v31 = v30
 																			if v31 == v56 {
-																				m.fn1175(v0 + i32(568))
+																				m.fn1176(v0 + i32(568))
 																				mem = m.memory
-																				m.fn1176(i32(209616))
+																				m.fn1177(i32(209616))
 																				mem = m.memory
 																				store64(mem, uint64(uint32(i32(0)))+209616, uint64(i64(2)))
 																				t647 := int64(load64(mem, uint64(uint32(i32(0)))+209936))
@@ -9191,7 +9193,7 @@ l5:
 																								if t657 != 0 {
 																									goto l193
 																								}
-																								m.fn1177(v19)
+																								m.fn1178(v19)
 																								mem = m.memory
 																								store32(mem, uint64(uint32(v0))+844, uint32(i32(-0x80000000)))
 																							}
@@ -9200,19 +9202,19 @@ l5:
 																							if t658 == i32(2) {
 																								goto l194
 																							}
-																							m.fn784(v0+i32(568), v0+i32(808))
+																							m.fn782(v0+i32(568), v0+i32(808))
 																							mem = m.memory
 																							t659 := int32(load32(mem, uint64(uint32(v0))+568))
 																							v31 = t659
 																							if v31 == 0 {
 																								t664 := int32(load32(mem, uint64(uint32(v0))+808))
 																								v31 = t664
-																								m.fn1177(v19)
+																								m.fn1178(v19)
 																								mem = m.memory
 																								if v31 == i32(2) {
 																									goto l200
 																								}
-																								m.fn1147(v0 + i32(808))
+																								m.fn1148(v0 + i32(808))
 																								mem = m.memory
 																								goto l200
 																							}
@@ -9236,11 +9238,11 @@ l5:
 																					goto l197
 																				}
 																			l194:
-																				m.fn1177(v19)
+																				m.fn1178(v19)
 																				mem = m.memory
 																			l200:
 																				{
-																					m.fn1168(v0+i32(1096), v50)
+																					m.fn1169(v0+i32(1096), v50)
 																					mem = m.memory
 																					t665 := int64(load64(mem, uint64(uint32(v0))+1096))
 																					if t665 == i64(16) {
@@ -9257,7 +9259,7 @@ l5:
 																						}
 																						goto l202
 																					}
-																					m.fn1169(v0 + i32(1096))
+																					m.fn1170(v0 + i32(1096))
 																					mem = m.memory
 																					goto l200
 																				}
@@ -9292,7 +9294,7 @@ l5:
 																			v30 = t596
 																			if v30 == i32(7) {
 																				store64(mem, uint64(uint32(v0))+808, uint64(i64(3)))
-																				m.fn1173(v0+i32(264), v0+i32(808), v50)
+																				m.fn1174(v0+i32(264), v0+i32(808), v50)
 																				mem = m.memory
 																				goto l147
 																			}
@@ -9360,7 +9362,7 @@ l5:
 																				goto l174
 																			}
 																		l172:
-																			m.fn1170(v53, v0+i32(264), v9, v50, v38)
+																			m.fn1171(v53, v0+i32(264), v9, v50, v38)
 																			mem = m.memory
 																			goto l163
 																		l174:
@@ -9375,7 +9377,7 @@ l5:
 																			{
 																				if v30 == 0 {
 																					store32(mem, uint64(uint32(v0))+1604, uint32(v42))
-																					m.fn601(v0 + i32(1600))
+																					m.fn599(v0 + i32(1600))
 																					mem = m.memory
 																					goto l179
 																				}
@@ -9385,14 +9387,14 @@ l5:
 																				mem = m.memory
 																				v52 = t617
 																				store32(mem, uint64(uint32(v52)), uint32(v56))
-																				m.fn1171(v0+i32(808), v0+i32(568))
+																				m.fn1172(v0+i32(808), v0+i32(568))
 																				mem = m.memory
 																				store32(mem, uint64(uint32(v0))+1256, uint32(i32(1)))
 																				store32(mem, uint64(uint32(v0))+1252, uint32(v52))
 																				store32(mem, uint64(uint32(v0))+1248, uint32(i32(1)))
 																				store32(mem, uint64(uint32(v0))+1244, uint32(v33))
 																				mem[uint64(uint32(v0))+1240] = byte(i32(5))
-																				_ = m.fn1172(v0+i32(808), v0+i32(1240), v50, v38)
+																				_ = m.fn1173(v0+i32(808), v0+i32(1240), v50, v38)
 																				mem = m.memory
 																				v30 = v30 + i32(-4)
 																				v31 = v31 + i32(4)
@@ -9410,7 +9412,7 @@ l5:
 																l175:
 																	t621 := int32(load32(mem, uint64(uint32(v0))+812))
 																	t622 := int32(load32(mem, uint64(uint32(v0))+816))
-																	m.fn1174(v0+i32(568), t621, t622, v31, i32(0), v50, v38)
+																	m.fn1175(v0+i32(568), t621, t622, v31, i32(0), v50, v38)
 																	mem = m.memory
 																	m.fn107(v0 + i32(808))
 																	mem = m.memory
@@ -9429,7 +9431,7 @@ l5:
 																if v31 == 0 {
 																	goto l147
 																}
-																m.fn1102(v31 + i32(72))
+																m.fn1103(v31 + i32(72))
 																mem = m.memory
 																store32(mem, uint64(uint32(v31))+72, uint32(i32(-0x7ffffff1)))
 																goto l147
@@ -9444,7 +9446,7 @@ l5:
 																store64(mem, uint64(uint32(v0))+1072, uint64(t528))
 																t529 := int64(load64(mem, uint64(uint32(v31))+8))
 																store64(mem, uint64(uint32(v0))+1064, uint64(t529))
-																m.fn1167(v0+i32(568), v38)
+																m.fn1168(v0+i32(568), v38)
 																mem = m.memory
 																t530 := int64(load64(mem, uint64(uint32(v0))+568))
 																if t530 == i64(2) {
@@ -9596,7 +9598,7 @@ l5:
 													}
 												l142:
 													t560 := int64(load64(mem, uint64(uint32(i32(0)))+210016))
-													m.fn1168(v0+i32(408), t560)
+													m.fn1169(v0+i32(408), t560)
 													mem = m.memory
 													{
 														t561 := int64(load64(mem, uint64(uint32(v0))+408))
@@ -9740,7 +9742,7 @@ l5:
 																	mem = m.memory
 																}
 															l166:
-																m.fn794(v33)
+																m.fn792(v33)
 																mem = m.memory
 																t594 := int32(load32(mem, uint64(uint32(v0))+568))
 																t595 := int32(load32(mem, uint64(uint32(v0))+572))
@@ -9752,7 +9754,7 @@ l5:
 															m.g0 = v0 + i32(1664)
 															return
 														}
-														m.fn1169(v0 + i32(408))
+														m.fn1170(v0 + i32(408))
 														mem = m.memory
 														goto l163
 													}
@@ -9765,7 +9767,7 @@ l5:
 														}
 														store64(mem, uint64(uint32(v0))+1556, uint64(v60))
 														store32(mem, uint64(uint32(v0))+1552, uint32(v31))
-														m.fn795(v0+i32(1536), v0+i32(1552))
+														m.fn793(v0+i32(1536), v0+i32(1552))
 														mem = m.memory
 														t667 := int32(load32(mem, uint64(uint32(v0))+1536))
 														v31 = t667
@@ -9787,18 +9789,18 @@ l5:
 																		store32(mem, uint64(uint32(v0))+576, uint32(v56))
 																		store32(mem, uint64(uint32(v0))+572, uint32(i32(0)))
 																		store32(mem, uint64(uint32(v0))+568, uint32(v31))
-																		m.fn797(v0+i32(1600), v0+i32(568), v52)
+																		m.fn795(v0+i32(1600), v0+i32(568), v52)
 																		mem = m.memory
 																		goto l213
 																	l212:
 																		t683 := int32(load32(mem, uint64(uint32(v31+v56<<2))+184))
-																		m.fn805(v0+i32(568), t683, v30+i32(-1))
+																		m.fn803(v0+i32(568), t683, v30+i32(-1))
 																		mem = m.memory
 																		t684 := int64(load64(mem, uint64(uint32(v0))+568))
 																		store64(mem, uint64(uint32(v0))+1576, uint64(t684))
 																		t685 := int32(load32(mem, uint64(uint32(v0))+576))
 																		store32(mem, uint64(uint32(v0))+1584, uint32(t685+i32(-1)))
-																		m.fn797(v0+i32(568), v0+i32(1576), v52)
+																		m.fn795(v0+i32(568), v0+i32(1576), v52)
 																		mem = m.memory
 																		t686 := int64(load64(mem, uint64(uint32(v6))))
 																		store64(mem, uint64(uint32(v0))+1464, uint64(t686))
@@ -9808,7 +9810,7 @@ l5:
 																		v53 = t688
 																		t689 := int64(load64(mem, uint64(uint32(v0))+576))
 																		v36 = t689
-																		m.fn795(v0+i32(568), v0+i32(1464))
+																		m.fn793(v0+i32(568), v0+i32(1464))
 																		mem = m.memory
 																		t690 := int32(load32(mem, uint64(uint32(v0))+572))
 																		v30 = t690
@@ -9825,7 +9827,7 @@ l5:
 																		store32(mem, uint64(uint32(v0))+576, uint32(v33))
 																		store32(mem, uint64(uint32(v0))+572, uint32(v30))
 																		store32(mem, uint64(uint32(v0))+568, uint32(v56))
-																		m.fn796(v5, v0+i32(568))
+																		m.fn794(v5, v0+i32(568))
 																		mem = m.memory
 																		store64(mem, uint64(uint32(v0))+1600, uint64(v36))
 																	}
@@ -9839,7 +9841,7 @@ l5:
 																store32(mem, uint64(uint32(v0))+576, uint32(v56))
 																store32(mem, uint64(uint32(v0))+572, uint32(v30))
 																store32(mem, uint64(uint32(v0))+568, uint32(v31))
-																m.fn796(v0+i32(1600), v0+i32(568))
+																m.fn794(v0+i32(1600), v0+i32(568))
 																mem = m.memory
 																t680 := int32(load32(mem, uint64(uint32(v0))+1600))
 																v31 = t680
@@ -9887,7 +9889,7 @@ l5:
 														if t704 != 0 {
 															p705 = t703
 														}
-														m.fn1178(t706, t701, t702, p705)
+														m.fn1179(t706, t701, t702, p705)
 														mem = m.memory
 														{
 															t707 := int32(mem[uint64(uint32(v0))+52])
@@ -9901,14 +9903,14 @@ l5:
 															v56 = t708
 															t710 := int32(load32(mem, uint64(uint32(v56+i32(16)))))
 															t711 := int32(load32(mem, uint64(uint32(v56+i32(20)))))
-															m.fn1179(t709, t710, t711, v31+i32(8))
+															m.fn1180(t709, t710, t711, v31+i32(8))
 															mem = m.memory
 															t712 := int64(load64(mem, uint64(uint32(v31))+56))
 															t713 := v0 + i32(32)
 															v53 = t712
 															t714 := int64(uint64(v53) / uint64(i64(1000)))
 															v54 = t714
-															m.fn1409(t713, v54, i64(0), i64(1000000000), i64(0))
+															m.fn1410(t713, v54, i64(0), i64(1000000000), i64(0))
 															mem = m.memory
 															t715 := int64(load64(mem, uint64(uint32(v18))))
 															store64(mem, uint64(uint32(v14)), uint64(t715))
@@ -9972,7 +9974,7 @@ l5:
 															}
 															v53 = p733
 															store64(mem, uint64(uint32(t722))+944, uint64(v53))
-															m.fn1180(v36, v0+i32(808))
+															m.fn1181(v36, v0+i32(808))
 															mem = m.memory
 															{
 																t734 := int32(load32(mem, uint64(uint32(i32(0)))+0x33364))
@@ -9990,7 +9992,7 @@ l5:
 																t738 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 																t739 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 																t740 := int32(load32(mem, uint64(uint32(v32))+160))
-																t741 := m.fn1181(t738, t739, t740)
+																t741 := m.fn1182(t738, t739, t740)
 																mem = m.memory
 																v48 = t741
 																if v48 == 0 {
@@ -10004,7 +10006,7 @@ l5:
 																v47 = i32(0)
 																store32(mem, uint64(uint32(v0))+1532, uint32(i32(0)))
 																store64(mem, uint64(uint32(v0))+1524, uint64(i64(0x800000000)))
-																m.fn489(v0+i32(1536), v32+i32(72))
+																m.fn486(v0+i32(1536), v32+i32(72))
 																mem = m.memory
 																v39 = i32(8)
 																t744 := int32(load32(mem, uint64(uint32(v0))+1548))
@@ -10067,7 +10069,7 @@ l5:
 																		}
 																		memory_copy(mem, uint32(v0+i32(568)), uint32(v31), uint32(i32(88)))
 																		store32(mem, uint64(uint32(v31)), uint32(i32(17)))
-																		m.fn495(v0+i32(1552), v0+i32(568))
+																		m.fn492(v0+i32(1552), v0+i32(568))
 																		mem = m.memory
 																		v30 = i32(8)
 																		{
@@ -10155,7 +10157,7 @@ l5:
 																		t764 := int32(load32(mem, uint64(uint32(v31))+20))
 																		store32(mem, uint64(uint32(v12))+16, uint32(t764))
 																		store32(mem, uint64(uint32(v0))+1576, uint32(v56))
-																		_ = m.fn1182(v32, v0+i32(568), v50, v38, v0+i32(1576))
+																		_ = m.fn1183(v32, v0+i32(568), v50, v38, v0+i32(1576))
 																		mem = m.memory
 																		v30 = v30 + i32(-96)
 																		v52 = v52 + i32(96)
@@ -10177,7 +10179,7 @@ l5:
 												l205:
 													v31 = v31 & i32(255)
 													if uint32(v31) >= uint32(i32(10)) {
-														m.fn1103(v2)
+														m.fn1104(v2)
 														mem = m.memory
 														goto l209
 													}
@@ -10189,10 +10191,10 @@ l5:
 													goto l209
 												}
 											l208:
-												m.fn1104(v2)
+												m.fn1105(v2)
 												mem = m.memory
 											l209:
-												m.fn1102(v11)
+												m.fn1103(v11)
 												mem = m.memory
 												m.fn343(v10)
 												mem = m.memory
@@ -10249,14 +10251,14 @@ l5:
 											mem = m.memory
 										}
 									l232:
-										m.fn1102(v11)
+										m.fn1103(v11)
 										mem = m.memory
 									l147:
 										if uint32(v34) > uint32(i32(-0x7ffffff6)) {
 											goto l163
 										}
 									l202:
-										m.fn1104(v9)
+										m.fn1105(v9)
 										mem = m.memory
 										goto l163
 									l139:
@@ -10270,7 +10272,7 @@ l5:
 										store64(mem, uint64(uint32(i32(0)))+209056, uint64(p776))
 										store32(mem, uint64(uint32(v0))+1240, uint32(v52))
 										store32(mem, uint64(uint32(v0))+1244, uint32(v52+v42*i32(192)))
-										m.fn778(v0+i32(96), v0+i32(1240))
+										m.fn776(v0+i32(96), v0+i32(1240))
 										mem = m.memory
 										v56 = i32(4)
 										v33 = i32(0)
@@ -10298,7 +10300,7 @@ l5:
 											store64(mem, uint64(uint32(v0))+568, uint64(t781))
 										l236:
 											{
-												m.fn778(v0+i32(80), v0+i32(568))
+												m.fn776(v0+i32(80), v0+i32(568))
 												mem = m.memory
 												t782 := int32(load32(mem, uint64(uint32(v0))+80))
 												if t782 != i32(1) {
@@ -10339,7 +10341,7 @@ l5:
 											}
 											t788 := int32(load32(mem, uint64(uint32(v56+v31))))
 											v30 = t788
-											m.fn857(i32(209048), v30, i32(4))
+											m.fn855(i32(209048), v30, i32(4))
 											mem = m.memory
 											m.fn421(i32(209048), v30)
 											mem = m.memory
@@ -10371,21 +10373,21 @@ l5:
 											goto l240
 										}
 									l241:
-										t793 := m.fn848(v30, v30+i32(64))
+										t793 := m.fn846(v30, v30+i32(64))
 										mem = m.memory
 										v53 = t793
 									}
 								l240:
-									m.fn849(v0+i32(808), v32)
+									m.fn847(v0+i32(808), v32)
 									mem = m.memory
 									t794 := int32(load32(mem, uint64(uint32(v0))+808))
 									t795 := int32(load32(mem, uint64(uint32(v0))+812))
-									t796 := m.fn593(t794, t795, v53)
+									t796 := m.fn591(t794, t795, v53)
 									mem = m.memory
 									v50 = t796
 									t797 := int32(load32(mem, uint64(uint32(v0))+816))
 									t798 := int32(load32(mem, uint64(uint32(v0))+820))
-									t799 := m.fn593(t797, t798, v50)
+									t799 := m.fn591(t797, t798, v50)
 									mem = m.memory
 									t800 := v30
 									v50 = t799
@@ -10407,7 +10409,7 @@ l5:
 							l239:
 								t804 := int32(load32(mem, uint64(uint32(i32(0)))+209544))
 								t805 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
-								t806 := m.fn879(t804, t805, v37)
+								t806 := m.fn877(t804, t805, v37)
 								mem = m.memory
 								v30 = t806
 								if v30 == 0 {
@@ -10432,14 +10434,14 @@ l5:
 									t812 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
 									t813 := v31
 									v30 = t812
-									m.fn860(t811, t813, v30, v37)
+									m.fn858(t811, t813, v30, v37)
 									mem = m.memory
 									t814 := int32(load32(mem, uint64(uint32(v0))+104))
 									if t814&i32(1) != 0 {
 										goto l5
 									}
 									t815 := int32(load32(mem, uint64(uint32(v0))+108))
-									t816 := m.fn861(v31, v30, t815, i32(206152))
+									t816 := m.fn859(v31, v30, t815, i32(206152))
 									mem = m.memory
 									v31 = t816
 									t817 := int64(load64(mem, uint64(uint32(v31))+8))
@@ -10477,7 +10479,7 @@ l5:
 													if t826 == i64(3) {
 														goto l249
 													}
-													m.fn1107(v21)
+													m.fn1108(v21)
 													mem = m.memory
 												}
 											l249:
@@ -10507,7 +10509,7 @@ l5:
 											v52 = v31 + i32(8)
 											t824 := int64(load64(mem, uint64(uint32(v52))))
 											if t824 == i64(2) {
-												m.fn1107(v52)
+												m.fn1108(v52)
 												mem = m.memory
 												v34 = v33 + i32(264)
 												v42 = v30
@@ -10524,7 +10526,7 @@ l5:
 														goto l254
 													}
 													v52 = v52 + i32(1)
-													m.fn1107(v31)
+													m.fn1108(v31)
 													mem = m.memory
 													v31 = v31 + i32(256)
 													goto l253
@@ -10548,12 +10550,12 @@ l5:
 									memory_copy(mem, uint32(v21), uint32(v0+i32(568)), uint32(i32(240)))
 									t828 := int32(load32(mem, uint64(uint32(v0))+1024))
 									t829 := int32(load32(mem, uint64(uint32(v0))+1028))
-									m.fn1183(i32(209572), t828+i32(8), t829)
+									m.fn1184(i32(209572), t828+i32(8), t829)
 									mem = m.memory
 									t830 := int64(load64(mem, uint64(uint32(v0))+1032))
-									m.fn870(i32(209592), t830, v38)
+									m.fn868(i32(209592), t830, v38)
 									mem = m.memory
-									m.fn1108(v0 + i32(808))
+									m.fn1109(v0 + i32(808))
 									mem = m.memory
 									goto l5
 								}
@@ -10565,7 +10567,7 @@ l5:
 							t394 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
 							t395 := int32(load32(mem, uint64(uint32(v0))+140))
 							v30 = t395
-							t396 := m.fn843(t393, t394, v30)
+							t396 := m.fn841(t393, t394, v30)
 							mem = m.memory
 							v31 = t396
 							if v31 == 0 {
@@ -10591,13 +10593,13 @@ l5:
 						mem[uint64(uint32(v31))+241] = byte(i32(2))
 						t399 := int32(load32(mem, uint64(uint32(i32(0)))+209544))
 						t400 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
-						t401 := m.fn879(t399, t400, v30)
+						t401 := m.fn877(t399, t400, v30)
 						mem = m.memory
 						v31 = t401
 						if v31 == 0 {
 							goto l5
 						}
-						t402 := m.fn880(v31)
+						t402 := m.fn878(v31)
 						mem = m.memory
 						v31 = t402
 						if v31 == 0 {
@@ -10606,7 +10608,7 @@ l5:
 						t403 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 						t404 := int32(load32(mem, uint64(uint32(i32(0)))+0x33100))
 						t405 := int32(load32(mem, uint64(uint32(v31))))
-						t406 := m.fn851(t403, t404, i32(0), t405)
+						t406 := m.fn849(t403, t404, i32(0), t405)
 						mem = m.memory
 						v31 = t406
 						if v31 == 0 {
@@ -10693,7 +10695,7 @@ l5:
 					t886 := int64(load64(mem, uint64(uint32(v31))+32))
 					t887 := v0 + i32(144)
 					v50 = t886
-					m.fn1409(t887, v50, i64(0), i64(1000000000), i64(0))
+					m.fn1410(t887, v50, i64(0), i64(1000000000), i64(0))
 					mem = m.memory
 					t888 := int64(load64(mem, uint64(uint32(v0))+144))
 					v53 = t888
@@ -10747,7 +10749,7 @@ l5:
 			t9 := int32(load32(mem, uint64(uint32(i32(0)))+209184))
 			t10 := int32(load32(mem, uint64(uint32(v0))+260))
 			v32 = t10
-			t11 := m.fn1155(t8, t9, v32)
+			t11 := m.fn1156(t8, t9, v32)
 			mem = m.memory
 			v33 = t11
 			if v33 == 0 {
@@ -10768,7 +10770,7 @@ l5:
 			store32(mem, uint64(uint32(v0))+1576, uint32(v35))
 			t16 := int64(load64(mem, uint64(uint32(v33))+8))
 			v36 = int64(uint32(v32))
-			m.fn870(i32(209300), t16, v36)
+			m.fn868(i32(209300), t16, v36)
 			mem = m.memory
 			store64(mem, uint64(uint32(v33))+8, uint64(i64(-1)))
 			v37 = v35 + i32(8)
@@ -10784,7 +10786,7 @@ l5:
 			t21 := int64(load64(mem, uint64(uint32(i32(0)))+209264))
 			t22 := m.fn1038(t20, t21, v37, v34)
 			mem = m.memory
-			t23 := m.fn1156(t22, v37, v34)
+			t23 := m.fn1157(t22, v37, v34)
 			mem = m.memory
 			v31 = t23
 			if v31 == 0 {
@@ -10792,7 +10794,7 @@ l5:
 			}
 			t24 := int32(load32(mem, uint64(uint32(v31+i32(-12)))))
 			t25 := int32(load32(mem, uint64(uint32(v31+i32(-8)))))
-			m.fn1138(v0+i32(1464), t24, t25)
+			m.fn1139(v0+i32(1464), t24, t25)
 			mem = m.memory
 			{
 				{
@@ -10808,7 +10810,7 @@ l5:
 								t30 := int64(load64(mem, uint64(uint32(i32(0)))+209264))
 								t31 := m.fn1038(t29, t30, v37, v34)
 								mem = m.memory
-								t32 := m.fn1156(t31, v37, v34)
+								t32 := m.fn1157(t31, v37, v34)
 								mem = m.memory
 								v31 = t32
 								if v31 != 0 {
@@ -10820,7 +10822,7 @@ l5:
 							}
 						l11:
 							t33 := int32(load32(mem, uint64(uint32(i32(0)))+209240))
-							m.fn679(i32(209240), (t33-v31)>>5)
+							m.fn677(i32(209240), (t33-v31)>>5)
 							mem = m.memory
 							t34 := v0
 							v31 = v31 + i32(-32)
@@ -10846,7 +10848,7 @@ l5:
 							v31 = v30
 						}
 					l12:
-						m.fn1157(v31, v51)
+						m.fn1158(v31, v51)
 						mem = m.memory
 						t41 := int32(load32(mem, uint64(uint32(v0))+1464))
 						t42 := int32(load32(mem, uint64(uint32(v0))+1468))
@@ -10952,7 +10954,7 @@ l5:
 									store64(mem, uint64(uint32(t79))+288, uint64(p81))
 									goto l20
 								}
-								t68 := m.fn1158(v59)
+								t68 := m.fn1159(v59)
 								mem = m.memory
 								v31 = t68
 								if v31 == 0 {
@@ -10986,7 +10988,7 @@ l5:
 						v50 = t43
 						v52 = v31 + i32(8)
 						v31 = v52
-						t44 := m.fn1158(v50)
+						t44 := m.fn1159(v50)
 						mem = m.memory
 						v30 = t44
 						if v30 == 0 {
@@ -10996,7 +10998,7 @@ l5:
 						t46 := v38
 						v53 = t45
 						if uint64(t46) >= uint64(v53) {
-							m.fn677(v0+i32(1240), i32(209208), v50)
+							m.fn675(v0+i32(1240), i32(209208), v50)
 							mem = m.memory
 							v30 = i32(9)
 							{
@@ -11070,7 +11072,7 @@ l5:
 								p58 = 1
 							}
 							mem[uint64(uint32(t56))+820] = byte(t57 & p58)
-							m.fn1159(v25, v0+i32(808))
+							m.fn1160(v25, v0+i32(808))
 							mem = m.memory
 							t59 := int64(load64(mem, uint64(uint32(v30))+72))
 							v54 = t59
@@ -11133,7 +11135,7 @@ l5:
 								if v48 != t91 {
 									goto l33
 								}
-								m.fn1128(v0 + i32(1400))
+								m.fn1129(v0 + i32(1400))
 								mem = m.memory
 								t92 := int32(load32(mem, uint64(uint32(v0))+1404))
 								v44 = t92
@@ -11180,7 +11182,7 @@ l5:
 								{
 									t101 := int64(load64(mem, uint64(uint32(v31))+8))
 									v53 = t101
-									t102 := m.fn1158(v53)
+									t102 := m.fn1159(v53)
 									mem = m.memory
 									v30 = t102
 									if v30 == 0 {
@@ -11210,14 +11212,14 @@ l5:
 										v59 = t109
 										t111 := int64(uint64(v59) / uint64(i64(1000)))
 										v54 = t111
-										m.fn609(t110, v54, int32(v59-v54*i64(1000))*i32(1000000))
+										m.fn607(t110, v54, int32(v59-v54*i64(1000))*i32(1000000))
 										mem = m.memory
 										t112 := int64(load64(mem, uint64(uint32(v0))+808))
 										t113 := int32(load32(mem, uint64(uint32(v0))+816))
 										m.fn328(v0+i32(808), t112, t113, i32(9))
 										mem = m.memory
 										t114 := int64(load64(mem, uint64(uint32(v0))+808))
-										m.fn1409(v0+i32(16), t114, i64(0), i64(1000000000), i64(0))
+										m.fn1410(v0+i32(16), t114, i64(0), i64(1000000000), i64(0))
 										mem = m.memory
 										{
 											t115 := int64(load64(mem, uint64(uint32(v0))+16))
@@ -11253,7 +11255,7 @@ l5:
 											goto l37
 										}
 										mem[uint64(uint32(v30))+92] = byte(i32(0))
-										m.fn1160(v0+i32(1240), v53)
+										m.fn1161(v0+i32(1240), v53)
 										mem = m.memory
 										t124 := int32(load32(mem, uint64(uint32(v30))+80))
 										v30 = t124
@@ -11264,7 +11266,7 @@ l5:
 										if v56 <= i32(-1) {
 											goto l6
 										}
-										m.fn1161(v0+i32(568), v30)
+										m.fn1162(v0+i32(568), v30)
 										mem = m.memory
 									}
 								l40:
@@ -11274,7 +11276,7 @@ l5:
 								}
 							l38:
 							}
-							m.fn1144(v41, v47)
+							m.fn1145(v41, v47)
 							mem = m.memory
 							m.fn107(v0 + i32(568))
 							mem = m.memory
@@ -11286,7 +11288,7 @@ l5:
 							goto l43
 						}
 					l37:
-						m.fn1144(v41, v47)
+						m.fn1145(v41, v47)
 						mem = m.memory
 						t129 := int64(load32(mem, uint64(uint32(v0))+568))
 						t130 := int64(load32(mem, uint64(uint32(v0))+1248))
@@ -11330,7 +11332,7 @@ l5:
 						t137 := int64(load64(mem, uint64(uint32(i32(0)))+209264))
 						t138 := m.fn1038(t136, t137, v37, v34)
 						mem = m.memory
-						t139 := m.fn1156(t138, v37, v34)
+						t139 := m.fn1157(t138, v37, v34)
 						mem = m.memory
 						v31 = t139
 						t140 := int64(load64(mem, uint64(uint32(v0))+288))
@@ -11377,7 +11379,7 @@ l5:
 					if v50 == i64(-1) {
 						goto l49
 					}
-					m.fn829(i32(209300), v50, v36)
+					m.fn827(i32(209300), v50, v36)
 					mem = m.memory
 				l49:
 					store64(mem, uint64(uint32(v0))+812, uint64(v38))
@@ -11414,7 +11416,7 @@ l5:
 							goto l52
 						}
 					l51:
-						m.fn1137(v22, v56, v39)
+						m.fn1138(v22, v56, v39)
 						mem = m.memory
 						mem[uint64(uint32(v0))+1600] = byte(i32(1))
 						{
@@ -11683,7 +11685,7 @@ l5:
 	l281:
 		m.fn979(v0 + i32(568))
 		mem = m.memory
-		m.fn1183(i32(209280), v37, v34)
+		m.fn1184(i32(209280), v37, v34)
 		mem = m.memory
 	}
 l50:
@@ -12284,7 +12286,7 @@ func (m *Module) fn180(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1192(v3+i32(8), v0, v1, v2)
+	m.fn1193(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -12293,7 +12295,7 @@ func (m *Module) fn180(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn1193(v0, v1, t2, i32(206168))
+		t3 := m.fn1194(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -12312,7 +12314,7 @@ func (m *Module) fn181(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1153(v3+i32(8), v0, v1, v2)
+	m.fn1154(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -12344,7 +12346,7 @@ func (m *Module) fn182(v0 int32) int32 {
 	t0 := m.g0
 	v1 = t0 - i32(80)
 	m.g0 = v1
-	m.fn578(v1+i32(8), i32(4), i32(56), i32(0))
+	m.fn575(v1+i32(8), i32(4), i32(56), i32(0))
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -12355,7 +12357,7 @@ func (m *Module) fn182(v0 int32) int32 {
 		}
 		t2 := int32(mem[uint64(uint32(v0))+55])
 		v3 = t2
-		m.fn598(v1+i32(40), v0+i32(12))
+		m.fn596(v1+i32(40), v0+i32(12))
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
 		t4 := int32(load32(mem, uint64(uint32(v0+i32(8)))))
@@ -12468,12 +12470,12 @@ func (m *Module) fn184(v0, v1, v2, v3 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))+8))
 	t5 := v6
 	v1 = t4
-	m.fn572(t3, t5, v1, i32(1024))
+	m.fn569(t3, t5, v1, i32(1024))
 	mem = m.memory
 	store32(mem, uint64(uint32(v4))+44, uint32(v1))
 	store32(mem, uint64(uint32(v4))+40, uint32(v6))
 	store32(mem, uint64(uint32(v4))+36, uint32(v5))
-	m.fn579(v4+i32(12), v4+i32(24), v4+i32(36))
+	m.fn576(v4+i32(12), v4+i32(24), v4+i32(36))
 	mem = m.memory
 	t6 := m.fn223(i32(4), i32(56))
 	mem = m.memory
@@ -12524,7 +12526,7 @@ func (m *Module) fn186(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
-	t4 := m.fn555(t0, t1, t2, t3)
+	t4 := m.fn552(t0, t1, t2, t3)
 	return t4
 }
 func (m *Module) fn187(v0, v1, v2 int32) int32 {
@@ -12599,7 +12601,7 @@ func (m *Module) fn191(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1301(v3+i32(8), v0, v1, v2)
+	m.fn1302(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -12630,7 +12632,7 @@ func (m *Module) fn192(v0, v1 int32) {
 	t0 := m.g0
 	v2 = t0 - i32(208)
 	m.g0 = v2
-	m.fn1338(v2, v0)
+	m.fn1339(v2, v0)
 	mem := m.memory
 	{
 		{
@@ -12649,7 +12651,7 @@ func (m *Module) fn192(v0, v1 int32) {
 		store64(mem, uint64(uint32(v2))+152, uint64(t3))
 		t4 := int64(load64(mem, uint64(uint32(v2))+24))
 		store64(mem, uint64(uint32(v2))+144, uint64(t4))
-		m.fn1098(v2 + i32(40))
+		m.fn1099(v2 + i32(40))
 		mem = m.memory
 		t5 := int32(load32(mem, uint64(uint32(v2))+128))
 		t6 := int32(load32(mem, uint64(uint32(v2))+132))
@@ -12679,7 +12681,7 @@ func (m *Module) fn193(v0 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v0))))
 	t4 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
 	m.fn51(t3, t4)
-	m.fn575(v0 + i32(24))
+	m.fn572(v0 + i32(24))
 	m.fn28(v0, i32(56), i32(4))
 }
 func (m *Module) fn194(v0, v1 int32, v2 int64) {
@@ -12728,15 +12730,15 @@ func (m *Module) fn194(v0, v1 int32, v2 int64) {
 		}
 		v2 = i64(0)
 	l5:
-		m.fn1338(v3+i32(32), v0)
+		m.fn1339(v3+i32(32), v0)
 		mem = m.memory
-		m.fn1106(v3 + i32(32))
+		m.fn1107(v3 + i32(32))
 		mem = m.memory
 		store32(mem, uint64(uint32(v3))+32, uint32(i32(-0x7fffffff)))
 		store32(mem, uint64(uint32(v3))+36, uint32(v0))
 		m.fn1087(v3 + i32(32))
 		mem = m.memory
-		m.fn1258(v5, v3+i32(16), v6, v2, v2)
+		m.fn1259(v5, v3+i32(16), v6, v2, v2)
 		mem = m.memory
 		m.fn193(v3 + i32(12))
 		mem = m.memory
@@ -12774,19 +12776,19 @@ func (m *Module) fn195(v0, v1 int32, v2 int64) {
 			if t4 == i64(2) {
 				t5 := int32(load32(mem, uint64(uint32(v4))+160))
 				v4 = t5
-				m.fn1199(v3+i32(8), v0)
+				m.fn1200(v3+i32(8), v0)
 				mem = m.memory
-				m.fn1097(v3 + i32(8))
+				m.fn1098(v3 + i32(8))
 				mem = m.memory
 				store32(mem, uint64(uint32(v3))+8, uint32(i32(-0x7ffffffa)))
 				store32(mem, uint64(uint32(v3))+12, uint32(v0))
 				m.fn472(v3 + i32(8))
-				m.fn1200(v0, v1, v2)
-				m.fn1201(v4, v0, v3+i32(4), v2)
+				m.fn1201(v0, v1, v2)
+				m.fn1202(v4, v0, v3+i32(4), v2)
 				m.fn193(v3 + i32(4))
 				goto l2
 			}
-			m.fn492(v4, v1)
+			m.fn489(v4, v1)
 			mem = m.memory
 			m.fn382(v0, v2)
 			mem = m.memory
@@ -12873,10 +12875,10 @@ func (m *Module) fn197(v0 int32) {
 			m.fn193(v0 + i32(4))
 			return
 		case 6:
-			m.fn588(v0)
+			m.fn586(v0)
 			return
 		case 7:
-			m.fn812(v0 + i32(16))
+			m.fn810(v0 + i32(16))
 		}
 	}
 }
@@ -13020,16 +13022,24 @@ func (m *Module) fn200(v0, v1 int32, v2 int64) int32 {
 			mem = m.memory
 			v7 = t8
 			if v7 == 0 {
-				goto l0
+				t18 := m.fn429(i32(205738), i32(29))
+				mem = m.memory
+				v0 = t18
+				goto l3
 			}
 			m.fn431(v3+i32(8), v5, v6, v7)
 			mem = m.memory
 			{
-				t9 := m.fn883(v3+i32(8), v2)
+				t9 := m.fn881(v3+i32(8), v2)
 				mem = m.memory
 				v8 = t9 & i32(255)
 				if v8 == 0 {
-					goto l1
+					t17 := int32(mem[uint64(uint32(v7+i32(144)))])
+					if t17 != i32(8) {
+						goto l2
+					}
+					v0 = i32(0)
+					goto l3
 				}
 				t10 := int32(mem[uint64(uint32(v7))+177])
 				t12 := v0
@@ -13042,61 +13052,60 @@ func (m *Module) fn200(v0, v1 int32, v2 int64) int32 {
 				if v8 == i32(3) {
 					p14 = p11
 				}
-				m.fn857(t12, t13, p14)
+				m.fn855(t12, t13, p14)
 				mem = m.memory
 				t15 := int32(load32(mem, uint64(uint32(v0))+272))
 				v6 = t15
 				t16 := int32(load32(mem, uint64(uint32(v0))+268))
 				v5 = t16
-			}
-		l1:
-			{
-				t17 := m.fn346(v5, v6, v1)
-				mem = m.memory
-				v1 = t17
-				if v1 == 0 {
-					t20 := m.fn429(i32(205738), i32(29))
-					mem = m.memory
-					v0 = t20
-					goto l3
-				}
-				v0 = i32(0)
-				t18 := int32(mem[uint64(uint32(v1))+144])
-				v5 = t18
-				p19 := i32(1)
-				if uint32(v5) > uint32(i32(7)) {
-					p19 = v5 + i32(-8)
-				}
-				switch p19 & i32(255) {
-				case 0:
-					goto l3
-				case 1:
-					t26 := m.fn886(v5)
-					mem = m.memory
-					t27 := int32(load32(mem, uint64(uint32(v1))+168))
-					v0 = t27
-					t28 := int32(load32(mem, uint64(uint32(v0))+8))
-					t29 := int32(load32(mem, uint64(uint32(v0))+12))
-					t30 := m.fn286(t26, t28+i32(8), t29)
-					v0 = t30
-					goto l3
-				default:
-					t21 := m.fn429(i32(205716), i32(22))
-					mem = m.memory
-					t22 := int32(load32(mem, uint64(uint32(v1))+168))
-					v0 = t22
-					t23 := int32(load32(mem, uint64(uint32(v0))+8))
-					t24 := int32(load32(mem, uint64(uint32(v0))+12))
-					t25 := m.fn286(t21, t23+i32(8), t24)
-					mem = m.memory
-					v0 = t25
-					goto l3
-				}
+				goto l2
 			}
 		}
-	l0:
-		t31 := m.fn429(i32(205738), i32(29))
-		v0 = t31
+	l2:
+		{
+			t19 := m.fn346(v5, v6, v1)
+			mem = m.memory
+			v1 = t19
+			if v1 == 0 {
+				t22 := m.fn429(i32(205738), i32(29))
+				mem = m.memory
+				v0 = t22
+				goto l3
+			}
+			v0 = i32(0)
+			t20 := int32(mem[uint64(uint32(v1))+144])
+			v5 = t20
+			p21 := i32(1)
+			if uint32(v5) > uint32(i32(7)) {
+				p21 = v5 + i32(-8)
+			}
+			switch p21 & i32(255) {
+			case 0:
+				goto l3
+			case 1:
+				goto l5
+			default:
+				t23 := m.fn429(i32(205716), i32(22))
+				mem = m.memory
+				t24 := int32(load32(mem, uint64(uint32(v1))+168))
+				v0 = t24
+				t25 := int32(load32(mem, uint64(uint32(v0))+8))
+				t26 := int32(load32(mem, uint64(uint32(v0))+12))
+				t27 := m.fn286(t23, t25+i32(8), t26)
+				mem = m.memory
+				v0 = t27
+				goto l3
+			}
+		}
+	l5:
+		t28 := m.fn885(v5)
+		mem = m.memory
+		t29 := int32(load32(mem, uint64(uint32(v1))+168))
+		v0 = t29
+		t30 := int32(load32(mem, uint64(uint32(v0))+8))
+		t31 := int32(load32(mem, uint64(uint32(v0))+12))
+		t32 := m.fn286(t28, t30+i32(8), t31)
+		v0 = t32
 	}
 l3:
 	m.g0 = v3 + i32(32)
@@ -15522,7 +15531,7 @@ func (m *Module) fn212(v0, v1, v2, v3, v4 int32) {
 		if t2 == i32(2) {
 			p3 = i32(210352)
 		}
-		m.fn1393(t4, t5, p3)
+		m.fn1394(t4, t5, p3)
 		goto l3
 	case 2:
 		v2 = i32(12)
@@ -15543,7 +15552,7 @@ func (m *Module) fn212(v0, v1, v2, v3, v4 int32) {
 			if t8 == i32(2) {
 				goto l4
 			}
-			m.fn1393(v6, v5+i32(3), v5+i32(4))
+			m.fn1394(v6, v5+i32(3), v5+i32(4))
 			m.fn209(v5 + i32(4))
 		}
 	l4:
@@ -15589,7 +15598,7 @@ func (m *Module) fn213(v0, v1, v2 int32) {
 							if uint32(v6) > uint32(i32(2)) {
 								goto l4
 							}
-							t3 := m.fn1344(v6)
+							t3 := m.fn1345(v6)
 							mem = m.memory
 							v7 = t3
 							goto l5
@@ -15622,7 +15631,7 @@ func (m *Module) fn213(v0, v1, v2 int32) {
 							goto l7
 						}
 						t10 := int32(load32(mem, uint64(uint32(v3))+4))
-						m.fn1345(t10)
+						m.fn1346(t10)
 						mem = m.memory
 						v5 = v6
 						if v6&i32(3) == i32(1) {
@@ -15645,7 +15654,7 @@ func (m *Module) fn213(v0, v1, v2 int32) {
 							if uint32(v6) > uint32(i32(2)) {
 								goto l11
 							}
-							t13 := m.fn1344(v6)
+							t13 := m.fn1345(v6)
 							mem = m.memory
 							v6 = t13
 							goto l12
@@ -15668,13 +15677,13 @@ func (m *Module) fn213(v0, v1, v2 int32) {
 					if v5 != i32(1) {
 						goto l13
 					}
-					m.fn1343(v6)
+					m.fn1344(v6)
 					mem = m.memory
 					goto l13
 				}
 			l10:
 				t18 := int32(load32(mem, uint64(uint32(v3))+4))
-				m.fn1345(t18)
+				m.fn1346(t18)
 				mem = m.memory
 			}
 		l9:
@@ -15720,7 +15729,7 @@ func (m *Module) fn213(v0, v1, v2 int32) {
 		v5 = v6 & i32(3)
 		store32(mem, uint64(uint32(t30))+4, uint32(v5))
 		if v5 != i32(1) {
-			m.fn523(v3 + i32(4))
+			m.fn520(v3 + i32(4))
 			panic("unreachable")
 		}
 		v6 = v6 + i32(-1)
@@ -15739,7 +15748,7 @@ func (m *Module) fn213(v0, v1, v2 int32) {
 			t32 := int32(load32(mem, uint64(uint32(v6))+4))
 			v7 = t32
 			mem[uint64(uint32(v6))+8] = byte(i32(1))
-			m.fn1342(v5)
+			m.fn1343(v5)
 			mem = m.memory
 			v6 = v7
 			goto l18
@@ -15771,7 +15780,7 @@ func (m *Module) fn214(v0 int32) {
 			store32(mem, uint64(uint32(t3))+12, uint32(v2))
 			store32(mem, uint64(uint32(v0)), uint32(i32(0)))
 			if v2 != i32(-1) {
-				m.fn1361(v1 + i32(12))
+				m.fn1362(v1 + i32(12))
 				panic("unreachable")
 			}
 			goto l0
@@ -15798,7 +15807,7 @@ func (m *Module) fn215(v0 int32) {
 	if v1 != i32(1) {
 		return
 	}
-	m.fn1394(v0)
+	m.fn1395(v0)
 }
 func (m *Module) fn216(v0, v1, v2 int32) {
 	{
@@ -15866,7 +15875,7 @@ func (m *Module) fn217(v0, v1, v2 int32) {
 		t3 := v3
 		v5 = v1 + v4
 		store32(mem, uint64(uint32(t3))+56, uint32(v5))
-		m.fn649(v3+i32(24), v3+i32(52))
+		m.fn647(v3+i32(24), v3+i32(52))
 		mem = m.memory
 		{
 			{
@@ -15924,7 +15933,7 @@ func (m *Module) fn217(v0, v1, v2 int32) {
 			goto l5
 		}
 	l4:
-		m.fn618(v3+i32(44), v1, v4, i32(63))
+		m.fn616(v3+i32(44), v1, v4, i32(63))
 		mem = m.memory
 		t13 := int32(load32(mem, uint64(uint32(v3))+52))
 		t14 := int32(load32(mem, uint64(uint32(v3))+44))
@@ -15939,12 +15948,12 @@ func (m *Module) fn217(v0, v1, v2 int32) {
 		if v2 != 0 {
 			p18 = t17
 		}
-		m.fn633(t15, p16, p18, i32(38))
+		m.fn631(t15, p16, p18, i32(38))
 		mem = m.memory
 		{
 		l7:
 			{
-				m.fn634(v3+i32(8), v3+i32(44))
+				m.fn632(v3+i32(8), v3+i32(44))
 				mem = m.memory
 				t19 := int32(load32(mem, uint64(uint32(v3))+8))
 				v2 = t19
@@ -15953,7 +15962,7 @@ func (m *Module) fn217(v0, v1, v2 int32) {
 					store32(mem, uint64(uint32(v3))+84, uint32(v1))
 				l8:
 					{
-						t26 := m.fn1145(v3 + i32(84))
+						t26 := m.fn1146(v3 + i32(84))
 						mem = m.memory
 						v2 = t26
 						if v2 == i32(32) {
@@ -16012,7 +16021,7 @@ func (m *Module) fn217(v0, v1, v2 int32) {
 					goto l5
 				}
 				t20 := int32(load32(mem, uint64(uint32(v3))+12))
-				m.fn618(v3+i32(112), v2, t20, i32(61))
+				m.fn616(v3+i32(112), v2, t20, i32(61))
 				mem = m.memory
 				t21 := int32(load32(mem, uint64(uint32(v3))+112))
 				if t21 == 0 {
@@ -16020,7 +16029,7 @@ func (m *Module) fn217(v0, v1, v2 int32) {
 				}
 				t22 := int32(load32(mem, uint64(uint32(v3))+120))
 				t23 := int32(load32(mem, uint64(uint32(v3))+124))
-				m.fn1149(v3, t22, t23)
+				m.fn1150(v3, t22, t23)
 				mem = m.memory
 				t24 := int32(load32(mem, uint64(uint32(v3))))
 				if t24 == 0 {
@@ -16081,7 +16090,7 @@ func (m *Module) fn220(v0, v1, v2 int32) {
 	v1 = t2
 l1:
 	{
-		m.fn1149(v3+i32(16), v1, v2)
+		m.fn1150(v3+i32(16), v1, v2)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v3))+16))
 		v4 = t3
@@ -16263,7 +16272,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 							t20 := int32(load32(mem, uint64(uint32(v16))+4))
 							t21 := v4 + i32(104)
 							v6 = t20
-							m.fn576(t21, v6, v14, v13)
+							m.fn573(t21, v6, v14, v13)
 							mem = m.memory
 							t22 := int32(load32(mem, uint64(uint32(v4))+108))
 							v12 = t22
@@ -16315,7 +16324,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 							}
 						}
 					l8:
-						m.fn630(v4+i32(608), v14, v13, i32(154559), i32(3))
+						m.fn628(v4+i32(608), v14, v13, i32(154559), i32(3))
 						mem = m.memory
 						{
 							t31 := int32(load32(mem, uint64(uint32(v4))+608))
@@ -16326,7 +16335,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								t34 := int32(load32(mem, uint64(uint32(v4))+616))
 								v12 = t34
 								t35 := int32(load32(mem, uint64(uint32(v4))+612))
-								m.fn668(v4+i32(896), v6, t35)
+								m.fn666(v4+i32(896), v6, t35)
 								mem = m.memory
 								t36 := int32(load32(mem, uint64(uint32(v4))+904))
 								v11 = t36
@@ -16339,7 +16348,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								store32(mem, uint64(uint32(v4))+620, uint32(v11))
 								store32(mem, uint64(uint32(v4))+616, uint32(v6))
 								store64(mem, uint64(uint32(v4))+608, uint64(i64(0x2b0000002d)))
-								m.fn648(v4+i32(960), v4+i32(608))
+								m.fn646(v4+i32(960), v4+i32(608))
 								mem = m.memory
 								{
 									t38 := int32(load32(mem, uint64(uint32(v4))+960))
@@ -16479,7 +16488,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								}
 								goto l18
 							}
-							t32 := m.fn1320()
+							t32 := m.fn1321()
 							mem = m.memory
 							v13 = t32
 							goto l13
@@ -16487,7 +16496,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 					}
 				l18:
 					v10 = i32(1)
-					t64 := m.fn1320()
+					t64 := m.fn1321()
 					mem = m.memory
 					v13 = t64
 					goto l19
@@ -16527,7 +16536,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 					case 1:
 						goto l28
 					case 2:
-						m.fn618(v4+i32(608), v12, v1, i32(35))
+						m.fn616(v4+i32(608), v12, v1, i32(35))
 						mem = m.memory
 						{
 							t67 := int32(load32(mem, uint64(uint32(v4))+608))
@@ -16538,7 +16547,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									v1 = t73
 									t74 := int32(load32(mem, uint64(uint32(v4))+616))
 									t75 := int32(load32(mem, uint64(uint32(v4))+620))
-									m.fn654(v4+i32(960), t74, t75)
+									m.fn652(v4+i32(960), t74, t75)
 									mem = m.memory
 									{
 										t76 := int32(load32(mem, uint64(uint32(v4))+960))
@@ -16582,7 +16591,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 					}
 				}
 			l31:
-				m.fn618(v4+i32(608), v12, v1, i32(63))
+				m.fn616(v4+i32(608), v12, v1, i32(63))
 				mem = m.memory
 				t80 := int32(load32(mem, uint64(uint32(v4))+616))
 				v13 = t80
@@ -16603,7 +16612,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 					p86 = t85
 				}
 				v1 = p86
-				m.fn618(t83, t87, v1, i32(47))
+				m.fn616(t83, t87, v1, i32(47))
 				mem = m.memory
 				t88 := int32(load32(mem, uint64(uint32(v4))+612))
 				v19 = t88
@@ -16655,7 +16664,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								p103 = v19
 							}
 							v6 = p103
-							m.fn636(t102, t104, v6, i32(64))
+							m.fn634(t102, t104, v6, i32(64))
 							mem = m.memory
 							t105 := int32(load32(mem, uint64(uint32(v4))+616))
 							v19 = t105
@@ -16676,11 +16685,11 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									if v11&i32(1) != 0 {
 										goto l38
 									}
-									m.fn633(v4+i32(960), v22, v23, i32(38))
+									m.fn631(v4+i32(960), v22, v23, i32(38))
 									mem = m.memory
 								l41:
 									{
-										m.fn634(v4+i32(96), v4+i32(960))
+										m.fn632(v4+i32(96), v4+i32(960))
 										mem = m.memory
 										{
 											t111 := int32(load32(mem, uint64(uint32(v4))+96))
@@ -16696,12 +16705,12 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										t112 := int32(load32(mem, uint64(uint32(v4))+100))
 										t113 := v6
 										v12 = t112
-										t114 := m.fn647(t113, v12, i32(147539), i32(6))
+										t114 := m.fn645(t113, v12, i32(147539), i32(6))
 										mem = m.memory
 										if t114 != 0 {
 											goto l40
 										}
-										t115 := m.fn647(v6, v12, i32(152564), i32(8))
+										t115 := m.fn645(v6, v12, i32(152564), i32(8))
 										mem = m.memory
 										if t115 == 0 {
 											goto l41
@@ -16717,7 +16726,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									if v17 != 0 {
 										p116 = v19
 									}
-									m.fn1321(t117, p116, v13, v1)
+									m.fn1322(t117, p116, v13, v1)
 									mem = m.memory
 									t118 := int32(load32(mem, uint64(uint32(v4))+964))
 									v13 = t118
@@ -16745,7 +16754,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									goto l37
 								}
 							l44:
-								m.fn654(v4+i32(960), v20, v21)
+								m.fn652(v4+i32(960), v20, v21)
 								mem = m.memory
 								t122 := int32(load32(mem, uint64(uint32(v4))+964))
 								v13 = t122
@@ -16760,7 +16769,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								store32(mem, uint64(uint32(t125))+1112, uint32(v12))
 								store32(mem, uint64(uint32(v4))+1108, uint32(v13))
 								store32(mem, uint64(uint32(v4))+1104, uint32(v6))
-								m.fn640(v4+i32(88), v13, v12, i32(47))
+								m.fn638(v4+i32(88), v13, v12, i32(47))
 								mem = m.memory
 								{
 									{
@@ -16819,7 +16828,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									if t135 != 0 {
 										goto l49
 									}
-									m.fn618(v4+i32(960), v17, v24, i32(58))
+									m.fn616(v4+i32(960), v17, v24, i32(58))
 									mem = m.memory
 									{
 										{
@@ -16841,7 +16850,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										v17 = v6
 									}
 								l51:
-									m.fn654(v4+i32(960), v17, v24)
+									m.fn652(v4+i32(960), v17, v24)
 									mem = m.memory
 									t140 := int32(load32(mem, uint64(uint32(v4))+964))
 									v13 = t140
@@ -16865,7 +16874,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										if v15 == 0 {
 											goto l54
 										}
-										m.fn654(v4+i32(960), v15, v18)
+										m.fn652(v4+i32(960), v15, v18)
 										mem = m.memory
 										{
 											t143 := int32(load32(mem, uint64(uint32(v4))+960))
@@ -16938,7 +16947,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								v13 = t149
 							}
 						l52:
-							m.fn1122(v4 + i32(840))
+							m.fn1123(v4 + i32(840))
 							mem = m.memory
 							goto l37
 						l60:
@@ -16975,11 +16984,11 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								}
 								goto l65
 							l64:
-								m.fn633(v4+i32(896), v20, v21, i32(47))
+								m.fn631(v4+i32(896), v20, v21, i32(47))
 								mem = m.memory
 								store32(mem, uint64(uint32(v4))+828, uint32(i32(0)))
 								store32(mem, uint64(uint32(v4))+936, uint32(v4+i32(828)))
-								m.fn709(v4+i32(1072), v4+i32(896))
+								m.fn707(v4+i32(1072), v4+i32(896))
 								mem = m.memory
 								{
 									t152 := int32(load32(mem, uint64(uint32(v4))+1072))
@@ -17004,7 +17013,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									v12 = i32(1)
 								l69:
 									{
-										m.fn709(v4+i32(1104), v4+i32(960))
+										m.fn707(v4+i32(1104), v4+i32(960))
 										mem = m.memory
 										t157 := int32(load32(mem, uint64(uint32(v4))+1104))
 										if t157 == i32(-0x80000000) {
@@ -17080,7 +17089,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 											t171 := int32(load32(mem, uint64(uint32(v12))))
 											v2 = v13 + i32(8)
 											t172 := int32(load32(mem, uint64(uint32(v2))))
-											m.fn1322(t170, t171, t172)
+											m.fn1323(t170, t171, t172)
 											mem = m.memory
 											t173 := int32(load32(mem, uint64(uint32(v4))+68))
 											store32(mem, uint64(uint32(v4))+964, uint32(t173))
@@ -17088,7 +17097,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 											t175 := v4
 											v6 = t174
 											store32(mem, uint64(uint32(t175))+960, uint32(v6))
-											m.fn1315(v4 + i32(960))
+											m.fn1316(v4 + i32(960))
 											mem = m.memory
 											if v6 == 0 {
 												goto l78
@@ -17106,7 +17115,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												mem = m.memory
 												t181 := int32(load32(mem, uint64(uint32(v13))+16))
 												t182 := int32(load32(mem, uint64(uint32(v13))+20))
-												m.fn1322(v4+i32(72), t181, t182)
+												m.fn1323(v4+i32(72), t181, t182)
 												mem = m.memory
 												t183 := int32(load32(mem, uint64(uint32(v4))+76))
 												v13 = t183
@@ -17141,7 +17150,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									l78:
 										t189 := int32(load32(mem, uint64(uint32(v13))+4))
 										t190 := int32(load32(mem, uint64(uint32(v13))+8))
-										m.fn1322(v4+i32(56), t189, t190)
+										m.fn1323(v4+i32(56), t189, t190)
 										mem = m.memory
 										t191 := int32(load32(mem, uint64(uint32(v4))+60))
 										v13 = t191
@@ -17175,7 +17184,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									v13 = t193
 								}
 							l72:
-								m.fn1120(v4 + i32(608))
+								m.fn1121(v4 + i32(608))
 								mem = m.memory
 								goto l37
 							l84:
@@ -17195,7 +17204,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 							store32(mem, uint64(uint32(v4))+920, uint32(v1))
 							store32(mem, uint64(uint32(v4))+904, uint32(i32(2)))
 							store64(mem, uint64(uint32(v4))+896, uint64(i64(1)))
-							m.fn775(v4+i32(1104), v4+i32(896))
+							m.fn773(v4+i32(1104), v4+i32(896))
 							mem = m.memory
 							{
 								t197 := int32(load32(mem, uint64(uint32(v4))+1104))
@@ -17220,11 +17229,11 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								v6 = i32(1)
 							l88:
 								{
-									m.fn775(v4+i32(840), v4+i32(960))
+									m.fn773(v4+i32(840), v4+i32(960))
 									mem = m.memory
 									t202 := int32(load32(mem, uint64(uint32(v4))+840))
 									if t202 == i32(-0x80000000) {
-										m.fn776(v4 + i32(960))
+										m.fn774(v4 + i32(960))
 										mem = m.memory
 										t208 := int32(load32(mem, uint64(uint32(v4))+1072))
 										v12 = t208
@@ -17256,7 +17265,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								}
 							}
 						l85:
-							m.fn776(v4 + i32(896))
+							m.fn774(v4 + i32(896))
 							mem = m.memory
 							v2 = i32(4)
 							v6 = i32(0)
@@ -17275,7 +17284,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 							store32(mem, uint64(uint32(v4))+808, uint32(v13))
 							store32(mem, uint64(uint32(v4))+836, uint32(i32(0)))
 							store64(mem, uint64(uint32(v4))+828, uint64(i64(0x400000000)))
-							m.fn633(v4+i32(840), v22, v23, i32(38))
+							m.fn631(v4+i32(840), v22, v23, i32(38))
 							mem = m.memory
 							v31 = v4 + i32(960) + i32(8)
 							v23 = v4 + i32(880) + i32(4)
@@ -17283,7 +17292,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 							v17 = i32(0)
 							v18 = i32(4)
 						l92:
-							m.fn634(v4+i32(40), v4+i32(840))
+							m.fn632(v4+i32(40), v4+i32(840))
 							mem = m.memory
 							{
 								{
@@ -17305,7 +17314,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												if v12 == 0 {
 													goto l92
 												}
-												m.fn618(v4+i32(960), v6, v12, i32(61))
+												m.fn616(v4+i32(960), v6, v12, i32(61))
 												mem = m.memory
 												t212 := int32(load32(mem, uint64(uint32(v4))+964))
 												v1 = t212
@@ -17322,7 +17331,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												if v2 != 0 {
 													p218 = t217
 												}
-												m.fn654(t215, p216, p218)
+												m.fn652(t215, p216, p218)
 												mem = m.memory
 												t219 := int32(load32(mem, uint64(uint32(v4))+964))
 												v19 = t219
@@ -17350,7 +17359,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 													p224 = v1
 												}
 												v33 = p224
-												m.fn1323(t223, t225, v33)
+												m.fn1324(t223, t225, v33)
 												mem = m.memory
 												v6 = i32(-152)
 												t226 := int32(load32(mem, uint64(uint32(v4))+1112))
@@ -17457,7 +17466,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																							goto l104
 																						}
 																					l102:
-																						m.fn668(v4+i32(896), v19, v21)
+																						m.fn666(v4+i32(896), v19, v21)
 																						mem = m.memory
 																						t248 := m.fn408(v1, v13, i32(150216), i32(3))
 																						mem = m.memory
@@ -17481,7 +17490,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																								m.fn51(t267, v1)
 																								mem = m.memory
 																								t268 := int32(load32(mem, uint64(uint32(v4))+832))
-																								t269 := m.fn1326(v32, v33, t268, v17)
+																								t269 := m.fn1327(v32, v33, t268, v17)
 																								mem = m.memory
 																								v13 = t269
 																								goto l109
@@ -17505,7 +17514,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																						v13 = t254
 																						t256 := int32(load32(mem, uint64(uint32(v12))+8))
 																						t257 := int32(load32(mem, uint64(uint32(v12))+12))
-																						t258 := m.fn1325(t255, v13, t256, t257)
+																						t258 := m.fn1326(t255, v13, t256, t257)
 																						mem = m.memory
 																						v2 = t258
 																						if v2 != 0 {
@@ -17513,7 +17522,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																						}
 																						t259 := int32(load32(mem, uint64(uint32(v12))+16))
 																						t260 := int32(load32(mem, uint64(uint32(v12))+20))
-																						t261 := m.fn1325(v6, v13, t259, t260)
+																						t261 := m.fn1326(v6, v13, t259, t260)
 																						mem = m.memory
 																						if t261 != 0 {
 																							goto l108
@@ -17569,7 +17578,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																	t274 := int32(load32(mem, uint64(uint32(v6+i32(147812)))))
 																	t275 := v15
 																	v14 = t274
-																	m.fn1323(t273, t275, v14)
+																	m.fn1324(t273, t275, v14)
 																	mem = m.memory
 																	t276 := int32(load32(mem, uint64(uint32(v4))+964))
 																	v12 = t276
@@ -17619,7 +17628,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															t282 := int32(load32(mem, uint64(uint32(v4))+900))
 															v6 = t282
 															t283 := int32(load32(mem, uint64(uint32(v4))+904))
-															t284 := m.fn1325(v6, t283, i32(150448), i32(5))
+															t284 := m.fn1326(v6, t283, i32(150448), i32(5))
 															mem = m.memory
 															v12 = t284
 															t285 := int32(load32(mem, uint64(uint32(v4))+896))
@@ -17640,7 +17649,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															if v17 != t290 {
 																goto l115
 															}
-															m.fn1133(v4 + i32(828))
+															m.fn1134(v4 + i32(828))
 															mem = m.memory
 															t291 := int32(load32(mem, uint64(uint32(v4))+832))
 															v18 = t291
@@ -17713,7 +17722,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															t302 := m.fn351(v15, v14, i32(147537), i32(2))
 															mem = m.memory
 															if t302 != 0 {
-																m.fn1322(v4+i32(16), v19, v21)
+																m.fn1323(v4+i32(16), v19, v21)
 																mem = m.memory
 																t322 := int32(load32(mem, uint64(uint32(v4))+20))
 																v13 = t322
@@ -17749,7 +17758,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															t303 := m.fn351(v15, v14, i32(147545), i32(12))
 															mem = m.memory
 															if t303 != 0 {
-																m.fn635(v4+i32(960), v19, v21)
+																m.fn633(v4+i32(960), v19, v21)
 																mem = m.memory
 																t398 := int32(mem[uint64(uint32(v4))+960])
 																if t398 != 0 {
@@ -17840,7 +17849,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																		v6 = t334
 																	}
 																l134:
-																	m.fn1321(v4+i32(960), v19, v21, v6)
+																	m.fn1322(v4+i32(960), v19, v21, v6)
 																	mem = m.memory
 																	t335 := int32(load32(mem, uint64(uint32(v4))+964))
 																	v13 = t335
@@ -17882,7 +17891,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																						if t347 != 0 {
 																							goto l137
 																						}
-																						m.fn1255(v30, v4+i32(880))
+																						m.fn1256(v30, v4+i32(880))
 																						mem = m.memory
 																						goto l138
 																					}
@@ -17901,10 +17910,10 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																		}
 																	l135:
 																		store32(mem, uint64(uint32(v4))+964, uint32(v1))
-																		m.fn1142(v4 + i32(960))
+																		m.fn1143(v4 + i32(960))
 																		mem = m.memory
 																		t341 := int32(load32(mem, uint64(uint32(v4))+692))
-																		t342 := m.fn1328(t341)
+																		t342 := m.fn1329(t341)
 																		mem = m.memory
 																		v13 = t342
 																		if v13 == 0 {
@@ -17921,17 +17930,17 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															t307 := m.fn351(v15, v14, i32(147528), i32(9))
 															mem = m.memory
 															if t307 != 0 {
-																m.fn633(v4+i32(960), v19, v21, i32(44))
+																m.fn631(v4+i32(960), v19, v21, i32(44))
 																mem = m.memory
 																{
-																	t349 := m.fn1329(v4 + i32(960))
+																	t349 := m.fn1330(v4 + i32(960))
 																	mem = m.memory
 																	if uint32(t349) < uint32(i32(1001)) {
-																		m.fn633(v4+i32(896), v19, v21, i32(44))
+																		m.fn631(v4+i32(896), v19, v21, i32(44))
 																		mem = m.memory
 																		store32(mem, uint64(uint32(v4))+1052, uint32(i32(0)))
 																		store32(mem, uint64(uint32(v4))+936, uint32(v4+i32(1052)))
-																		m.fn710(v4+i32(1072), v4+i32(896))
+																		m.fn708(v4+i32(1072), v4+i32(896))
 																		mem = m.memory
 																		{
 																			t351 := int32(load32(mem, uint64(uint32(v4))+1072))
@@ -17960,7 +17969,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																			memory_copy(mem, uint32(v4+i32(960)), uint32(v4+i32(896)), uint32(i32(44)))
 																		l144:
 																			{
-																				m.fn710(v4+i32(1104), v4+i32(960))
+																				m.fn708(v4+i32(1104), v4+i32(960))
 																				mem = m.memory
 																				t358 := int32(load32(mem, uint64(uint32(v4))+1104))
 																				if t358 == i32(-0x80000000) {
@@ -18034,7 +18043,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															}
 															store32(mem, uint64(uint32(v4))+1108, uint32(v14))
 															store32(mem, uint64(uint32(v4))+1104, uint32(v15))
-															m.fn669(v4+i32(32), i32(155224), i32(9), v15, v14)
+															m.fn667(v4+i32(32), i32(155224), i32(9), v15, v14)
 															mem = m.memory
 															v6 = v10
 															v12 = v15
@@ -18069,7 +18078,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																	}
 																}
 															l126:
-																_ = m.fn1327(v24)
+																_ = m.fn1328(v24)
 																mem = m.memory
 																v6 = v5
 																v12 = v1
@@ -18122,7 +18131,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																t376 := m.fn351(v15, v14, i32(146606), i32(6))
 																mem = m.memory
 																if t376 != 0 {
-																	m.fn1148(v4+i32(960), v19, v21)
+																	m.fn1149(v4+i32(960), v19, v21)
 																	mem = m.memory
 																	m.fn130(v4 + i32(608))
 																	mem = m.memory
@@ -18135,7 +18144,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																t377 := m.fn351(v15, v14, i32(146612), i32(8))
 																mem = m.memory
 																if t377 != 0 {
-																	m.fn1148(v4+i32(960), v19, v21)
+																	m.fn1149(v4+i32(960), v19, v21)
 																	mem = m.memory
 																	m.fn130(v28)
 																	mem = m.memory
@@ -18148,7 +18157,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																t378 := m.fn351(v15, v14, i32(146620), i32(7))
 																mem = m.memory
 																if t378 != 0 {
-																	m.fn1148(v4+i32(960), v19, v21)
+																	m.fn1149(v4+i32(960), v19, v21)
 																	mem = m.memory
 																	m.fn130(v27)
 																	mem = m.memory
@@ -18193,7 +18202,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 																	mem = m.memory
 																	if t381 == 0 {
 																		t391 := int32(load32(mem, uint64(uint32(v4))+832))
-																		t392 := m.fn1326(v32, v33, t391, v17)
+																		t392 := m.fn1327(v32, v33, t391, v17)
 																		mem = m.memory
 																		v13 = t392
 																		goto l109
@@ -18264,7 +18273,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										l91:
 											t414 := int32(load32(mem, uint64(uint32(v4))+828))
 											t415 := int32(load32(mem, uint64(uint32(v4))+832))
-											m.fn719(t414, t415)
+											m.fn717(t414, t415)
 											mem = m.memory
 											if v13 == 0 {
 												goto l161
@@ -18285,7 +18294,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										if v11&i32(1) == 0 {
 											goto l163
 										}
-										_ = m.fn1327(v24)
+										_ = m.fn1328(v24)
 										mem = m.memory
 									l163:
 										t422 := int32(load32(mem, uint64(uint32(v20))+8))
@@ -18413,7 +18422,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												case 1:
 													goto l162
 												default:
-													t445 := m.fn1327(v24)
+													t445 := m.fn1328(v24)
 													mem = m.memory
 													v6 = t445
 													t446 := int32(load32(mem, uint64(uint32(v6))))
@@ -18509,7 +18518,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										v13 = t457
 									}
 								l162:
-									m.fn1120(v4 + i32(608))
+									m.fn1121(v4 + i32(608))
 									mem = m.memory
 									goto l13
 								l184:
@@ -18548,7 +18557,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												goto l188
 											}
 											t466 := int32(load32(mem, uint64(uint32(v3))+100))
-											t467 := m.fn1408(v10, t466, v6)
+											t467 := m.fn1409(v10, t466, v6)
 											mem = m.memory
 											if t467 == 0 {
 												goto l187
@@ -18576,7 +18585,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										mem = m.memory
 										store32(mem, uint64(uint32(v0)), uint32(i32(3)))
 										store32(mem, uint64(uint32(v0))+4, uint32(v6))
-										m.fn1120(v4 + i32(112))
+										m.fn1121(v4 + i32(112))
 										mem = m.memory
 										goto l189
 									}
@@ -18589,7 +18598,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 									}
 									m.fn219(t474, p473, v6)
 									mem = m.memory
-									m.fn1330(v4+i32(896), v7, v4+i32(608))
+									m.fn1331(v4+i32(896), v7, v4+i32(608))
 									mem = m.memory
 									v6 = i32(1)
 									v11 = i32(0)
@@ -18655,11 +18664,11 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								l190:
 									memory_copy(mem, uint32(v4+i32(608)), uint32(v4+i32(112)), uint32(i32(200)))
 									store32(mem, uint64(uint32(v4))+1052, uint32(v4+i32(608)))
-									m.fn1331(v4+i32(960), v3)
+									m.fn1332(v4+i32(960), v3)
 									mem = m.memory
-									m.fn1331(v4+i32(416), v4+i32(608))
+									m.fn1332(v4+i32(416), v4+i32(608))
 									mem = m.memory
-									m.fn1332(v4+i32(1104), i32(146606), i32(6), v4+i32(960), v4+i32(416))
+									m.fn1333(v4+i32(1104), i32(146606), i32(6), v4+i32(960), v4+i32(416))
 									mem = m.memory
 									t485 := int32(load32(mem, uint64(uint32(v4))+1108))
 									v10 = t485
@@ -18685,7 +18694,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 														store64(mem, uint64(uint32(t488))+1032, uint64(v8))
 														store32(mem, uint64(uint32(v4))+1028, uint32(v10))
 														store32(mem, uint64(uint32(v4))+1024, uint32(v2))
-														m.fn1332(v4+i32(1104), i32(146612), i32(8), v4+i32(960)+i32(16), v4+i32(416)+i32(16))
+														m.fn1333(v4+i32(1104), i32(146612), i32(8), v4+i32(960)+i32(16), v4+i32(416)+i32(16))
 														mem = m.memory
 														t489 := int32(load32(mem, uint64(uint32(v4))+1108))
 														v1 = t489
@@ -18708,7 +18717,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 													store64(mem, uint64(uint32(v4))+816, uint64(t491))
 													store32(mem, uint64(uint32(v4))+812, uint32(v1))
 													store32(mem, uint64(uint32(v4))+808, uint32(v16))
-													m.fn1332(v4+i32(1104), i32(146620), i32(7), v4+i32(960)+i32(32), v4+i32(416)+i32(32))
+													m.fn1333(v4+i32(1104), i32(146620), i32(7), v4+i32(960)+i32(32), v4+i32(416)+i32(32))
 													mem = m.memory
 													t492 := int32(load32(mem, uint64(uint32(v4))+1108))
 													v1 = t492
@@ -18743,7 +18752,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															if v16 == i32(-0x80000000) {
 																goto l197
 															}
-															t501 := m.fn1256(v13, v14, v5, v15)
+															t501 := m.fn1257(v13, v14, v5, v15)
 															mem = m.memory
 															if t501 == 0 {
 																goto l197
@@ -18762,7 +18771,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															goto l198
 														}
 													l197:
-														m.fn1330(v4+i32(1056), v4+i32(960)+i32(48), v4+i32(416)+i32(48))
+														m.fn1331(v4+i32(1056), v4+i32(960)+i32(48), v4+i32(416)+i32(48))
 														mem = m.memory
 														t503 := int32(load32(mem, uint64(uint32(v4))+1060))
 														v1 = t503
@@ -18911,17 +18920,17 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 														store32(mem, uint64(uint32(v4))+432, uint32(i32(2)))
 														store32(mem, uint64(uint32(v4))+416, uint32(i32(2)))
 														{
-															t524 := m.fn1333(v4+i32(896), v4+i32(416))
+															t524 := m.fn1334(v4+i32(896), v4+i32(416))
 															mem = m.memory
 															if t524 == 0 {
 																goto l206
 															}
-															t525 := m.fn1333(v4+i32(896)+i32(16), v4+i32(416)+i32(16))
+															t525 := m.fn1334(v4+i32(896)+i32(16), v4+i32(416)+i32(16))
 															mem = m.memory
 															if t525 == 0 {
 																goto l206
 															}
-															t526 := m.fn1333(v4+i32(896)+i32(32), v4+i32(416)+i32(32))
+															t526 := m.fn1334(v4+i32(896)+i32(32), v4+i32(416)+i32(32))
 															mem = m.memory
 															if t526 == 0 {
 																goto l206
@@ -18937,7 +18946,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 															}
 														}
 													l206:
-														m.fn1125(v4 + i32(416))
+														m.fn1126(v4 + i32(416))
 														mem = m.memory
 														store32(mem, uint64(uint32(v4))+964, uint32(i32(24)))
 														store32(mem, uint64(uint32(v4))+960, uint32(v4+i32(1052)))
@@ -18950,11 +18959,11 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 														goto l208
 													}
 												l207:
-													m.fn1125(v4 + i32(416))
+													m.fn1126(v4 + i32(416))
 													mem = m.memory
 													v13 = i32(0)
 												l208:
-													m.fn1125(v4 + i32(896))
+													m.fn1126(v4 + i32(896))
 													mem = m.memory
 													if v13 != 0 {
 														goto l212
@@ -19058,7 +19067,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												store32(mem, uint64(uint32(v4))+416, uint32(i32(146606)))
 												t544 := v4 + i32(960)
 												v14 = v4 + i32(416) + i32(8)
-												m.fn1334(t544, i32(25), i32(146606), i32(6), v14)
+												m.fn1335(t544, i32(25), i32(146606), i32(6), v14)
 												mem = m.memory
 												t545 := int32(load32(mem, uint64(uint32(v4))+964))
 												v10 = t545
@@ -19085,7 +19094,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												store64(mem, uint64(uint32(v4))+424, uint64(t549))
 												store32(mem, uint64(uint32(v4))+420, uint32(i32(8)))
 												store32(mem, uint64(uint32(v4))+416, uint32(i32(146612)))
-												m.fn1334(v4+i32(960), i32(25), i32(146612), i32(8), v14)
+												m.fn1335(v4+i32(960), i32(25), i32(146612), i32(8), v14)
 												mem = m.memory
 												t550 := int32(load32(mem, uint64(uint32(v4))+964))
 												v14 = t550
@@ -19113,7 +19122,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 												store64(mem, uint64(uint32(v4))+424, uint64(t554))
 												store32(mem, uint64(uint32(v4))+420, uint32(i32(7)))
 												store32(mem, uint64(uint32(v4))+416, uint32(i32(146620)))
-												m.fn1334(v4+i32(960), i32(25), i32(146620), i32(7), v4+i32(424))
+												m.fn1335(v4+i32(960), i32(25), i32(146620), i32(7), v4+i32(424))
 												mem = m.memory
 												t555 := int32(load32(mem, uint64(uint32(v4))+964))
 												v19 = t555
@@ -19180,7 +19189,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 										l221:
 											{
 												t565 := int32(mem[uint64(uint32(v4+i32(416)+v10))])
-												m.fn581(v4+i32(896), t565)
+												m.fn579(v4+i32(896), t565)
 												mem = m.memory
 												v10 = v10 + i32(1)
 												if v10 != i32(22) {
@@ -19236,7 +19245,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 								l212:
 									store32(mem, uint64(uint32(v0)), uint32(i32(3)))
 									store32(mem, uint64(uint32(v0))+4, uint32(v10))
-									m.fn1120(v4 + i32(608))
+									m.fn1121(v4 + i32(608))
 									mem = m.memory
 									m.fn51(v12, v6)
 									mem = m.memory
@@ -19279,7 +19288,7 @@ func (m *Module) fn222(v0, v1, v2, v3 int32) {
 		m.fn57(v5, t578)
 	}
 l189:
-	m.fn1125(v3)
+	m.fn1126(v3)
 	m.g0 = v4 + i32(1136)
 }
 func (m *Module) fn223(v0, v1 int32) int32 {
@@ -19287,7 +19296,7 @@ func (m *Module) fn223(v0, v1 int32) int32 {
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
-	m.fn578(v2+i32(8), v0, v1, i32(0))
+	m.fn575(v2+i32(8), v0, v1, i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v2))+8))
 		v3 = t1
@@ -19331,7 +19340,7 @@ func (m *Module) fn225(v0 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v1))+12, uint32(i32(139320)))
 	store32(mem, uint64(uint32(v1))+8, uint32(v0))
-	m.fn513(i32(0), v1+i32(8), i32(206892), v1+i32(12), i32(206892), i32(208008), i32(65), i32(208040))
+	m.fn510(i32(0), v1+i32(8), i32(206892), v1+i32(12), i32(206892), i32(208008), i32(65), i32(208040))
 	panic("unreachable")
 }
 func (m *Module) fn226(v0, v1, v2 int32) {
@@ -19416,7 +19425,7 @@ func (m *Module) fn228(v0, v1 int32) int32 {
 	v5 = i32(0)
 l4:
 	{
-		m.fn502(v2+i32(16), v2+i32(8))
+		m.fn499(v2+i32(16), v2+i32(8))
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v2))+16))
 		v0 = t4
@@ -19484,7 +19493,7 @@ l4:
 			store32(mem, uint64(uint32(v2))+8, uint32(v3))
 		l14:
 			{
-				m.fn502(v2+i32(16), v2+i32(8))
+				m.fn499(v2+i32(16), v2+i32(8))
 				mem = m.memory
 				t24 := int32(load32(mem, uint64(uint32(v2))+16))
 				v7 = t24
@@ -19545,7 +19554,7 @@ l4:
 			if uint32(v7) < uint32(i32(16)) {
 				goto l1
 			}
-			t7 := m.fn517(v0, v7)
+			t7 := m.fn514(v0, v7)
 			mem = m.memory
 			v8 = t7
 			goto l2
@@ -19744,7 +19753,7 @@ func (m *Module) fn232(v0, v1, v2 int32) {
 		if uint32(t3) < uint32(v1) {
 			goto l0
 		}
-		m.fn1153(v3+i32(8), v4, v5, v1)
+		m.fn1154(v3+i32(8), v4, v5, v1)
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v3))+12))
 		v6 = t4
@@ -19752,7 +19761,7 @@ func (m *Module) fn232(v0, v1, v2 int32) {
 		if t5&i32(1) != 0 {
 			goto l1
 		}
-		t6 := m.fn1194(v4, v5, v6, i32(206120))
+		t6 := m.fn1195(v4, v5, v6, i32(206120))
 		mem = m.memory
 		t7 := v3 + i32(16)
 		v5 = t6 + i32(8)
@@ -19766,7 +19775,7 @@ func (m *Module) fn232(v0, v1, v2 int32) {
 			p11 = 1
 		}
 		store32(mem, uint64(uint32(t10))+12, uint32(t8-p11))
-		m.fn1109(v3 + i32(16))
+		m.fn1110(v3 + i32(16))
 		mem = m.memory
 		goto l2
 	}
@@ -19835,7 +19844,7 @@ func (m *Module) fn233(v0 int32) {
 			return
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))))
-		m.fn1119(t3)
+		m.fn1120(t3)
 	}
 }
 func (m *Module) fn234(v0 int32) {
@@ -19937,7 +19946,7 @@ l1:
 	store32(mem, uint64(uint32(v1))+44, uint32(v2))
 	store32(mem, uint64(uint32(v1))+28, uint32(v0))
 	store32(mem, uint64(uint32(v1))+12, uint32(v0))
-	m.fn1147(v1 + i32(12))
+	m.fn1148(v1 + i32(12))
 	m.g0 = v1 + i32(48)
 }
 func (m *Module) fn237(v0, v1 int32) {
@@ -19966,7 +19975,7 @@ func (m *Module) fn240(v0, v1 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v2))+24, uint32(i32(2)))
 	store32(mem, uint64(uint32(v2))+16, uint32(i32(2)))
-	m.fn604(v2+i32(8), v1, v2+i32(16))
+	m.fn602(v2+i32(8), v1, v2+i32(16))
 	mem = m.memory
 	t1 := int64(load64(mem, uint64(uint32(v2))+8))
 	store64(mem, uint64(uint32(v0)), uint64(t1))
@@ -19979,7 +19988,7 @@ l1:
 		return
 	}
 	v1 = v1 + i32(-1)
-	m.fn1109(v0)
+	m.fn1110(v0)
 	v0 = v0 + i32(192)
 	goto l1
 }
@@ -19993,7 +20002,7 @@ l1:
 		return
 	}
 	v1 = v1 + i32(-1)
-	m.fn1097(v0)
+	m.fn1098(v0)
 	v0 = v0 + i32(176)
 	goto l1
 }
@@ -20072,7 +20081,7 @@ l1:
 		return
 	}
 	v1 = v1 + i32(-1)
-	m.fn1105(v0)
+	m.fn1106(v0)
 	v0 = v0 + i32(32)
 	goto l1
 }
@@ -20134,7 +20143,7 @@ l1:
 		return
 	}
 	v1 = v1 + i32(-1)
-	m.fn1106(v0)
+	m.fn1107(v0)
 	v0 = v0 + i32(152)
 	goto l1
 }
@@ -20339,7 +20348,7 @@ l1:
 		return
 	}
 	v1 = v1 + i32(-1)
-	m.fn1101(v0)
+	m.fn1102(v0)
 	v0 = v0 + i32(160)
 	goto l1
 }
@@ -20454,7 +20463,7 @@ func (m *Module) Xclose(v0 int32, v1, v2 float64) {
 		store64(mem, uint64(uint32(i32(0)))+210016, uint64(v6))
 		store64(mem, uint64(uint32(i32(0)))+209496, uint64(v6))
 		t9 := int64(load64(mem, uint64(uint32(v3))+232))
-		m.fn1409(v3+i32(96), t9, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v3+i32(96), t9, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t10 := int64(load64(mem, uint64(uint32(v3))+96))
 		t11 := v6
@@ -21219,7 +21228,7 @@ func (m *Module) fn268(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn671(v0)
+		m.fn669(v0)
 		mem = m.memory
 	}
 l0:
@@ -21305,7 +21314,7 @@ func (m *Module) fn272(v0, v1 int32) int32 {
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+496))
 		t1 := int32(load32(mem, uint64(uint32(v0))+500))
-		t2 := m.fn843(t0, t1, v1)
+		t2 := m.fn841(t0, t1, v1)
 		mem = m.memory
 		v1 = t2
 		if v1 == 0 {
@@ -21318,7 +21327,7 @@ func (m *Module) fn272(v0, v1 int32) int32 {
 		t4 := int32(load32(mem, uint64(uint32(v0))+268))
 		t5 := int32(load32(mem, uint64(uint32(v0))+272))
 		t6 := int32(load32(mem, uint64(uint32(v1))+180))
-		t7 := m.fn844(t4, t5, t6)
+		t7 := m.fn842(t4, t5, t6)
 		mem = m.memory
 		v2 = t7
 		t8 := int32(mem[uint64(uint32(v1))+145])
@@ -21383,7 +21392,7 @@ func (m *Module) fn276(v0, v1 int32) {
 		}
 		mem[uint64(uint32(v0))+145] = byte(i32(2))
 		mem[uint64(uint32(v2))+8] = byte(i32(4))
-		m.fn846(v1, v2+i32(8))
+		m.fn844(v1, v2+i32(8))
 	}
 l0:
 	m.g0 = v2 + i32(32)
@@ -21417,7 +21426,7 @@ func (m *Module) fn277(v0 int32, v1 int64, v2 int32) {
 		t3 := int64(load64(mem, uint64(uint32(v0))+88))
 		t4 := v0
 		v5 = t3
-		t5 := m.fn845(t4, v5)
+		t5 := m.fn843(t4, v5)
 		mem = m.memory
 		v6 = t5
 		{
@@ -21503,7 +21512,7 @@ func (m *Module) fn277(v0 int32, v1 int64, v2 int32) {
 							}
 						l9:
 							t30 := int64(load64(mem, uint64(uint32(v4))))
-							m.fn1409(v3, t30, i64(0), i64(1000000000), i64(0))
+							m.fn1410(v3, t30, i64(0), i64(1000000000), i64(0))
 							mem = m.memory
 							t31 := int64(load64(mem, uint64(uint32(v3))))
 							t32 := v1
@@ -21542,18 +21551,18 @@ func (m *Module) fn277(v0 int32, v1 int64, v2 int32) {
 						store64(mem, uint64(uint32(v3))+32, uint64(v11))
 						store32(mem, uint64(uint32(v3))+28, uint32(v8))
 						mem[uint64(uint32(v3))+24] = byte(i32(0))
-						m.fn846(v2, v3+i32(24))
+						m.fn844(v2, v3+i32(24))
 						mem = m.memory
 						t39 := int64(load64(mem, uint64(uint32(v0))+160))
 						if uint64(v7) >= uint64(t39) {
 							goto l8
 						}
 						mem[uint64(uint32(v3))+24] = byte(i32(8))
-						m.fn846(v2, v3+i32(24))
+						m.fn844(v2, v3+i32(24))
 						mem = m.memory
 					}
 				l8:
-					m.fn847(v9, v1, v2)
+					m.fn845(v9, v1, v2)
 					mem = m.memory
 					t40 := int32(mem[uint64(uint32(v0))+136])
 					v8 = t40
@@ -21570,21 +21579,21 @@ func (m *Module) fn277(v0 int32, v1 int64, v2 int32) {
 				if v8&i32(255) != i32(2) {
 					goto l1
 				}
-				t42 := m.fn848(v0, v9)
+				t42 := m.fn846(v0, v9)
 				mem = m.memory
 				t43 := int64(load64(mem, uint64(uint32(v0))+160))
 				if uint64(t42) >= uint64(t43) {
 					goto l1
 				}
 				mem[uint64(uint32(v3))+24] = byte(i32(8))
-				m.fn846(v2, v3+i32(24))
+				m.fn844(v2, v3+i32(24))
 				mem = m.memory
 				goto l1
 			}
 		}
 	l2:
 		mem[uint64(uint32(v3))+24] = byte(i32(7))
-		m.fn846(v2, v3+i32(24))
+		m.fn844(v2, v3+i32(24))
 		mem = m.memory
 		mem[uint64(uint32(v0))+145] = byte(i32(2))
 		if v8 == 0 {
@@ -21593,16 +21602,16 @@ func (m *Module) fn277(v0 int32, v1 int64, v2 int32) {
 		goto l4
 	}
 l4:
-	m.fn849(v3+i32(24), v0+i32(48))
+	m.fn847(v3+i32(24), v0+i32(48))
 	mem = m.memory
 	v4 = i32(0)
 	{
-		t44 := m.fn713(v3 + i32(24))
+		t44 := m.fn711(v3 + i32(24))
 		mem = m.memory
 		if t44 != 0 {
 			goto l12
 		}
-		t45 := m.fn713(v3 + i32(32))
+		t45 := m.fn711(v3 + i32(32))
 		mem = m.memory
 		v4 = t45 ^ i32(1)
 	}
@@ -21610,7 +21619,7 @@ l12:
 	mem[uint64(uint32(v0))+145] = byte(i32(3))
 	mem[uint64(uint32(v3))+24] = byte(i32(3))
 	mem[uint64(uint32(v3))+25] = byte(v4)
-	m.fn846(v2, v3+i32(24))
+	m.fn844(v2, v3+i32(24))
 l1:
 	m.g0 = v3 + i32(48)
 }
@@ -21654,12 +21663,12 @@ l20:
 				mem[uint64(uint32(v3))+8] = byte(v13)
 				t9 := int32(load32(mem, uint64(uint32(v0))+496))
 				t10 := int32(load32(mem, uint64(uint32(v0))+500))
-				t11 := m.fn843(t9, t10, v1)
+				t11 := m.fn841(t9, t10, v1)
 				mem = m.memory
 				v14 = t11
 				if v14 == 0 {
 					v11 = v12 + i32(24)
-					m.fn850(v3 + i32(8))
+					m.fn848(v3 + i32(8))
 					mem = m.memory
 					goto l1
 				}
@@ -21672,13 +21681,13 @@ l20:
 						v14 = t27
 						if v14 == 0 {
 							store32(mem, uint64(uint32(v3))+72, uint32(i32(0)))
-							m.fn854(v0, i32(0), v13, v3+i32(72))
+							m.fn852(v0, i32(0), v13, v3+i32(72))
 							mem = m.memory
 							goto l13
 						}
 						store32(mem, uint64(uint32(v3))+72, uint32(i32(2)))
 						store32(mem, uint64(uint32(v3))+76, uint32(v14))
-						m.fn854(v0, i32(0), v13, v3+i32(72))
+						m.fn852(v0, i32(0), v13, v3+i32(72))
 						mem = m.memory
 						goto l13
 					}
@@ -21687,7 +21696,7 @@ l20:
 					t29 := int32(load32(mem, uint64(uint32(v0))+104))
 					t30 := int32(load32(mem, uint64(uint32(v3))+12))
 					v14 = t30
-					t31 := m.fn851(t28, t29, i32(0), v14)
+					t31 := m.fn849(t28, t29, i32(0), v14)
 					mem = m.memory
 					v13 = t31
 					if v13 == 0 {
@@ -21716,25 +21725,25 @@ l20:
 						v15 = p36
 						t37 := int64(uint64(v15) / uint64(i64(1000000000)))
 						v16 = t37
-						t38 := m.fn856(v16, int32(v15-v16*i64(1000000000)))
+						t38 := m.fn854(v16, int32(v15-v16*i64(1000000000)))
 						mem = m.memory
 						v13 = t38
 					}
 				l19:
 					store32(mem, uint64(uint32(v3))+72, uint32(i32(2)))
 					store32(mem, uint64(uint32(v3))+76, uint32(v13))
-					m.fn854(v0, i32(0), v14, v3+i32(72))
+					m.fn852(v0, i32(0), v14, v3+i32(72))
 					mem = m.memory
 					goto l13
 				case 3:
 					t21 := int32(mem[uint64(uint32(v3))+9])
 					mem[uint64(uint32(v14))+241] = byte(t21)
-					m.fn852(v4, v1)
+					m.fn850(v4, v1)
 					mem = m.memory
 					goto l13
 				case 4:
 					mem[uint64(uint32(v14))+241] = byte(i32(2))
-					m.fn853(v0, i32(2), v1)
+					m.fn851(v0, i32(2), v1)
 					mem = m.memory
 					goto l13
 				case 5:
@@ -21747,7 +21756,7 @@ l20:
 					t42 := int32(load32(mem, uint64(uint32(v14))+180))
 					t43 := v3 + i32(72)
 					v14 = t42
-					m.fn819(t43, t40, t41, v14)
+					m.fn817(t43, t40, t41, v14)
 					mem = m.memory
 					t44 := int32(load32(mem, uint64(uint32(v3))+72))
 					v13 = t44
@@ -21780,7 +21789,7 @@ l20:
 						goto l13
 					}
 					t52 := int32(load32(mem, uint64(uint32(v14))+188))
-					m.fn857(v0, t52, i32(3))
+					m.fn855(v0, t52, i32(3))
 					mem = m.memory
 					goto l13
 				case 7:
@@ -21799,7 +21808,7 @@ l20:
 					t15 := int32(load32(mem, uint64(uint32(v0))+104))
 					t16 := int32(load32(mem, uint64(uint32(v3))+12))
 					v14 = t16
-					t17 := m.fn851(t14, t15, i32(0), v14)
+					t17 := m.fn849(t14, t15, i32(0), v14)
 					mem = m.memory
 					v13 = t17
 					if v13 == 0 {
@@ -21835,9 +21844,9 @@ l20:
 					l16:
 						store32(mem, uint64(uint32(v3))+72, uint32(v12))
 						store32(mem, uint64(uint32(v3))+76, uint32(v13))
-						m.fn854(v0, i32(0), v14, v3+i32(72))
+						m.fn852(v0, i32(0), v14, v3+i32(72))
 						mem = m.memory
-						m.fn855(v0, v1, i32(0), v2)
+						m.fn853(v0, v1, i32(0), v2)
 						mem = m.memory
 						m.fn287(v3 + i32(36))
 						mem = m.memory
@@ -21862,12 +21871,12 @@ l20:
 			mem = m.memory
 			t56 := int32(load32(mem, uint64(uint32(v0))+268))
 			t57 := int32(load32(mem, uint64(uint32(v0))+272))
-			t58 := m.fn858(t56, t57, v13)
+			t58 := m.fn856(t56, t57, v13)
 			mem = m.memory
 			if t58 != 0 {
 				goto l13
 			}
-			m.fn859(v0, v1)
+			m.fn857(v0, v1)
 			mem = m.memory
 		}
 	l13:
@@ -21885,7 +21894,7 @@ l22:
 		goto l21
 	}
 	v2 = v2 + i32(-1)
-	m.fn850(v11)
+	m.fn848(v11)
 	v11 = v11 + i32(24)
 	goto l22
 l21:
@@ -21904,7 +21913,7 @@ l1:
 		goto l0
 	}
 	v1 = v1 + i32(-1)
-	m.fn850(v3)
+	m.fn848(v3)
 	v3 = v3 + i32(24)
 	goto l1
 l0:
@@ -22014,7 +22023,7 @@ func (m *Module) fn283(v0, v1, v2 int32) {
 			v2 = p12
 			goto l5
 		case 0:
-			m.fn853(i32(209048), v1, v2)
+			m.fn851(i32(209048), v1, v2)
 			mem = m.memory
 			v2 = i32(0)
 			goto l5
@@ -22264,7 +22273,7 @@ func (m *Module) fn286(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		v4 = v0 + i32(12)
-		m.fn572(v3+i32(20), v1, v2, i32(520))
+		m.fn569(v3+i32(20), v1, v2, i32(520))
 		mem = m.memory
 		{
 			t2 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -22328,7 +22337,7 @@ func (m *Module) fn288(v0, v1, v2, v3, v4 int32) {
 					store32(mem, uint64(uint32(v5))+24, uint32(v2))
 					goto l10
 				}
-				t3 := m.fn856(i64(0), i32(0))
+				t3 := m.fn854(i64(0), i32(0))
 				mem = m.memory
 				v6 = t3
 				t4 := int32(load32(mem, uint64(uint32(v3))+88))
@@ -22459,7 +22468,7 @@ func (m *Module) fn288(v0, v1, v2, v3, v4 int32) {
 				t44 := m.fn286(t42, p41, p43)
 				mem = m.memory
 				v4 = t44
-				m.fn794(v5 + i32(64))
+				m.fn792(v5 + i32(64))
 				mem = m.memory
 				m.fn371(v0, v2, v4)
 				mem = m.memory
@@ -22481,7 +22490,7 @@ l2:
 	m.fn193(v4 + i32(4))
 	goto l13
 l10:
-	m.fn881(v0+i32(416), v5+i32(24))
+	m.fn879(v0+i32(416), v5+i32(24))
 l13:
 	m.g0 = v5 + i32(112)
 }
@@ -22502,7 +22511,7 @@ func (m *Module) fn291(v0, v1 int32) {
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
-	m.fn702(v2+i32(8), v1)
+	m.fn700(v2+i32(8), v1)
 	mem := m.memory
 	{
 		{
@@ -22573,7 +22582,7 @@ l3:
 		v6 = v4 + i32(8)
 		store32(mem, uint64(uint32(t4))+4, uint32(v6))
 		t5 := int64(load64(mem, uint64(uint32(v4))))
-		m.fn677(v2, v3, t5)
+		m.fn675(v2, v3, t5)
 		mem = m.memory
 		{
 			t6 := int32(load32(mem, uint64(uint32(v2))))
@@ -22598,7 +22607,7 @@ func (m *Module) fn296(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	{
-		t0 := m.fn697(v1)
+		t0 := m.fn695(v1)
 		mem = m.memory
 		v1 = t0
 		if v1 != 0 {
@@ -22711,7 +22720,7 @@ l3:
 	v4 = v4 + i32(8)
 	goto l3
 l2:
-	m.fn719(v8, v1)
+	m.fn717(v8, v1)
 	mem = m.memory
 	t11 := int32(load32(mem, uint64(uint32(v2))+28))
 	store32(mem, uint64(uint32(v0))+8, uint32(t11))
@@ -22786,7 +22795,7 @@ l1:
 		goto l0
 	}
 	v2 = v2 + i32(-1)
-	m.fn676(v1)
+	m.fn674(v1)
 	v1 = v1 + i32(144)
 	goto l1
 l0:
@@ -22851,9 +22860,9 @@ l17:
 						mem = m.memory
 						store16(mem, uint64(uint32(v1))+412, uint16(i32(1)))
 						store32(mem, uint64(uint32(v1))+404, uint32(i32(0)))
-						m.fn793(v1+i32(296), v1+i32(392), v10, v9)
+						m.fn791(v1+i32(296), v1+i32(392), v10, v9)
 						mem = m.memory
-						m.fn486(i32(209480), v1+i32(296))
+						m.fn883(i32(209480), v1+i32(296))
 						mem = m.memory
 						m.fn123(v1 + i32(168))
 						mem = m.memory
@@ -22879,9 +22888,9 @@ l17:
 						store64(mem, uint64(uint32(v1))+400, uint64(i64(60)))
 						store32(mem, uint64(uint32(v1))+396, uint32(i32(205656)))
 						store32(mem, uint64(uint32(v1))+392, uint32(i32(-0x80000000)))
-						m.fn793(v1+i32(296), v1+i32(392), v10, v9)
+						m.fn791(v1+i32(296), v1+i32(392), v10, v9)
 						mem = m.memory
-						m.fn486(i32(209480), v1+i32(296))
+						m.fn883(i32(209480), v1+i32(296))
 						mem = m.memory
 					}
 				l10:
@@ -22911,14 +22920,14 @@ l17:
 					}
 					store32(mem, uint64(uint32(v1))+392, uint32(i32(2)))
 					store32(mem, uint64(uint32(v1))+396, uint32(v9))
-					m.fn854(i32(209048), v10, v11, v1+i32(392))
+					m.fn852(i32(209048), v10, v11, v1+i32(392))
 					mem = m.memory
 					goto l13
 				l12:
 					m.fn193(v1 + i32(168))
 					mem = m.memory
 				l13:
-					m.fn573(v1 + i32(296))
+					m.fn570(v1 + i32(296))
 					mem = m.memory
 					goto l11
 				case 2:
@@ -22953,7 +22962,7 @@ l17:
 					{
 						t38 := int64(load64(mem, uint64(uint32(v1))+392))
 						if t38 == i64(2) {
-							m.fn573(v1 + i32(24))
+							m.fn570(v1 + i32(24))
 							mem = m.memory
 							goto l15
 						}
@@ -22963,7 +22972,7 @@ l17:
 						mem = m.memory
 						store32(mem, uint64(uint32(v1))+396, uint32(t40))
 						store32(mem, uint64(uint32(v1))+392, uint32(i32(1)))
-						m.fn854(i32(209048), v10, v11, v1+i32(392))
+						m.fn852(i32(209048), v10, v11, v1+i32(392))
 						mem = m.memory
 						m.fn947(v1 + i32(296))
 						mem = m.memory
@@ -23012,7 +23021,7 @@ l17:
 						m.fn968(i32(0x33118), t52, v1+i32(584))
 						mem = m.memory
 						t53 := int32(load32(mem, uint64(uint32(i32(0)))+209296))
-						m.fn852(i32(209192), t53)
+						m.fn850(i32(209192), t53)
 						mem = m.memory
 						goto l11
 					}
@@ -23020,7 +23029,7 @@ l17:
 					t54 := int32(load32(mem, uint64(uint32(v1))+28))
 					t55 := int32(mem[uint64(uint32(v1))+32])
 					t56 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-					m.fn869(i32(209048), t54, t55, t56)
+					m.fn867(i32(209048), t54, t55, t56)
 					mem = m.memory
 				}
 			}
@@ -23097,7 +23106,7 @@ func (m *Module) fn305(v0, v1 int32, v2 int64, v3 int32) {
 	t0 := m.g0
 	v4 = t0 - i32(16)
 	m.g0 = v4
-	m.fn1409(v4, v2, i64(0), i64(1000000000), i64(0))
+	m.fn1410(v4, v2, i64(0), i64(1000000000), i64(0))
 	mem := m.memory
 	t1 := int64(load64(mem, uint64(uint32(i32(0)))+210016))
 	t2 := v0
@@ -23123,7 +23132,7 @@ func (m *Module) fn305(v0, v1 int32, v2 int64, v3 int32) {
 	if uint64(v5) < uint64(v2) {
 		p11 = i64(-1)
 	}
-	_ = m.fn1172(t2, t3, t5, p11)
+	_ = m.fn1173(t2, t3, t5, p11)
 	m.g0 = v4 + i32(16)
 }
 func (m *Module) Xconnected(v0 int32, v1 float64) {
@@ -23639,7 +23648,7 @@ func (m *Module) fn307(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1192(v3+i32(8), v0, v1, v2)
+	m.fn1193(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -23670,7 +23679,7 @@ func (m *Module) fn308(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1301(v3+i32(8), v0, v1, v2)
+	m.fn1302(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -23679,7 +23688,7 @@ func (m *Module) fn308(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn1302(v0, v1, t2, i32(206168))
+		t3 := m.fn1303(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -23736,7 +23745,7 @@ l0:
 			t6 := int32(load32(mem, uint64(uint32(v1))+256))
 			t7 := int32(load32(mem, uint64(uint32(v1))+180))
 			t8 := int32(load32(mem, uint64(uint32(v1))+184))
-			m.fn1339(v2, t6, t7, t8)
+			m.fn1340(v2, t6, t7, t8)
 			mem = m.memory
 			t9 := int32(load32(mem, uint64(uint32(v2))+4))
 			v5 = t9
@@ -23829,7 +23838,7 @@ func (m *Module) fn310(v0, v1 int32) {
 			t5 := int32(load32(mem, uint64(uint32(v1))+256))
 			t6 := int32(load32(mem, uint64(uint32(v1))+120))
 			t7 := int32(load32(mem, uint64(uint32(v1))+124))
-			m.fn1339(v2, t5, t6, t7)
+			m.fn1340(v2, t5, t6, t7)
 			mem = m.memory
 			t8 := int32(load32(mem, uint64(uint32(v2))+4))
 			v5 = t8
@@ -23891,7 +23900,7 @@ func (m *Module) fn311(v0, v1 int32) {
 	m.fn396(t0, t1, i32(0), t2, t3)
 }
 func (m *Module) fn312(v0, v1, v2 int32) {
-	m.fn759(v0, v1, v2, i32(64))
+	m.fn757(v0, v1, v2, i32(64))
 }
 func (m *Module) fn313(v0, v1 int32) {
 	var v2, v3, v4 int32
@@ -23949,7 +23958,7 @@ func (m *Module) fn313(v0, v1 int32) {
 				v4 = t6
 				t7 := int64(load64(mem, uint64(uint32(v1))+20))
 				store64(mem, uint64(uint32(v3))+16, uint64(t7))
-				m.fn757(v1+i32(4), v3+i32(128))
+				m.fn755(v1+i32(4), v3+i32(128))
 				mem = m.memory
 				m.fn51(v4, v0)
 				mem = m.memory
@@ -23976,8 +23985,8 @@ func (m *Module) fn314(v0, v1, v2 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
 	store32(mem, uint64(uint32(v0))+12, uint32(t0+i32(1)))
-	m.fn760(v0, i32(36), v2)
-	m.fn761(v0, v1, v2)
+	m.fn758(v0, i32(36), v2)
+	m.fn759(v0, v1, v2)
 	m.fn26(v0, i32(159415), i32(2))
 	return v0
 }
@@ -23991,7 +24000,7 @@ func (m *Module) fn315(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn1127(v0)
+		m.fn1128(v0)
 		mem = m.memory
 	}
 l0:
@@ -24008,7 +24017,7 @@ func (m *Module) fn316(v0 int32, v1 int64) int32 {
 	t0 := m.g0
 	v2 = t0 - i32(48)
 	m.g0 = v2
-	m.fn738(v2, v2+i32(8), v1)
+	m.fn736(v2, v2+i32(8), v1)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v2))))
 	t2 := int32(load32(mem, uint64(uint32(v2))+4))
@@ -24044,7 +24053,7 @@ func (m *Module) fn319(v0 int32, v1 int64, v2, v3 int32) {
 	t0 := m.g0
 	v4 = t0 - i32(16)
 	m.g0 = v4
-	m.fn614(v4, v1, v2, v3)
+	m.fn612(v4, v1, v2, v3)
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v4))+8))
@@ -24092,7 +24101,7 @@ func (m *Module) fn320(v0, v1 int32) {
 				m.fn60(i32(1), v6+i32(-1), v3, i32(159420))
 				panic("unreachable")
 			}
-			m.fn526(v2+i32(32), v4+i32(1), v7)
+			m.fn523(v2+i32(32), v4+i32(1), v7)
 			mem = m.memory
 			t4 := int32(load32(mem, uint64(uint32(v2))+32))
 			if t4 != i32(1) {
@@ -24104,7 +24113,7 @@ func (m *Module) fn320(v0, v1 int32) {
 	l4:
 		t5 := int32(load32(mem, uint64(uint32(v2))+36))
 		t6 := int32(load32(mem, uint64(uint32(v2))+40))
-		m.fn635(v2+i32(24), t5, t6)
+		m.fn633(v2+i32(24), t5, t6)
 		mem = m.memory
 		t7 := int32(mem[uint64(uint32(v2))+24])
 		if t7 != 0 {
@@ -24112,11 +24121,11 @@ func (m *Module) fn320(v0, v1 int32) {
 		}
 		t8 := int32(load32(mem, uint64(uint32(v2))+28))
 		v5 = t8
-		m.fn658(v2+i32(16), v6+i32(1), v4, v3, i32(159436))
+		m.fn656(v2+i32(16), v6+i32(1), v4, v3, i32(159436))
 		mem = m.memory
 		t9 := int32(load32(mem, uint64(uint32(v2))+16))
 		t10 := int32(load32(mem, uint64(uint32(v2))+20))
-		m.fn731(v2+i32(32), t9, t10, v5, i32(159452))
+		m.fn729(v2+i32(32), t9, t10, v5, i32(159452))
 		mem = m.memory
 		t11 := int32(load32(mem, uint64(uint32(v2))+36))
 		v7 = t11
@@ -24124,7 +24133,7 @@ func (m *Module) fn320(v0, v1 int32) {
 		v5 = t12
 		t13 := int32(load32(mem, uint64(uint32(v2))+40))
 		t14 := int32(load32(mem, uint64(uint32(v2))+44))
-		m.fn658(v2+i32(8), i32(2), t13, t14, i32(159468))
+		m.fn656(v2+i32(8), i32(2), t13, t14, i32(159468))
 		mem = m.memory
 		t15 := int64(load64(mem, uint64(uint32(v2))+8))
 		store64(mem, uint64(uint32(v1)), uint64(t15))
@@ -24194,7 +24203,7 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 						t37 := int32(load32(mem, uint64(uint32(v3+i32(12)))))
 						if t37 == v0 {
 							t38 := int64(load64(mem, uint64(uint32(v3))))
-							m.fn1289(t38, v1)
+							m.fn1290(t38, v1)
 							mem = m.memory
 							goto l0
 						}
@@ -24210,7 +24219,7 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 				t7 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 				t8 := int32(load32(mem, uint64(uint32(v3))+160))
 				v5 = t8
-				t9 := m.fn1181(t6, t7, v5)
+				t9 := m.fn1182(t6, t7, v5)
 				mem = m.memory
 				v6 = t9
 				if v6 == 0 {
@@ -24228,13 +24237,13 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 				t12 := int32(mem[uint64(uint32(v6))+156])
 				v7 = t12
 				if v7 == i32(2) {
-					m.fn1319(v5, i32(2), v1)
+					m.fn1320(v5, i32(2), v1)
 					mem = m.memory
 					goto l0
 				}
 				t13 := int32(load32(mem, uint64(uint32(v6))+136))
 				t14 := int32(load32(mem, uint64(uint32(v6))+140))
-				m.fn1316(v2+i32(24), t13, t14)
+				m.fn1317(v2+i32(24), t13, t14)
 				mem = m.memory
 				t15 := m.fn223(i32(4), i32(16))
 				mem = m.memory
@@ -24256,7 +24265,7 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 				t20 := int32(load32(mem, uint64(uint32(v2))+28))
 				v7 = t20
 				t21 := int32(load32(mem, uint64(uint32(v2))+32))
-				m.fn1317(t16, p18, p19, v7, t21)
+				m.fn1318(t16, p18, p19, v7, t21)
 				mem = m.memory
 				t22 := int64(load64(mem, uint64(uint32(v2))+48))
 				store64(mem, uint64(uint32(v8))+8, uint64(t22))
@@ -24265,7 +24274,7 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 				store32(mem, uint64(uint32(v2))+20, uint32(i32(1)))
 				store32(mem, uint64(uint32(v2))+16, uint32(v8))
 				store32(mem, uint64(uint32(v2))+12, uint32(i32(1)))
-				m.fn1317(v2+i32(40), i32(201117), i32(9), i32(201139), i32(11))
+				m.fn1318(v2+i32(40), i32(201117), i32(9), i32(201139), i32(11))
 				mem = m.memory
 				m.fn315(v2+i32(12), v2+i32(40))
 				mem = m.memory
@@ -24287,12 +24296,12 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 			l3:
 				t28 := int32(mem[uint64(uint32(v6))+44])
 				if t28 != 0 {
-					t39 := m.fn1267(v5, v4, v1)
+					t39 := m.fn1268(v5, v4, v1)
 					mem = m.memory
 					v6 = t39
 					t40 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 					t41 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-					t42 := m.fn1310(t40, t41, v5)
+					t42 := m.fn1311(t40, t41, v5)
 					mem = m.memory
 					v3 = t42
 					if v3 == 0 {
@@ -24320,9 +24329,9 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 				t33 := int32(load32(mem, uint64(uint32(v6))+4))
 				m.fn51(t32, t33)
 				mem = m.memory
-				m.fn1318(v3, v8, v0, v1, v4)
+				m.fn1319(v3, v8, v0, v1, v4)
 				mem = m.memory
-				m.fn1313(v5, v1)
+				m.fn1314(v5, v1)
 				mem = m.memory
 				goto l6
 			}
@@ -24330,7 +24339,7 @@ func (m *Module) fn323(v0 int32, v1 int64) {
 			mem[uint64(uint32(v3))+128] = byte(i32(1))
 			t44 := int32(load32(mem, uint64(uint32(v2))+16))
 			t45 := int32(load32(mem, uint64(uint32(v2))+20))
-			m.fn1318(v3, t44, t45, v1, v4)
+			m.fn1319(v3, t44, t45, v1, v4)
 		}
 	l6:
 		m.fn325(v2 + i32(12))
@@ -24343,7 +24352,7 @@ func (m *Module) fn324(v0 int32) {
 	t0 := m.g0
 	v1 = t0 - i32(16)
 	m.g0 = v1
-	m.fn1098(v0 + i32(32))
+	m.fn1099(v0 + i32(32))
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v0))+104))
 	t2 := int32(load32(mem, uint64(uint32(v0))+108))
@@ -24372,7 +24381,7 @@ l1:
 		goto l0
 	}
 	v4 = v4 + i32(-1)
-	m.fn735(v3)
+	m.fn733(v3)
 	v3 = v3 + i32(112)
 	goto l1
 l0:
@@ -24383,7 +24392,7 @@ l3:
 		goto l2
 	}
 	v4 = v4 + i32(-1)
-	m.fn735(v3)
+	m.fn733(v3)
 	v3 = v3 + i32(112)
 	goto l3
 l2:
@@ -24425,7 +24434,7 @@ func (m *Module) fn326(v0, v1 int32, v2, v3 int64, v4 int32) {
 	t1 := v0
 	v5 = t0 + i64(1)
 	store64(mem, uint64(uint32(t1))+88, uint64(v5))
-	m.fn747(v0, v5, v1, v2, v3, v4)
+	m.fn745(v0, v5, v1, v2, v3, v4)
 }
 func (m *Module) Xdanger() float64 {
 	var v0 int32
@@ -24484,7 +24493,7 @@ func (m *Module) Xdanger() float64 {
 				m.fn328(v0+i32(16), t9, t10, i32(3))
 				mem = m.memory
 				t11 := int64(load64(mem, uint64(uint32(v0))+16))
-				m.fn1409(v0, t11, i64(0), i64(1000000000), i64(0))
+				m.fn1410(v0, t11, i64(0), i64(1000000000), i64(0))
 				mem = m.memory
 				t12 := int64(load64(mem, uint64(uint32(v0))))
 				t13 := v5
@@ -24547,7 +24556,7 @@ func (m *Module) fn328(v0 int32, v1 int64, v2, v3 int32) {
 	t5 := v6
 	v7 = t4
 	t6 := int64(uint64((v1-v6*v5)*i64(1000000000)|int64(uint32(v2-v7*v3))) / uint64(v5))
-	m.fn580(t1, t5, v7+int32(t6))
+	m.fn578(t1, t5, v7+int32(t6))
 	mem := m.memory
 	t7 := int64(load64(mem, uint64(uint32(v4))))
 	v1 = t7
@@ -24661,9 +24670,9 @@ func (m *Module) fn330(v0, v1, v2, v3 int32) {
 				store32(mem, uint64(uint32(v4))+8, uint32(i32(-0x80000000)))
 				t15 := int32(load32(mem, uint64(uint32(v6))+8))
 				t16 := int32(load32(mem, uint64(uint32(v6+i32(12)))))
-				m.fn793(v4+i32(40), v4+i32(8), t15, t16)
+				m.fn791(v4+i32(40), v4+i32(8), t15, t16)
 				mem = m.memory
-				m.fn486(v0+i32(432), v4+i32(40))
+				m.fn883(v0+i32(432), v4+i32(40))
 				mem = m.memory
 			}
 		l3:
@@ -24674,7 +24683,7 @@ func (m *Module) fn330(v0, v1, v2, v3 int32) {
 				{
 					t17 := int32(load32(mem, uint64(uint32(v0))+496))
 					t18 := int32(load32(mem, uint64(uint32(v0))+500))
-					t19 := m.fn843(t17, t18, v7)
+					t19 := m.fn841(t17, t18, v7)
 					mem = m.memory
 					v5 = t19
 					if v5 == 0 {
@@ -24700,7 +24709,7 @@ func (m *Module) fn330(v0, v1, v2, v3 int32) {
 					}
 					t24 := int32(load32(mem, uint64(uint32(v5))+180))
 					v5 = t24
-					m.fn888(v0, v7)
+					m.fn887(v0, v7)
 					mem = m.memory
 					m.fn330(v0, v5, v2, v3)
 					mem = m.memory
@@ -24710,7 +24719,7 @@ func (m *Module) fn330(v0, v1, v2, v3 int32) {
 				if v2 != i32(1) {
 					goto l7
 				}
-				t25 := m.fn886(i32(1))
+				t25 := m.fn885(i32(1))
 				mem = m.memory
 				m.fn371(v0, v3, t25)
 				mem = m.memory
@@ -24722,7 +24731,7 @@ func (m *Module) fn330(v0, v1, v2, v3 int32) {
 		l5:
 			m.fn423(v0+i32(296), v6+i32(24))
 			mem = m.memory
-			m.fn889(v0, v1)
+			m.fn888(v0, v1)
 			mem = m.memory
 			t26 := int64(load64(mem, uint64(uint32(v6))+56))
 			t27 := v0
@@ -24741,7 +24750,7 @@ func (m *Module) fn330(v0, v1, v2, v3 int32) {
 			_ = m.fn426(v0, v4+i32(8), v4+i32(40), v9)
 		}
 	l1:
-		m.fn816(v0, v1)
+		m.fn814(v0, v1)
 	}
 l0:
 	m.g0 = v4 + i32(64)
@@ -24909,7 +24918,7 @@ func (m *Module) fn335(v0, v1 int32) {
 			m.fn52(i32(144972), i32(43), v2+i32(31), i32(146340), i32(146356))
 			panic("unreachable")
 		}
-		m.fn505(v2+i32(16), i32(1), v1)
+		m.fn502(v2+i32(16), i32(1), v1)
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v2))+16))
 		t2 := v2 + i32(8)
@@ -24917,7 +24926,7 @@ func (m *Module) fn335(v0, v1 int32) {
 		t3 := int32(load32(mem, uint64(uint32(v2))+20))
 		t4 := v3
 		v4 = t3
-		m.fn578(t2, t4, v4, i32(0))
+		m.fn575(t2, t4, v4, i32(0))
 		mem = m.memory
 		t5 := int32(load32(mem, uint64(uint32(v2))+8))
 		v5 = t5
@@ -24996,7 +25005,7 @@ func (m *Module) fn337(v0, v1, v2, v3, v4 int32, v5 int64) {
 			mem = m.memory
 			m.fn178()
 			mem = m.memory
-			m.fn1104(v1)
+			m.fn1105(v1)
 			mem = m.memory
 			m.fn1008(v0)
 			mem = m.memory
@@ -25328,7 +25337,7 @@ func (m *Module) fn342(v0, v1 int32) int32 {
 	l2:
 		m.fn279(v2 + i32(4))
 	l4:
-		m.fn816(v0, v1)
+		m.fn814(v0, v1)
 		v3 = i32(1)
 	}
 l0:
@@ -25471,7 +25480,7 @@ func (m *Module) fn346(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn672(v3+i32(8), v0, v1, v2)
+	m.fn670(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -25767,7 +25776,7 @@ func (m *Module) fn350(v0, v1 int32) int64 {
 	v2 = t0 - i32(16)
 	m.g0 = v2
 	store32(m.memory, uint64(uint32(v2))+12, uint32(i32(0)))
-	m.fn896(v0+i32(8), v1, v2+i32(12))
+	m.fn895(v0+i32(8), v1, v2+i32(12))
 	t1 := int32(load32(m.memory, uint64(uint32(v2))+12))
 	v0 = t1
 	m.g0 = v2 + i32(16)
@@ -25780,7 +25789,7 @@ func (m *Module) fn351(v0, v1, v2, v3 int32) int32 {
 		if v1 != v3 {
 			goto l0
 		}
-		t0 := m.fn1408(v0, v2, v1)
+		t0 := m.fn1409(v0, v2, v1)
 		var p1 int32
 		if t0 == 0 {
 			p1 = 1
@@ -25870,7 +25879,7 @@ func (m *Module) fn352() int32 {
 				t16 := v4
 				t17 := v2
 				v9 = int32(uint32(int64(bits.TrailingZeros64(uint64(v7))))>>3) + v2
-				t18 := m.fn1341(t17, i32(209524), v9)
+				t18 := m.fn1342(t17, i32(209524), v9)
 				mem = m.memory
 				v10 = t18
 				t19 := m.fn353(t15, t16, v10)
@@ -25963,7 +25972,7 @@ func (m *Module) fn354(v0, v1 int32) {
 			m.fn421(v0, v1)
 		}
 	l1:
-		m.fn816(v0, v1)
+		m.fn814(v0, v1)
 	}
 }
 func (m *Module) Xlock(v0 int32) int32 {
@@ -26596,7 +26605,7 @@ func (m *Module) fn356(v0, v1, v2, v3 int32) int32 {
 					}
 					t6 := int32(load32(mem, uint64(uint32(v4))))
 					v5 = t6
-					t7 := m.fn651(v0, v4+i32(40), i32(5))
+					t7 := m.fn649(v0, v4+i32(40), i32(5))
 					mem = m.memory
 					if t7 == 0 {
 						goto l4
@@ -26952,7 +26961,7 @@ func (m *Module) fn359(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn622(v3+i32(8), v2, v0, v1)
+	m.fn620(v3+i32(8), v2, v0, v1)
 	t1 := int32(load32(m.memory, uint64(uint32(v3))+8))
 	v1 = t1
 	m.g0 = v3 + i32(16)
@@ -26969,7 +26978,7 @@ func (m *Module) fn360(v0, v1, v2, v3 int32) int32 {
 		if uint32(v1) < uint32(v3) {
 			goto l0
 		}
-		t0 := m.fn571(v2, v0+(v1-v3), v3)
+		t0 := m.fn568(v2, v0+(v1-v3), v3)
 		v4 = t0
 	}
 l0:
@@ -27431,7 +27440,7 @@ func (m *Module) fn370(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
 		v2 = v2 + i32(1000000000)
 		v3 = v3 + i64(-1)
 	l1:
-		m.fn580(v5, v3, v2-v4)
+		m.fn578(v5, v3, v2-v4)
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v5))+8))
 		v6 = t1
@@ -27451,7 +27460,7 @@ func (m *Module) fn371(v0, v1, v2 int32) {
 	store32(mem, uint64(uint32(v3))+16, uint32(i32(1000000003)))
 	store32(mem, uint64(uint32(v3))+8, uint32(v2))
 	store32(mem, uint64(uint32(v3))+12, uint32(v1))
-	m.fn881(v0+i32(416), v3+i32(8))
+	m.fn879(v0+i32(416), v3+i32(8))
 	m.g0 = v3 + i32(48)
 }
 func (m *Module) fn372(v0 int32) int32 {
@@ -27515,7 +27524,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 					if t16 != 0 {
 						goto l3
 					}
-					m.fn862(v3+i32(64), v5, v4, v0, v1)
+					m.fn860(v3+i32(64), v5, v4, v0, v1)
 					mem = m.memory
 					t17 := int32(load32(mem, uint64(uint32(v3))+68))
 					v9 = t17
@@ -27546,7 +27555,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 					if v4 != t24 {
 						goto l6
 					}
-					m.fn1113()
+					m.fn1114()
 					mem = m.memory
 					t25 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 					v5 = t25
@@ -27569,7 +27578,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 					if v4 != t26 {
 						goto l8
 					}
-					m.fn1113()
+					m.fn1114()
 					mem = m.memory
 					t27 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 					v5 = t27
@@ -27669,7 +27678,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 							if v5 != 0 {
 								p52 = t47
 							}
-							m.fn1409(t34, p52, i64(0), i64(1000000000), i64(0))
+							m.fn1410(t34, p52, i64(0), i64(1000000000), i64(0))
 							mem = m.memory
 							t53 := int64(load64(mem, uint64(uint32(v3))+16))
 							t54 := v11
@@ -27698,7 +27707,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 							v12 = p61
 							goto l14
 						case 1:
-							m.fn1409(v3+i32(32), v7, i64(0), i64(1000000000), i64(0))
+							m.fn1410(v3+i32(32), v7, i64(0), i64(1000000000), i64(0))
 							mem = m.memory
 							t62 := int64(load64(mem, uint64(uint32(v3))+32))
 							t63 := v11
@@ -27767,7 +27776,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 								l29:
 									store32(mem, uint64(uint32(v3))+80, uint32(v0))
 									store32(mem, uint64(uint32(v3))+84, uint32(v2))
-									m.fn854(i32(209048), i32(0), v1, v3+i32(80))
+									m.fn852(i32(209048), i32(0), v1, v3+i32(80))
 									mem = m.memory
 									goto l27
 								}
@@ -27854,14 +27863,14 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 										goto l25
 									}
 									mem[uint64(uint32(v3))+80] = byte(i32(8))
-									m.fn846(v3+i32(196), v3+i32(80))
+									m.fn844(v3+i32(196), v3+i32(80))
 									mem = m.memory
 								}
 							l25:
 								{
 									t90 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 									t91 := int32(load32(mem, uint64(uint32(i32(0)))+0x33100))
-									t92 := m.fn874(t90, t91, i32(0), v1)
+									t92 := m.fn872(t90, t91, i32(0), v1)
 									mem = m.memory
 									v2 = t92
 									if v2 == 0 {
@@ -27872,7 +27881,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 									store32(mem, uint64(uint32(v2))+24, uint32(i32(1)))
 								}
 							l26:
-								m.fn855(i32(209048), v4, i32(1), v1)
+								m.fn853(i32(209048), v4, i32(1), v1)
 								mem = m.memory
 								goto l27
 							}
@@ -27908,7 +27917,7 @@ func (m *Module) fn373(v0, v1, v2 int32) {
 	}
 l23:
 	store32(mem, uint64(uint32(v3))+80, uint32(i32(0)))
-	m.fn854(i32(209048), i32(0), v1, v3+i32(80))
+	m.fn852(i32(209048), i32(0), v1, v3+i32(80))
 l27:
 	m.fn278(i32(209048), v4, v3+i32(196))
 l11:
@@ -27974,7 +27983,7 @@ func (m *Module) fn375(v0, v1, v2 int32) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn672(v3+i32(8), v0, v1, v2)
+	m.fn670(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -27983,7 +27992,7 @@ func (m *Module) fn375(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn817(v0, v1, t2, i32(206168))
+		t3 := m.fn815(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -29662,7 +29671,7 @@ func (m *Module) fn381(v0, v1, v2 int32) {
 					store32(mem, uint64(uint32(v3))+16, uint32(i32(0)))
 					store32(mem, uint64(uint32(v3))+24, uint32(i32(1)))
 					store32(mem, uint64(uint32(v3))+20, uint32(v5))
-					m.fn604(v3+i32(8), v4, v3+i32(16))
+					m.fn602(v3+i32(8), v4, v3+i32(16))
 					mem = m.memory
 					{
 						t7 := int32(load32(mem, uint64(uint32(v3))+12))
@@ -29739,7 +29748,7 @@ l11:
 		p26 = t25
 	}
 	v4 = p26
-	m.fn731(t23, t21, t24, v4, i32(144108))
+	m.fn729(t23, t21, t24, v4, i32(144108))
 	mem = m.memory
 	v8 = v7 + v5
 	t27 := int32(load32(mem, uint64(uint32(v3))+28))
@@ -29812,7 +29821,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 		}
 		t5 := int32(load32(mem, uint64(uint32(v3))+160))
 		v4 = t5
-		m.fn726(v2+i32(384), v3)
+		m.fn724(v2+i32(384), v3)
 		mem = m.memory
 		{
 			{
@@ -29840,7 +29849,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			v6 = i32(1)
 		l5:
 			{
-				m.fn726(v2+i32(104), v3)
+				m.fn724(v2+i32(104), v3)
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v2))+104))
 				if t9 == i32(12) {
@@ -29932,7 +29941,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			store64(mem, uint64(uint32(t34))+16, uint64(p33))
 		}
 	l6:
-		t35 := m.fn1287(v3)
+		t35 := m.fn1288(v3)
 		mem = m.memory
 		v13 = t35
 		t36 := int32(load32(mem, uint64(uint32(v3))+116))
@@ -29940,7 +29949,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 		if t36 != 0 {
 			p37 = v3 + i32(116)
 		}
-		t38 := m.fn597(p37)
+		t38 := m.fn595(p37)
 		mem = m.memory
 		v14 = t38
 		t39 := int32(mem[uint64(uint32(v3))+134])
@@ -29954,7 +29963,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			v16 = i32(0)
 			t40 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 			t41 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-			t42 := m.fn1181(t40, t41, v4)
+			t42 := m.fn1182(t40, t41, v4)
 			mem = m.memory
 			v9 = t42
 			if v9 == 0 {
@@ -29990,7 +29999,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			if t46 == i32(2) {
 				goto l7
 			}
-			m.fn1304(v9 + i32(56))
+			m.fn1305(v9 + i32(56))
 			mem = m.memory
 			v16 = i32(1)
 		}
@@ -30059,7 +30068,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 						t57 := int64(load64(mem, uint64(uint32(v3))+40))
 						store64(mem, uint64(uint32(v2))+72, uint64(t57))
 						t58 := int64(load64(mem, uint64(uint32(v2))+120))
-						m.fn494(t58, v2+i32(384), v2+i32(56), v1)
+						m.fn491(t58, v2+i32(384), v2+i32(56), v1)
 						mem = m.memory
 						goto l21
 					default:
@@ -30087,7 +30096,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 								mem = m.memory
 								goto l22
 							case 4:
-								m.fn1306(v2+i32(272), v2+i32(80))
+								m.fn1307(v2+i32(272), v2+i32(80))
 								mem = m.memory
 								t65 := int32(load32(mem, uint64(uint32(v2))+272))
 								t67 := v2 + i32(16)
@@ -30095,7 +30104,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 								if t65 == i32(-0x7ffffffc) {
 									p66 = i32(0)
 								}
-								m.fn751(t67, p66)
+								m.fn749(t67, p66)
 								mem = m.memory
 								{
 									t68 := int32(load32(mem, uint64(uint32(v2))+16))
@@ -30109,13 +30118,13 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 									v8 = t70
 									store32(mem, uint64(uint32(v2))+340, uint32(i32(203280)))
 									store32(mem, uint64(uint32(v2))+336, uint32(v8+i32(8)))
-									m.fn1307(v2+i32(8), v9, v3, i32(199474), i32(9))
+									m.fn1308(v2+i32(8), v9, v3, i32(199474), i32(9))
 									mem = m.memory
 									t71 := int32(load32(mem, uint64(uint32(v2))+12))
 									v23 = t71
 									t72 := int32(load32(mem, uint64(uint32(v2))+8))
 									v8 = t72
-									m.fn1307(v2, v9, v3, i32(199483), i32(16))
+									m.fn1308(v2, v9, v3, i32(199483), i32(16))
 									mem = m.memory
 									{
 										t73 := int32(load32(mem, uint64(uint32(v2))))
@@ -30213,15 +30222,15 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 									}
 								l30:
 									store32(mem, uint64(uint32(v2))+296, uint32(i32(5)))
-									m.fn1308(v0, i32(203275), i32(4), v2+i32(296), v1)
+									m.fn1309(v0, i32(203275), i32(4), v2+i32(296), v1)
 									mem = m.memory
 								}
 							l27:
-								m.fn1309(v2 + i32(272))
+								m.fn1310(v2 + i32(272))
 								mem = m.memory
 								goto l21
 							case 5:
-								m.fn1306(v2+i32(272), v2+i32(80))
+								m.fn1307(v2+i32(272), v2+i32(80))
 								mem = m.memory
 								t88 := int32(load32(mem, uint64(uint32(i32(0)))+0x333ac))
 								v3 = t88
@@ -30231,7 +30240,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 								if t89 == i32(-0x7ffffffc) {
 									p90 = i32(0)
 								}
-								m.fn751(t91, p90)
+								m.fn749(t91, p90)
 								mem = m.memory
 								t92 := int32(load32(mem, uint64(uint32(v2))+36))
 								v8 = t92
@@ -30248,12 +30257,12 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 								if v9 != 0 {
 									p96 = v8
 								}
-								m.fn755(t95, p94, p96)
+								m.fn753(t95, p94, p96)
 								mem = m.memory
 								{
 								l32:
 									{
-										m.fn756(v2+i32(24), v2+i32(296))
+										m.fn754(v2+i32(24), v2+i32(296))
 										mem = m.memory
 										t97 := int32(load32(mem, uint64(uint32(v2))+24))
 										v9 = t97
@@ -30261,7 +30270,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 											goto l31
 										}
 										t98 := int32(load32(mem, uint64(uint32(v2))+28))
-										t99 := m.fn647(v9, t98, i32(199104), i32(5))
+										t99 := m.fn645(v9, t98, i32(199104), i32(5))
 										mem = m.memory
 										if t99 == 0 {
 											goto l32
@@ -30299,7 +30308,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 									mem = m.memory
 								}
 							l31:
-								m.fn1309(v2 + i32(272))
+								m.fn1310(v2 + i32(272))
 								mem = m.memory
 								goto l21
 							default:
@@ -30307,7 +30316,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 								t106 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 								t107 := int32(load32(mem, uint64(uint32(v3))+160))
 								v3 = t107
-								t108 := m.fn1310(t105, t106, v3)
+								t108 := m.fn1311(t105, t106, v3)
 								mem = m.memory
 								v8 = t108
 								if v8 != 0 {
@@ -30366,11 +30375,11 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 												p121 = 1
 											}
 											mem[uint64(uint32(t119))+273] = byte(p120 | p121)
-											m.fn1311(v8, v2+i32(272))
+											m.fn1312(v8, v2+i32(272))
 											mem = m.memory
-											m.fn1312(v3, v1)
+											m.fn1313(v3, v1)
 											mem = m.memory
-											m.fn588(v2 + i32(80))
+											m.fn586(v2 + i32(80))
 											mem = m.memory
 											goto l21
 										}
@@ -30389,26 +30398,26 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 									v9 = i32(0)
 								l38:
 									mem[uint64(uint32(v2))+272] = byte(v9)
-									m.fn1311(v8, v2+i32(272))
+									m.fn1312(v8, v2+i32(272))
 									mem = m.memory
-									m.fn1312(v3, v1)
+									m.fn1313(v3, v1)
 									mem = m.memory
 									goto l21
 								}
 							}
 						}
 					l22:
-						m.fn588(v2 + i32(80))
+						m.fn586(v2 + i32(80))
 						mem = m.memory
 						goto l21
 					}
 				case 2:
-					m.fn1305(v0, i32(0), v1)
+					m.fn1306(v0, i32(0), v1)
 					mem = m.memory
 					goto l20
 				case 3:
 					t50 := int32(load32(mem, uint64(uint32(v2))+108))
-					m.fn1305(v0, t50, v1)
+					m.fn1306(v0, t50, v1)
 					mem = m.memory
 					goto l20
 				}
@@ -30417,13 +30426,13 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			{
 				t126 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 				t127 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-				t128 := m.fn1181(t126, t127, v4)
+				t128 := m.fn1182(t126, t127, v4)
 				mem = m.memory
 				v3 = t128
 				if v3 == 0 {
 					goto l41
 				}
-				m.fn1304(v3 + i32(56))
+				m.fn1305(v3 + i32(56))
 				mem = m.memory
 			}
 		l41:
@@ -30435,7 +30444,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			if uint32(v9) >= uint32(i32(8)) {
 				goto l21
 			}
-			m.fn588(v20)
+			m.fn586(v20)
 			mem = m.memory
 			goto l21
 		}
@@ -30449,7 +30458,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			goto l42
 		}
 		v9 = v9 + i32(-1)
-		m.fn753(v6)
+		m.fn751(v6)
 		mem = m.memory
 		v6 = v6 + i32(48)
 		goto l43
@@ -30470,7 +30479,7 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 		{
 			t130 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 			t131 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-			t132 := m.fn1181(t130, t131, v4)
+			t132 := m.fn1182(t130, t131, v4)
 			mem = m.memory
 			v6 = t132
 			if v6 == 0 {
@@ -30514,16 +30523,16 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 				if t145 == i64(2) {
 					goto l48
 				}
-				t146 := m.fn662(v6)
+				t146 := m.fn660(v6)
 				mem = m.memory
 				if t146 != 0 {
 					goto l47
 				}
 			}
 		l48:
-			m.fn1199(v2+i32(104), v0)
+			m.fn1200(v2+i32(104), v0)
 			mem = m.memory
-			m.fn1097(v2 + i32(104))
+			m.fn1098(v2 + i32(104))
 			mem = m.memory
 			store32(mem, uint64(uint32(v2))+104, uint32(i32(-0x7ffffffa)))
 			store32(mem, uint64(uint32(v2))+108, uint32(v0))
@@ -30535,14 +30544,14 @@ func (m *Module) fn382(v0 int32, v1 int64) {
 			if v14 != 0 {
 				goto l49
 			}
-			t147 := m.fn491()
+			t147 := m.fn488()
 			mem = m.memory
 			v14 = t147
 		}
 	l49:
 		store32(mem, uint64(uint32(v2))+104, uint32(v14))
-		m.fn1200(v0, v14, v1)
-		m.fn1201(v4, v0, v2+i32(104), v1)
+		m.fn1201(v0, v14, v1)
+		m.fn1202(v4, v0, v2+i32(104), v1)
 		m.fn193(v2 + i32(104))
 		goto l0
 	l45:
@@ -30595,7 +30604,7 @@ func (m *Module) fn384(v0, v1 int32) {
 	t4 := int32(load32(mem, uint64(uint32(v1))+36))
 	t5 := v2 + i32(16)
 	v3 = t4
-	m.fn729(t5, t1, t2, t3, v3, i32(158508))
+	m.fn727(t5, t1, t2, t3, v3, i32(158508))
 	mem = m.memory
 	t6 := int32(load32(mem, uint64(uint32(v2))+16))
 	v4 = t6
@@ -30608,7 +30617,7 @@ func (m *Module) fn384(v0, v1 int32) {
 					if uint32(v5) > uint32(i32(0x4000)) {
 						goto l0
 					}
-					m.fn736(v2+i32(24), i32(2), v4, v5)
+					m.fn734(v2+i32(24), i32(2), v4, v5)
 					mem = m.memory
 					t8 := int32(load32(mem, uint64(uint32(v2))+24))
 					if t8 == i32(-0x7ffffffb) {
@@ -30631,11 +30640,11 @@ func (m *Module) fn384(v0, v1 int32) {
 				{
 				l18:
 					{
-						m.fn658(v2+i32(8), v7, v4, v5, i32(158472))
+						m.fn656(v2+i32(8), v7, v4, v5, i32(158472))
 						mem = m.memory
 						t14 := int32(load32(mem, uint64(uint32(v2))+8))
 						t15 := int32(load32(mem, uint64(uint32(v2))+12))
-						m.fn730(v2+i32(24), t14, t15)
+						m.fn728(v2+i32(24), t14, t15)
 						mem = m.memory
 						t16 := int32(load32(mem, uint64(uint32(v2))+24))
 						v8 = t16
@@ -30665,7 +30674,7 @@ func (m *Module) fn384(v0, v1 int32) {
 										case 1, 2, 5, 6, 7, 8:
 											goto l6
 										case 4:
-											m.fn732(v2+i32(24), v12, v11)
+											m.fn730(v2+i32(24), v12, v11)
 											mem = m.memory
 											t26 := int32(load32(mem, uint64(uint32(v2))+24))
 											v8 = t26
@@ -30687,7 +30696,7 @@ func (m *Module) fn384(v0, v1 int32) {
 											default:
 												switch v8 + i32(-124) {
 												case 0:
-													m.fn732(v2+i32(24), v12, v11)
+													m.fn730(v2+i32(24), v12, v11)
 													mem = m.memory
 													t27 := int32(load32(mem, uint64(uint32(v2))+24))
 													v3 = t27
@@ -30710,7 +30719,7 @@ func (m *Module) fn384(v0, v1 int32) {
 										}
 									}
 								l5:
-									m.fn732(v2+i32(24), v12, v11)
+									m.fn730(v2+i32(24), v12, v11)
 									mem = m.memory
 									t20 := int32(load32(mem, uint64(uint32(v2))+24))
 									v8 = t20
@@ -30738,7 +30747,7 @@ func (m *Module) fn384(v0, v1 int32) {
 									}
 								}
 							l8:
-								m.fn732(v2+i32(24), v12, v11)
+								m.fn730(v2+i32(24), v12, v11)
 								mem = m.memory
 								t23 := int32(load32(mem, uint64(uint32(v2))+24))
 								v3 = t23
@@ -30797,7 +30806,7 @@ func (m *Module) fn384(v0, v1 int32) {
 								}
 							}
 						l14:
-							m.fn737(v6, v3)
+							m.fn735(v6, v3)
 							mem = m.memory
 							t39 := int32(load32(mem, uint64(uint32(v1))+28))
 							v11 = t39
@@ -30830,7 +30839,7 @@ func (m *Module) fn384(v0, v1 int32) {
 			l4:
 				v8 = v9 & i32(1)
 			l17:
-				m.fn736(v2+i32(24), v8, v4, v5)
+				m.fn734(v2+i32(24), v8, v4, v5)
 				mem = m.memory
 				t43 := int32(load32(mem, uint64(uint32(v2))+24))
 				if t43 != i32(-0x7ffffffb) {
@@ -30891,11 +30900,11 @@ func (m *Module) fn385(v0, v1 int32) {
 		t4 := int32(load32(mem, uint64(uint32(v1))+12))
 		t5 := v3
 		v1 = t4
-		m.fn754(t3, t5, v1, i32(158250))
+		m.fn752(t3, t5, v1, i32(158250))
 		mem = m.memory
 		t6 := int64(load64(mem, uint64(uint32(v2))+16))
 		v4 = t6
-		m.fn754(v2+i32(8), v3, v1, i32(149954))
+		m.fn752(v2+i32(8), v3, v1, i32(149954))
 		mem = m.memory
 		t7 := int64(load64(mem, uint64(uint32(v2))+8))
 		store64(mem, uint64(uint32(v0))+8, uint64(t7))
@@ -30912,11 +30921,11 @@ l0:
 			goto l2
 		}
 		t9 := int32(load32(mem, uint64(uint32(v2))+36))
-		m.fn755(v2+i32(40), v1, t9)
+		m.fn753(v2+i32(40), v1, t9)
 		mem = m.memory
 	l3:
 		{
-			m.fn756(v2+i32(24), v2+i32(40))
+			m.fn754(v2+i32(24), v2+i32(40))
 			mem = m.memory
 			t10 := int32(load32(mem, uint64(uint32(v2))+24))
 			v1 = t10
@@ -30924,7 +30933,7 @@ l0:
 				goto l2
 			}
 			t11 := int32(load32(mem, uint64(uint32(v2))+28))
-			m.fn630(v2+i32(80), v1, t11, i32(158254), i32(6))
+			m.fn628(v2+i32(80), v1, t11, i32(158254), i32(6))
 			mem = m.memory
 			t12 := int32(load32(mem, uint64(uint32(v2))+80))
 			if t12 == 0 {
@@ -30963,7 +30972,7 @@ func (m *Module) fn386(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(v2))+8, uint32(v1+i32(12)))
 	store32(mem, uint64(uint32(v2))+4, uint32(i32(9)))
 	store32(mem, uint64(uint32(v2)), uint32(v1))
-	t5 := m.fn641(v4, v3, i32(131545), v2)
+	t5 := m.fn639(v4, v3, i32(131545), v2)
 	v1 = t5
 	m.g0 = v2 + i32(16)
 	return v1
@@ -30986,7 +30995,7 @@ func (m *Module) fn387(v0, v1 int32) {
 	l0:
 		t2 := int32(load32(mem, uint64(uint32(v1))+8))
 		t3 := int32(load32(mem, uint64(uint32(v1))+12))
-		m.fn526(v2+i32(4), t2, t3)
+		m.fn523(v2+i32(4), t2, t3)
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v2))+8))
 		t5 := int32(load32(mem, uint64(uint32(v2))+4))
@@ -31045,7 +31054,7 @@ func (m *Module) fn388(v0, v1 int32) int32 {
 					goto l5
 				}
 				t8 := int32(mem[uint64(uint32(v0))])
-				m.fn592(v2, t8, i32(10))
+				m.fn590(v2, t8, i32(10))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v2))))
 				if t9 != i32(1) {
@@ -31065,7 +31074,7 @@ func (m *Module) fn388(v0, v1 int32) int32 {
 				goto l5
 			}
 			t5 := int32(mem[uint64(uint32(v0))])
-			m.fn592(v2+i32(8), t5, i32(10))
+			m.fn590(v2+i32(8), t5, i32(10))
 			mem = m.memory
 			t6 := int32(load32(mem, uint64(uint32(v2))+8))
 			v4 = t6
@@ -31109,7 +31118,7 @@ func (m *Module) fn389(v0 int32) int32 {
 		if uint32(v1) < uint32(i32(3)) {
 			goto l0
 		}
-		t1 := m.fn762(v0)
+		t1 := m.fn760(v0)
 		v1 = t1 & i32(255)
 	}
 l0:
@@ -31175,7 +31184,7 @@ func (m *Module) fn391(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(v2)), uint32(v0))
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
-	t4 := m.fn641(t2, t3, i32(131531), v2)
+	t4 := m.fn639(t2, t3, i32(131531), v2)
 	v1 = t4
 	m.g0 = v2 + i32(16)
 	return v1
@@ -31272,7 +31281,7 @@ func (m *Module) fn394(v0, v1 int32) {
 			store64(mem, uint64(uint32(v2))+16, uint64(t3))
 			t4 := int64(load64(mem, uint64(uint32(v1))))
 			store64(mem, uint64(uint32(v2))+8, uint64(t4))
-			t5 := m.fn626(v2 + i32(8))
+			t5 := m.fn624(v2 + i32(8))
 			mem = m.memory
 			v3 = t5
 			store32(mem, uint64(uint32(v0)), uint32(i32(-0x7ffffffc)))
@@ -31343,9 +31352,9 @@ l1:
 		t5 := int32(load32(mem, uint64(uint32(v3))))
 		t6 := v5
 		v7 = t5
-		m.fn760(t6, i32(36), v7)
+		m.fn758(t6, i32(36), v7)
 		mem = m.memory
-		m.fn761(v5, v6, v7)
+		m.fn759(v5, v6, v7)
 		mem = m.memory
 		m.fn26(v5, i32(159415), i32(2))
 		mem = m.memory
@@ -31368,7 +31377,7 @@ func (m *Module) fn397(v0, v1 int32) int32 {
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
-	t3 := m.fn637(t0, t1, t2)
+	t3 := m.fn635(t0, t1, t2)
 	return t3
 }
 func (m *Module) fn398(v0, v1 int32) {
@@ -31416,7 +31425,7 @@ l6:
 		t10 := int32(load32(mem, uint64(uint32(v12))))
 		v10 = v10 + i32(12)
 		t11 := int32(load32(mem, uint64(uint32(v10))))
-		m.fn780(t9, t10, t11, i32(201189), i32(2))
+		m.fn778(t9, t10, t11, i32(201189), i32(2))
 		mem = m.memory
 		t12 := int32(load32(mem, uint64(uint32(v2))+24))
 		v13 = t12
@@ -31428,7 +31437,7 @@ l6:
 		mem = m.memory
 		t14 := int32(load32(mem, uint64(uint32(v12))))
 		t15 := int32(load32(mem, uint64(uint32(v10))))
-		m.fn780(v2+i32(16), t14, t15, i32(201191), i32(4))
+		m.fn778(v2+i32(16), t14, t15, i32(201191), i32(4))
 		mem = m.memory
 		{
 			t16 := int32(load32(mem, uint64(uint32(v2))+16))
@@ -31451,7 +31460,7 @@ l6:
 			v16 = t21
 			t22 := int32(load32(mem, uint64(uint32(v12))))
 			t23 := int32(load32(mem, uint64(uint32(v10))))
-			m.fn780(v2+i32(8), t22, t23, i32(201195), i32(4))
+			m.fn778(v2+i32(8), t22, t23, i32(201195), i32(4))
 			mem = m.memory
 			t24 := int32(load32(mem, uint64(uint32(v2))+8))
 			v17 = t24
@@ -31463,7 +31472,7 @@ l6:
 			mem = m.memory
 			t26 := int32(load32(mem, uint64(uint32(v12))))
 			t27 := int32(load32(mem, uint64(uint32(v10))))
-			m.fn780(v2, t26, t27, i32(201199), i32(12))
+			m.fn778(v2, t26, t27, i32(201199), i32(12))
 			mem = m.memory
 			{
 				t28 := int32(load32(mem, uint64(uint32(v2))))
@@ -31472,7 +31481,7 @@ l6:
 					goto l4
 				}
 				t29 := int32(load32(mem, uint64(uint32(v2))+4))
-				m.fn781(v2+i32(48), v10, t29)
+				m.fn779(v2+i32(48), v10, t29)
 				mem = m.memory
 				t30 := int32(mem[uint64(uint32(v2))+48])
 				if t30 != 0 {
@@ -31549,7 +31558,7 @@ l0:
 }
 func (m *Module) fn402(v0, v1, v2, v3 int32) {
 	if v1 != v3 {
-		m.fn540(v1, v3, i32(146236))
+		m.fn537(v1, v3, i32(146236))
 		panic("unreachable")
 	}
 	if v1 == 0 {
@@ -31668,7 +31677,7 @@ func (m *Module) fn406(v0, v1, v2, v3 int32) {
 			}
 			v2 = v2 + i32(-32)
 			v1 = v1 + i32(32)
-			t0 := m.fn570(v1, v3)
+			t0 := m.fn567(v1, v3)
 			if t0 == 0 {
 				goto l1
 			}
@@ -31719,7 +31728,7 @@ func (m *Module) fn408(v0, v1, v2, v3 int32) int32 {
 		if v1 != v3 {
 			goto l0
 		}
-		t0 := m.fn1408(v0, v2, v1)
+		t0 := m.fn1409(v0, v2, v1)
 		var p1 int32
 		if t0 == 0 {
 			p1 = 1
@@ -31765,7 +31774,7 @@ func (m *Module) fn411(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v0))+8))
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
-	t4 := m.fn555(t0, t1, t2, t3)
+	t4 := m.fn552(t0, t1, t2, t3)
 	return t4
 }
 func (m *Module) fn412(v0 int32) {
@@ -31785,7 +31794,7 @@ l1:
 	goto l1
 l0:
 	t2 := int32(load32(m.memory, uint64(uint32(v0))))
-	m.fn719(t2, v2)
+	m.fn717(t2, v2)
 }
 func (m *Module) fn413(v0, v1, v2, v3, v4 int32) int32 {
 	var v5 int32
@@ -31796,9 +31805,9 @@ func (m *Module) fn413(v0, v1, v2, v3, v4 int32) int32 {
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v5))+16))
 	t2 := int32(load32(mem, uint64(uint32(v5))+20))
-	m.fn572(v5+i32(36), t1, t2, i32(1024))
+	m.fn569(v5+i32(36), t1, t2, i32(1024))
 	mem = m.memory
-	m.fn579(v5+i32(24), v5+i32(36), v5+i32(12))
+	m.fn576(v5+i32(24), v5+i32(36), v5+i32(12))
 	mem = m.memory
 	t3 := m.fn223(i32(4), i32(56))
 	mem = m.memory
@@ -31837,8 +31846,8 @@ func (m *Module) fn415(v0, v1, v2 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
 	store32(mem, uint64(uint32(v0))+12, uint32(t0+i32(1)))
-	m.fn760(v0, i32(36), v2)
-	m.fn761(v0, v1, v2)
+	m.fn758(v0, i32(36), v2)
+	m.fn759(v0, v1, v2)
 	m.fn26(v0, i32(159415), i32(2))
 	return v0
 }
@@ -31865,7 +31874,7 @@ func (m *Module) fn417(v0, v1 int32) int32 {
 			t2 := int32(load32(mem, uint64(uint32(v1))+20))
 			t3 := v0
 			v3 = t2
-			t4 := m.fn632(i32(159563), i32(31), t3, v3)
+			t4 := m.fn630(i32(159563), i32(31), t3, v3)
 			mem = m.memory
 			if t4 != 0 {
 				store32(mem, uint64(uint32(v2))+24, uint32(i32(1)))
@@ -31885,7 +31894,7 @@ func (m *Module) fn417(v0, v1 int32) int32 {
 				goto l1
 			}
 			{
-				t8 := m.fn632(i32(159628), i32(15), v0, v3)
+				t8 := m.fn630(i32(159628), i32(15), v0, v3)
 				mem = m.memory
 				if t8 != 0 {
 					store32(mem, uint64(uint32(v2))+44, uint32(i32(31)))
@@ -31899,7 +31908,7 @@ func (m *Module) fn417(v0, v1 int32) int32 {
 					v1 = t10
 					goto l3
 				}
-				t9 := m.fn626(v1)
+				t9 := m.fn624(v1)
 				mem = m.memory
 				v1 = t9
 				goto l3
@@ -32011,7 +32020,7 @@ func (m *Module) Xrelease(v0, v1 int32, v2, v3 float64) {
 							if v6 == i32(1000000000) {
 								goto l4
 							}
-							m.fn1409(v4, v8, i64(0), i64(1000000000), i64(0))
+							m.fn1410(v4, v8, i64(0), i64(1000000000), i64(0))
 							mem = m.memory
 							t21 := int64(load64(mem, uint64(uint32(v4))))
 							t22 := v7
@@ -32114,7 +32123,7 @@ func (m *Module) fn421(v0, v1 int32) {
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v0))+268))
 	t2 := int32(load32(mem, uint64(uint32(v0))+272))
-	m.fn819(v2, t1, t2, v1)
+	m.fn817(v2, t1, t2, v1)
 	mem = m.memory
 	{
 		t3 := int32(load32(mem, uint64(uint32(v2))))
@@ -32126,11 +32135,12 @@ func (m *Module) fn421(v0, v1 int32) {
 		store64(mem, uint64(uint32(v2))+32, uint64(t4))
 		store32(mem, uint64(uint32(v2))+24, uint32(v3))
 		store32(mem, uint64(uint32(v2))+20, uint32(v1))
+		mem[uint64(uint32(v2))+56] = byte(i32(0))
 		store32(mem, uint64(uint32(v2))+48, uint32(i32(20000000)))
 		store64(mem, uint64(uint32(v2))+40, uint64(i64(0)))
 		store16(mem, uint64(uint32(v2))+16, uint16(i32(1)))
 		t5 := int64(load64(mem, uint64(uint32(v0))+448))
-		_ = m.fn820(v0+i32(368), v2+i32(16), t5)
+		_ = m.fn818(v0+i32(368), v2+i32(16), t5)
 	}
 l0:
 	m.g0 = v2 + i32(64)
@@ -32188,7 +32198,7 @@ l1:
 func (m *Module) fn423(v0, v1 int32) {
 	mem := m.memory
 	{
-		t0 := m.fn818(v0, v1)
+		t0 := m.fn816(v0, v1)
 		mem = m.memory
 		v1 = t0
 		if v1 == 0 {
@@ -32234,7 +32244,7 @@ func (m *Module) fn424(v0 int32, v1 int64, v2 int32) int64 {
 	if v6 != 0 {
 		p10 = t3
 	}
-	m.fn1409(t2, p10, i64(0), i64(1000000000), i64(0))
+	m.fn1410(t2, p10, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
 	t11 := int64(load64(mem, uint64(uint32(v3))))
 	v1 = t11
@@ -32271,7 +32281,7 @@ func (m *Module) fn425(v0, v1 int32, v2 int64) {
 	if v2 == i64(-1) {
 		return
 	}
-	m.fn829(i32(209404), v2, int64(uint32(v0))<<32|int64(uint32(v1)))
+	m.fn827(i32(209404), v2, int64(uint32(v0))<<32|int64(uint32(v1)))
 }
 func (m *Module) fn426(v0, v1, v2 int32, v3 int64) int64 {
 	var v4 int32
@@ -32300,7 +32310,7 @@ func (m *Module) fn426(v0, v1, v2 int32, v3 int64) int64 {
 	store64(mem, uint64(uint32(v4))+48, uint64(t8))
 	t9 := int64(load64(mem, uint64(uint32(v2))+16))
 	store64(mem, uint64(uint32(v4))+56, uint64(t9))
-	m.fn866(v0+i32(400), v4+i32(8))
+	m.fn864(v0+i32(400), v4+i32(8))
 	mem = m.memory
 	t10 := int64(load64(mem, uint64(uint32(v0))+456))
 	v3 = t10
@@ -32315,7 +32325,7 @@ func (m *Module) fn427(v0, v1 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v2))+16, uint32(i32(1000000001)))
 	store32(mem, uint64(uint32(v2))+8, uint32(v1))
-	m.fn881(v0+i32(416), v2+i32(8))
+	m.fn879(v0+i32(416), v2+i32(8))
 	m.g0 = v2 + i32(48)
 }
 func (m *Module) Xreleased(v0 int32) int32 {
@@ -32648,7 +32658,7 @@ func (m *Module) Xrenew(v0, v1 int32, v2 float64) {
 			if v12 != 0 {
 				p34 = t27
 			}
-			m.fn1409(t24, p34, i64(0), i64(1000000000), i64(0))
+			m.fn1410(t24, p34, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			store32(mem, uint64(uint32(v3))+52, uint32(v0))
 			store32(mem, uint64(uint32(v3))+48, uint32(v1))
@@ -32708,7 +32718,7 @@ func (m *Module) fn433(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn496(v0)
+		m.fn493(v0)
 		mem = m.memory
 	}
 l0:
@@ -32761,7 +32771,7 @@ func (m *Module) fn434(v0 int32) {
 			t11 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
 			v5 = t11
 			v0 = v3 + i32(24)
-			t12 := m.fn1164(v0)
+			t12 := m.fn1165(v0)
 			mem = m.memory
 			v6 = t12
 			if v6 == 0 {
@@ -32772,7 +32782,7 @@ func (m *Module) fn434(v0 int32) {
 				goto l2
 			}
 			{
-				t14 := m.fn818(i32(209344), v0)
+				t14 := m.fn816(i32(209344), v0)
 				mem = m.memory
 				v6 = t14
 				if v6 == 0 {
@@ -32792,7 +32802,7 @@ func (m *Module) fn434(v0 int32) {
 				mem = m.memory
 				store64(mem, uint64(uint32(v6))+56, uint64(v5))
 				mem[uint64(uint32(v6))+85] = byte(i32(1))
-				t20 := m.fn1165(v6)
+				t20 := m.fn1166(v6)
 				mem = m.memory
 				t21 := v6
 				v5 = t20
@@ -32823,7 +32833,7 @@ func (m *Module) fn434(v0 int32) {
 				store32(mem, uint64(uint32(v1))+16, uint32(i32(1)))
 				store32(mem, uint64(uint32(v1))+12, uint32(v0))
 				store32(mem, uint64(uint32(v1))+8, uint32(i32(1)))
-				m.fn1166(v1+i32(8), v4)
+				m.fn1167(v1+i32(8), v4)
 				goto l0
 			}
 			mem[uint64(uint32(v2))+16] = byte(i32(1))
@@ -33418,7 +33428,7 @@ func (m *Module) fn437(v0, v1 int32) int32 {
 		t1 := int32(load32(mem, uint64(uint32(v1))+8))
 		t2 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
 		t3 := int32(load32(mem, uint64(uint32(v0+i32(8)))))
-		t4 := m.fn569(t0, t1, t2, t3)
+		t4 := m.fn566(t0, t1, t2, t3)
 		mem = m.memory
 		v2 = t4
 		if v2&i32(255) != 0 {
@@ -33428,7 +33438,7 @@ func (m *Module) fn437(v0, v1 int32) int32 {
 		t6 := int32(load32(mem, uint64(uint32(v1))+20))
 		t7 := int32(load32(mem, uint64(uint32(v0+i32(16)))))
 		t8 := int32(load32(mem, uint64(uint32(v0+i32(20)))))
-		t9 := m.fn569(t5, t6, t7, t8)
+		t9 := m.fn566(t5, t6, t7, t8)
 		v2 = t9
 	}
 l0:
@@ -33483,7 +33493,7 @@ func (m *Module) fn440(v0, v1, v2, v3 int32) int32 {
 		if v1 != v3 {
 			goto l0
 		}
-		t0 := m.fn571(v0, v2, v1)
+		t0 := m.fn568(v0, v2, v1)
 		v4 = t0
 	}
 l0:
@@ -33745,7 +33755,7 @@ func (m *Module) fn446(v0, v1 int32) {
 		t13 := int32(load32(mem, uint64(uint32(v1))+28))
 		t14 := v5 + i32(8)
 		v6 = t13
-		m.fn887(t12, i32(209572), t14, v6)
+		m.fn886(t12, i32(209572), t14, v6)
 		mem = m.memory
 		{
 			{
@@ -33795,7 +33805,7 @@ func (m *Module) fn446(v0, v1 int32) {
 							if uint32(t37) < uint32(v3) {
 								goto l8
 							}
-							m.fn860(v2+i32(8), v1, v4, v3)
+							m.fn858(v2+i32(8), v1, v4, v3)
 							mem = m.memory
 							t38 := int32(load32(mem, uint64(uint32(v2))+12))
 							v13 = t38
@@ -33803,7 +33813,7 @@ func (m *Module) fn446(v0, v1 int32) {
 							if t39&i32(1) != 0 {
 								goto l9
 							}
-							t40 := m.fn861(v1, v4, v13, i32(206120))
+							t40 := m.fn859(v1, v4, v13, i32(206120))
 							mem = m.memory
 							t41 := v2 + i32(56)
 							v1 = t40
@@ -33836,7 +33846,7 @@ func (m *Module) fn446(v0, v1 int32) {
 								p44 = 1
 							}
 							store32(mem, uint64(uint32(i32(0)))+209552, uint32(t42-p44))
-							m.fn1107(v2 + i32(56))
+							m.fn1108(v2 + i32(56))
 							mem = m.memory
 							goto l10
 						}
@@ -33846,7 +33856,7 @@ func (m *Module) fn446(v0, v1 int32) {
 							if v4 != t45 {
 								goto l11
 							}
-							m.fn1118()
+							m.fn1119()
 							mem = m.memory
 							t46 := int32(load32(mem, uint64(uint32(i32(0)))+209544))
 							v1 = t46
@@ -33888,7 +33898,7 @@ func (m *Module) fn446(v0, v1 int32) {
 							if v4 != t47 {
 								goto l13
 							}
-							m.fn1118()
+							m.fn1119()
 							mem = m.memory
 							t48 := int32(load32(mem, uint64(uint32(i32(0)))+209544))
 							v1 = t48
@@ -33952,7 +33962,7 @@ func (m *Module) fn446(v0, v1 int32) {
 				t17 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
 				t18 := int32(load32(mem, uint64(uint32(v2))+20))
 				v7 = t18
-				t19 := m.fn879(t16, t17, v7)
+				t19 := m.fn877(t16, t17, v7)
 				mem = m.memory
 				v1 = t19
 				if v1 == 0 {
@@ -33982,9 +33992,9 @@ func (m *Module) fn446(v0, v1 int32) {
 			store64(mem, uint64(uint32(v2))+64, uint64(i64(111)))
 			store32(mem, uint64(uint32(v2))+60, uint32(i32(206223)))
 			store32(mem, uint64(uint32(v2))+56, uint32(i32(-0x80000000)))
-			m.fn793(v2+i32(32), v2+i32(56), v5, v6)
+			m.fn791(v2+i32(32), v2+i32(56), v5, v6)
 			mem = m.memory
-			m.fn486(i32(209480), v2+i32(32))
+			m.fn883(i32(209480), v2+i32(32))
 			mem = m.memory
 			goto l3
 		}
@@ -34038,7 +34048,7 @@ func (m *Module) fn447(v0, v1 int32) int32 {
 		if uint32(t7) > uint32(i32(1)) {
 			goto l0
 		}
-		m.fn1409(v2+i32(16), v5, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v2+i32(16), v5, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t8 := int64(load64(mem, uint64(uint32(v2))+16))
 		t9 := v0
@@ -34074,7 +34084,7 @@ func (m *Module) fn447(v0, v1 int32) int32 {
 		m.fn328(v2+i32(32), v5, v4, i32(2))
 		mem = m.memory
 		t20 := int64(load64(mem, uint64(uint32(v2))+32))
-		m.fn1409(v2, t20, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v2, t20, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t21 := int64(load64(mem, uint64(uint32(v2))))
 		t22 := v0
@@ -34174,7 +34184,7 @@ func (m *Module) fn448(v0, v1 int32, v2 int64, v3 int32, v4 int64, v5 int32) {
 		if v14 != 0 {
 			p21 = v12
 		}
-		m.fn590(t10, t7, t8, p20, p21)
+		m.fn588(t10, t7, t8, p20, p21)
 		mem = m.memory
 		t22 := int64(load64(mem, uint64(uint32(v6))+24))
 		t23 := int32(load32(mem, uint64(uint32(v6))+32))
@@ -34226,7 +34236,7 @@ l0:
 			if v3 == i32(1000000000) {
 				goto l2
 			}
-			m.fn1409(v6, v2, i64(0), i64(1000000000), i64(0))
+			m.fn1410(v6, v2, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t37 := int64(load64(mem, uint64(uint32(v6))))
 			t38 := v4
@@ -34262,7 +34272,7 @@ l0:
 		}
 		store64(mem, uint64(uint32(v1))+112, uint64(i64(0)))
 	l3:
-		m.fn847(v3, v4, v5)
+		m.fn845(v3, v4, v5)
 		mem = m.memory
 		{
 			t45 := int64(load64(mem, uint64(uint32(v1))+160))
@@ -34270,7 +34280,7 @@ l0:
 				goto l4
 			}
 			mem[uint64(uint32(v6))+24] = byte(i32(8))
-			m.fn846(v5, v6+i32(24))
+			m.fn844(v5, v6+i32(24))
 			mem = m.memory
 		}
 	l4:
@@ -34296,7 +34306,7 @@ func (m *Module) fn449(v0, v1, v2, v3 int32, v4, v5 int64) {
 		{
 			t1 := int32(load32(mem, uint64(uint32(v1))+496))
 			t2 := int32(load32(mem, uint64(uint32(v1))+500))
-			t3 := m.fn843(t1, t2, v2)
+			t3 := m.fn841(t1, t2, v2)
 			mem = m.memory
 			v8 = t3
 			if v8 != 0 {
@@ -34352,7 +34362,7 @@ func (m *Module) fn449(v0, v1, v2, v3 int32, v4, v5 int64) {
 					goto l4
 				}
 				t17 := int64(load64(mem, uint64(uint32(v12))+32))
-				m.fn1409(v6, t17, i64(0), i64(1000000000), i64(0))
+				m.fn1410(v6, t17, i64(0), i64(1000000000), i64(0))
 				mem = m.memory
 				t18 := int64(load64(mem, uint64(uint32(v6))))
 				t19 := v10
@@ -34424,11 +34434,11 @@ func (m *Module) fn449(v0, v1, v2, v3 int32, v4, v5 int64) {
 			store32(mem, uint64(uint32(v6))+64, uint32(v11))
 			store64(mem, uint64(uint32(v6))+56, uint64(v4))
 			store64(mem, uint64(uint32(v6))+48, uint64(i64(1)))
-			t34 := m.fn871(v1)
+			t34 := m.fn869(v1)
 			mem = m.memory
 			t35 := v1
 			v12 = t34
-			m.fn872(t35, v12, v6+i32(24))
+			m.fn870(t35, v12, v6+i32(24))
 			mem = m.memory
 		}
 	l3:
@@ -34450,7 +34460,7 @@ func (m *Module) fn450(v0, v1 int32, v2 int64) {
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+4))
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
-		t2 := m.fn843(t0, t1, v1)
+		t2 := m.fn841(t0, t1, v1)
 		mem = m.memory
 		v3 = t2
 		if v3 == 0 {
@@ -34466,10 +34476,10 @@ func (m *Module) fn450(v0, v1 int32, v2 int64) {
 		t5 := v0
 		t6 := v4
 		v5 = int64(uint32(v1))
-		m.fn870(t5, t6, v5)
+		m.fn868(t5, t6, v5)
 		mem = m.memory
 		store64(mem, uint64(uint32(v3))+224, uint64(v2))
-		m.fn829(v0, v2, v5)
+		m.fn827(v0, v2, v5)
 	}
 }
 func (m *Module) Xtime(v0, v1 float64) float64 {
@@ -34497,7 +34507,7 @@ func (m *Module) Xtime(v0, v1 float64) float64 {
 			goto l1
 		}
 	l0:
-		t4 := fn1410(float64(v0-v3), float64(0))
+		t4 := fn1411(float64(v0-v3), float64(0))
 		mem = m.memory
 		v5 = t4
 		t5 := math.Float64frombits(load64(mem, uint64(uint32(i32(0)))+0x33088))
@@ -34511,7 +34521,7 @@ func (m *Module) Xtime(v0, v1 float64) float64 {
 	}
 l1:
 	t6 := math.Float64frombits(load64(mem, uint64(uint32(i32(0)))+209040))
-	t7 := fn1410(t6, float64(v0+v3))
+	t7 := fn1411(t6, float64(v0+v3))
 	mem = m.memory
 	v0 = t7
 	store64(mem, uint64(uint32(i32(0)))+209040, math.Float64bits(v0))
@@ -35570,7 +35580,7 @@ func (m *Module) fn454(v0, v1, v2 int32) {
 	store32(mem, uint64(uint32(v3))+28, uint32(v2))
 	store32(mem, uint64(uint32(v3))+24, uint32(i32(1)))
 	store32(mem, uint64(uint32(v3))+16, uint32(i32(2)))
-	m.fn604(v3+i32(8), v4, v3+i32(16))
+	m.fn602(v3+i32(8), v4, v3+i32(16))
 	mem = m.memory
 	t2 := int32(load32(mem, uint64(uint32(v3))+12))
 	v2 = t2
@@ -35885,7 +35895,7 @@ l2:
 		t0 := int32(load32(mem, uint64(uint32(v5))))
 		t1 := int32(load32(mem, uint64(uint32(v4))))
 		t2 := int64(load64(mem, uint64(uint32(v0))))
-		t3 := m.fn599(t0, t1, t2)
+		t3 := m.fn597(t0, t1, t2)
 		mem = m.memory
 		v3 = t3
 		if v3 == 0 {
@@ -35963,7 +35973,7 @@ func (m *Module) Xwake(v0 float64) {
 	var v17, v18, v19 int64
 	var v20, v21, v22, v23, v24 int32
 	t0 := m.g0
-	v1 = t0 - i32(288)
+	v1 = t0 - i32(256)
 	m.g0 = v1
 	m.fn139()
 	mem := m.memory
@@ -35973,7 +35983,7 @@ func (m *Module) Xwake(v0 float64) {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+210100))
-		t3 := v1 + i32(72)
+		t3 := v1 + i32(56)
 		v2 = t2
 		t4 := int32(load32(mem, uint64(uint32(i32(0)))+210104))
 		t5 := v2
@@ -35989,77 +35999,77 @@ func (m *Module) Xwake(v0 float64) {
 		mem = m.memory
 		t9 := v1
 		v4 = i64_trunc_sat_f64_u(float64(v0 * float64(1e+06)))
-		store64(mem, uint64(uint32(t9))+232, uint64(v4))
-		store64(mem, uint64(uint32(v1))+240, uint64(v4))
-		store64(mem, uint64(uint32(v1))+80, uint64(v4))
+		store64(mem, uint64(uint32(t9))+64, uint64(v4))
+		store64(mem, uint64(uint32(v1))+88, uint64(v4))
+		store64(mem, uint64(uint32(v1))+72, uint64(v4))
 		t10 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
 		v3 = t10
 		t11 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 		v2 = t11
-		store32(mem, uint64(uint32(v1))+220, uint32(v1+i32(80)))
-		store32(mem, uint64(uint32(v1))+260, uint32(v2+v3*i32(80)))
-		store32(mem, uint64(uint32(v1))+256, uint32(v2))
-		store32(mem, uint64(uint32(v1))+264, uint32(v1+i32(220)))
-		m.fn469(v1+i32(96), v1+i32(256))
+		store32(mem, uint64(uint32(v1))+100, uint32(v1+i32(72)))
+		store32(mem, uint64(uint32(v1))+228, uint32(v2+v3*i32(80)))
+		store32(mem, uint64(uint32(v1))+224, uint32(v2))
+		store32(mem, uint64(uint32(v1))+232, uint32(v1+i32(100)))
+		m.fn469(v1+i32(136), v1+i32(224))
 		mem = m.memory
 		{
-			t12 := int64(load64(mem, uint64(uint32(v1))+96))
+			t12 := int64(load64(mem, uint64(uint32(v1))+136))
 			if t12 != i64(1) {
 				goto l1
 			}
-			t13 := int64(load64(mem, uint64(uint32(v1))+104))
+			t13 := int64(load64(mem, uint64(uint32(v1))+144))
 			v5 = t13
-			m.fn270(v1+i32(64), i32(4), i32(8), i32(8))
+			m.fn270(v1+i32(48), i32(4), i32(8), i32(8))
 			mem = m.memory
-			t14 := int32(load32(mem, uint64(uint32(v1))+64))
+			t14 := int32(load32(mem, uint64(uint32(v1))+48))
 			v2 = t14
-			t15 := int32(load32(mem, uint64(uint32(v1))+68))
+			t15 := int32(load32(mem, uint64(uint32(v1))+52))
 			v3 = t15
 			store64(mem, uint64(uint32(v3)), uint64(v5))
-			store32(mem, uint64(uint32(v1))+280, uint32(i32(1)))
-			store32(mem, uint64(uint32(v1))+276, uint32(v3))
-			store32(mem, uint64(uint32(v1))+272, uint32(v2))
-			t16 := int32(load32(mem, uint64(uint32(v1))+264))
-			store32(mem, uint64(uint32(v1))+192, uint32(t16))
-			t17 := int64(load64(mem, uint64(uint32(v1))+256))
-			store64(mem, uint64(uint32(v1))+184, uint64(t17))
+			store32(mem, uint64(uint32(v1))+248, uint32(i32(1)))
+			store32(mem, uint64(uint32(v1))+244, uint32(v3))
+			store32(mem, uint64(uint32(v1))+240, uint32(v2))
+			t16 := int32(load32(mem, uint64(uint32(v1))+232))
+			store32(mem, uint64(uint32(v1))+120, uint32(t16))
+			t17 := int64(load64(mem, uint64(uint32(v1))+224))
+			store64(mem, uint64(uint32(v1))+112, uint64(t17))
 			v6 = i32(8)
 			v2 = i32(1)
 		l4:
 			{
-				m.fn469(v1+i32(96), v1+i32(184))
+				m.fn469(v1+i32(136), v1+i32(112))
 				mem = m.memory
-				t18 := int64(load64(mem, uint64(uint32(v1))+96))
+				t18 := int64(load64(mem, uint64(uint32(v1))+136))
 				if t18 != i64(1) {
-					t23 := int32(load32(mem, uint64(uint32(v1))+272))
+					t23 := int32(load32(mem, uint64(uint32(v1))+240))
 					v7 = t23
 					goto l5
 				}
-				t19 := int64(load64(mem, uint64(uint32(v1))+104))
+				t19 := int64(load64(mem, uint64(uint32(v1))+144))
 				v5 = t19
 				{
-					t20 := int32(load32(mem, uint64(uint32(v1))+272))
+					t20 := int32(load32(mem, uint64(uint32(v1))+240))
 					if v2 != t20 {
 						goto l3
 					}
-					m.fn292(v1+i32(272), i32(1))
+					m.fn292(v1+i32(240), i32(1))
 					mem = m.memory
-					t21 := int32(load32(mem, uint64(uint32(v1))+276))
+					t21 := int32(load32(mem, uint64(uint32(v1))+244))
 					v3 = t21
 				}
 			l3:
 				store64(mem, uint64(uint32(v3+v6)), uint64(v5))
 				t22 := v1
 				v2 = v2 + i32(1)
-				store32(mem, uint64(uint32(t22))+280, uint32(v2))
+				store32(mem, uint64(uint32(t22))+248, uint32(v2))
 				v6 = v6 + i32(8)
 				goto l4
 			}
 		}
 	l1:
+		v7 = i32(0)
 		v3 = i32(8)
 		v2 = i32(0)
-		v7 = i32(0)
 	l5:
 		v6 = v2 << 3
 		v2 = i32(0)
@@ -36072,67 +36082,67 @@ func (m *Module) Xwake(v0 float64) {
 				t28 := v1
 				v2 = t27
 				t29 := int32(load32(mem, uint64(uint32(i32(0)))+0x33368))
-				store32(mem, uint64(uint32(t28))+276, uint32(v2+t29*i32(176)))
-				store32(mem, uint64(uint32(v1))+272, uint32(v2))
-				store32(mem, uint64(uint32(v1))+280, uint32(v1+i32(240)))
-				m.fn473(v1+i32(56), v1+i32(272))
+				store32(mem, uint64(uint32(t28))+244, uint32(v2+t29*i32(176)))
+				store32(mem, uint64(uint32(v1))+240, uint32(v2))
+				store32(mem, uint64(uint32(v1))+248, uint32(v1+i32(88)))
+				m.fn473(v1+i32(40), v1+i32(240))
 				mem = m.memory
 				v2 = i32(0)
 				v8 = i32(4)
 				v9 = i32(0)
 				{
-					t30 := int32(load32(mem, uint64(uint32(v1))+56))
+					t30 := int32(load32(mem, uint64(uint32(v1))+40))
 					if t30 != i32(1) {
 						goto l8
 					}
-					t31 := int32(load32(mem, uint64(uint32(v1))+60))
+					t31 := int32(load32(mem, uint64(uint32(v1))+44))
 					v2 = t31
-					m.fn270(v1+i32(48), i32(4), i32(4), i32(4))
+					m.fn270(v1+i32(32), i32(4), i32(4), i32(4))
 					mem = m.memory
-					t32 := int32(load32(mem, uint64(uint32(v1))+48))
+					t32 := int32(load32(mem, uint64(uint32(v1))+32))
 					v3 = t32
-					t33 := int32(load32(mem, uint64(uint32(v1))+52))
+					t33 := int32(load32(mem, uint64(uint32(v1))+36))
 					v8 = t33
 					store32(mem, uint64(uint32(v8)), uint32(v2))
-					store32(mem, uint64(uint32(v1))+192, uint32(i32(1)))
-					store32(mem, uint64(uint32(v1))+188, uint32(v8))
-					store32(mem, uint64(uint32(v1))+184, uint32(v3))
-					t34 := int32(load32(mem, uint64(uint32(v1))+280))
-					store32(mem, uint64(uint32(v1))+104, uint32(t34))
-					t35 := int64(load64(mem, uint64(uint32(v1))+272))
-					store64(mem, uint64(uint32(v1))+96, uint64(t35))
+					store32(mem, uint64(uint32(v1))+120, uint32(i32(1)))
+					store32(mem, uint64(uint32(v1))+116, uint32(v8))
+					store32(mem, uint64(uint32(v1))+112, uint32(v3))
+					t34 := int32(load32(mem, uint64(uint32(v1))+248))
+					store32(mem, uint64(uint32(v1))+144, uint32(t34))
+					t35 := int64(load64(mem, uint64(uint32(v1))+240))
+					store64(mem, uint64(uint32(v1))+136, uint64(t35))
 					v3 = i32(4)
 					v2 = i32(1)
 				l11:
 					{
-						m.fn473(v1+i32(40), v1+i32(96))
+						m.fn473(v1+i32(24), v1+i32(136))
 						mem = m.memory
-						t36 := int32(load32(mem, uint64(uint32(v1))+40))
+						t36 := int32(load32(mem, uint64(uint32(v1))+24))
 						if t36 != i32(1) {
 							goto l9
 						}
-						t37 := int32(load32(mem, uint64(uint32(v1))+44))
+						t37 := int32(load32(mem, uint64(uint32(v1))+28))
 						v6 = t37
 						{
-							t38 := int32(load32(mem, uint64(uint32(v1))+184))
+							t38 := int32(load32(mem, uint64(uint32(v1))+112))
 							if v2 != t38 {
 								goto l10
 							}
-							m.fn271(v1+i32(184), i32(1))
+							m.fn271(v1+i32(112), i32(1))
 							mem = m.memory
-							t39 := int32(load32(mem, uint64(uint32(v1))+188))
+							t39 := int32(load32(mem, uint64(uint32(v1))+116))
 							v8 = t39
 						}
 					l10:
 						store32(mem, uint64(uint32(v8+v3)), uint32(v6))
 						t40 := v1
 						v2 = v2 + i32(1)
-						store32(mem, uint64(uint32(t40))+192, uint32(v2))
+						store32(mem, uint64(uint32(t40))+120, uint32(v2))
 						v3 = v3 + i32(4)
 						goto l11
 					}
 				l9:
-					t41 := int32(load32(mem, uint64(uint32(v1))+184))
+					t41 := int32(load32(mem, uint64(uint32(v1))+112))
 					v9 = t41
 				}
 			l8:
@@ -36144,72 +36154,72 @@ func (m *Module) Xwake(v0 float64) {
 						if v2 == v10 {
 							m.fn280(v8, v9)
 							mem = m.memory
-							store64(mem, uint64(uint32(v1))+256, uint64(v4))
+							store64(mem, uint64(uint32(v1))+224, uint64(v4))
 							t55 := int32(load32(mem, uint64(uint32(i32(0)))+0x333bc))
 							t56 := v1
 							v2 = t55
 							t57 := int32(load32(mem, uint64(uint32(i32(0)))+0x333c0))
-							store32(mem, uint64(uint32(t56))+276, uint32(v2+t57*i32(152)))
-							store32(mem, uint64(uint32(v1))+272, uint32(v2))
-							store32(mem, uint64(uint32(v1))+280, uint32(v1+i32(256)))
-							m.fn474(v1+i32(32), v1+i32(272))
+							store32(mem, uint64(uint32(t56))+244, uint32(v2+t57*i32(152)))
+							store32(mem, uint64(uint32(v1))+240, uint32(v2))
+							store32(mem, uint64(uint32(v1))+248, uint32(v1+i32(224)))
+							m.fn474(v1+i32(16), v1+i32(240))
 							mem = m.memory
 							v14 = i32(0)
 							v6 = i32(4)
 							v2 = i32(0)
 							{
-								t58 := int32(load32(mem, uint64(uint32(v1))+32))
+								t58 := int32(load32(mem, uint64(uint32(v1))+16))
 								if t58 != i32(1) {
 									goto l19
 								}
-								t59 := int32(load32(mem, uint64(uint32(v1))+36))
+								t59 := int32(load32(mem, uint64(uint32(v1))+20))
 								v2 = t59
-								m.fn270(v1+i32(24), i32(4), i32(4), i32(4))
+								m.fn270(v1+i32(8), i32(4), i32(4), i32(4))
 								mem = m.memory
-								t60 := int32(load32(mem, uint64(uint32(v1))+24))
+								t60 := int32(load32(mem, uint64(uint32(v1))+8))
 								v3 = t60
-								t61 := int32(load32(mem, uint64(uint32(v1))+28))
+								t61 := int32(load32(mem, uint64(uint32(v1))+12))
 								v6 = t61
 								store32(mem, uint64(uint32(v6)), uint32(v2))
-								store32(mem, uint64(uint32(v1))+192, uint32(i32(1)))
-								store32(mem, uint64(uint32(v1))+188, uint32(v6))
-								store32(mem, uint64(uint32(v1))+184, uint32(v3))
-								t62 := int32(load32(mem, uint64(uint32(v1))+280))
-								store32(mem, uint64(uint32(v1))+104, uint32(t62))
-								t63 := int64(load64(mem, uint64(uint32(v1))+272))
-								store64(mem, uint64(uint32(v1))+96, uint64(t63))
+								store32(mem, uint64(uint32(v1))+120, uint32(i32(1)))
+								store32(mem, uint64(uint32(v1))+116, uint32(v6))
+								store32(mem, uint64(uint32(v1))+112, uint32(v3))
+								t62 := int32(load32(mem, uint64(uint32(v1))+248))
+								store32(mem, uint64(uint32(v1))+144, uint32(t62))
+								t63 := int64(load64(mem, uint64(uint32(v1))+240))
+								store64(mem, uint64(uint32(v1))+136, uint64(t63))
 								v3 = i32(4)
 								v2 = i32(1)
 							l22:
 								{
-									m.fn474(v1+i32(16), v1+i32(96))
+									m.fn474(v1, v1+i32(136))
 									mem = m.memory
-									t64 := int32(load32(mem, uint64(uint32(v1))+16))
+									t64 := int32(load32(mem, uint64(uint32(v1))))
 									if t64 != i32(1) {
 										goto l20
 									}
-									t65 := int32(load32(mem, uint64(uint32(v1))+20))
+									t65 := int32(load32(mem, uint64(uint32(v1))+4))
 									v7 = t65
 									{
-										t66 := int32(load32(mem, uint64(uint32(v1))+184))
+										t66 := int32(load32(mem, uint64(uint32(v1))+112))
 										if v2 != t66 {
 											goto l21
 										}
-										m.fn271(v1+i32(184), i32(1))
+										m.fn271(v1+i32(112), i32(1))
 										mem = m.memory
-										t67 := int32(load32(mem, uint64(uint32(v1))+188))
+										t67 := int32(load32(mem, uint64(uint32(v1))+116))
 										v6 = t67
 									}
 								l21:
 									store32(mem, uint64(uint32(v6+v3)), uint32(v7))
 									t68 := v1
 									v2 = v2 + i32(1)
-									store32(mem, uint64(uint32(t68))+192, uint32(v2))
+									store32(mem, uint64(uint32(t68))+120, uint32(v2))
 									v3 = v3 + i32(4)
 									goto l22
 								}
 							l20:
-								t69 := int32(load32(mem, uint64(uint32(v1))+184))
+								t69 := int32(load32(mem, uint64(uint32(v1))+112))
 								v14 = t69
 							}
 						l19:
@@ -36221,7 +36231,7 @@ func (m *Module) Xwake(v0 float64) {
 								mem = m.memory
 								m.fn476(v4)
 								mem = m.memory
-							l51:
+							l36:
 								{
 									{
 										t78 := int32(load32(mem, uint64(uint32(i32(0)))+209976))
@@ -36234,67 +36244,67 @@ func (m *Module) Xwake(v0 float64) {
 										}
 										t81 := int64(load64(mem, uint64(uint32(v2))))
 										if uint64(t81) <= uint64(v4) {
-											t149 := int64(load64(mem, uint64(uint32(v2))+8))
-											v5 = t149
-											m.fn481(v1+i32(96), i32(209976))
+											t108 := int64(load64(mem, uint64(uint32(v2))+8))
+											v5 = t108
+											m.fn481(v1+i32(136), i32(209976))
 											mem = m.memory
-											m.fn487(v5, v4)
+											m.fn484(v5, v4)
 											mem = m.memory
-											goto l51
+											goto l36
 										}
 									}
 								l28:
-									m.fn459(v1 + i32(80))
+									m.fn459(v1 + i32(72))
 									mem = m.memory
-									store64(mem, uint64(uint32(v1))+256, uint64(i64(0x800000000)))
-									store64(mem, uint64(uint32(v1))+264, uint64(i64(0)))
-									store64(mem, uint64(uint32(v1))+272, uint64(i64(0x800000000)))
-									store64(mem, uint64(uint32(v1))+280, uint64(i64(0)))
-									store32(mem, uint64(uint32(v1))+184, uint32(i32(209920)))
-									store32(mem, uint64(uint32(v1))+196, uint32(v1+i32(272)))
-									store32(mem, uint64(uint32(v1))+192, uint32(v1+i32(256)))
-									store32(mem, uint64(uint32(v1))+188, uint32(v1+i32(232)))
-									t82 := int32(load32(mem, uint64(uint32(v1))+80))
-									t83 := int32(load32(mem, uint64(uint32(v1))+84))
-									m.fn477(t82, t83, v1+i32(184))
+									store64(mem, uint64(uint32(v1))+224, uint64(i64(0x800000000)))
+									store64(mem, uint64(uint32(v1))+232, uint64(i64(0)))
+									store64(mem, uint64(uint32(v1))+240, uint64(i64(0x800000000)))
+									store64(mem, uint64(uint32(v1))+248, uint64(i64(0)))
+									store32(mem, uint64(uint32(v1))+112, uint32(i32(209920)))
+									store32(mem, uint64(uint32(v1))+124, uint32(v1+i32(240)))
+									store32(mem, uint64(uint32(v1))+120, uint32(v1+i32(224)))
+									store32(mem, uint64(uint32(v1))+116, uint32(v1+i32(64)))
+									t82 := int32(load32(mem, uint64(uint32(v1))+72))
+									t83 := int32(load32(mem, uint64(uint32(v1))+76))
+									m.fn477(t82, t83, v1+i32(112))
 									mem = m.memory
-									t84 := int32(load32(mem, uint64(uint32(v1))+88))
-									t85 := int32(load32(mem, uint64(uint32(v1))+92))
-									m.fn477(t84, t85, v1+i32(184))
+									t84 := int32(load32(mem, uint64(uint32(v1))+80))
+									t85 := int32(load32(mem, uint64(uint32(v1))+84))
+									m.fn477(t84, t85, v1+i32(112))
 									mem = m.memory
-									t86 := int64(load64(mem, uint64(uint32(v1))+264))
+									t86 := int64(load64(mem, uint64(uint32(v1))+232))
 									t87 := v1
 									v5 = t86
-									store64(mem, uint64(uint32(t87))+104, uint64(v5))
-									t88 := int64(load64(mem, uint64(uint32(v1))+256))
+									store64(mem, uint64(uint32(t87))+144, uint64(v5))
+									t88 := int64(load64(mem, uint64(uint32(v1))+224))
 									t89 := v1
 									v17 = t88
-									store64(mem, uint64(uint32(t89))+96, uint64(v17))
-									t90 := int64(load64(mem, uint64(uint32(v1))+280))
+									store64(mem, uint64(uint32(t89))+136, uint64(v17))
+									t90 := int64(load64(mem, uint64(uint32(v1))+248))
 									t91 := v1
 									v18 = t90
-									store64(mem, uint64(uint32(t91))+120, uint64(v18))
-									t92 := int64(load64(mem, uint64(uint32(v1))+272))
+									store64(mem, uint64(uint32(t91))+160, uint64(v18))
+									t92 := int64(load64(mem, uint64(uint32(v1))+240))
 									t93 := v1
 									v19 = t92
-									store64(mem, uint64(uint32(t93))+112, uint64(v19))
-									store64(mem, uint64(uint32(v1))+280, uint64(v5))
-									store64(mem, uint64(uint32(v1))+272, uint64(v17))
-									store64(mem, uint64(uint32(v1))+264, uint64(v18))
-									store64(mem, uint64(uint32(v1))+256, uint64(v19))
+									store64(mem, uint64(uint32(t93))+152, uint64(v19))
+									store64(mem, uint64(uint32(v1))+248, uint64(v5))
+									store64(mem, uint64(uint32(v1))+240, uint64(v17))
+									store64(mem, uint64(uint32(v1))+232, uint64(v18))
+									store64(mem, uint64(uint32(v1))+224, uint64(v19))
 									m.fn246(i32(209936))
 									mem = m.memory
-									t94 := int64(load64(mem, uint64(uint32(v1))+264))
+									t94 := int64(load64(mem, uint64(uint32(v1))+232))
 									store64(mem, uint64(uint32(i32(0)))+209944, uint64(t94))
-									t95 := int64(load64(mem, uint64(uint32(v1))+256))
+									t95 := int64(load64(mem, uint64(uint32(v1))+224))
 									store64(mem, uint64(uint32(i32(0)))+209936, uint64(t95))
 								l33:
 									{
-										m.fn478(v1+i32(184), v1+i32(272))
+										m.fn478(v1+i32(112), v1+i32(240))
 										mem = m.memory
-										t96 := int64(load64(mem, uint64(uint32(v1))+184))
+										t96 := int64(load64(mem, uint64(uint32(v1))+112))
 										if t96 != i64(1) {
-											m.fn246(v1 + i32(272))
+											m.fn246(v1 + i32(240))
 											mem = m.memory
 											store64(mem, uint64(uint32(i32(0)))+210016, uint64(v4))
 											store64(mem, uint64(uint32(i32(0)))+209496, uint64(v4))
@@ -36306,13 +36316,13 @@ func (m *Module) Xwake(v0 float64) {
 												if uint64(t103) > uint64(v5) {
 													goto l34
 												}
-												m.fn481(v1+i32(96), i32(209300))
+												m.fn481(v1+i32(136), i32(209300))
 												mem = m.memory
-												t104 := int64(load64(mem, uint64(uint32(v1))+96))
+												t104 := int64(load64(mem, uint64(uint32(v1))+136))
 												if t104 != i64(1) {
 													goto l34
 												}
-												t105 := int64(load64(mem, uint64(uint32(v1))+112))
+												t105 := int64(load64(mem, uint64(uint32(v1))+152))
 												v5 = t105
 												var p106 int32
 												if uint64(v5) < uint64(i64(0x100000000)) {
@@ -36325,264 +36335,17 @@ func (m *Module) Xwake(v0 float64) {
 												goto l35
 											}
 										l34:
-											store32(mem, uint64(uint32(v1))+212, uint32(i32(18)))
-											store32(mem, uint64(uint32(v1))+208, uint32(i32(206205)))
-											store32(mem, uint64(uint32(v1))+204, uint32(i32(209104)))
-											store32(mem, uint64(uint32(v1))+200, uint32(i32(11)))
-											store32(mem, uint64(uint32(v1))+196, uint32(i32(206194)))
-											store32(mem, uint64(uint32(v1))+192, uint32(i32(209080)))
-											v5 = v4 + i64(10000000000)
-											p108 := v5
-											if uint64(v5) < uint64(v4) {
-												p108 = i64(-1)
-											}
-											v17 = p108
-											v8 = v1 + i32(96) + i32(4)
-											v20 = v1 + i32(192)
-											v12 = i32(0)
-										l37:
-											{
-												if v12 == i32(2) {
-													goto l36
-												}
-												v2 = v20 + v12*i32(12)
-												t109 := int32(load32(mem, uint64(uint32(v2))))
-												v21 = t109
-												if v21 == 0 {
-													goto l36
-												}
-												v12 = v12 + i32(1)
-												t110 := int32(load32(mem, uint64(uint32(v2))+8))
-												v3 = t110
-												t111 := int32(load32(mem, uint64(uint32(v2))+4))
-												v2 = t111
-												t112 := int64(load64(mem, uint64(uint32(v21))+16))
-												if uint64(t112) > uint64(v4) {
-													goto l37
-												}
-												store64(mem, uint64(uint32(v21))+16, uint64(i64(-1)))
-												store32(mem, uint64(uint32(v1))+236, uint32(v3))
-												store32(mem, uint64(uint32(v1))+232, uint32(v2))
-												t113 := int64(load64(mem, uint64(uint32(v21))))
-												v5 = t113
-												store32(mem, uint64(uint32(v21)), uint32(i32(0)))
-												t114 := int64(load64(mem, uint64(uint32(v21))+8))
-												store64(mem, uint64(uint32(v1))+104, uint64(t114))
-												store64(mem, uint64(uint32(v1))+96, uint64(v5))
-												if int32(v5) != i32(1) {
-													goto l37
-												}
-												{
-													t115 := int32(load32(mem, uint64(uint32(v1))+108))
-													if t115 != 0 {
-														t116 := int32(load32(mem, uint64(uint32(v21))+12))
-														store32(mem, uint64(uint32(v1))+88, uint32(t116))
-														t117 := int64(load64(mem, uint64(uint32(v21))+4))
-														store64(mem, uint64(uint32(v1))+80, uint64(t117))
-														m.fn483(v21)
-														mem = m.memory
-														v14 = i32(0)
-														store32(mem, uint64(uint32(v21))+12, uint32(i32(0)))
-														store64(mem, uint64(uint32(v21)), uint64(i64(1)))
-														v13 = i32(5)
-														t118 := int32(load32(mem, uint64(uint32(v1))+84))
-														v15 = t118
-														t119 := int32(load32(mem, uint64(uint32(v1))+88))
-														t120 := v1 + i32(8)
-														v22 = t119
-														t121 := int32(load32(mem, uint64(uint32(v1))+80))
-														t122 := v22
-														v3 = t121
-														p123 := i32(0)
-														if v3 != 0 {
-															p123 = t122
-														}
-														v11 = p123
-														p124 := i32(5)
-														if uint32(v11) < uint32(i32(5)) {
-															p124 = v11
-														}
-														v2 = p124
-														m.fn270(t120, v2, i32(4), i32(12))
-														mem = m.memory
-														store32(mem, uint64(uint32(v1))+280, uint32(i32(0)))
-														t125 := int64(load64(mem, uint64(uint32(v1))+8))
-														store64(mem, uint64(uint32(v1))+272, uint64(t125))
-														m.fn457(v1+i32(272), v2)
-														mem = m.memory
-														var p126 int32
-														if v3 != i32(0) {
-															p126 = 1
-														}
-														v2 = p126
-														t127 := int32(load32(mem, uint64(uint32(v1))+280))
-														v23 = t127
-														t128 := int32(load32(mem, uint64(uint32(v1))+276))
-														v10 = t128
-													l50:
-														{
-															if v11 == 0 {
-																goto l39
-															}
-															if v2&i32(1) == 0 {
-																m.fn98(i32(146108))
-																mem = m.memory
-																panic("unreachable")
-															}
-															v2 = v3
-															if v14 != 0 {
-																goto l41
-															}
-														l43:
-															{
-																if v15 == 0 {
-																	v15 = i32(0)
-																	v3 = i32(0)
-																	v14 = v2
-																	goto l41
-																}
-																v15 = v15 + i32(-1)
-																t129 := int32(load32(mem, uint64(uint32(v2))+96))
-																v2 = t129
-																goto l43
-															}
-														l41:
-															v11 = v11 + i32(-1)
-															v6 = v15
-															v2 = v14
-														l46:
-															{
-																t130 := int32(load16(mem, uint64(uint32(v2))+94))
-																if uint32(v6) < uint32(t130) {
-																	goto l44
-																}
-																{
-																	t131 := int32(load32(mem, uint64(uint32(v2))+88))
-																	v7 = t131
-																	if v7 == 0 {
-																		goto l45
-																	}
-																	v3 = v3 + i32(1)
-																	t132 := int32(load16(mem, uint64(uint32(v2))+92))
-																	v6 = t132
-																	v2 = v7
-																	goto l46
-																}
-															l45:
-															}
-															m.fn98(i32(146092))
-															mem = m.memory
-															panic("unreachable")
-														l44:
-															if v3 != 0 {
-																goto l47
-															}
-															v15 = v6 + i32(1)
-															v14 = v2
-															goto l48
-														l47:
-															v7 = v2 + v6<<2 + i32(100)
-															v15 = i32(0)
-															v16 = i32(0)
-														l49:
-															{
-																t133 := int32(load32(mem, uint64(uint32(v7))))
-																v14 = t133
-																v7 = v14 + i32(96)
-																t134 := v3
-																v16 = v16 + i32(1)
-																if t134 != v16 {
-																	goto l49
-																}
-															}
-														l48:
-															store32(mem, uint64(uint32(v1))+220, uint32(v2+v6<<3))
-															store32(mem, uint64(uint32(v1))+260, uint32(i32(35)))
-															store32(mem, uint64(uint32(v1))+256, uint32(v1+i32(220)))
-															m.fn183(v1+i32(96), i32(133493), v1+i32(256))
-															mem = m.memory
-															v2 = v10 + v23*i32(12)
-															t135 := int32(load32(mem, uint64(uint32(v1))+104))
-															store32(mem, uint64(uint32(v2))+8, uint32(t135))
-															t136 := int64(load64(mem, uint64(uint32(v1))+96))
-															store64(mem, uint64(uint32(v2)), uint64(t136))
-															v2 = i32(1)
-															v23 = v23 + i32(1)
-															v3 = i32(0)
-															v13 = v13 + i32(-1)
-															if v13 != 0 {
-																goto l50
-															}
-														}
-													l39:
-														t137 := int64(load64(mem, uint64(uint32(v1))+272))
-														store64(mem, uint64(uint32(v1))+256, uint64(t137))
-														store32(mem, uint64(uint32(v1))+264, uint32(v23))
-														t138 := v1
-														var p139 int32
-														if uint32(v22) > uint32(i32(5)) {
-															p139 = 1
-														}
-														v2 = p139
-														p140 := i32(0)
-														if v2 != 0 {
-															p140 = i32(5)
-														}
-														store32(mem, uint64(uint32(t138))+244, uint32(p140))
-														t142 := v1
-														p141 := i32(1)
-														if v2 != 0 {
-															p141 = i32(206334)
-														}
-														store32(mem, uint64(uint32(t142))+240, uint32(p141))
-														store32(mem, uint64(uint32(v1))+252, uint32(v22))
-														t143 := int32(load32(mem, uint64(uint32(v1))+260))
-														m.fn485(v1+i32(272), t143, v23, i32(163674), i32(2))
-														mem = m.memory
-														store32(mem, uint64(uint32(v1))+124, uint32(i32(7)))
-														store32(mem, uint64(uint32(v1))+116, uint32(i32(9)))
-														store32(mem, uint64(uint32(v1))+108, uint32(i32(2)))
-														store32(mem, uint64(uint32(v1))+100, uint32(i32(7)))
-														store32(mem, uint64(uint32(v1))+120, uint32(v1+i32(240)))
-														store32(mem, uint64(uint32(v1))+112, uint32(v1+i32(272)))
-														store32(mem, uint64(uint32(v1))+104, uint32(v1+i32(252)))
-														store32(mem, uint64(uint32(v1))+96, uint32(v1+i32(232)))
-														m.fn183(v1+i32(220), i32(138722), v1+i32(96))
-														mem = m.memory
-														t144 := int32(load32(mem, uint64(uint32(v1))+272))
-														t145 := int32(load32(mem, uint64(uint32(v1))+276))
-														m.fn51(t144, t145)
-														mem = m.memory
-														m.fn119(v1 + i32(256))
-														mem = m.memory
-														m.fn111(v1 + i32(80))
-														mem = m.memory
-														t146 := int32(load32(mem, uint64(uint32(v1))+220))
-														if t146 == i32(-0x80000000) {
-															goto l37
-														}
-														t147 := int32(load32(mem, uint64(uint32(v1))+228))
-														store32(mem, uint64(uint32(v1))+104, uint32(t147))
-														t148 := int64(load64(mem, uint64(uint32(v1))+220))
-														store64(mem, uint64(uint32(v1))+96, uint64(t148))
-														store16(mem, uint64(uint32(v1))+116, uint16(i32(1)))
-														store32(mem, uint64(uint32(v1))+108, uint32(i32(0)))
-														m.fn486(i32(209480), v1+i32(96))
-														mem = m.memory
-														store64(mem, uint64(uint32(v21))+16, uint64(v17))
-														goto l37
-													}
-													m.fn111(v8)
-													mem = m.memory
-													goto l37
-												}
-											}
+											m.fn483(v4)
+											mem = m.memory
+											m.fn178()
+											mem = m.memory
+											goto l0
 										}
 										{
 											{
 												t97 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
 												t98 := int32(load32(mem, uint64(uint32(i32(0)))+209928))
-												t99 := int64(load64(mem, uint64(uint32(v1))+192))
+												t99 := int64(load64(mem, uint64(uint32(v1))+120))
 												v5 = t99
 												t100 := m.fn479(t97, t98, v5)
 												mem = m.memory
@@ -36603,9 +36366,9 @@ func (m *Module) Xwake(v0 float64) {
 											v2 = t102
 										}
 									l32:
-										store32(mem, uint64(uint32(v1))+96, uint32(i32(-0x7ffffffc)))
-										store32(mem, uint64(uint32(v1))+100, uint32(v2))
-										m.fn480(v5, i32(0), v1+i32(96), v4)
+										store32(mem, uint64(uint32(v1))+136, uint32(i32(-0x7ffffffc)))
+										store32(mem, uint64(uint32(v1))+140, uint32(v2))
+										m.fn480(v5, i32(0), v1+i32(136), v4)
 										mem = m.memory
 										goto l33
 									}
@@ -36630,16 +36393,16 @@ func (m *Module) Xwake(v0 float64) {
 									if t75 != i64(1) {
 										goto l25
 									}
-									t76 := int64(load64(mem, uint64(uint32(v1))+256))
+									t76 := int64(load64(mem, uint64(uint32(v1))+224))
 									t77 := int64(load64(mem, uint64(uint32(v3))+120))
 									if uint64(t76) < uint64(t77) {
 										goto l26
 									}
 								}
 							l25:
-								store32(mem, uint64(uint32(v1))+96, uint32(i32(-0x7ffffffc)))
-								store32(mem, uint64(uint32(v1))+100, uint32(v16))
-								m.fn192(v7, v1+i32(96))
+								store32(mem, uint64(uint32(v1))+136, uint32(i32(-0x7ffffffc)))
+								store32(mem, uint64(uint32(v1))+140, uint32(v16))
+								m.fn192(v7, v1+i32(136))
 								mem = m.memory
 								goto l24
 							l26:
@@ -36687,13 +36450,13 @@ func (m *Module) Xwake(v0 float64) {
 									v3 = t53
 								}
 							l18:
-								store32(mem, uint64(uint32(v1))+188, uint32(v2))
-								store32(mem, uint64(uint32(v1))+184, uint32(v3))
-								store32(mem, uint64(uint32(v1))+100, uint32(i32(7)))
-								store32(mem, uint64(uint32(v1))+96, uint32(v1+i32(184)))
-								m.fn183(v1+i32(220), i32(137976), v1+i32(96))
+								store32(mem, uint64(uint32(v1))+116, uint32(v2))
+								store32(mem, uint64(uint32(v1))+112, uint32(v3))
+								store32(mem, uint64(uint32(v1))+140, uint32(i32(7)))
+								store32(mem, uint64(uint32(v1))+136, uint32(v1+i32(112)))
+								m.fn183(v1+i32(100), i32(137976), v1+i32(136))
 								mem = m.memory
-								t54 := m.fn189(v1 + i32(220))
+								t54 := m.fn189(v1 + i32(100))
 								mem = m.memory
 								m.fn195(v11, t54, v4)
 								mem = m.memory
@@ -36704,324 +36467,321 @@ func (m *Module) Xwake(v0 float64) {
 							v2 = t47
 							mem[uint64(uint32(v13))+132] = byte(i32(0))
 							if v2 != 0 {
-								store64(mem, uint64(uint32(v13))+96, uint64(v4))
-								goto l16
+								goto l15
 							}
 							goto l16
 						}
 					}
-				l36:
-					m.fn178()
-					mem = m.memory
-					goto l0
+				l15:
+					store64(mem, uint64(uint32(v13))+96, uint64(v4))
 				l16:
-					t150 := m.fn488(v13)
+					t109 := m.fn485(v13)
 					mem = m.memory
-					v5 = t150
+					v5 = t109
 					v20 = i32(0)
-					store32(mem, uint64(uint32(v1))+264, uint32(i32(0)))
-					store64(mem, uint64(uint32(v1))+256, uint64(i64(0x800000000)))
-					t151 := v1 + i32(272)
-					v22 = v13 + i32(72)
-					m.fn489(t151, v22)
+					store32(mem, uint64(uint32(v1))+232, uint32(i32(0)))
+					store64(mem, uint64(uint32(v1))+224, uint64(i64(0x800000000)))
+					t110 := v1 + i32(240)
+					v21 = v13 + i32(72)
+					m.fn486(t110, v21)
 					mem = m.memory
-					v21 = i32(8)
-					t152 := int32(load32(mem, uint64(uint32(v1))+284))
-					v16 = t152
-					t153 := int32(load32(mem, uint64(uint32(v1))+280))
-					v15 = t153
-					t154 := int32(load32(mem, uint64(uint32(v1))+276))
-					v23 = t154
-					t155 := int32(load32(mem, uint64(uint32(v1))+272))
-					v3 = t155
+					v22 = i32(8)
+					t111 := int32(load32(mem, uint64(uint32(v1))+252))
+					v16 = t111
+					t112 := int32(load32(mem, uint64(uint32(v1))+248))
+					v15 = t112
+					t113 := int32(load32(mem, uint64(uint32(v1))+244))
+					v23 = t113
+					t114 := int32(load32(mem, uint64(uint32(v1))+240))
+					v3 = t114
 					v2 = i32(0)
-				l69:
+				l54:
 					{
 						v24 = v2
 						v6 = v16
 						v7 = v15
 						{
 							{
-							l57:
+							l42:
 								{
 									{
 										if v3 == v23 {
-											goto l52
+											goto l37
 										}
 										v16 = v6
 										v15 = v7
 										v2 = v3
-										goto l53
-									l52:
+										goto l38
+									l37:
 										v16 = v3
 										v15 = v3
 										v23 = v6
 										v2 = v7
 										if v7 == v6 {
-											goto l54
+											goto l39
 										}
-									l53:
+									l38:
 										if v2 == 0 {
-											goto l54
+											goto l39
 										}
 										v3 = v2 + i32(112)
-										t156 := int32(load32(mem, uint64(uint32(v2))))
-										v14 = t156
+										t115 := int32(load32(mem, uint64(uint32(v2))))
+										v14 = t115
 										if uint64(v5) > uint64(v4) {
-											goto l55
+											goto l40
 										}
 										if uint32(v14) < uint32(i32(8)) {
-											t172 := int32(mem[uint64(uint32(v2))+84])
-											if t172 == 0 {
-												goto l58
+											t131 := int32(mem[uint64(uint32(v2))+84])
+											if t131 == 0 {
+												goto l43
 											}
 											v6 = v16
 											v7 = v15
-											t173 := int64(load64(mem, uint64(uint32(v2))+104))
-											if uint64(t173) > uint64(v4) {
-												goto l57
+											t132 := int64(load64(mem, uint64(uint32(v2))+104))
+											if uint64(t132) > uint64(v4) {
+												goto l42
 											}
-											goto l58
+											goto l43
 										}
-									l55:
+									l40:
 										v6 = v16
 										v7 = v15
 										if v14 == i32(17) {
-											goto l57
+											goto l42
 										}
 										v6 = v16
 										v7 = v15
-										t157 := int64(load64(mem, uint64(uint32(v2))+104))
-										if uint64(t157) > uint64(v4) {
-											goto l57
+										t116 := int64(load64(mem, uint64(uint32(v2))+104))
+										if uint64(t116) > uint64(v4) {
+											goto l42
 										}
-										goto l58
+										goto l43
 									}
-								l54:
+								l39:
 									{
 										{
-											t158 := m.fn490(v22)
+											t117 := m.fn487(v21)
 											mem = m.memory
-											v2 = t158
+											v2 = t117
 											if v2 != 0 {
-												goto l59
+												goto l44
 											}
 											v2 = i32(1)
-											goto l60
+											goto l45
 										}
-									l59:
-										t159 := int32(load32(mem, uint64(uint32(v13))+24))
-										t160 := int64(load64(mem, uint64(uint32(v2))+96))
-										v5 = v4 - t160
-										p161 := v5
+									l44:
+										t118 := int32(load32(mem, uint64(uint32(v13))+24))
+										t119 := int64(load64(mem, uint64(uint32(v2))+96))
+										v5 = v4 - t119
+										p120 := v5
 										if uint64(v5) > uint64(v4) {
-											p161 = i64(0)
+											p120 = i64(0)
 										}
-										v5 = p161
-										t162 := int64(uint64(v5) / uint64(i64(1000000000)))
-										t163 := v5
-										v5 = t162
-										t164 := int64(load64(mem, uint64(uint32(v13))+16))
-										var p165 int32
-										if uint32(t159) > uint32(int32(t163-v5*i64(1000000000))) {
-											p165 = 1
+										v5 = p120
+										t121 := int64(uint64(v5) / uint64(i64(1000000000)))
+										t122 := v5
+										v5 = t121
+										t123 := int64(load64(mem, uint64(uint32(v13))+16))
+										var p124 int32
+										if uint32(t118) > uint32(int32(t122-v5*i64(1000000000))) {
+											p124 = 1
 										}
-										t166 := v5
-										v17 = t164
-										var p168 int32
-										if uint64(t166) < uint64(v17) {
-											p168 = 1
+										t125 := v5
+										v17 = t123
+										var p127 int32
+										if uint64(t125) < uint64(v17) {
+											p127 = 1
 										}
-										p167 := p168
+										p126 := p127
 										if v5 == v17 {
-											p167 = p165
+											p126 = p124
 										}
-										v2 = p167
+										v2 = p126
 									}
-								l60:
+								l45:
 									if v24&i32(1) != 0 {
-										goto l61
+										goto l46
 									}
-									t169 := v2
-									var p170 int32
+									t128 := v2
+									var p129 int32
 									if v20 == 0 {
-										p170 = 1
+										p129 = 1
 									}
-									if t169|p170 != 0 {
-										goto l62
+									if t128|p129 != 0 {
+										goto l47
 									}
-									t171 := int32(mem[uint64(uint32(v13))+134])
-									if t171 != i32(4) {
-										goto l62
+									t130 := int32(mem[uint64(uint32(v13))+134])
+									if t130 != i32(4) {
+										goto l47
 									}
 									mem[uint64(uint32(v13))+134] = byte(i32(0))
-									goto l62
+									goto l47
 								}
-							l61:
-								t174 := m.fn491()
+							l46:
+								t133 := m.fn488()
 								mem = m.memory
-								m.fn492(v13, t174)
+								m.fn489(v13, t133)
 								mem = m.memory
-								t175 := int32(load32(mem, uint64(uint32(v1))+260))
-								v21 = t175
-								t176 := int32(load32(mem, uint64(uint32(v1))+264))
-								v20 = t176
+								t134 := int32(load32(mem, uint64(uint32(v1))+228))
+								v22 = t134
+								t135 := int32(load32(mem, uint64(uint32(v1))+232))
+								v20 = t135
 							}
-						l62:
-							t177 := int32(load32(mem, uint64(uint32(v1))+256))
-							v16 = t177
-							m.fn489(v1+i32(96), v22)
+						l47:
+							t136 := int32(load32(mem, uint64(uint32(v1))+224))
+							v16 = t136
+							m.fn486(v1+i32(136), v21)
 							mem = m.memory
-							t178 := m.fn488(v13)
+							t137 := m.fn485(v13)
 							mem = m.memory
-							v5 = t178
-							t179 := int32(load32(mem, uint64(uint32(v1))+96))
-							t180 := int32(load32(mem, uint64(uint32(v1))+100))
-							t181 := m.fn493(t179, t180, v5)
+							v5 = t137
+							t138 := int32(load32(mem, uint64(uint32(v1))+136))
+							t139 := int32(load32(mem, uint64(uint32(v1))+140))
+							t140 := m.fn490(t138, t139, v5)
 							mem = m.memory
-							v5 = t181
-							t182 := int32(load32(mem, uint64(uint32(v1))+104))
-							t183 := int32(load32(mem, uint64(uint32(v1))+108))
-							t184 := m.fn493(t182, t183, v5)
+							v5 = t140
+							t141 := int32(load32(mem, uint64(uint32(v1))+144))
+							t142 := int32(load32(mem, uint64(uint32(v1))+148))
+							t143 := m.fn490(t141, t142, v5)
 							mem = m.memory
-							store64(mem, uint64(uint32(v13))+152, uint64(t184))
+							store64(mem, uint64(uint32(v13))+152, uint64(t143))
 							v6 = v20 * i32(24)
 							v3 = i32(0)
-							v2 = v21
-						l68:
+							v2 = v22
+						l53:
 							{
 								{
 									if v6 == v3 {
-										goto l63
+										goto l48
 									}
-									t185 := int64(load64(mem, uint64(uint32(v2))+8))
-									v5 = t185
-									t186 := int32(load32(mem, uint64(uint32(v2))))
-									switch t186 + i32(-4) {
+									t144 := int64(load64(mem, uint64(uint32(v2))+8))
+									v5 = t144
+									t145 := int32(load32(mem, uint64(uint32(v2))))
+									switch t145 + i32(-4) {
 									case 0, 1:
-										goto l64
+										goto l49
 									case 2:
-										t187 := m.fn491()
+										t146 := m.fn488()
 										mem = m.memory
-										v7 = t187
-										store32(mem, uint64(uint32(v1))+128, uint32(v11))
-										store64(mem, uint64(uint32(v1))+120, uint64(v5))
-										store32(mem, uint64(uint32(v1))+100, uint32(v7))
-										store32(mem, uint64(uint32(v1))+96, uint32(i32(-0x7ffffffc)))
-										m.fn472(v1 + i32(96))
+										v7 = t146
+										store32(mem, uint64(uint32(v1))+168, uint32(v11))
+										store64(mem, uint64(uint32(v1))+160, uint64(v5))
+										store32(mem, uint64(uint32(v1))+140, uint32(v7))
+										store32(mem, uint64(uint32(v1))+136, uint32(i32(-0x7ffffffc)))
+										m.fn472(v1 + i32(136))
 										mem = m.memory
-										goto l64
+										goto l49
 									case 3:
-										v7 = v21 + v3
-										t188 := int64(load64(mem, uint64(uint32(v7+i32(16)))))
-										v17 = t188
-										t189 := int32(load32(mem, uint64(uint32(v7+i32(4)))))
-										v7 = t189
-										store64(mem, uint64(uint32(v1))+84, uint64(v5))
-										store32(mem, uint64(uint32(v1))+80, uint32(v7))
-										t190 := m.fn491()
+										v7 = v22 + v3
+										t147 := int64(load64(mem, uint64(uint32(v7+i32(16)))))
+										v17 = t147
+										t148 := int32(load32(mem, uint64(uint32(v7+i32(4)))))
+										v7 = t148
+										store64(mem, uint64(uint32(v1))+76, uint64(v5))
+										store32(mem, uint64(uint32(v1))+72, uint32(v7))
+										t149 := m.fn488()
 										mem = m.memory
-										v7 = t190
-										store32(mem, uint64(uint32(v1))+96, uint32(i32(-0x7ffffffc)))
-										store32(mem, uint64(uint32(v1))+100, uint32(v7))
-										m.fn494(v17, v1+i32(80), v1+i32(96), v4)
+										v7 = t149
+										store32(mem, uint64(uint32(v1))+136, uint32(i32(-0x7ffffffc)))
+										store32(mem, uint64(uint32(v1))+140, uint32(v7))
+										m.fn491(v17, v1+i32(72), v1+i32(136), v4)
 										mem = m.memory
-										goto l64
+										goto l49
 									case 4:
-										goto l63
+										goto l48
 									default:
-										goto l67
+										goto l52
 									}
 								}
-							l63:
-								m.fn126(v16, v21, i32(8), i32(24))
+							l48:
+								m.fn126(v16, v22, i32(8), i32(24))
 								mem = m.memory
 								m.fn382(v11, v4)
 								mem = m.memory
 								v2 = v12
 								goto l13
-							l67:
-								t191 := int32(load32(mem, uint64(uint32(i32(0)))+0x33364))
-								t192 := int32(load32(mem, uint64(uint32(i32(0)))+0x33368))
-								t193 := m.fn180(t191, t192, v11)
+							l52:
+								t150 := int32(load32(mem, uint64(uint32(i32(0)))+0x33364))
+								t151 := int32(load32(mem, uint64(uint32(i32(0)))+0x33368))
+								t152 := m.fn180(t150, t151, v11)
 								mem = m.memory
-								v7 = t193
+								v7 = t152
 								if v7 == 0 {
-									goto l64
+									goto l49
 								}
-								t194 := int64(load64(mem, uint64(uint32(v7))))
-								if t194 == i64(2) {
-									goto l64
+								t153 := int64(load64(mem, uint64(uint32(v7))))
+								if t153 == i64(2) {
+									goto l49
 								}
-								t195 := m.fn491()
+								t154 := m.fn488()
 								mem = m.memory
-								m.fn492(v7, t195)
+								m.fn489(v7, t154)
 								mem = m.memory
 							}
-						l64:
+						l49:
 							v2 = v2 + i32(24)
 							v3 = v3 + i32(24)
-							goto l68
+							goto l53
 						}
-					l58:
-						memory_copy(mem, uint32(v1+i32(96)), uint32(v2), uint32(i32(88)))
+					l43:
+						memory_copy(mem, uint32(v1+i32(136)), uint32(v2), uint32(i32(88)))
 						store32(mem, uint64(uint32(v2)), uint32(i32(17)))
-						m.fn495(v1+i32(184), v1+i32(96))
+						m.fn492(v1+i32(112), v1+i32(136))
 						mem = m.memory
 						v2 = i32(1)
-						t196 := int32(load32(mem, uint64(uint32(v1))+184))
-						if t196 == i32(8) {
-							goto l69
+						t155 := int32(load32(mem, uint64(uint32(v1))+112))
+						if t155 == i32(8) {
+							goto l54
 						}
 						{
-							t197 := int32(load32(mem, uint64(uint32(v1))+256))
-							if v20 != t197 {
-								goto l70
+							t156 := int32(load32(mem, uint64(uint32(v1))+224))
+							if v20 != t156 {
+								goto l55
 							}
-							m.fn496(v1 + i32(256))
+							m.fn493(v1 + i32(224))
 							mem = m.memory
-							t198 := int32(load32(mem, uint64(uint32(v1))+260))
-							v21 = t198
+							t157 := int32(load32(mem, uint64(uint32(v1))+228))
+							v22 = t157
 						}
-					l70:
-						v2 = v21 + v20*i32(24)
-						t199 := int64(load64(mem, uint64(uint32(v1))+184))
-						store64(mem, uint64(uint32(v2)), uint64(t199))
-						t200 := int64(load64(mem, uint64(uint32(v1))+200))
-						store64(mem, uint64(uint32(v2))+16, uint64(t200))
-						t201 := int64(load64(mem, uint64(uint32(v1))+192))
-						store64(mem, uint64(uint32(v2))+8, uint64(t201))
-						t202 := v1
+					l55:
+						v2 = v22 + v20*i32(24)
+						t158 := int64(load64(mem, uint64(uint32(v1))+112))
+						store64(mem, uint64(uint32(v2)), uint64(t158))
+						t159 := int64(load64(mem, uint64(uint32(v1))+128))
+						store64(mem, uint64(uint32(v2))+16, uint64(t159))
+						t160 := int64(load64(mem, uint64(uint32(v1))+120))
+						store64(mem, uint64(uint32(v2))+8, uint64(t160))
+						t161 := v1
 						v20 = v20 + i32(1)
-						store32(mem, uint64(uint32(t202))+264, uint32(v20))
+						store32(mem, uint64(uint32(t161))+232, uint32(v20))
 						v2 = v24
-						goto l69
+						goto l54
 					}
 				}
 			}
 			t24 := int64(load64(mem, uint64(uint32(v3+v2))))
-			t25 := v1 + i32(96)
+			t25 := v1 + i32(136)
 			v5 = t24
 			m.fn470(t25, v5)
 			mem = m.memory
-			m.fn471(v1 + i32(96))
+			m.fn471(v1 + i32(136))
 			mem = m.memory
 			t26 := m.fn413(i32(5), i32(158103), i32(77), i32(158180), i32(70))
 			mem = m.memory
-			store32(mem, uint64(uint32(v1))+116, uint32(t26))
-			store32(mem, uint64(uint32(v1))+112, uint32(i32(-0x80000000)))
-			store64(mem, uint64(uint32(v1))+104, uint64(v5))
-			store32(mem, uint64(uint32(v1))+96, uint32(i32(-0x7ffffff4)))
+			store32(mem, uint64(uint32(v1))+156, uint32(t26))
+			store32(mem, uint64(uint32(v1))+152, uint32(i32(-0x80000000)))
+			store64(mem, uint64(uint32(v1))+144, uint64(v5))
+			store32(mem, uint64(uint32(v1))+136, uint32(i32(-0x7ffffff4)))
 			v2 = v2 + i32(8)
-			m.fn472(v1 + i32(96))
+			m.fn472(v1 + i32(136))
 			mem = m.memory
 			goto l7
 		}
 	}
 l0:
-	t203 := int32(load32(mem, uint64(uint32(i32(0)))+209000))
-	store32(mem, uint64(uint32(i32(0)))+209000, uint32(t203+i32(1)))
-	m.g0 = v1 + i32(288)
+	t162 := int32(load32(mem, uint64(uint32(i32(0)))+209000))
+	store32(mem, uint64(uint32(i32(0)))+209000, uint32(t162+i32(1)))
+	m.g0 = v1 + i32(256)
 }
 func (m *Module) fn469(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
@@ -37081,7 +36841,7 @@ func (m *Module) fn470(v0 int32, v1 int64) {
 	t3 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
 	t4 := v3
 	v4 = t3
-	m.fn1269(t2, t4, v4, v1)
+	m.fn1270(t2, t4, v4, v1)
 	mem = m.memory
 	{
 		{
@@ -37094,7 +36854,7 @@ func (m *Module) fn470(v0 int32, v1 int64) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v2))+4))
-		t7 := m.fn1270(v3, v4, t6, i32(206152))
+		t7 := m.fn1271(v3, v4, t6, i32(206152))
 		mem = m.memory
 		v3 = t7
 		t8 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -37228,7 +36988,7 @@ func (m *Module) fn471(v0 int32) {
 			goto l1
 		}
 		v1 = v1 + i32(-1)
-		m.fn594(v3)
+		m.fn592(v3)
 		v3 = v3 + i32(16)
 		goto l2
 	l1:
@@ -37401,7 +37161,7 @@ func (m *Module) fn476(v0 int64) {
 			{
 				if v5 == 0 {
 					store32(mem, uint64(uint32(v1))+92, uint32(v6))
-					m.fn674(v1 + i32(88))
+					m.fn672(v1 + i32(88))
 					mem = m.memory
 					t13 := int64(load64(mem, uint64(uint32(v1))+116))
 					store64(mem, uint64(uint32(v1))+72, uint64(t13))
@@ -37413,7 +37173,7 @@ func (m *Module) fn476(v0 int64) {
 					v4 = t16
 					t17 := int32(load32(mem, uint64(uint32(v1))+112))
 					v5 = t17
-					m.fn1205(i32(0x3333c))
+					m.fn1206(i32(0x3333c))
 					mem = m.memory
 					t18 := int32(load32(mem, uint64(uint32(v1))+80))
 					store32(mem, uint64(uint32(i32(0)))+0x33344, uint32(t18))
@@ -37447,7 +37207,7 @@ func (m *Module) fn476(v0 int64) {
 							t29 := int32(load32(mem, uint64(uint32(v4))+12))
 							store32(mem, uint64(uint32(v7))+8, uint32(t29))
 							store32(mem, uint64(uint32(v1))+128, uint32(v8))
-							m.fn1244(i32(3), v1+i32(128), v3, v0)
+							m.fn1245(i32(3), v1+i32(128), v3, v0)
 							mem = m.memory
 							v5 = v5 + i32(-24)
 							v6 = v6 + i32(24)
@@ -37458,7 +37218,7 @@ func (m *Module) fn476(v0 int64) {
 					}
 				l5:
 					store32(mem, uint64(uint32(v1))+92, uint32(v2))
-					m.fn674(v1 + i32(88))
+					m.fn672(v1 + i32(88))
 					mem = m.memory
 					v4 = i32(0)
 					{
@@ -37474,7 +37234,7 @@ func (m *Module) fn476(v0 int64) {
 						if uint64(t25) > uint64(v0) {
 							goto l8
 						}
-						m.fn1243(v1, v0)
+						m.fn1244(v1, v0)
 						mem = m.memory
 						t26 := int32(load32(mem, uint64(uint32(v1))+4))
 						v5 = t26
@@ -37482,7 +37242,7 @@ func (m *Module) fn476(v0 int64) {
 						v4 = t27
 					}
 				l8:
-					m.fn1245(v4, v5, v0)
+					m.fn1246(v4, v5, v0)
 					mem = m.memory
 					goto l0
 				}
@@ -37498,7 +37258,7 @@ func (m *Module) fn476(v0 int64) {
 				if uint64(v3) > uint64(v0) {
 					p12 = v1 + i32(116)
 				}
-				m.fn673(p12, v1+i32(128))
+				m.fn671(p12, v1+i32(128))
 				mem = m.memory
 				v5 = v5 + i32(-24)
 				v4 = v4 + i32(24)
@@ -37518,7 +37278,7 @@ func (m *Module) fn476(v0 int64) {
 				if v4 == v6 {
 					store32(mem, uint64(uint32(v1))+120, uint32(v6))
 					store32(mem, uint64(uint32(v1))+116, uint32(v8))
-					m.fn773(v1+i32(40), v1+i32(116))
+					m.fn771(v1+i32(40), v1+i32(116))
 					mem = m.memory
 					v4 = i32(0)
 					v8 = i32(0)
@@ -37548,7 +37308,7 @@ func (m *Module) fn476(v0 int64) {
 						v6 = i32(1)
 					l15:
 						{
-							m.fn773(v1+i32(24), v1+i32(88))
+							m.fn771(v1+i32(24), v1+i32(88))
 							mem = m.memory
 							t52 := int32(load32(mem, uint64(uint32(v1))+24))
 							if t52 != i32(1) {
@@ -37597,7 +37357,7 @@ func (m *Module) fn476(v0 int64) {
 								if uint64(v3) < uint64(v0) {
 									p60 = i64(-1)
 								}
-								m.fn1254(t59, p60, v0)
+								m.fn1255(t59, p60, v0)
 								mem = m.memory
 							}
 						l18:
@@ -37633,7 +37393,7 @@ func (m *Module) fn476(v0 int64) {
 									if v4 == 0 {
 										goto l19
 									}
-									m.fn706(v1+i32(8), v1+i32(88))
+									m.fn704(v1+i32(8), v1+i32(88))
 									mem = m.memory
 									{
 										t69 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -37671,7 +37431,7 @@ func (m *Module) fn476(v0 int64) {
 									}
 									m.fn229(v1+i32(128), v4)
 									mem = m.memory
-									m.fn1255(v1+i32(116), v1+i32(128))
+									m.fn1256(v1+i32(116), v1+i32(128))
 									mem = m.memory
 								}
 							l23:
@@ -37952,7 +37712,7 @@ func (m *Module) fn476(v0 int64) {
 									t118 := int32(load32(mem, uint64(uint32(v8))+12))
 									store32(mem, uint64(uint32(v6))+8, uint32(t118))
 									store32(mem, uint64(uint32(v1))+128, uint32(v7))
-									m.fn1244(i32(4), v1+i32(128), v3, v0)
+									m.fn1245(i32(4), v1+i32(128), v3, v0)
 									mem = m.memory
 									v4 = v4 + i32(-16)
 									v5 = v5 + i32(16)
@@ -37963,12 +37723,12 @@ func (m *Module) fn476(v0 int64) {
 							}
 						l49:
 							store32(mem, uint64(uint32(v1))+92, uint32(v2))
-							m.fn1142(v1 + i32(88))
+							m.fn1143(v1 + i32(88))
 							mem = m.memory
 							goto l0
 						}
 						t58 := int32(load32(mem, uint64(uint32(v5+v4))))
-						m.fn1196(v1+i32(128), v7, t58)
+						m.fn1197(v1+i32(128), v7, t58)
 						mem = m.memory
 						v4 = v4 + i32(4)
 						goto l17
@@ -37985,7 +37745,7 @@ func (m *Module) fn476(v0 int64) {
 					goto l11
 				}
 				t35 := int64(load64(mem, uint64(uint32(v4))+16))
-				m.fn610(v1+i32(128), t35, v7, float64(1.25))
+				m.fn608(v1+i32(128), t35, v7, float64(1.25))
 				mem = m.memory
 				t36 := int64(load64(mem, uint64(uint32(v1))+128))
 				v3 = t36
@@ -37994,7 +37754,7 @@ func (m *Module) fn476(v0 int64) {
 				v7 = t37
 				store32(mem, uint64(uint32(t38))+24, uint32(v7))
 				store64(mem, uint64(uint32(v4))+16, uint64(v3))
-				m.fn1409(v1+i32(48), v3, i64(0), i64(1000000000), i64(0))
+				m.fn1410(v1+i32(48), v3, i64(0), i64(1000000000), i64(0))
 				mem = m.memory
 				t39 := int64(load64(mem, uint64(uint32(v1))+48))
 				t40 := v4
@@ -38048,7 +37808,7 @@ func (m *Module) fn477(v0, v1, v2 int32) {
 				t3 := int32(load32(mem, uint64(uint32(v5))))
 				t4 := int64(load64(mem, uint64(uint32(v0))))
 				v7 = t4
-				t5 := m.fn599(t2, t3, v7)
+				t5 := m.fn597(t2, t3, v7)
 				mem = m.memory
 				v8 = t5
 				if v8 == 0 {
@@ -38065,7 +37825,7 @@ func (m *Module) fn477(v0, v1, v2 int32) {
 			v1 = i32(8)
 		l2:
 			t8 := int32(load32(mem, uint64(uint32(v2+v1))))
-			m.fn699(t8, v7)
+			m.fn697(t8, v7)
 			mem = m.memory
 			v0 = v0 + i32(8)
 			v3 = v3 + i32(-1)
@@ -38118,7 +37878,7 @@ func (m *Module) fn479(v0, v1 int32, v2 int64) int32 {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn600(v3+i32(8), v0, v1, v2)
+	m.fn598(v3+i32(8), v0, v1, v2)
 	v4 = i32(0)
 	mem := m.memory
 	{
@@ -38127,7 +37887,7 @@ func (m *Module) fn479(v0, v1 int32, v2 int64) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn1188(v0, v1, t2, i32(206168))
+		t3 := m.fn1189(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -38162,7 +37922,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			if v5 != i32(-0x7ffffffc) {
 				goto l0
 			}
-			t2 := m.fn1195(v0, v2+i32(4), v3)
+			t2 := m.fn1196(v0, v2+i32(4), v3)
 			mem = m.memory
 			if t2 != 0 {
 				goto l1
@@ -38208,7 +37968,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			v8 = i32(0)
 			t11 := int32(load32(mem, uint64(uint32(i32(0)))+209624))
 			t12 := int32(load32(mem, uint64(uint32(v6))+28))
-			m.fn1196(v4+i32(80), t11+i32(32), t12)
+			m.fn1197(v4+i32(80), t11+i32(32), t12)
 			mem = m.memory
 			t13 := int64(load64(mem, uint64(uint32(v6))+136))
 			v7 = t13
@@ -38281,12 +38041,12 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			if v8&i32(1) != 0 {
 				goto l5
 			}
-			m.fn487(v0, v3)
+			m.fn484(v0, v3)
 			mem = m.memory
 			goto l1
 		}
 	l5:
-		m.fn1167(v4+i32(80), v0)
+		m.fn1168(v4+i32(80), v0)
 		mem = m.memory
 		t25 := int64(load64(mem, uint64(uint32(v4))+80))
 		if t25 == i64(2) {
@@ -38324,7 +38084,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 						if v6 == i32(-0x7ffffff1) {
 							m.fn343(v4 + i32(292))
 							mem = m.memory
-							m.fn1103(v4 + i32(232))
+							m.fn1104(v4 + i32(232))
 							mem = m.memory
 							goto l1
 						}
@@ -38349,7 +38109,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 						if t46 != 0 {
 							p47 = t45
 						}
-						m.fn1178(t48, t43, t44, p47)
+						m.fn1179(t48, t43, t44, p47)
 						mem = m.memory
 						{
 							t49 := int32(mem[uint64(uint32(v4))+232])
@@ -38395,7 +38155,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 										goto l55
 									}
 								l54:
-									m.fn1197(v4+i32(340), v2)
+									m.fn1198(v4+i32(340), v2)
 									mem = m.memory
 									m.fn395(v2)
 									mem = m.memory
@@ -38555,7 +38315,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 								t209 := v4 + i32(348)
 								t210 := v2
 								v18 = t208
-								m.fn1198(t209, t210, v18)
+								m.fn1199(t209, t210, v18)
 								mem = m.memory
 								t211 := int32(load32(mem, uint64(uint32(v4))+240))
 								v6 = t211
@@ -38602,7 +38362,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 									if v8 == 0 {
 										store32(mem, uint64(uint32(v4))+652, uint32(v19))
 										store32(mem, uint64(uint32(v4))+640, uint32(v6))
-										m.fn587(v22)
+										m.fn585(v22)
 										mem = m.memory
 										t240 := int32(load32(mem, uint64(uint32(v4))+520))
 										v9 = t240
@@ -38622,7 +38382,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 										store32(mem, uint64(uint32(v4))+796, uint32(i32(0)))
 										t247 := int64(load64(mem, uint64(uint32(v4))+64))
 										store64(mem, uint64(uint32(v4))+788, uint64(t247))
-										m.fn723(v4+i32(788), v5)
+										m.fn721(v4+i32(788), v5)
 										mem = m.memory
 										t248 := int32(load32(mem, uint64(uint32(v4))+792))
 										v15 = t248
@@ -38643,11 +38403,11 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											if v6 == 0 {
 												store32(mem, uint64(uint32(v4))+796, uint32(v13))
 												store32(mem, uint64(uint32(v4))+644, uint32(v16))
-												m.fn595(v4 + i32(640))
+												m.fn593(v4 + i32(640))
 												mem = m.memory
 												t256 := int32(load32(mem, uint64(uint32(v4))+792))
 												t257 := int64(load64(mem, uint64(uint32(v4))+88))
-												m.fn1174(v4+i32(304), t256, v13, i32(1), i32(1), t257, v7)
+												m.fn1175(v4+i32(304), t256, v13, i32(1), i32(1), t257, v7)
 												mem = m.memory
 												m.fn107(v4 + i32(788))
 												mem = m.memory
@@ -38688,7 +38448,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											t255 := v4
 											v0 = t254
 											store64(mem, uint64(uint32(t255))+696, uint64(v0))
-											m.fn594(v8)
+											m.fn592(v8)
 											mem = m.memory
 											store32(mem, uint64(uint32(v5)), uint32(v0))
 											v5 = v5 + i32(4)
@@ -38748,7 +38508,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 										t228 := int32(load32(mem, uint64(uint32(v6))))
 										t229 := int64(load64(mem, uint64(uint32(t228+i32(56)))))
 										t230 := int64(load64(mem, uint64(uint32(v4))+80))
-										m.fn583(v4+i32(600), t229, t230, v21)
+										m.fn581(v4+i32(600), t229, t230, v21)
 										mem = m.memory
 										m.fn395(v21)
 										mem = m.memory
@@ -38765,7 +38525,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 										if uint32(v18) < uint32(i32(2)) {
 											goto l71
 										}
-										t234 := m.fn586(v0, v15)
+										t234 := m.fn584(v0, v15)
 										mem = m.memory
 										p235 := i32(12)
 										if t234 != 0 {
@@ -38783,7 +38543,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 										if v13 != t238 {
 											goto l72
 										}
-										m.fn496(v5)
+										m.fn493(v5)
 										mem = m.memory
 									}
 								l72:
@@ -38809,7 +38569,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 									{
 										switch v9 {
 										case 9:
-											m.fn1197(v4+i32(80), v2)
+											m.fn1198(v4+i32(80), v2)
 											mem = m.memory
 											t166 := int32(mem[uint64(uint32(v4))+80])
 											if t166 != 0 {
@@ -38841,7 +38601,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 												mem = m.memory
 												t59 := int32(load32(mem, uint64(uint32(v4))+24))
 												t60 := int32(load32(mem, uint64(uint32(v4))+28))
-												t61 := m.fn741(t59, t60, i32(150498), i32(4))
+												t61 := m.fn739(t59, t60, i32(150498), i32(4))
 												mem = m.memory
 												if t61 == 0 {
 													goto l26
@@ -38856,7 +38616,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 												mem = m.memory
 												t63 := int32(load32(mem, uint64(uint32(v4))+40))
 												t64 := int32(load32(mem, uint64(uint32(v4))+44))
-												t65 := m.fn741(t63, t64, i32(159370), i32(4))
+												t65 := m.fn739(t63, t64, i32(159370), i32(4))
 												mem = m.memory
 												if t65 == 0 {
 													goto l26
@@ -38865,7 +38625,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 												mem = m.memory
 												t66 := int32(load32(mem, uint64(uint32(v4))+32))
 												t67 := int32(load32(mem, uint64(uint32(v4))+36))
-												t68 := m.fn741(t66, t67, i32(159374), i32(1))
+												t68 := m.fn739(t66, t67, i32(159374), i32(1))
 												mem = m.memory
 												t69 := v4
 												v6 = t68
@@ -38919,7 +38679,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											t81 := int32(load32(mem, uint64(uint32(v2))+8))
 											t82 := v4 + i32(80)
 											v5 = t81
-											m.fn584(t82, v5)
+											m.fn582(t82, v5)
 											mem = m.memory
 											t83 := int64(load64(mem, uint64(uint32(v4))+80))
 											if t83 != i64(1) {
@@ -38930,7 +38690,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											}
 											t84 := int64(load64(mem, uint64(uint32(v4))+88))
 											v0 = t84
-											m.fn584(v4+i32(80), v5+i32(24))
+											m.fn582(v4+i32(80), v5+i32(24))
 											mem = m.memory
 											t85 := int64(load64(mem, uint64(uint32(v4))+80))
 											if t85 != i64(1) {
@@ -38960,7 +38720,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											store32(mem, uint64(uint32(v4))+632, uint32(v4+i32(543)))
 											store32(mem, uint64(uint32(v4))+628, uint32(v4+i32(776)))
 											store32(mem, uint64(uint32(v4))+624, uint32(v4+i32(392)))
-											m.fn708(v4+i32(696), v4+i32(600))
+											m.fn706(v4+i32(696), v4+i32(600))
 											mem = m.memory
 											{
 												t89 := int32(mem[uint64(uint32(v4))+696])
@@ -38990,7 +38750,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 												v1 = i32(1)
 											l34:
 												{
-													m.fn708(v4+i32(80), v4+i32(640))
+													m.fn706(v4+i32(80), v4+i32(640))
 													mem = m.memory
 													t92 := int32(mem[uint64(uint32(v4))+80])
 													if t92 == i32(4) {
@@ -39030,7 +38790,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											goto l38
 										case 6:
 											if v5 != i32(-0x7ffffffd) {
-												m.fn584(v4+i32(80), v2)
+												m.fn582(v4+i32(80), v2)
 												mem = m.memory
 												t106 := int64(load64(mem, uint64(uint32(v4))+80))
 												if t106 != i64(1) {
@@ -39051,7 +38811,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											t100 := int32(load32(mem, uint64(uint32(v2))+8))
 											t101 := v4 + i32(80)
 											v5 = t100
-											m.fn607(t101, v5)
+											m.fn605(t101, v5)
 											mem = m.memory
 											if v6 == i32(1) {
 												goto l40
@@ -39064,7 +38824,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 											v10 = t103
 											t104 := int32(load32(mem, uint64(uint32(v4))+88))
 											v15 = t104
-											m.fn584(v4+i32(80), v5+i32(24))
+											m.fn582(v4+i32(80), v5+i32(24))
 											mem = m.memory
 											t105 := int32(load32(mem, uint64(uint32(v4))+80))
 											if t105 != 0 {
@@ -39091,7 +38851,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 												store32(mem, uint64(uint32(v4))+604, uint32(v8+v6*i32(24)))
 												store32(mem, uint64(uint32(v4))+600, uint32(v8+i32(24)))
 												store32(mem, uint64(uint32(v4))+608, uint32(v4+i32(683)))
-												m.fn711(v4+i32(696), v4+i32(600))
+												m.fn709(v4+i32(696), v4+i32(600))
 												mem = m.memory
 												{
 													t112 := int64(load64(mem, uint64(uint32(v4))+696))
@@ -39116,7 +38876,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 													v6 = i32(1)
 												l47:
 													{
-														m.fn711(v4+i32(80), v4+i32(640))
+														m.fn709(v4+i32(80), v4+i32(640))
 														mem = m.memory
 														t117 := int64(load64(mem, uint64(uint32(v4))+80))
 														if t117 == i64(2) {
@@ -39166,7 +38926,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 												mem = m.memory
 												store64(mem, uint64(uint32(v4))+700, uint64(v0))
 												store32(mem, uint64(uint32(v4))+696, uint32(v6))
-												m.fn607(v4+i32(80), v8)
+												m.fn605(v4+i32(80), v8)
 												mem = m.memory
 												t124 := int32(load32(mem, uint64(uint32(v4))+80))
 												if t124 != 0 {
@@ -39352,7 +39112,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 								goto l81
 							}
 							t266 := int32(load32(mem, uint64(uint32(v4))+20))
-							m.fn781(v4+i32(520), v8, t266)
+							m.fn779(v4+i32(520), v8, t266)
 							mem = m.memory
 							t267 := int32(mem[uint64(uint32(v4))+520])
 							if t267 != 0 {
@@ -39363,7 +39123,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							store64(mem, uint64(uint32(v4))+616, uint64(t268))
 							store32(mem, uint64(uint32(v4))+608, uint32(i32(1000000000)))
 							t269 := int64(load64(mem, uint64(uint32(v9+i32(56)))))
-							m.fn612(v4+i32(80), v0, t269, v4+i32(600))
+							m.fn610(v4+i32(80), v0, t269, v4+i32(600))
 							mem = m.memory
 							goto l83
 						}
@@ -39403,7 +39163,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							if v6 == i32(1) {
 								goto l82
 							}
-							m.fn607(v4+i32(600), v1+i32(24))
+							m.fn605(v4+i32(600), v1+i32(24))
 							mem = m.memory
 							t276 := int64(load64(mem, uint64(uint32(v4))+600))
 							if t276 != i64(1) {
@@ -39414,7 +39174,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							}
 							t277 := int64(load64(mem, uint64(uint32(v4))+608))
 							v7 = t277
-							m.fn584(v4+i32(600), v1+i32(48))
+							m.fn582(v4+i32(600), v1+i32(48))
 							mem = m.memory
 							t278 := int64(load64(mem, uint64(uint32(v4))+600))
 							if t278 != i64(1) {
@@ -39425,7 +39185,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							}
 							t279 := int64(load64(mem, uint64(uint32(v4))+608))
 							v14 = t279
-							m.fn584(v4+i32(600), v1+i32(72))
+							m.fn582(v4+i32(600), v1+i32(72))
 							mem = m.memory
 							t280 := int64(load64(mem, uint64(uint32(v4))+600))
 							if t280 != i64(1) {
@@ -39446,7 +39206,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							if uint32(v6) < uint32(i32(5)) {
 								goto l82
 							}
-							m.fn607(v4+i32(600), v1+i32(96))
+							m.fn605(v4+i32(600), v1+i32(96))
 							mem = m.memory
 							t284 := int64(load64(mem, uint64(uint32(v4))+600))
 							if t284 != i64(1) {
@@ -39454,12 +39214,12 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							}
 							t285 := int64(load64(mem, uint64(uint32(v9+i32(56)))))
 							t286 := int64(load64(mem, uint64(uint32(v4))+608))
-							m.fn608(v4+i32(80), v0, v3, t285, i64(1), t286, v4+i32(696))
+							m.fn606(v4+i32(80), v0, v3, t285, i64(1), t286, v4+i32(696))
 							mem = m.memory
 							goto l83
 						}
 					l84:
-						m.fn606(v4+i32(600), v1, v6)
+						m.fn604(v4+i32(600), v1, v6)
 						mem = m.memory
 						t287 := int32(load32(mem, uint64(uint32(v4))+608))
 						v6 = t287
@@ -39476,7 +39236,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 						t291 := int64(load64(mem, uint64(uint32(v4))+600))
 						store64(mem, uint64(uint32(v4))+640, uint64(t291))
 						t292 := int64(load64(mem, uint64(uint32(v9+i32(56)))))
-						m.fn612(v4+i32(80), v0, t292, v4+i32(640))
+						m.fn610(v4+i32(80), v0, t292, v4+i32(640))
 						mem = m.memory
 					}
 				l83:
@@ -39574,11 +39334,11 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 		store32(mem, uint64(uint32(v4))+188, uint32(t321))
 		m.fn1080(v4 + i32(80))
 		m.fn343(v4 + i32(292))
-		m.fn1103(v4 + i32(232))
+		m.fn1104(v4 + i32(232))
 		goto l87
 	}
 l1:
-	m.fn588(v2)
+	m.fn586(v2)
 l87:
 	m.g0 = v4 + i32(800)
 }
@@ -39612,7 +39372,7 @@ func (m *Module) fn481(v0, v1 int32) {
 			store32(mem, uint64(uint32(v2))+12, uint32(v1))
 			store64(mem, uint64(uint32(v2))+4, uint64(i64(0)))
 			store32(mem, uint64(uint32(v2)), uint32(v3))
-			m.fn898(v2+i32(16), v2)
+			m.fn897(v2+i32(16), v2)
 			mem = m.memory
 			t4 := int64(load64(mem, uint64(uint32(v2))+16))
 			v5 = t4
@@ -39660,7 +39420,7 @@ func (m *Module) fn482(v0, v1, v2 int32) {
 		m.fn76(v0, v4, v1, i32(4), i32(4))
 		mem = m.memory
 	l3:
-		m.fn790(v0, v6)
+		m.fn788(v0, v6)
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v0))))
 		v6 = t4
@@ -39690,7 +39450,7 @@ l1:
 		store32(mem, uint64(uint32(v3))+24, uint32(v7))
 		store32(mem, uint64(uint32(v3))+16, uint32(v0))
 		store32(mem, uint64(uint32(v3))+20, uint32(v3+i32(12)))
-		m.fn791(v1, v2, v3+i32(16))
+		m.fn789(v1, v2, v3+i32(16))
 		mem = m.memory
 		goto l5
 	}
@@ -39700,7 +39460,7 @@ l4:
 	store32(mem, uint64(uint32(v3))+24, uint32(v7))
 	store32(mem, uint64(uint32(v3))+16, uint32(v0))
 	store32(mem, uint64(uint32(v3))+20, uint32(v3+i32(12)))
-	m.fn791(v1, v2, v3+i32(16))
+	m.fn789(v1, v2, v3+i32(16))
 	mem = m.memory
 l5:
 	t10 := int32(load32(mem, uint64(uint32(v3))+4))
@@ -39710,192 +39470,270 @@ l5:
 	store32(mem, uint64(uint32(v0))+12, uint32(t11+t12))
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn483(v0 int32) {
-	t0 := int32(load32(m.memory, uint64(uint32(v0))))
-	if t0 == 0 {
-		return
-	}
-	m.fn111(v0 + i32(4))
-}
-func (m *Module) fn484(v0, v1 int32) int32 {
-	mem := m.memory
-	t0 := int32(load32(mem, uint64(uint32(v0))))
-	v0 = t0
-	t1 := int32(load32(mem, uint64(uint32(v0))))
-	t2 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
-	t3 := int32(load32(mem, uint64(uint32(v1))))
-	t4 := int32(load32(mem, uint64(uint32(v1))+4))
-	t5 := m.fn555(t1+i32(8), t2, t3, t4)
-	return t5
-}
-func (m *Module) fn485(v0, v1, v2, v3, v4 int32) {
-	var v5, v6, v7, v8, v9, v10 int32
+func (m *Module) fn483(v0 int64) {
+	var v1 int32
+	var v2, v3 int64
+	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19 int32
 	t0 := m.g0
-	v5 = t0 - i32(48)
-	m.g0 = v5
+	v1 = t0 - i32(160)
+	m.g0 = v1
 	mem := m.memory
-	{
-		{
-			if v2 == 0 {
-				store32(mem, uint64(uint32(v0))+8, uint32(i32(0)))
-				store64(mem, uint64(uint32(v0)), uint64(i64(0x100000000)))
-				goto l7
-			}
-			v6 = v1 + i32(12)
-			t1 := v4
-			v7 = v2 * i32(12)
-			v2 = v7 + i32(-12)
-			t2 := int32(uint32(v2) / uint32(i32(12)))
-			v8 = t1 * t2
-			v9 = v1
-		l2:
-			{
-				if v7 == 0 {
-					m.fn270(v5+i32(8), v8, i32(1), i32(1))
-					mem = m.memory
-					store32(mem, uint64(uint32(v5))+28, uint32(i32(0)))
-					t4 := int64(load64(mem, uint64(uint32(v5))+8))
-					store64(mem, uint64(uint32(v5))+20, uint64(t4))
-					t5 := int32(load32(mem, uint64(uint32(v1))+4))
-					t6 := v5 + i32(20)
-					v7 = t5
-					t7 := int32(load32(mem, uint64(uint32(v1))+8))
-					m.fn400(t6, v7, v7+t7)
-					mem = m.memory
-					t8 := int32(load32(mem, uint64(uint32(v5))+28))
-					t9 := v8
-					v9 = t8
-					v7 = t9 - v9
-					t10 := int32(load32(mem, uint64(uint32(v5))+24))
-					v9 = t10 + v9
-					if v4 != i32(2) {
-					l6:
-						{
-							if v2 == 0 {
-								goto l4
-							}
-							t21 := int32(load32(mem, uint64(uint32(v6))+4))
-							v1 = t21
-							t22 := int32(load32(mem, uint64(uint32(v6))+8))
-							v10 = t22
-							m.fn401(v5+i32(32), v9, v7, i32(1))
-							mem = m.memory
-							t23 := int32(load32(mem, uint64(uint32(v5))+44))
-							v7 = t23
-							t24 := int32(load32(mem, uint64(uint32(v5))+40))
-							v9 = t24
-							t25 := int32(load32(mem, uint64(uint32(v5))+32))
-							t26 := int32(load32(mem, uint64(uint32(v5))+36))
-							m.fn402(t25, t26, v3, i32(1))
-							mem = m.memory
-							m.fn401(v5+i32(32), v9, v7, v10)
-							mem = m.memory
-							t27 := int32(load32(mem, uint64(uint32(v5))+44))
-							v7 = t27
-							t28 := int32(load32(mem, uint64(uint32(v5))+40))
-							v9 = t28
-							t29 := int32(load32(mem, uint64(uint32(v5))+32))
-							t30 := int32(load32(mem, uint64(uint32(v5))+36))
-							m.fn402(t29, t30, v1, v10)
-							mem = m.memory
-							v2 = v2 + i32(-12)
-							v6 = v6 + i32(12)
-							goto l6
-						}
-					}
-				l5:
-					{
-						if v2 == 0 {
-							goto l4
-						}
-						t11 := int32(load32(mem, uint64(uint32(v6))+4))
-						v1 = t11
-						t12 := int32(load32(mem, uint64(uint32(v6))+8))
-						v10 = t12
-						m.fn401(v5+i32(32), v9, v7, i32(2))
-						mem = m.memory
-						t13 := int32(load32(mem, uint64(uint32(v5))+44))
-						v7 = t13
-						t14 := int32(load32(mem, uint64(uint32(v5))+40))
-						v9 = t14
-						t15 := int32(load32(mem, uint64(uint32(v5))+32))
-						t16 := int32(load32(mem, uint64(uint32(v5))+36))
-						m.fn402(t15, t16, v3, i32(2))
-						mem = m.memory
-						m.fn401(v5+i32(32), v9, v7, v10)
-						mem = m.memory
-						t17 := int32(load32(mem, uint64(uint32(v5))+44))
-						v7 = t17
-						t18 := int32(load32(mem, uint64(uint32(v5))+40))
-						v9 = t18
-						t19 := int32(load32(mem, uint64(uint32(v5))+32))
-						t20 := int32(load32(mem, uint64(uint32(v5))+36))
-						m.fn402(t19, t20, v1, v10)
-						mem = m.memory
-						v2 = v2 + i32(-12)
-						v6 = v6 + i32(12)
-						goto l5
-					}
-				}
-				v7 = v7 + i32(-12)
-				t3 := int32(load32(mem, uint64(uint32(v9))+8))
-				v10 = t3
-				v9 = v9 + i32(12)
-				v8 = v10 + v8
-				if uint32(v8) >= uint32(v10) {
-					goto l2
-				}
-			}
-			m.fn399(i32(146252), i32(53), i32(146308))
-			mem = m.memory
-			panic("unreachable")
-		}
-	l4:
-		t31 := int64(load64(mem, uint64(uint32(v5))+20))
-		store64(mem, uint64(uint32(v0)), uint64(t31))
-		store32(mem, uint64(uint32(v0))+8, uint32(v8-v7))
+	store32(mem, uint64(uint32(v1))+48, uint32(i32(18)))
+	store32(mem, uint64(uint32(v1))+44, uint32(i32(206205)))
+	store32(mem, uint64(uint32(v1))+40, uint32(i32(209104)))
+	store32(mem, uint64(uint32(v1))+36, uint32(i32(11)))
+	store32(mem, uint64(uint32(v1))+32, uint32(i32(206194)))
+	store32(mem, uint64(uint32(v1))+28, uint32(i32(209080)))
+	v2 = v0 + i64(10000000000)
+	p1 := v2
+	if uint64(v2) < uint64(v0) {
+		p1 = i64(-1)
 	}
-l7:
-	m.g0 = v5 + i32(48)
-}
-func (m *Module) fn486(v0, v1 int32) {
-	var v2, v3 int32
-	mem := m.memory
+	v3 = p1
+	v4 = v1 + i32(112) + i32(4)
+	v5 = v1 + i32(28)
+	v6 = i32(0)
+l1:
 	{
-		t0 := int32(load32(mem, uint64(uint32(v0))+12))
-		v2 = t0
-		t1 := int32(load32(mem, uint64(uint32(v0))))
-		t2 := v2
-		v3 = t1
-		if t2 != v3 {
+		if v6 == i32(2) {
 			goto l0
 		}
-		m.fn890(v0)
-		mem = m.memory
-		t3 := int32(load32(mem, uint64(uint32(v0))))
-		v3 = t3
-		t4 := int32(load32(mem, uint64(uint32(v0))+12))
-		v2 = t4
+		v7 = v5 + v6*i32(12)
+		t2 := int32(load32(mem, uint64(uint32(v7))))
+		v8 = t2
+		if v8 == 0 {
+			goto l0
+		}
+		v6 = v6 + i32(1)
+		t3 := int32(load32(mem, uint64(uint32(v7))+8))
+		v9 = t3
+		t4 := int32(load32(mem, uint64(uint32(v7))+4))
+		v7 = t4
+		t5 := int64(load64(mem, uint64(uint32(v8))+16))
+		if uint64(t5) > uint64(v0) {
+			goto l1
+		}
+		store64(mem, uint64(uint32(v8))+16, uint64(i64(-1)))
+		store32(mem, uint64(uint32(v1))+68, uint32(v9))
+		store32(mem, uint64(uint32(v1))+64, uint32(v7))
+		t6 := int64(load64(mem, uint64(uint32(v8))))
+		v2 = t6
+		store32(mem, uint64(uint32(v8)), uint32(i32(0)))
+		t7 := int64(load64(mem, uint64(uint32(v8))+8))
+		store64(mem, uint64(uint32(v1))+120, uint64(t7))
+		store64(mem, uint64(uint32(v1))+112, uint64(v2))
+		if int32(v2) != i32(1) {
+			goto l1
+		}
+		{
+			t8 := int32(load32(mem, uint64(uint32(v1))+124))
+			if t8 != 0 {
+				t9 := int32(load32(mem, uint64(uint32(v8))+12))
+				store32(mem, uint64(uint32(v1))+80, uint32(t9))
+				t10 := int64(load64(mem, uint64(uint32(v8))+4))
+				store64(mem, uint64(uint32(v1))+72, uint64(t10))
+				m.fn906(v8)
+				mem = m.memory
+				v10 = i32(0)
+				store32(mem, uint64(uint32(v8))+12, uint32(i32(0)))
+				store64(mem, uint64(uint32(v8)), uint64(i64(1)))
+				v11 = i32(5)
+				t11 := int32(load32(mem, uint64(uint32(v1))+76))
+				v12 = t11
+				t12 := int32(load32(mem, uint64(uint32(v1))+80))
+				t13 := v1 + i32(8)
+				v13 = t12
+				t14 := int32(load32(mem, uint64(uint32(v1))+72))
+				t15 := v13
+				v9 = t14
+				p16 := i32(0)
+				if v9 != 0 {
+					p16 = t15
+				}
+				v14 = p16
+				p17 := i32(5)
+				if uint32(v14) < uint32(i32(5)) {
+					p17 = v14
+				}
+				v7 = p17
+				m.fn270(t13, v7, i32(4), i32(12))
+				mem = m.memory
+				store32(mem, uint64(uint32(v1))+156, uint32(i32(0)))
+				t18 := int64(load64(mem, uint64(uint32(v1))+8))
+				store64(mem, uint64(uint32(v1))+148, uint64(t18))
+				m.fn457(v1+i32(148), v7)
+				mem = m.memory
+				var p19 int32
+				if v9 != i32(0) {
+					p19 = 1
+				}
+				v7 = p19
+				t20 := int32(load32(mem, uint64(uint32(v1))+156))
+				v15 = t20
+				t21 := int32(load32(mem, uint64(uint32(v1))+152))
+				v16 = t21
+			l14:
+				{
+					if v14 == 0 {
+						goto l3
+					}
+					if v7&i32(1) == 0 {
+						m.fn98(i32(146108))
+						mem = m.memory
+						panic("unreachable")
+					}
+					v7 = v9
+					if v10 != 0 {
+						goto l5
+					}
+				l7:
+					{
+						if v12 == 0 {
+							v12 = i32(0)
+							v9 = i32(0)
+							v10 = v7
+							goto l5
+						}
+						v12 = v12 + i32(-1)
+						t22 := int32(load32(mem, uint64(uint32(v7))+96))
+						v7 = t22
+						goto l7
+					}
+				l5:
+					v14 = v14 + i32(-1)
+					v17 = v12
+					v7 = v10
+				l10:
+					{
+						t23 := int32(load16(mem, uint64(uint32(v7))+94))
+						if uint32(v17) < uint32(t23) {
+							goto l8
+						}
+						{
+							t24 := int32(load32(mem, uint64(uint32(v7))+88))
+							v18 = t24
+							if v18 == 0 {
+								goto l9
+							}
+							v9 = v9 + i32(1)
+							t25 := int32(load16(mem, uint64(uint32(v7))+92))
+							v17 = t25
+							v7 = v18
+							goto l10
+						}
+					l9:
+					}
+					m.fn98(i32(146092))
+					mem = m.memory
+					panic("unreachable")
+				l8:
+					if v9 != 0 {
+						goto l11
+					}
+					v12 = v17 + i32(1)
+					v10 = v7
+					goto l12
+				l11:
+					v18 = v7 + v17<<2 + i32(100)
+					v12 = i32(0)
+					v19 = i32(0)
+				l13:
+					{
+						t26 := int32(load32(mem, uint64(uint32(v18))))
+						v10 = t26
+						v18 = v10 + i32(96)
+						t27 := v9
+						v19 = v19 + i32(1)
+						if t27 != v19 {
+							goto l13
+						}
+					}
+				l12:
+					store32(mem, uint64(uint32(v1))+52, uint32(v7+v17<<3))
+					store32(mem, uint64(uint32(v1))+92, uint32(i32(35)))
+					store32(mem, uint64(uint32(v1))+88, uint32(v1+i32(52)))
+					m.fn183(v1+i32(112), i32(133493), v1+i32(88))
+					mem = m.memory
+					v7 = v16 + v15*i32(12)
+					t28 := int32(load32(mem, uint64(uint32(v1))+120))
+					store32(mem, uint64(uint32(v7))+8, uint32(t28))
+					t29 := int64(load64(mem, uint64(uint32(v1))+112))
+					store64(mem, uint64(uint32(v7)), uint64(t29))
+					v7 = i32(1)
+					v15 = v15 + i32(1)
+					v9 = i32(0)
+					v11 = v11 + i32(-1)
+					if v11 != 0 {
+						goto l14
+					}
+				}
+			l3:
+				t30 := int64(load64(mem, uint64(uint32(v1))+148))
+				store64(mem, uint64(uint32(v1))+88, uint64(t30))
+				store32(mem, uint64(uint32(v1))+96, uint32(v15))
+				t31 := v1
+				var p32 int32
+				if uint32(v13) > uint32(i32(5)) {
+					p32 = 1
+				}
+				v7 = p32
+				p33 := i32(0)
+				if v7 != 0 {
+					p33 = i32(5)
+				}
+				store32(mem, uint64(uint32(t31))+104, uint32(p33))
+				t35 := v1
+				p34 := i32(1)
+				if v7 != 0 {
+					p34 = i32(206334)
+				}
+				store32(mem, uint64(uint32(t35))+100, uint32(p34))
+				store32(mem, uint64(uint32(v1))+108, uint32(v13))
+				t36 := int32(load32(mem, uint64(uint32(v1))+92))
+				m.fn1095(v1+i32(148), t36, v15, i32(163674), i32(2))
+				mem = m.memory
+				store32(mem, uint64(uint32(v1))+140, uint32(i32(7)))
+				store32(mem, uint64(uint32(v1))+132, uint32(i32(9)))
+				store32(mem, uint64(uint32(v1))+124, uint32(i32(2)))
+				store32(mem, uint64(uint32(v1))+116, uint32(i32(7)))
+				store32(mem, uint64(uint32(v1))+136, uint32(v1+i32(100)))
+				store32(mem, uint64(uint32(v1))+128, uint32(v1+i32(148)))
+				store32(mem, uint64(uint32(v1))+120, uint32(v1+i32(108)))
+				store32(mem, uint64(uint32(v1))+112, uint32(v1+i32(64)))
+				m.fn183(v1+i32(52), i32(138722), v1+i32(112))
+				mem = m.memory
+				t37 := int32(load32(mem, uint64(uint32(v1))+148))
+				t38 := int32(load32(mem, uint64(uint32(v1))+152))
+				m.fn51(t37, t38)
+				mem = m.memory
+				m.fn119(v1 + i32(88))
+				mem = m.memory
+				m.fn111(v1 + i32(72))
+				mem = m.memory
+				t39 := int32(load32(mem, uint64(uint32(v1))+52))
+				if t39 == i32(-0x80000000) {
+					goto l1
+				}
+				t40 := int32(load32(mem, uint64(uint32(v1))+60))
+				store32(mem, uint64(uint32(v1))+120, uint32(t40))
+				t41 := int64(load64(mem, uint64(uint32(v1))+52))
+				store64(mem, uint64(uint32(v1))+112, uint64(t41))
+				store16(mem, uint64(uint32(v1))+132, uint16(i32(1)))
+				store32(mem, uint64(uint32(v1))+124, uint32(i32(0)))
+				m.fn883(i32(209480), v1+i32(112))
+				mem = m.memory
+				store64(mem, uint64(uint32(v8))+16, uint64(v3))
+				goto l1
+			}
+			m.fn111(v4)
+			mem = m.memory
+			goto l1
+		}
 	}
 l0:
-	store32(mem, uint64(uint32(v0))+12, uint32(v2+i32(1)))
-	t5 := int32(load32(mem, uint64(uint32(v0))+4))
-	t6 := int32(load32(mem, uint64(uint32(v0))+8))
-	v0 = t6 + v2
-	t8 := v0
-	p7 := v3
-	if uint32(v0) < uint32(v3) {
-		p7 = i32(0)
-	}
-	v0 = t5 + (t8-p7)*i32(24)
-	t9 := int64(load64(mem, uint64(uint32(v1))))
-	store64(mem, uint64(uint32(v0)), uint64(t9))
-	t10 := int64(load64(mem, uint64(uint32(v1))+8))
-	store64(mem, uint64(uint32(v0))+8, uint64(t10))
-	t11 := int64(load64(mem, uint64(uint32(v1))+16))
-	store64(mem, uint64(uint32(v0))+16, uint64(t11))
+	m.g0 = v1 + i32(160)
 }
-func (m *Module) fn487(v0, v1 int64) {
+func (m *Module) fn484(v0, v1 int64) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8, v9 int64
 	var v10, v11, v12, v13, v14 int32
@@ -39944,7 +39782,7 @@ func (m *Module) fn487(v0, v1 int64) {
 				v5 = i32(0)
 				t6 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
 				t7 := int32(load32(mem, uint64(uint32(i32(0)))+209928))
-				t8 := m.fn599(t6, t7, v0)
+				t8 := m.fn597(t6, t7, v0)
 				mem = m.memory
 				v3 = t8
 				if v3 == 0 {
@@ -40036,7 +39874,7 @@ func (m *Module) fn487(v0, v1 int64) {
 												if v5 == 0 {
 													goto l20
 												}
-												t33 := m.fn1152(v3, v5, v7)
+												t33 := m.fn1153(v3, v5, v7)
 												mem = m.memory
 												v6 = t33
 												if v6 == 0 {
@@ -40071,7 +39909,7 @@ func (m *Module) fn487(v0, v1 int64) {
 													goto l23
 												}
 												t41 := int32(load32(mem, uint64(uint32(v4))))
-												t42 := m.fn660(v11, v7, t41)
+												t42 := m.fn658(v11, v7, t41)
 												mem = m.memory
 												if t42 == 0 {
 													goto l24
@@ -40083,7 +39921,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										l22:
 											store32(mem, uint64(uint32(v2))+364, uint32(v10))
 											store32(mem, uint64(uint32(v2))+360, uint32(v6))
-											t43 := m.fn705(v2 + i32(360))
+											t43 := m.fn703(v2 + i32(360))
 											mem = m.memory
 											v4 = t43
 											if v4 != 0 {
@@ -40094,7 +39932,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										t44 := m.fn413(i32(5), i32(163687), i32(50), i32(163737), i32(77))
 										mem = m.memory
 										v3 = t44
-										m.fn575(v3 + i32(24))
+										m.fn572(v3 + i32(24))
 										mem = m.memory
 										store32(mem, uint64(uint32(v3))+24, uint32(i32(-0x7ffffffc)))
 										store32(mem, uint64(uint32(v2))+360, uint32(i32(-0x7ffffffc)))
@@ -40110,11 +39948,11 @@ func (m *Module) fn487(v0, v1 int64) {
 								}
 							}
 						l18:
-							m.fn1254(v3, v8, v1)
+							m.fn1255(v3, v8, v1)
 							mem = m.memory
 							t31 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
 							t32 := int32(load32(mem, uint64(uint32(i32(0)))+209928))
-							m.fn1268(t31, t32, v0, i32(0), v2)
+							m.fn1269(t31, t32, v0, i32(0), v2)
 							mem = m.memory
 							goto l4
 						case 1:
@@ -40140,7 +39978,7 @@ func (m *Module) fn487(v0, v1 int64) {
 							}
 							m.fn229(v2+i32(360), v4)
 							mem = m.memory
-							m.fn1244(i32(0), v2+i32(360), v8, v1)
+							m.fn1245(i32(0), v2+i32(360), v8, v1)
 							mem = m.memory
 							v3 = v3 + i32(-16)
 							v4 = v4 + i32(16)
@@ -40155,7 +39993,7 @@ func (m *Module) fn487(v0, v1 int64) {
 		l15:
 			t50 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
 			t51 := int32(load32(mem, uint64(uint32(i32(0)))+209928))
-			m.fn1268(t50, t51, v0, i32(1), v6)
+			m.fn1269(t50, t51, v0, i32(1), v6)
 			mem = m.memory
 			{
 				t52 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
@@ -40172,11 +40010,11 @@ func (m *Module) fn487(v0, v1 int64) {
 				}
 			}
 		l27:
-			m.fn1234(v6, v1)
+			m.fn1235(v6, v1)
 			mem = m.memory
 		}
 	l4:
-		m.fn699(i32(209936), v0)
+		m.fn697(i32(209936), v0)
 		mem = m.memory
 		goto l0
 	l28:
@@ -40201,7 +40039,7 @@ func (m *Module) fn487(v0, v1 int64) {
 							if t61 == i32(5) {
 								t68 := int32(load32(mem, uint64(uint32(v3+i32(116)))))
 								t69 := int32(load32(mem, uint64(uint32(v3+i32(120)))))
-								m.fn1137(v2+i32(104), t68, t69)
+								m.fn1138(v2+i32(104), t68, t69)
 								mem = m.memory
 								t70 := int32(load32(mem, uint64(uint32(v3))+108))
 								v7 = t70
@@ -40276,7 +40114,7 @@ func (m *Module) fn487(v0, v1 int64) {
 											if uint64(t84) < uint64(v0) {
 												goto l37
 											}
-											m.fn1269(v2, v3, v4, v0)
+											m.fn1270(v2, v3, v4, v0)
 											mem = m.memory
 											t85 := int32(load32(mem, uint64(uint32(v2))+4))
 											v5 = t85
@@ -40284,7 +40122,7 @@ func (m *Module) fn487(v0, v1 int64) {
 											if t86&i32(1) != 0 {
 												goto l38
 											}
-											t87 := m.fn1270(v3, v4, v5, i32(206120))
+											t87 := m.fn1271(v3, v4, v5, i32(206120))
 											mem = m.memory
 											t88 := v2 + i32(360)
 											v3 = t87
@@ -40324,7 +40162,7 @@ func (m *Module) fn487(v0, v1 int64) {
 											if v4 != t96 {
 												goto l40
 											}
-											m.fn1112()
+											m.fn1113()
 											mem = m.memory
 											t97 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 											v3 = t97
@@ -40364,7 +40202,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										if v4 != t102 {
 											goto l42
 										}
-										m.fn1112()
+										m.fn1113()
 										mem = m.memory
 										t103 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 										v3 = t103
@@ -40402,15 +40240,15 @@ func (m *Module) fn487(v0, v1 int64) {
 									store32(mem, uint64(uint32(i32(0)))+0x33378, uint32(v4+i32(1)))
 								}
 							l39:
-								m.fn699(i32(0x33380), v0)
+								m.fn697(i32(0x33380), v0)
 								mem = m.memory
-								m.fn1271(v1)
+								m.fn1272(v1)
 								mem = m.memory
 								goto l0
 							}
 							t62 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 							t63 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-							m.fn1178(v2+i32(88), t62, t63, v6)
+							m.fn1179(v2+i32(88), t62, t63, v6)
 							mem = m.memory
 							t64 := int32(mem[uint64(uint32(v2))+92])
 							v5 = t64
@@ -40439,14 +40277,14 @@ func (m *Module) fn487(v0, v1 int64) {
 									if v4 != 0 {
 										goto l52
 									}
-									t112 := m.fn1272()
+									t112 := m.fn1273()
 									mem = m.memory
 									v4 = t112
 								}
 							l52:
 								t113 := int32(load32(mem, uint64(uint32(v7+i32(16)))))
 								t114 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
-								m.fn1190(v2+i32(176), t113, t114, v4, v5, v11, i32(201112), i32(5))
+								m.fn1191(v2+i32(176), t113, t114, v4, v5, v11, i32(201112), i32(5))
 								mem = m.memory
 								goto l53
 							default:
@@ -40526,14 +40364,14 @@ func (m *Module) fn487(v0, v1 int64) {
 										if v5 != 0 {
 											goto l64
 										}
-										t153 := m.fn1275()
+										t153 := m.fn1276()
 										mem = m.memory
 										v5 = t153
 									}
 								l64:
 									t154 := int32(load32(mem, uint64(uint32(v7+i32(16)))))
 									t155 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
-									m.fn1190(v2+i32(360), t154, t155, v5, v10, v12, i32(201112), i32(5))
+									m.fn1191(v2+i32(360), t154, t155, v5, v10, v12, i32(201112), i32(5))
 									mem = m.memory
 									{
 										if v14 != 0 {
@@ -40548,7 +40386,7 @@ func (m *Module) fn487(v0, v1 int64) {
 									}
 								l66:
 									v5 = v14 << 2
-									m.fn1276(v2+i32(348), v7, v10)
+									m.fn1277(v2+i32(348), v7, v10)
 									mem = m.memory
 									t158 := int32(load32(mem, uint64(uint32(v2))+352))
 									t159 := v2 + i32(360)
@@ -40557,10 +40395,10 @@ func (m *Module) fn487(v0, v1 int64) {
 									t161 := m.fn314(t159, v7, t160)
 									mem = m.memory
 									v10 = t161
-									m.fn609(v2+i32(256), v15, v11)
+									m.fn607(v2+i32(256), v15, v11)
 									mem = m.memory
 									t162 := int64(load64(mem, uint64(uint32(v2))+256))
-									m.fn1409(v2+i32(48), t162, i64(0), i64(1000), i64(0))
+									m.fn1410(v2+i32(48), t162, i64(0), i64(1000), i64(0))
 									mem = m.memory
 									t163 := int64(load64(mem, uint64(uint32(v2))+48))
 									t164 := v10
@@ -40593,11 +40431,11 @@ func (m *Module) fn487(v0, v1 int64) {
 										t173 := int32(load32(mem, uint64(uint32(v4))))
 										t174 := v2 + i32(40)
 										v7 = t173
-										m.fn739(t174, v7+i32(24))
+										m.fn737(t174, v7+i32(24))
 										mem = m.memory
 										t175 := int32(load32(mem, uint64(uint32(v2))+40))
 										t176 := int32(load32(mem, uint64(uint32(v2))+44))
-										t177 := m.fn746(v11, t175, t176)
+										t177 := m.fn744(v11, t175, t176)
 										mem = m.memory
 										t178 := int64(load64(mem, uint64(uint32(v7))+56))
 										_ = m.fn316(t177, t178)
@@ -40610,7 +40448,7 @@ func (m *Module) fn487(v0, v1 int64) {
 									t180 := int32(load32(mem, uint64(uint32(v7+i32(16)))))
 									t181 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 									t182 := int32(load32(mem, uint64(uint32(v3))+108))
-									m.fn1179(v2+i32(176), t180, t181, t182+i32(8))
+									m.fn1180(v2+i32(176), t180, t181, t182+i32(8))
 									mem = m.memory
 									goto l53
 								case 3:
@@ -40620,7 +40458,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										goto l72
 									}
 									v5 = v4 + i32(8)
-									t216 := m.fn1150(v5)
+									t216 := m.fn1151(v5)
 									mem = m.memory
 									if t216 == 0 {
 										goto l72
@@ -40631,7 +40469,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										if v11 != 0 {
 											goto l73
 										}
-										t218 := m.fn1281()
+										t218 := m.fn1282()
 										mem = m.memory
 										v11 = t218
 									}
@@ -40640,9 +40478,9 @@ func (m *Module) fn487(v0, v1 int64) {
 									t220 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 									t221 := int32(load32(mem, uint64(uint32(v4))+8))
 									t222 := int32(load32(mem, uint64(uint32(v4))+12))
-									m.fn1190(v2+i32(360), t219, t220, v11, t221+i32(8), t222, i32(1), i32(0))
+									m.fn1191(v2+i32(360), t219, t220, v11, t221+i32(8), t222, i32(1), i32(0))
 									mem = m.memory
-									t223 := m.fn1191(v2+i32(360), v5)
+									t223 := m.fn1192(v2+i32(360), v5)
 									mem = m.memory
 									memory_copy(mem, uint32(v2+i32(176)), uint32(t223), uint32(i32(64)))
 									goto l53
@@ -40651,7 +40489,7 @@ func (m *Module) fn487(v0, v1 int64) {
 									t184 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 									t185 := int32(load32(mem, uint64(uint32(v3))+112))
 									t186 := int32(load32(mem, uint64(uint32(v3))+116))
-									m.fn1277(v2+i32(176), t183, t184, t185, t186, v11&i32(1))
+									m.fn1278(v2+i32(176), t183, t184, t185, t186, v11&i32(1))
 									mem = m.memory
 									goto l53
 								case 5, 7:
@@ -40665,7 +40503,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										if v5 != 0 {
 											goto l69
 										}
-										t189 := m.fn1278()
+										t189 := m.fn1279()
 										mem = m.memory
 										v5 = t189
 									}
@@ -40674,13 +40512,13 @@ func (m *Module) fn487(v0, v1 int64) {
 									t191 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 									t192 := int32(load32(mem, uint64(uint32(v4))+8))
 									t193 := int32(load32(mem, uint64(uint32(v4))+12))
-									m.fn1190(v2+i32(360), t190, t191, v5, t192+i32(8), t193, i32(201157), i32(2))
+									m.fn1191(v2+i32(360), t190, t191, v5, t192+i32(8), t193, i32(201157), i32(2))
 									mem = m.memory
-									m.fn739(v2+i32(80), v4+i32(24))
+									m.fn737(v2+i32(80), v4+i32(24))
 									mem = m.memory
 									t194 := int32(load32(mem, uint64(uint32(v2))+80))
 									t195 := int32(load32(mem, uint64(uint32(v2))+84))
-									t196 := m.fn746(v2+i32(360), t194, t195)
+									t196 := m.fn744(v2+i32(360), t194, t195)
 									mem = m.memory
 									t197 := int64(load64(mem, uint64(uint32(v4))+56))
 									t198 := m.fn316(t196, t197)
@@ -40698,14 +40536,14 @@ func (m *Module) fn487(v0, v1 int64) {
 										if v4 != 0 {
 											goto l70
 										}
-										t202 := m.fn1279()
+										t202 := m.fn1280()
 										mem = m.memory
 										v4 = t202
 									}
 								l70:
 									t203 := int32(load32(mem, uint64(uint32(v7+i32(16)))))
 									t204 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
-									m.fn1190(v2+i32(176), t203, t204, v4, v5, v11, i32(201112), i32(5))
+									m.fn1191(v2+i32(176), t203, t204, v4, v5, v11, i32(201112), i32(5))
 									mem = m.memory
 									goto l53
 								case 9:
@@ -40719,14 +40557,14 @@ func (m *Module) fn487(v0, v1 int64) {
 										if v4 != 0 {
 											goto l71
 										}
-										t208 := m.fn1280()
+										t208 := m.fn1281()
 										mem = m.memory
 										v4 = t208
 									}
 								l71:
 									t209 := int32(load32(mem, uint64(uint32(v7+i32(16)))))
 									t210 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
-									m.fn1190(v2+i32(360), t209, t210, v4, v5, v11, i32(201112), i32(5))
+									m.fn1191(v2+i32(360), t209, t210, v4, v5, v11, i32(201112), i32(5))
 									mem = m.memory
 									t211 := int64(load64(mem, uint64(uint32(v2))+368))
 									store64(mem, uint64(uint32(v2))+184, uint64(t211))
@@ -40763,7 +40601,7 @@ func (m *Module) fn487(v0, v1 int64) {
 												if v14 != 0 {
 													goto l55
 												}
-												t121 := m.fn1273()
+												t121 := m.fn1274()
 												mem = m.memory
 												v14 = t121
 											}
@@ -40772,7 +40610,7 @@ func (m *Module) fn487(v0, v1 int64) {
 											t123 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 											t124 := int32(load32(mem, uint64(uint32(v4))+8))
 											t125 := int32(load32(mem, uint64(uint32(v4))+12))
-											m.fn1190(v2+i32(360), t122, t123, v14, t124+i32(8), t125, i32(201159), i32(3))
+											m.fn1191(v2+i32(360), t122, t123, v14, t124+i32(8), t125, i32(201159), i32(3))
 											mem = m.memory
 											goto l56
 										}
@@ -40783,7 +40621,7 @@ func (m *Module) fn487(v0, v1 int64) {
 											if v14 != 0 {
 												goto l57
 											}
-											t127 := m.fn1274()
+											t127 := m.fn1275()
 											mem = m.memory
 											v14 = t127
 										}
@@ -40792,11 +40630,11 @@ func (m *Module) fn487(v0, v1 int64) {
 										t129 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 										t130 := int32(load32(mem, uint64(uint32(v4))+8))
 										t131 := int32(load32(mem, uint64(uint32(v4))+12))
-										m.fn1190(v2+i32(360), t128, t129, v14, t130+i32(8), t131, i32(201112), i32(5))
+										m.fn1191(v2+i32(360), t128, t129, v14, t130+i32(8), t131, i32(201112), i32(5))
 										mem = m.memory
 									}
 								l56:
-									t132 := m.fn1191(v2+i32(360), v11)
+									t132 := m.fn1192(v2+i32(360), v11)
 									mem = m.memory
 									t133 := int64(load64(mem, uint64(uint32(v4))+56))
 									v15 = t133
@@ -40804,15 +40642,15 @@ func (m *Module) fn487(v0, v1 int64) {
 									mem = m.memory
 									v11 = t134
 									if v10&i32(1) != 0 {
-										m.fn1276(v2+i32(336), v7, v12)
+										m.fn1277(v2+i32(336), v7, v12)
 										mem = m.memory
 										t224 := int64(uint64(v15) / uint64(i64(1000)))
 										t225 := v2 + i32(256)
 										v16 = t224
-										m.fn609(t225, v16, int32(v15-v16*i64(1000))*i32(1000000))
+										m.fn607(t225, v16, int32(v15-v16*i64(1000))*i32(1000000))
 										mem = m.memory
 										t226 := int64(load64(mem, uint64(uint32(v2))+256))
-										m.fn1409(v2+i32(16), t226, i64(0), i64(1000), i64(0))
+										m.fn1410(v2+i32(16), t226, i64(0), i64(1000), i64(0))
 										mem = m.memory
 										t227 := int64(load64(mem, uint64(uint32(v2))+16))
 										t228 := v2
@@ -40852,7 +40690,7 @@ func (m *Module) fn487(v0, v1 int64) {
 										store32(mem, uint64(uint32(v2))+256, uint32(v2+i32(336)))
 										m.fn183(v2+i32(348), i32(133484), v2+i32(256))
 										mem = m.memory
-										_ = m.fn1282(v11, v2+i32(348))
+										_ = m.fn1283(v11, v2+i32(348))
 										mem = m.memory
 										t240 := int32(load32(mem, uint64(uint32(v2))+336))
 										t241 := int32(load32(mem, uint64(uint32(v2))+340))
@@ -40892,7 +40730,7 @@ func (m *Module) fn487(v0, v1 int64) {
 									if v11 != 0 {
 										goto l75
 									}
-									t245 := m.fn1283()
+									t245 := m.fn1284()
 									mem = m.memory
 									v11 = t245
 								}
@@ -40901,7 +40739,7 @@ func (m *Module) fn487(v0, v1 int64) {
 								t247 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 								t248 := int32(load32(mem, uint64(uint32(v4))+8))
 								t249 := int32(load32(mem, uint64(uint32(v4))+12))
-								m.fn1190(v2+i32(360), t246, t247, v11, t248+i32(8), t249, i32(201159), i32(3))
+								m.fn1191(v2+i32(360), t246, t247, v11, t248+i32(8), t249, i32(201159), i32(3))
 								mem = m.memory
 								goto l76
 							}
@@ -40912,7 +40750,7 @@ func (m *Module) fn487(v0, v1 int64) {
 								if v11 != 0 {
 									goto l77
 								}
-								t251 := m.fn1284()
+								t251 := m.fn1285()
 								mem = m.memory
 								v11 = t251
 							}
@@ -40921,11 +40759,11 @@ func (m *Module) fn487(v0, v1 int64) {
 							t253 := int32(load32(mem, uint64(uint32(v7+i32(20)))))
 							t254 := int32(load32(mem, uint64(uint32(v4))+8))
 							t255 := int32(load32(mem, uint64(uint32(v4))+12))
-							m.fn1190(v2+i32(360), t252, t253, v11, t254+i32(8), t255, i32(201112), i32(5))
+							m.fn1191(v2+i32(360), t252, t253, v11, t254+i32(8), t255, i32(201112), i32(5))
 							mem = m.memory
 						}
 					l76:
-						t256 := m.fn1191(v2+i32(360), v5)
+						t256 := m.fn1192(v2+i32(360), v5)
 						mem = m.memory
 						memory_copy(mem, uint32(v2+i32(176)), uint32(t256), uint32(i32(64)))
 						goto l53
@@ -40966,7 +40804,7 @@ func (m *Module) fn487(v0, v1 int64) {
 				v13 = t267
 				t268 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 				t269 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-				t270 := m.fn1181(t268, t269, v6)
+				t270 := m.fn1182(t268, t269, v6)
 				mem = m.memory
 				v5 = t270
 				if v5 == 0 {
@@ -40990,13 +40828,13 @@ func (m *Module) fn487(v0, v1 int64) {
 				t275 := int32(load32(mem, uint64(uint32(i32(0)))+0x333ac))
 				t276 := int64(load64(mem, uint64(uint32(t275))+256))
 				store64(mem, uint64(uint32(v2))+256, uint64(t276))
-				m.fn1096(v2+i32(336), v2+i32(256))
+				m.fn1097(v2+i32(336), v2+i32(256))
 				mem = m.memory
 				t277 := int32(load32(mem, uint64(uint32(v2))+340))
 				t278 := v2 + i32(348)
 				v12 = t277
 				t279 := int32(load32(mem, uint64(uint32(v2))+344))
-				m.fn1285(t278, v12, t279)
+				m.fn1286(t278, v12, t279)
 				mem = m.memory
 				store32(mem, uint64(uint32(v2))+372, uint32(i32(14)))
 				store32(mem, uint64(uint32(v2))+364, uint32(i32(7)))
@@ -41170,7 +41008,7 @@ func (m *Module) fn487(v0, v1 int64) {
 		{
 			t334 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 			t335 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-			t336 := m.fn1181(t334, t335, v6)
+			t336 := m.fn1182(t334, t335, v6)
 			mem = m.memory
 			v5 = t336
 			if v5 == 0 {
@@ -41203,12 +41041,12 @@ func (m *Module) fn487(v0, v1 int64) {
 			mem = m.memory
 			store32(mem, uint64(uint32(v2))+360, uint32(i32(6)))
 			store64(mem, uint64(uint32(v2))+368, uint64(v0))
-			t343 := m.fn1182(v12, v2+i32(256), v9, v8, v2+i32(360))
+			t343 := m.fn1183(v12, v2+i32(256), v9, v8, v2+i32(360))
 			mem = m.memory
 			v0 = t343
 			t344 := int64(load64(mem, uint64(uint32(v12))+152))
 			v1 = t344
-			t345 := m.fn488(v12)
+			t345 := m.fn485(v12)
 			mem = m.memory
 			t346 := v12
 			v9 = t345
@@ -41238,7 +41076,7 @@ func (m *Module) fn487(v0, v1 int64) {
 l0:
 	m.g0 = v2 + i32(464)
 }
-func (m *Module) fn488(v0 int32) int64 {
+func (m *Module) fn485(v0 int32) int64 {
 	var v1 int32
 	var v2 int64
 	var v3 int32
@@ -41249,7 +41087,7 @@ func (m *Module) fn488(v0 int32) int64 {
 	v2 = i64(-1)
 	mem := m.memory
 	{
-		t1 := m.fn490(v0 + i32(72))
+		t1 := m.fn487(v0 + i32(72))
 		mem = m.memory
 		v3 = t1
 		if v3 == 0 {
@@ -41268,7 +41106,7 @@ func (m *Module) fn488(v0 int32) int64 {
 			goto l0
 		}
 		t5 := int64(load64(mem, uint64(uint32(v0))+16))
-		m.fn1409(v1, t5, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v1, t5, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t6 := int64(load64(mem, uint64(uint32(v0))+96))
 		v2 = t6
@@ -41298,7 +41136,7 @@ l0:
 	m.g0 = v1 + i32(16)
 	return v2
 }
-func (m *Module) fn489(v0, v1 int32) {
+func (m *Module) fn486(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -41325,7 +41163,7 @@ func (m *Module) fn489(v0, v1 int32) {
 	store32(mem, uint64(uint32(v0)), uint32(v1+v3*i32(112)))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn490(v0 int32) int32 {
+func (m *Module) fn487(v0 int32) int32 {
 	var v1 int32
 	mem := m.memory
 	{
@@ -41346,18 +41184,18 @@ func (m *Module) fn490(v0 int32) int32 {
 		return i32(0)
 	}
 }
-func (m *Module) fn491() int32 {
+func (m *Module) fn488() int32 {
 	var v0 int32
 	t0 := m.fn475(i32(159306), i32(33))
 	v0 = t0
 	m.memory[uint64(uint32(v0))+53] = byte(i32(1))
 	return v0
 }
-func (m *Module) fn492(v0, v1 int32) {
+func (m *Module) fn489(v0, v1 int32) {
 	store32(m.memory, uint64(uint32(v0))+112, uint32(i32(0)))
-	_ = m.fn750(v0+i32(116), v1)
+	_ = m.fn748(v0+i32(116), v1)
 }
-func (m *Module) fn493(v0, v1 int32, v2 int64) int64 {
+func (m *Module) fn490(v0, v1 int32, v2 int64) int64 {
 	var v3 int64
 	mem := m.memory
 	{
@@ -41391,7 +41229,7 @@ func (m *Module) fn493(v0, v1 int32, v2 int64) int64 {
 l0:
 	return v2
 }
-func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
+func (m *Module) fn491(v0 int64, v1, v2 int32, v3 int64) {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16 int64
 	t0 := m.g0
@@ -41401,7 +41239,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
-		t3 := m.fn1288(t1, t2, v0)
+		t3 := m.fn1289(t1, t2, v0)
 		mem = m.memory
 		v5 = t3
 		if v5 == 0 {
@@ -41431,7 +41269,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 				if v1 != 0 {
 					p12 = i32(0)
 				}
-				m.fn751(t8, p12)
+				m.fn749(t8, p12)
 				mem = m.memory
 				t13 := int32(load32(mem, uint64(uint32(v4))+40))
 				v1 = t13
@@ -41439,11 +41277,11 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 					goto l4
 				}
 				t14 := int32(load32(mem, uint64(uint32(v4))+44))
-				m.fn755(v4+i32(104), v1, t14)
+				m.fn753(v4+i32(104), v1, t14)
 				mem = m.memory
 			l5:
 				{
-					m.fn756(v4+i32(32), v4+i32(104))
+					m.fn754(v4+i32(32), v4+i32(104))
 					mem = m.memory
 					t15 := int32(load32(mem, uint64(uint32(v4))+32))
 					v1 = t15
@@ -41451,7 +41289,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 						goto l4
 					}
 					t16 := int32(load32(mem, uint64(uint32(v4))+36))
-					m.fn669(v4+i32(24), i32(157973), i32(17), v1, t16)
+					m.fn667(v4+i32(24), i32(157973), i32(17), v1, t16)
 					mem = m.memory
 					t17 := int32(load32(mem, uint64(uint32(v4))+24))
 					v1 = t17
@@ -41463,7 +41301,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 					mem = m.memory
 					t19 := int32(load32(mem, uint64(uint32(v4))+16))
 					t20 := int32(load32(mem, uint64(uint32(v4))+20))
-					m.fn635(v4+i32(92), t19, t20)
+					m.fn633(v4+i32(92), t19, t20)
 					mem = m.memory
 					t21 := int32(mem[uint64(uint32(v4))+92])
 					if t21 != 0 {
@@ -41476,9 +41314,9 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 				}
 				store32(mem, uint64(uint32(v4))+104, uint32(i32(0)))
 				store32(mem, uint64(uint32(v4))+108, uint32(v7))
-				m.fn1314(v0, v4+i32(104), v3)
+				m.fn1315(v0, v4+i32(104), v3)
 				mem = m.memory
-				m.fn1315(v4 + i32(104))
+				m.fn1316(v4 + i32(104))
 				mem = m.memory
 				goto l0
 			default:
@@ -41490,7 +41328,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 				t26 := v4 + i32(104)
 				t27 := v2
 				v8 = t25
-				m.fn1198(t26, t27, v8)
+				m.fn1199(t26, t27, v8)
 				mem = m.memory
 				t28 := int32(load32(mem, uint64(uint32(v4))+104))
 				v9 = t28
@@ -41555,7 +41393,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 						t41 := int32(load32(mem, uint64(uint32(v5))+28))
 						t42 := int32(load32(mem, uint64(uint32(t41+v12))))
 						t43 := int64(load64(mem, uint64(uint32(t42+i32(56)))))
-						m.fn583(v4+i32(72), t43, v0, v4+i32(48))
+						m.fn581(v4+i32(72), t43, v0, v4+i32(48))
 						mem = m.memory
 						m.fn395(v4 + i32(48))
 						mem = m.memory
@@ -41567,12 +41405,12 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 						}
 						t44 := int64(load64(mem, uint64(uint32(v4))+72))
 						t45 := int32(load32(mem, uint64(uint32(v4))+80))
-						t46 := m.fn586(t44, t45)
+						t46 := m.fn584(t44, t45)
 						mem = m.memory
 						if t46 == 0 {
 							goto l11
 						}
-						m.fn737(v11, v6)
+						m.fn735(v11, v6)
 						mem = m.memory
 					}
 				l11:
@@ -41586,7 +41424,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 					v1 = v1 + i32(24)
 					t49 := int32(load32(mem, uint64(uint32(v5))+40))
 					v8 = t49 + v2
-					m.fn594(v8)
+					m.fn592(v8)
 					mem = m.memory
 					t50 := int64(load64(mem, uint64(uint32(v4))+80))
 					store64(mem, uint64(uint32(v8))+8, uint64(t50))
@@ -41605,7 +41443,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 			l14:
 				store32(mem, uint64(uint32(v4))+108, uint32(v10))
 				store32(mem, uint64(uint32(v4))+120, uint32(v1))
-				m.fn587(v4 + i32(104))
+				m.fn585(v4 + i32(104))
 				mem = m.memory
 				goto l15
 			case 1:
@@ -41663,7 +41501,7 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 									store32(mem, uint64(uint32(v4))+96, uint32(v1))
 									t77 := int32(load32(mem, uint64(uint32(i32(0)))+0x33364))
 									t78 := int32(load32(mem, uint64(uint32(i32(0)))+0x33368))
-									m.fn1300(t77, t78, v5, v7, v0, v6, v4+i32(92), v3, v16)
+									m.fn1301(t77, t78, v5, v7, v0, v6, v4+i32(92), v3, v16)
 									mem = m.memory
 									t79 := int32(load32(mem, uint64(uint32(v6))))
 									t80 := int32(load32(mem, uint64(uint32(v6))+4))
@@ -41674,11 +41512,11 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 							l23:
 								store32(mem, uint64(uint32(v4))+92, uint32(i32(0)))
 								store32(mem, uint64(uint32(v4))+96, uint32(v1))
-								m.fn1314(v0, v4+i32(92), v3)
+								m.fn1315(v0, v4+i32(92), v3)
 								mem = m.memory
-								m.fn1315(v4 + i32(92))
+								m.fn1316(v4 + i32(92))
 								mem = m.memory
-								m.fn588(v4 + i32(104))
+								m.fn586(v4 + i32(104))
 								mem = m.memory
 								goto l15
 							l22:
@@ -41687,13 +41525,13 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 								v1 = t81
 								store32(mem, uint64(uint32(v4))+92, uint32(i32(1)))
 								store32(mem, uint64(uint32(v4))+96, uint32(v1))
-								m.fn1314(v0, v4+i32(92), v3)
+								m.fn1315(v0, v4+i32(92), v3)
 								mem = m.memory
-								m.fn1315(v4 + i32(92))
+								m.fn1316(v4 + i32(92))
 								mem = m.memory
 							}
 						l24:
-							m.fn588(v4 + i32(104))
+							m.fn586(v4 + i32(104))
 							mem = m.memory
 							goto l15
 						}
@@ -41708,9 +41546,9 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 					l21:
 						store32(mem, uint64(uint32(v4))+92, uint32(i32(1)))
 						store32(mem, uint64(uint32(v4))+96, uint32(v1))
-						m.fn1314(v0, v4+i32(92), v3)
+						m.fn1315(v0, v4+i32(92), v3)
 						mem = m.memory
-						m.fn1315(v4 + i32(92))
+						m.fn1316(v4 + i32(92))
 						mem = m.memory
 						goto l15
 					}
@@ -41756,9 +41594,9 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 						mem = m.memory
 						t62 := int32(load32(mem, uint64(uint32(v4))+104))
 						v1 = t62
-						m.fn1296(v0, v8, v13, v3)
+						m.fn1297(v0, v8, v13, v3)
 						mem = m.memory
-						m.fn719(v1, v8)
+						m.fn717(v1, v8)
 						mem = m.memory
 						goto l0
 					}
@@ -41775,15 +41613,15 @@ func (m *Module) fn494(v0 int64, v1, v2 int32, v3 int64) {
 	l4:
 		mem[uint64(uint32(v5))+70] = byte(i32(1))
 		t82 := int64(load64(mem, uint64(uint32(v5))+16))
-		m.fn1299(v0, t82, v3)
+		m.fn1300(v0, t82, v3)
 	}
 l0:
-	m.fn588(v2)
+	m.fn586(v2)
 	goto l15
 l15:
 	m.g0 = v4 + i32(160)
 }
-func (m *Module) fn495(v0, v1 int32) {
+func (m *Module) fn492(v0, v1 int32) {
 	var v2, v3 int32
 	v2 = v1
 	mem := m.memory
@@ -41820,7 +41658,7 @@ func (m *Module) fn495(v0, v1 int32) {
 l4:
 	switch v3 + i32(-6) {
 	default:
-		m.fn735(v1)
+		m.fn733(v1)
 		mem = m.memory
 		return
 	case 0:
@@ -41834,7 +41672,7 @@ l4:
 	case 2:
 	}
 }
-func (m *Module) fn496(v0 int32) {
+func (m *Module) fn493(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -41856,11 +41694,11 @@ func (m *Module) fn496(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn497() {
+func (m *Module) fn494() {
 	m.fn144(i32(144380), i32(35), i32(139880))
 	panic("unreachable")
 }
-func (m *Module) fn498(v0, v1, v2 int32) {
+func (m *Module) fn495(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -41890,7 +41728,7 @@ l0:
 		p7 = v2
 	}
 	v2 = p7
-	m.fn499(t2, t4, t3, v2)
+	m.fn496(t2, t4, t3, v2)
 	mem = m.memory
 	{
 		t8 := int32(load32(mem, uint64(uint32(v3))+4))
@@ -41910,7 +41748,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn499(v0, v1, v2, v3 int32) {
+func (m *Module) fn496(v0, v1, v2, v3 int32) {
 	var v4 int32
 	v4 = i32(0)
 	mem := m.memory
@@ -41926,7 +41764,7 @@ l0:
 			if v1 == 0 {
 				goto l2
 			}
-			t0 := m.fn500(v2, v1, i32(1), v3)
+			t0 := m.fn497(v2, v1, i32(1), v3)
 			mem = m.memory
 			v4 = t0
 			goto l3
@@ -41953,7 +41791,7 @@ l1:
 	store32(mem, uint64(uint32(v0+v2)), uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn500(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn497(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6, v7, v8 int32
 	mem := m.memory
 	{
@@ -42001,7 +41839,7 @@ func (m *Module) fn500(v0, v1, v2, v3 int32) int32 {
 						store32(mem, uint64(uint32(v1))+4, uint32(v6|i32(3)))
 						t14 := int32(load32(mem, uint64(uint32(v7))+4))
 						store32(mem, uint64(uint32(v7))+4, uint32(t14|i32(1)))
-						m.fn565(v1, v6)
+						m.fn562(v1, v6)
 						mem = m.memory
 						goto l10
 					}
@@ -42060,7 +41898,7 @@ func (m *Module) fn500(v0, v1, v2, v3 int32) int32 {
 						if uint32(v6) < uint32(v1) {
 							goto l4
 						}
-						m.fn564(v7, v5)
+						m.fn561(v7, v5)
 						mem = m.memory
 						{
 							v7 = v6 - v1
@@ -42079,7 +41917,7 @@ func (m *Module) fn500(v0, v1, v2, v3 int32) int32 {
 							v6 = v8 + v6
 							t8 := int32(load32(mem, uint64(uint32(v6))+4))
 							store32(mem, uint64(uint32(v6))+4, uint32(t8|i32(1)))
-							m.fn565(v1, v7)
+							m.fn562(v1, v7)
 							mem = m.memory
 							goto l10
 						}
@@ -42141,17 +41979,17 @@ l4:
 				memory_copy(mem, uint32(v6), uint32(v0), uint32(v3))
 			}
 		l15:
-			m.fn566(v0)
+			m.fn563(v0)
 			return v6
 		}
 		return i32(0)
 	}
 }
-func (m *Module) fn501(v0, v1 int32) {
-	m.fn1381(v1, v0)
+func (m *Module) fn498(v0, v1 int32) {
+	m.fn1382(v1, v0)
 	panic("unreachable")
 }
-func (m *Module) fn502(v0, v1 int32) {
+func (m *Module) fn499(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	mem := m.memory
 	{
@@ -42311,7 +42149,7 @@ func (m *Module) fn502(v0, v1 int32) {
 l0:
 	store32(mem, uint64(uint32(v0)), uint32(i32(0)))
 }
-func (m *Module) fn503(v0 int32) {
+func (m *Module) fn500(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -42328,7 +42166,7 @@ func (m *Module) fn503(v0 int32) {
 		p5 = v2
 	}
 	v2 = p5
-	m.fn499(t2, t4, t3, v2)
+	m.fn496(t2, t4, t3, v2)
 	mem = m.memory
 	{
 		t6 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -42348,7 +42186,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn504(v0, v1 int32) int32 {
+func (m *Module) fn501(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -42356,7 +42194,7 @@ func (m *Module) fn504(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32, int32) int32)(t0, i32(144224), i32(11))
 	return t3
 }
-func (m *Module) fn505(v0, v1, v2 int32) {
+func (m *Module) fn502(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -42381,7 +42219,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32((v1+v2+i32(-1))&(i32(0)-v1)))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn506(v0, v1 int32) {
+func (m *Module) fn503(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	t0 := m.g0
@@ -42397,7 +42235,7 @@ func (m *Module) fn506(v0, v1 int32) {
 	m.fn144(i32(139259), v2+i32(16), i32(0x22278))
 	panic("unreachable")
 }
-func (m *Module) fn507(v0, v1 int32) {
+func (m *Module) fn504(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	t0 := m.g0
@@ -42413,7 +42251,7 @@ func (m *Module) fn507(v0, v1 int32) {
 	m.fn144(i32(139212), v2+i32(16), i32(205612))
 	panic("unreachable")
 }
-func (m *Module) fn508(v0, v1 int32) int32 {
+func (m *Module) fn505(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -42421,7 +42259,7 @@ func (m *Module) fn508(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32, int32) int32)(t0, i32(144156), i32(5))
 	return t3
 }
-func (m *Module) fn509(v0 int32) {
+func (m *Module) fn506(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -42434,7 +42272,7 @@ func (m *Module) fn509(v0 int32) {
 		m.fn28(t1, v1, i32(1))
 	}
 }
-func (m *Module) fn510(v0, v1, v2 int32) int32 {
+func (m *Module) fn507(v0, v1, v2 int32) int32 {
 	var v3 int32
 	mem := m.memory
 	{
@@ -42446,7 +42284,7 @@ func (m *Module) fn510(v0, v1, v2 int32) int32 {
 			if uint32(t2) <= uint32(t0-v3) {
 				goto l0
 			}
-			m.fn498(v0, v3, v2)
+			m.fn495(v0, v3, v2)
 			mem = m.memory
 			t3 := int32(load32(mem, uint64(uint32(v0))+8))
 			v3 = t3
@@ -42467,7 +42305,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3+v2))
 	return i32(0)
 }
-func (m *Module) fn511(v0, v1 int32) int32 {
+func (m *Module) fn508(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -42498,7 +42336,7 @@ l1:
 		if uint32(v3) <= uint32(t2-v2) {
 			goto l3
 		}
-		m.fn498(v0, v2, v3)
+		m.fn495(v0, v2, v3)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0))+8))
 		v4 = t3
@@ -42535,11 +42373,11 @@ l6:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3+v2))
 	return i32(0)
 }
-func (m *Module) fn512(v0, v1, v2 int32) int32 {
+func (m *Module) fn509(v0, v1, v2 int32) int32 {
 	t0 := m.fn50(v0, i32(0x22288), v1, v2)
 	return t0
 }
-func (m *Module) fn513(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
+func (m *Module) fn510(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
 	var v8 int32
 	var v9 int64
 	t0 := m.g0
@@ -42580,7 +42418,7 @@ func (m *Module) fn513(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
 		panic("unreachable")
 	}
 }
-func (m *Module) fn514(v0, v1 int32) int32 {
+func (m *Module) fn511(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -42588,7 +42426,7 @@ func (m *Module) fn514(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32) int32)(t0, v1)
 	return t3
 }
-func (m *Module) fn515(v0, v1 int32) int32 {
+func (m *Module) fn512(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -42597,7 +42435,7 @@ func (m *Module) fn515(v0, v1 int32) int32 {
 	t4 := m.fn50(t0, t1, t2, t3)
 	return t4
 }
-func (m *Module) fn516(v0 int32) {
+func (m *Module) fn513(v0 int32) {
 	var v1 int32
 	var v2 int64
 	t0 := m.g0
@@ -42608,10 +42446,10 @@ func (m *Module) fn516(v0 int32) {
 	v2 = t1
 	store32(mem, uint64(uint32(v1))+12, uint32(v0))
 	store64(mem, uint64(uint32(v1))+4, uint64(v2))
-	m.fn1364(v1 + i32(4))
+	m.fn1365(v1 + i32(4))
 	panic("unreachable")
 }
-func (m *Module) fn517(v0, v1 int32) int32 {
+func (m *Module) fn514(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9 int32
 	t0 := v1
 	t1 := v0
@@ -42733,7 +42571,7 @@ l9:
 l4:
 	return v7
 }
-func (m *Module) fn518(v0, v1 int32) int32 {
+func (m *Module) fn515(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -42793,7 +42631,7 @@ l2:
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn519(v0, v1, v2 int32) int32 {
+func (m *Module) fn516(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -42977,7 +42815,7 @@ l18:
 l0:
 	return v6
 }
-func (m *Module) fn520(v0, v1 int32) int32 {
+func (m *Module) fn517(v0, v1 int32) int32 {
 	var v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -43010,11 +42848,11 @@ l0:
 	t9 := m.t0[uint(t8)].(func(int32, int32) int32)(v3, v1)
 	return t9
 }
-func (m *Module) fn521(v0, v1, v2 int32) int32 {
+func (m *Module) fn518(v0, v1, v2 int32) int32 {
 	t0 := m.fn50(v0, i32(141060), v1, v2)
 	return t0
 }
-func (m *Module) fn522(v0, v1, v2, v3, v4 int32) int32 {
+func (m *Module) fn519(v0, v1, v2, v3, v4 int32) int32 {
 	{
 		if v2 == i32(1114112) {
 			goto l0
@@ -43034,7 +42872,7 @@ l0:
 	}
 	return i32(0)
 }
-func (m *Module) fn523(v0 int32) {
+func (m *Module) fn520(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -43042,10 +42880,10 @@ func (m *Module) fn523(v0 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v1))+12, uint32(i32(206604)))
 	store32(mem, uint64(uint32(v1))+8, uint32(v0))
-	m.fn513(i32(0), v1+i32(8), i32(140824), v1+i32(12), i32(140824), i32(0), v1, i32(206624))
+	m.fn510(i32(0), v1+i32(8), i32(140824), v1+i32(12), i32(140824), i32(0), v1, i32(206624))
 	panic("unreachable")
 }
-func (m *Module) fn524(v0, v1, v2 int32) {
+func (m *Module) fn521(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -43074,7 +42912,7 @@ func (m *Module) fn524(v0, v1, v2 int32) {
 				goto l9
 			}
 			if uint32(v1) > uint32(i32(767)) {
-				t1 := m.fn525(v1)
+				t1 := m.fn522(v1)
 				mem = m.memory
 				if t1 == 0 {
 					goto l13
@@ -43408,7 +43246,7 @@ l16:
 	mem[uint64(uint32(v0))+12] = byte(v2)
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn525(v0 int32) int32 {
+func (m *Module) fn522(v0 int32) int32 {
 	var v1, v2, v3, v4, v5 int32
 	v1 = i32(0)
 	p0 := i32(16)
@@ -43514,7 +43352,7 @@ l3:
 l2:
 	return v2 & i32(1)
 }
-func (m *Module) fn526(v0, v1, v2 int32) {
+func (m *Module) fn523(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9 int32
@@ -43709,7 +43547,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	store32(mem, uint64(uint32(v0)), uint32(i32(0)))
 }
-func (m *Module) fn527(v0, v1 int32) {
+func (m *Module) fn524(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -44111,7 +43949,7 @@ l0:
 	store32(mem, uint64(uint32(v1)), uint32(v2))
 	mem[uint64(uint32(v0))] = byte(i32(0))
 }
-func (m *Module) fn528(v0, v1, v2, v3 int32) {
+func (m *Module) fn525(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v4 = t0 - i32(32)
@@ -44135,7 +43973,7 @@ func (m *Module) fn528(v0, v1, v2, v3 int32) {
 				if v9 == 0 {
 					goto l2
 				}
-				m.fn527(v4+i32(16), v1)
+				m.fn524(v4+i32(16), v1)
 				mem = m.memory
 				v6 = i32(0)
 				t3 := int32(mem[uint64(uint32(v4))+16])
@@ -44149,7 +43987,7 @@ func (m *Module) fn528(v0, v1, v2, v3 int32) {
 			store32(mem, uint64(uint32(v4))+24, uint32(i32(16)))
 			store64(mem, uint64(uint32(v4))+16, uint64(i64(0x400000001)))
 			mem[uint64(uint32(v4))+28] = byte(i32(1))
-			m.fn529(v4+i32(8), v4+i32(16), v1)
+			m.fn526(v4+i32(8), v4+i32(16), v1)
 			mem = m.memory
 			t4 := int32(load16(mem, uint64(uint32(v4))+10))
 			v10 = t4
@@ -44192,7 +44030,7 @@ func (m *Module) fn528(v0, v1, v2, v3 int32) {
 						if t8 != i32(58) {
 							goto l6
 						}
-						m.fn527(v4+i32(16), v1)
+						m.fn524(v4+i32(16), v1)
 						mem = m.memory
 						t9 := int32(mem[uint64(uint32(v4))+16])
 						if t9 != 0 {
@@ -44223,7 +44061,7 @@ func (m *Module) fn528(v0, v1, v2, v3 int32) {
 					store32(mem, uint64(uint32(v4))+24, uint32(i32(16)))
 					store64(mem, uint64(uint32(v4))+16, uint64(i64(0x400000001)))
 					mem[uint64(uint32(v4))+28] = byte(i32(1))
-					m.fn529(v4, v4+i32(16), v1)
+					m.fn526(v4, v4+i32(16), v1)
 					mem = m.memory
 					{
 						t11 := int32(load16(mem, uint64(uint32(v4))))
@@ -44268,7 +44106,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v6))
 	m.g0 = v4 + i32(32)
 }
-func (m *Module) fn529(v0, v1, v2 int32) {
+func (m *Module) fn526(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	mem := m.memory
 	{
@@ -44519,7 +44357,7 @@ l25:
 	store16(mem, uint64(uint32(v0))+2, uint16(v6))
 	store16(mem, uint64(uint32(v0)), uint16(v8))
 }
-func (m *Module) fn530(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn527(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14 int64
 	var v15, v16 int32
@@ -44667,7 +44505,7 @@ l8:
 		}
 		{
 			{
-				t20 := m.fn1408(v3, v3+v6, v13)
+				t20 := m.fn1409(v3, v3+v6, v13)
 				mem = m.memory
 				if t20 == 0 {
 					goto l12
@@ -44879,7 +44717,7 @@ l11:
 	m.fn60(v6, v7, v4, i32(141132))
 	panic("unreachable")
 }
-func (m *Module) fn531(v0, v1 int32) int32 {
+func (m *Module) fn528(v0, v1 int32) int32 {
 	var v2 int32
 	var v3 int64
 	var v4 int32
@@ -44923,11 +44761,11 @@ l2:
 	m.g0 = v2 + i32(16)
 	return v4
 }
-func (m *Module) fn532(v0, v1, v2, v3, v4 int32) {
-	m.fn533(v0, v1, v2, v3, v4)
+func (m *Module) fn529(v0, v1, v2, v3, v4 int32) {
+	m.fn530(v0, v1, v2, v3, v4)
 	panic("unreachable")
 }
-func (m *Module) fn533(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn530(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7 int32
 	var v8 int64
 	t0 := m.g0
@@ -45143,7 +44981,7 @@ l3:
 			panic("unreachable")
 		}
 	l12:
-		m.fn532(v0, v1, v6, v2, v4)
+		m.fn529(v0, v1, v6, v2, v4)
 		mem = m.memory
 		panic("unreachable")
 	l7:
@@ -45275,7 +45113,7 @@ l17:
 	mem = m.memory
 	panic("unreachable")
 l27:
-	m.fn532(v0, v1, v6, v3, v4)
+	m.fn529(v0, v1, v6, v3, v4)
 	mem = m.memory
 	panic("unreachable")
 l22:
@@ -45287,7 +45125,7 @@ l22:
 	m.fn144(i32(131247), v5+i32(40), v4)
 	panic("unreachable")
 }
-func (m *Module) fn534(v0, v1 int32) int32 {
+func (m *Module) fn531(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -45418,7 +45256,7 @@ l3:
 	m.g0 = v2 + i32(16)
 	return v4
 }
-func (m *Module) fn535(v0, v1 int32) int32 {
+func (m *Module) fn532(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -45439,7 +45277,7 @@ func (m *Module) fn535(v0, v1 int32) int32 {
 			goto l0
 		}
 		t6 := int32(load32(mem, uint64(uint32(v0))))
-		m.fn524(v2, t6, i32(257))
+		m.fn521(v2, t6, i32(257))
 		mem = m.memory
 		{
 			t7 := int32(mem[uint64(uint32(v2))+13])
@@ -45474,23 +45312,23 @@ l0:
 	m.g0 = v2 + i32(16)
 	return v3
 }
-func (m *Module) fn536(v0, v1 int32) int32 {
+func (m *Module) fn533(v0, v1 int32) int32 {
 	t0 := m.fn32(v1, i32(143628), i32(24))
 	return t0
 }
-func (m *Module) fn537(v0, v1 int32) int32 {
+func (m *Module) fn534(v0, v1 int32) int32 {
 	t0 := m.fn32(v1, i32(143596), i32(32))
 	return t0
 }
-func (m *Module) fn538() {
+func (m *Module) fn535() {
 	m.fn144(i32(142996), i32(51), i32(143248))
 	panic("unreachable")
 }
-func (m *Module) fn539() {
+func (m *Module) fn536() {
 	m.fn144(i32(143156), i32(153), i32(143232))
 	panic("unreachable")
 }
-func (m *Module) fn540(v0, v1, v2 int32) {
+func (m *Module) fn537(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -45506,7 +45344,7 @@ func (m *Module) fn540(v0, v1, v2 int32) {
 	m.fn144(i32(138850), v3+i32(16), v2)
 	panic("unreachable")
 }
-func (m *Module) fn541(v0, v1 int32) int32 {
+func (m *Module) fn538(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -45548,7 +45386,7 @@ l2:
 	m.g0 = v2 + i32(16)
 	return v3
 }
-func (m *Module) fn542(v0, v1 int32) int32 {
+func (m *Module) fn539(v0, v1 int32) int32 {
 	var v2 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -45561,7 +45399,7 @@ func (m *Module) fn542(v0, v1 int32) int32 {
 	t6 := m.t0[uint(t5)].(func(int32, int32, int32) int32)(t0, t2+v2, t3-v2)
 	return t6
 }
-func (m *Module) fn543(v0, v1 int32) int32 {
+func (m *Module) fn540(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16 int64
 	t0 := m.g0
@@ -46069,7 +45907,7 @@ l2:
 	m.g0 = v2 + i32(80)
 	return v14
 }
-func (m *Module) fn544(v0, v1 int32) int32 {
+func (m *Module) fn541(v0, v1 int32) int32 {
 	var v2 int32
 	var v3 int64
 	t0 := m.g0
@@ -46123,12 +45961,12 @@ l1:
 	m.g0 = v2 + i32(64)
 	return v1
 }
-func (m *Module) fn545(v0, v1 int32) int32 {
+func (m *Module) fn542(v0, v1 int32) int32 {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
-	t1 := m.fn543(t0, v1)
+	t1 := m.fn540(t0, v1)
 	return t1
 }
-func (m *Module) fn546(v0, v1 int32) int32 {
+func (m *Module) fn543(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -46153,7 +45991,7 @@ l0:
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn547(v0, v1 int32) int32 {
+func (m *Module) fn544(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -46161,7 +45999,7 @@ func (m *Module) fn547(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32, int32) int32)(t0, i32(144156), i32(5))
 	return t3
 }
-func (m *Module) fn548(v0, v1, v2 int32) int32 {
+func (m *Module) fn545(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	mem := m.memory
 	{
@@ -46190,7 +46028,7 @@ func (m *Module) fn548(v0, v1, v2 int32) int32 {
 l0:
 	return v5
 }
-func (m *Module) fn549(v0, v1 int32) int32 {
+func (m *Module) fn546(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -46252,11 +46090,11 @@ l2:
 l4:
 	return v5
 }
-func (m *Module) fn550(v0, v1, v2 int32) int32 {
+func (m *Module) fn547(v0, v1, v2 int32) int32 {
 	t0 := m.fn50(v0, i32(143308), v1, v2)
 	return t0
 }
-func (m *Module) fn551(v0, v1, v2 int32) int32 {
+func (m *Module) fn548(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	mem := m.memory
 	{
@@ -46285,7 +46123,7 @@ func (m *Module) fn551(v0, v1, v2 int32) int32 {
 l0:
 	return v5
 }
-func (m *Module) fn552(v0, v1 int32) int32 {
+func (m *Module) fn549(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -46347,11 +46185,11 @@ l2:
 l4:
 	return v5
 }
-func (m *Module) fn553(v0, v1, v2 int32) int32 {
+func (m *Module) fn550(v0, v1, v2 int32) int32 {
 	t0 := m.fn50(v0, i32(143364), v1, v2)
 	return t0
 }
-func (m *Module) fn554(v0, v1 int32) int32 {
+func (m *Module) fn551(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -46412,7 +46250,7 @@ l1:
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn555(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn552(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -46503,7 +46341,7 @@ func (m *Module) fn555(v0, v1, v2, v3 int32) int32 {
 			}
 		l7:
 			v7 = v7 + v9
-			m.fn524(v4, v14, i32(65537))
+			m.fn521(v4, v14, i32(65537))
 			mem = m.memory
 			{
 				t10 := int32(mem[uint64(uint32(v4))+13])
@@ -46602,7 +46440,7 @@ func (m *Module) fn555(v0, v1, v2, v3 int32) int32 {
 					goto l17
 				}
 			l11:
-				m.fn532(v0, v1, v8, v7, i32(143528))
+				m.fn529(v0, v1, v8, v7, i32(143528))
 				mem = m.memory
 				panic("unreachable")
 			l17:
@@ -46696,14 +46534,14 @@ func (m *Module) fn555(v0, v1, v2, v3 int32) int32 {
 			goto l0
 		}
 	l26:
-		m.fn532(v0, v1, v8, v9, i32(143544))
+		m.fn529(v0, v1, v8, v9, i32(143544))
 		panic("unreachable")
 	}
 l0:
 	m.g0 = v4 + i32(16)
 	return v5
 }
-func (m *Module) fn556(v0, v1, v2 int32) {
+func (m *Module) fn553(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	t0 := m.g0
 	v3 = t0 - i32(64)
@@ -46713,7 +46551,7 @@ func (m *Module) fn556(v0, v1, v2 int32) {
 	store32(mem, uint64(uint32(v3))+24, uint32(v1))
 	store64(mem, uint64(uint32(v3))+40, uint64(i64(0)))
 	store64(mem, uint64(uint32(v3))+32, uint64(i64(0)))
-	m.fn528(v3+i32(16), v3+i32(24), v3+i32(32), i32(8))
+	m.fn525(v3+i32(16), v3+i32(24), v3+i32(32), i32(8))
 	mem = m.memory
 	{
 		{
@@ -46754,7 +46592,7 @@ func (m *Module) fn556(v0, v1, v2 int32) {
 					m.fn60(i32(0), v2, i32(7), i32(140880))
 					panic("unreachable")
 				}
-				m.fn528(v3+i32(8), v3+i32(24), v3+i32(48), v2)
+				m.fn525(v3+i32(8), v3+i32(24), v3+i32(48), v2)
 				mem = m.memory
 				t7 := int32(load32(mem, uint64(uint32(v3))+8))
 				v2 = t7
@@ -46858,7 +46696,7 @@ l11:
 	mem[uint64(uint32(v0))] = byte(v2)
 	m.g0 = v3 + i32(64)
 }
-func (m *Module) fn557(v0, v1 int32) int32 {
+func (m *Module) fn554(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -46880,7 +46718,7 @@ l0:
 	m.g0 = v2 + i32(16)
 	return v3
 }
-func (m *Module) fn558(v0, v1 int32) int32 {
+func (m *Module) fn555(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -46889,7 +46727,7 @@ func (m *Module) fn558(v0, v1 int32) int32 {
 	t4 := m.fn50(t0, t1, t2, t3)
 	return t4
 }
-func (m *Module) fn559(v0, v1 int32) int32 {
+func (m *Module) fn556(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	var v5 int64
 	mem := m.memory
@@ -46907,14 +46745,14 @@ func (m *Module) fn559(v0, v1 int32) int32 {
 		t3 := int64(load64(mem, uint64(uint32(v0))))
 		v5 = t3
 		if v5 != i64(0) {
-			t8 := m.fn560(v1, v5, v2, i32(100000000), v3, v4, i32(143395), i32(1))
+			t8 := m.fn557(v1, v5, v2, i32(100000000), v3, v4, i32(143395), i32(1))
 			return t8
 		}
 		if uint32(v2) > uint32(i32(999999)) {
 			t9 := int32(uint32(v2) / uint32(i32(1000000)))
 			t10 := v1
 			v0 = t9
-			t11 := m.fn560(t10, int64(uint32(v0)), v2-v0*i32(1000000), i32(100000), v3, v4, i32(143393), i32(2))
+			t11 := m.fn557(t10, int64(uint32(v0)), v2-v0*i32(1000000), i32(100000), v3, v4, i32(143393), i32(2))
 			return t11
 		}
 		{
@@ -46922,15 +46760,15 @@ func (m *Module) fn559(v0, v1 int32) int32 {
 				t5 := int32(uint32(v2) / uint32(i32(1000)))
 				t6 := v1
 				v0 = t5
-				t7 := m.fn560(t6, int64(uint32(v0)), v2-v0*i32(1000), i32(100), v3, v4, i32(143390), i32(3))
+				t7 := m.fn557(t6, int64(uint32(v0)), v2-v0*i32(1000), i32(100), v3, v4, i32(143390), i32(3))
 				return t7
 			}
-			t4 := m.fn560(v1, int64(uint32(v2)), i32(0), i32(1), v3, v4, i32(143388), i32(2))
+			t4 := m.fn557(v1, int64(uint32(v2)), i32(0), i32(1), v3, v4, i32(143388), i32(2))
 			return t4
 		}
 	}
 }
-func (m *Module) fn560(v0 int32, v1 int64, v2, v3, v4, v5, v6, v7 int32) int32 {
+func (m *Module) fn557(v0 int32, v1 int64, v2, v3, v4, v5, v6, v7 int32) int32 {
 	var v8, v9, v10, v11, v12, v13, v14 int32
 	var v15 int64
 	t0 := m.g0
@@ -47140,7 +46978,7 @@ l0:
 				goto l1
 			}
 		l5:
-			m.fn538()
+			m.fn535()
 			mem = m.memory
 			panic("unreachable")
 		}
@@ -47339,7 +47177,7 @@ l23:
 			{
 				if uint32(v2&i32(0xffff)) >= uint32(v12&i32(0xffff)) {
 					v3 = i32(1)
-					t57 := m.fn561(v8+i32(56), v0)
+					t57 := m.fn558(v8+i32(56), v0)
 					mem = m.memory
 					if t57 != 0 {
 						goto l35
@@ -47373,14 +47211,14 @@ l23:
 			}
 		}
 	l24:
-		t60 := m.fn561(v8+i32(56), v0)
+		t60 := m.fn558(v8+i32(56), v0)
 		v3 = t60
 	}
 l35:
 	m.g0 = v8 + i32(80)
 	return v3
 }
-func (m *Module) fn561(v0, v1 int32) int32 {
+func (m *Module) fn558(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -47490,7 +47328,7 @@ l2:
 	m.g0 = v2 + i32(32)
 	return v0
 }
-func (m *Module) fn562(v0, v1 int32) int32 {
+func (m *Module) fn559(v0, v1 int32) int32 {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	if t0 != i32(1) {
 		t2 := m.fn32(v1, i32(143396), i32(59))
@@ -47499,7 +47337,7 @@ func (m *Module) fn562(v0, v1 int32) int32 {
 	t1 := m.fn32(v1, i32(143455), i32(72))
 	return t1
 }
-func (m *Module) fn563(v0, v1 int32) int32 {
+func (m *Module) fn560(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -47561,7 +47399,7 @@ func (m *Module) fn563(v0, v1 int32) int32 {
 				v4 = v2 + v1
 				t12 := int32(load32(mem, uint64(uint32(v4))+4))
 				store32(mem, uint64(uint32(v4))+4, uint32(t12|i32(1)))
-				m.fn565(v2, v1)
+				m.fn562(v2, v1)
 				mem = m.memory
 				goto l2
 			}
@@ -47590,7 +47428,7 @@ func (m *Module) fn563(v0, v1 int32) int32 {
 			v2 = v0 + v2
 			t16 := int32(load32(mem, uint64(uint32(v2))+4))
 			store32(mem, uint64(uint32(v2))+4, uint32(t16|i32(1)))
-			m.fn565(v1, v3)
+			m.fn562(v1, v3)
 		}
 	l4:
 		v2 = v0 + i32(8)
@@ -47598,7 +47436,7 @@ func (m *Module) fn563(v0, v1 int32) int32 {
 l0:
 	return v2
 }
-func (m *Module) fn564(v0, v1 int32) {
+func (m *Module) fn561(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -47734,7 +47572,7 @@ l9:
 	t25 := int32(load32(mem, uint64(uint32(v0))+28))
 	store32(mem, uint64(uint32(i32(0)))+276480, uint32(t24&i32_rotl(i32(-2), t25)))
 }
-func (m *Module) fn565(v0, v1 int32) {
+func (m *Module) fn562(v0, v1 int32) {
 	var v2, v3 int32
 	v2 = v0 + v1
 	mem := m.memory
@@ -47768,7 +47606,7 @@ func (m *Module) fn565(v0, v1 int32) {
 			return
 		}
 	l2:
-		m.fn564(v0, v3)
+		m.fn561(v0, v3)
 		mem = m.memory
 	}
 l0:
@@ -47805,7 +47643,7 @@ l0:
 		}
 		t8 := v2
 		v3 = v3 & i32(-8)
-		m.fn564(t8, v3)
+		m.fn561(t8, v3)
 		mem = m.memory
 		t9 := v0
 		v1 = v3 + v1
@@ -47851,11 +47689,11 @@ l6:
 		store32(mem, uint64(uint32(v0))+8, uint32(v1))
 		return
 	}
-	m.fn1380(v0, v1)
+	m.fn1381(v0, v1)
 	mem = m.memory
 	return
 }
-func (m *Module) fn566(v0 int32) {
+func (m *Module) fn563(v0 int32) {
 	var v1, v2, v3, v4 int32
 	v1 = v0 + i32(-8)
 	mem := m.memory
@@ -47892,7 +47730,7 @@ func (m *Module) fn566(v0 int32) {
 			return
 		}
 	l2:
-		m.fn564(v1, v2)
+		m.fn561(v1, v2)
 		mem = m.memory
 	}
 l0:
@@ -47968,7 +47806,7 @@ l0:
 				}
 				t9 := v3
 				v2 = v2 & i32(-8)
-				m.fn564(t9, v2)
+				m.fn561(t9, v2)
 				mem = m.memory
 				t10 := v1
 				v0 = v2 + v0
@@ -48014,7 +47852,7 @@ l0:
 				store32(mem, uint64(uint32(v1))+8, uint32(v0))
 				return
 			}
-			m.fn1380(v1, v0)
+			m.fn1381(v1, v0)
 			mem = m.memory
 			t12 := int32(load32(mem, uint64(uint32(i32(0)))+276516))
 			v1 = t12 + i32(-1)
@@ -48085,7 +47923,7 @@ l18:
 	}
 	store32(mem, uint64(uint32(i32(0)))+276508, uint32(i32(-1)))
 }
-func (m *Module) fn567(v0, v1, v2, v3 int32) {
+func (m *Module) fn564(v0, v1, v2, v3 int32) {
 	var v4 int32
 	v4 = i32(0)
 	if v2 == 0 {
@@ -48093,7 +47931,7 @@ func (m *Module) fn567(v0, v1, v2, v3 int32) {
 	}
 l1:
 	{
-		t0 := m.fn568(v1, v3)
+		t0 := m.fn565(v1, v3)
 		v4 = v4 + t0
 		v1 = v1 + i32(40)
 		v2 = v2 + i32(-1)
@@ -48106,7 +47944,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) fn568(v0, v1 int32) int32 {
+func (m *Module) fn565(v0, v1 int32) int32 {
 	var v2 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -48116,7 +47954,7 @@ func (m *Module) fn568(v0, v1 int32) int32 {
 		if t0 != t1 {
 			goto l0
 		}
-		t2 := m.fn570(v0, v1)
+		t2 := m.fn567(v0, v1)
 		mem = m.memory
 		if t2 == 0 {
 			goto l0
@@ -48131,14 +47969,14 @@ func (m *Module) fn568(v0, v1 int32) int32 {
 l0:
 	return v2
 }
-func (m *Module) fn569(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn566(v0, v1, v2, v3 int32) int32 {
 	t1 := v0
 	t2 := v2
 	p0 := v3
 	if uint32(v1) < uint32(v3) {
 		p0 = v1
 	}
-	t3 := m.fn1408(t1, t2, p0)
+	t3 := m.fn1409(t1, t2, p0)
 	v2 = t3
 	p4 := v1 - v3
 	if v2 != 0 {
@@ -48155,7 +47993,7 @@ func (m *Module) fn569(v0, v1, v2, v3 int32) int32 {
 	}
 	return p5 - p6
 }
-func (m *Module) fn570(v0, v1 int32) int32 {
+func (m *Module) fn567(v0, v1 int32) int32 {
 	var v2 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -48180,15 +48018,15 @@ func (m *Module) fn570(v0, v1 int32) int32 {
 l0:
 	return v2
 }
-func (m *Module) fn571(v0, v1, v2 int32) int32 {
-	t0 := m.fn1408(v0, v1, v2)
+func (m *Module) fn568(v0, v1, v2 int32) int32 {
+	t0 := m.fn1409(v0, v1, v2)
 	var p1 int32
 	if t0 == 0 {
 		p1 = 1
 	}
 	return p1
 }
-func (m *Module) fn572(v0, v1, v2, v3 int32) {
+func (m *Module) fn569(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	t0 := m.g0
 	v4 = t0 - i32(48)
@@ -48247,13 +48085,13 @@ l7:
 	}
 	v7 = v2
 l6:
-	m.fn576(v4+i32(8), v5, v1, v2)
+	m.fn573(v4+i32(8), v5, v1, v2)
 	mem = m.memory
 	{
 		t3 := int32(load32(mem, uint64(uint32(v4))+8))
 		v3 = t3
 		if v3 == 0 {
-			m.fn532(v1, v2, i32(0), v5, i32(156308))
+			m.fn529(v1, v2, i32(0), v5, i32(156308))
 			mem = m.memory
 			panic("unreachable")
 		}
@@ -48261,12 +48099,12 @@ l6:
 		v5 = t4
 		store32(mem, uint64(uint32(v4))+16, uint32(v3))
 		store32(mem, uint64(uint32(v4))+20, uint32(v5))
-		m.fn577(v4, v7, v1, v2)
+		m.fn574(v4, v7, v1, v2)
 		mem = m.memory
 		t5 := int32(load32(mem, uint64(uint32(v4))))
 		v5 = t5
 		if v5 == 0 {
-			m.fn532(v1, v2, v7, v2, i32(156324))
+			m.fn529(v1, v2, v7, v2, i32(156324))
 			mem = m.memory
 			panic("unreachable")
 		}
@@ -48293,11 +48131,11 @@ l0:
 l11:
 	m.g0 = v4 + i32(48)
 }
-func (m *Module) fn573(v0 int32) {
+func (m *Module) fn570(v0 int32) {
 	m.fn115(v0 + i32(80))
 	m.fn343(v0 + i32(88))
 }
-func (m *Module) fn574(v0 int32) {
+func (m *Module) fn571(v0 int32) {
 	var v1 int32
 	m.fn123(v0 + i32(8))
 	m.fn123(v0 + i32(16))
@@ -48316,7 +48154,7 @@ func (m *Module) fn574(v0 int32) {
 		m.fn28(v0, i32(80), i32(8))
 	}
 }
-func (m *Module) fn575(v0 int32) {
+func (m *Module) fn572(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -48345,7 +48183,7 @@ func (m *Module) fn575(v0 int32) {
 		}
 	}
 }
-func (m *Module) fn576(v0, v1, v2, v3 int32) {
+func (m *Module) fn573(v0, v1, v2, v3 int32) {
 	mem := m.memory
 	if v1 == 0 {
 		goto l0
@@ -48370,7 +48208,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn577(v0, v1, v2, v3 int32) {
+func (m *Module) fn574(v0, v1, v2, v3 int32) {
 	mem := m.memory
 	if v1 == 0 {
 		goto l0
@@ -48399,7 +48237,7 @@ l3:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn578(v0, v1, v2, v3 int32) {
+func (m *Module) fn575(v0, v1, v2, v3 int32) {
 	{
 		if v2 == 0 {
 			goto l0
@@ -48418,7 +48256,7 @@ func (m *Module) fn578(v0, v1, v2, v3 int32) {
 				if uint32(v1) < uint32(i32(9)) {
 					goto l2
 				}
-				t1 := m.fn563(v1, v2)
+				t1 := m.fn560(v1, v2)
 				v1 = t1
 				goto l3
 			}
@@ -48446,7 +48284,7 @@ l0:
 	store32(m.memory, uint64(uint32(v0))+4, uint32(v2))
 	store32(m.memory, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn579(v0, v1, v2 int32) {
+func (m *Module) fn576(v0, v1, v2 int32) {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -48469,7 +48307,18 @@ l0:
 	t6 := int64(load64(mem, uint64(uint32(v2))))
 	store64(mem, uint64(uint32(v0)), uint64(t6))
 }
-func (m *Module) fn580(v0 int32, v1 int64, v2 int32) {
+func (m *Module) fn577(v0, v1 int32) int32 {
+	mem := m.memory
+	t0 := int32(load32(mem, uint64(uint32(v0))))
+	v0 = t0
+	t1 := int32(load32(mem, uint64(uint32(v0))))
+	t2 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
+	t3 := int32(load32(mem, uint64(uint32(v1))))
+	t4 := int32(load32(mem, uint64(uint32(v1))+4))
+	t5 := m.fn552(t1+i32(8), t2, t3, t4)
+	return t5
+}
+func (m *Module) fn578(v0 int32, v1 int64, v2 int32) {
 	var v3 int64
 	var v4 int32
 	mem := m.memory
@@ -48494,7 +48343,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+8, uint32(v2))
 	store64(mem, uint64(uint32(v0)), uint64(v3))
 }
-func (m *Module) fn581(v0, v1 int32) {
+func (m *Module) fn579(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -48523,11 +48372,11 @@ l1:
 	mem = m.memory
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	t3 := int32(load32(mem, uint64(uint32(v0))+8))
-	m.fn582(v1, t2+t3)
+	m.fn580(v1, t2+t3)
 	mem = m.memory
 	store32(mem, uint64(uint32(v0))+8, uint32(v3+v2))
 }
-func (m *Module) fn582(v0, v1 int32) {
+func (m *Module) fn580(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	if uint32(v0) < uint32(i32(128)) {
@@ -48556,13 +48405,13 @@ func (m *Module) fn582(v0, v1 int32) {
 l0:
 	mem[uint64(uint32(v1))] = byte(v0)
 }
-func (m *Module) fn583(v0 int32, v1, v2 int64, v3 int32) {
+func (m *Module) fn581(v0 int32, v1, v2 int64, v3 int32) {
 	var v4 int32
 	var v5 int64
 	t0 := m.g0
 	v4 = t0 - i32(16)
 	m.g0 = v4
-	m.fn584(v4, v3)
+	m.fn582(v4, v3)
 	mem := m.memory
 	{
 		{
@@ -48597,7 +48446,7 @@ func (m *Module) fn583(v0 int32, v1, v2 int64, v3 int32) {
 		t5 := v0
 		t6 := v2
 		v5 = t4
-		t7 := m.fn585(t6, v5, int32(v1-v5*i64(1000))*i32(1000000))
+		t7 := m.fn583(t6, v5, int32(v1-v5*i64(1000))*i32(1000000))
 		mem = m.memory
 		store64(mem, uint64(uint32(t5))+8, uint64(t7))
 		store64(mem, uint64(uint32(v0)), uint64(i64(1)))
@@ -48605,7 +48454,7 @@ func (m *Module) fn583(v0 int32, v1, v2 int64, v3 int32) {
 l3:
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn584(v0, v1 int32) {
+func (m *Module) fn582(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	t0 := m.g0
@@ -48632,7 +48481,7 @@ l0:
 			goto l2
 		}
 		t4 := int32(load32(mem, uint64(uint32(v2))+12))
-		m.fn589(v2+i32(16), v1, t4)
+		m.fn587(v2+i32(16), v1, t4)
 		mem = m.memory
 		v3 = i64(0)
 		{
@@ -48653,7 +48502,7 @@ l2:
 l1:
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn585(v0, v1 int64, v2 int32) int64 {
+func (m *Module) fn583(v0, v1 int64, v2 int32) int64 {
 	var v3 int32
 	var v4, v5 int64
 	t0 := m.g0
@@ -48663,14 +48512,14 @@ func (m *Module) fn585(v0, v1 int64, v2 int32) int64 {
 	mem := m.memory
 	t1 := int64(load64(mem, uint64(uint32(v3))+16))
 	t2 := int32(load32(mem, uint64(uint32(v3))+24))
-	m.fn590(v3+i32(16), t1, t2, i64(0), i32(2000000))
+	m.fn588(v3+i32(16), t1, t2, i64(0), i32(2000000))
 	mem = m.memory
 	t3 := int64(load64(mem, uint64(uint32(v3))+16))
 	t4 := int32(load32(mem, uint64(uint32(v3))+24))
-	m.fn591(v3+i32(16), v1, v2, t3, t4)
+	m.fn589(v3+i32(16), v1, v2, t3, t4)
 	mem = m.memory
 	t5 := int64(load64(mem, uint64(uint32(v3))+16))
-	m.fn1409(v3, t5, i64(0), i64(1000000000), i64(0))
+	m.fn1410(v3, t5, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
 	t6 := int64(load32(mem, uint64(uint32(v3))+24))
 	v4 = t6
@@ -48698,7 +48547,7 @@ func (m *Module) fn585(v0, v1 int64, v2 int32) int64 {
 	}
 	return p14
 }
-func (m *Module) fn586(v0 int64, v1 int32) int32 {
+func (m *Module) fn584(v0 int64, v1 int32) int32 {
 	var v2 int32
 	mem := m.memory
 	{
@@ -48734,7 +48583,7 @@ func (m *Module) fn586(v0 int64, v1 int32) int32 {
 l1:
 	return v2
 }
-func (m *Module) fn587(v0 int32) {
+func (m *Module) fn585(v0 int32) {
 	var v1, v2 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+12))
 	t1 := int32(load32(m.memory, uint64(uint32(v0))+4))
@@ -48746,7 +48595,7 @@ l1:
 		goto l0
 	}
 	v2 = v2 + i32(-1)
-	m.fn588(v1)
+	m.fn586(v1)
 	v1 = v1 + i32(24)
 	goto l1
 l0:
@@ -48754,7 +48603,7 @@ l0:
 	t4 := int32(load32(m.memory, uint64(uint32(v0))))
 	m.fn126(t3, t4, i32(8), i32(24))
 }
-func (m *Module) fn588(v0 int32) {
+func (m *Module) fn586(v0 int32) {
 	{
 		t0 := int32(load32(m.memory, uint64(uint32(v0))))
 		if t0 == i32(-0x7ffffffc) {
@@ -48766,7 +48615,7 @@ func (m *Module) fn588(v0 int32) {
 l0:
 	m.fn193(v0 + i32(4))
 }
-func (m *Module) fn589(v0, v1, v2 int32) {
+func (m *Module) fn587(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	t0 := m.g0
@@ -48804,7 +48653,7 @@ l5:
 					goto l10
 				}
 				t10 := int32(mem[uint64(uint32(v1))])
-				m.fn592(v3+i32(40), t10, i32(10))
+				m.fn590(v3+i32(40), t10, i32(10))
 				mem = m.memory
 				t11 := int32(load32(mem, uint64(uint32(v3))+40))
 				if t11 != i32(1) {
@@ -48823,10 +48672,10 @@ l5:
 			if v4 == 0 {
 				goto l10
 			}
-			m.fn1409(v3+i32(48), v5, v5>>63, i64(10), i64(0))
+			m.fn1410(v3+i32(48), v5, v5>>63, i64(10), i64(0))
 			mem = m.memory
 			t3 := int32(mem[uint64(uint32(v1))])
-			m.fn592(v3+i32(72), t3, i32(10))
+			m.fn590(v3+i32(72), t3, i32(10))
 			mem = m.memory
 			t4 := int32(load32(mem, uint64(uint32(v3))+72))
 			v2 = t4
@@ -48881,7 +48730,7 @@ l5:
 					goto l10
 				}
 				t20 := int32(mem[uint64(uint32(v1))])
-				m.fn592(v3+i32(8), t20, i32(10))
+				m.fn590(v3+i32(8), t20, i32(10))
 				mem = m.memory
 				t21 := int32(load32(mem, uint64(uint32(v3))+8))
 				if t21 != i32(1) {
@@ -48900,10 +48749,10 @@ l5:
 			if v2 == 0 {
 				goto l10
 			}
-			m.fn1409(v3+i32(16), v5, v5>>63, i64(10), i64(0))
+			m.fn1410(v3+i32(16), v5, v5>>63, i64(10), i64(0))
 			mem = m.memory
 			t13 := int32(mem[uint64(uint32(v1))])
-			m.fn592(v3+i32(32), t13, i32(10))
+			m.fn590(v3+i32(32), t13, i32(10))
 			mem = m.memory
 			t14 := int32(load32(mem, uint64(uint32(v3))+32))
 			v4 = t14
@@ -48957,7 +48806,7 @@ l3:
 	mem[uint64(uint32(v0))] = byte(v1)
 	m.g0 = v3 + i32(80)
 }
-func (m *Module) fn590(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
+func (m *Module) fn588(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(16)
@@ -48978,7 +48827,7 @@ func (m *Module) fn590(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
 		v4 = v4 + i32(-1000000000)
 		v1 = v1 + i64(1)
 	l1:
-		m.fn580(v5, v1, v4)
+		m.fn578(v5, v1, v4)
 		mem = m.memory
 		t1 := int64(load64(mem, uint64(uint32(v5))))
 		v1 = t1
@@ -48992,7 +48841,7 @@ l0:
 	m.fn399(i32(144161), i32(30), i32(144192))
 	panic("unreachable")
 }
-func (m *Module) fn591(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
+func (m *Module) fn589(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(16)
@@ -49022,7 +48871,7 @@ func (m *Module) fn591(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
 	store64(mem, uint64(uint32(t8)), uint64(p7))
 	m.g0 = v5 + i32(16)
 }
-func (m *Module) fn592(v0, v1, v2 int32) {
+func (m *Module) fn590(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := v0
 	t1 := (v1+i32(-65))&i32(-33) + i32(10)
@@ -49045,7 +48894,7 @@ func (m *Module) fn592(v0, v1, v2 int32) {
 	}
 	store32(mem, uint64(uint32(t4)), uint32(p5))
 }
-func (m *Module) fn593(v0, v1 int32, v2 int64) int64 {
+func (m *Module) fn591(v0, v1 int32, v2 int64) int64 {
 	var v3 int32
 	var v4 int64
 	mem := m.memory
@@ -49075,14 +48924,14 @@ func (m *Module) fn593(v0, v1 int32, v2 int64) int64 {
 l0:
 	return v2
 }
-func (m *Module) fn594(v0 int32) {
+func (m *Module) fn592(v0 int32) {
 	t0 := int64(load64(m.memory, uint64(uint32(v0))))
 	if t0 != i64(2) {
 		return
 	}
 	m.fn193(v0 + i32(8))
 }
-func (m *Module) fn595(v0 int32) {
+func (m *Module) fn593(v0 int32) {
 	var v1, v2 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+12))
 	t1 := int32(load32(m.memory, uint64(uint32(v0))+4))
@@ -49094,7 +48943,7 @@ l1:
 		goto l0
 	}
 	v2 = v2 + i32(-1)
-	m.fn596(v1)
+	m.fn594(v1)
 	v1 = v1 + i32(24)
 	goto l1
 l0:
@@ -49102,11 +48951,11 @@ l0:
 	t4 := int32(load32(m.memory, uint64(uint32(v0))))
 	m.fn237(t3, t4)
 }
-func (m *Module) fn596(v0 int32) {
+func (m *Module) fn594(v0 int32) {
 	m.fn115(v0)
-	m.fn594(v0 + i32(8))
+	m.fn592(v0 + i32(8))
 }
-func (m *Module) fn597(v0 int32) int32 {
+func (m *Module) fn595(v0 int32) int32 {
 	if v0 != 0 {
 		t0 := int32(load32(m.memory, uint64(uint32(v0))))
 		t1 := m.fn182(t0)
@@ -49114,7 +48963,7 @@ func (m *Module) fn597(v0 int32) int32 {
 	}
 	return i32(0)
 }
-func (m *Module) fn598(v0, v1 int32) {
+func (m *Module) fn596(v0, v1 int32) {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -49130,12 +48979,12 @@ func (m *Module) fn598(v0, v1 int32) {
 l0:
 	store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
 }
-func (m *Module) fn599(v0, v1 int32, v2 int64) int32 {
+func (m *Module) fn597(v0, v1 int32, v2 int64) int32 {
 	var v3, v4 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn600(v3+i32(8), v0, v1, v2)
+	m.fn598(v3+i32(8), v0, v1, v2)
 	v4 = i32(0)
 	mem := m.memory
 	{
@@ -49161,7 +49010,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v4
 }
-func (m *Module) fn600(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn598(v0, v1, v2 int32, v3 int64) {
 	var v4, v5, v6 int32
 	var v7 int64
 	v4 = i32(1)
@@ -49225,7 +49074,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn601(v0 int32) {
+func (m *Module) fn599(v0 int32) {
 	var v1, v2 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+12))
 	t1 := int32(load32(m.memory, uint64(uint32(v0))+4))
@@ -49244,14 +49093,14 @@ l0:
 	t3 := int32(load32(m.memory, uint64(uint32(v0))))
 	m.fn109(t2, t3)
 }
-func (m *Module) fn602(v0 int32) {
+func (m *Module) fn600(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	if t0 != i32(4) {
 		return
 	}
 	m.fn193(v0 + i32(4))
 }
-func (m *Module) fn603(v0, v1 int32) int32 {
+func (m *Module) fn601(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -49259,7 +49108,7 @@ func (m *Module) fn603(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32, int32) int32)(t0, i32(144224), i32(11))
 	return t3
 }
-func (m *Module) fn604(v0, v1, v2 int32) {
+func (m *Module) fn602(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v2))+12))
@@ -49318,7 +49167,7 @@ l7:
 	store32(mem, uint64(uint32(v0))+4, uint32(v6))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn605(v0, v1 int32) {
+func (m *Module) fn603(v0, v1 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+12))
 	store32(mem, uint64(uint32(v0))+4, uint32(t0))
@@ -49331,7 +49180,7 @@ func (m *Module) fn605(v0, v1 int32) {
 	}
 	store32(mem, uint64(uint32(t4)), uint32(p3))
 }
-func (m *Module) fn606(v0, v1, v2 int32) {
+func (m *Module) fn604(v0, v1, v2 int32) {
 	var v3 int32
 	var v4, v5 int64
 	t0 := m.g0
@@ -49345,7 +49194,7 @@ func (m *Module) fn606(v0, v1, v2 int32) {
 		store32(mem, uint64(uint32(v0))+8, uint32(i32(1000000001)))
 		goto l1
 	l0:
-		m.fn607(v3, v1+i32(48))
+		m.fn605(v3, v1+i32(48))
 		mem = m.memory
 		{
 			t1 := int32(load32(mem, uint64(uint32(v3))))
@@ -49358,7 +49207,7 @@ func (m *Module) fn606(v0, v1, v2 int32) {
 	l2:
 		t2 := int64(load64(mem, uint64(uint32(v3))+8))
 		v4 = t2
-		m.fn607(v3, v1+i32(24))
+		m.fn605(v3, v1+i32(24))
 		mem = m.memory
 		{
 			t3 := int32(load32(mem, uint64(uint32(v3))))
@@ -49384,13 +49233,13 @@ func (m *Module) fn606(v0, v1, v2 int32) {
 l1:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn607(v0, v1 int32) {
+func (m *Module) fn605(v0, v1 int32) {
 	var v2 int32
 	var v3, v4 int64
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
-	m.fn584(v2, v1)
+	m.fn582(v2, v1)
 	v3 = i64(0)
 	mem := m.memory
 	{
@@ -49410,7 +49259,7 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(v3))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn608(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
+func (m *Module) fn606(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
 	var v7 int32
 	var v8 float64
 	var v9 int64
@@ -49431,7 +49280,7 @@ func (m *Module) fn608(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
 	v9 = t2
 	t4 := v9
 	v10 = int32(v3-v9*i64(1000)) * i32(1000000)
-	m.fn609(t3, t4, v10)
+	m.fn607(t3, t4, v10)
 	mem = m.memory
 	t5 := int64(load64(mem, uint64(uint32(v7))+32))
 	t6 := int32(load32(mem, uint64(uint32(v7))+40))
@@ -49449,7 +49298,7 @@ func (m *Module) fn608(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
 	if v8 > float64(1) {
 		p11 = float64(1)
 	}
-	m.fn610(t10, t7, t8, float64(float64(p11*float64(-0.1))+float64(1)))
+	m.fn608(t10, t7, t8, float64(float64(p11*float64(-0.1))+float64(1)))
 	mem = m.memory
 	t12 := int64(load64(mem, uint64(uint32(v6))))
 	v11 = t12
@@ -49472,7 +49321,7 @@ func (m *Module) fn608(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
 				if v14 != 0 {
 					p16 = v14
 				}
-				m.fn611(t15, i32(50000000), p16)
+				m.fn609(t15, i32(50000000), p16)
 				mem = m.memory
 				goto l1
 			}
@@ -49486,7 +49335,7 @@ func (m *Module) fn608(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
 			t17 := int64(uint64(v13) / uint64(i64(1000)))
 			t18 := v7 + i32(32)
 			v3 = t17
-			m.fn590(t18, v3, int32(v13-v3*i64(1000))*i32(1000000), i64(0), i32(2000000))
+			m.fn588(t18, v3, int32(v13-v3*i64(1000))*i32(1000000), i64(0), i32(2000000))
 			mem = m.memory
 			t19 := int32(load32(mem, uint64(uint32(v7))+40))
 			v14 = t19
@@ -49496,7 +49345,7 @@ func (m *Module) fn608(v0 int32, v1, v2, v3, v4, v5 int64, v6 int32) {
 			mem = m.memory
 			t21 := int64(load64(mem, uint64(uint32(v7))+32))
 			t22 := int32(load32(mem, uint64(uint32(v7))+40))
-			m.fn590(v7+i32(32), v3, v14, t21, t22)
+			m.fn588(v7+i32(32), v3, v14, t21, t22)
 			mem = m.memory
 		}
 	l1:
@@ -49557,7 +49406,7 @@ l2:
 		if v12 != 0 {
 			p41 = v12
 		}
-		m.fn611(t40, i32(100000000), p41)
+		m.fn609(t40, i32(100000000), p41)
 		mem = m.memory
 		t42 := int32(load32(mem, uint64(uint32(v7))+40))
 		v12 = t42
@@ -49630,9 +49479,9 @@ l4:
 		v3 = p60
 	}
 l5:
-	m.fn1409(v7, v3, i64(0), i64(1000000000), i64(0))
+	m.fn1410(v7, v3, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
-	t61 := m.fn585(v1, v9, v10)
+	t61 := m.fn583(v1, v9, v10)
 	mem = m.memory
 	v3 = t61
 	store64(mem, uint64(uint32(v0))+32, uint64(v5))
@@ -49668,10 +49517,10 @@ l5:
 	store64(mem, uint64(uint32(t65))+8, uint64(p71))
 	m.g0 = v7 + i32(48)
 }
-func (m *Module) fn609(v0 int32, v1 int64, v2 int32) {
-	m.fn613(v0, v1, v2, i64(3), i32(0), i64(30))
+func (m *Module) fn607(v0 int32, v1 int64, v2 int32) {
+	m.fn611(v0, v1, v2, i64(3), i32(0), i64(30))
 }
-func (m *Module) fn610(v0 int32, v1 int64, v2 int32, v3 float64) {
+func (m *Module) fn608(v0 int32, v1 int64, v2 int32, v3 float64) {
 	var v4, v5 int32
 	var v6 int64
 	t0 := m.g0
@@ -49689,11 +49538,11 @@ func (m *Module) fn610(v0 int32, v1 int64, v2 int32, v3 float64) {
 		}
 		v1 = v6&i64(0xfffffffffffff) | i64(0x10000000000000)
 		if uint32(v2) < uint32(i32(1023)) {
-			m.fn1411(v4+i32(16), v1, i64(0), (v2+i32(-979))&i32(0xffff))
+			m.fn1412(v4+i32(16), v1, i64(0), (v2+i32(-979))&i32(0xffff))
 			mem = m.memory
 			t7 := int64(load64(mem, uint64(uint32(v4))+16))
 			t8 := int64(load64(mem, uint64(uint32(v4))+24))
-			m.fn1409(v4, t7, t8, i64(1000000000), i64(0))
+			m.fn1410(v4, t7, t8, i64(1000000000), i64(0))
 			mem = m.memory
 			t9 := int64(load64(mem, uint64(uint32(v4))+8))
 			v1 = t9
@@ -49727,7 +49576,7 @@ func (m *Module) fn610(v0 int32, v1 int64, v2 int32, v3 float64) {
 			goto l2
 		}
 		if uint32(v2) < uint32(i32(1075)) {
-			m.fn1409(v4+i32(32), i64_shl(v6, int64(v2+i32(-1023)))&i64(0xfffffffffffff), i64(0), i64(1000000000), i64(0))
+			m.fn1410(v4+i32(32), i64_shl(v6, int64(v2+i32(-1023)))&i64(0xfffffffffffff), i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t1 := int64(load64(mem, uint64(uint32(v4))+32))
 			v6 = t1
@@ -49769,7 +49618,7 @@ func (m *Module) fn610(v0 int32, v1 int64, v2 int32, v3 float64) {
 	l5:
 		v1 = i64_shl(v1, int64(uint32(v2+i32(-1075)))&i64(0xffff))
 	l2:
-		m.fn580(v4+i32(64), v1, v5)
+		m.fn578(v4+i32(64), v1, v5)
 		mem = m.memory
 		t15 := int64(load64(mem, uint64(uint32(v4))+64))
 		v1 = t15
@@ -49787,12 +49636,12 @@ l1:
 	m.fn144(i32(133493), v4+i32(64), i32(143652))
 	panic("unreachable")
 }
-func (m *Module) fn611(v0, v1, v2 int32) {
+func (m *Module) fn609(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn614(v3, i64(0), v1, v2)
+	m.fn612(v3, i64(0), v1, v2)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v3))+8))
 	t2 := v0
@@ -49817,13 +49666,13 @@ func (m *Module) fn611(v0, v1, v2 int32) {
 	store64(mem, uint64(uint32(t8)), uint64(p7))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn612(v0 int32, v1, v2 int64, v3 int32) {
+func (m *Module) fn610(v0 int32, v1, v2 int64, v3 int32) {
 	var v4 int64
 	t0 := int64(uint64(v2) / uint64(i64(1000)))
 	t1 := v0
 	t2 := v1
 	v4 = t0
-	t3 := m.fn585(t2, v4, int32(v2-v4*i64(1000))*i32(1000000))
+	t3 := m.fn583(t2, v4, int32(v2-v4*i64(1000))*i32(1000000))
 	mem := m.memory
 	store64(mem, uint64(uint32(t1))+8, uint64(t3))
 	mem[uint64(uint32(v0))] = byte(i32(0))
@@ -49836,7 +49685,7 @@ func (m *Module) fn612(v0 int32, v1, v2 int64, v3 int32) {
 	t7 := int64(load64(mem, uint64(uint32(v3))))
 	store64(mem, uint64(uint32(v0))+16, uint64(t7))
 }
-func (m *Module) fn613(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32, v5 int64) {
+func (m *Module) fn611(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32, v5 int64) {
 	mem := m.memory
 	{
 		var p1 int32
@@ -49898,7 +49747,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+8, uint32(v4))
 	store64(mem, uint64(uint32(v0)), uint64(v3))
 }
-func (m *Module) fn614(v0 int32, v1 int64, v2, v3 int32) {
+func (m *Module) fn612(v0 int32, v1 int64, v2, v3 int32) {
 	var v4 int32
 	var v5, v6, v7 int64
 	t0 := m.g0
@@ -49907,7 +49756,7 @@ func (m *Module) fn614(v0 int32, v1 int64, v2, v3 int32) {
 	t1 := v4
 	t2 := v1
 	v5 = int64(uint32(v3))
-	m.fn1409(t1, t2, i64(0), v5, i64(0))
+	m.fn1410(t1, t2, i64(0), v5, i64(0))
 	v5 = v5 * int64(uint32(v2))
 	t3 := int64(uint64(v5) / uint64(i64(1000000000)))
 	v1 = t3
@@ -49924,7 +49773,7 @@ func (m *Module) fn614(v0 int32, v1 int64, v2, v3 int32) {
 		if uint64(v7) < uint64(v6) {
 			goto l0
 		}
-		m.fn580(v4+i32(16), v7, int32(v5-v1*i64(1000000000)))
+		m.fn578(v4+i32(16), v7, int32(v5-v1*i64(1000000000)))
 		mem = m.memory
 		t6 := int32(load32(mem, uint64(uint32(v4))+24))
 		v3 = t6
@@ -49935,7 +49784,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3))
 	m.g0 = v4 + i32(32)
 }
-func (m *Module) fn615(v0, v1 int32) {
+func (m *Module) fn613(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -50003,12 +49852,12 @@ l5:
 	m.fn336(v0, v2+i32(6)+v3, i32(10)-v3)
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn616(v0, v1 int32) int32 {
+func (m *Module) fn614(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
-	m.fn617(v2+i32(8), v0, v1)
+	m.fn615(v2+i32(8), v0, v1)
 	mem := m.memory
 	{
 		{
@@ -50059,12 +49908,12 @@ l1:
 	m.g0 = v2 + i32(16)
 	return v1
 }
-func (m *Module) fn617(v0, v1, v2 int32) {
+func (m *Module) fn615(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn618(v3, v1, v2, i32(123))
+	m.fn616(v3, v1, v2, i32(123))
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v3))))
@@ -50073,7 +49922,7 @@ func (m *Module) fn617(v0, v1, v2 int32) {
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+8))
 		t3 := int32(load32(mem, uint64(uint32(v3))+12))
-		m.fn618(v3, t2, t3, i32(125))
+		m.fn616(v3, t2, t3, i32(125))
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v3))))
 		v2 = t4
@@ -50097,13 +49946,13 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn618(v0, v1, v2, v3 int32) {
+func (m *Module) fn616(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.g0
 	v4 = t0 - i32(48)
 	m.g0 = v4
-	m.fn619(v4+i32(20), v3, v1, v2)
-	m.fn620(v4+i32(8), v4+i32(20))
+	m.fn617(v4+i32(20), v3, v1, v2)
+	m.fn618(v4+i32(8), v4+i32(20))
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v4))+8))
@@ -50127,14 +49976,14 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v4 + i32(48)
 }
-func (m *Module) fn619(v0, v1, v2, v3 int32) {
+func (m *Module) fn617(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
 	m.g0 = v4
 	mem := m.memory
 	store32(mem, uint64(uint32(v4))+12, uint32(i32(0)))
-	m.fn621(v4, v1, v4+i32(12))
+	m.fn619(v4, v1, v4+i32(12))
 	mem = m.memory
 	t1 := int32(load32(mem, uint64(uint32(v4))+4))
 	v5 = t1
@@ -50148,7 +49997,7 @@ func (m *Module) fn619(v0, v1, v2, v3 int32) {
 	store32(mem, uint64(uint32(v0))+20, uint32(t2))
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn620(v0, v1 int32) {
+func (m *Module) fn618(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -50184,7 +50033,7 @@ func (m *Module) fn620(v0, v1 int32) {
 				goto l0
 			}
 			t9 := int32(mem[uint64(uint32(v8))])
-			m.fn622(v2+i32(8), t9, v9+v10, v4-v10)
+			m.fn620(v2+i32(8), t9, v9+v10, v4-v10)
 			mem = m.memory
 			t10 := int32(load32(mem, uint64(uint32(v2))+8))
 			if t10 != i32(1) {
@@ -50207,7 +50056,7 @@ func (m *Module) fn620(v0, v1 int32) {
 				mem = m.memory
 				panic("unreachable")
 			}
-			t13 := m.fn1408(v9+v12, v6, v7)
+			t13 := m.fn1409(v9+v12, v6, v7)
 			mem = m.memory
 			if t13 != 0 {
 				goto l2
@@ -50222,7 +50071,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn621(v0, v1, v2 int32) {
+func (m *Module) fn619(v0, v1, v2 int32) {
 	var v3 int32
 	{
 		if uint32(v1) >= uint32(i32(128)) {
@@ -50244,12 +50093,12 @@ func (m *Module) fn621(v0, v1, v2 int32) {
 		v3 = p0
 	}
 l1:
-	m.fn582(v1, v2)
+	m.fn580(v1, v2)
 	mem := m.memory
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn622(v0, v1, v2, v3 int32) {
+func (m *Module) fn620(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -50287,7 +50136,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn623(v0, v1 int32) {
+func (m *Module) fn621(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -50314,7 +50163,7 @@ func (m *Module) fn623(v0, v1 int32) {
 	}
 	store32(mem, uint64(uint32(t8))+4, uint32(t9+p7*i32(24)))
 }
-func (m *Module) fn624(v0 int32) int32 {
+func (m *Module) fn622(v0 int32) int32 {
 	var v1, v2, v3, v4, v5, v6 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -50345,7 +50194,7 @@ l1:
 			v4 = v4 + i32(8)
 			t4 := int32(load32(mem, uint64(uint32(v6))))
 			t5 := int32(load32(mem, uint64(uint32(v5))))
-			t6 := m.fn625(v3, t4, t5)
+			t6 := m.fn623(v3, t4, t5)
 			mem = m.memory
 			if t6 == 0 {
 				goto l2
@@ -50360,7 +50209,7 @@ l0:
 	}
 	return p7
 }
-func (m *Module) fn625(v0, v1, v2 int32) int32 {
+func (m *Module) fn623(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v3 = t0 - i32(64)
@@ -50379,7 +50228,7 @@ func (m *Module) fn625(v0, v1, v2 int32) int32 {
 				if t4 != 0 {
 					goto l0
 				}
-				t5 := m.fn647(v4, v5, i32(163647), i32(12))
+				t5 := m.fn645(v4, v5, i32(163647), i32(12))
 				mem = m.memory
 				v6 = t5
 				t6 := m.fn408(v4, v5, v1, v2)
@@ -50425,7 +50274,7 @@ func (m *Module) fn625(v0, v1, v2 int32) int32 {
 			}
 			t13 := int32(load32(mem, uint64(uint32(v3))+16))
 			v0 = t13
-			m.fn648(v3+i32(52), v3+i32(8))
+			m.fn646(v3+i32(52), v3+i32(8))
 			mem = m.memory
 			{
 				{
@@ -50492,7 +50341,7 @@ l1:
 	m.g0 = v3 + i32(64)
 	return v7
 }
-func (m *Module) fn626(v0 int32) int32 {
+func (m *Module) fn624(v0 int32) int32 {
 	var v1, v2, v3, v4, v5, v6 int32
 	t0 := m.g0
 	v1 = t0 - i32(96)
@@ -50515,7 +50364,7 @@ func (m *Module) fn626(v0 int32) int32 {
 							if t4 != 0 {
 								t7 := int32(load32(mem, uint64(uint32(v0))+16))
 								t8 := int32(load32(mem, uint64(uint32(v0))+20))
-								m.fn627(v1+i32(32), t7, t8)
+								m.fn625(v1+i32(32), t7, t8)
 								mem = m.memory
 								t9 := int32(load32(mem, uint64(uint32(v1))+36))
 								v3 = t9
@@ -50535,7 +50384,7 @@ func (m *Module) fn626(v0 int32) int32 {
 							if t5 != 0 {
 								t13 := int32(load32(mem, uint64(uint32(v0))+16))
 								t14 := int32(load32(mem, uint64(uint32(v0))+20))
-								m.fn627(v1+i32(32), t13, t14)
+								m.fn625(v1+i32(32), t13, t14)
 								mem = m.memory
 								t15 := int32(load32(mem, uint64(uint32(v1))+36))
 								if t15 == i32(-0x80000000) {
@@ -50577,7 +50426,7 @@ func (m *Module) fn626(v0 int32) int32 {
 						goto l7
 					}
 				l6:
-					t21 := m.fn628(v0, i32(160372), i32(1), i32(160432), i32(2))
+					t21 := m.fn626(v0, i32(160372), i32(1), i32(160432), i32(2))
 					mem = m.memory
 					if t21 != 0 {
 						store32(mem, uint64(uint32(v1))+52, uint32(v0))
@@ -50587,23 +50436,23 @@ func (m *Module) fn626(v0 int32) int32 {
 						t38 := int32(load32(mem, uint64(uint32(v0))+20))
 						t39 := v2
 						v0 = t38
-						m.fn630(t37, t39, v0, i32(159862), i32(9))
+						m.fn628(t37, t39, v0, i32(159862), i32(9))
 						mem = m.memory
 						{
 							t40 := int32(load32(mem, uint64(uint32(v1))+80))
 							if t40 == 0 {
-								t47 := m.fn632(i32(159882), i32(7), v2, v0)
+								t47 := m.fn630(i32(159882), i32(7), v2, v0)
 								mem = m.memory
 								if t47 != 0 {
 									goto l15
 								}
 								{
-									t48 := m.fn632(i32(159889), i32(12), v2, v0)
+									t48 := m.fn630(i32(159889), i32(12), v2, v0)
 									mem = m.memory
 									if t48 != 0 {
 										goto l16
 									}
-									t49 := m.fn632(i32(159901), i32(11), v2, v0)
+									t49 := m.fn630(i32(159901), i32(11), v2, v0)
 									mem = m.memory
 									if t49 == 0 {
 										goto l17
@@ -50616,14 +50465,14 @@ func (m *Module) fn626(v0 int32) int32 {
 							}
 							t41 := int32(load32(mem, uint64(uint32(v1))+88))
 							t42 := int32(load32(mem, uint64(uint32(v1))+92))
-							m.fn630(v1+i32(32), t41, t42, i32(159871), i32(9))
+							m.fn628(v1+i32(32), t41, t42, i32(159871), i32(9))
 							mem = m.memory
 							{
 								t43 := int32(load32(mem, uint64(uint32(v1))+32))
 								v2 = t43
 								if v2 != 0 {
 									t44 := int32(load32(mem, uint64(uint32(v1))+36))
-									m.fn631(v1+i32(32), v2, t44, i32(32), i32(159880), i32(2))
+									m.fn629(v1+i32(32), v2, t44, i32(32), i32(159880), i32(2))
 									mem = m.memory
 									store32(mem, uint64(uint32(v1))+60, uint32(i32(9)))
 									store32(mem, uint64(uint32(v1))+56, uint32(v1+i32(32)))
@@ -50644,7 +50493,7 @@ func (m *Module) fn626(v0 int32) int32 {
 				l10:
 					{
 						if v2 == i32(540) {
-							m.fn629(v1+i32(32), v0, i32(162796), i32(42))
+							m.fn627(v1+i32(32), v0, i32(162796), i32(42))
 							mem = m.memory
 							t50 := m.fn184(i32(11), v1+i32(32), i32(162838), i32(47))
 							mem = m.memory
@@ -50661,7 +50510,7 @@ func (m *Module) fn626(v0 int32) int32 {
 						t23 := int32(load32(mem, uint64(uint32(v6))))
 						t24 := int32(load32(mem, uint64(uint32(v5))))
 						t25 := int32(load32(mem, uint64(uint32(v4))))
-						t26 := m.fn628(v0, t22, t23, t24, t25)
+						t26 := m.fn626(v0, t22, t23, t24, t25)
 						mem = m.memory
 						if t26 == 0 {
 							goto l10
@@ -50669,7 +50518,7 @@ func (m *Module) fn626(v0 int32) int32 {
 					}
 					t27 := int32(load32(mem, uint64(uint32(v3))+16))
 					t28 := int32(load32(mem, uint64(uint32(v3))+20))
-					m.fn629(v1+i32(32), v0, t27, t28)
+					m.fn627(v1+i32(32), v0, t27, t28)
 					mem = m.memory
 					t29 := int32(mem[uint64(uint32(v3))+32])
 					t30 := int32(load32(mem, uint64(uint32(v3))+24))
@@ -50687,7 +50536,7 @@ func (m *Module) fn626(v0 int32) int32 {
 				t33 := m.fn184(i32(5), v1+i32(32), i32(160249), i32(116))
 				mem = m.memory
 				v2 = t33
-				m.fn575(v2 + i32(24))
+				m.fn572(v2 + i32(24))
 				mem = m.memory
 				store32(mem, uint64(uint32(v2))+24, uint32(v3))
 				store32(mem, uint64(uint32(v2))+40, uint32(v4))
@@ -50733,13 +50582,13 @@ l11:
 	m.g0 = v1 + i32(96)
 	return v2
 }
-func (m *Module) fn627(v0, v1, v2 int32) {
+func (m *Module) fn625(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	t0 := m.g0
 	v3 = t0 - i32(80)
 	m.g0 = v3
-	m.fn633(v3+i32(24), v1, v2, i32(32))
-	m.fn634(v3+i32(16), v3+i32(24))
+	m.fn631(v3+i32(24), v1, v2, i32(32))
+	m.fn632(v3+i32(16), v3+i32(24))
 	mem := m.memory
 	{
 		{
@@ -50753,7 +50602,7 @@ func (m *Module) fn627(v0, v1, v2 int32) {
 		}
 	l0:
 		t2 := int32(load32(mem, uint64(uint32(v3))+20))
-		m.fn635(v3+i32(64), v2, t2)
+		m.fn633(v3+i32(64), v2, t2)
 		mem = m.memory
 		{
 			t3 := int32(mem[uint64(uint32(v3))+64])
@@ -50766,7 +50615,7 @@ func (m *Module) fn627(v0, v1, v2 int32) {
 	l2:
 		t4 := int32(load32(mem, uint64(uint32(v3))+68))
 		v1 = t4
-		m.fn634(v3+i32(8), v3+i32(24))
+		m.fn632(v3+i32(8), v3+i32(24))
 		mem = m.memory
 		{
 			t5 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -50779,7 +50628,7 @@ func (m *Module) fn627(v0, v1, v2 int32) {
 		}
 	l3:
 		t6 := int32(load32(mem, uint64(uint32(v3))+12))
-		m.fn636(v3+i32(64), v2, t6, i32(58))
+		m.fn634(v3+i32(64), v2, t6, i32(58))
 		mem = m.memory
 		{
 			t7 := int32(load32(mem, uint64(uint32(v3))+64))
@@ -50823,7 +50672,7 @@ func (m *Module) fn627(v0, v1, v2 int32) {
 l1:
 	m.g0 = v3 + i32(80)
 }
-func (m *Module) fn628(v0, v1, v2, v3, v4 int32) int32 {
+func (m *Module) fn626(v0, v1, v2, v3, v4 int32) int32 {
 	var v5, v6 int32
 	v2 = v2 << 3
 	mem := m.memory
@@ -50839,7 +50688,7 @@ func (m *Module) fn628(v0, v1, v2, v3, v4 int32) int32 {
 			t1 := int32(load32(mem, uint64(uint32(v1))))
 			v6 = t1
 			v1 = v1 + i32(8)
-			t2 := m.fn625(v0, v6, v5)
+			t2 := m.fn623(v0, v6, v5)
 			mem = m.memory
 			if t2 == 0 {
 				goto l1
@@ -50865,7 +50714,7 @@ func (m *Module) fn628(v0, v1, v2, v3, v4 int32) int32 {
 			v5 = t5
 			v3 = v3 + i32(8)
 			t6 := int32(load32(mem, uint64(uint32(v2))))
-			t7 := m.fn632(v5, t6, v0, v6)
+			t7 := m.fn630(v5, t6, v0, v6)
 			mem = m.memory
 			if t7 == 0 {
 				goto l4
@@ -50875,7 +50724,7 @@ func (m *Module) fn628(v0, v1, v2, v3, v4 int32) int32 {
 l2:
 	return i32(1)
 }
-func (m *Module) fn629(v0, v1, v2, v3 int32) {
+func (m *Module) fn627(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -50884,7 +50733,7 @@ func (m *Module) fn629(v0, v1, v2, v3 int32) {
 	store32(mem, uint64(uint32(v4))+8, uint32(i32(0)))
 	store64(mem, uint64(uint32(v4)), uint64(i64(0x100000000)))
 	{
-		t1 := m.fn637(v1, v4, i32(144456))
+		t1 := m.fn635(v1, v4, i32(144456))
 		mem = m.memory
 		if t1 == 0 {
 			goto l0
@@ -50902,7 +50751,7 @@ l0:
 	t6 := v3
 	v6 = t3
 	t7 := int32(load32(mem, uint64(uint32(v4))+8))
-	m.fn639(t4, t5, t6, i32(163659), i32(7), v6, t7)
+	m.fn637(t4, t5, t6, i32(163659), i32(7), v6, t7)
 	mem = m.memory
 	t8 := int32(load32(mem, uint64(uint32(v4))+4))
 	t9 := v0
@@ -50910,20 +50759,20 @@ l0:
 	t10 := int32(load32(mem, uint64(uint32(v4))+8))
 	t11 := int32(load32(mem, uint64(uint32(v1))+16))
 	t12 := int32(load32(mem, uint64(uint32(v1))+20))
-	m.fn639(t9, v3, t10, i32(163666), i32(8), t11, t12)
+	m.fn637(t9, v3, t10, i32(163666), i32(8), t11, t12)
 	mem = m.memory
 	t13 := int32(load32(mem, uint64(uint32(v4))))
 	m.fn51(t13, v3)
 	m.fn51(v5, v6)
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn630(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn628(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(80)
 	m.g0 = v5
-	m.fn530(v5+i32(16), v1, v2, v3, v4)
-	m.fn638(v5+i32(4), v5+i32(16))
+	m.fn527(v5+i32(16), v1, v2, v3, v4)
+	m.fn636(v5+i32(4), v5+i32(16))
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v5))+4))
@@ -50947,7 +50796,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v5 + i32(80)
 }
-func (m *Module) fn631(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) fn629(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8 int32
 	t0 := m.g0
 	v6 = t0 - i32(80)
@@ -51008,11 +50857,11 @@ func (m *Module) fn631(v0, v1, v2, v3, v4, v5 int32) {
 		store32(mem, uint64(uint32(v6))+36, uint32(i32(0)))
 		t10 := int64(load64(mem, uint64(uint32(v6))+16))
 		store64(mem, uint64(uint32(v6))+28, uint64(t10))
-		m.fn619(v6+i32(40), v3, v1, v2)
+		m.fn617(v6+i32(40), v3, v1, v2)
 		mem = m.memory
 	l5:
 		{
-			m.fn620(v6+i32(68), v6+i32(40))
+			m.fn618(v6+i32(68), v6+i32(40))
 			mem = m.memory
 			t11 := int32(load32(mem, uint64(uint32(v6))+68))
 			if t11 != i32(1) {
@@ -51040,7 +50889,7 @@ func (m *Module) fn631(v0, v1, v2, v3, v4, v5 int32) {
 l3:
 	m.g0 = v6 + i32(80)
 }
-func (m *Module) fn632(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn630(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(96)
@@ -51055,7 +50904,7 @@ func (m *Module) fn632(v0, v1, v2, v3 int32) int32 {
 		if uint32(v1) < uint32(v3) {
 			if v1 == i32(1) {
 				t2 := int32(m.memory[uint64(uint32(v0))])
-				m.fn622(v4+i32(8), t2, v2, v3)
+				m.fn620(v4+i32(8), t2, v2, v3)
 				t3 := int32(load32(m.memory, uint64(uint32(v4))+8))
 				var p4 int32
 				if t3 == i32(1) {
@@ -51064,8 +50913,8 @@ func (m *Module) fn632(v0, v1, v2, v3 int32) int32 {
 				v1 = p4
 				goto l1
 			}
-			m.fn530(v4+i32(32), v2, v3, v0, v1)
-			m.fn638(v4+i32(20), v4+i32(32))
+			m.fn527(v4+i32(32), v2, v3, v0, v1)
+			m.fn636(v4+i32(20), v4+i32(32))
 			t1 := int32(load32(m.memory, uint64(uint32(v4))+20))
 			v1 = t1
 			goto l1
@@ -51076,7 +50925,7 @@ func (m *Module) fn632(v0, v1, v2, v3 int32) int32 {
 		v1 = i32(0)
 		goto l1
 	l3:
-		t5 := m.fn1408(v0, v2, v1)
+		t5 := m.fn1409(v0, v2, v1)
 		var p6 int32
 		if t5 == 0 {
 			p6 = 1
@@ -51087,14 +50936,14 @@ l1:
 	m.g0 = v4 + i32(96)
 	return v1
 }
-func (m *Module) fn633(v0, v1, v2, v3 int32) {
-	m.fn619(v0, v3, v1, v2)
+func (m *Module) fn631(v0, v1, v2, v3 int32) {
+	m.fn617(v0, v3, v1, v2)
 	mem := m.memory
 	store16(mem, uint64(uint32(v0))+36, uint16(i32(1)))
 	store32(mem, uint64(uint32(v0))+32, uint32(v2))
 	store32(mem, uint64(uint32(v0))+28, uint32(i32(0)))
 }
-func (m *Module) fn634(v0, v1 int32) {
+func (m *Module) fn632(v0, v1 int32) {
 	var v2, v3, v4 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -51112,7 +50961,7 @@ func (m *Module) fn634(v0, v1 int32) {
 	l0:
 		t2 := int32(load32(mem, uint64(uint32(v1))+4))
 		v3 = t2
-		m.fn620(v2+i32(20), v1)
+		m.fn618(v2+i32(20), v1)
 		mem = m.memory
 		{
 			t3 := int32(load32(mem, uint64(uint32(v2))+20))
@@ -51129,7 +50978,7 @@ func (m *Module) fn634(v0, v1 int32) {
 			goto l1
 		}
 	l2:
-		m.fn652(v2+i32(8), v1)
+		m.fn650(v2+i32(8), v1)
 		mem = m.memory
 		t7 := int32(load32(mem, uint64(uint32(v2))+12))
 		v3 = t7
@@ -51141,7 +50990,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn635(v0, v1, v2 int32) {
+func (m *Module) fn633(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	var v6 int64
 	t0 := m.g0
@@ -51184,7 +51033,7 @@ func (m *Module) fn635(v0, v1, v2 int32) {
 					goto l7
 				}
 				t8 := int32(mem[uint64(uint32(v1))])
-				m.fn592(v3, t8, i32(10))
+				m.fn590(v3, t8, i32(10))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v3))))
 				if t9 != i32(1) {
@@ -51204,7 +51053,7 @@ func (m *Module) fn635(v0, v1, v2 int32) {
 				goto l7
 			}
 			t5 := int32(mem[uint64(uint32(v1))])
-			m.fn592(v3+i32(8), t5, i32(10))
+			m.fn590(v3+i32(8), t5, i32(10))
 			mem = m.memory
 			t6 := int32(load32(mem, uint64(uint32(v3))+8))
 			v5 = t6
@@ -51244,12 +51093,12 @@ l3:
 	mem[uint64(uint32(v0))] = byte(v2)
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn636(v0, v1, v2, v3 int32) {
+func (m *Module) fn634(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23 int32
 	t0 := m.g0
 	v4 = t0 - i32(32)
 	m.g0 = v4
-	m.fn619(v4+i32(4), v3, v1, v2)
+	m.fn617(v4+i32(4), v3, v1, v2)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v4))+8))
 	v5 = t1
@@ -51376,7 +51225,7 @@ l13:
 			mem = m.memory
 			panic("unreachable")
 		}
-		t16 := m.fn1408(v5+v21, v11, v12)
+		t16 := m.fn1409(v5+v21, v11, v12)
 		mem = m.memory
 		if t16 != 0 {
 			goto l10
@@ -51396,7 +51245,7 @@ l10:
 	store32(mem, uint64(uint32(v4))+20, uint32(v3))
 	goto l13
 }
-func (m *Module) fn637(v0, v1, v2 int32) int32 {
+func (m *Module) fn635(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -51414,7 +51263,7 @@ func (m *Module) fn637(v0, v1, v2 int32) int32 {
 		}
 		t5 := int32(load32(mem, uint64(uint32(v0))+16))
 		t6 := int32(load32(mem, uint64(uint32(v0))+20))
-		m.fn640(v3+i32(8), t5, t6, i32(46))
+		m.fn638(v3+i32(8), t5, t6, i32(46))
 		mem = m.memory
 		v4 = i32(0)
 		t7 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -51431,14 +51280,14 @@ func (m *Module) fn637(v0, v1, v2 int32) int32 {
 		store32(mem, uint64(uint32(v3))+16, uint32(v0))
 		store32(mem, uint64(uint32(v3))+28, uint32(i32(7)))
 		store32(mem, uint64(uint32(v3))+24, uint32(v3+i32(16)))
-		t11 := m.fn641(v1, v2, i32(133491), v3+i32(24))
+		t11 := m.fn639(v1, v2, i32(133491), v3+i32(24))
 		v4 = t11
 	}
 l0:
 	m.g0 = v3 + i32(32)
 	return v4
 }
-func (m *Module) fn638(v0, v1 int32) {
+func (m *Module) fn636(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -51460,7 +51309,7 @@ func (m *Module) fn638(v0, v1 int32) {
 			if t17 == i32(-1) {
 				goto l9
 			}
-			m.fn643(v0, v6, v3, v9, v10, v8, i32(0))
+			m.fn641(v0, v6, v3, v9, v10, v8, i32(0))
 			goto l8
 		}
 		t2 := int32(mem[uint64(uint32(v1))+12])
@@ -51480,19 +51329,19 @@ func (m *Module) fn638(v0, v1 int32) {
 				goto l1
 			}
 			mem[uint64(uint32(v1))+12] = byte((v3 ^ i32(-1)) & i32(1))
-			m.fn577(v2+i32(16), v6, v5, v4)
+			m.fn574(v2+i32(16), v6, v5, v4)
 			mem = m.memory
 			t7 := int32(load32(mem, uint64(uint32(v2))+16))
 			v9 = t7
 			if v9 == 0 {
-				m.fn532(v5, v4, v6, v4, i32(144252))
+				m.fn529(v5, v4, v6, v4, i32(144252))
 				panic("unreachable")
 			}
 			t8 := int32(load32(mem, uint64(uint32(v2))+20))
 			v10 = t8
 			store32(mem, uint64(uint32(v2))+24, uint32(v9))
 			store32(mem, uint64(uint32(v2))+28, uint32(v9+v10))
-			m.fn642(v2+i32(8), v2+i32(24))
+			m.fn640(v2+i32(8), v2+i32(24))
 			mem = m.memory
 			{
 				t9 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -51543,11 +51392,11 @@ func (m *Module) fn638(v0, v1 int32) {
 		goto l8
 	}
 l9:
-	m.fn643(v0, v6, v3, v9, v10, v8, i32(1))
+	m.fn641(v0, v6, v3, v9, v10, v8, i32(1))
 l8:
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn639(v0, v1, v2, v3, v4, v5, v6 int32) {
+func (m *Module) fn637(v0, v1, v2, v3, v4, v5, v6 int32) {
 	var v7, v8 int32
 	t0 := m.g0
 	v7 = t0 - i32(112)
@@ -51563,11 +51412,11 @@ func (m *Module) fn639(v0, v1, v2, v3, v4, v5, v6 int32) {
 	store32(mem, uint64(uint32(v7))+28, uint32(i32(0)))
 	t3 := int64(load64(mem, uint64(uint32(v7))+8))
 	store64(mem, uint64(uint32(v7))+20, uint64(t3))
-	m.fn530(v7+i32(32), v1, v2, v3, v4)
+	m.fn527(v7+i32(32), v1, v2, v3, v4)
 	mem = m.memory
 l1:
 	{
-		m.fn638(v7+i32(100), v7+i32(32))
+		m.fn636(v7+i32(100), v7+i32(32))
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v7))+100))
 		if t4 != i32(1) {
@@ -51593,12 +51442,12 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(t8))
 	m.g0 = v7 + i32(112)
 }
-func (m *Module) fn640(v0, v1, v2, v3 int32) {
+func (m *Module) fn638(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v4 = t0 - i32(48)
 	m.g0 = v4
-	m.fn619(v4+i32(12), v3, v1, v2)
+	m.fn617(v4+i32(12), v3, v1, v2)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v4))+16))
 	v5 = t1
@@ -51617,7 +51466,7 @@ l1:
 		t7 := v5
 		v3 = v2
 		store32(mem, uint64(uint32(t6))+44, uint32(t7+v3))
-		m.fn644(v4, v4+i32(40))
+		m.fn642(v4, v4+i32(40))
 		mem = m.memory
 		t8 := int32(load32(mem, uint64(uint32(v4))))
 		if t8 != i32(1) {
@@ -51639,11 +51488,11 @@ l2:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v4 + i32(48)
 }
-func (m *Module) fn641(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn639(v0, v1, v2, v3 int32) int32 {
 	t0 := m.fn50(v0, v1, v2, v3)
 	return t0
 }
-func (m *Module) fn642(v0, v1 int32) {
+func (m *Module) fn640(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	mem := m.memory
 	{
@@ -51692,7 +51541,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) fn643(v0, v1, v2, v3, v4, v5, v6 int32) {
+func (m *Module) fn641(v0, v1, v2, v3, v4, v5, v6 int32) {
 	var v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13, v14, v15, v16, v17, v18, v19, v20 int32
@@ -51842,7 +51691,7 @@ l15:
 	}
 	store32(mem, uint64(uint32(v0)), uint32(v10))
 }
-func (m *Module) fn644(v0, v1 int32) {
+func (m *Module) fn642(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	mem := m.memory
 	{
@@ -51915,24 +51764,24 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn645(v0 int32) {
+func (m *Module) fn643(v0 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
 	m.fn51(t0, t1)
 }
-func (m *Module) fn646(v0, v1 int32) int32 {
-	m.fn581(v0, v1)
+func (m *Module) fn644(v0, v1 int32) int32 {
+	m.fn579(v0, v1)
 	return i32(0)
 }
-func (m *Module) fn647(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn645(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	v4 = i32(0)
 	{
 		if uint32(v1) < uint32(v3) {
 			goto l0
 		}
-		t0 := m.fn1408(v2, v0, v3)
+		t0 := m.fn1409(v2, v0, v3)
 		var p1 int32
 		if t0 == 0 {
 			p1 = 1
@@ -51942,7 +51791,7 @@ func (m *Module) fn647(v0, v1, v2, v3 int32) int32 {
 l0:
 	return v4
 }
-func (m *Module) fn648(v0, v1 int32) {
+func (m *Module) fn646(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -51956,7 +51805,7 @@ func (m *Module) fn648(v0, v1 int32) {
 			v4 = t1
 			t2 := int32(load32(mem, uint64(uint32(v1))+20))
 			v5 = t2
-			m.fn649(v2+i32(8), v3)
+			m.fn647(v2+i32(8), v3)
 			mem = m.memory
 			{
 				t3 := int32(load32(mem, uint64(uint32(v2))+12))
@@ -51970,7 +51819,7 @@ func (m *Module) fn648(v0, v1 int32) {
 		l0:
 			t4 := int32(load32(mem, uint64(uint32(v2))+8))
 			v7 = t4
-			t5 := m.fn650(v1, v6)
+			t5 := m.fn648(v1, v6)
 			mem = m.memory
 			if t5 == 0 {
 				goto l2
@@ -51986,7 +51835,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn649(v0, v1 int32) {
+func (m *Module) fn647(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -51996,7 +51845,7 @@ func (m *Module) fn649(v0, v1 int32) {
 	v3 = t1
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	v4 = t2
-	m.fn642(v2+i32(8), v1)
+	m.fn640(v2+i32(8), v1)
 	mem = m.memory
 	{
 		{
@@ -52022,11 +51871,11 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v6))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn650(v0, v1 int32) int32 {
-	t0 := m.fn651(v1, v0, i32(2))
+func (m *Module) fn648(v0, v1 int32) int32 {
+	t0 := m.fn649(v1, v0, i32(2))
 	return t0
 }
-func (m *Module) fn651(v0, v1, v2 int32) int32 {
+func (m *Module) fn649(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v2 = v2 << 2
 	mem := m.memory
@@ -52052,7 +51901,7 @@ l0:
 	}
 	return p1
 }
-func (m *Module) fn652(v0, v1 int32) {
+func (m *Module) fn650(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -52097,14 +51946,14 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn653(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn651(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2<<2
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn654(v0, v1, v2 int32) {
+func (m *Module) fn652(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v3 = t0 - i32(64)
@@ -52116,7 +51965,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 		l17:
 			{
 				if v2 == 0 {
-					m.fn656(v3+i32(44), v3+i32(32))
+					m.fn654(v3+i32(44), v3+i32(32))
 					mem = m.memory
 					{
 						t4 := int32(load32(mem, uint64(uint32(v3))+44))
@@ -52147,7 +51996,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 				t1 := int32(mem[uint64(uint32(v1))])
 				v1 = t1
 				if v1 != i32(37) {
-					m.fn657(v3+i32(32), v1)
+					m.fn655(v3+i32(32), v1)
 					mem = m.memory
 					v2 = v4
 					v1 = v5
@@ -52160,7 +52009,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 			l4:
 				{
 					if v2 == i32(2) {
-						m.fn526(v3+i32(44), v5, i32(2))
+						m.fn523(v3+i32(44), v5, i32(2))
 						mem = m.memory
 						{
 							t10 := int32(load32(mem, uint64(uint32(v3))+44))
@@ -52204,7 +52053,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 											goto l14
 										}
 										t21 := int32(mem[uint64(uint32(v1))])
-										m.fn592(v3+i32(16), t21, i32(16))
+										m.fn590(v3+i32(16), t21, i32(16))
 										mem = m.memory
 										t22 := int32(load32(mem, uint64(uint32(v3))+16))
 										if t22 != i32(1) {
@@ -52227,7 +52076,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 										goto l9
 									}
 									t18 := int32(mem[uint64(uint32(v1))])
-									m.fn592(v3+i32(24), t18, i32(16))
+									m.fn590(v3+i32(24), t18, i32(16))
 									mem = m.memory
 									t19 := int32(load32(mem, uint64(uint32(v3))+24))
 									if t19 != i32(1) {
@@ -52244,9 +52093,9 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 									goto l9
 								}
 							l14:
-								m.fn657(v3+i32(32), v6)
+								m.fn655(v3+i32(32), v6)
 								mem = m.memory
-								m.fn658(v3+i32(8), i32(2), v5, v4, i32(155292))
+								m.fn656(v3+i32(8), i32(2), v5, v4, i32(155292))
 								mem = m.memory
 								t24 := int32(load32(mem, uint64(uint32(v3))+12))
 								v2 = t24
@@ -52254,7 +52103,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 								v1 = t25
 								goto l17
 							}
-							t11 := m.fn655()
+							t11 := m.fn653()
 							mem = m.memory
 							v2 = t11
 							store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
@@ -52276,7 +52125,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 					}
 				}
 			l2:
-				t3 := m.fn655()
+				t3 := m.fn653()
 				mem = m.memory
 				v2 = t3
 				store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
@@ -52284,7 +52133,7 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 				goto l5
 			}
 		l9:
-			t26 := m.fn655()
+			t26 := m.fn653()
 			mem = m.memory
 			v2 = t26
 			store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
@@ -52298,11 +52147,11 @@ func (m *Module) fn654(v0, v1, v2 int32) {
 l7:
 	m.g0 = v3 + i32(64)
 }
-func (m *Module) fn655() int32 {
+func (m *Module) fn653() int32 {
 	t0 := m.fn221(i32(155308), i32(47), i32(155355), i32(48))
 	return t0
 }
-func (m *Module) fn656(v0, v1 int32) {
+func (m *Module) fn654(v0, v1 int32) {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -52310,7 +52159,7 @@ func (m *Module) fn656(v0, v1 int32) {
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
 	t2 := int32(load32(mem, uint64(uint32(v1))+8))
-	m.fn526(v2+i32(4), t1, t2)
+	m.fn523(v2+i32(4), t1, t2)
 	mem = m.memory
 	{
 		{
@@ -52336,7 +52185,7 @@ func (m *Module) fn656(v0, v1 int32) {
 l1:
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn657(v0, v1 int32) {
+func (m *Module) fn655(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -52346,7 +52195,7 @@ func (m *Module) fn657(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn503(v0)
+		m.fn500(v0)
 		mem = m.memory
 	}
 l0:
@@ -52354,7 +52203,7 @@ l0:
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	mem[uint64(uint32(t2+v2))] = byte(v1)
 }
-func (m *Module) fn658(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn656(v0, v1, v2, v3, v4 int32) {
 	mem := m.memory
 	if uint32(v3) < uint32(v1) {
 		m.fn60(v1, v3, v3, v4)
@@ -52363,19 +52212,19 @@ func (m *Module) fn658(v0, v1, v2, v3, v4 int32) {
 	store32(mem, uint64(uint32(v0))+4, uint32(v3-v1))
 	store32(mem, uint64(uint32(v0)), uint32(v2+v1))
 }
-func (m *Module) fn659(v0 int32) {
+func (m *Module) fn657(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == 0 {
 		return
 	}
 	m.fn193(v0)
 }
-func (m *Module) fn660(v0, v1, v2 int32) int32 {
+func (m *Module) fn658(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn661(v3+i32(8), v0, v1, v2)
+	m.fn659(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -52400,7 +52249,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn661(v0, v1, v2, v3 int32) {
+func (m *Module) fn659(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -52463,26 +52312,26 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn662(v0 int32) int32 {
+func (m *Module) fn660(v0 int32) int32 {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
 	m.g0 = v1
-	m.fn489(v1, v0+i32(72))
+	m.fn486(v1, v0+i32(72))
 	v0 = i32(1)
 	{
-		t1 := m.fn663(v1)
+		t1 := m.fn661(v1)
 		if t1 != 0 {
 			goto l0
 		}
-		t2 := m.fn663(v1 + i32(8))
+		t2 := m.fn661(v1 + i32(8))
 		v0 = t2
 	}
 l0:
 	m.g0 = v1 + i32(16)
 	return v0
 }
-func (m *Module) fn663(v0 int32) int32 {
+func (m *Module) fn661(v0 int32) int32 {
 	var v1, v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -52511,14 +52360,14 @@ l0:
 	}
 	return p4
 }
-func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) fn662(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13 int32
 	t0 := m.g0
 	v6 = t0 - i32(144)
 	m.g0 = v6
-	m.fn665(v6+i32(40), v1, v2, i32(91))
+	m.fn663(v6+i32(40), v1, v2, i32(91))
 	mem := m.memory
 	{
 		{
@@ -52527,7 +52376,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 					t1 := int32(load32(mem, uint64(uint32(v6))+40))
 					v7 = t1
 					if v7 == 0 {
-						m.fn556(v6+i32(80), v1, v2)
+						m.fn553(v6+i32(80), v1, v2)
 						mem = m.memory
 						{
 							{
@@ -52540,7 +52389,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 									store32(mem, uint64(uint32(v0))+4, uint32(v7))
 									goto l2
 								}
-								m.fn618(v6+i32(80), v1, v2, i32(58))
+								m.fn616(v6+i32(80), v1, v2, i32(58))
 								mem = m.memory
 								t27 := int32(load32(mem, uint64(uint32(v6))+80))
 								v7 = t27
@@ -52560,10 +52409,10 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 							v1 = v7
 						}
 					l10:
-						m.fn633(v6+i32(80), v1, v2, i32(36))
+						m.fn631(v6+i32(80), v1, v2, i32(36))
 						mem = m.memory
 						store32(mem, uint64(uint32(v6))+120, uint32(i32(0)))
-						m.fn634(v6+i32(24), v6+i32(80))
+						m.fn632(v6+i32(24), v6+i32(80))
 						mem = m.memory
 						t32 := int32(load32(mem, uint64(uint32(v6))+24))
 						if t32 == 0 {
@@ -52573,7 +52422,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 						{
 						l17:
 							{
-								m.fn634(v6+i32(16), v6+i32(80))
+								m.fn632(v6+i32(16), v6+i32(80))
 								mem = m.memory
 								t36 := int32(load32(mem, uint64(uint32(v6))+16))
 								v7 = t36
@@ -52588,7 +52437,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 								store32(mem, uint64(uint32(v6))+124, uint32(v7))
 								store32(mem, uint64(uint32(v6))+128, uint32(v8))
 								store32(mem, uint64(uint32(v6))+136, uint32(v7+v8))
-								m.fn649(v6+i32(8), v13)
+								m.fn647(v6+i32(8), v13)
 								mem = m.memory
 								{
 									{
@@ -52634,7 +52483,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 						}
 					}
 					t2 := int32(load32(mem, uint64(uint32(v6))+44))
-					m.fn618(v6+i32(80), v7, t2, i32(93))
+					m.fn616(v6+i32(80), v7, t2, i32(93))
 					mem = m.memory
 					{
 						t3 := int32(load32(mem, uint64(uint32(v6))+80))
@@ -52645,7 +52494,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 							t6 := int32(load32(mem, uint64(uint32(v6))+88))
 							v9 = t6
 							t7 := int32(load32(mem, uint64(uint32(v6))+84))
-							m.fn556(v6+i32(80), v7, t7)
+							m.fn553(v6+i32(80), v7, t7)
 							mem = m.memory
 							{
 								t8 := int32(mem[uint64(uint32(v6))+80])
@@ -52663,7 +52512,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 									t15 := m.fn351(v9, v8, i32(1), i32(0))
 									mem = m.memory
 									if t15 != 0 {
-										m.fn666(v6+i32(64), v6+i32(124))
+										m.fn664(v6+i32(64), v6+i32(124))
 										mem = m.memory
 										t33 := int32(load32(mem, uint64(uint32(v6))+68))
 										v8 = t33
@@ -52676,9 +52525,9 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 										}
 										goto l13
 									}
-									m.fn666(v6+i32(80), v6+i32(124))
+									m.fn664(v6+i32(80), v6+i32(124))
 									mem = m.memory
-									m.fn665(v6+i32(32), v9, v8, i32(58))
+									m.fn663(v6+i32(32), v9, v8, i32(58))
 									mem = m.memory
 									{
 										t16 := int32(load32(mem, uint64(uint32(v6))+32))
@@ -52702,7 +52551,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 											}
 											goto l7
 										}
-										t17 := m.fn667(v4, v5)
+										t17 := m.fn665(v4, v5)
 										mem = m.memory
 										v7 = t17
 										store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
@@ -52731,7 +52580,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 					}
 				}
 			l11:
-				m.fn654(v6+i32(80), v1, v2)
+				m.fn652(v6+i32(80), v1, v2)
 				mem = m.memory
 				t41 := int32(load32(mem, uint64(uint32(v6))+84))
 				v7 = t41
@@ -52744,7 +52593,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 						goto l2
 					}
 					t43 := int32(load32(mem, uint64(uint32(v6))+88))
-					m.fn668(v6+i32(64), v7, t43)
+					m.fn666(v6+i32(64), v7, t43)
 					mem = m.memory
 					m.fn51(v8, v7)
 					mem = m.memory
@@ -52782,7 +52631,7 @@ func (m *Module) fn664(v0, v1, v2, v3, v4, v5 int32) {
 				}
 			}
 		l19:
-			t49 := m.fn667(v4, v5)
+			t49 := m.fn665(v4, v5)
 			mem = m.memory
 			v9 = t49
 			goto l20
@@ -52805,24 +52654,24 @@ l20:
 l2:
 	m.g0 = v6 + i32(144)
 }
-func (m *Module) fn665(v0, v1, v2, v3 int32) {
+func (m *Module) fn663(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(32)
 	m.g0 = v4
 	mem := m.memory
 	store32(mem, uint64(uint32(v4))+28, uint32(i32(0)))
-	m.fn621(v4+i32(16), v3, v4+i32(28))
+	m.fn619(v4+i32(16), v3, v4+i32(28))
 	mem = m.memory
 	t1 := int32(load32(mem, uint64(uint32(v4))+16))
 	t2 := int32(load32(mem, uint64(uint32(v4))+20))
-	m.fn669(v4+i32(8), t1, t2, v1, v2)
+	m.fn667(v4+i32(8), t1, t2, v1, v2)
 	mem = m.memory
 	t3 := int64(load64(mem, uint64(uint32(v4))+8))
 	store64(mem, uint64(uint32(v0)), uint64(t3))
 	m.g0 = v4 + i32(32)
 }
-func (m *Module) fn666(v0, v1 int32) {
+func (m *Module) fn664(v0, v1 int32) {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -52834,7 +52683,7 @@ func (m *Module) fn666(v0, v1 int32) {
 	store64(mem, uint64(uint32(v2))+20, uint64(i64(0x60000020)))
 	store32(mem, uint64(uint32(v2))+12, uint32(v2))
 	{
-		t1 := m.fn543(v1, v2+i32(12))
+		t1 := m.fn540(v1, v2+i32(12))
 		mem = m.memory
 		if t1 == 0 {
 			goto l0
@@ -52850,11 +52699,11 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(t3))
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn667(v0, v1 int32) int32 {
+func (m *Module) fn665(v0, v1 int32) int32 {
 	t0 := m.fn221(i32(151196), i32(46), v0, v1)
 	return t0
 }
-func (m *Module) fn668(v0, v1, v2 int32) {
+func (m *Module) fn666(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -52889,8 +52738,8 @@ l1:
 l0:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn669(v0, v1, v2, v3, v4 int32) {
-	t0 := m.fn647(v3, v4, v1, v2)
+func (m *Module) fn667(v0, v1, v2, v3, v4 int32) {
+	t0 := m.fn645(v3, v4, v1, v2)
 	v1 = t0
 	mem := m.memory
 	store32(mem, uint64(uint32(v0))+4, uint32(v4-v2))
@@ -52901,7 +52750,7 @@ func (m *Module) fn669(v0, v1, v2, v3, v4 int32) {
 	}
 	store32(mem, uint64(uint32(t2)), uint32(p1))
 }
-func (m *Module) fn670(v0, v1 int32) int32 {
+func (m *Module) fn668(v0, v1 int32) int32 {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
@@ -52918,7 +52767,7 @@ func (m *Module) fn670(v0, v1 int32) int32 {
 		return i32(0)
 	}
 }
-func (m *Module) fn671(v0 int32) {
+func (m *Module) fn669(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -52940,7 +52789,7 @@ func (m *Module) fn671(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn672(v0, v1, v2, v3 int32) {
+func (m *Module) fn670(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -53003,7 +52852,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn673(v0, v1 int32) {
+func (m *Module) fn671(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -53013,7 +52862,7 @@ func (m *Module) fn673(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn496(v0)
+		m.fn493(v0)
 		mem = m.memory
 	}
 l0:
@@ -53027,7 +52876,7 @@ l0:
 	t5 := int64(load64(mem, uint64(uint32(v1))+16))
 	store64(mem, uint64(uint32(v0))+16, uint64(t5))
 }
-func (m *Module) fn674(v0 int32) {
+func (m *Module) fn672(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -53053,10 +52902,10 @@ l0:
 	t6 := int32(load32(mem, uint64(uint32(v0))))
 	m.fn237(t5, t6)
 }
-func (m *Module) fn675(v0, v1 int32) {
+func (m *Module) fn673(v0, v1 int32) {
 	m.fn237(v1, v0)
 }
-func (m *Module) fn676(v0 int32) {
+func (m *Module) fn674(v0 int32) {
 	var v1, v2 int32
 	{
 		t0 := int32(load32(m.memory, uint64(uint32(v0))))
@@ -53071,14 +52920,14 @@ func (m *Module) fn676(v0 int32) {
 			m.fn123(v0 + i32(4))
 			return
 		case 0:
-			m.fn573(v0)
+			m.fn570(v0)
 			return
 		case 1:
-			m.fn573(v0 + i32(8))
+			m.fn570(v0 + i32(8))
 			m.fn193(v0 + i32(104))
 			return
 		case 2:
-			m.fn573(v0 + i32(8))
+			m.fn570(v0 + i32(8))
 			return
 		case 3:
 			m.fn115(v0 + i32(4))
@@ -53091,7 +52940,7 @@ func (m *Module) fn676(v0 int32) {
 		}
 	}
 }
-func (m *Module) fn677(v0, v1 int32, v2 int64) {
+func (m *Module) fn675(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	t0 := m.g0
@@ -53103,13 +52952,13 @@ func (m *Module) fn677(v0, v1 int32, v2 int64) {
 			t1 := int32(load32(mem, uint64(uint32(v1))))
 			v4 = t1
 			t2 := int32(load32(mem, uint64(uint32(v1))+4))
-			t3 := m.fn678(v4, t2, int64(uint32(i32_rotl((int32(v2)*i32(-1814600227)+int32(int64(uint64(v2)>>32)))*i32(-1814600227), i32(15)))), v2)
+			t3 := m.fn676(v4, t2, int64(uint32(i32_rotl((int32(v2)*i32(-1814600227)+int32(int64(uint64(v2)>>32)))*i32(-1814600227), i32(15)))), v2)
 			mem = m.memory
 			v5 = t3
 			if v5 == 0 {
 				goto l0
 			}
-			m.fn679(v1, (v4-v5)/i32(104))
+			m.fn677(v1, (v4-v5)/i32(104))
 			mem = m.memory
 			t4 := int32(load32(mem, uint64(uint32(v5+i32(-16)))))
 			v6 = t4
@@ -53132,10 +52981,10 @@ func (m *Module) fn677(v0, v1 int32, v2 int64) {
 	l1:
 		memory_copy(mem, uint32(v3+i32(84)), uint32(v3+i32(160)), uint32(i32(76)))
 		memory_copy(mem, uint32(v3+i32(8)), uint32(v3+i32(84)), uint32(i32(76)))
-		m.fn680(v3+i32(160), v1+i32(16), v6+i32(24))
+		m.fn678(v3+i32(160), v1+i32(16), v6+i32(24))
 		mem = m.memory
 		{
-			t9 := m.fn681(v1+i32(32), v6+i32(8))
+			t9 := m.fn679(v1+i32(32), v6+i32(8))
 			mem = m.memory
 			v8 = t9
 			if v8 == 0 {
@@ -53202,7 +53051,7 @@ func (m *Module) fn677(v0, v1 int32, v2 int64) {
 l2:
 	m.g0 = v3 + i32(256)
 }
-func (m *Module) fn678(v0, v1 int32, v2, v3 int64) int32 {
+func (m *Module) fn676(v0, v1 int32, v2, v3 int64) int32 {
 	var v4 int64
 	var v5, v6 int32
 	var v7 int64
@@ -53255,7 +53104,7 @@ l4:
 		}
 	}
 }
-func (m *Module) fn679(v0, v1 int32) {
+func (m *Module) fn677(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	v2 = i32(128)
@@ -53284,10 +53133,10 @@ l0:
 	t6 := int32(load32(mem, uint64(uint32(v0))+12))
 	store32(mem, uint64(uint32(v0))+12, uint32(t6+i32(-1)))
 }
-func (m *Module) fn680(v0, v1, v2 int32) {
+func (m *Module) fn678(v0, v1, v2 int32) {
 	var v3 int64
 	var v4 int32
-	t0 := m.fn682(v2)
+	t0 := m.fn680(v2)
 	v3 = t0
 	mem := m.memory
 	{
@@ -53295,7 +53144,7 @@ func (m *Module) fn680(v0, v1, v2 int32) {
 			t1 := int32(load32(mem, uint64(uint32(v1))))
 			v4 = t1
 			t2 := int32(load32(mem, uint64(uint32(v1))+4))
-			t3 := m.fn683(v4, t2, v3, v2)
+			t3 := m.fn681(v4, t2, v3, v2)
 			mem = m.memory
 			v2 = t3
 			if v2 != 0 {
@@ -53305,7 +53154,7 @@ func (m *Module) fn680(v0, v1, v2 int32) {
 			goto l1
 		}
 	l0:
-		m.fn679(v1, (v4-v2)/i32(40))
+		m.fn677(v1, (v4-v2)/i32(40))
 		mem = m.memory
 		t4 := int64(load64(mem, uint64(uint32(v2+i32(-8)))))
 		store64(mem, uint64(uint32(v0))+8, uint64(t4))
@@ -53314,7 +53163,7 @@ func (m *Module) fn680(v0, v1, v2 int32) {
 l1:
 	store64(mem, uint64(uint32(v0)), uint64(v3))
 }
-func (m *Module) fn681(v0, v1 int32) int32 {
+func (m *Module) fn679(v0, v1 int32) int32 {
 	var v2 int64
 	mem := m.memory
 	{
@@ -53324,12 +53173,12 @@ func (m *Module) fn681(v0, v1 int32) int32 {
 			t2 := int64(load64(mem, uint64(uint32(v0))+24))
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
-			t5 := m.fn684(t1, t2, t3, t4)
+			t5 := m.fn682(t1, t2, t3, t4)
 			mem = m.memory
 			v2 = t5
 			t6 := int32(load32(mem, uint64(uint32(v0))))
 			t7 := int32(load32(mem, uint64(uint32(v0))+4))
-			t8 := m.fn685(t6, t7, v2, v1)
+			t8 := m.fn683(t6, t7, v2, v1)
 			v0 = t8
 			p9 := i32(0)
 			if v0 != 0 {
@@ -53340,14 +53189,14 @@ func (m *Module) fn681(v0, v1 int32) int32 {
 		return i32(0)
 	}
 }
-func (m *Module) fn682(v0 int32) int64 {
+func (m *Module) fn680(v0 int32) int64 {
 	var v1, v2 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
 	m.g0 = v1
 	mem := m.memory
 	store32(mem, uint64(uint32(v1))+12, uint32(i32(-0x18eaaa3d)))
-	m.fn692(v1+i32(12), v0, i32(31))
+	m.fn690(v1+i32(12), v0, i32(31))
 	mem = m.memory
 	t1 := int32(mem[uint64(uint32(v0))+31])
 	v0 = t1
@@ -53356,7 +53205,7 @@ func (m *Module) fn682(v0 int32) int64 {
 	m.g0 = v1 + i32(16)
 	return int64(uint32(i32_rotl((v2+v0)*i32(-1814600227), i32(15))))
 }
-func (m *Module) fn683(v0, v1 int32, v2 int64, v3 int32) int32 {
+func (m *Module) fn681(v0, v1 int32, v2 int64, v3 int32) int32 {
 	var v4 int64
 	var v5, v6 int32
 	var v7 int64
@@ -53385,7 +53234,7 @@ l4:
 				t3 := v3
 				t4 := v0
 				v9 = (int32(uint32(int64(bits.TrailingZeros64(uint64(v2))))>>3) + v5) & v1
-				t5 := m.fn693(t3, t4+(i32(0)-v9)*i32(40)+i32(-40))
+				t5 := m.fn691(t3, t4+(i32(0)-v9)*i32(40)+i32(-40))
 				if t5 != 0 {
 					goto l1
 				}
@@ -53408,7 +53257,7 @@ l4:
 		}
 	}
 }
-func (m *Module) fn684(v0, v1 int64, v2, v3 int32) int64 {
+func (m *Module) fn682(v0, v1 int64, v2, v3 int32) int64 {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(64)
@@ -53422,13 +53271,13 @@ func (m *Module) fn684(v0, v1 int64, v2, v3 int32) int64 {
 	store64(mem, uint64(uint32(v4))+32, uint64(v0))
 	store64(mem, uint64(uint32(v4))+8, uint64(v0^i64(0x6c7967656e657261)))
 	store64(mem, uint64(uint32(v4)), uint64(v0^i64(8317987319222330741)))
-	m.fn686(v2+i32(8), v3, v4)
-	t1 := m.fn687(v4)
+	m.fn684(v2+i32(8), v3, v4)
+	t1 := m.fn685(v4)
 	v1 = t1
 	m.g0 = v4 + i32(64)
 	return v1
 }
-func (m *Module) fn685(v0, v1 int32, v2 int64, v3 int32) int32 {
+func (m *Module) fn683(v0, v1 int32, v2 int64, v3 int32) int32 {
 	var v4 int32
 	var v5 int64
 	var v6, v7, v8 int32
@@ -53467,7 +53316,7 @@ l4:
 				v11 = t7 - v10<<5
 				t8 := int32(load32(mem, uint64(uint32(v11+i32(-32)))))
 				t9 := int32(load32(mem, uint64(uint32(v11+i32(-28)))))
-				t10 := m.fn688(t5, t6, t8, t9)
+				t10 := m.fn686(t5, t6, t8, t9)
 				mem = m.memory
 				if t10 != 0 {
 					goto l1
@@ -53491,17 +53340,17 @@ l4:
 		}
 	}
 }
-func (m *Module) fn686(v0, v1, v2 int32) {
+func (m *Module) fn684(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn690(v2, v0, v1)
+	m.fn688(v2, v0, v1)
 	m.memory[uint64(uint32(v3))+15] = byte(i32(255))
-	m.fn690(v2, v3+i32(15), i32(1))
+	m.fn688(v2, v3+i32(15), i32(1))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn687(v0 int32) int64 {
+func (m *Module) fn685(v0 int32) int64 {
 	var v1 int32
 	var v2, v3, v4, v5, v6 int64
 	t0 := m.g0
@@ -53520,7 +53369,7 @@ func (m *Module) fn687(v0 int32) int64 {
 	v2 = t4<<56 | t5
 	t7 := int64(load64(mem, uint64(uint32(v0))+24))
 	store64(mem, uint64(uint32(t6))+24, uint64(v2^t7))
-	m.fn689(v1)
+	m.fn687(v1)
 	mem = m.memory
 	t8 := int64(load64(mem, uint64(uint32(v1))+16))
 	v3 = t8
@@ -53558,11 +53407,11 @@ func (m *Module) fn687(v0 int32) int64 {
 	v2 = v6 + v2
 	return t17 ^ i64_rotl(v2, i64(32)) ^ i64_rotl(i64_rotl(v3, i64(16))^v6, i64(21)) ^ v2
 }
-func (m *Module) fn688(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn686(v0, v1, v2, v3 int32) int32 {
 	t0 := m.fn351(v0+i32(8), v1, v2+i32(8), v3)
 	return t0
 }
-func (m *Module) fn689(v0 int32) {
+func (m *Module) fn687(v0 int32) {
 	var v1, v2, v3, v4, v5 int64
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(v0))+24))
@@ -53587,7 +53436,7 @@ func (m *Module) fn689(v0 int32) {
 	store64(mem, uint64(uint32(t7))+16, uint64(v1^i64_rotl(v2, i64(17))))
 	store64(mem, uint64(uint32(v0))+8, uint64(i64_rotl(v1, i64(32))))
 }
-func (m *Module) fn690(v0, v1, v2 int32) {
+func (m *Module) fn688(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -53606,7 +53455,7 @@ func (m *Module) fn690(v0, v1, v2 int32) {
 				if uint32(v4) < uint32(v2) {
 					p4 = v4
 				}
-				t5 := m.fn691(t2, t3, i32(0), p4)
+				t5 := m.fn689(t2, t3, i32(0), p4)
 				mem = m.memory
 				v5 = t5
 				t6 := int64(load64(mem, uint64(uint32(v0))+48))
@@ -53620,7 +53469,7 @@ func (m *Module) fn690(v0, v1, v2 int32) {
 					}
 					t8 := int64(load64(mem, uint64(uint32(v0))+24))
 					store64(mem, uint64(uint32(v0))+24, uint64(t8^v5))
-					m.fn689(v0)
+					m.fn687(v0)
 					mem = m.memory
 					store32(mem, uint64(uint32(v0))+60, uint32(i32(0)))
 					t9 := int64(load64(mem, uint64(uint32(v0))))
@@ -53645,7 +53494,7 @@ func (m *Module) fn690(v0, v1, v2 int32) {
 			t13 := v0
 			v5 = t12
 			store64(mem, uint64(uint32(t13))+24, uint64(t11^v5))
-			m.fn689(v0)
+			m.fn687(v0)
 			mem = m.memory
 			t14 := int64(load64(mem, uint64(uint32(v0))))
 			store64(mem, uint64(uint32(v0)), uint64(v5^t14))
@@ -53658,14 +53507,14 @@ func (m *Module) fn690(v0, v1, v2 int32) {
 		t17 := v2
 		t18 := v4
 		v3 = v6 & i32(7)
-		t19 := m.fn691(t16, t17, t18, v3)
+		t19 := m.fn689(t16, t17, t18, v3)
 		mem = m.memory
 		store64(mem, uint64(uint32(t15))+48, uint64(t19))
 	}
 l3:
 	store32(mem, uint64(uint32(v0))+60, uint32(v3))
 }
-func (m *Module) fn691(v0, v1, v2, v3 int32) int64 {
+func (m *Module) fn689(v0, v1, v2, v3 int32) int64 {
 	var v4 int32
 	var v5 int64
 	v4 = i32(4)
@@ -53701,7 +53550,7 @@ l2:
 l3:
 	return v5
 }
-func (m *Module) fn692(v0, v1, v2 int32) {
+func (m *Module) fn690(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7 int32
@@ -53723,7 +53572,7 @@ func (m *Module) fn692(v0, v1, v2 int32) {
 			{
 				v8 = v6
 				if uint32(v4) < uint32(i32(16)) {
-					m.fn658(v3+i32(16), v2+i32(-16), v1, v2, i32(144268))
+					m.fn656(v3+i32(16), v2+i32(-16), v1, v2, i32(144268))
 					mem = m.memory
 					t4 := int32(load32(mem, uint64(uint32(v3))+20))
 					v7 = t4
@@ -53758,7 +53607,7 @@ func (m *Module) fn692(v0, v1, v2 int32) {
 			if uint32(v2) > uint32(i32(7)) {
 				t8 := int64(load64(mem, uint64(uint32(v1))))
 				v6 = t8
-				m.fn658(v3, v2+i32(-8), v1, v2, i32(144348))
+				m.fn656(v3, v2+i32(-8), v1, v2, i32(144348))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v3))+4))
 				if t9 != i32(8) {
@@ -53774,7 +53623,7 @@ func (m *Module) fn692(v0, v1, v2 int32) {
 			if uint32(v2) > uint32(i32(3)) {
 				t12 := int64(load32(mem, uint64(uint32(v1))))
 				v6 = t12
-				m.fn658(v3+i32(8), v2+i32(-4), v1, v2, i32(144316))
+				m.fn656(v3+i32(8), v2+i32(-4), v1, v2, i32(144316))
 				mem = m.memory
 				t13 := int32(load32(mem, uint64(uint32(v3))+12))
 				if t13 != i32(4) {
@@ -53809,7 +53658,7 @@ func (m *Module) fn692(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) fn693(v0, v1 int32) int32 {
+func (m *Module) fn691(v0, v1 int32) int32 {
 	var v2 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -53819,7 +53668,7 @@ func (m *Module) fn693(v0, v1 int32) int32 {
 		if t0 != t1 {
 			goto l0
 		}
-		t2 := m.fn1408(v0, v1, i32(31))
+		t2 := m.fn1409(v0, v1, i32(31))
 		var p3 int32
 		if t2 == 0 {
 			p3 = 1
@@ -53829,7 +53678,7 @@ func (m *Module) fn693(v0, v1 int32) int32 {
 l0:
 	return v2
 }
-func (m *Module) fn694(v0, v1 int32) int32 {
+func (m *Module) fn692(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -53861,7 +53710,7 @@ func (m *Module) fn694(v0, v1 int32) int32 {
 				if t7 != 0 {
 					goto l0
 				}
-				t8 := m.fn695(v1)
+				t8 := m.fn693(v1)
 				mem = m.memory
 				if t8 == 0 {
 					goto l2
@@ -53883,11 +53732,11 @@ func (m *Module) fn694(v0, v1 int32) int32 {
 			store64(mem, uint64(uint32(v2))+24, uint64(t10))
 			store32(mem, uint64(uint32(v2))+8, uint32(v2+i32(15)))
 			store32(mem, uint64(uint32(v2))+16, uint32(v2))
-			t11 := m.fn695(v2 + i32(16))
+			t11 := m.fn693(v2 + i32(16))
 			if t11 != 0 {
 				goto l0
 			}
-			t12 := m.fn519(v2, i32(140841), i32(2))
+			t12 := m.fn516(v2, i32(140841), i32(2))
 			if t12 != 0 {
 				goto l0
 			}
@@ -53900,18 +53749,18 @@ l0:
 	m.g0 = v2 + i32(32)
 	return v3
 }
-func (m *Module) fn695(v0 int32) int32 {
+func (m *Module) fn693(v0 int32) int32 {
 	t0 := m.fn32(v0, i32(206640), i32(2))
 	return t0
 }
-func (m *Module) fn696(v0, v1 int32) {
+func (m *Module) fn694(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	{
 	l2:
 		{
 			{
-				t0 := m.fn697(v1)
+				t0 := m.fn695(v1)
 				mem = m.memory
 				v2 = t0
 				if v2 != 0 {
@@ -53952,7 +53801,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn697(v0 int32) int32 {
+func (m *Module) fn695(v0 int32) int32 {
 	var v1, v2, v3 int32
 	var v4 int64
 	var v5 int32
@@ -53991,7 +53840,7 @@ func (m *Module) fn697(v0 int32) int32 {
 		return i32(0)
 	}
 }
-func (m *Module) fn698(v0, v1, v2 int32) {
+func (m *Module) fn696(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	var v8, v9 int32
@@ -54015,7 +53864,7 @@ func (m *Module) fn698(v0, v1, v2 int32) {
 				t3 := int32(load32(mem, uint64(uint32(v5))))
 				t4 := int64(load64(mem, uint64(uint32(v0))))
 				v7 = t4
-				t5 := m.fn599(t2, t3, v7)
+				t5 := m.fn597(t2, t3, v7)
 				mem = m.memory
 				v8 = t5
 				if v8 == 0 {
@@ -54047,7 +53896,7 @@ func (m *Module) fn698(v0, v1, v2 int32) {
 			}
 		l1:
 			t10 := int32(load32(mem, uint64(uint32(v2+v1))))
-			m.fn699(t10, v7)
+			m.fn697(t10, v7)
 			mem = m.memory
 			v0 = v0 + i32(8)
 			v3 = v3 + i32(-1)
@@ -54057,7 +53906,7 @@ func (m *Module) fn698(v0, v1, v2 int32) {
 		}
 	}
 }
-func (m *Module) fn699(v0 int32, v1 int64) {
+func (m *Module) fn697(v0 int32, v1 int64) {
 	var v2, v3 int32
 	mem := m.memory
 	{
@@ -54069,7 +53918,7 @@ func (m *Module) fn699(v0 int32, v1 int64) {
 		if t2 != v3 {
 			goto l0
 		}
-		m.fn700(v0)
+		m.fn698(v0)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0))))
 		v3 = t3
@@ -54088,12 +53937,12 @@ l0:
 	}
 	store64(mem, uint64(uint32(t5+(t8-p7)<<3)), uint64(v1))
 }
-func (m *Module) fn700(v0 int32) {
+func (m *Module) fn698(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v1 = t0
-	m.fn701(v0)
+	m.fn699(v0)
 	mem = m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -54142,7 +53991,7 @@ func (m *Module) fn700(v0 int32) {
 		memory_copy(mem, uint32(v0+v1<<3), uint32(v0), uint32(v2))
 	}
 }
-func (m *Module) fn701(v0 int32) {
+func (m *Module) fn699(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -54164,7 +54013,7 @@ func (m *Module) fn701(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn702(v0, v1 int32) {
+func (m *Module) fn700(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	{
@@ -54177,7 +54026,7 @@ func (m *Module) fn702(v0, v1 int32) {
 			goto l1
 		}
 	l0:
-		t1 := m.fn703(v1)
+		t1 := m.fn701(v1)
 		mem = m.memory
 		v2 = t1
 		t2 := int32(load32(mem, uint64(uint32(v1))+24))
@@ -54189,7 +54038,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn703(v0 int32) int32 {
+func (m *Module) fn701(v0 int32) int32 {
 	var v1, v2 int32
 	var v3 int64
 	var v4 int32
@@ -54219,12 +54068,12 @@ l1:
 	store64(mem, uint64(uint32(v0)), uint64((v3+i64(-1))&v3))
 	return v1 + (i32(0)-int32(uint32(int64(bits.TrailingZeros64(uint64(v3))))>>3))*i32(104)
 }
-func (m *Module) fn704(v0, v1 int32) {
+func (m *Module) fn702(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
 		{
-			t0 := m.fn705(v1)
+			t0 := m.fn703(v1)
 			mem = m.memory
 			v1 = t0
 			if v1 != 0 {
@@ -54242,18 +54091,18 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn705(v0 int32) int32 {
+func (m *Module) fn703(v0 int32) int32 {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
 	m.g0 = v1
-	m.fn706(v1+i32(8), v0)
+	m.fn704(v1+i32(8), v0)
 	t1 := int32(load32(m.memory, uint64(uint32(v1))+8))
 	v0 = t1
 	m.g0 = v1 + i32(16)
 	return v0
 }
-func (m *Module) fn706(v0, v1 int32) {
+func (m *Module) fn704(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -54283,7 +54132,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 }
-func (m *Module) fn707(v0, v1 int32) {
+func (m *Module) fn705(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -54316,7 +54165,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn708(v0, v1 int32) {
+func (m *Module) fn706(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18 int32
 	var v19 int64
 	t0 := m.g0
@@ -54357,7 +54206,7 @@ l9:
 		t11 := v1
 		v3 = v3 + i32(1)
 		store32(mem, uint64(uint32(t11))+16, uint32(v3))
-		m.fn605(v2+i32(8), v4)
+		m.fn603(v2+i32(8), v4)
 		mem = m.memory
 		{
 			t12 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -54394,7 +54243,7 @@ l9:
 							if v16 == i32(1) {
 								goto l1
 							}
-							m.fn607(v2+i32(160), v15+i32(24))
+							m.fn605(v2+i32(160), v15+i32(24))
 							mem = m.memory
 							t20 := int64(load64(mem, uint64(uint32(v2))+160))
 							if t20 != i64(1) {
@@ -54414,7 +54263,7 @@ l9:
 							t27 := int64(load64(mem, uint64(uint32(v14))))
 							t28 := int32(load32(mem, uint64(uint32(v6))))
 							t29 := int64(load64(mem, uint64(uint32(t28+i32(56)))))
-							m.fn608(v2+i32(112), t26, t27, t29, i64(0), v19, v2+i32(224))
+							m.fn606(v2+i32(112), t26, t27, t29, i64(0), v19, v2+i32(224))
 							mem = m.memory
 							goto l5
 						}
@@ -54431,7 +54280,7 @@ l9:
 			l2:
 				t30 := int32(load32(mem, uint64(uint32(v6))))
 				v17 = t30
-				m.fn606(v2+i32(160), v15, v16)
+				m.fn604(v2+i32(160), v15, v16)
 				mem = m.memory
 				t31 := int32(load32(mem, uint64(uint32(v2))+168))
 				v15 = t31
@@ -54449,7 +54298,7 @@ l9:
 				store64(mem, uint64(uint32(v2))+192, uint64(t35))
 				t36 := int64(load64(mem, uint64(uint32(v13))))
 				t37 := int64(load64(mem, uint64(uint32(v17+i32(56)))))
-				m.fn612(v2+i32(112), t36, t37, v2+i32(192))
+				m.fn610(v2+i32(112), t36, t37, v2+i32(192))
 				mem = m.memory
 			}
 		l5:
@@ -54480,7 +54329,7 @@ l4:
 l7:
 	m.g0 = v2 + i32(256)
 }
-func (m *Module) fn709(v0, v1 int32) {
+func (m *Module) fn707(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	t0 := m.g0
@@ -54491,7 +54340,7 @@ func (m *Module) fn709(v0, v1 int32) {
 	v3 = t1
 l1:
 	{
-		m.fn634(v2+i32(8), v1)
+		m.fn632(v2+i32(8), v1)
 		mem = m.memory
 		{
 			t2 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -54504,7 +54353,7 @@ l1:
 			if v5 == 0 {
 				goto l1
 			}
-			m.fn654(v2+i32(20), v4, v5)
+			m.fn652(v2+i32(20), v4, v5)
 			mem = m.memory
 			t4 := int32(load32(mem, uint64(uint32(v2))+24))
 			v5 = t4
@@ -54513,7 +54362,7 @@ l1:
 			if v4 != i32(-0x80000000) {
 				goto l2
 			}
-			m.fn659(v3)
+			m.fn657(v3)
 			mem = m.memory
 			store32(mem, uint64(uint32(v3)), uint32(v5))
 			v5 = int32(v6)
@@ -54536,7 +54385,7 @@ l1:
 l3:
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn710(v0, v1 int32) {
+func (m *Module) fn708(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.g0
@@ -54545,7 +54394,7 @@ func (m *Module) fn710(v0, v1 int32) {
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v1))+40))
 	v3 = t1
-	m.fn634(v2+i32(8), v1)
+	m.fn632(v2+i32(8), v1)
 	mem = m.memory
 	{
 		{
@@ -54555,7 +54404,7 @@ func (m *Module) fn710(v0, v1 int32) {
 				goto l0
 			}
 			t3 := int32(load32(mem, uint64(uint32(v2))+12))
-			m.fn618(v2+i32(16), v1, t3, i32(61))
+			m.fn616(v2+i32(16), v1, t3, i32(61))
 			mem = m.memory
 			{
 				{
@@ -54575,7 +54424,7 @@ func (m *Module) fn710(v0, v1 int32) {
 				t7 := int32(load32(mem, uint64(uint32(v2))+24))
 				v5 = t7
 				t8 := int32(load32(mem, uint64(uint32(v2))+20))
-				m.fn664(v2+i32(16), v1, t8, i32(6379), i32(153730), i32(133))
+				m.fn662(v2+i32(16), v1, t8, i32(6379), i32(153730), i32(133))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v2))+20))
 				v1 = t9
@@ -54586,7 +54435,7 @@ func (m *Module) fn710(v0, v1 int32) {
 				}
 				t11 := int64(load64(mem, uint64(uint32(v2))+24))
 				v7 = t11
-				m.fn664(v2+i32(16), v5, v4, i32(6379), i32(153730), i32(133))
+				m.fn662(v2+i32(16), v5, v4, i32(6379), i32(153730), i32(133))
 				mem = m.memory
 				t12 := int32(load32(mem, uint64(uint32(v2))+20))
 				v4 = t12
@@ -54600,7 +54449,7 @@ func (m *Module) fn710(v0, v1 int32) {
 				v1 = v4
 			}
 		l2:
-			m.fn659(v3)
+			m.fn657(v3)
 			mem = m.memory
 			store32(mem, uint64(uint32(v3)), uint32(v1))
 		}
@@ -54619,7 +54468,7 @@ func (m *Module) fn710(v0, v1 int32) {
 l4:
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn711(v0, v1 int32) {
+func (m *Module) fn709(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	var v7 int32
@@ -54643,7 +54492,7 @@ func (m *Module) fn711(v0, v1 int32) {
 			t3 := int32(load32(mem, uint64(uint32(v1))+8))
 			v4 = t3
 			store32(mem, uint64(uint32(v1)), uint32(v3+i32(24)))
-			m.fn605(v2+i32(16), v3)
+			m.fn603(v2+i32(16), v3)
 			mem = m.memory
 			{
 				t4 := int32(load32(mem, uint64(uint32(v2))+16))
@@ -54669,19 +54518,19 @@ func (m *Module) fn711(v0, v1 int32) {
 				t8 := int32(load32(mem, uint64(uint32(v2))+12))
 				m.fn336(v2+i32(56), v3, t8)
 				mem = m.memory
-				m.fn584(v2+i32(80), v1+i32(24))
+				m.fn582(v2+i32(80), v1+i32(24))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v2))+80))
 				v5 = t9
 				t10 := int64(load64(mem, uint64(uint32(v2))+88))
 				v6 = t10
-				m.fn607(v2+i32(80), v1+i32(48))
+				m.fn605(v2+i32(80), v1+i32(48))
 				mem = m.memory
 				t11 := int32(load32(mem, uint64(uint32(v2))+80))
 				v7 = t11
 				t12 := int64(load64(mem, uint64(uint32(v2))+88))
 				v8 = t12
-				m.fn607(v2+i32(80), v1+i32(72))
+				m.fn605(v2+i32(80), v1+i32(72))
 				mem = m.memory
 				v9 = v1 + i32(96)
 				v10 = i32(1000000000)
@@ -54704,7 +54553,7 @@ func (m *Module) fn711(v0, v1 int32) {
 				}
 			l2:
 				v13 = v1 + i32(144)
-				m.fn607(v2+i32(80), v9)
+				m.fn605(v2+i32(80), v9)
 				mem = m.memory
 				{
 					t17 := int64(load64(mem, uint64(uint32(v2))+80))
@@ -54725,7 +54574,7 @@ func (m *Module) fn711(v0, v1 int32) {
 				mem = m.memory
 				m.fn56(v2+i32(68), v2+i32(80))
 				mem = m.memory
-				m.fn607(v2+i32(80), v13)
+				m.fn605(v2+i32(80), v13)
 				mem = m.memory
 				{
 					t23 := int64(load64(mem, uint64(uint32(v2))+80))
@@ -54795,11 +54644,11 @@ func (m *Module) fn711(v0, v1 int32) {
 l6:
 	m.g0 = v2 + i32(96)
 }
-func (m *Module) fn712(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn710(v0, v1, v2, v3 int32) int32 {
 	t0 := m.fn408(v0, v1, v2, v3)
 	return t0
 }
-func (m *Module) fn713(v0 int32) int32 {
+func (m *Module) fn711(v0 int32) int32 {
 	var v1, v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -54828,7 +54677,7 @@ l0:
 	}
 	return p4
 }
-func (m *Module) fn714(v0, v1 int32) int32 {
+func (m *Module) fn712(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	var v5, v6 int64
 	var v7 int32
@@ -54883,7 +54732,7 @@ l1:
 	}
 	return v7
 }
-func (m *Module) fn715(v0, v1 int32) int32 {
+func (m *Module) fn713(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -54900,7 +54749,7 @@ l1:
 		t2 := v0
 		v4 = v2 + i32(33)
 		store32(mem, uint64(uint32(t2)), uint32(v4))
-		t3 := m.fn693(v2, v1)
+		t3 := m.fn691(v2, v1)
 		mem = m.memory
 		p4 := i32(0)
 		if t3 != 0 {
@@ -54914,7 +54763,7 @@ l1:
 	}
 	return v5
 }
-func (m *Module) fn716(v0 int32) int32 {
+func (m *Module) fn714(v0 int32) int32 {
 	var v1, v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -54943,7 +54792,7 @@ l0:
 	}
 	return p4
 }
-func (m *Module) fn717(v0, v1 int32) {
+func (m *Module) fn715(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -54980,7 +54829,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v6))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn718(v0 int32) {
+func (m *Module) fn716(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -54993,10 +54842,10 @@ func (m *Module) fn718(v0 int32) {
 		m.fn76(v0, v1, i32(1), i32(4), i32(8))
 	}
 }
-func (m *Module) fn719(v0, v1 int32) {
+func (m *Module) fn717(v0, v1 int32) {
 	m.fn126(v0, v1, i32(4), i32(8))
 }
-func (m *Module) fn720(v0 int32) int32 {
+func (m *Module) fn718(v0 int32) int32 {
 	var v1, v2, v3, v4, v5, v6, v7 int32
 	var v8, v9, v10, v11 int64
 	t0 := m.g0
@@ -55054,7 +54903,7 @@ func (m *Module) fn720(v0 int32) int32 {
 				v10 = t14
 				t15 := int64(load64(mem, uint64(uint32(v6))+136))
 				v11 = t15
-				m.fn721(v1+i32(80), v2+i32(8))
+				m.fn719(v1+i32(80), v2+i32(8))
 				mem = m.memory
 				t16 := int64(load64(mem, uint64(uint32(v1))+80))
 				store64(mem, uint64(uint32(v1))+8, uint64(t16))
@@ -55097,7 +54946,7 @@ func (m *Module) fn720(v0 int32) int32 {
 					p30 = i64(1)
 				}
 				store64(mem, uint64(uint32(t25))+56, uint64(p30))
-				t31 := m.fn722(v1 + i32(8))
+				t31 := m.fn720(v1 + i32(8))
 				mem = m.memory
 				v2 = t31
 				goto l1
@@ -55128,7 +54977,7 @@ func (m *Module) fn720(v0 int32) int32 {
 l5:
 	panic("unreachable")
 }
-func (m *Module) fn721(v0, v1 int32) {
+func (m *Module) fn719(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -55177,7 +55026,7 @@ func (m *Module) fn721(v0, v1 int32) {
 l0:
 	panic("unreachable")
 }
-func (m *Module) fn722(v0 int32) int32 {
+func (m *Module) fn720(v0 int32) int32 {
 	var v1 int32
 	t0 := m.fn223(i32(8), i32(80))
 	v1 = t0
@@ -55186,7 +55035,7 @@ func (m *Module) fn722(v0 int32) int32 {
 	memory_copy(mem, uint32(v1+i32(8)), uint32(v0), uint32(i32(72)))
 	return v1
 }
-func (m *Module) fn723(v0, v1 int32) {
+func (m *Module) fn721(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -55200,7 +55049,7 @@ func (m *Module) fn723(v0, v1 int32) {
 		m.fn76(v0, v2, v1, i32(4), i32(4))
 	}
 }
-func (m *Module) fn724(v0, v1 int32) {
+func (m *Module) fn722(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -55214,7 +55063,7 @@ func (m *Module) fn724(v0, v1 int32) {
 		m.fn76(v0, v2, v1, i32(8), i32(24))
 	}
 }
-func (m *Module) fn725(v0, v1 int32) {
+func (m *Module) fn723(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -55254,7 +55103,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v5))
 }
-func (m *Module) fn726(v0, v1 int32) {
+func (m *Module) fn724(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	var v15 int64
 	t0 := m.g0
@@ -55271,7 +55120,7 @@ l13:
 		{
 			t1 := int32(load32(mem, uint64(uint32(v1))+116))
 			if t1 == 0 {
-				t9 := m.fn490(v4)
+				t9 := m.fn487(v4)
 				mem = m.memory
 				v8 = t9
 				if v8 == 0 {
@@ -55281,7 +55130,7 @@ l13:
 				if uint32(t10) >= uint32(i32(8)) {
 					goto l4
 				}
-				m.fn728(v2+i32(16), v8+i32(40), v2+i32(24))
+				m.fn726(v2+i32(16), v8+i32(40), v2+i32(24))
 				mem = m.memory
 				t11 := int32(load32(mem, uint64(uint32(v2))+20))
 				v9 = t11
@@ -55293,11 +55142,11 @@ l13:
 				t16 := int32(load32(mem, uint64(uint32(v1))+68))
 				t17 := v2 + i32(8)
 				v11 = t16
-				m.fn729(t17, t13, t14, t15, v11, i32(158524))
+				m.fn727(t17, t13, t14, t15, v11, i32(158524))
 				mem = m.memory
 				t18 := int32(load32(mem, uint64(uint32(v2))+8))
 				t19 := int32(load32(mem, uint64(uint32(v2))+12))
-				m.fn730(v2+i32(160), t18, t19)
+				m.fn728(v2+i32(160), t18, t19)
 				mem = m.memory
 				t20 := int32(load32(mem, uint64(uint32(v2))+160))
 				v8 = t20
@@ -55313,7 +55162,7 @@ l13:
 				v13 = t22
 				t23 := int32(load32(mem, uint64(uint32(v2))+168))
 				v14 = t23
-				m.fn731(v2+i32(160), v8, v12, i32(1), i32(144764))
+				m.fn729(v2+i32(160), v8, v12, i32(1), i32(144764))
 				mem = m.memory
 				t24 := int32(load32(mem, uint64(uint32(v2))+164))
 				if t24 != i32(1) {
@@ -55324,12 +55173,12 @@ l13:
 				t26 := int32(load32(mem, uint64(uint32(v2))+168))
 				v12 = t26
 				t27 := int32(load32(mem, uint64(uint32(v2))+160))
-				t28 := m.fn571(t27, i32(158540), i32(1))
+				t28 := m.fn568(t27, i32(158540), i32(1))
 				mem = m.memory
 				if t28 == 0 {
 					goto l4
 				}
-				m.fn732(v2+i32(136), v12, v8)
+				m.fn730(v2+i32(136), v12, v8)
 				mem = m.memory
 				t29 := int32(load32(mem, uint64(uint32(v2))+136))
 				if t29 != i32(1) {
@@ -55350,7 +55199,7 @@ l13:
 				if uint32(v8) < uint32(v9) {
 					goto l4
 				}
-				m.fn731(v2+i32(160), v14, v8, v8-v9, i32(144780))
+				m.fn729(v2+i32(160), v14, v8, v8-v9, i32(144780))
 				mem = m.memory
 				t32 := int32(load32(mem, uint64(uint32(v2))+172))
 				if t32 != v9 {
@@ -55361,7 +55210,7 @@ l13:
 				t34 := int32(load32(mem, uint64(uint32(v2))+160))
 				v14 = t34
 				t35 := int32(load32(mem, uint64(uint32(v2))+168))
-				t36 := m.fn571(t35, v10, v9)
+				t36 := m.fn568(t35, v10, v9)
 				mem = m.memory
 				if t36 == 0 {
 					goto l4
@@ -55401,20 +55250,20 @@ l13:
 				store64(mem, uint64(uint32(v2))+32, uint64(v15))
 				store32(mem, uint64(uint32(v2))+28, uint32(v8))
 				store32(mem, uint64(uint32(v2))+24, uint32(v5))
-				m.fn733(v0, v1, v2+i32(24), i32(1))
+				m.fn731(v0, v1, v2+i32(24), i32(1))
 				mem = m.memory
 				goto l3
 			}
 		l2:
 			{
-				m.fn727(v2+i32(24), v4)
+				m.fn725(v2+i32(24), v4)
 				mem = m.memory
 				t2 := int32(load32(mem, uint64(uint32(v2))+24))
 				if t2 == i32(18) {
 					store32(mem, uint64(uint32(v0)), uint32(i32(12)))
 					goto l3
 				}
-				m.fn495(v2+i32(160), v2+i32(24))
+				m.fn492(v2+i32(160), v2+i32(24))
 				mem = m.memory
 				t3 := int32(load32(mem, uint64(uint32(v2))+160))
 				if t3 == i32(8) {
@@ -55490,12 +55339,12 @@ l13:
 			t55 := int32(load32(mem, uint64(uint32(v2))+220))
 			m.fn51(t54, t55)
 			mem = m.memory
-			m.fn492(v1, v8)
+			m.fn489(v1, v8)
 			mem = m.memory
 			store32(mem, uint64(uint32(v2))+24, uint32(i32(12)))
 			goto l13
 		case 0:
-			m.fn734(v2+i32(24), v1, v5)
+			m.fn732(v2+i32(24), v1, v5)
 			mem = m.memory
 			goto l14
 		default:
@@ -55516,12 +55365,12 @@ l13:
 				store64(mem, uint64(uint32(v2))+192, uint64(t58))
 				t59 := int64(load64(mem, uint64(uint32(v2))+136))
 				store64(mem, uint64(uint32(v2))+184, uint64(t59))
-				m.fn733(v2+i32(24), v1, v2+i32(184), i32(0))
+				m.fn731(v2+i32(24), v1, v2+i32(184), i32(0))
 				mem = m.memory
 				goto l14
 			}
 		l16:
-			m.fn734(v2+i32(24), v1, v5)
+			m.fn732(v2+i32(24), v1, v5)
 			mem = m.memory
 		}
 	l14:
@@ -55534,7 +55383,7 @@ l13:
 l3:
 	m.g0 = v2 + i32(240)
 }
-func (m *Module) fn727(v0, v1 int32) {
+func (m *Module) fn725(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	{
@@ -55563,7 +55412,7 @@ l0:
 	t6 := int32(load32(mem, uint64(uint32(v1))+4))
 	memory_copy(mem, uint32(v0), uint32(t6+v2*i32(112)), uint32(i32(112)))
 }
-func (m *Module) fn728(v0, v1, v2 int32) {
+func (m *Module) fn726(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -55583,7 +55432,7 @@ func (m *Module) fn728(v0, v1, v2 int32) {
 			if t3 != 0 {
 				p4 = t2
 			}
-			m.fn738(t5, t6, p4)
+			m.fn736(t5, t6, p4)
 			mem = m.memory
 			t7 := int32(load32(mem, uint64(uint32(v3))+4))
 			v1 = t7
@@ -55592,7 +55441,7 @@ func (m *Module) fn728(v0, v1, v2 int32) {
 			goto l1
 		}
 	l0:
-		m.fn739(v3+i32(8), v1+i32(1))
+		m.fn737(v3+i32(8), v1+i32(1))
 		mem = m.memory
 		t9 := int32(load32(mem, uint64(uint32(v3))+12))
 		v1 = t9
@@ -55604,7 +55453,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn729(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) fn727(v0, v1, v2, v3, v4, v5 int32) {
 	if uint32(v4) < uint32(v3) {
 		goto l0
 	}
@@ -55619,7 +55468,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4-v3))
 	store32(mem, uint64(uint32(v0)), uint32(v1+v3))
 }
-func (m *Module) fn730(v0, v1, v2 int32) {
+func (m *Module) fn728(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -55642,7 +55491,7 @@ func (m *Module) fn730(v0, v1, v2 int32) {
 						}
 						goto l4
 					l3:
-						m.fn731(v3+i32(16), v1, v4, v4+i32(-1), i32(144780))
+						m.fn729(v3+i32(16), v1, v4, v4+i32(-1), i32(144780))
 						mem = m.memory
 						t2 := int32(load32(mem, uint64(uint32(v3))+28))
 						if t2 != i32(1) {
@@ -55652,7 +55501,7 @@ func (m *Module) fn730(v0, v1, v2 int32) {
 						v6 = t3
 						t4 := int32(load32(mem, uint64(uint32(v3))+16))
 						t5 := int32(load32(mem, uint64(uint32(v3))+24))
-						t6 := m.fn571(t5, i32(158437), i32(1))
+						t6 := m.fn568(t5, i32(158437), i32(1))
 						mem = m.memory
 						p7 := i32(0)
 						if t6 != 0 {
@@ -55661,7 +55510,7 @@ func (m *Module) fn730(v0, v1, v2 int32) {
 						v5 = p7
 					}
 				l4:
-					m.fn658(v3+i32(8), v4+i32(1), v1, v2, i32(158440))
+					m.fn656(v3+i32(8), v4+i32(1), v1, v2, i32(158440))
 					mem = m.memory
 					t8 := int64(load64(mem, uint64(uint32(v3))+8))
 					store64(mem, uint64(uint32(v0))+8, uint64(t8))
@@ -55695,7 +55544,7 @@ func (m *Module) fn730(v0, v1, v2 int32) {
 l5:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn731(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn729(v0, v1, v2, v3, v4 int32) {
 	if uint32(v2) >= uint32(v3) {
 		goto l0
 	}
@@ -55708,13 +55557,13 @@ l0:
 	store32(mem, uint64(uint32(v0))+12, uint32(v2-v3))
 	store32(mem, uint64(uint32(v0))+8, uint32(v1+v3))
 }
-func (m *Module) fn732(v0, v1, v2 int32) {
+func (m *Module) fn730(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn740(v3, v1, v2)
+	m.fn738(v3, v1, v2)
 	mem := m.memory
 	{
 		t1 := int32(mem[uint64(uint32(v3))])
@@ -55750,7 +55599,7 @@ l3:
 l1:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn733(v0, v1, v2, v3 int32) {
+func (m *Module) fn731(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	var v6, v7, v8 int64
 	var v9, v10, v11, v12, v13, v14 int32
@@ -55759,7 +55608,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 	m.g0 = v4
 	t1 := v4 + i32(168)
 	v5 = v1 + i32(72)
-	m.fn727(t1, v5)
+	m.fn725(t1, v5)
 	mem := m.memory
 	{
 		{
@@ -55769,7 +55618,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 					if t2 == i32(18) {
 						t155 := m.fn190(i32(159269), i32(32))
 						mem = m.memory
-						m.fn492(v1, t155)
+						m.fn489(v1, t155)
 						mem = m.memory
 						store32(mem, uint64(uint32(v0)), uint32(i32(12)))
 						goto l45
@@ -55791,12 +55640,12 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 						mem[uint64(uint32(v1))+130] = byte(i32(1))
 					}
 				l1:
-					m.fn623(v4+i32(72), v2)
+					m.fn621(v4+i32(72), v2)
 					mem = m.memory
 					t7 := int64(load64(mem, uint64(uint32(v4))+72))
 					store64(mem, uint64(uint32(v4))+168, uint64(t7))
 					{
-						t8 := m.fn624(v4 + i32(168))
+						t8 := m.fn622(v4 + i32(168))
 						mem = m.memory
 						if t8 == 0 {
 							goto l2
@@ -55815,7 +55664,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 						if t10 < i32(0) {
 							goto l3
 						}
-						t11 := m.fn626(v2)
+						t11 := m.fn624(v2)
 						mem = m.memory
 						v9 = t11
 						mem[uint64(uint32(v9))+53] = byte(i32(1))
@@ -55836,7 +55685,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							t13 := int32(load32(mem, uint64(uint32(v4))+172))
 							t14 := v10
 							v11 = t13
-							t15 := m.fn741(t14, v11, i32(152564), i32(8))
+							t15 := m.fn739(t14, v11, i32(152564), i32(8))
 							mem = m.memory
 							if t15 != 0 {
 								mem[uint64(uint32(v1))+134] = byte(i32(3))
@@ -55854,7 +55703,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							t17 := int32(mem[uint64(uint32(v1))+133])
 							v9 = t17
 							{
-								t18 := m.fn741(v10, v11, i32(153138), i32(7))
+								t18 := m.fn739(v10, v11, i32(153138), i32(7))
 								mem = m.memory
 								if t18 == 0 {
 									goto l7
@@ -55863,7 +55712,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 									t156 := m.fn475(i32(159494), i32(30))
 									mem = m.memory
 									v9 = t156
-									m.fn575(v9 + i32(24))
+									m.fn572(v9 + i32(24))
 									mem = m.memory
 									store32(mem, uint64(uint32(v9))+24, uint32(i32(-0x80000000)))
 									goto l9
@@ -55875,7 +55724,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							}
 							t19 := int32(load32(mem, uint64(uint32(v4))+176))
 							t20 := int32(load32(mem, uint64(uint32(v4))+180))
-							t21 := m.fn741(t19, t20, i32(158959), i32(7))
+							t21 := m.fn739(t19, t20, i32(158959), i32(7))
 							mem = m.memory
 							if t21 == 0 {
 								goto l4
@@ -55931,7 +55780,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 									v2 = v2 + i32(8)
 									t104 := int32(load32(mem, uint64(uint32(v3))))
 									t105 := int32(load32(mem, uint64(uint32(v5))))
-									t106 := m.fn712(v11, v10, t104, t105)
+									t106 := m.fn710(v11, v10, t104, t105)
 									mem = m.memory
 									if t106 == 0 {
 										goto l32
@@ -55954,7 +55803,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 									v2 = v2 + i32(8)
 									t109 := int32(load32(mem, uint64(uint32(v3))))
 									t110 := int32(load32(mem, uint64(uint32(v5))))
-									t111 := m.fn712(v11, v10, t109, t110)
+									t111 := m.fn710(v11, v10, t109, t110)
 									mem = m.memory
 									if t111 == 0 {
 										goto l35
@@ -55987,7 +55836,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							l36:
 								t117 := int32(load32(mem, uint64(uint32(v4))+296))
 								t118 := int32(load32(mem, uint64(uint32(v4))+300))
-								t119 := m.fn632(i32(160664), i32(21), t117, t118)
+								t119 := m.fn630(i32(160664), i32(21), t117, t118)
 								mem = m.memory
 								if t119 != 0 {
 									goto l33
@@ -55995,11 +55844,11 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 								mem[uint64(uint32(v1))+134] = byte(i32(2))
 							}
 						l33:
-							t120 := m.fn626(v4 + i32(280))
+							t120 := m.fn624(v4 + i32(280))
 							mem = m.memory
 							v2 = t120
 							mem[uint64(uint32(v2))+53] = byte(i32(1))
-							m.fn492(v1, v2)
+							m.fn489(v1, v2)
 							mem = m.memory
 							store32(mem, uint64(uint32(v0)), uint32(i32(12)))
 							m.fn418(v4 + i32(280))
@@ -56014,7 +55863,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 								store64(mem, uint64(uint32(v4))+288, uint64(t231))
 								t232 := int64(load64(mem, uint64(uint32(v2))))
 								store64(mem, uint64(uint32(v4))+280, uint64(t232))
-								t233 := m.fn626(v4 + i32(280))
+								t233 := m.fn624(v4 + i32(280))
 								mem = m.memory
 								store32(mem, uint64(uint32(v0))+4, uint32(t233))
 								store32(mem, uint64(uint32(v0)), uint32(i32(10)))
@@ -56034,7 +55883,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							mem = m.memory
 							v1 = t125
 							store32(mem, uint64(uint32(v4))+280, uint32(i32(11)))
-							m.fn744(v0, v1, v4+i32(280))
+							m.fn742(v0, v1, v4+i32(280))
 							mem = m.memory
 							m.fn418(v2)
 							mem = m.memory
@@ -56065,11 +55914,11 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 								t163 := int64(load64(mem, uint64(uint32(v2))))
 								store64(mem, uint64(uint32(v4))+536, uint64(t163))
 								t164 := int32(mem[uint64(uint32(v4))+165])
-								m.fn748(v1, t164, v7, v6)
+								m.fn746(v1, t164, v7, v6)
 								mem = m.memory
-								m.fn749(v4+i32(576), v5)
+								m.fn747(v4+i32(576), v5)
 								mem = m.memory
-								m.fn747(v1, v8, v4+i32(576), v7, v6, v4+i32(280))
+								m.fn745(v1, v8, v4+i32(576), v7, v6, v4+i32(280))
 								mem = m.memory
 								t165 := int32(load32(mem, uint64(uint32(v4))+576))
 								t166 := int32(load32(mem, uint64(uint32(v4))+580))
@@ -56095,7 +55944,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 								v5 = v5 + i32(8)
 								t133 := int32(load32(mem, uint64(uint32(v11))))
 								t134 := int32(load32(mem, uint64(uint32(v10))))
-								t135 := m.fn632(t133, t134, v13, v12)
+								t135 := m.fn630(t133, t134, v13, v12)
 								mem = m.memory
 								if t135 == 0 {
 									goto l44
@@ -56128,7 +55977,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							v11 = t146
 							store32(mem, uint64(uint32(v4))+540, uint32(v10))
 							store32(mem, uint64(uint32(v4))+536, uint32(v5))
-							m.fn745(v4+i32(16), v4+i32(536), i32(3))
+							m.fn743(v4+i32(16), v4+i32(536), i32(3))
 							mem = m.memory
 							t147 := int32(load32(mem, uint64(uint32(v4))+16))
 							t148 := v11
@@ -56142,11 +55991,11 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 							if v2 != 0 {
 								p151 = t150
 							}
-							t152 := m.fn746(t148, p149, p151)
+							t152 := m.fn744(t148, p149, p151)
 							mem = m.memory
 							v2 = t152
 							store32(mem, uint64(uint32(v4))+280, uint32(i32(15)))
-							m.fn747(v1, v8, v2, v7, v6, v4+i32(280))
+							m.fn745(v1, v8, v2, v7, v6, v4+i32(280))
 							mem = m.memory
 							t153 := int32(load32(mem, uint64(uint32(v2))))
 							t154 := int32(load32(mem, uint64(uint32(v2))+4))
@@ -56196,7 +56045,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 									v9 = t40
 									store32(mem, uint64(uint32(t41))+520, uint32(v9))
 									store32(mem, uint64(uint32(v4))+524, uint32(v9+v2*i32(24)))
-									m.fn717(v4+i32(64), v4+i32(520))
+									m.fn715(v4+i32(64), v4+i32(520))
 									mem = m.memory
 									t42 := int32(load32(mem, uint64(uint32(v4))+64))
 									v2 = t42
@@ -56207,7 +56056,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 										store64(mem, uint64(uint32(v4))+288, uint64(t69))
 										t70 := int64(load64(mem, uint64(uint32(v1))+16))
 										store64(mem, uint64(uint32(v4))+296, uint64(t70))
-										m.fn719(i32(0), i32(4))
+										m.fn717(i32(0), i32(4))
 										mem = m.memory
 										goto l23
 									}
@@ -56231,7 +56080,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 									v1 = i32(1)
 								l22:
 									{
-										m.fn717(v4+i32(48), v4+i32(576))
+										m.fn715(v4+i32(48), v4+i32(576))
 										mem = m.memory
 										t47 := int32(load32(mem, uint64(uint32(v4))+48))
 										v9 = t47
@@ -56243,7 +56092,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 											v11 = t56
 											store32(mem, uint64(uint32(t57))+524, uint32(v11+v1<<3))
 											store32(mem, uint64(uint32(v4))+520, uint32(v11))
-											m.fn742(v4+i32(40), v4+i32(520))
+											m.fn740(v4+i32(40), v4+i32(520))
 											mem = m.memory
 											t58 := int32(load32(mem, uint64(uint32(v4))+40))
 											v2 = t58
@@ -56269,7 +56118,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 											v1 = i32(1)
 										l27:
 											{
-												m.fn742(v4+i32(24), v4+i32(576))
+												m.fn740(v4+i32(24), v4+i32(576))
 												mem = m.memory
 												t63 := int32(load32(mem, uint64(uint32(v4))+24))
 												v9 = t63
@@ -56279,7 +56128,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 													t72 := int32(load32(mem, uint64(uint32(v4))+284))
 													t73 := v4 + i32(576)
 													v10 = t72
-													m.fn743(t73, v10, v1, i32(163674), i32(2))
+													m.fn741(t73, v10, v1, i32(163674), i32(2))
 													mem = m.memory
 													t74 := int32(load32(mem, uint64(uint32(v4))+580))
 													t75 := v4 + i32(280)
@@ -56297,7 +56146,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 												l29:
 													{
 														if v9 == v1 {
-															m.fn631(v4+i32(520), v5, v9, i32(124), i32(158488), i32(1))
+															m.fn629(v4+i32(520), v5, v9, i32(124), i32(158488), i32(1))
 															mem = m.memory
 															m.fn51(v14, v5)
 															mem = m.memory
@@ -56310,9 +56159,9 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 															store32(mem, uint64(uint32(v4))+300, uint32(t84))
 															t85 := int64(load64(mem, uint64(uint32(v4))+520))
 															store64(mem, uint64(uint32(v4))+292, uint64(t85))
-															m.fn719(v3, v10)
+															m.fn717(v3, v10)
 															mem = m.memory
-															m.fn719(v12, v11)
+															m.fn717(v12, v11)
 															mem = m.memory
 															m.fn418(v4 + i32(368))
 															mem = m.memory
@@ -56338,7 +56187,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 													if v1 != t65 {
 														goto l26
 													}
-													m.fn718(v4 + i32(280))
+													m.fn716(v4 + i32(280))
 													mem = m.memory
 													t66 := int32(load32(mem, uint64(uint32(v4))+284))
 													v10 = t66
@@ -56361,7 +56210,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 											if v1 != t49 {
 												goto l21
 											}
-											m.fn718(v4 + i32(280))
+											m.fn716(v4 + i32(280))
 											mem = m.memory
 											t50 := int32(load32(mem, uint64(uint32(v4))+284))
 											v10 = t50
@@ -56378,7 +56227,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 									}
 								}
 							l24:
-								m.fn743(v4+i32(280), v11, v1, i32(158488), i32(1))
+								m.fn741(v4+i32(280), v11, v1, i32(158488), i32(1))
 								mem = m.memory
 								store32(mem, uint64(uint32(v4))+524, uint32(i32(9)))
 								store32(mem, uint64(uint32(v4))+520, uint32(v4+i32(280)))
@@ -56394,15 +56243,15 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 								store32(mem, uint64(uint32(v4))+300, uint32(t88))
 								t89 := int64(load64(mem, uint64(uint32(v4))+576))
 								store64(mem, uint64(uint32(v4))+292, uint64(t89))
-								m.fn719(i32(0), i32(4))
+								m.fn717(i32(0), i32(4))
 								mem = m.memory
-								m.fn719(v12, v11)
+								m.fn717(v12, v11)
 								mem = m.memory
 								m.fn418(v4 + i32(368))
 								mem = m.memory
 							}
 						l23:
-							t90 := m.fn626(v4 + i32(280))
+							t90 := m.fn624(v4 + i32(280))
 							mem = m.memory
 							store32(mem, uint64(uint32(v0))+28, uint32(t90))
 							store32(mem, uint64(uint32(v0))+24, uint32(i32(-0x7ffffffc)))
@@ -56504,7 +56353,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 										v10 = t188
 										t189 := int32(load32(mem, uint64(uint32(v3))+12))
 										v3 = t189
-										m.fn728(v4+i32(8), v4+i32(296), v4+i32(536))
+										m.fn726(v4+i32(8), v4+i32(296), v4+i32(536))
 										mem = m.memory
 										{
 											{
@@ -56513,7 +56362,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 													goto l55
 												}
 												t191 := int32(load32(mem, uint64(uint32(v4))+8))
-												t192 := m.fn571(v2, t191, v3)
+												t192 := m.fn568(v2, t191, v3)
 												mem = m.memory
 												v3 = t192
 												t193 := int32(load32(mem, uint64(uint32(v4))+528))
@@ -56662,7 +56511,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 					v5 = t218
 					t220 := m.fn182(v5)
 					mem = m.memory
-					m.fn492(t219, t220)
+					m.fn489(t219, t220)
 					mem = m.memory
 					v2 = i32(-0x7ffffffc)
 				}
@@ -56692,13 +56541,13 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 				goto l63
 			}
 		l62:
-			m.fn735(v4 + i32(168))
+			m.fn733(v4 + i32(168))
 			mem = m.memory
 			goto l63
 		l40:
 			t228 := m.fn190(i32(159221), i32(48))
 			mem = m.memory
-			m.fn492(v1, t228)
+			m.fn489(v1, t228)
 			mem = m.memory
 		}
 	l11:
@@ -56710,7 +56559,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 			goto l65
 		}
 	l64:
-		m.fn735(v4 + i32(168))
+		m.fn733(v4 + i32(168))
 		mem = m.memory
 	l65:
 		v1 = v4 + i32(168) + i32(88)
@@ -56732,7 +56581,7 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 		store64(mem, uint64(uint32(v4))+288, uint64(t235))
 		t236 := int64(load64(mem, uint64(uint32(v2))))
 		store64(mem, uint64(uint32(v4))+280, uint64(t236))
-		t237 := m.fn626(v4 + i32(280))
+		t237 := m.fn624(v4 + i32(280))
 		mem = m.memory
 		v2 = t237
 		mem[uint64(uint32(v2))+53] = byte(i32(1))
@@ -56744,20 +56593,20 @@ func (m *Module) fn733(v0, v1, v2, v3 int32) {
 			mem[uint64(uint32(v2))+52] = byte(i32(1))
 		}
 	l67:
-		m.fn489(v4+i32(536), v5)
+		m.fn486(v4+i32(536), v5)
 		mem = m.memory
 		{
-			t239 := m.fn716(v4 + i32(536))
+			t239 := m.fn714(v4 + i32(536))
 			mem = m.memory
 			if t239 != 0 {
 				goto l68
 			}
-			t240 := m.fn716(v4 + i32(544))
+			t240 := m.fn714(v4 + i32(544))
 			mem = m.memory
 			if t240 != 0 {
 				goto l68
 			}
-			m.fn492(v1, v2)
+			m.fn489(v1, v2)
 			mem = m.memory
 			goto l69
 		}
@@ -56778,21 +56627,21 @@ l38:
 		goto l63
 	}
 l70:
-	m.fn735(v4 + i32(168))
+	m.fn733(v4 + i32(168))
 	mem = m.memory
 	goto l63
 l9:
 	mem[uint64(uint32(v9))+53] = byte(i32(1))
-	m.fn492(v1, v9)
+	m.fn489(v1, v9)
 	mem = m.memory
 	store32(mem, uint64(uint32(v0)), uint32(i32(12)))
-	m.fn735(v4 + i32(80))
+	m.fn733(v4 + i32(80))
 l45:
 	m.fn395(v2)
 l63:
 	m.g0 = v4 + i32(608)
 }
-func (m *Module) fn734(v0, v1, v2 int32) {
+func (m *Module) fn732(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	t0 := m.g0
@@ -56809,7 +56658,7 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 	if v5 != 0 {
 		p5 = t4
 	}
-	m.fn751(t2, p5)
+	m.fn749(t2, p5)
 	mem = m.memory
 	{
 		{
@@ -56850,7 +56699,7 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 								if uint32(v5) > uint32(i32(1)) {
 									p19 = v4 + i32(24)
 								}
-								m.fn751(t20, p19)
+								m.fn749(t20, p19)
 								mem = m.memory
 								t21 := int32(load32(mem, uint64(uint32(v3))+12))
 								t22 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -56866,7 +56715,7 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 								}
 								v4 = p24
 								v7 = v1 + i32(72)
-								t25 := m.fn490(v7)
+								t25 := m.fn487(v7)
 								mem = m.memory
 								v6 = t25
 								if v6 == 0 {
@@ -56881,19 +56730,19 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 									goto l12
 								}
 								t28 := int32(load32(mem, uint64(uint32(v6))+8))
-								t29 := m.fn1408(t28, v4, v5)
+								t29 := m.fn1409(t28, v4, v5)
 								mem = m.memory
 								if t29 != 0 {
 									goto l12
 								}
-								m.fn727(v3+i32(224), v7)
+								m.fn725(v3+i32(224), v7)
 								mem = m.memory
 								{
 									t30 := int32(load32(mem, uint64(uint32(v3))+224))
 									if t30 == i32(18) {
 										goto l13
 									}
-									m.fn735(v3 + i32(224))
+									m.fn733(v3 + i32(224))
 									mem = m.memory
 								}
 							l13:
@@ -56903,13 +56752,13 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 						}
 					l8:
 						v5 = v1 + i32(72)
-						t17 := m.fn490(v5)
+						t17 := m.fn487(v5)
 						mem = m.memory
 						v4 = t17
 						if v4 != 0 {
 							t31 := int32(load32(mem, uint64(uint32(v4))))
 							if uint32(t31+i32(-11)) < uint32(i32(2)) {
-								m.fn727(v3+i32(224), v5)
+								m.fn725(v3+i32(224), v5)
 								mem = m.memory
 								{
 									t33 := int32(load32(mem, uint64(uint32(v3))+224))
@@ -56930,9 +56779,9 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 										if v5 == 0 {
 											p37 = 1
 										}
-										m.fn744(t35, p36&p37, v3+i32(224))
+										m.fn742(t35, p36&p37, v3+i32(224))
 										mem = m.memory
-										m.fn735(v3 + i32(24))
+										m.fn733(v3 + i32(24))
 										mem = m.memory
 										goto l11
 									}
@@ -56942,7 +56791,7 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 							}
 							t32 := m.fn190(i32(159179), i32(37))
 							mem = m.memory
-							m.fn492(v1, t32)
+							m.fn489(v1, t32)
 							mem = m.memory
 							store32(mem, uint64(uint32(v0)), uint32(i32(12)))
 							goto l11
@@ -57014,19 +56863,19 @@ func (m *Module) fn734(v0, v1, v2 int32) {
 		store64(mem, uint64(uint32(v0))+4, uint64(t43))
 	}
 l7:
-	m.fn752(v3 + i32(116))
+	m.fn750(v3 + i32(116))
 	mem = m.memory
 	goto l17
 l12:
 	{
-		t44 := m.fn647(v4, v5, i32(159123), i32(9))
+		t44 := m.fn645(v4, v5, i32(159123), i32(9))
 		mem = m.memory
 		if t44 != 0 {
 			goto l18
 		}
 		t45 := m.fn190(i32(159132), i32(47))
 		mem = m.memory
-		m.fn492(v1, t45)
+		m.fn489(v1, t45)
 		mem = m.memory
 	}
 l18:
@@ -57036,7 +56885,7 @@ l11:
 l17:
 	m.g0 = v3 + i32(336)
 }
-func (m *Module) fn735(v0 int32) {
+func (m *Module) fn733(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -57065,7 +56914,7 @@ func (m *Module) fn735(v0 int32) {
 		}
 	}
 }
-func (m *Module) fn736(v0, v1, v2, v3 int32) {
+func (m *Module) fn734(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(48)
@@ -57092,7 +56941,7 @@ func (m *Module) fn736(v0, v1, v2, v3 int32) {
 				v1 = v3
 			}
 		l2:
-			m.fn767(v4+i32(16), v2, v1, i32(0))
+			m.fn765(v4+i32(16), v2, v1, i32(0))
 			mem = m.memory
 			t2 := int32(mem[uint64(uint32(v4))+20])
 			v1 = t2
@@ -57118,7 +56967,7 @@ func (m *Module) fn736(v0, v1, v2, v3 int32) {
 			}
 		}
 	l3:
-		m.fn730(v4+i32(16), v2, v3)
+		m.fn728(v4+i32(16), v2, v3)
 		mem = m.memory
 		{
 			t8 := int32(load32(mem, uint64(uint32(v4))+16))
@@ -57131,11 +56980,11 @@ func (m *Module) fn736(v0, v1, v2, v3 int32) {
 			t10 := int32(load32(mem, uint64(uint32(v4))+24))
 			v2 = t10
 			t11 := int32(load32(mem, uint64(uint32(v4))+20))
-			m.fn658(v4+i32(8), i32(1), v1, t11, i32(158576))
+			m.fn656(v4+i32(8), i32(1), v1, t11, i32(158576))
 			mem = m.memory
 			t12 := int32(load32(mem, uint64(uint32(v4))+8))
 			t13 := int32(load32(mem, uint64(uint32(v4))+12))
-			m.fn732(v4+i32(16), t12, t13)
+			m.fn730(v4+i32(16), t12, t13)
 			mem = m.memory
 			{
 				t14 := int32(load32(mem, uint64(uint32(v4))+16))
@@ -57143,7 +56992,7 @@ func (m *Module) fn736(v0, v1, v2, v3 int32) {
 				if v1 != i32(2) {
 					if v1&i32(1) != 0 {
 						t16 := int32(load32(mem, uint64(uint32(v4))+20))
-						m.fn768(v4+i32(16), v2, v3, t16, i32(0))
+						m.fn766(v4+i32(16), v2, v3, t16, i32(0))
 						mem = m.memory
 						t17 := int32(mem[uint64(uint32(v4))+20])
 						v1 = t17
@@ -57187,7 +57036,7 @@ func (m *Module) fn736(v0, v1, v2, v3 int32) {
 l1:
 	m.g0 = v4 + i32(48)
 }
-func (m *Module) fn737(v0, v1 int32) {
+func (m *Module) fn735(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -57197,7 +57046,7 @@ func (m *Module) fn737(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn769(v0)
+		m.fn767(v0)
 		mem = m.memory
 	}
 l0:
@@ -57205,7 +57054,7 @@ l0:
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	store32(mem, uint64(uint32(t2+v2<<2)), uint32(v1))
 }
-func (m *Module) fn738(v0, v1 int32, v2 int64) {
+func (m *Module) fn736(v0, v1 int32, v2 int64) {
 	var v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -57261,7 +57110,7 @@ l3:
 	store32(mem, uint64(uint32(v0))+4, uint32(i32(20)-v3))
 	store32(mem, uint64(uint32(v0)), uint32(v1+v3))
 }
-func (m *Module) fn739(v0, v1 int32) {
+func (m *Module) fn737(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -57278,12 +57127,12 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn740(v0, v1, v2 int32) {
+func (m *Module) fn738(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn526(v3, v1, v2)
+	m.fn523(v3, v1, v2)
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v3))))
@@ -57292,7 +57141,7 @@ func (m *Module) fn740(v0, v1, v2 int32) {
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+4))
 		t3 := int32(load32(mem, uint64(uint32(v3))+8))
-		m.fn589(v3, t2, t3)
+		m.fn587(v3, t2, t3)
 		mem = m.memory
 		t4 := int32(mem[uint64(uint32(v3))])
 		if t4 == i32(1) {
@@ -57310,7 +57159,7 @@ l1:
 	mem[uint64(uint32(v0))] = byte(v2)
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn741(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn739(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	var p0 int32
 	if v0|v2 == 0 {
@@ -57330,7 +57179,7 @@ func (m *Module) fn741(v0, v1, v2, v3 int32) int32 {
 l0:
 	return v4
 }
-func (m *Module) fn742(v0, v1 int32) {
+func (m *Module) fn740(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -57350,7 +57199,7 @@ l2:
 		store32(mem, uint64(uint32(t3)), uint32(v5))
 		t4 := int32(load32(mem, uint64(uint32(v3))))
 		t5 := int32(load32(mem, uint64(uint32(v3+i32(4)))))
-		m.fn665(v2+i32(8), t4, t5, i32(33))
+		m.fn663(v2+i32(8), t4, t5, i32(33))
 		mem = m.memory
 		t6 := int32(load32(mem, uint64(uint32(v2))+12))
 		v6 = t6
@@ -57369,7 +57218,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v6))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn743(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn741(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	t0 := m.g0
 	v5 = t0 - i32(48)
@@ -57527,17 +57376,17 @@ func (m *Module) fn743(v0, v1, v2, v3, v4 int32) {
 l10:
 	m.g0 = v5 + i32(48)
 }
-func (m *Module) fn744(v0, v1, v2 int32) {
+func (m *Module) fn742(v0, v1, v2 int32) {
 	if v1 != 0 {
 		goto l0
 	}
 	store32(m.memory, uint64(uint32(v0)), uint32(i32(12)))
-	m.fn753(v2)
+	m.fn751(v2)
 	return
 l0:
 	memory_copy(m.memory, uint32(v0), uint32(v2), uint32(i32(48)))
 }
-func (m *Module) fn745(v0, v1, v2 int32) {
+func (m *Module) fn743(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -57572,30 +57421,30 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn746(v0, v1, v2 int32) int32 {
+func (m *Module) fn744(v0, v1, v2 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
 	store32(mem, uint64(uint32(v0))+12, uint32(t0+i32(1)))
-	m.fn760(v0, i32(36), v2)
-	m.fn761(v0, v1, v2)
+	m.fn758(v0, i32(36), v2)
+	m.fn759(v0, v1, v2)
 	m.fn26(v0, i32(159415), i32(2))
 	return v0
 }
-func (m *Module) fn747(v0 int32, v1 int64, v2 int32, v3, v4 int64, v5 int32) {
+func (m *Module) fn745(v0 int32, v1 int64, v2 int32, v3, v4 int64, v5 int32) {
 	var v6 int32
 	t0 := m.g0
 	v6 = t0 - i32(112)
 	m.g0 = v6
-	m.fn757(v2, v0+i32(104))
+	m.fn755(v2, v0+i32(104))
 	mem := m.memory
 	store64(mem, uint64(uint32(v6))+104, uint64(v4))
 	store64(mem, uint64(uint32(v6))+96, uint64(v3))
 	store64(mem, uint64(uint32(v6))+88, uint64(v1))
 	memory_copy(mem, uint32(v6), uint32(v5), uint32(i32(88)))
-	m.fn758(v0, v6)
+	m.fn756(v0, v6)
 	m.g0 = v6 + i32(112)
 }
-func (m *Module) fn748(v0, v1 int32, v2, v3 int64) {
+func (m *Module) fn746(v0, v1 int32, v2, v3 int64) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(112)
@@ -57606,7 +57455,7 @@ func (m *Module) fn748(v0, v1 int32, v2, v3 int64) {
 		}
 		m.fn312(v4+i32(8), i32(158953), i32(6))
 		store32(m.memory, uint64(uint32(v4))+24, uint32(i32(17)))
-		m.fn747(v0, i64(0), v4+i32(8), v2, v3, v4+i32(24))
+		m.fn745(v0, i64(0), v4+i32(8), v2, v3, v4+i32(24))
 		t1 := int32(load32(m.memory, uint64(uint32(v4))+8))
 		t2 := int32(load32(m.memory, uint64(uint32(v4))+12))
 		m.fn51(t1, t2)
@@ -57614,7 +57463,7 @@ func (m *Module) fn748(v0, v1 int32, v2, v3 int64) {
 l0:
 	m.g0 = v4 + i32(112)
 }
-func (m *Module) fn749(v0, v1 int32) {
+func (m *Module) fn747(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	t0 := m.g0
@@ -57651,7 +57500,7 @@ l3:
 		}
 	l0:
 		store32(mem, uint64(uint32(v2))+44, uint32(i32(0)))
-		m.fn745(v2+i32(8), v2+i32(36), v1)
+		m.fn743(v2+i32(8), v2+i32(36), v1)
 		mem = m.memory
 		t9 := int32(load32(mem, uint64(uint32(v2))+12))
 		v3 = t9
@@ -57663,7 +57512,7 @@ l1:
 		if v1 == 0 {
 			goto l2
 		}
-		_ = m.fn746(v4, v1, v3)
+		_ = m.fn744(v4, v1, v3)
 		mem = m.memory
 		t12 := int32(load32(mem, uint64(uint32(v2))+44))
 		v1 = t12
@@ -57676,7 +57525,7 @@ l2:
 	store64(mem, uint64(uint32(v0)), uint64(t14))
 	m.g0 = v2 + i32(48)
 }
-func (m *Module) fn750(v0, v1 int32) int32 {
+func (m *Module) fn748(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -57697,7 +57546,7 @@ l1:
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn751(v0, v1 int32) {
+func (m *Module) fn749(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -57722,7 +57571,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn752(v0 int32) {
+func (m *Module) fn750(v0 int32) {
 	var v1, v2 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+12))
 	t1 := int32(load32(m.memory, uint64(uint32(v0))+4))
@@ -57742,7 +57591,7 @@ l0:
 	t4 := int32(load32(m.memory, uint64(uint32(v0))))
 	m.fn237(t3, t4)
 }
-func (m *Module) fn753(v0 int32) {
+func (m *Module) fn751(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	{
@@ -57755,7 +57604,7 @@ func (m *Module) fn753(v0 int32) {
 		}
 		switch p1 {
 		case 0:
-			m.fn588(v0 + i32(24))
+			m.fn586(v0 + i32(24))
 			mem = m.memory
 			return
 		case 1:
@@ -57770,7 +57619,7 @@ func (m *Module) fn753(v0 int32) {
 		}
 	}
 }
-func (m *Module) fn754(v0, v1, v2, v3 int32) {
+func (m *Module) fn752(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -57793,7 +57642,7 @@ func (m *Module) fn754(v0, v1, v2, v3 int32) {
 			v1 = v2 + i32(48)
 			t1 := int32(load32(mem, uint64(uint32(v4))+8))
 			t2 := int32(load32(mem, uint64(uint32(v4))+12))
-			t3 := m.fn741(t1, t2, v3, i32(4))
+			t3 := m.fn739(t1, t2, v3, i32(4))
 			mem = m.memory
 			if t3 == 0 {
 				goto l2
@@ -57811,14 +57660,14 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn755(v0, v1, v2 int32) {
-	m.fn619(v0, i32(10), v1, v2)
+func (m *Module) fn753(v0, v1, v2 int32) {
+	m.fn617(v0, i32(10), v1, v2)
 	mem := m.memory
 	store16(mem, uint64(uint32(v0))+36, uint16(i32(0)))
 	store32(mem, uint64(uint32(v0))+32, uint32(v2))
 	store32(mem, uint64(uint32(v0))+28, uint32(i32(0)))
 }
-func (m *Module) fn756(v0, v1 int32) {
+func (m *Module) fn754(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(64)
@@ -57834,7 +57683,7 @@ func (m *Module) fn756(v0, v1 int32) {
 				}
 				t2 := int32(load32(mem, uint64(uint32(v1))+4))
 				v4 = t2
-				m.fn620(v2+i32(52), v1)
+				m.fn618(v2+i32(52), v1)
 				mem = m.memory
 				{
 					t3 := int32(load32(mem, uint64(uint32(v2))+52))
@@ -57852,7 +57701,7 @@ func (m *Module) fn756(v0, v1 int32) {
 					goto l2
 				}
 			l1:
-				m.fn652(v2+i32(40), v1)
+				m.fn650(v2+i32(40), v1)
 				mem = m.memory
 				t7 := int32(load32(mem, uint64(uint32(v2))+40))
 				v4 = t7
@@ -57869,11 +57718,11 @@ func (m *Module) fn756(v0, v1 int32) {
 		}
 	l2:
 		store32(mem, uint64(uint32(v2))+52, uint32(i32(0)))
-		m.fn621(v2+i32(32), i32(10), v2+i32(52))
+		m.fn619(v2+i32(32), i32(10), v2+i32(52))
 		mem = m.memory
 		t9 := int32(load32(mem, uint64(uint32(v2))+32))
 		t10 := int32(load32(mem, uint64(uint32(v2))+36))
-		m.fn766(v2+i32(24), t9, t10, v3, v1)
+		m.fn764(v2+i32(24), t9, t10, v3, v1)
 		mem = m.memory
 		t11 := int32(load32(mem, uint64(uint32(v2))+24))
 		v4 = t11
@@ -57883,11 +57732,11 @@ func (m *Module) fn756(v0, v1 int32) {
 		t12 := int32(load32(mem, uint64(uint32(v2))+28))
 		v1 = t12
 		store32(mem, uint64(uint32(v2))+52, uint32(i32(0)))
-		m.fn621(v2+i32(16), i32(13), v2+i32(52))
+		m.fn619(v2+i32(16), i32(13), v2+i32(52))
 		mem = m.memory
 		t13 := int32(load32(mem, uint64(uint32(v2))+16))
 		t14 := int32(load32(mem, uint64(uint32(v2))+20))
-		m.fn766(v2+i32(8), t13, t14, v4, v1)
+		m.fn764(v2+i32(8), t13, t14, v4, v1)
 		mem = m.memory
 		t15 := int32(load32(mem, uint64(uint32(v2))+12))
 		t16 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -57909,18 +57758,18 @@ l4:
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 	m.g0 = v2 + i32(64)
 }
-func (m *Module) fn757(v0, v1 int32) {
+func (m *Module) fn755(v0, v1 int32) {
 	var v2 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+8))
 	t1 := v1
 	v2 = t0
 	m.fn6(t1, v2+i32(16))
 	t2 := int32(load32(m.memory, uint64(uint32(v0))+12))
-	m.fn760(v1, i32(42), t2)
+	m.fn758(v1, i32(42), t2)
 	t3 := int32(load32(m.memory, uint64(uint32(v0))+4))
-	m.fn761(v1, t3, v2)
+	m.fn759(v1, t3, v2)
 }
-func (m *Module) fn758(v0, v1 int32) {
+func (m *Module) fn756(v0, v1 int32) {
 	var v2 int32
 	var v3, v4, v5 int64
 	var v6 int32
@@ -57983,7 +57832,7 @@ l0:
 		if t16 != v6 {
 			goto l2
 		}
-		m.fn764(v0 + i32(72))
+		m.fn762(v0 + i32(72))
 		mem = m.memory
 		t17 := int32(load32(mem, uint64(uint32(v0))+72))
 		v6 = t17
@@ -58002,7 +57851,7 @@ l2:
 	}
 	memory_copy(mem, uint32(t19+(t22-p21)*i32(112)), uint32(v1), uint32(i32(112)))
 }
-func (m *Module) fn759(v0, v1, v2, v3 int32) {
+func (m *Module) fn757(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -58020,7 +57869,7 @@ func (m *Module) fn759(v0, v1, v2, v3 int32) {
 	store64(mem, uint64(uint32(v0)), uint64(t4))
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn760(v0, v1, v2 int32) {
+func (m *Module) fn758(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
@@ -58044,7 +57893,7 @@ func (m *Module) fn760(v0, v1, v2 int32) {
 			mem = m.memory
 			goto l7
 		}
-		m.fn657(v0, v1)
+		m.fn655(v0, v1)
 		mem = m.memory
 		v1 = i32(10)
 		{
@@ -58088,7 +57937,7 @@ func (m *Module) fn760(v0, v1, v2 int32) {
 			mem[uint64(uint32(t9+v1))] = byte(v4 | i32(48))
 		}
 	l6:
-		m.fn761(v0, v3+i32(8)+v1, i32(10)-v1)
+		m.fn759(v0, v3+i32(8)+v1, i32(10)-v1)
 		mem = m.memory
 		m.fn26(v0, i32(159415), i32(2))
 		mem = m.memory
@@ -58103,10 +57952,10 @@ func (m *Module) fn760(v0, v1, v2 int32) {
 l7:
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn761(v0, v1, v2 int32) {
+func (m *Module) fn759(v0, v1, v2 int32) {
 	m.fn400(v0, v1, v1+v2)
 }
-func (m *Module) fn762(v0 int32) int32 {
+func (m *Module) fn760(v0 int32) int32 {
 	var v1, v2, v3, v4 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -58203,23 +58052,23 @@ l2:
 	m.g0 = v1 + i32(16)
 	return v2
 l3:
-	m.fn1398(v1, v1+i32(12))
+	m.fn1399(v1, v1+i32(12))
 l6:
 	panic("unreachable")
 }
-func (m *Module) fn763(v0, v1 int32) {
+func (m *Module) fn761(v0, v1 int32) {
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(i32(0)))+144576))
 	store64(mem, uint64(uint32(v0))+8, uint64(t0))
 	t1 := int64(load64(mem, uint64(uint32(i32(0)))+144568))
 	store64(mem, uint64(uint32(v0)), uint64(t1))
 }
-func (m *Module) fn764(v0 int32) {
+func (m *Module) fn762(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v1 = t0
-	m.fn765(v0)
+	m.fn763(v0)
 	mem = m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -58268,7 +58117,7 @@ func (m *Module) fn764(v0 int32) {
 		memory_copy(mem, uint32(v0+v1*i32(112)), uint32(v0), uint32(v2))
 	}
 }
-func (m *Module) fn765(v0 int32) {
+func (m *Module) fn763(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -58290,7 +58139,7 @@ func (m *Module) fn765(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn766(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn764(v0, v1, v2, v3, v4 int32) {
 	t0 := m.fn360(v3, v4, v1, v2)
 	v1 = t0
 	mem := m.memory
@@ -58302,7 +58151,7 @@ func (m *Module) fn766(v0, v1, v2, v3, v4 int32) {
 	}
 	store32(mem, uint64(uint32(t2)), uint32(p1))
 }
-func (m *Module) fn767(v0, v1, v2, v3 int32) {
+func (m *Module) fn765(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9 int32
 	var v10, v11 int64
 	t0 := m.g0
@@ -58314,7 +58163,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 	{
 	l31:
 		{
-			m.fn730(v4, v1, v2)
+			m.fn728(v4, v1, v2)
 			mem = m.memory
 			{
 				t1 := int32(load32(mem, uint64(uint32(v4))))
@@ -58353,7 +58202,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 						v2 = t6
 						switch v2 + i32(-124) {
 						case 0:
-							m.fn732(v4, v9, v1)
+							m.fn730(v4, v9, v1)
 							mem = m.memory
 							t33 := int32(load32(mem, uint64(uint32(v4))))
 							v2 = t33
@@ -58366,7 +58215,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 							}
 							if v2&i32(1) != 0 {
 								t34 := int32(load32(mem, uint64(uint32(v4))+4))
-								m.fn768(v4, v8, v7, t34<<1, v3)
+								m.fn766(v4, v8, v7, t34<<1, v3)
 								mem = m.memory
 								t35 := int32(mem[uint64(uint32(v4))+4])
 								v2 = t35
@@ -58432,7 +58281,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 								v3 = i32(-0x7ffffffe)
 								goto l15
 							case 12:
-								m.fn770(v4, v9, v1)
+								m.fn768(v4, v9, v1)
 								mem = m.memory
 								t9 := int64(load64(mem, uint64(uint32(v4))+16))
 								v11 = t9
@@ -58446,7 +58295,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 							default:
 								switch v2 + i32(-58) {
 								case 0:
-									m.fn740(v4, v9, v1)
+									m.fn738(v4, v9, v1)
 									mem = m.memory
 									t15 := int32(mem[uint64(uint32(v4))])
 									if t15 != 0 {
@@ -58483,7 +58332,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 					store32(mem, uint64(uint32(v0)), uint32(v3))
 					goto l1
 				l7:
-					m.fn732(v4, v9, v1)
+					m.fn730(v4, v9, v1)
 					mem = m.memory
 					t17 := int32(load32(mem, uint64(uint32(v4))))
 					v3 = t17
@@ -58528,7 +58377,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 										store32(mem, uint64(uint32(v0)), uint32(i32(-0x7ffffffe)))
 										goto l1
 									}
-									m.fn770(v0, v7, v3)
+									m.fn768(v0, v7, v3)
 									mem = m.memory
 									store32(mem, uint64(uint32(v0))+28, uint32(v1))
 									store32(mem, uint64(uint32(v0))+24, uint32(v5))
@@ -58545,7 +58394,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 					}
 				}
 			l5:
-				m.fn732(v4, v9, v1)
+				m.fn730(v4, v9, v1)
 				mem = m.memory
 				t22 := int32(load32(mem, uint64(uint32(v4))))
 				v1 = t22
@@ -58570,7 +58419,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 				if v2 == i32(37) {
 					p27 = 1
 				}
-				m.fn768(t24, t25, t26, i32_shl(t23, p27), v3)
+				m.fn766(t24, t25, t26, i32_shl(t23, p27), v3)
 				mem = m.memory
 				t28 := int32(mem[uint64(uint32(v4))+4])
 				v2 = t28
@@ -58609,7 +58458,7 @@ func (m *Module) fn767(v0, v1, v2, v3 int32) {
 l1:
 	m.g0 = v4 + i32(48)
 }
-func (m *Module) fn768(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn766(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11, v12 int32
 	t0 := m.g0
 	v5 = t0 - i32(80)
@@ -58648,7 +58497,7 @@ func (m *Module) fn768(v0, v1, v2, v3, v4 int32) {
 				store32(mem, uint64(uint32(v0))+12, uint32(v1))
 				goto l3
 			}
-			m.fn767(v5+i32(24), v1, v2, v7)
+			m.fn765(v5+i32(24), v1, v2, v7)
 			mem = m.memory
 			t6 := int32(mem[uint64(uint32(v5))+28])
 			v10 = t6
@@ -58670,7 +58519,7 @@ func (m *Module) fn768(v0, v1, v2, v3, v4 int32) {
 					if v4 != t15 {
 						goto l4
 					}
-					m.fn496(v5 + i32(12))
+					m.fn493(v5 + i32(12))
 					mem = m.memory
 					t16 := int32(load32(mem, uint64(uint32(v5))+16))
 					v6 = t16
@@ -58702,7 +58551,7 @@ l0:
 l3:
 	m.g0 = v5 + i32(80)
 }
-func (m *Module) fn769(v0 int32) {
+func (m *Module) fn767(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -58724,7 +58573,7 @@ func (m *Module) fn769(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn770(v0, v1, v2 int32) {
+func (m *Module) fn768(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v3 = t0 - i32(64)
@@ -58759,7 +58608,7 @@ l2:
 		v8 = t7
 		t8 := int32(load32(mem, uint64(uint32(v3))+56))
 		v9 = t8
-		m.fn649(v3, v7)
+		m.fn647(v3, v7)
 		mem = m.memory
 		t9 := int32(load32(mem, uint64(uint32(v3))+4))
 		v1 = t9
@@ -58795,7 +58644,7 @@ l0:
 	if uint32(v2) < uint32(i32(501)) {
 		goto l3
 	}
-	m.fn581(v3+i32(32), i32(8230))
+	m.fn579(v3+i32(32), i32(8230))
 	mem = m.memory
 l3:
 	t14 := int32(load32(mem, uint64(uint32(v3))+32))
@@ -58806,7 +58655,7 @@ l3:
 	t17 := int32(load32(mem, uint64(uint32(v3))+40))
 	t18 := v7
 	v9 = t17
-	m.fn618(t16, t18, v9, i32(32))
+	m.fn616(t16, t18, v9, i32(32))
 	mem = m.memory
 	t19 := int32(load32(mem, uint64(uint32(v3))+52))
 	v10 = t19
@@ -58838,7 +58687,7 @@ l3:
 	m.fn51(v8, v7)
 	m.g0 = v3 + i32(64)
 }
-func (m *Module) fn771(v0, v1 int32) {
+func (m *Module) fn769(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6, v7 int32
@@ -58940,7 +58789,7 @@ func (m *Module) fn771(v0, v1 int32) {
 l0:
 	mem[uint64(uint32(v0))] = byte(v7)
 }
-func (m *Module) fn772(v0 int32) {
+func (m *Module) fn770(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -58953,7 +58802,7 @@ func (m *Module) fn772(v0 int32) {
 		m.fn76(v0, v1, i32(1), i32(1), i32(32))
 	}
 }
-func (m *Module) fn773(v0, v1 int32) {
+func (m *Module) fn771(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	var v7 int32
@@ -58996,14 +58845,14 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn774(v0 int32) {
+func (m *Module) fn772(v0 int32) {
 	t0 := int64(load64(m.memory, uint64(uint32(v0))))
 	if t0 != i64(2) {
 		return
 	}
 	m.fn193(v0 + i32(8))
 }
-func (m *Module) fn775(v0, v1 int32) {
+func (m *Module) fn773(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -59045,7 +58894,7 @@ l2:
 	t5 := int64(load64(mem, uint64(uint32(v4))+4))
 	store64(mem, uint64(uint32(v0))+4, uint64(t5))
 }
-func (m *Module) fn776(v0 int32) {
+func (m *Module) fn774(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	{
@@ -59080,19 +58929,19 @@ func (m *Module) fn776(v0 int32) {
 l0:
 	t6 := int32(load32(mem, uint64(uint32(v0))+36))
 	t7 := int32(load32(mem, uint64(uint32(v0))+40))
-	m.fn777(t6, t7)
+	m.fn775(t6, t7)
 	mem = m.memory
 	t8 := int32(load32(mem, uint64(uint32(v0))+48))
 	t9 := int32(load32(mem, uint64(uint32(v0))+52))
-	m.fn777(t8, t9)
+	m.fn775(t8, t9)
 }
-func (m *Module) fn777(v0, v1 int32) {
+func (m *Module) fn775(v0, v1 int32) {
 	if v0 == i32(-0x7fffffff) {
 		return
 	}
 	m.fn57(v0, v1)
 }
-func (m *Module) fn778(v0, v1 int32) {
+func (m *Module) fn776(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -59133,7 +58982,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn779(v0, v1 int32) {
+func (m *Module) fn777(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -59264,7 +59113,7 @@ func (m *Module) fn779(v0, v1 int32) {
 l0:
 	mem[uint64(uint32(v0))] = byte(v2)
 }
-func (m *Module) fn780(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn778(v0, v1, v2, v3, v4 int32) {
 	var v5, v6 int32
 	t0 := m.g0
 	v5 = t0 - i32(16)
@@ -59287,7 +59136,7 @@ func (m *Module) fn780(v0, v1, v2, v3, v4 int32) {
 			v1 = v2 + i32(48)
 			t1 := int32(load32(mem, uint64(uint32(v5))+8))
 			t2 := int32(load32(mem, uint64(uint32(v5))+12))
-			t3 := m.fn741(t1, t2, v3, v4)
+			t3 := m.fn739(t1, t2, v3, v4)
 			mem = m.memory
 			if t3 == 0 {
 				goto l2
@@ -59305,7 +59154,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 	m.g0 = v5 + i32(16)
 }
-func (m *Module) fn781(v0, v1, v2 int32) {
+func (m *Module) fn779(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	t0 := m.g0
@@ -59348,7 +59197,7 @@ func (m *Module) fn781(v0, v1, v2 int32) {
 					goto l7
 				}
 				t10 := int32(mem[uint64(uint32(v1))])
-				m.fn592(v3+i32(8), t10, i32(10))
+				m.fn590(v3+i32(8), t10, i32(10))
 				mem = m.memory
 				t11 := int32(load32(mem, uint64(uint32(v3))+8))
 				if t11 != i32(1) {
@@ -59367,10 +59216,10 @@ func (m *Module) fn781(v0, v1, v2 int32) {
 			if v2 == 0 {
 				goto l7
 			}
-			m.fn1409(v3+i32(16), v5, i64(0), i64(10), i64(0))
+			m.fn1410(v3+i32(16), v5, i64(0), i64(10), i64(0))
 			mem = m.memory
 			t5 := int32(mem[uint64(uint32(v1))])
-			m.fn592(v3+i32(40), t5, i32(10))
+			m.fn590(v3+i32(40), t5, i32(10))
 			mem = m.memory
 			t6 := int32(load32(mem, uint64(uint32(v3))+40))
 			v4 = t6
@@ -59411,7 +59260,7 @@ l3:
 	mem[uint64(uint32(v0))] = byte(v2)
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn782(v0, v1 int32) {
+func (m *Module) fn780(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -59457,7 +59306,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v5))
 }
-func (m *Module) fn783(v0, v1 int32) {
+func (m *Module) fn781(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -59470,7 +59319,7 @@ func (m *Module) fn783(v0, v1 int32) {
 	{
 	l2:
 		{
-			m.fn702(v2+i32(8), v1)
+			m.fn700(v2+i32(8), v1)
 			mem = m.memory
 			{
 				t2 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -59504,7 +59353,7 @@ l1:
 	store64(mem, uint64(uint32(v0)), uint64(v5))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn784(v0, v1 int32) {
+func (m *Module) fn782(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -59590,7 +59439,7 @@ func (m *Module) fn784(v0, v1 int32) {
 						store32(mem, uint64(uint32(v0)), uint32(v3))
 						goto l16
 					}
-					m.fn785(v2+i32(4), v3, v5)
+					m.fn783(v2+i32(4), v3, v5)
 					mem = m.memory
 					t14 := int32(load32(mem, uint64(uint32(v2))+4))
 					v3 = t14
@@ -59635,7 +59484,7 @@ func (m *Module) fn784(v0, v1 int32) {
 	}
 l17:
 	{
-		m.fn785(v2+i32(4), v3, v4)
+		m.fn783(v2+i32(4), v3, v4)
 		mem = m.memory
 		t18 := int32(load32(mem, uint64(uint32(v2))+4))
 		v3 = t18
@@ -59651,7 +59500,7 @@ l1:
 l16:
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn785(v0, v1, v2 int32) {
+func (m *Module) fn783(v0, v1, v2 int32) {
 	var v3 int32
 	mem := m.memory
 	{
@@ -59673,7 +59522,7 @@ l0:
 	}
 	m.fn27(t3, i32(8), p2)
 }
-func (m *Module) fn786(v0, v1 int32) {
+func (m *Module) fn784(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -59686,7 +59535,7 @@ func (m *Module) fn786(v0, v1 int32) {
 		p3 = 1
 	}
 	v3 = p3
-	m.fn787(t2, v3)
+	m.fn785(t2, v3)
 	mem = m.memory
 	t4 := int32(load32(mem, uint64(uint32(v0))))
 	v4 = t4
@@ -59714,7 +59563,7 @@ func (m *Module) fn786(v0, v1 int32) {
 		store32(mem, uint64(uint32(v2))+24, uint32(v7))
 		store32(mem, uint64(uint32(v2))+16, uint32(v0))
 		store32(mem, uint64(uint32(v2))+20, uint32(v2+i32(12)))
-		m.fn788(v1, v2+i32(16))
+		m.fn786(v1, v2+i32(16))
 		mem = m.memory
 		goto l1
 	}
@@ -59724,7 +59573,7 @@ l0:
 	store32(mem, uint64(uint32(v2))+24, uint32(v7))
 	store32(mem, uint64(uint32(v2))+16, uint32(v0))
 	store32(mem, uint64(uint32(v2))+20, uint32(v2+i32(12)))
-	m.fn788(v1, v2+i32(16))
+	m.fn786(v1, v2+i32(16))
 	mem = m.memory
 l1:
 	t10 := int32(load32(mem, uint64(uint32(v2))+4))
@@ -59734,7 +59583,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+12, uint32(t11+t12))
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn787(v0, v1 int32) {
+func (m *Module) fn785(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	{
@@ -59758,9 +59607,9 @@ func (m *Module) fn787(v0, v1 int32) {
 		goto l2
 	}
 l2:
-	m.fn789(v0, v4)
+	m.fn787(v0, v4)
 }
-func (m *Module) fn788(v0, v1 int32) {
+func (m *Module) fn786(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	v2 = v0 + i32(4)
 	mem := m.memory
@@ -59796,7 +59645,7 @@ l1:
 		goto l1
 	}
 }
-func (m *Module) fn789(v0, v1 int32) {
+func (m *Module) fn787(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	{
@@ -59846,7 +59695,7 @@ func (m *Module) fn789(v0, v1 int32) {
 		memory_copy(mem, uint32(v0+v1*i32(24)), uint32(v0), uint32(v2))
 	}
 }
-func (m *Module) fn790(v0, v1 int32) {
+func (m *Module) fn788(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.memory
 	{
@@ -59896,7 +59745,7 @@ func (m *Module) fn790(v0, v1 int32) {
 		memory_copy(mem, uint32(v0+v1<<2), uint32(v0), uint32(v2))
 	}
 }
-func (m *Module) fn791(v0, v1, v2 int32) {
+func (m *Module) fn789(v0, v1, v2 int32) {
 	mem := m.memory
 	{
 		if v0 != i32(1) {
@@ -59914,7 +59763,7 @@ func (m *Module) fn791(v0, v1, v2 int32) {
 		store32(mem, uint64(uint32(v2)), uint32(t6+i32(1)))
 	}
 }
-func (m *Module) fn792(v0, v1 int32) {
+func (m *Module) fn790(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -59947,7 +59796,7 @@ func (m *Module) fn792(v0, v1 int32) {
 		store32(mem, uint64(uint32(v2))+8, uint32(i32(-0x80000000)))
 		t6 := int32(load32(mem, uint64(uint32(v5))+8))
 		t7 := int32(load32(mem, uint64(uint32(v5+i32(12)))))
-		m.fn793(v0, v2+i32(8), t6, t7)
+		m.fn791(v0, v2+i32(8), t6, t7)
 		mem = m.memory
 		goto l2
 	}
@@ -59956,7 +59805,7 @@ l0:
 l2:
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn793(v0, v1, v2, v3 int32) {
+func (m *Module) fn791(v0, v1, v2, v3 int32) {
 	var v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v2))))
@@ -59976,16 +59825,16 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(t3))
 	t4 := int32(load32(mem, uint64(uint32(v1))+8))
 	store32(mem, uint64(uint32(v0))+8, uint32(t4))
-	m.fn794(v1 + i32(12))
+	m.fn792(v1 + i32(12))
 }
-func (m *Module) fn794(v0 int32) {
+func (m *Module) fn792(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == 0 {
 		return
 	}
 	m.fn123(v0)
 }
-func (m *Module) fn795(v0, v1 int32) {
+func (m *Module) fn793(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -60021,7 +59870,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) fn796(v0, v1 int32) {
+func (m *Module) fn794(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -60055,14 +59904,14 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(i32(0)))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) fn797(v0, v1, v2 int32) {
+func (m *Module) fn795(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7, v8 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
 	m.g0 = v3
-	m.fn798(v3+i32(16), v1)
+	m.fn796(v3+i32(16), v1)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v3))+40))
 	v4 = t1
@@ -60079,7 +59928,7 @@ func (m *Module) fn797(v0, v1, v2 int32) {
 		if uint32(t6) > uint32(i32(4)) {
 			goto l0
 		}
-		m.fn799(v3+i32(16), v7, v1)
+		m.fn797(v3+i32(16), v7, v1)
 		mem = m.memory
 		v1 = v3 + i32(16) + i32(4)
 		{
@@ -60097,13 +59946,13 @@ func (m *Module) fn797(v0, v1, v2 int32) {
 				v7 = t11
 				t12 := int32(load16(mem, uint64(uint32(v7))+182))
 				if uint32(t10+t12+i32(1)) < uint32(i32(12)) {
-					m.fn801(v3+i32(4), v1, i32(1), v4)
+					m.fn799(v3+i32(4), v1, i32(1), v4)
 					mem = m.memory
 					goto l4
 				}
 				t13 := int32(load32(mem, uint64(uint32(v3))+44))
 				v8 = t13
-				m.fn800(v1, i32(1))
+				m.fn798(v1, i32(1))
 				mem = m.memory
 				store32(mem, uint64(uint32(v3))+12, uint32(v4+i32(1)))
 				store32(mem, uint64(uint32(v3))+8, uint32(v8))
@@ -60121,7 +59970,7 @@ func (m *Module) fn797(v0, v1, v2 int32) {
 					}
 					t18 := int32(load32(mem, uint64(uint32(v3))+36))
 					v8 = t18
-					m.fn802(v1, i32(1))
+					m.fn800(v1, i32(1))
 					mem = m.memory
 					store32(mem, uint64(uint32(v3))+12, uint32(v4))
 					store32(mem, uint64(uint32(v3))+8, uint32(v8))
@@ -60129,7 +59978,7 @@ func (m *Module) fn797(v0, v1, v2 int32) {
 					goto l4
 				}
 			l6:
-				m.fn801(v3+i32(4), v1, i32(0), v4)
+				m.fn799(v3+i32(4), v1, i32(0), v4)
 				mem = m.memory
 			}
 		}
@@ -60145,7 +59994,7 @@ func (m *Module) fn797(v0, v1, v2 int32) {
 		if v8 == 0 {
 			goto l0
 		}
-		t23 := m.fn803(v8, v1+i32(1))
+		t23 := m.fn801(v8, v1+i32(1))
 		mem = m.memory
 		if t23 != 0 {
 			goto l0
@@ -60154,7 +60003,7 @@ func (m *Module) fn797(v0, v1, v2 int32) {
 			m.fn98(i32(145032))
 			panic("unreachable")
 		}
-		m.fn804(v2)
+		m.fn802(v2)
 		mem = m.memory
 	}
 l0:
@@ -60165,7 +60014,7 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(v6))
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn798(v0, v1 int32) {
+func (m *Module) fn796(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5, v6 int64
 	var v7, v8 int32
@@ -60198,7 +60047,7 @@ l0:
 	t6 := int32(load32(mem, uint64(uint32(v1))+4))
 	store32(mem, uint64(uint32(v0))+20, uint32(t6))
 }
-func (m *Module) fn799(v0, v1, v2 int32) {
+func (m *Module) fn797(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	mem := m.memory
 	{
@@ -60246,7 +60095,7 @@ func (m *Module) fn799(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) fn800(v0, v1 int32) {
+func (m *Module) fn798(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	var v9, v10, v11 int64
 	mem := m.memory
@@ -60290,9 +60139,9 @@ func (m *Module) fn800(v0, v1 int32) {
 		t8 := v6
 		t9 := v2
 		v3 = v1 + i32(-1)
-		m.fn806(t7, t8, t9, v3)
+		m.fn804(t7, t8, t9, v3)
 		mem = m.memory
-		m.fn807(v6, v3)
+		m.fn805(v6, v3)
 		mem = m.memory
 		t10 := int32(load32(mem, uint64(uint32(v0))))
 		t11 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -60327,8 +60176,8 @@ func (m *Module) fn800(v0, v1 int32) {
 				}
 				memory_copy(mem, uint32(v0+v1<<2), uint32(v0), uint32(v7))
 			l6:
-				m.fn808(v5+v8<<2, v1, v0, v1)
-				m.fn809(v2, i32(0), v6)
+				m.fn806(v5+v8<<2, v1, v0, v1)
+				m.fn807(v2, i32(0), v6)
 				return
 			}
 			if v6 != 0 {
@@ -60341,7 +60190,7 @@ l5:
 	m.fn97(i32(207164), i32(40), i32(145684))
 	panic("unreachable")
 }
-func (m *Module) fn801(v0, v1, v2, v3 int32) {
+func (m *Module) fn799(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -60360,7 +60209,7 @@ func (m *Module) fn801(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.fn810(v4, v1)
+			m.fn808(v4, v1)
 			mem = m.memory
 			v3 = v3 + v5 + i32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -60373,7 +60222,7 @@ func (m *Module) fn801(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.fn810(v4+i32(8), v1)
+		m.fn808(v4+i32(8), v1)
 		mem = m.memory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -60390,7 +60239,7 @@ l1:
 	m.fn97(i32(145856), i32(142), i32(146000))
 	panic("unreachable")
 }
-func (m *Module) fn802(v0, v1 int32) {
+func (m *Module) fn800(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	var v10 int32
@@ -60445,9 +60294,9 @@ func (m *Module) fn802(v0, v1 int32) {
 		t14 := v6
 		t15 := v2
 		v8 = v3 + i32(1)
-		m.fn806(t13, t14, t15+v8<<4, v6)
+		m.fn804(t13, t14, t15+v8<<4, v6)
 		mem = m.memory
-		m.fn807(v6, v6)
+		m.fn805(v6, v6)
 		mem = m.memory
 		v6 = v7 << 4
 		if v6 == 0 {
@@ -60464,7 +60313,7 @@ func (m *Module) fn802(v0, v1 int32) {
 					goto l5
 				}
 				v0 = v5 + i32(184)
-				m.fn808(v0, v1, v2+i32(184)+v8<<2, v1)
+				m.fn806(v0, v1, v2+i32(184)+v8<<2, v1)
 				mem = m.memory
 				v6 = v7<<2 + i32(4)
 				if v6 == 0 {
@@ -60472,8 +60321,8 @@ func (m *Module) fn802(v0, v1 int32) {
 				}
 				memory_copy(mem, uint32(v0), uint32(v0+v1<<2), uint32(v6))
 			l6:
-				m.fn809(v2, v8, v4+i32(1))
-				m.fn809(v5, i32(0), v7+i32(1))
+				m.fn807(v2, v8, v4+i32(1))
+				m.fn807(v5, i32(0), v7+i32(1))
 				return
 			}
 			if v6 != 0 {
@@ -60486,7 +60335,7 @@ l5:
 	m.fn97(i32(207164), i32(40), i32(145840))
 	panic("unreachable")
 }
-func (m *Module) fn803(v0, v1 int32) int32 {
+func (m *Module) fn801(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(48)
@@ -60501,7 +60350,7 @@ l6:
 		if uint32(v5) > uint32(i32(4)) {
 			goto l0
 		}
-		m.fn799(v2+i32(16), v0, v1)
+		m.fn797(v2+i32(16), v0, v1)
 		mem = m.memory
 		{
 			{
@@ -60522,7 +60371,7 @@ l6:
 					if uint32(t5+t7+i32(1)) < uint32(i32(12)) {
 						goto l4
 					}
-					m.fn800(v3, i32(5)-v5)
+					m.fn798(v3, i32(5)-v5)
 					mem = m.memory
 					goto l0
 				default:
@@ -60536,7 +60385,7 @@ l6:
 				}
 			}
 		l4:
-			m.fn811(v2+i32(8), v3)
+			m.fn809(v2+i32(8), v3)
 			mem = m.memory
 			v4 = i32(0)
 			if i32(0) != 0 {
@@ -60553,12 +60402,12 @@ l6:
 		}
 	l5:
 	}
-	m.fn802(v3, i32(5)-v5)
+	m.fn800(v3, i32(5)-v5)
 l0:
 	m.g0 = v2 + i32(48)
 	return (v4 ^ i32(-1)) & i32(1)
 }
-func (m *Module) fn804(v0 int32) {
+func (m *Module) fn802(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	{
@@ -60582,7 +60431,7 @@ l0:
 	store32(mem, uint64(uint32(v2))+176, uint32(i32(0)))
 	m.fn28(v1, i32(232), i32(8))
 }
-func (m *Module) fn805(v0, v1, v2 int32) {
+func (m *Module) fn803(v0, v1, v2 int32) {
 	var v3 int32
 	mem := m.memory
 l1:
@@ -60601,7 +60450,7 @@ l1:
 		return
 	}
 }
-func (m *Module) fn806(v0, v1, v2, v3 int32) {
+func (m *Module) fn804(v0, v1, v2, v3 int32) {
 	if v1 != v3 {
 		m.fn97(i32(145356), i32(40), i32(145396))
 		panic("unreachable")
@@ -60612,14 +60461,14 @@ func (m *Module) fn806(v0, v1, v2, v3 int32) {
 	}
 	memory_copy(m.memory, uint32(v2), uint32(v0), uint32(v1))
 }
-func (m *Module) fn807(v0, v1 int32) {
+func (m *Module) fn805(v0, v1 int32) {
 	if v0 == v1 {
 		return
 	}
 	m.fn97(i32(145356), i32(40), i32(145396))
 	panic("unreachable")
 }
-func (m *Module) fn808(v0, v1, v2, v3 int32) {
+func (m *Module) fn806(v0, v1, v2, v3 int32) {
 	if v1 != v3 {
 		m.fn97(i32(145356), i32(40), i32(145396))
 		panic("unreachable")
@@ -60630,7 +60479,7 @@ func (m *Module) fn808(v0, v1, v2, v3 int32) {
 	}
 	memory_copy(m.memory, uint32(v2), uint32(v0), uint32(v1))
 }
-func (m *Module) fn809(v0, v1, v2 int32) {
+func (m *Module) fn807(v0, v1, v2 int32) {
 	var v3, v4 int32
 	p0 := v1
 	if uint32(v2) > uint32(v1) {
@@ -60653,7 +60502,7 @@ l1:
 		goto l1
 	}
 }
-func (m *Module) fn810(v0, v1 int32) {
+func (m *Module) fn808(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13, v14 int64
 	var v15, v16 int32
@@ -60701,9 +60550,9 @@ func (m *Module) fn810(v0, v1 int32) {
 		v1 = v2 + v3<<4
 		store64(mem, uint64(uint32(v1))+8, uint64(v14))
 		store64(mem, uint64(uint32(v1)), uint64(v13))
-		m.fn806(v5, v6, v2+v4<<4, v6)
+		m.fn804(v5, v6, v2+v4<<4, v6)
 		mem = m.memory
-		m.fn807(v6, v6)
+		m.fn805(v6, v6)
 		mem = m.memory
 		v1 = v11 + i32(1)
 		v11 = i32(184)
@@ -60714,16 +60563,16 @@ func (m *Module) fn810(v0, v1 int32) {
 		v16 = v9 + v1<<2
 		memory_copy(mem, uint32(v16+i32(184)), uint32(v16+i32(188)), uint32(v12))
 	l2:
-		m.fn809(v9, v1, v10)
+		m.fn807(v9, v1, v10)
 		mem = m.memory
 		t13 := int32(load16(mem, uint64(uint32(v9))+182))
 		store16(mem, uint64(uint32(v9))+182, uint16(t13+i32(-1)))
 		if uint32(v15) < uint32(i32(2)) {
 			goto l3
 		}
-		m.fn808(v5+i32(184), v6+i32(1), v2+v4<<2+i32(184), v7-v3)
+		m.fn806(v5+i32(184), v6+i32(1), v2+v4<<2+i32(184), v7-v3)
 		mem = m.memory
-		m.fn809(v2, v4, v7+i32(1))
+		m.fn807(v2, v4, v7+i32(1))
 		mem = m.memory
 		v11 = i32(232)
 	l3:
@@ -60734,7 +60583,7 @@ func (m *Module) fn810(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) fn811(v0, v1 int32) {
+func (m *Module) fn809(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12, v13 int64
 	var v14, v15 int32
@@ -60780,9 +60629,9 @@ func (m *Module) fn811(v0, v1 int32) {
 		v11 = v2 + v3<<4
 		store64(mem, uint64(uint32(v11))+8, uint64(v13))
 		store64(mem, uint64(uint32(v11)), uint64(v12))
-		m.fn806(v5, v6, v2+v4<<4, v6)
+		m.fn804(v5, v6, v2+v4<<4, v6)
 		mem = m.memory
-		m.fn807(v6, v6)
+		m.fn805(v6, v6)
 		mem = m.memory
 		v1 = v1 + i32(1)
 		v11 = i32(184)
@@ -60793,16 +60642,16 @@ func (m *Module) fn811(v0, v1 int32) {
 		v15 = v9 + v1<<2
 		memory_copy(mem, uint32(v15+i32(184)), uint32(v15+i32(188)), uint32(v14))
 	l2:
-		m.fn809(v9, v1, v10)
+		m.fn807(v9, v1, v10)
 		mem = m.memory
 		t12 := int32(load16(mem, uint64(uint32(v9))+182))
 		store16(mem, uint64(uint32(v9))+182, uint16(t12+i32(-1)))
 		if uint32(v8) < uint32(i32(2)) {
 			goto l3
 		}
-		m.fn808(v5+i32(184), v6+i32(1), v2+v4<<2+i32(184), v7-v3)
+		m.fn806(v5+i32(184), v6+i32(1), v2+v4<<2+i32(184), v7-v3)
 		mem = m.memory
-		m.fn809(v2, v4, v7+i32(1))
+		m.fn807(v2, v4, v7+i32(1))
 		mem = m.memory
 		v11 = i32(232)
 	l3:
@@ -60813,7 +60662,7 @@ func (m *Module) fn811(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) fn812(v0 int32) {
+func (m *Module) fn810(v0 int32) {
 	var v1, v2, v3 int32
 	{
 		t0 := int32(load32(m.memory, uint64(uint32(v0))))
@@ -60832,14 +60681,14 @@ func (m *Module) fn812(v0 int32) {
 			return
 		}
 		v2 = v2 + i32(-1)
-		m.fn774(v0)
+		m.fn772(v0)
 		v0 = v0 + i32(24)
 		goto l2
 	}
 l0:
 	m.fn193(v0 + i32(4))
 }
-func (m *Module) fn813(v0, v1 int32) {
+func (m *Module) fn811(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.memory
 	{
@@ -60868,7 +60717,7 @@ l1:
 		if v4 != t5 {
 			goto l2
 		}
-		m.fn814(v3)
+		m.fn812(v3)
 		mem = m.memory
 	}
 l2:
@@ -60889,7 +60738,7 @@ l2:
 	store64(mem, uint64(uint32(v0))+40, uint64(t12))
 	store32(mem, uint64(uint32(v3))+8, uint32(v4+i32(1)))
 }
-func (m *Module) fn814(v0 int32) {
+func (m *Module) fn812(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -60911,7 +60760,7 @@ func (m *Module) fn814(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn815(v0, v1 int32) {
+func (m *Module) fn813(v0, v1 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(t0))))
@@ -60919,7 +60768,7 @@ func (m *Module) fn815(v0, v1 int32) {
 	t3 := int32(load32(mem, uint64(uint32(t2))))
 	m.fn354(t3, v1)
 }
-func (m *Module) fn816(v0, v1 int32) {
+func (m *Module) fn814(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	var v7, v8, v9, v10 int32
@@ -60954,7 +60803,7 @@ func (m *Module) fn816(v0, v1 int32) {
 			case 0, 2:
 				goto l0
 			default:
-				m.fn672(v2+i32(8), v3, v4, v1)
+				m.fn670(v2+i32(8), v3, v4, v1)
 				mem = m.memory
 				{
 					{
@@ -60963,7 +60812,7 @@ func (m *Module) fn816(v0, v1 int32) {
 							goto l2
 						}
 						t9 := int32(load32(mem, uint64(uint32(v2))+12))
-						t10 := m.fn817(v3, v4, t9, i32(206152))
+						t10 := m.fn815(v3, v4, t9, i32(206152))
 						mem = m.memory
 						v5 = t10
 						t11 := int64(load64(mem, uint64(uint32(v5))+8))
@@ -61011,7 +60860,7 @@ func (m *Module) fn816(v0, v1 int32) {
 											if t24 == i64(3) {
 												goto l9
 											}
-											m.fn821(v8)
+											m.fn819(v8)
 											mem = m.memory
 										}
 									l9:
@@ -61040,7 +60889,7 @@ func (m *Module) fn816(v0, v1 int32) {
 								{
 									t22 := int64(load64(mem, uint64(uint32(v5+i32(8)))))
 									if t22 == i64(2) {
-										m.fn821(v5 + i32(8))
+										m.fn819(v5 + i32(8))
 										mem = m.memory
 										v8 = v7 + i32(200)
 										v10 = v3
@@ -61057,7 +60906,7 @@ func (m *Module) fn816(v0, v1 int32) {
 												goto l14
 											}
 											v9 = v9 + i32(1)
-											m.fn821(v5)
+											m.fn819(v5)
 											mem = m.memory
 											v5 = v5 + i32(192)
 											goto l13
@@ -61099,7 +60948,7 @@ func (m *Module) fn816(v0, v1 int32) {
 					t29 := int32(load32(mem, uint64(uint32(v2))+348))
 					m.fn237(t28, t29)
 					mem = m.memory
-					m.fn822(v2 + i32(240))
+					m.fn820(v2 + i32(240))
 					mem = m.memory
 					store32(mem, uint64(uint32(v2))+388, uint32(v0))
 					if v1 == i32(-0x7fffffff) {
@@ -61198,7 +61047,7 @@ func (m *Module) fn816(v0, v1 int32) {
 								t51 := int32(load32(mem, uint64(uint32(v5))))
 								store32(mem, uint64(uint32(v5)), uint32(t51+i32(1)))
 								t52 := int32(load32(mem, uint64(uint32(v0))))
-								m.fn815(v2+i32(424), t52)
+								m.fn813(v2+i32(424), t52)
 								mem = m.memory
 								v1 = v1 + i32(-4)
 								v0 = v0 + i32(4)
@@ -61210,7 +61059,7 @@ func (m *Module) fn816(v0, v1 int32) {
 						t44 := int32(load32(mem, uint64(uint32(v5))))
 						store32(mem, uint64(uint32(v5)), uint32(t44+i32(1)))
 						t45 := int32(load32(mem, uint64(uint32(v0))))
-						m.fn815(v2+i32(424), t45)
+						m.fn813(v2+i32(424), t45)
 						mem = m.memory
 						v1 = v1 + i32(-4)
 						v0 = v0 + i32(4)
@@ -61223,25 +61072,25 @@ func (m *Module) fn816(v0, v1 int32) {
 l0:
 	m.g0 = v2 + i32(432)
 }
-func (m *Module) fn817(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn815(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(192)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn818(v0, v1 int32) int32 {
+func (m *Module) fn816(v0, v1 int32) int32 {
 	var v2 int64
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
 		if t0 != 0 {
-			t1 := m.fn682(v1)
+			t1 := m.fn680(v1)
 			mem = m.memory
 			v2 = t1
 			t2 := int32(load32(mem, uint64(uint32(v0))))
 			t3 := int32(load32(mem, uint64(uint32(v0))+4))
-			t4 := m.fn842(t2, t3, v2, v1)
+			t4 := m.fn840(t2, t3, v2, v1)
 			v0 = t4
 			p5 := i32(0)
 			if v0 != 0 {
@@ -61252,7 +61101,7 @@ func (m *Module) fn818(v0, v1 int32) int32 {
 		return i32(0)
 	}
 }
-func (m *Module) fn819(v0, v1, v2, v3 int32) {
+func (m *Module) fn817(v0, v1, v2, v3 int32) {
 	mem := m.memory
 	{
 		t0 := m.fn346(v1, v2, v3)
@@ -61277,7 +61126,7 @@ func (m *Module) fn819(v0, v1, v2, v3 int32) {
 		return
 	}
 }
-func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
+func (m *Module) fn818(v0, v1 int32, v2 int64) int32 {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v3 = t0 - i32(64)
@@ -61304,7 +61153,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 			if uint32(t5) < uint32(v4) {
 				goto l0
 			}
-			m.fn823(v3, v5, v6, v4)
+			m.fn821(v3, v5, v6, v4)
 			mem = m.memory
 			t6 := int32(load32(mem, uint64(uint32(v3))+4))
 			v7 = t6
@@ -61312,7 +61161,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 			if t7&i32(1) != 0 {
 				goto l1
 			}
-			t8 := m.fn824(v5, v6, v7, i32(206120))
+			t8 := m.fn822(v5, v6, v7, i32(206120))
 			mem = m.memory
 			t9 := v3 + i32(8)
 			v6 = t8 + i32(8)
@@ -61326,7 +61175,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 				p13 = 1
 			}
 			store32(mem, uint64(uint32(t12))+12, uint32(t10-p13))
-			m.fn825(v3 + i32(8))
+			m.fn823(v3 + i32(8))
 			mem = m.memory
 			goto l2
 		}
@@ -61337,7 +61186,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 			if v6 != t14 {
 				goto l3
 			}
-			m.fn826(v0)
+			m.fn824(v0)
 			mem = m.memory
 			t15 := int32(load32(mem, uint64(uint32(v0))+4))
 			v5 = t15
@@ -61359,7 +61208,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 			if v6 != t16 {
 				goto l5
 			}
-			m.fn826(v0)
+			m.fn824(v0)
 			mem = m.memory
 			t17 := int32(load32(mem, uint64(uint32(v0))+4))
 			v5 = t17
@@ -61380,7 +61229,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 		store32(mem, uint64(uint32(v0))+8, uint32(v6+i32(1)))
 	l2:
 		t18 := int32(load32(mem, uint64(uint32(v0))+28))
-		m.fn827(v0, t18, v2)
+		m.fn825(v0, t18, v2)
 		mem = m.memory
 		t19 := int32(load32(mem, uint64(uint32(v0))+28))
 		v0 = t19
@@ -61388,7 +61237,7 @@ func (m *Module) fn820(v0, v1 int32, v2 int64) int32 {
 		return v0
 	}
 }
-func (m *Module) fn821(v0 int32) {
+func (m *Module) fn819(v0 int32) {
 	t0 := int64(load64(m.memory, uint64(uint32(v0))))
 	if t0 == i64(2) {
 		return
@@ -61398,17 +61247,17 @@ func (m *Module) fn821(v0 int32) {
 	t1 := int32(load32(m.memory, uint64(uint32(v0))+152))
 	t2 := int32(load32(m.memory, uint64(uint32(v0))+156))
 	m.fn237(t1, t2)
-	m.fn822(v0 + i32(48))
+	m.fn820(v0 + i32(48))
 	m.fn235(v0 + i32(112))
 }
-func (m *Module) fn822(v0 int32) {
+func (m *Module) fn820(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 != i32(1) {
 		return
 	}
 	m.fn287(v0 + i32(4))
 }
-func (m *Module) fn823(v0, v1, v2, v3 int32) {
+func (m *Module) fn821(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -61471,21 +61320,21 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn824(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn822(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(56)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn825(v0 int32) {
+func (m *Module) fn823(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	if t0 == i32(5) {
 		return
 	}
-	m.fn828(v0)
+	m.fn826(v0)
 }
-func (m *Module) fn826(v0 int32) {
+func (m *Module) fn824(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -61507,13 +61356,13 @@ func (m *Module) fn826(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn827(v0, v1 int32, v2 int64) {
+func (m *Module) fn825(v0, v1 int32, v2 int64) {
 	if v2 == i64(-1) {
 		return
 	}
-	m.fn829(v0+i32(16), v2, int64(uint32(v1)))
+	m.fn827(v0+i32(16), v2, int64(uint32(v1)))
 }
-func (m *Module) fn828(v0 int32) {
+func (m *Module) fn826(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	switch t0 {
 	case 0:
@@ -61524,12 +61373,12 @@ func (m *Module) fn828(v0 int32) {
 		return
 	case 2:
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+4))
-		m.fn841(t1)
+		m.fn839(t1)
 		fallthrough
 	default:
 	}
 }
-func (m *Module) fn829(v0 int32, v1, v2 int64) {
+func (m *Module) fn827(v0 int32, v1, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v3 = t0 - i32(112)
@@ -61543,7 +61392,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 				goto l0
 			}
 			t2 := int32(load32(mem, uint64(uint32(v0))+4))
-			m.fn830(v3+i32(80), v4, t2, v1, v2)
+			m.fn828(v3+i32(80), v4, t2, v1, v2)
 			mem = m.memory
 			v4 = v3 + i32(84)
 			{
@@ -61577,7 +61426,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 			t8 := int32(load32(mem, uint64(uint32(v3))+24))
 			v4 = t8
 			if v4 == 0 {
-				t44 := m.fn837()
+				t44 := m.fn835()
 				mem = m.memory
 				v4 = t44
 				store16(mem, uint64(uint32(v4))+182, uint16(i32(0)))
@@ -61605,7 +61454,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 			v1 = t10
 			t11 := int32(load16(mem, uint64(uint32(v4))+182))
 			if uint32(t11) < uint32(i32(11)) {
-				m.fn832(v3+i32(68), v3+i32(24), v1, v2)
+				m.fn830(v3+i32(68), v3+i32(24), v1, v2)
 				mem = m.memory
 				goto l10
 			}
@@ -61635,7 +61484,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 					t13 := int32(load32(mem, uint64(uint32(v3))+28))
 					store32(mem, uint64(uint32(v3))+48, uint32(t13))
 					store32(mem, uint64(uint32(v3))+44, uint32(v4))
-					m.fn831(v3+i32(80), v3+i32(44))
+					m.fn829(v3+i32(80), v3+i32(44))
 					mem = m.memory
 					t14 := int32(load32(mem, uint64(uint32(v3))+92))
 					v4 = t14
@@ -61657,7 +61506,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 				t18 := int32(load32(mem, uint64(uint32(v3))+28))
 				store32(mem, uint64(uint32(v3))+48, uint32(t18))
 				store32(mem, uint64(uint32(v3))+44, uint32(v4))
-				m.fn831(v3+i32(80), v3+i32(44))
+				m.fn829(v3+i32(80), v3+i32(44))
 				mem = m.memory
 				t19 := int32(load32(mem, uint64(uint32(v3))+84))
 				v5 = t19
@@ -61675,7 +61524,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 			store32(mem, uint64(uint32(v3))+64, uint32(v7))
 			store32(mem, uint64(uint32(v3))+60, uint32(v11))
 			store32(mem, uint64(uint32(v3))+56, uint32(v10))
-			m.fn832(v3+i32(68), v3+i32(56), v1, v2)
+			m.fn830(v3+i32(68), v3+i32(56), v1, v2)
 			mem = m.memory
 			if v6 == 0 {
 				goto l10
@@ -61698,7 +61547,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 					v4 = t34
 					t35 := int32(load16(mem, uint64(uint32(v7))+182))
 					if uint32(t35) < uint32(i32(11)) {
-						m.fn836(v7, v4, v2, v1, v9)
+						m.fn834(v7, v4, v2, v1, v9)
 						mem = m.memory
 						goto l10
 					}
@@ -61724,7 +61573,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 							store32(mem, uint64(uint32(v3))+76, uint32(v6))
 							store32(mem, uint64(uint32(v3))+72, uint32(v5))
 							store32(mem, uint64(uint32(v3))+68, uint32(v7))
-							m.fn835(v3+i32(80), v3+i32(68))
+							m.fn833(v3+i32(80), v3+i32(68))
 							mem = m.memory
 							t36 := int32(load32(mem, uint64(uint32(v3))+88))
 							v7 = t36
@@ -61740,7 +61589,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 						store32(mem, uint64(uint32(v3))+76, uint32(v11))
 						store32(mem, uint64(uint32(v3))+72, uint32(v5))
 						store32(mem, uint64(uint32(v3))+68, uint32(v7))
-						m.fn835(v3+i32(80), v3+i32(68))
+						m.fn833(v3+i32(80), v3+i32(68))
 						mem = m.memory
 						t38 := int32(load32(mem, uint64(uint32(v3))+80))
 						v6 = t38
@@ -61750,7 +61599,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 						v4 = v10
 					}
 				l21:
-					m.fn836(v5, v4, v2, v1, v9)
+					m.fn834(v5, v4, v2, v1, v9)
 					mem = m.memory
 					t40 := int64(load64(mem, uint64(uint32(v3))+104))
 					v1 = t40
@@ -61775,7 +61624,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 				}
 				t27 := int32(load32(mem, uint64(uint32(v0))+4))
 				v7 = t27
-				t28 := m.fn833()
+				t28 := m.fn831()
 				mem = m.memory
 				v6 = t28
 				store32(mem, uint64(uint32(v6))+184, uint32(v5))
@@ -61787,7 +61636,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 					mem = m.memory
 					panic("unreachable")
 				}
-				m.fn834(v3, v6, v5)
+				m.fn832(v3, v6, v5)
 				mem = m.memory
 				t29 := int32(load32(mem, uint64(uint32(v3))))
 				v6 = t29
@@ -61827,7 +61676,7 @@ func (m *Module) fn829(v0 int32, v1, v2 int64) {
 l3:
 	m.g0 = v3 + i32(112)
 }
-func (m *Module) fn830(v0, v1, v2 int32, v3, v4 int64) {
+func (m *Module) fn828(v0, v1, v2 int32, v3, v4 int64) {
 	var v5, v6, v7 int32
 	t0 := m.g0
 	v5 = t0 - i32(16)
@@ -61835,7 +61684,7 @@ func (m *Module) fn830(v0, v1, v2 int32, v3, v4 int64) {
 	mem := m.memory
 l3:
 	{
-		m.fn840(v5+i32(8), v1, v3, v4)
+		m.fn838(v5+i32(8), v1, v3, v4)
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v5))+12))
 		v6 = t1
@@ -61865,10 +61714,10 @@ l3:
 		return
 	}
 }
-func (m *Module) fn831(v0, v1 int32) {
+func (m *Module) fn829(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8, v9 int64
-	t0 := m.fn837()
+	t0 := m.fn835()
 	v2 = t0
 	mem := m.memory
 	store16(mem, uint64(uint32(v2))+182, uint16(i32(0)))
@@ -61897,9 +61746,9 @@ l0:
 	v9 = t7
 	t8 := v4
 	v7 = v3 + i32(1)
-	m.fn806(t8+v7<<4, v5-v7, v2, v6)
+	m.fn804(t8+v7<<4, v5-v7, v2, v6)
 	mem = m.memory
-	m.fn807(v6, v6)
+	m.fn805(v6, v6)
 	mem = m.memory
 	store16(mem, uint64(uint32(v4))+182, uint16(v3))
 	store64(mem, uint64(uint32(v0))+24, uint64(v9))
@@ -61910,7 +61759,7 @@ l0:
 	t9 := int32(load32(mem, uint64(uint32(v1))+4))
 	store32(mem, uint64(uint32(v0))+4, uint32(t9))
 }
-func (m *Module) fn832(v0, v1 int32, v2, v3 int64) {
+func (m *Module) fn830(v0, v1 int32, v2, v3 int64) {
 	var v4, v5, v6 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -61921,7 +61770,7 @@ func (m *Module) fn832(v0, v1 int32, v2, v3 int64) {
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
 	t4 := v5
 	v6 = t3
-	m.fn838(t2, t4, v6, v2, v3)
+	m.fn836(t2, t4, v6, v2, v3)
 	mem = m.memory
 	store16(mem, uint64(uint32(v4))+182, uint16(v5))
 	store32(mem, uint64(uint32(v0))+8, uint32(v6))
@@ -61929,12 +61778,12 @@ func (m *Module) fn832(v0, v1 int32, v2, v3 int64) {
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	store32(mem, uint64(uint32(v0))+4, uint32(t5))
 }
-func (m *Module) fn833() int32 {
+func (m *Module) fn831() int32 {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
 	m.g0 = v0
-	m.fn578(v0+i32(8), i32(8), i32(232), i32(0))
+	m.fn575(v0+i32(8), i32(8), i32(232), i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+8))
 		v1 = t1
@@ -61946,7 +61795,7 @@ func (m *Module) fn833() int32 {
 		panic("unreachable")
 	}
 }
-func (m *Module) fn834(v0, v1, v2 int32) {
+func (m *Module) fn832(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -61960,7 +61809,7 @@ func (m *Module) fn834(v0, v1, v2 int32) {
 	v5 = v1 + i32(184)
 l1:
 	{
-		m.fn839(v3+i32(8), v3+i32(20))
+		m.fn837(v3+i32(8), v3+i32(20))
 		mem = m.memory
 		t2 := int32(load32(mem, uint64(uint32(v3))+8))
 		if t2 != i32(1) {
@@ -61980,7 +61829,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn835(v0, v1 int32) {
+func (m *Module) fn833(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9 int32
 	var v10, v11 int64
 	t0 := m.g0
@@ -61991,7 +61840,7 @@ func (m *Module) fn835(v0, v1 int32) {
 	v3 = t1
 	t2 := int32(load16(mem, uint64(uint32(v3))+182))
 	v4 = t2
-	t3 := m.fn833()
+	t3 := m.fn831()
 	mem = m.memory
 	v5 = t3
 	store16(mem, uint64(uint32(v5))+182, uint16(i32(0)))
@@ -62016,9 +61865,9 @@ func (m *Module) fn835(v0, v1 int32) {
 		v11 = t9
 		t10 := v3
 		v9 = v6 + i32(1)
-		m.fn806(t10+v9<<4, v7-v9, v5, v8)
+		m.fn804(t10+v9<<4, v7-v9, v5, v8)
 		mem = m.memory
-		m.fn807(v8, v8)
+		m.fn805(v8, v8)
 		mem = m.memory
 		store16(mem, uint64(uint32(v3))+182, uint16(v6))
 		t11 := int32(load16(mem, uint64(uint32(v5))+182))
@@ -62028,13 +61877,13 @@ func (m *Module) fn835(v0, v1 int32) {
 			m.fn60(i32(0), v7, i32(12), i32(145428))
 			panic("unreachable")
 		}
-		m.fn808(v3+v6<<2+i32(188), v4-v6, v5+i32(184), v7)
+		m.fn806(v3+v6<<2+i32(188), v4-v6, v5+i32(184), v7)
 		mem = m.memory
 		t12 := int32(load32(mem, uint64(uint32(v1))+4))
 		t13 := v2 + i32(8)
 		t14 := v5
 		v6 = t12
-		m.fn834(t13, t14, v6)
+		m.fn832(t13, t14, v6)
 		mem = m.memory
 		t15 := int32(load32(mem, uint64(uint32(v2))+8))
 		v5 = t15
@@ -62050,14 +61899,14 @@ func (m *Module) fn835(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) fn836(v0, v1 int32, v2, v3 int64, v4 int32) {
+func (m *Module) fn834(v0, v1 int32, v2, v3 int64, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	mem := m.memory
 	t0 := int32(load16(mem, uint64(uint32(v0))+182))
 	t1 := v0
 	v5 = t0
 	v6 = v5 + i32(1)
-	m.fn838(t1, v6, v1, v2, v3)
+	m.fn836(t1, v6, v1, v2, v3)
 	mem = m.memory
 	v7 = v1 + i32(1)
 	v8 = v0 + i32(184)
@@ -62077,14 +61926,14 @@ func (m *Module) fn836(v0, v1 int32, v2, v3 int64, v4 int32) {
 l0:
 	store32(mem, uint64(uint32(v8+v7<<2)), uint32(v4))
 	store16(mem, uint64(uint32(v0))+182, uint16(v6))
-	m.fn809(v0, v7, v9)
+	m.fn807(v0, v7, v9)
 }
-func (m *Module) fn837() int32 {
+func (m *Module) fn835() int32 {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
 	m.g0 = v0
-	m.fn578(v0+i32(8), i32(8), i32(184), i32(0))
+	m.fn575(v0+i32(8), i32(8), i32(184), i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+8))
 		v1 = t1
@@ -62096,7 +61945,7 @@ func (m *Module) fn837() int32 {
 		panic("unreachable")
 	}
 }
-func (m *Module) fn838(v0, v1, v2 int32, v3, v4 int64) {
+func (m *Module) fn836(v0, v1, v2 int32, v3, v4 int64) {
 	var v5 int32
 	mem := m.memory
 	{
@@ -62116,7 +61965,7 @@ l0:
 	store64(mem, uint64(uint32(v2))+8, uint64(v4))
 	store64(mem, uint64(uint32(v2)), uint64(v3))
 }
-func (m *Module) fn839(v0, v1 int32) {
+func (m *Module) fn837(v0, v1 int32) {
 	var v2, v3, v4 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -62151,7 +62000,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn840(v0, v1 int32, v2, v3 int64) {
+func (m *Module) fn838(v0, v1 int32, v2, v3 int64) {
 	var v4, v5, v6, v7 int32
 	var v8 int64
 	var v9 int32
@@ -62217,11 +62066,11 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v6))
 	store32(mem, uint64(uint32(v0)), uint32(v7))
 }
-func (m *Module) fn841(v0 int32) {
-	m.fn573(v0)
+func (m *Module) fn839(v0 int32) {
+	m.fn570(v0)
 	m.fn28(v0, i32(96), i32(8))
 }
-func (m *Module) fn842(v0, v1 int32, v2 int64, v3 int32) int32 {
+func (m *Module) fn840(v0, v1 int32, v2 int64, v3 int32) int32 {
 	var v4 int64
 	var v5, v6 int32
 	var v7 int64
@@ -62250,7 +62099,7 @@ l4:
 				t3 := v3
 				t4 := v0
 				v9 = (int32(uint32(int64(bits.TrailingZeros64(uint64(v2))))>>3) + v5) & v1
-				t5 := m.fn693(t3, t4+(i32(0)-v9)*i32(120)+i32(-120))
+				t5 := m.fn691(t3, t4+(i32(0)-v9)*i32(120)+i32(-120))
 				if t5 != 0 {
 					goto l1
 				}
@@ -62273,12 +62122,12 @@ l4:
 		}
 	}
 }
-func (m *Module) fn843(v0, v1, v2 int32) int32 {
+func (m *Module) fn841(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn860(v3+i32(8), v0, v1, v2)
+	m.fn858(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -62287,7 +62136,7 @@ func (m *Module) fn843(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn861(v0, v1, t2, i32(206168))
+		t3 := m.fn859(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -62301,7 +62150,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn844(v0, v1, v2 int32) int64 {
+func (m *Module) fn842(v0, v1, v2 int32) int64 {
 	var v3 int32
 	var v4, v5, v6 int64
 	t0 := m.g0
@@ -62329,7 +62178,7 @@ func (m *Module) fn844(v0, v1, v2 int32) int64 {
 		m.fn328(v3+i32(16), t5, t6, i32(4))
 		mem = m.memory
 		t7 := int64(load64(mem, uint64(uint32(v3))+16))
-		m.fn1409(v3, t7, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v3, t7, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		p8 := v5
 		if uint64(v4) < uint64(v5) {
@@ -62362,7 +62211,7 @@ l0:
 	m.g0 = v3 + i32(32)
 	return v4
 }
-func (m *Module) fn845(v0 int32, v1 int64) int64 {
+func (m *Module) fn843(v0 int32, v1 int64) int64 {
 	var v2 int32
 	var v3 int64
 	var v4 int32
@@ -62410,7 +62259,7 @@ func (m *Module) fn845(v0 int32, v1 int64) int64 {
 			goto l0
 		}
 	l1:
-		m.fn1409(v2, v5, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v2, v5, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t13 := int64(load64(mem, uint64(uint32(v2))))
 		t14 := v3
@@ -62442,7 +62291,7 @@ l0:
 	m.g0 = v2 + i32(32)
 	return v1
 }
-func (m *Module) fn846(v0, v1 int32) {
+func (m *Module) fn844(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -62452,7 +62301,7 @@ func (m *Module) fn846(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn496(v0)
+		m.fn493(v0)
 		mem = m.memory
 	}
 l0:
@@ -62466,7 +62315,7 @@ l0:
 	t5 := int64(load64(mem, uint64(uint32(v1))+16))
 	store64(mem, uint64(uint32(v0))+16, uint64(t5))
 }
-func (m *Module) fn847(v0 int32, v1 int64, v2 int32) {
+func (m *Module) fn845(v0 int32, v1 int64, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -62483,19 +62332,19 @@ func (m *Module) fn847(v0 int32, v1 int64, v2 int32) {
 		}
 		mem[uint64(uint32(v0))+81] = byte(i32(1))
 		mem[uint64(uint32(v3))+8] = byte(i32(5))
-		m.fn846(v2, v3+i32(8))
+		m.fn844(v2, v3+i32(8))
 	}
 l0:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn848(v0, v1 int32) int64 {
+func (m *Module) fn846(v0, v1 int32) int64 {
 	var v2, v3 int64
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+60))
 		if t0 == 0 {
 			t5 := int64(load64(mem, uint64(uint32(v1))+24))
-			t6 := m.fn845(v0, t5)
+			t6 := m.fn843(v0, t5)
 			return t6
 		}
 		t1 := int64(load64(mem, uint64(uint32(v1))+24))
@@ -62517,7 +62366,7 @@ func (m *Module) fn848(v0, v1 int32) int64 {
 		return v2
 	}
 }
-func (m *Module) fn849(v0, v1 int32) {
+func (m *Module) fn847(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -62544,19 +62393,19 @@ func (m *Module) fn849(v0, v1 int32) {
 	store32(mem, uint64(uint32(v0)), uint32(v1+v3*i32(48)))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn850(v0 int32) {
+func (m *Module) fn848(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	if t0 != i32(1) {
 		return
 	}
 	m.fn343(v0 + i32(8))
 }
-func (m *Module) fn851(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn849(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
 	m.g0 = v4
-	m.fn862(v4+i32(8), v0, v1, v2, v3)
+	m.fn860(v4+i32(8), v0, v1, v2, v3)
 	v3 = i32(0)
 	mem := m.memory
 	{
@@ -62582,7 +62431,7 @@ l0:
 	m.g0 = v4 + i32(16)
 	return v3
 }
-func (m *Module) fn852(v0, v1 int32) {
+func (m *Module) fn850(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	{
@@ -62594,7 +62443,7 @@ func (m *Module) fn852(v0, v1 int32) {
 		if t2 != v3 {
 			goto l0
 		}
-		m.fn863(v0)
+		m.fn861(v0)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0))))
 		v3 = t3
@@ -62613,7 +62462,7 @@ l0:
 	}
 	store32(mem, uint64(uint32(t5+(t8-p7)<<2)), uint32(v1))
 }
-func (m *Module) fn853(v0, v1, v2 int32) {
+func (m *Module) fn851(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7 int32
@@ -62622,7 +62471,7 @@ func (m *Module) fn853(v0, v1, v2 int32) {
 	t0 := m.g0
 	v3 = t0 - i32(352)
 	m.g0 = v3
-	m.fn864(v3+i32(104), v0+i32(112), v1, v2)
+	m.fn862(v3+i32(104), v0+i32(112), v1, v2)
 	mem := m.memory
 	{
 		t1 := int64(load64(mem, uint64(uint32(v3))+104))
@@ -62644,7 +62493,7 @@ func (m *Module) fn853(v0, v1, v2 int32) {
 		v8 = t7
 		t8 := int32(mem[uint64(uint32(v3))+96])
 		v9 = t8
-		m.fn865(v0, v1, v2)
+		m.fn863(v0, v1, v2)
 		mem = m.memory
 		{
 			{
@@ -62662,27 +62511,27 @@ func (m *Module) fn853(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v3))+112, uint32(i32(-0x7ffffffe)))
 				store64(mem, uint64(uint32(v3))+144, uint64(v8))
 				store32(mem, uint64(uint32(v3))+104, uint32(i32(-0x7ffffff4)))
-				m.fn866(v0+i32(400), v3+i32(104))
+				m.fn864(v0+i32(400), v3+i32(104))
 				mem = m.memory
 				if v9&i32(1) != 0 {
 					goto l3
 				}
 			}
 		l1:
-			m.fn867(v3+i32(208), v5, v6, v0+i32(160))
+			m.fn865(v3+i32(208), v5, v6, v0+i32(160))
 			mem = m.memory
-			m.fn868(v0, v3+i32(208))
+			m.fn866(v0, v3+i32(208))
 			mem = m.memory
 			m.fn115(v3 + i32(204))
 			mem = m.memory
 			goto l4
 		l3:
 			t11 := int64(load64(mem, uint64(uint32(v0))+448))
-			m.fn869(v0, v4, i32(1), t11)
+			m.fn867(v0, v4, i32(1), t11)
 			mem = m.memory
-			m.fn867(v3+i32(208), v5, v6, v0+i32(160))
+			m.fn865(v3+i32(208), v5, v6, v0+i32(160))
 			mem = m.memory
-			m.fn868(v0, v3+i32(208))
+			m.fn866(v0, v3+i32(208))
 			mem = m.memory
 		}
 	l4:
@@ -62695,7 +62544,7 @@ func (m *Module) fn853(v0, v1, v2 int32) {
 l0:
 	m.g0 = v3 + i32(352)
 }
-func (m *Module) fn854(v0, v1, v2, v3 int32) {
+func (m *Module) fn852(v0, v1, v2, v3 int32) {
 	var v4 int32
 	var v5 int64
 	var v6 int32
@@ -62721,7 +62570,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 			{
 				t3 := int32(load32(mem, uint64(uint32(v0))+496))
 				t4 := int32(load32(mem, uint64(uint32(v0))+500))
-				t5 := m.fn843(t3, t4, v2)
+				t5 := m.fn841(t3, t4, v2)
 				mem = m.memory
 				v6 = t5
 				if v6 == 0 {
@@ -62753,7 +62602,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 							mem = m.memory
 							goto l7
 						}
-						m.fn873(v1, i32(0), v5, v4+i32(92))
+						m.fn871(v1, i32(0), v5, v4+i32(92))
 						mem = m.memory
 						m.fn278(v0, v2, v4+i32(92))
 						mem = m.memory
@@ -62772,7 +62621,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 						if v1 == 0 {
 							goto l8
 						}
-						m.fn873(v1, v4+i32(40), v5, v4+i32(116))
+						m.fn871(v1, v4+i32(40), v5, v4+i32(116))
 						mem = m.memory
 						m.fn278(v0, v2, v4+i32(116))
 						mem = m.memory
@@ -62798,7 +62647,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 					v6 = t11
 					t12 := int32(load32(mem, uint64(uint32(v0))+268))
 					t13 := int32(load32(mem, uint64(uint32(v0))+272))
-					t14 := m.fn844(t12, t13, v3)
+					t14 := m.fn842(t12, t13, v3)
 					mem = m.memory
 					v8 = t14
 					store32(mem, uint64(uint32(v4))+112, uint32(i32(0)))
@@ -62815,7 +62664,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 							goto l7
 						}
 						t17 := int64(load64(mem, uint64(uint32(v1))+16))
-						m.fn1409(v4, t17, i64(0), i64(1000000000), i64(0))
+						m.fn1410(v4, t17, i64(0), i64(1000000000), i64(0))
 						mem = m.memory
 						store16(mem, uint64(uint32(v1))+144, uint16(i32(0)))
 						mem[uint64(uint32(v1))+136] = byte(i32(2))
@@ -62862,7 +62711,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 						m.fn277(v1, v5, v4+i32(104))
 						mem = m.memory
 						mem[uint64(uint32(v4))+40] = byte(i32(8))
-						m.fn846(v4+i32(104), v4+i32(40))
+						m.fn844(v4+i32(104), v4+i32(40))
 						mem = m.memory
 						m.fn278(v0, v2, v4+i32(104))
 						mem = m.memory
@@ -62874,7 +62723,7 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 	l0:
 		t33 := int32(load32(mem, uint64(uint32(v0))+100))
 		t34 := int32(load32(mem, uint64(uint32(v0))+104))
-		t35 := m.fn874(t33, t34, v1, v2)
+		t35 := m.fn872(t33, t34, v1, v2)
 		mem = m.memory
 		v6 = t35
 		t36 := int32(load32(mem, uint64(uint32(v3))))
@@ -62895,12 +62744,12 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 		switch v9 {
 		case 0:
 			store32(mem, uint64(uint32(v4))+40, uint32(i32(0)))
-			m.fn876(v0, v1, v2, v4+i32(40))
+			m.fn874(v0, v1, v2, v4+i32(40))
 			mem = m.memory
 			goto l7
 		case 2:
 			t37 := int32(load32(mem, uint64(uint32(v3))+4))
-			m.fn875(v0, v1, v2, t37)
+			m.fn873(v0, v1, v2, t37)
 			mem = m.memory
 			goto l7
 		default:
@@ -62925,12 +62774,12 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 			store32(mem, uint64(uint32(v6))+24, uint32(i32(2)))
 			t45 := int32(load32(mem, uint64(uint32(v0))+100))
 			t46 := int32(load32(mem, uint64(uint32(v0))+104))
-			t47 := m.fn851(t45, t46, v1, v2)
+			t47 := m.fn849(t45, t46, v1, v2)
 			mem = m.memory
 			v3 = t47
 			t48 := int32(load32(mem, uint64(uint32(v0))+268))
 			t49 := int32(load32(mem, uint64(uint32(v0))+272))
-			m.fn819(v4+i32(72), t48, t49, v9)
+			m.fn817(v4+i32(72), t48, t49, v9)
 			mem = m.memory
 			store32(mem, uint64(uint32(v4))+40, uint32(v3))
 			t50 := int64(load64(mem, uint64(uint32(v4))+80))
@@ -63038,14 +62887,14 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 						if v3 != 0 {
 							p84 = i32(0)
 						}
-						t85 := m.fn877(t77, t78, t79, p83, p84)
+						t85 := m.fn875(t77, t78, t79, p83, p84)
 						mem = m.memory
 						v5 = t85
 						goto l21
 					}
 				l20:
 					t86 := int64(load64(mem, uint64(uint32(v3))+72))
-					t87 := m.fn877(v4+i32(40), t86, v7, v5, v10)
+					t87 := m.fn875(v4+i32(40), t86, v7, v5, v10)
 					mem = m.memory
 					v5 = t87
 				}
@@ -63069,12 +62918,12 @@ func (m *Module) fn854(v0, v1, v2, v3 int32) {
 			}
 		}
 	l18:
-		m.fn878(v0, v1, v2, v9)
+		m.fn876(v0, v1, v2, v9)
 	}
 l7:
 	m.g0 = v4 + i32(128)
 }
-func (m *Module) fn855(v0, v1, v2, v3 int32) {
+func (m *Module) fn853(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(48)
@@ -63083,7 +62932,7 @@ func (m *Module) fn855(v0, v1, v2, v3 int32) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+496))
 		t2 := int32(load32(mem, uint64(uint32(v0))+500))
-		t3 := m.fn879(t1, t2, v1)
+		t3 := m.fn877(t1, t2, v1)
 		mem = m.memory
 		v1 = t3
 		if v1 == 0 {
@@ -63093,7 +62942,7 @@ func (m *Module) fn855(v0, v1, v2, v3 int32) {
 		if t4 != i32(1) {
 			goto l0
 		}
-		t5 := m.fn880(v1)
+		t5 := m.fn878(v1)
 		mem = m.memory
 		v1 = t5
 		if v1 == 0 {
@@ -63110,17 +62959,17 @@ func (m *Module) fn855(v0, v1, v2, v3 int32) {
 	l1:
 		store32(mem, uint64(uint32(v4))+16, uint32(i32(1000000005)))
 		store32(mem, uint64(uint32(v4))+8, uint32(v1))
-		m.fn881(v0+i32(416), v4+i32(8))
+		m.fn879(v0+i32(416), v4+i32(8))
 	}
 l0:
 	m.g0 = v4 + i32(48)
 }
-func (m *Module) fn856(v0 int64, v1 int32) int32 {
+func (m *Module) fn854(v0 int64, v1 int32) int32 {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
 	m.g0 = v2
-	m.fn882(v2+i32(12), v0, v1)
+	m.fn880(v2+i32(12), v0, v1)
 	mem := m.memory
 	store32(mem, uint64(uint32(v2))+28, uint32(i32(9)))
 	store32(mem, uint64(uint32(v2))+24, uint32(v2+i32(12)))
@@ -63134,7 +62983,7 @@ func (m *Module) fn856(v0 int64, v1 int32) int32 {
 	m.g0 = v2 + i32(32)
 	return v1
 }
-func (m *Module) fn857(v0, v1, v2 int32) {
+func (m *Module) fn855(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	t0 := m.g0
 	v3 = t0 - i32(112)
@@ -63155,7 +63004,7 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 		m.fn431(v3+i32(72), v4, v5, v6)
 		mem = m.memory
 		t5 := int64(load64(mem, uint64(uint32(v0))+448))
-		t6 := m.fn883(v3+i32(72), t5)
+		t6 := m.fn881(v3+i32(72), t5)
 		mem = m.memory
 		v7 = t6
 		t7 := int32(mem[uint64(uint32(v6))+177])
@@ -63226,16 +63075,16 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 							store64(mem, uint64(uint32(v3))+80, uint64(i64(36)))
 							store32(mem, uint64(uint32(v3))+76, uint32(i32(205968)))
 							store32(mem, uint64(uint32(v3))+72, uint32(i32(-0x80000000)))
-							m.fn793(v3+i32(48), v3+i32(72), v6, v7)
+							m.fn791(v3+i32(48), v3+i32(72), v6, v7)
 							mem = m.memory
-							m.fn486(v0+i32(432), v3+i32(48))
+							m.fn883(v0+i32(432), v3+i32(48))
 							mem = m.memory
 							goto l5
 						}
 						t25 := int64(load64(mem, uint64(uint32(v0))+448))
-						m.fn884(v3+i32(72), v0+i32(32), v6, v7, v2, t25)
+						m.fn882(v3+i32(72), v0+i32(32), v6, v7, v2, t25)
 						mem = m.memory
-						m.fn786(v0+i32(432), v3+i32(72))
+						m.fn784(v0+i32(432), v3+i32(72))
 						mem = m.memory
 						goto l5
 					}
@@ -63245,7 +63094,7 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				store64(mem, uint64(uint32(v3))+80, uint64(i64(22)))
 				store32(mem, uint64(uint32(v3))+76, uint32(i32(206004)))
 				store32(mem, uint64(uint32(v3))+72, uint32(i32(-0x80000000)))
-				m.fn793(v3+i32(48), v3+i32(72), v6, v7)
+				m.fn791(v3+i32(48), v3+i32(72), v6, v7)
 				mem = m.memory
 				mem[uint64(uint32(v3))+45] = byte(v2)
 				t26 := int32(mem[uint64(uint32(v3))+68])
@@ -63256,7 +63105,7 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				store64(mem, uint64(uint32(v3))+24, uint64(t28))
 				t29 := int64(load64(mem, uint64(uint32(v3))+56))
 				store64(mem, uint64(uint32(v3))+32, uint64(t29))
-				m.fn486(v0+i32(432), v3+i32(24))
+				m.fn883(v0+i32(432), v3+i32(24))
 				mem = m.memory
 			}
 		l5:
@@ -63277,9 +63126,9 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				t32 := v11
 				v6 = t31
 				t33 := int64(load64(mem, uint64(uint32(v4))))
-				m.fn885(t32, v6, v1, t33)
+				m.fn884(t32, v6, v1, t33)
 				mem = m.memory
-				t34 := m.fn886(v2)
+				t34 := m.fn885(v2)
 				mem = m.memory
 				t35 := m.fn286(t34, v12, v7)
 				mem = m.memory
@@ -63290,7 +63139,7 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				goto l7
 			}
 		l6:
-			m.fn675(v10, v9)
+			m.fn673(v10, v9)
 			mem = m.memory
 			{
 				if v8 != 0 {
@@ -63299,11 +63148,11 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v3))+80, uint32(i32(1000000004)))
 				mem[uint64(uint32(v3))+76] = byte(v2)
 				store32(mem, uint64(uint32(v3))+72, uint32(v1))
-				m.fn881(v0+i32(416), v3+i32(72))
+				m.fn879(v0+i32(416), v3+i32(72))
 				mem = m.memory
 				goto l9
 			l8:
-				m.fn887(v3+i32(8), v0+i32(524), v12, v7)
+				m.fn886(v3+i32(8), v0+i32(524), v12, v7)
 				mem = m.memory
 				t36 := int32(load32(mem, uint64(uint32(v3))+8))
 				if t36 != i32(1) {
@@ -63313,7 +63162,7 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				t38 := int32(load32(mem, uint64(uint32(v0))+500))
 				t39 := int32(load32(mem, uint64(uint32(v3))+12))
 				v5 = t39
-				t40 := m.fn843(t37, t38, v5)
+				t40 := m.fn841(t37, t38, v5)
 				mem = m.memory
 				v4 = t40
 				if v4 == 0 {
@@ -63333,25 +63182,25 @@ func (m *Module) fn857(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v4))+184, uint32(i32(0)))
 				t44 := int32(load32(mem, uint64(uint32(v4))+188))
 				v4 = t44
-				m.fn888(v0, v5)
+				m.fn887(v0, v5)
 				if v6 != i32(1) {
 					goto l10
 				}
-				m.fn857(v0, v4, v2)
+				m.fn855(v0, v4, v2)
 			l10:
 				m.fn421(v0, v1)
 			}
 		l9:
-			m.fn889(v0, v1)
+			m.fn888(v0, v1)
 			m.fn123(v3 + i32(16))
 		}
 	l1:
-		m.fn816(v0, v1)
+		m.fn814(v0, v1)
 	}
 l0:
 	m.g0 = v3 + i32(112)
 }
-func (m *Module) fn858(v0, v1, v2 int32) int32 {
+func (m *Module) fn856(v0, v1, v2 int32) int32 {
 	t0 := m.fn346(v0, v1, v2)
 	var p1 int32
 	if t0 != i32(0) {
@@ -63359,26 +63208,26 @@ func (m *Module) fn858(v0, v1, v2 int32) int32 {
 	}
 	return p1
 }
-func (m *Module) fn859(v0, v1 int32) {
+func (m *Module) fn857(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+496))
 		t1 := int32(load32(mem, uint64(uint32(v0))+500))
-		t2 := m.fn843(t0, t1, v1)
+		t2 := m.fn841(t0, t1, v1)
 		mem = m.memory
 		v2 = t2
 		if v2 == 0 {
 			return
 		}
 		store32(mem, uint64(uint32(v2))+192, uint32(i32(0)))
-		m.fn852(v0+i32(508), v1)
+		m.fn850(v0+i32(508), v1)
 		mem = m.memory
 		t3 := int64(load64(mem, uint64(uint32(v0))+448))
 		m.fn450(v0+i32(492), v1, t3)
 	}
 }
-func (m *Module) fn860(v0, v1, v2, v3 int32) {
+func (m *Module) fn858(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -63441,14 +63290,14 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn861(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn859(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2<<8
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn862(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn860(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8 int32
 	v5 = i32(1)
 	v6 = i32(0)
@@ -63530,14 +63379,14 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v6))
 	store32(mem, uint64(uint32(v0)), uint32(v5))
 }
-func (m *Module) fn863(v0 int32) {
+func (m *Module) fn861(v0 int32) {
 	var v1 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	v1 = t0
-	m.fn671(v0)
-	m.fn790(v0, v1)
+	m.fn669(v0)
+	m.fn788(v0, v1)
 }
-func (m *Module) fn864(v0, v1, v2, v3 int32) {
+func (m *Module) fn862(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	var v7 int64
 	var v8, v9, v10, v11 int32
@@ -63679,7 +63528,7 @@ func (m *Module) fn864(v0, v1, v2, v3 int32) {
 l1:
 	m.g0 = v4 + i32(208)
 }
-func (m *Module) fn865(v0, v1, v2 int32) {
+func (m *Module) fn863(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
@@ -63730,17 +63579,17 @@ func (m *Module) fn865(v0, v1, v2 int32) {
 		v8 = v4 + i32(-1)
 		store32(mem, uint64(uint32(t10))+472, uint32(v8))
 		if v7 == i32(3) {
-			m.fn507(v6, v8)
+			m.fn504(v6, v8)
 			panic("unreachable")
 		}
 		m.fn964(v3, v0+i32(368), v5)
-		m.fn825(v3)
+		m.fn823(v3)
 		m.fn109(v1, v2)
 	}
 l0:
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn866(v0, v1 int32) {
+func (m *Module) fn864(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	{
@@ -63771,7 +63620,7 @@ l0:
 	}
 	memory_copy(mem, uint32(t5+(t8-p7)*i32(72)), uint32(v1), uint32(i32(72)))
 }
-func (m *Module) fn867(v0 int32, v1, v2 int64, v3 int32) {
+func (m *Module) fn865(v0 int32, v1, v2 int64, v3 int32) {
 	if v1 != i64(1) {
 		goto l0
 	}
@@ -63780,7 +63629,7 @@ func (m *Module) fn867(v0 int32, v1, v2 int64, v3 int32) {
 l0:
 	store32(m.memory, uint64(uint32(v0)), uint32(i32(9)))
 }
-func (m *Module) fn868(v0, v1 int32) {
+func (m *Module) fn866(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	var v15 int64
 	var v16 int32
@@ -63838,7 +63687,7 @@ l16:
 			}
 			store32(mem, uint64(uint32(v2))+488, uint32(i32(2)))
 			store32(mem, uint64(uint32(v2))+492, uint32(v16))
-			m.fn854(v0, v14, v13, v2+i32(488))
+			m.fn852(v0, v14, v13, v2+i32(488))
 			mem = m.memory
 			goto l13
 		case 2:
@@ -63849,7 +63698,7 @@ l16:
 			t3 := int32(load32(mem, uint64(uint32(v2))+156))
 			t4 := int32(mem[uint64(uint32(v2))+160])
 			t5 := int64(load64(mem, uint64(uint32(v0))+448))
-			m.fn869(v0, t3, t4, t5)
+			m.fn867(v0, t3, t4, t5)
 			mem = m.memory
 			goto l8
 		case 4:
@@ -63879,7 +63728,7 @@ l16:
 			m.fn968(v5, t14, v2+i32(584))
 			mem = m.memory
 			t15 := int32(load32(mem, uint64(uint32(v0))+248))
-			m.fn852(v3, t15)
+			m.fn850(v3, t15)
 			mem = m.memory
 			goto l8
 		case 5:
@@ -63913,9 +63762,9 @@ l16:
 				mem = m.memory
 				store16(mem, uint64(uint32(v2))+508, uint16(i32(1)))
 				store32(mem, uint64(uint32(v2))+500, uint32(i32(0)))
-				m.fn793(v2+i32(392), v2+i32(488), v14, v13)
+				m.fn791(v2+i32(392), v2+i32(488), v14, v13)
 				mem = m.memory
-				m.fn486(v6, v2+i32(392))
+				m.fn883(v6, v2+i32(392))
 				mem = m.memory
 				m.fn123(v2 + i32(296))
 				mem = m.memory
@@ -63941,9 +63790,9 @@ l16:
 				store64(mem, uint64(uint32(v2))+496, uint64(i64(60)))
 				store32(mem, uint64(uint32(v2))+492, uint32(i32(205656)))
 				store32(mem, uint64(uint32(v2))+488, uint32(i32(-0x80000000)))
-				m.fn793(v2+i32(392), v2+i32(488), v14, v13)
+				m.fn791(v2+i32(392), v2+i32(488), v14, v13)
 				mem = m.memory
-				m.fn486(v6, v2+i32(392))
+				m.fn883(v6, v2+i32(392))
 				mem = m.memory
 			}
 		l15:
@@ -63968,7 +63817,7 @@ l16:
 			{
 				t27 := int64(load64(mem, uint64(uint32(v2))+488))
 				if t27 == i64(2) {
-					m.fn573(v2 + i32(152))
+					m.fn570(v2 + i32(152))
 					mem = m.memory
 					goto l10
 				}
@@ -63978,7 +63827,7 @@ l16:
 				mem = m.memory
 				store32(mem, uint64(uint32(v2))+492, uint32(t29))
 				store32(mem, uint64(uint32(v2))+488, uint32(i32(1)))
-				m.fn854(v0, v14, v16, v2+i32(488))
+				m.fn852(v0, v14, v16, v2+i32(488))
 				mem = m.memory
 				m.fn947(v2 + i32(392))
 				mem = m.memory
@@ -63992,7 +63841,7 @@ l12:
 	m.fn193(v2 + i32(392))
 	mem = m.memory
 l13:
-	m.fn573(v8)
+	m.fn570(v8)
 	mem = m.memory
 l8:
 	if v1 != i32(7) {
@@ -64004,7 +63853,7 @@ l10:
 	v1 = i32(9)
 	goto l16
 }
-func (m *Module) fn869(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn867(v0, v1, v2 int32, v3 int64) {
 	var v4 int32
 	var v5, v6 int64
 	var v7 int32
@@ -64018,7 +63867,7 @@ func (m *Module) fn869(v0, v1, v2 int32, v3 int64) {
 	v5 = t1
 	t3 := int64(uint64(v5) / uint64(i64(1000)))
 	v6 = t3
-	m.fn1409(t2, v6, i64(0), i64(1000000000), i64(0))
+	m.fn1410(t2, v6, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
 	mem[uint64(uint32(v4))+24] = byte(i32(0))
 	store64(mem, uint64(uint32(v4))+48, uint64(v6))
@@ -64061,10 +63910,10 @@ func (m *Module) fn869(v0, v1, v2 int32, v3 int64) {
 		p16 = i64(-1)
 	}
 	store64(mem, uint64(uint32(t7))+40, uint64(p16))
-	m.fn895(v0, v1, v4+i32(24))
+	m.fn894(v0, v1, v4+i32(24))
 	m.g0 = v4 + i32(64)
 }
-func (m *Module) fn870(v0 int32, v1, v2 int64) {
+func (m *Module) fn868(v0 int32, v1, v2 int64) {
 	var v3, v4 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
@@ -64077,7 +63926,7 @@ func (m *Module) fn870(v0 int32, v1, v2 int64) {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v0))+4))
-		m.fn830(v3, v4, t2, v1, v2)
+		m.fn828(v3, v4, t2, v1, v2)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v3))))
 		if t3 != 0 {
@@ -64088,12 +63937,12 @@ func (m *Module) fn870(v0 int32, v1, v2 int64) {
 		t5 := int64(load64(mem, uint64(uint32(v3))+4))
 		store64(mem, uint64(uint32(v3))+16, uint64(t5))
 		store32(mem, uint64(uint32(v3))+28, uint32(v0))
-		m.fn898(v3+i32(32), v3+i32(16))
+		m.fn897(v3+i32(32), v3+i32(16))
 	}
 l0:
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn871(v0 int32) int32 {
+func (m *Module) fn869(v0 int32) int32 {
 	var v1, v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+88))
@@ -64108,7 +63957,7 @@ l2:
 		if v1 == 0 {
 			goto l0
 		}
-		t3 := m.fn858(v3, v2, v1)
+		t3 := m.fn856(v3, v2, v1)
 		mem = m.memory
 		if t3 == 0 {
 			return v1
@@ -64118,7 +63967,7 @@ l0:
 	v1 = v1 + i32(1)
 	goto l2
 }
-func (m *Module) fn872(v0, v1, v2 int32) {
+func (m *Module) fn870(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(208)
@@ -64140,7 +63989,7 @@ func (m *Module) fn872(v0, v1, v2 int32) {
 		if uint32(t3) < uint32(v1) {
 			goto l0
 		}
-		m.fn672(v3+i32(8), v4, v5, v1)
+		m.fn670(v3+i32(8), v4, v5, v1)
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v3))+12))
 		v6 = t4
@@ -64148,7 +63997,7 @@ func (m *Module) fn872(v0, v1, v2 int32) {
 		if t5&i32(1) != 0 {
 			goto l1
 		}
-		t6 := m.fn817(v4, v5, v6, i32(206120))
+		t6 := m.fn815(v4, v5, v6, i32(206120))
 		mem = m.memory
 		t7 := v3 + i32(16)
 		v5 = t6 + i32(8)
@@ -64162,7 +64011,7 @@ func (m *Module) fn872(v0, v1, v2 int32) {
 			p11 = 1
 		}
 		store32(mem, uint64(uint32(t10))+12, uint32(t8-p11))
-		m.fn821(v3 + i32(16))
+		m.fn819(v3 + i32(16))
 		mem = m.memory
 		goto l2
 	}
@@ -64217,7 +64066,7 @@ l6:
 l2:
 	m.g0 = v3 + i32(208)
 }
-func (m *Module) fn873(v0, v1 int32, v2 int64, v3 int32) {
+func (m *Module) fn871(v0, v1 int32, v2 int64, v3 int32) {
 	var v4 int32
 	var v5, v6 int64
 	var v7, v8, v9, v10, v11, v12, v13, v14, v15, v16 int32
@@ -64273,7 +64122,7 @@ l1:
 		goto l0
 	}
 	v1 = v1 + i32(-48)
-	m.fn813(v4+i32(52), v12)
+	m.fn811(v4+i32(52), v12)
 	mem = m.memory
 	v12 = v12 + i32(48)
 	goto l1
@@ -64289,7 +64138,7 @@ l3:
 	}
 	v1 = v1 + i32(-48)
 	v10 = v10 + i32(1)
-	m.fn813(v4+i32(52), v12)
+	m.fn811(v4+i32(52), v12)
 	mem = m.memory
 	v12 = v12 + i32(48)
 	goto l3
@@ -64337,7 +64186,7 @@ l5:
 		t26 := int32(load32(mem, uint64(uint32(v10))+40))
 		v7 = t26
 		t27 := int32(load32(mem, uint64(uint32(v4))+4))
-		t28 := m.fn597(t27)
+		t28 := m.fn595(t27)
 		mem = m.memory
 		store32(mem, uint64(uint32(v1+i32(8))), uint32(t28))
 		store32(mem, uint64(uint32(v1+i32(4))), uint32(v7))
@@ -64353,12 +64202,12 @@ l4:
 	m.fn277(v0, v2, v3)
 	m.g0 = v4 + i32(80)
 }
-func (m *Module) fn874(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn872(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
 	m.g0 = v4
-	m.fn862(v4+i32(8), v0, v1, v2, v3)
+	m.fn860(v4+i32(8), v0, v1, v2, v3)
 	v3 = i32(0)
 	mem := m.memory
 	{
@@ -64381,7 +64230,7 @@ l0:
 	m.g0 = v4 + i32(16)
 	return v3
 }
-func (m *Module) fn875(v0, v1, v2, v3 int32) {
+func (m *Module) fn873(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -64404,11 +64253,11 @@ func (m *Module) fn875(v0, v1, v2, v3 int32) {
 l0:
 	store32(mem, uint64(uint32(v4)), uint32(i32(2)))
 	store32(mem, uint64(uint32(v4))+4, uint32(v3))
-	m.fn876(v0, v1, v2, v4)
+	m.fn874(v0, v1, v2, v4)
 l1:
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn876(v0, v1, v2, v3 int32) {
+func (m *Module) fn874(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	t0 := m.g0
 	v4 = t0 - i32(224)
@@ -64458,7 +64307,7 @@ func (m *Module) fn876(v0, v1, v2, v3 int32) {
 l3:
 	m.g0 = v4 + i32(224)
 }
-func (m *Module) fn877(v0 int32, v1, v2, v3 int64, v4 int32) int64 {
+func (m *Module) fn875(v0 int32, v1, v2, v3 int64, v4 int32) int64 {
 	var v5, v6 int32
 	var v7, v8, v9 int64
 	t0 := m.g0
@@ -64494,7 +64343,7 @@ func (m *Module) fn877(v0 int32, v1, v2, v3 int64, v4 int32) int64 {
 			if v6 != 0 {
 				p11 = t4
 			}
-			m.fn1409(t3, p11, i64(0), i64(1000000000), i64(0))
+			m.fn1410(t3, p11, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t12 := int64(load64(mem, uint64(uint32(v5))))
 			t13 := v1
@@ -64523,12 +64372,12 @@ func (m *Module) fn877(v0 int32, v1, v2, v3 int64, v4 int32) int64 {
 			v3 = p20
 			goto l3
 		case 1:
-			m.fn1409(v5+i32(16), v3, i64(0), i64(1000000000), i64(0))
+			m.fn1410(v5+i32(16), v3, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t21 := int64(load64(mem, uint64(uint32(v0))+8))
 			t22 := v5 + i32(32)
 			v3 = t21
-			m.fn1409(t22, v3, i64(0), i64(1000000000), i64(0))
+			m.fn1410(t22, v3, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t23 := int64(load64(mem, uint64(uint32(v5))+32))
 			t24 := v1
@@ -64597,7 +64446,7 @@ func (m *Module) fn877(v0 int32, v1, v2, v3 int64, v4 int32) int64 {
 			v3 = p44
 			goto l3
 		case 2:
-			m.fn1409(v5+i32(48), v3, i64(0), i64(1000000000), i64(0))
+			m.fn1410(v5+i32(48), v3, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t45 := int64(load64(mem, uint64(uint32(v5))+48))
 			t46 := v2
@@ -64625,7 +64474,7 @@ l3:
 	m.g0 = v5 + i32(64)
 	return v3
 }
-func (m *Module) fn878(v0, v1, v2, v3 int32) {
+func (m *Module) fn876(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	t0 := m.g0
 	v4 = t0 - i32(64)
@@ -64634,7 +64483,7 @@ func (m *Module) fn878(v0, v1, v2, v3 int32) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+100))
 		t2 := int32(load32(mem, uint64(uint32(v0))+104))
-		t3 := m.fn874(t1, t2, v1, v2)
+		t3 := m.fn872(t1, t2, v1, v2)
 		mem = m.memory
 		v5 = t3
 		if v5 == 0 {
@@ -64688,19 +64537,19 @@ func (m *Module) fn878(v0, v1, v2, v3 int32) {
 	l3:
 		store32(mem, uint64(uint32(v4))+56, uint32(v3))
 		store32(mem, uint64(uint32(v4))+52, uint32(i32(1)))
-		m.fn876(v0, v1, v2, v4+i32(52))
+		m.fn874(v0, v1, v2, v4+i32(52))
 	l2:
 		m.fn287(v4 + i32(20))
 	}
 l0:
 	m.g0 = v4 + i32(64)
 }
-func (m *Module) fn879(v0, v1, v2 int32) int32 {
+func (m *Module) fn877(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn860(v3+i32(8), v0, v1, v2)
+	m.fn858(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -64726,7 +64575,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn880(v0 int32) int32 {
+func (m *Module) fn878(v0 int32) int32 {
 	var v1 int32
 	v1 = i32(0)
 	mem := m.memory
@@ -64754,7 +64603,7 @@ l0:
 	}
 	return p6
 }
-func (m *Module) fn881(v0, v1 int32) {
+func (m *Module) fn879(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	{
@@ -64766,7 +64615,7 @@ func (m *Module) fn881(v0, v1 int32) {
 		if t2 != v3 {
 			goto l0
 		}
-		m.fn892(v0)
+		m.fn891(v0)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0))))
 		v3 = t3
@@ -64785,12 +64634,12 @@ l0:
 	}
 	memory_copy(mem, uint32(t5+(t8-p7)*i32(40)), uint32(v1), uint32(i32(40)))
 }
-func (m *Module) fn882(v0 int32, v1 int64, v2 int32) {
+func (m *Module) fn880(v0 int32, v1 int64, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
 	m.g0 = v3
-	m.fn590(v3, v1, v2, i64(0), i32(500000))
+	m.fn588(v3, v1, v2, i64(0), i32(500000))
 	mem := m.memory
 	t1 := int64(load64(mem, uint64(uint32(v3))))
 	store64(mem, uint64(uint32(v3))+16, uint64(t1))
@@ -64804,7 +64653,7 @@ func (m *Module) fn882(v0 int32, v1 int64, v2 int32) {
 	m.fn183(v0, i32(205489), v3+i32(32))
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn883(v0 int32, v1 int64) int32 {
+func (m *Module) fn881(v0 int32, v1 int64) int32 {
 	var v2 int32
 	var v3, v4 int64
 	v2 = i32(0)
@@ -64836,7 +64685,7 @@ func (m *Module) fn883(v0 int32, v1 int64) int32 {
 l0:
 	return v2
 }
-func (m *Module) fn884(v0, v1, v2, v3, v4 int32, v5 int64) {
+func (m *Module) fn882(v0, v1, v2, v3, v4 int32, v5 int64) {
 	var v6 int32
 	t0 := m.g0
 	v6 = t0 - i32(48)
@@ -64844,7 +64693,7 @@ func (m *Module) fn884(v0, v1, v2, v3, v4 int32, v5 int64) {
 	mem := m.memory
 	{
 		{
-			t1 := m.fn891(v1, v2, v3, v5)
+			t1 := m.fn890(v1, v2, v3, v5)
 			mem = m.memory
 			if t1 != 0 {
 				goto l0
@@ -64857,7 +64706,7 @@ func (m *Module) fn884(v0, v1, v2, v3, v4 int32, v5 int64) {
 		store64(mem, uint64(uint32(v6))+32, uint64(i64(10)))
 		store32(mem, uint64(uint32(v6))+28, uint32(i32(206184)))
 		store32(mem, uint64(uint32(v6))+24, uint32(i32(-0x80000000)))
-		m.fn793(v6, v6+i32(24), v2, v3)
+		m.fn791(v6, v6+i32(24), v2, v3)
 		mem = m.memory
 		t2 := int64(load64(mem, uint64(uint32(v6))))
 		store64(mem, uint64(uint32(v0)), uint64(t2))
@@ -64874,13 +64723,50 @@ func (m *Module) fn884(v0, v1, v2, v3, v4 int32, v5 int64) {
 l1:
 	m.g0 = v6 + i32(48)
 }
-func (m *Module) fn885(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn883(v0, v1 int32) {
+	var v2, v3 int32
+	mem := m.memory
+	{
+		t0 := int32(load32(mem, uint64(uint32(v0))+12))
+		v2 = t0
+		t1 := int32(load32(mem, uint64(uint32(v0))))
+		t2 := v2
+		v3 = t1
+		if t2 != v3 {
+			goto l0
+		}
+		m.fn889(v0)
+		mem = m.memory
+		t3 := int32(load32(mem, uint64(uint32(v0))))
+		v3 = t3
+		t4 := int32(load32(mem, uint64(uint32(v0))+12))
+		v2 = t4
+	}
+l0:
+	store32(mem, uint64(uint32(v0))+12, uint32(v2+i32(1)))
+	t5 := int32(load32(mem, uint64(uint32(v0))+4))
+	t6 := int32(load32(mem, uint64(uint32(v0))+8))
+	v0 = t6 + v2
+	t8 := v0
+	p7 := v3
+	if uint32(v0) < uint32(v3) {
+		p7 = i32(0)
+	}
+	v0 = t5 + (t8-p7)*i32(24)
+	t9 := int64(load64(mem, uint64(uint32(v1))))
+	store64(mem, uint64(uint32(v0)), uint64(t9))
+	t10 := int64(load64(mem, uint64(uint32(v1))+8))
+	store64(mem, uint64(uint32(v0))+8, uint64(t10))
+	t11 := int64(load64(mem, uint64(uint32(v1))+16))
+	store64(mem, uint64(uint32(v0))+16, uint64(t11))
+}
+func (m *Module) fn884(v0, v1, v2 int32, v3 int64) {
 	if v3 == i64(-1) {
 		return
 	}
-	m.fn870(v0+i32(92), v3, int64(uint32(v1))<<32|int64(uint32(v2)))
+	m.fn868(v0+i32(92), v3, int64(uint32(v1))<<32|int64(uint32(v2)))
 }
-func (m *Module) fn886(v0 int32) int32 {
+func (m *Module) fn885(v0 int32) int32 {
 	var v1 int32
 	v1 = (v0 + i32(-1)) & i32(255) << 2
 	mem := m.memory
@@ -64892,7 +64778,7 @@ func (m *Module) fn886(v0 int32) int32 {
 	mem[uint64(uint32(v1))+54] = byte(v0)
 	return v1
 }
-func (m *Module) fn887(v0, v1, v2, v3 int32) {
+func (m *Module) fn886(v0, v1, v2, v3 int32) {
 	var v4 int32
 	var v5 int64
 	v4 = i32(0)
@@ -64902,12 +64788,12 @@ func (m *Module) fn887(v0, v1, v2, v3 int32) {
 		if t0 == 0 {
 			goto l1
 		}
-		t1 := m.fn893(v2, v3)
+		t1 := m.fn892(v2, v3)
 		mem = m.memory
 		v5 = t1
 		t2 := int32(load32(mem, uint64(uint32(v1))))
 		t3 := int32(load32(mem, uint64(uint32(v1))+4))
-		t4 := m.fn894(t2, t3, v5, v2, v3)
+		t4 := m.fn893(t2, t3, v5, v2, v3)
 		mem = m.memory
 		v1 = t4
 		if v1 == 0 {
@@ -64922,7 +64808,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn888(v0, v1 int32) {
+func (m *Module) fn887(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	var v4 int32
@@ -64958,7 +64844,7 @@ l0:
 l2:
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn889(v0, v1 int32) {
+func (m *Module) fn888(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5, v6, v7, v8 int64
 	t0 := m.g0
@@ -64994,7 +64880,7 @@ func (m *Module) fn889(v0, v1 int32) {
 		v5 = t8
 		t10 := int64(uint64(v5) / uint64(i64(1000)))
 		v6 = t10
-		m.fn1409(t9, v6, i64(0), i64(1000000000), i64(0))
+		m.fn1410(t9, v6, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t11 := int64(load64(mem, uint64(uint32(v0))+448))
 		t12 := v0
@@ -65025,19 +64911,19 @@ func (m *Module) fn889(v0, v1 int32) {
 		if t22 == i32(11) {
 			p23 = t15
 		}
-		m.fn869(t12, t13, i32(1), p23)
+		m.fn867(t12, t13, i32(1), p23)
 	}
 l0:
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn890(v0 int32) {
+func (m *Module) fn889(v0 int32) {
 	var v1 int32
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	v1 = t0
 	m.fn911(v0)
-	m.fn789(v0, v1)
+	m.fn787(v0, v1)
 }
-func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
+func (m *Module) fn890(v0, v1, v2 int32, v3 int64) int32 {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16 int64
 	t0 := m.g0
@@ -65050,7 +64936,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 				t1 := int32(load32(mem, uint64(uint32(v0))))
 				v5 = t1
 				if v5 != i32(1) {
-					m.fn483(v0)
+					m.fn906(v0)
 					mem = m.memory
 					store32(mem, uint64(uint32(v0))+12, uint32(i32(0)))
 					store64(mem, uint64(uint32(v0)), uint64(i64(1)))
@@ -65105,7 +64991,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 							v6 = v6 + i32(8)
 							{
 								t8 := int32(load32(mem, uint64(uint32(v15))))
-								t9 := m.fn900(v9, v2, v14+i32(8), t8)
+								t9 := m.fn899(v9, v2, v14+i32(8), t8)
 								mem = m.memory
 								switch t9 & i32(255) {
 								case 1:
@@ -65140,7 +65026,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 					{
 						t11 := int32(load16(mem, uint64(uint32(v8))+94))
 						if uint32(t11) < uint32(i32(11)) {
-							m.fn902(v4+i32(60), v4+i32(24), v1, v2)
+							m.fn901(v4+i32(60), v4+i32(24), v1, v2)
 							mem = m.memory
 							goto l15
 						}
@@ -65165,7 +65051,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 								store32(mem, uint64(uint32(v4))+44, uint32(v6))
 								store32(mem, uint64(uint32(v4))+40, uint32(i32(0)))
 								store32(mem, uint64(uint32(v4))+36, uint32(v8))
-								m.fn901(v4+i32(72), v4+i32(36))
+								m.fn900(v4+i32(72), v4+i32(36))
 								mem = m.memory
 								t12 := int32(load32(mem, uint64(uint32(v4))+92))
 								v6 = t12
@@ -65186,7 +65072,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 							store32(mem, uint64(uint32(v4))+44, uint32(v12))
 							store32(mem, uint64(uint32(v4))+40, uint32(i32(0)))
 							store32(mem, uint64(uint32(v4))+36, uint32(v8))
-							m.fn901(v4+i32(72), v4+i32(36))
+							m.fn900(v4+i32(72), v4+i32(36))
 							mem = m.memory
 							t16 := int32(load32(mem, uint64(uint32(v4))+76))
 							v14 = t16
@@ -65204,7 +65090,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 						store32(mem, uint64(uint32(v4))+56, uint32(v13))
 						store32(mem, uint64(uint32(v4))+52, uint32(v8))
 						store32(mem, uint64(uint32(v4))+48, uint32(v9))
-						m.fn902(v4+i32(60), v4+i32(48), v1, v2)
+						m.fn901(v4+i32(60), v4+i32(48), v1, v2)
 						mem = m.memory
 						if v12 == 0 {
 							goto l15
@@ -65227,7 +65113,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 								v6 = t31
 								t32 := int32(load16(mem, uint64(uint32(v13))+94))
 								if uint32(t32) < uint32(i32(11)) {
-									m.fn906(v13, v6, v2, v9, v15)
+									m.fn905(v13, v6, v2, v9, v15)
 									mem = m.memory
 									goto l15
 								}
@@ -65253,7 +65139,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 										store32(mem, uint64(uint32(v4))+68, uint32(v12))
 										store32(mem, uint64(uint32(v4))+64, uint32(v14))
 										store32(mem, uint64(uint32(v4))+60, uint32(v13))
-										m.fn905(v4+i32(72), v4+i32(60))
+										m.fn904(v4+i32(72), v4+i32(60))
 										mem = m.memory
 										t33 := int32(load32(mem, uint64(uint32(v4))+88))
 										v13 = t33
@@ -65269,7 +65155,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 									store32(mem, uint64(uint32(v4))+68, uint32(v1))
 									store32(mem, uint64(uint32(v4))+64, uint32(v14))
 									store32(mem, uint64(uint32(v4))+60, uint32(v13))
-									m.fn905(v4+i32(72), v4+i32(60))
+									m.fn904(v4+i32(72), v4+i32(60))
 									mem = m.memory
 									t35 := int32(load32(mem, uint64(uint32(v4))+72))
 									v12 = t35
@@ -65279,7 +65165,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 									v6 = v8
 								}
 							l26:
-								m.fn906(v14, v6, v2, v9, v15)
+								m.fn905(v14, v6, v2, v9, v15)
 								mem = m.memory
 								t37 := int32(load32(mem, uint64(uint32(v4))+92))
 								v6 = t37
@@ -65304,7 +65190,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 							}
 							t24 := int32(load32(mem, uint64(uint32(v0))+8))
 							v14 = t24
-							t25 := m.fn903()
+							t25 := m.fn902()
 							mem = m.memory
 							v12 = t25
 							store32(mem, uint64(uint32(v12))+96, uint32(v13))
@@ -65316,7 +65202,7 @@ func (m *Module) fn891(v0, v1, v2 int32, v3 int64) int32 {
 								mem = m.memory
 								panic("unreachable")
 							}
-							m.fn904(v4, v12, v13)
+							m.fn903(v4, v12, v13)
 							mem = m.memory
 							t26 := int32(load32(mem, uint64(uint32(v4))))
 							v12 = t26
@@ -65382,12 +65268,12 @@ l7:
 	m.g0 = v4 + i32(96)
 	return v5 ^ i32(1)
 }
-func (m *Module) fn892(v0 int32) {
+func (m *Module) fn891(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v1 = t0
-	m.fn897(v0)
+	m.fn896(v0)
 	mem = m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -65436,19 +65322,19 @@ func (m *Module) fn892(v0 int32) {
 		memory_copy(mem, uint32(v0+v1*i32(40)), uint32(v0), uint32(v2))
 	}
 }
-func (m *Module) fn893(v0, v1 int32) int64 {
+func (m *Module) fn892(v0, v1 int32) int64 {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
 	store32(m.memory, uint64(uint32(v2))+12, uint32(i32(0)))
-	m.fn896(v0, v1, v2+i32(12))
+	m.fn895(v0, v1, v2+i32(12))
 	t1 := int32(load32(m.memory, uint64(uint32(v2))+12))
 	v1 = t1
 	m.g0 = v2 + i32(16)
 	return int64(uint32(i32_rotl(v1, i32(15))))
 }
-func (m *Module) fn894(v0, v1 int32, v2 int64, v3, v4 int32) int32 {
+func (m *Module) fn893(v0, v1 int32, v2 int64, v3, v4 int32) int32 {
 	var v5 int64
 	var v6, v7 int32
 	var v8 int64
@@ -65506,7 +65392,7 @@ l4:
 		}
 	}
 }
-func (m *Module) fn895(v0, v1, v2 int32) {
+func (m *Module) fn894(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -65524,7 +65410,7 @@ func (m *Module) fn895(v0, v1, v2 int32) {
 		store32(mem, uint64(uint32(v3))+20, uint32(v1))
 		memory_copy(mem, uint32(v3+i32(24)), uint32(v2), uint32(i32(40)))
 		store16(mem, uint64(uint32(v3))+16, uint16(i32(0)))
-		_ = m.fn820(v0+i32(368), v3+i32(16), v4)
+		_ = m.fn818(v0+i32(368), v3+i32(16), v4)
 		goto l1
 	}
 l0:
@@ -65532,13 +65418,13 @@ l0:
 l1:
 	m.g0 = v3 + i32(64)
 }
-func (m *Module) fn896(v0, v1, v2 int32) {
-	m.fn692(v2, v0, v1)
+func (m *Module) fn895(v0, v1, v2 int32) {
+	m.fn690(v2, v0, v1)
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v2))))
 	store32(mem, uint64(uint32(v2)), uint32(t0*i32(-1814600227)+i32(1133410083)))
 }
-func (m *Module) fn897(v0 int32) {
+func (m *Module) fn896(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -65560,7 +65446,7 @@ func (m *Module) fn897(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn898(v0, v1 int32) {
+func (m *Module) fn897(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6, v7, v8 int64
 	var v9 int32
@@ -65583,7 +65469,7 @@ func (m *Module) fn898(v0, v1 int32) {
 			store32(mem, uint64(uint32(v2))+76, uint32(v3))
 			store32(mem, uint64(uint32(v2))+72, uint32(i32(0)))
 			store32(mem, uint64(uint32(v2))+68, uint32(v4))
-			m.fn899(v2+i32(32), v2+i32(68), v2+i32(3))
+			m.fn898(v2+i32(32), v2+i32(68), v2+i32(3))
 			mem = m.memory
 			t4 := int64(load64(mem, uint64(uint32(v2))+40))
 			v6 = t4
@@ -65593,13 +65479,13 @@ func (m *Module) fn898(v0, v1 int32) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v4+v3<<2))+184))
-		m.fn805(v2+i32(32), t6, v5+i32(-1))
+		m.fn803(v2+i32(32), t6, v5+i32(-1))
 		mem = m.memory
 		t7 := int64(load64(mem, uint64(uint32(v2))+32))
 		store64(mem, uint64(uint32(v2))+4, uint64(t7))
 		t8 := int32(load32(mem, uint64(uint32(v2))+40))
 		store32(mem, uint64(uint32(v2))+12, uint32(t8+i32(-1)))
-		m.fn899(v2+i32(32), v2+i32(4), v2+i32(3))
+		m.fn898(v2+i32(32), v2+i32(4), v2+i32(3))
 		mem = m.memory
 		t9 := int64(load64(mem, uint64(uint32(v2))+48))
 		store64(mem, uint64(uint32(v2))+16, uint64(t9))
@@ -65609,7 +65495,7 @@ func (m *Module) fn898(v0, v1 int32) {
 		v8 = t11
 		t12 := int64(load64(mem, uint64(uint32(v2))+40))
 		v7 = t12
-		m.fn795(v2+i32(32), v2+i32(16))
+		m.fn793(v2+i32(32), v2+i32(16))
 		mem = m.memory
 		t13 := int32(load32(mem, uint64(uint32(v2))+36))
 		v4 = t13
@@ -65628,7 +65514,7 @@ func (m *Module) fn898(v0, v1 int32) {
 		store32(mem, uint64(uint32(v2))+76, uint32(v9))
 		store32(mem, uint64(uint32(v2))+72, uint32(v4))
 		store32(mem, uint64(uint32(v2))+68, uint32(v5))
-		m.fn796(v2+i32(48), v2+i32(68))
+		m.fn794(v2+i32(48), v2+i32(68))
 		mem = m.memory
 	}
 l1:
@@ -65648,19 +65534,19 @@ l1:
 			m.fn98(i32(145064))
 			panic("unreachable")
 		}
-		m.fn804(v1)
+		m.fn802(v1)
 	}
 l2:
 	m.g0 = v2 + i32(80)
 }
-func (m *Module) fn899(v0, v1, v2 int32) {
+func (m *Module) fn898(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7, v8 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
 	m.g0 = v3
-	m.fn798(v3+i32(16), v1)
+	m.fn796(v3+i32(16), v1)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v3))+40))
 	v4 = t1
@@ -65677,7 +65563,7 @@ func (m *Module) fn899(v0, v1, v2 int32) {
 		if uint32(t6) > uint32(i32(4)) {
 			goto l0
 		}
-		m.fn799(v3+i32(16), v7, v1)
+		m.fn797(v3+i32(16), v7, v1)
 		mem = m.memory
 		v1 = v3 + i32(16) + i32(4)
 		{
@@ -65695,13 +65581,13 @@ func (m *Module) fn899(v0, v1, v2 int32) {
 				v7 = t11
 				t12 := int32(load16(mem, uint64(uint32(v7))+182))
 				if uint32(t10+t12+i32(1)) < uint32(i32(12)) {
-					m.fn801(v3+i32(4), v1, i32(1), v4)
+					m.fn799(v3+i32(4), v1, i32(1), v4)
 					mem = m.memory
 					goto l4
 				}
 				t13 := int32(load32(mem, uint64(uint32(v3))+44))
 				v8 = t13
-				m.fn800(v1, i32(1))
+				m.fn798(v1, i32(1))
 				mem = m.memory
 				store32(mem, uint64(uint32(v3))+12, uint32(v4+i32(1)))
 				store32(mem, uint64(uint32(v3))+8, uint32(v8))
@@ -65719,7 +65605,7 @@ func (m *Module) fn899(v0, v1, v2 int32) {
 					}
 					t18 := int32(load32(mem, uint64(uint32(v3))+36))
 					v8 = t18
-					m.fn802(v1, i32(1))
+					m.fn800(v1, i32(1))
 					mem = m.memory
 					store32(mem, uint64(uint32(v3))+12, uint32(v4))
 					store32(mem, uint64(uint32(v3))+8, uint32(v8))
@@ -65727,7 +65613,7 @@ func (m *Module) fn899(v0, v1, v2 int32) {
 					goto l4
 				}
 			l6:
-				m.fn801(v3+i32(4), v1, i32(0), v4)
+				m.fn799(v3+i32(4), v1, i32(0), v4)
 				mem = m.memory
 			}
 		}
@@ -65743,7 +65629,7 @@ func (m *Module) fn899(v0, v1, v2 int32) {
 		if v8 == 0 {
 			goto l0
 		}
-		t23 := m.fn803(v8, v1+i32(1))
+		t23 := m.fn801(v8, v1+i32(1))
 		mem = m.memory
 		if t23 != 0 {
 			goto l0
@@ -65758,14 +65644,14 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(v6))
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn900(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn899(v0, v1, v2, v3 int32) int32 {
 	t1 := v0
 	t2 := v2
 	p0 := v3
 	if uint32(v1) < uint32(v3) {
 		p0 = v1
 	}
-	t3 := m.fn1408(t1, t2, p0)
+	t3 := m.fn1409(t1, t2, p0)
 	v2 = t3
 	p4 := v1 - v3
 	if v2 != 0 {
@@ -65782,7 +65668,7 @@ func (m *Module) fn900(v0, v1, v2, v3 int32) int32 {
 	}
 	return p5 - p6
 }
-func (m *Module) fn901(v0, v1 int32) {
+func (m *Module) fn900(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7 int64
 	var v8 int32
@@ -65814,7 +65700,7 @@ l0:
 	v8 = v3 + i32(1)
 	m.fn910(t7+v8<<3, v5-v8, v2, v6)
 	mem = m.memory
-	m.fn807(v6, v6)
+	m.fn805(v6, v6)
 	mem = m.memory
 	store16(mem, uint64(uint32(v4))+94, uint16(v3))
 	store32(mem, uint64(uint32(v0))+20, uint32(i32(0)))
@@ -65824,7 +65710,7 @@ l0:
 	t8 := int32(load32(mem, uint64(uint32(v1))+4))
 	store32(mem, uint64(uint32(v0))+4, uint32(t8))
 }
-func (m *Module) fn902(v0, v1, v2, v3 int32) {
+func (m *Module) fn901(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -65843,12 +65729,12 @@ func (m *Module) fn902(v0, v1, v2, v3 int32) {
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	store32(mem, uint64(uint32(v0))+4, uint32(t5))
 }
-func (m *Module) fn903() int32 {
+func (m *Module) fn902() int32 {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
 	m.g0 = v0
-	m.fn578(v0+i32(8), i32(4), i32(144), i32(0))
+	m.fn575(v0+i32(8), i32(4), i32(144), i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+8))
 		v1 = t1
@@ -65860,7 +65746,7 @@ func (m *Module) fn903() int32 {
 		panic("unreachable")
 	}
 }
-func (m *Module) fn904(v0, v1, v2 int32) {
+func (m *Module) fn903(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -65874,7 +65760,7 @@ func (m *Module) fn904(v0, v1, v2 int32) {
 	v5 = v1 + i32(96)
 l1:
 	{
-		m.fn839(v3+i32(8), v3+i32(20))
+		m.fn837(v3+i32(8), v3+i32(20))
 		mem = m.memory
 		t2 := int32(load32(mem, uint64(uint32(v3))+8))
 		if t2 != i32(1) {
@@ -65894,7 +65780,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn905(v0, v1 int32) {
+func (m *Module) fn904(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -65904,7 +65790,7 @@ func (m *Module) fn905(v0, v1 int32) {
 	v3 = t1
 	t2 := int32(load16(mem, uint64(uint32(v3))+94))
 	v4 = t2
-	t3 := m.fn903()
+	t3 := m.fn902()
 	mem = m.memory
 	v5 = t3
 	store16(mem, uint64(uint32(v5))+94, uint16(i32(0)))
@@ -65931,7 +65817,7 @@ func (m *Module) fn905(v0, v1 int32) {
 		v9 = v6 + i32(1)
 		m.fn910(t10+v9<<3, v7-v9, v5, v8)
 		mem = m.memory
-		m.fn807(v8, v8)
+		m.fn805(v8, v8)
 		mem = m.memory
 		store16(mem, uint64(uint32(v3))+94, uint16(v6))
 		t11 := int32(load16(mem, uint64(uint32(v5))+94))
@@ -65955,7 +65841,7 @@ func (m *Module) fn905(v0, v1 int32) {
 		t13 := v2 + i32(8)
 		t14 := v5
 		v6 = t12
-		m.fn904(t13, t14, v6)
+		m.fn903(t13, t14, v6)
 		mem = m.memory
 		t15 := int64(load64(mem, uint64(uint32(v2))+8))
 		store64(mem, uint64(uint32(v0))+16, uint64(t15))
@@ -65967,7 +65853,7 @@ func (m *Module) fn905(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) fn906(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn905(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8 int32
 	mem := m.memory
 	t0 := int32(load16(mem, uint64(uint32(v0))+94))
@@ -66014,12 +65900,19 @@ l2:
 		goto l2
 	}
 }
+func (m *Module) fn906(v0 int32) {
+	t0 := int32(load32(m.memory, uint64(uint32(v0))))
+	if t0 == 0 {
+		return
+	}
+	m.fn111(v0 + i32(4))
+}
 func (m *Module) fn907() int32 {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
 	m.g0 = v0
-	m.fn578(v0+i32(8), i32(4), i32(96), i32(0))
+	m.fn575(v0+i32(8), i32(4), i32(96), i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+8))
 		v1 = t1
@@ -66201,7 +66094,7 @@ func (m *Module) fn915(v0, v1, v2, v3, v4 int32) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+100))
 		t2 := int32(load32(mem, uint64(uint32(v0))+104))
-		t3 := m.fn874(t1, t2, v1, v2)
+		t3 := m.fn872(t1, t2, v1, v2)
 		mem = m.memory
 		v6 = t3
 		if v6 == 0 {
@@ -66232,7 +66125,7 @@ l1:
 	if uint64(v8) < uint64(v7) {
 		p9 = i64(-1)
 	}
-	_ = m.fn820(t7, t8, p9)
+	_ = m.fn818(t7, t8, p9)
 	m.g0 = v5 + i32(48)
 }
 func (m *Module) fn916(v0, v1, v2, v3 int32) {
@@ -66249,7 +66142,7 @@ func (m *Module) fn916(v0, v1, v2, v3 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
 	t4 := v5
 	v6 = t3
-	m.fn862(t2, t4, v6, v2, v3)
+	m.fn860(t2, t4, v6, v2, v3)
 	mem = m.memory
 	{
 		{
@@ -66385,7 +66278,7 @@ func (m *Module) fn917(v0, v1, v2, v3, v4 int32) {
 	m.g0 = v5
 	mem := m.memory
 	t1 := int64(load64(mem, uint64(uint32(v0))+80))
-	m.fn1409(v5, t1, i64(0), i64(1000000000), i64(0))
+	m.fn1410(v5, t1, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
 	t2 := int64(load64(mem, uint64(uint32(v0))+448))
 	v6 = t2
@@ -66431,7 +66324,7 @@ func (m *Module) fn918(v0, v1, v2 int32) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+100))
 		t2 := int32(load32(mem, uint64(uint32(v0))+104))
-		t3 := m.fn874(t1, t2, v1, v2)
+		t3 := m.fn872(t1, t2, v1, v2)
 		mem = m.memory
 		v4 = t3
 		if v4 == 0 {
@@ -66582,7 +66475,7 @@ func (m *Module) fn918(v0, v1, v2 int32) {
 				l12:
 					store32(mem, uint64(uint32(v3))+40, uint32(v5))
 					store32(mem, uint64(uint32(v3))+36, uint32(v4))
-					m.fn876(v0, v1, v2, v3+i32(36))
+					m.fn874(v0, v1, v2, v3+i32(36))
 					mem = m.memory
 					m.fn287(v3 + i32(32))
 					mem = m.memory
@@ -66679,7 +66572,7 @@ func (m *Module) fn920(v0, v1, v2, v3, v4 int32, v5 int64, v6, v7 int32) {
 			v3 = t10
 			store32(mem, uint64(uint32(v8))+128, uint32(i32(2)))
 			store32(mem, uint64(uint32(v8))+132, uint32(v3))
-			m.fn854(v0, v1, v2, v8+i32(128))
+			m.fn852(v0, v1, v2, v8+i32(128))
 			mem = m.memory
 			goto l2
 		}
@@ -66731,7 +66624,7 @@ func (m *Module) fn920(v0, v1, v2, v3, v4 int32, v5 int64, v6, v7 int32) {
 		t30 := v8 + i32(32)
 		v13 = t29
 		t31 := int64(load64(mem, uint64(uint32(v13+i32(16)))))
-		m.fn1409(t30, t31, i64(0), i64(1000), i64(0))
+		m.fn1410(t30, t31, i64(0), i64(1000), i64(0))
 		mem = m.memory
 		store32(mem, uint64(uint32(v8))+140, uint32(v10))
 		store32(mem, uint64(uint32(v8))+136, uint32(v9))
@@ -66756,7 +66649,7 @@ func (m *Module) fn920(v0, v1, v2, v3, v4 int32, v5 int64, v6, v7 int32) {
 			p39 = t37
 		}
 		store64(mem, uint64(uint32(t33))+184, uint64(p39))
-		t40 := m.fn722(v8 + i32(136))
+		t40 := m.fn720(v8 + i32(136))
 		mem = m.memory
 		v9 = t40
 		t41 := int64(load64(mem, uint64(uint32(v4))))
@@ -66777,7 +66670,7 @@ func (m *Module) fn920(v0, v1, v2, v3, v4 int32, v5 int64, v6, v7 int32) {
 						goto l5
 					}
 					t42 := int64(load64(mem, uint64(uint32(v4))+8))
-					m.fn1409(v8, t42, i64(0), i64(1000000000), i64(0))
+					m.fn1410(v8, t42, i64(0), i64(1000000000), i64(0))
 					mem = m.memory
 					t43 := int64(load64(mem, uint64(uint32(v8))))
 					t44 := v5
@@ -67196,7 +67089,7 @@ func (m *Module) fn926(v0, v1, v2, v3 int32) {
 		if t0 == 0 {
 			goto l0
 		}
-		t1 := m.fn893(v2, v3)
+		t1 := m.fn892(v2, v3)
 		mem = m.memory
 		v6 = t1
 		t2 := int32(load32(mem, uint64(uint32(v1))+12))
@@ -67326,11 +67219,11 @@ func (m *Module) fn930(v0, v1 int32) {
 	t0 := m.g0
 	v2 = t0 - i32(32)
 	m.g0 = v2
-	m.fn739(v2+i32(24), v1)
+	m.fn737(v2+i32(24), v1)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v2))+24))
 	t2 := int32(load32(mem, uint64(uint32(v2))+28))
-	m.fn658(v2+i32(16), i32(26), t1, t2, i32(156340))
+	m.fn656(v2+i32(16), i32(26), t1, t2, i32(156340))
 	mem = m.memory
 	v3 = i32(0)
 	t3 := int32(load32(mem, uint64(uint32(v2))+16))
@@ -67358,7 +67251,7 @@ func (m *Module) fn930(v0, v1 int32) {
 			}
 		}
 	l1:
-		m.fn658(v2+i32(8), i32(1), v1, v4, i32(156356))
+		m.fn656(v2+i32(8), i32(1), v1, v4, i32(156356))
 		mem = m.memory
 		v3 = i32(2)
 		{
@@ -67400,7 +67293,7 @@ func (m *Module) fn931(v0, v1, v2 int32) {
 		if uint32(v2) < uint32(i32(4)) {
 			goto l0
 		}
-		m.fn731(v3+i32(16), v1, v2, i32(4), i32(144764))
+		m.fn729(v3+i32(16), v1, v2, i32(4), i32(144764))
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v3))+20))
 		if t1 != i32(4) {
@@ -67411,7 +67304,7 @@ func (m *Module) fn931(v0, v1, v2 int32) {
 		t3 := int32(load32(mem, uint64(uint32(v3))+24))
 		v4 = t3
 		t4 := int32(load32(mem, uint64(uint32(v3))+16))
-		t5 := m.fn571(t4, i32(156372), i32(4))
+		t5 := m.fn568(t4, i32(156372), i32(4))
 		mem = m.memory
 		if t5 != 0 {
 			goto l1
@@ -67516,7 +67409,7 @@ func (m *Module) fn932(v0, v1, v2 int32, v3 int64) {
 	t0 := m.g0
 	v4 = t0 - i32(32)
 	m.g0 = v4
-	t1 := m.fn682(v2)
+	t1 := m.fn680(v2)
 	v5 = t1
 	mem := m.memory
 	store32(mem, uint64(uint32(v4))+20, uint32(v2))
@@ -67795,7 +67688,7 @@ func (m *Module) fn936(v0 int32) {
 	if t0 == i32(3) {
 		return
 	}
-	m.fn573(v0)
+	m.fn570(v0)
 }
 func (m *Module) fn937(v0, v1 int32, v2 int64, v3, v4 int32) int32 {
 	var v5 int64
@@ -67896,7 +67789,7 @@ func (m *Module) fn938(v0, v1 int32) int64 {
 	if v5 != 0 {
 		p15 = v1
 	}
-	t16 := m.fn877(t4, t0, t1, p14, p15)
+	t16 := m.fn875(t4, t0, t1, p14, p15)
 	return t16
 }
 func (m *Module) fn939(v0, v1, v2, v3 int32) {
@@ -68296,7 +68189,7 @@ func (m *Module) fn949(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(t0))))
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))))
-	t4 := m.fn693(t1, t3+(i32(0)-v1)*i32(40)+i32(-40))
+	t4 := m.fn691(t1, t3+(i32(0)-v1)*i32(40)+i32(-40))
 	return t4
 }
 func (m *Module) fn950(v0, v1, v2 int32) {
@@ -68339,7 +68232,7 @@ func (m *Module) fn950(v0, v1, v2 int32) {
 		t6 := v3 + i32(8)
 		t7 := v4
 		v6 = t5
-		m.fn578(t6, t7, v6, i32(0))
+		m.fn575(t6, t7, v6, i32(0))
 		mem = m.memory
 		{
 			t8 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -68646,7 +68539,7 @@ func (m *Module) fn958(v0, v1, v2 int32) {
 }
 func (m *Module) fn959(v0, v1, v2 int32) int64 {
 	t0 := int32(load32(m.memory, uint64(uint32(v1))))
-	t1 := m.fn682(t0 + (i32(0)-v2)*i32(40) + i32(-40))
+	t1 := m.fn680(t0 + (i32(0)-v2)*i32(40) + i32(-40))
 	return t1
 }
 func (m *Module) fn960(v0, v1, v2, v3, v4 int32) {
@@ -68666,7 +68559,7 @@ l0:
 }
 func (m *Module) fn961(v0, v1, v2, v3, v4 int32) {
 	if v1 != v3 {
-		m.fn540(v1, v3, v4)
+		m.fn537(v1, v3, v4)
 		panic("unreachable")
 	}
 	if v1 == 0 {
@@ -68737,7 +68630,7 @@ func (m *Module) fn964(v0, v1, v2 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
 	t4 := v4
 	v5 = t3
-	m.fn823(t2, t4, v5, v2)
+	m.fn821(t2, t4, v5, v2)
 	mem = m.memory
 	{
 		{
@@ -68750,7 +68643,7 @@ func (m *Module) fn964(v0, v1, v2 int32) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v3))+4))
-		t7 := m.fn824(v4, v5, t6, i32(206152))
+		t7 := m.fn822(v4, v5, t6, i32(206152))
 		mem = m.memory
 		v2 = t7
 		t8 := int32(mem[uint64(uint32(v2))+8])
@@ -68790,7 +68683,7 @@ func (m *Module) fn964(v0, v1, v2 int32) {
 						if t12 == i32(6) {
 							goto l7
 						}
-						m.fn825(v8)
+						m.fn823(v8)
 						mem = m.memory
 					}
 				l7:
@@ -68823,7 +68716,7 @@ func (m *Module) fn964(v0, v1, v2 int32) {
 			{
 				t15 := int32(mem[uint64(uint32(v2+i32(8)))])
 				if t15 == i32(5) {
-					m.fn825(v2 + i32(8))
+					m.fn823(v2 + i32(8))
 					mem = m.memory
 					v8 = v7 + i32(64)
 					v10 = v4
@@ -68840,7 +68733,7 @@ func (m *Module) fn964(v0, v1, v2 int32) {
 							goto l15
 						}
 						v9 = v9 + i32(1)
-						m.fn825(v2)
+						m.fn823(v2)
 						mem = m.memory
 						v2 = v2 + i32(56)
 						goto l14
@@ -68871,7 +68764,7 @@ func (m *Module) fn965(v0, v1 int32, v2 int64) {
 	t0 := m.g0
 	v3 = t0 - i32(288)
 	m.g0 = v3
-	m.fn677(v3+i32(192), v1, v2)
+	m.fn675(v3+i32(192), v1, v2)
 	mem := m.memory
 	{
 		{
@@ -68918,7 +68811,7 @@ func (m *Module) fn965(v0, v1 int32, v2 int64) {
 			goto l3
 		}
 		store32(mem, uint64(uint32(v0)), uint32(i32(9)))
-		m.fn573(v3 + i32(96))
+		m.fn570(v3 + i32(96))
 		mem = m.memory
 		goto l1
 	l3:
@@ -68966,7 +68859,7 @@ func (m *Module) fn966(v0 int32) {
 	if t0 == i32(9) {
 		return
 	}
-	m.fn676(v0)
+	m.fn674(v0)
 }
 func (m *Module) fn967(v0, v1, v2, v3 int32) {
 	var v4 int32
@@ -69177,7 +69070,7 @@ func (m *Module) fn969(v0, v1, v2 int32) {
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn887(v3+i32(8), v0+i32(104), v1, v2)
+	m.fn886(v3+i32(8), v0+i32(104), v1, v2)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v3))+8))
 	t2 := int32(load32(mem, uint64(uint32(v3))+12))
@@ -69190,7 +69083,7 @@ func (m *Module) fn970(v0, v1, v2, v3 int32) {
 	t0 := m.g0
 	v4 = t0 - i32(160)
 	m.g0 = v4
-	m.fn864(v4, v1+i32(112), v2, v3)
+	m.fn862(v4, v1+i32(112), v2, v3)
 	mem := m.memory
 	{
 		{
@@ -69215,7 +69108,7 @@ func (m *Module) fn970(v0, v1, v2, v3 int32) {
 		}
 		store32(mem, uint64(uint32(v4)), uint32(i32(-0x7ffffff5)))
 		store64(mem, uint64(uint32(v4))+8, uint64(v6))
-		m.fn866(v1+i32(400), v4)
+		m.fn864(v1+i32(400), v4)
 		mem = m.memory
 	l2:
 		store64(mem, uint64(uint32(v0))+24, uint64(v6))
@@ -69255,7 +69148,7 @@ func (m *Module) fn971(v0, v1, v2, v3 int32, v4 int64, v5 int32) int32 {
 			goto l0
 		}
 		t5 := int64(load64(mem, uint64(uint32(v10))+32))
-		m.fn1409(v6+i32(32), t5, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v6+i32(32), t5, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t6 := int64(load64(mem, uint64(uint32(v6))+32))
 		t7 := v7
@@ -69301,7 +69194,7 @@ l0:
 		v8 = t16
 		t18 := int64(uint64(v8) / uint64(i64(1000)))
 		v12 = t18
-		m.fn1409(t17, v12, i64(0), i64(1000000000), i64(0))
+		m.fn1410(t17, v12, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t19 := int64(load64(mem, uint64(uint32(v6))+16))
 		t20 := v7
@@ -69326,7 +69219,7 @@ l0:
 		v14 = i32(0)
 	}
 l1:
-	t26 := m.fn871(v13)
+	t26 := m.fn869(v13)
 	mem = m.memory
 	v10 = t26
 	t27 := int64(load64(mem, uint64(uint32(v2))+48))
@@ -69427,7 +69320,7 @@ l1:
 		store64(mem, uint64(uint32(v6))+232, uint64(i64(0)))
 		store64(mem, uint64(uint32(v6))+136, uint64(i64(0)))
 		mem[uint64(uint32(v6))+291] = byte(v3 ^ i32(1))
-		m.fn872(v13, v10, v6+i32(112))
+		m.fn870(v13, v10, v6+i32(112))
 		mem = m.memory
 		{
 			{
@@ -69435,7 +69328,7 @@ l1:
 					t60 := int64(load64(mem, uint64(uint32(v0))+320))
 					t61 := v4
 					v9 = t60
-					t62 := m.fn585(v9, v12, v17)
+					t62 := m.fn583(v9, v12, v17)
 					mem = m.memory
 					var p63 int32
 					if uint64(t61) < uint64(t62) {
@@ -69516,7 +69409,7 @@ l1:
 		m.fn982(v0+i32(328), v6+i32(312))
 		mem = m.memory
 		v19 = int64(uint32(v2))
-		t80 := m.fn682(v6 + i32(80))
+		t80 := m.fn680(v6 + i32(80))
 		mem = m.memory
 		v20 = t80
 		store32(mem, uint64(uint32(v6))+296, uint32(v6+i32(80)))
@@ -69626,13 +69519,13 @@ l1:
 		store32(mem, uint64(uint32(v6))+296, uint32(v2+v3*i32(33)))
 		{
 			{
-				t106 := m.fn715(v6+i32(296), v6+i32(48))
+				t106 := m.fn713(v6+i32(296), v6+i32(48))
 				mem = m.memory
 				v2 = t106
 				if v2 != 0 {
 					goto l10
 				}
-				t107 := m.fn715(v6+i32(304), v6+i32(48))
+				t107 := m.fn713(v6+i32(304), v6+i32(48))
 				mem = m.memory
 				v2 = t107
 				if v2 == 0 {
@@ -69643,7 +69536,7 @@ l1:
 			t108 := int32(mem[uint64(uint32(v2))+32])
 			v2 = t108
 			m.fn985(v6, v1, v6+i32(48))
-			m.fn857(v0, v10, v2)
+			m.fn855(v0, v10, v2)
 		}
 	l11:
 		m.g0 = v6 + i32(384)
@@ -69682,7 +69575,7 @@ func (m *Module) fn972(v0, v1 int32) {
 		memory_copy(mem, uint32(v7), uint32(v1), uint32(i32(96)))
 		mem[uint64(uint32(v2))+8] = byte(i32(2))
 		store32(mem, uint64(uint32(v2))+12, uint32(v7))
-		t8 := m.fn820(v0+i32(368), v2+i32(8), i64(-1))
+		t8 := m.fn818(v0+i32(368), v2+i32(8), i64(-1))
 		mem = m.memory
 		v1 = t8
 		{
@@ -69821,13 +69714,13 @@ func (m *Module) fn974(v0, v1, v2 int32) {
 						}
 					}
 				l5:
-					t11 := m.fn856(v6, v8)
+					t11 := m.fn854(v6, v8)
 					mem = m.memory
 					v4 = t11
 					goto l3
 				}
 			l6:
-				m.fn882(v3+i32(180), v6, v8)
+				m.fn880(v3+i32(180), v6, v8)
 				mem = m.memory
 				store32(mem, uint64(uint32(v3))+84, uint32(i32(7)))
 				store32(mem, uint64(uint32(v3))+80, uint32(i32(205408)))
@@ -69885,7 +69778,7 @@ func (m *Module) fn974(v0, v1, v2 int32) {
 					}
 					v2 = i32(0)
 				l10:
-					m.fn1409(v3+i32(16), v6, i64(0), i64(1000000000), i64(0))
+					m.fn1410(v3+i32(16), v6, i64(0), i64(1000000000), i64(0))
 					mem = m.memory
 					t23 := int64(load64(mem, uint64(uint32(v3))+16))
 					t24 := v5
@@ -69929,7 +69822,7 @@ func (m *Module) fn974(v0, v1, v2 int32) {
 				v8 = i32(1000000000)
 				goto l13
 			l11:
-				m.fn1409(v3, v6, i64(0), i64(1000000000), i64(0))
+				m.fn1410(v3, v6, i64(0), i64(1000000000), i64(0))
 				mem = m.memory
 				v7 = v5 + i64(1000000000)
 				p33 := v7
@@ -69993,7 +69886,7 @@ func (m *Module) fn974(v0, v1, v2 int32) {
 				if v12 <= i32(-1) {
 					panic("unreachable")
 				}
-				m.fn895(v0, v9, v3+i32(32))
+				m.fn894(v0, v9, v3+i32(32))
 				mem = m.memory
 			}
 		l14:
@@ -70019,13 +69912,13 @@ func (m *Module) fn974(v0, v1, v2 int32) {
 				v8 = t53
 				store32(mem, uint64(uint32(v3))+72, uint32(i32(2)))
 				store32(mem, uint64(uint32(v3))+76, uint32(v4))
-				m.fn854(v0, v8, v2, v3+i32(72))
+				m.fn852(v0, v8, v2, v3+i32(72))
 			}
 		l17:
-			m.fn841(v1)
+			m.fn839(v1)
 			goto l2
 		default:
-			m.fn828(v3 + i32(72))
+			m.fn826(v3 + i32(72))
 			goto l2
 		}
 	}
@@ -70279,7 +70172,7 @@ func (m *Module) fn981(v0, v1 int64, v2 int32) int64 {
 	m.fn328(v3+i32(16), t1, t2, i32(3))
 	mem = m.memory
 	t3 := int64(load64(mem, uint64(uint32(v3))+16))
-	m.fn1409(v3, t3, i64(0), i64(1000000000), i64(0))
+	m.fn1410(v3, t3, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
 	t4 := int64(load32(mem, uint64(uint32(v3))+24))
 	v4 = t4
@@ -70716,7 +70609,7 @@ func (m *Module) fn984(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(t0))))
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))))
-	t4 := m.fn693(t1, t3+(i32(0)-v1)*i32(120)+i32(-120))
+	t4 := m.fn691(t1, t3+(i32(0)-v1)*i32(120)+i32(-120))
 	return t4
 }
 func (m *Module) fn985(v0, v1, v2 int32) {
@@ -70726,7 +70619,7 @@ func (m *Module) fn985(v0, v1, v2 int32) {
 	t0 := m.g0
 	v3 = t0 - i32(48)
 	m.g0 = v3
-	t1 := m.fn682(v2)
+	t1 := m.fn680(v2)
 	v4 = t1
 	v5 = i32(0)
 	mem := m.memory
@@ -70735,7 +70628,7 @@ func (m *Module) fn985(v0, v1, v2 int32) {
 			t2 := int32(load32(mem, uint64(uint32(v1))))
 			v6 = t2
 			t3 := int32(load32(mem, uint64(uint32(v1))+4))
-			t4 := m.fn842(v6, t3, v4, v2)
+			t4 := m.fn840(v6, t3, v4, v2)
 			mem = m.memory
 			v7 = t4
 			if v7 != 0 {
@@ -70744,7 +70637,7 @@ func (m *Module) fn985(v0, v1, v2 int32) {
 			goto l1
 		}
 	l0:
-		m.fn679(v1, (v6-v7)/i32(120))
+		m.fn677(v1, (v6-v7)/i32(120))
 		mem = m.memory
 		t5 := int32(load32(mem, uint64(uint32(v7+i32(-80)))))
 		if t5 == i32(1000000000) {
@@ -70817,7 +70710,7 @@ l8:
 				goto l3
 			}
 		l2:
-			t7 := m.fn569(v4, i32(31), v3+i32(8), i32(31))
+			t7 := m.fn566(v4, i32(31), v3+i32(8), i32(31))
 			mem = m.memory
 			v11 = t7
 			if v11&i32(255) != 0 {
@@ -70898,7 +70791,7 @@ l0:
 	v8 = v4 + i32(1)
 	m.fn1001(t7+v8*i32(40), v6-v8, v3, v7)
 	mem = m.memory
-	m.fn807(v7, v7)
+	m.fn805(v7, v7)
 	mem = m.memory
 	store16(mem, uint64(uint32(v5))+446, uint16(v4))
 	memory_copy(mem, uint32(v0+i32(16)), uint32(v2+i32(8)), uint32(i32(40)))
@@ -70933,7 +70826,7 @@ func (m *Module) fn989() int32 {
 	t0 := m.g0
 	v0 = t0 - i32(16)
 	m.g0 = v0
-	m.fn578(v0+i32(8), i32(8), i32(496), i32(0))
+	m.fn575(v0+i32(8), i32(8), i32(496), i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+8))
 		v1 = t1
@@ -70959,7 +70852,7 @@ func (m *Module) fn990(v0, v1, v2 int32) {
 	v5 = v1 + i32(448)
 l1:
 	{
-		m.fn839(v3+i32(8), v3+i32(20))
+		m.fn837(v3+i32(8), v3+i32(20))
 		mem = m.memory
 		t2 := int32(load32(mem, uint64(uint32(v3))+8))
 		if t2 != i32(1) {
@@ -71013,7 +70906,7 @@ func (m *Module) fn991(v0, v1 int32) {
 		v9 = v6 + i32(1)
 		m.fn1001(t8+v9*i32(40), v7-v9, v5, v8)
 		mem = m.memory
-		m.fn807(v8, v8)
+		m.fn805(v8, v8)
 		mem = m.memory
 		store16(mem, uint64(uint32(v3))+446, uint16(v6))
 		memory_copy(mem, uint32(v2+i32(16)), uint32(v2+i32(56)), uint32(i32(40)))
@@ -71024,7 +70917,7 @@ func (m *Module) fn991(v0, v1 int32) {
 			m.fn60(i32(0), v7, i32(12), i32(145428))
 			panic("unreachable")
 		}
-		m.fn808(v3+v6<<2+i32(452), v4-v6, v5+i32(448), v7)
+		m.fn806(v3+v6<<2+i32(452), v4-v6, v5+i32(448), v7)
 		mem = m.memory
 		t10 := int32(load32(mem, uint64(uint32(v1))+4))
 		t11 := v2 + i32(8)
@@ -71076,7 +70969,7 @@ func (m *Module) fn993() int32 {
 	t0 := m.g0
 	v0 = t0 - i32(16)
 	m.g0 = v0
-	m.fn578(v0+i32(8), i32(8), i32(448), i32(0))
+	m.fn575(v0+i32(8), i32(8), i32(448), i32(0))
 	{
 		t1 := int32(load32(m.memory, uint64(uint32(v0))+8))
 		v1 = t1
@@ -71462,7 +71355,7 @@ func (m *Module) fn997(v0, v1 int32) {
 		v8 = v1 + i32(-1)
 		m.fn1001(t7, t9, t10, v8)
 		mem = m.memory
-		m.fn807(v7, v8)
+		m.fn805(v7, v8)
 		mem = m.memory
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -71488,7 +71381,7 @@ func (m *Module) fn997(v0, v1 int32) {
 				}
 				memory_copy(mem, uint32(v0+v1<<2), uint32(v0), uint32(v8))
 			l7:
-				m.fn808(v6+v10<<2, v1, v0, v1)
+				m.fn806(v6+v10<<2, v1, v0, v1)
 				m.fn1002(v3, i32(0), v7)
 				goto l6
 			}
@@ -71600,7 +71493,7 @@ func (m *Module) fn999(v0, v1 int32) {
 		v7 = v1 + i32(-1)
 		m.fn1001(t11, v7, v10+i32(40), v7)
 		mem = m.memory
-		m.fn807(v7, v7)
+		m.fn805(v7, v7)
 		mem = m.memory
 		v7 = v8 * i32(40)
 		if v7 == 0 {
@@ -71621,7 +71514,7 @@ func (m *Module) fn999(v0, v1 int32) {
 				t15 := v1
 				t16 := v3 + i32(448)
 				v7 = v4 + i32(1)
-				m.fn808(t14, t15, t16+v7<<2, v1)
+				m.fn806(t14, t15, t16+v7<<2, v1)
 				mem = m.memory
 				v4 = v8<<2 + i32(4)
 				if v4 == 0 {
@@ -71690,7 +71583,7 @@ func (m *Module) fn1000(v0, v1 int32) {
 		memory_copy(mem, uint32(v3+v4*i32(40)), uint32(v2+i32(8)), uint32(i32(40)))
 		m.fn1001(v6, v7, v3+v5*i32(40), v7)
 		mem = m.memory
-		m.fn807(v7, v7)
+		m.fn805(v7, v7)
 		mem = m.memory
 		v1 = v1 + i32(1)
 		v12 = i32(448)
@@ -71708,7 +71601,7 @@ func (m *Module) fn1000(v0, v1 int32) {
 		if uint32(v9) < uint32(i32(2)) {
 			goto l3
 		}
-		m.fn808(v6+i32(448), v7+i32(1), v3+v5<<2+i32(448), v8-v4)
+		m.fn806(v6+i32(448), v7+i32(1), v3+v5<<2+i32(448), v8-v4)
 		mem = m.memory
 		m.fn1002(v3, v5, v8+i32(1))
 		mem = m.memory
@@ -71803,7 +71696,7 @@ func (m *Module) fn1003(v0, v1 int32) {
 		memory_copy(mem, uint32(v3+v4*i32(40)), uint32(v2+i32(8)), uint32(i32(40)))
 		m.fn1001(v6, v7, v3+v5*i32(40), v7)
 		mem = m.memory
-		m.fn807(v7, v7)
+		m.fn805(v7, v7)
 		mem = m.memory
 		v1 = v1 + i32(1)
 		v13 = i32(448)
@@ -71821,7 +71714,7 @@ func (m *Module) fn1003(v0, v1 int32) {
 		if uint32(v12) < uint32(i32(2)) {
 			goto l3
 		}
-		m.fn808(v6+i32(448), v7+i32(1), v3+v5<<2+i32(448), v8-v4)
+		m.fn806(v6+i32(448), v7+i32(1), v3+v5<<2+i32(448), v8-v4)
 		mem = m.memory
 		m.fn1002(v3, v5, v8+i32(1))
 		mem = m.memory
@@ -71837,7 +71730,7 @@ func (m *Module) fn1003(v0, v1 int32) {
 }
 func (m *Module) fn1004(v0, v1, v2 int32) int64 {
 	t0 := int32(load32(m.memory, uint64(uint32(v1))))
-	t1 := m.fn682(t0 + (i32(0)-v2)*i32(120) + i32(-120))
+	t1 := m.fn680(t0 + (i32(0)-v2)*i32(120) + i32(-120))
 	return t1
 }
 func (m *Module) fn1005(v0, v1, v2, v3 int32) {
@@ -72039,7 +71932,7 @@ func (m *Module) fn1012(v0 int32) {
 				return
 			}
 			v2 = v2 + i32(-1)
-			m.fn596(v4)
+			m.fn594(v4)
 			v4 = v4 + i32(24)
 			goto l6
 		case 5:
@@ -72102,7 +71995,7 @@ func (m *Module) fn1016(v0 int32) {
 }
 func (m *Module) fn1017(v0 int32) {
 	m.fn115(v0)
-	m.fn774(v0 + i32(8))
+	m.fn772(v0 + i32(8))
 }
 func (m *Module) fn1018(v0 int32) {
 	var v1 int32
@@ -72189,7 +72082,7 @@ func (m *Module) fn1023(v0, v1 int32) int32 {
 			store32(mem, uint64(uint32(v2))+72, uint32(v2+i32(48)))
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
-			t5 := m.fn641(t3, t4, i32(131468), v2+i32(72))
+			t5 := m.fn639(t3, t4, i32(131468), v2+i32(72))
 			mem = m.memory
 			v1 = t5
 			goto l1
@@ -72242,7 +72135,7 @@ func (m *Module) fn1023(v0, v1 int32) int32 {
 			t14 := int32(load32(mem, uint64(uint32(v1))+4))
 			t15 := v5
 			v6 = t14
-			t16 := m.fn641(t15, v6, i32(138662), v2+i32(72))
+			t16 := m.fn639(t15, v6, i32(138662), v2+i32(72))
 			mem = m.memory
 			if t16 != 0 {
 				goto l5
@@ -72258,7 +72151,7 @@ func (m *Module) fn1023(v0, v1 int32) int32 {
 				if v8 == 0 {
 					store32(mem, uint64(uint32(v2))+76, uint32(i32(2)))
 					store32(mem, uint64(uint32(v2))+72, uint32(v0+i32(188)))
-					t33 := m.fn641(v5, v6, i32(131550), v2+i32(72))
+					t33 := m.fn639(v5, v6, i32(131550), v2+i32(72))
 					mem = m.memory
 					if t33 != 0 {
 						goto l5
@@ -72270,7 +72163,7 @@ func (m *Module) fn1023(v0, v1 int32) int32 {
 					store32(mem, uint64(uint32(v2))+48, uint32(v7))
 					store32(mem, uint64(uint32(v2))+76, uint32(i32(16)))
 					store32(mem, uint64(uint32(v2))+72, uint32(v2+i32(48)))
-					t34 := m.fn641(v5, v6, i32(131457), v2+i32(72))
+					t34 := m.fn639(v5, v6, i32(131457), v2+i32(72))
 					mem = m.memory
 					v1 = t34
 					goto l1
@@ -72318,7 +72211,7 @@ func (m *Module) fn1023(v0, v1 int32) int32 {
 				store32(mem, uint64(uint32(v2))+80, uint32(v2+i32(44)))
 				store32(mem, uint64(uint32(v2))+72, uint32(v2+i32(36)))
 				{
-					t28 := m.fn641(v5, v6, i32(131517), v2+i32(72))
+					t28 := m.fn639(v5, v6, i32(131517), v2+i32(72))
 					mem = m.memory
 					if t28 == 0 {
 						if v10 == 0 {
@@ -72375,7 +72268,7 @@ func (m *Module) fn1025(v0, v1, v2 int32) int32 {
 	store32(mem, uint64(uint32(v3))+12, uint32(i32(16)))
 	store32(mem, uint64(uint32(v3))+16, uint32(v3+i32(4)))
 	store32(mem, uint64(uint32(v3))+8, uint32(v3))
-	t1 := m.fn641(v1, v2, i32(138669), v3+i32(8))
+	t1 := m.fn639(v1, v2, i32(138669), v3+i32(8))
 	v0 = t1
 	m.g0 = v3 + i32(32)
 	return v0
@@ -72409,7 +72302,7 @@ func (m *Module) fn1026(v0, v1 int32) int32 {
 			t5 := int32(load32(mem, uint64(uint32(v1))+4))
 			t6 := v3
 			v1 = t5
-			t7 := m.fn641(t6, v1, i32(139310), v2+i32(16))
+			t7 := m.fn639(t6, v1, i32(139310), v2+i32(16))
 			mem = m.memory
 			if t7 != 0 {
 				goto l2
@@ -72420,7 +72313,7 @@ func (m *Module) fn1026(v0, v1 int32) int32 {
 		store32(mem, uint64(uint32(v2))+20, uint32(i32(9)))
 		store32(mem, uint64(uint32(v2))+16, uint32(v0))
 		store32(mem, uint64(uint32(v2))+24, uint32(v0+i32(44)))
-		t8 := m.fn641(v3, v1, i32(132282), v2+i32(16))
+		t8 := m.fn639(v3, v1, i32(132282), v2+i32(16))
 		v4 = t8
 	}
 l2:
@@ -72499,7 +72392,7 @@ l0:
 			goto l1
 		}
 		store64(mem, uint64(uint32(v1))+112, uint64(v6|v4))
-		m.fn749(v3, v2)
+		m.fn747(v3, v2)
 		mem = m.memory
 		t7 := int32(load32(mem, uint64(uint32(v2))))
 		t8 := int32(load32(mem, uint64(uint32(v2))+4))
@@ -72547,7 +72440,7 @@ func (m *Module) fn1031(v0, v1 int32) {
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
-	m.fn644(v2+i32(8), v1)
+	m.fn642(v2+i32(8), v1)
 	mem := m.memory
 	{
 		{
@@ -72591,7 +72484,7 @@ func (m *Module) fn1032(v0, v1, v2 int32) {
 			v5 = t1
 			t2 := int32(load32(mem, uint64(uint32(v3))+40))
 			v6 = t2
-			m.fn649(v3+i32(16), v2)
+			m.fn647(v3+i32(16), v2)
 			mem = m.memory
 			{
 				t3 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -72816,7 +72709,7 @@ func (m *Module) fn1036(v0, v1 int32) {
 	v3 = t1
 	t2 := int32(load32(mem, uint64(uint32(v1))+12))
 	v4 = t2
-	m.fn649(v2+i32(8), v1+i32(8))
+	m.fn647(v2+i32(8), v1+i32(8))
 	mem = m.memory
 	v5 = i32(2)
 	{
@@ -72865,7 +72758,7 @@ func (m *Module) fn1037(v0, v1 int32) {
 		v5 = t4
 		t5 := int32(load32(mem, uint64(uint32(v1))+20))
 		v7 = t5
-		t6 := m.fn650(v1, v6)
+		t6 := m.fn648(v1, v6)
 		mem = m.memory
 		v1 = t6
 		t7 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -72893,8 +72786,8 @@ func (m *Module) fn1038(v0, v1 int64, v2, v3 int32) int64 {
 	store64(mem, uint64(uint32(v4))+32, uint64(v0))
 	store64(mem, uint64(uint32(v4))+8, uint64(v0^i64(0x6c7967656e657261)))
 	store64(mem, uint64(uint32(v4)), uint64(v0^i64(8317987319222330741)))
-	m.fn686(v2, v3, v4)
-	t1 := m.fn687(v4)
+	m.fn684(v2, v3, v4)
+	t1 := m.fn685(v4)
 	v1 = t1
 	m.g0 = v4 + i32(64)
 	return v1
@@ -72988,7 +72881,7 @@ l1:
 	return v0
 }
 func (m *Module) fn1041(v0, v1, v2, v3 int32) int32 {
-	t0 := m.fn900(v0+i32(8), v1, v2+i32(8), v3)
+	t0 := m.fn899(v0+i32(8), v1, v2+i32(8), v3)
 	return int32(uint32(t0&i32(128)) >> 7)
 }
 func (m *Module) fn1042(v0, v1, v2, v3 int32) int32 {
@@ -73691,7 +73584,7 @@ l1:
 		return
 	}
 l2:
-	m.fn539()
+	m.fn536()
 	mem = m.memory
 	panic("unreachable")
 }
@@ -73841,7 +73734,7 @@ l1:
 	}
 	return
 l2:
-	m.fn539()
+	m.fn536()
 	panic("unreachable")
 }
 func (m *Module) fn1052(v0, v1 int32) {
@@ -76538,7 +76431,7 @@ l22:
 			memory_copy(mem, uint32(v0), uint32(v4+i32(8)), uint32(v8))
 			goto l2
 		l8:
-			m.fn539()
+			m.fn536()
 			mem = m.memory
 			panic("unreachable")
 		}
@@ -77011,7 +76904,7 @@ l1:
 		}
 		v2 = v1 + i32(-16)
 		v3 = v3 + i32(16)
-		t0 := m.fn570(v3, v0)
+		t0 := m.fn567(v3, v0)
 		if t0 == 0 {
 			goto l1
 		}
@@ -77157,7 +77050,7 @@ func (m *Module) fn1079(v0 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v1 = t0
-	m.fn814(v0)
+	m.fn812(v0)
 	mem = m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -77872,7 +77765,137 @@ func (m *Module) fn1094(v0, v1, v2, v3, v4 int32) {
 		}
 	}
 }
-func (m *Module) fn1095(v0, v1, v2, v3, v4, v5, v6 int32) {
+func (m *Module) fn1095(v0, v1, v2, v3, v4 int32) {
+	var v5, v6, v7, v8, v9, v10 int32
+	t0 := m.g0
+	v5 = t0 - i32(48)
+	m.g0 = v5
+	mem := m.memory
+	{
+		{
+			if v2 == 0 {
+				store32(mem, uint64(uint32(v0))+8, uint32(i32(0)))
+				store64(mem, uint64(uint32(v0)), uint64(i64(0x100000000)))
+				goto l7
+			}
+			v6 = v1 + i32(12)
+			t1 := v4
+			v7 = v2 * i32(12)
+			v2 = v7 + i32(-12)
+			t2 := int32(uint32(v2) / uint32(i32(12)))
+			v8 = t1 * t2
+			v9 = v1
+		l2:
+			{
+				if v7 == 0 {
+					m.fn270(v5+i32(8), v8, i32(1), i32(1))
+					mem = m.memory
+					store32(mem, uint64(uint32(v5))+28, uint32(i32(0)))
+					t4 := int64(load64(mem, uint64(uint32(v5))+8))
+					store64(mem, uint64(uint32(v5))+20, uint64(t4))
+					t5 := int32(load32(mem, uint64(uint32(v1))+4))
+					t6 := v5 + i32(20)
+					v7 = t5
+					t7 := int32(load32(mem, uint64(uint32(v1))+8))
+					m.fn400(t6, v7, v7+t7)
+					mem = m.memory
+					t8 := int32(load32(mem, uint64(uint32(v5))+28))
+					t9 := v8
+					v9 = t8
+					v7 = t9 - v9
+					t10 := int32(load32(mem, uint64(uint32(v5))+24))
+					v9 = t10 + v9
+					if v4 != i32(2) {
+					l6:
+						{
+							if v2 == 0 {
+								goto l4
+							}
+							t21 := int32(load32(mem, uint64(uint32(v6))+4))
+							v1 = t21
+							t22 := int32(load32(mem, uint64(uint32(v6))+8))
+							v10 = t22
+							m.fn401(v5+i32(32), v9, v7, i32(1))
+							mem = m.memory
+							t23 := int32(load32(mem, uint64(uint32(v5))+44))
+							v7 = t23
+							t24 := int32(load32(mem, uint64(uint32(v5))+40))
+							v9 = t24
+							t25 := int32(load32(mem, uint64(uint32(v5))+32))
+							t26 := int32(load32(mem, uint64(uint32(v5))+36))
+							m.fn402(t25, t26, v3, i32(1))
+							mem = m.memory
+							m.fn401(v5+i32(32), v9, v7, v10)
+							mem = m.memory
+							t27 := int32(load32(mem, uint64(uint32(v5))+44))
+							v7 = t27
+							t28 := int32(load32(mem, uint64(uint32(v5))+40))
+							v9 = t28
+							t29 := int32(load32(mem, uint64(uint32(v5))+32))
+							t30 := int32(load32(mem, uint64(uint32(v5))+36))
+							m.fn402(t29, t30, v1, v10)
+							mem = m.memory
+							v2 = v2 + i32(-12)
+							v6 = v6 + i32(12)
+							goto l6
+						}
+					}
+				l5:
+					{
+						if v2 == 0 {
+							goto l4
+						}
+						t11 := int32(load32(mem, uint64(uint32(v6))+4))
+						v1 = t11
+						t12 := int32(load32(mem, uint64(uint32(v6))+8))
+						v10 = t12
+						m.fn401(v5+i32(32), v9, v7, i32(2))
+						mem = m.memory
+						t13 := int32(load32(mem, uint64(uint32(v5))+44))
+						v7 = t13
+						t14 := int32(load32(mem, uint64(uint32(v5))+40))
+						v9 = t14
+						t15 := int32(load32(mem, uint64(uint32(v5))+32))
+						t16 := int32(load32(mem, uint64(uint32(v5))+36))
+						m.fn402(t15, t16, v3, i32(2))
+						mem = m.memory
+						m.fn401(v5+i32(32), v9, v7, v10)
+						mem = m.memory
+						t17 := int32(load32(mem, uint64(uint32(v5))+44))
+						v7 = t17
+						t18 := int32(load32(mem, uint64(uint32(v5))+40))
+						v9 = t18
+						t19 := int32(load32(mem, uint64(uint32(v5))+32))
+						t20 := int32(load32(mem, uint64(uint32(v5))+36))
+						m.fn402(t19, t20, v1, v10)
+						mem = m.memory
+						v2 = v2 + i32(-12)
+						v6 = v6 + i32(12)
+						goto l5
+					}
+				}
+				v7 = v7 + i32(-12)
+				t3 := int32(load32(mem, uint64(uint32(v9))+8))
+				v10 = t3
+				v9 = v9 + i32(12)
+				v8 = v10 + v8
+				if uint32(v8) >= uint32(v10) {
+					goto l2
+				}
+			}
+			m.fn399(i32(146252), i32(53), i32(146308))
+			mem = m.memory
+			panic("unreachable")
+		}
+	l4:
+		t31 := int64(load64(mem, uint64(uint32(v5))+20))
+		store64(mem, uint64(uint32(v0)), uint64(t31))
+		store32(mem, uint64(uint32(v0))+8, uint32(v8-v7))
+	}
+l7:
+	m.g0 = v5 + i32(48)
+}
+func (m *Module) fn1096(v0, v1, v2, v3, v4, v5, v6 int32) {
 	var v7, v8, v9 int32
 	t0 := m.g0
 	v7 = t0 - i32(112)
@@ -77884,7 +77907,7 @@ func (m *Module) fn1095(v0, v1, v2, v3, v4, v5, v6 int32) {
 	store32(mem, uint64(uint32(v7))+20, uint32(i32(0)))
 	t1 := int64(load64(mem, uint64(uint32(v7))))
 	store64(mem, uint64(uint32(v7))+12, uint64(t1))
-	m.fn530(v7+i32(24), v1, v2, v3, v4)
+	m.fn527(v7+i32(24), v1, v2, v3, v4)
 	mem = m.memory
 l1:
 	{
@@ -77892,7 +77915,7 @@ l1:
 			goto l0
 		}
 		store32(mem, uint64(uint32(v7))+88, uint32(v8+i32(-1)))
-		m.fn638(v7+i32(100), v7+i32(24))
+		m.fn636(v7+i32(100), v7+i32(24))
 		mem = m.memory
 		t2 := int32(load32(mem, uint64(uint32(v7))+100))
 		if t2 == 0 {
@@ -77920,17 +77943,17 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(t7))
 	m.g0 = v7 + i32(112)
 }
-func (m *Module) fn1096(v0, v1 int32) {
-	m.fn743(v0, v1, i32(2), i32(1), i32(0))
+func (m *Module) fn1097(v0, v1 int32) {
+	m.fn741(v0, v1, i32(2), i32(1), i32(0))
 }
-func (m *Module) fn1097(v0 int32) {
+func (m *Module) fn1098(v0 int32) {
 	t0 := int64(load64(m.memory, uint64(uint32(v0))))
 	if t0 == i64(3) {
 		return
 	}
 	m.fn322(v0)
 }
-func (m *Module) fn1098(v0 int32) {
+func (m *Module) fn1099(v0 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -77940,7 +77963,7 @@ func (m *Module) fn1098(v0 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v0))+16))
 	m.fn109(t2, t3)
 }
-func (m *Module) fn1099(v0, v1 int32) int32 {
+func (m *Module) fn1100(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -77953,12 +77976,12 @@ func (m *Module) fn1099(v0, v1 int32) int32 {
 	mem = m.memory
 	t4 := int32(load32(mem, uint64(uint32(v2))+8))
 	t5 := int32(load32(mem, uint64(uint32(v2))+12))
-	t6 := m.fn1100(t4, t5, v1)
+	t6 := m.fn1101(t4, t5, v1)
 	v0 = t6
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn1100(v0, v1, v2 int32) int32 {
+func (m *Module) fn1101(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6 int32
 	v3 = v1 & i32(15)
 	t0 := v0
@@ -78013,23 +78036,23 @@ l5:
 l3:
 	return v1
 }
-func (m *Module) fn1101(v0 int32) {
+func (m *Module) fn1102(v0 int32) {
 	t0 := int64(load64(m.memory, uint64(uint32(v0))))
 	if t0 == i64(2) {
 		return
 	}
-	m.fn1102(v0 + i32(72))
-	m.fn1103(v0 + i32(104))
+	m.fn1103(v0 + i32(72))
+	m.fn1104(v0 + i32(104))
 	m.fn343(v0 + i32(60))
 }
-func (m *Module) fn1102(v0 int32) {
+func (m *Module) fn1103(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == i32(-0x7ffffff1) {
 		return
 	}
 	m.fn1008(v0)
 }
-func (m *Module) fn1103(v0 int32) {
+func (m *Module) fn1104(v0 int32) {
 	var v1 int32
 	{
 		t0 := int32(m.memory[uint64(uint32(v0))])
@@ -78043,13 +78066,13 @@ func (m *Module) fn1103(v0 int32) {
 			m.fn123(v0 + i32(4))
 			return
 		case 0:
-			m.fn1104(v0)
+			m.fn1105(v0)
 			fallthrough
 		case 1:
 		}
 	}
 }
-func (m *Module) fn1104(v0 int32) {
+func (m *Module) fn1105(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	switch t0 {
 	default:
@@ -78083,7 +78106,7 @@ func (m *Module) fn1104(v0 int32) {
 		m.fn123(v0 + i32(4))
 	}
 }
-func (m *Module) fn1105(v0 int32) {
+func (m *Module) fn1106(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -78100,7 +78123,7 @@ func (m *Module) fn1105(v0 int32) {
 		m.fn57(t2, t3)
 	}
 }
-func (m *Module) fn1106(v0 int32) {
+func (m *Module) fn1107(v0 int32) {
 	mem := m.memory
 	{
 		t0 := int64(load64(mem, uint64(uint32(v0))))
@@ -78111,7 +78134,7 @@ func (m *Module) fn1106(v0 int32) {
 		t2 := int32(load32(mem, uint64(uint32(v0))+28))
 		m.fn51(t1, t2)
 		mem = m.memory
-		m.fn1098(v0 + i32(40))
+		m.fn1099(v0 + i32(40))
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0))+128))
 		t4 := int32(load32(mem, uint64(uint32(v0))+132))
@@ -78119,18 +78142,18 @@ func (m *Module) fn1106(v0 int32) {
 		m.fn416(v0 + i32(80))
 	}
 }
-func (m *Module) fn1107(v0 int32) {
+func (m *Module) fn1108(v0 int32) {
 	t0 := int64(load64(m.memory, uint64(uint32(v0))))
 	if t0 == i64(2) {
 		return
 	}
-	m.fn1108(v0)
+	m.fn1109(v0)
 }
-func (m *Module) fn1108(v0 int32) {
+func (m *Module) fn1109(v0 int32) {
 	m.fn123(v0 + i32(216))
 	m.fn275(v0 + i32(48))
 }
-func (m *Module) fn1109(v0 int32) {
+func (m *Module) fn1110(v0 int32) {
 	var v1, v2, v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78155,7 +78178,7 @@ func (m *Module) fn1109(v0 int32) {
 		t7 := int32(load32(mem, uint64(uint32(v0))+148))
 		m.fn51(t6, t7)
 		mem = m.memory
-		m.fn1110(v0 + i32(16))
+		m.fn1111(v0 + i32(16))
 		mem = m.memory
 		m.fn119(v0 + i32(160))
 		mem = m.memory
@@ -78212,14 +78235,14 @@ func (m *Module) fn1109(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1110(v0 int32) {
+func (m *Module) fn1111(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == i32(2) {
 		return
 	}
 	m.fn343(v0 + i32(24))
 }
-func (m *Module) fn1111(v0, v1 int32) {
+func (m *Module) fn1112(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -78233,7 +78256,7 @@ func (m *Module) fn1111(v0, v1 int32) {
 		m.fn76(v0, v2, v1, i32(8), i32(48))
 	}
 }
-func (m *Module) fn1112() {
+func (m *Module) fn1113() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78255,7 +78278,7 @@ func (m *Module) fn1112() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1113() {
+func (m *Module) fn1114() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78277,7 +78300,7 @@ func (m *Module) fn1113() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1114() {
+func (m *Module) fn1115() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78299,7 +78322,7 @@ func (m *Module) fn1114() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1115() {
+func (m *Module) fn1116() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78321,7 +78344,7 @@ func (m *Module) fn1115() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1116(v0 int32) {
+func (m *Module) fn1117(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78343,7 +78366,7 @@ func (m *Module) fn1116(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1117() {
+func (m *Module) fn1118() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78365,7 +78388,7 @@ func (m *Module) fn1117() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1118() {
+func (m *Module) fn1119() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78387,9 +78410,9 @@ func (m *Module) fn1118() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1119(v0 int32) {
+func (m *Module) fn1120(v0 int32) {
 	var v1, v2 int32
-	m.fn1120(v0 + i32(8))
+	m.fn1121(v0 + i32(8))
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+268))
@@ -78405,7 +78428,7 @@ func (m *Module) fn1119(v0 int32) {
 			goto l0
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+268))
-		m.fn1121(t3)
+		m.fn1122(t3)
 		mem = m.memory
 	}
 l0:
@@ -78431,18 +78454,18 @@ l0:
 		m.fn28(v0, i32(272), i32(8))
 	}
 }
-func (m *Module) fn1120(v0 int32) {
-	m.fn1122(v0 + i32(76))
-	m.fn1123(v0 + i32(92))
-	m.fn1124(v0 + i32(140))
+func (m *Module) fn1121(v0 int32) {
+	m.fn1123(v0 + i32(76))
+	m.fn1124(v0 + i32(92))
+	m.fn1125(v0 + i32(140))
 	m.fn1039(v0 + i32(64))
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+128))
 	t1 := int32(load32(mem, uint64(uint32(v0))+132))
 	m.fn57(t0, t1)
-	m.fn1125(v0)
+	m.fn1126(v0)
 }
-func (m *Module) fn1121(v0 int32) {
+func (m *Module) fn1122(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -78475,14 +78498,14 @@ func (m *Module) fn1121(v0 int32) {
 		m.fn28(v0, i32(60), i32(4))
 	}
 }
-func (m *Module) fn1122(v0 int32) {
+func (m *Module) fn1123(v0 int32) {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))))
 		if t0 == i32(-0x80000000) {
 			goto l0
 		}
-		m.fn1126(v0)
+		m.fn1127(v0)
 		mem = m.memory
 		return
 	}
@@ -78491,7 +78514,7 @@ l0:
 	t2 := int32(load32(mem, uint64(uint32(v0))+8))
 	m.fn51(t1, t2)
 }
-func (m *Module) fn1123(v0 int32) {
+func (m *Module) fn1124(v0 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -78505,7 +78528,7 @@ func (m *Module) fn1123(v0 int32) {
 	t5 := int32(load32(mem, uint64(uint32(v0))+28))
 	m.fn57(t4, t5)
 }
-func (m *Module) fn1124(v0 int32) {
+func (m *Module) fn1125(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -78516,10 +78539,10 @@ func (m *Module) fn1124(v0 int32) {
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+4))
 		m.fn57(v1, t1)
-		m.fn1123(v0 + i32(12))
+		m.fn1124(v0 + i32(12))
 	}
 }
-func (m *Module) fn1125(v0 int32) {
+func (m *Module) fn1126(v0 int32) {
 	m.fn130(v0)
 	m.fn130(v0 + i32(16))
 	m.fn130(v0 + i32(32))
@@ -78528,7 +78551,7 @@ func (m *Module) fn1125(v0 int32) {
 	t1 := int32(load32(mem, uint64(uint32(v0))+52))
 	m.fn57(t0, t1)
 }
-func (m *Module) fn1126(v0 int32) {
+func (m *Module) fn1127(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -78539,7 +78562,7 @@ func (m *Module) fn1126(v0 int32) {
 	t2 := int32(load32(mem, uint64(uint32(v0))))
 	m.fn253(t2, v1)
 }
-func (m *Module) fn1127(v0 int32) {
+func (m *Module) fn1128(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78561,7 +78584,7 @@ func (m *Module) fn1127(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1128(v0 int32) {
+func (m *Module) fn1129(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78583,7 +78606,7 @@ func (m *Module) fn1128(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1129(v0 int32) {
+func (m *Module) fn1130(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78605,7 +78628,7 @@ func (m *Module) fn1129(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1130(v0 int32) {
+func (m *Module) fn1131(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78627,7 +78650,7 @@ func (m *Module) fn1130(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1131() {
+func (m *Module) fn1132() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78649,7 +78672,7 @@ func (m *Module) fn1131() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1132() {
+func (m *Module) fn1133() {
 	var v0, v1 int32
 	t0 := m.g0
 	v0 = t0 - i32(16)
@@ -78671,7 +78694,7 @@ func (m *Module) fn1132() {
 l0:
 	m.g0 = v0 + i32(16)
 }
-func (m *Module) fn1133(v0 int32) {
+func (m *Module) fn1134(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78693,7 +78716,7 @@ func (m *Module) fn1133(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1134(v0 int32) {
+func (m *Module) fn1135(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78715,7 +78738,7 @@ func (m *Module) fn1134(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1135(v0 int32) {
+func (m *Module) fn1136(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -78737,7 +78760,7 @@ func (m *Module) fn1135(v0 int32) {
 l0:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1136(v0, v1 int32) int32 {
+func (m *Module) fn1137(v0, v1 int32) int32 {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -78752,7 +78775,7 @@ func (m *Module) fn1136(v0, v1 int32) int32 {
 		return t1
 	}
 }
-func (m *Module) fn1137(v0, v1, v2 int32) {
+func (m *Module) fn1138(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -78794,7 +78817,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(v7))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1138(v0, v1, v2 int32) {
+func (m *Module) fn1139(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -78821,14 +78844,14 @@ l1:
 l0:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1139(v0, v1 int32) int32 {
+func (m *Module) fn1140(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
 	t2 := m.fn32(v1, t0+i32(8), t1)
 	return t2
 }
-func (m *Module) fn1140(v0, v1, v2, v3 int32) {
+func (m *Module) fn1141(v0, v1, v2, v3 int32) {
 	var v4 int32
 	mem := m.memory
 	{
@@ -78842,7 +78865,7 @@ func (m *Module) fn1140(v0, v1, v2, v3 int32) {
 		m.t0[uint(t2)].(func(int32, int32, int32, int32))(v2, v1, v4, t1)
 	}
 }
-func (m *Module) fn1141(v0 int32) {
+func (m *Module) fn1142(v0 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0+i32(4)))))
@@ -78853,7 +78876,7 @@ func (m *Module) fn1141(v0 int32) {
 	m.fn51(t2, t3)
 	m.fn28(v0, i32(24), i32(4))
 }
-func (m *Module) fn1142(v0 int32) {
+func (m *Module) fn1143(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -78878,18 +78901,18 @@ l0:
 	t5 := int32(load32(mem, uint64(uint32(v0))))
 	m.fn253(t4, t5)
 }
-func (m *Module) fn1143(v0, v1 int32) {
+func (m *Module) fn1144(v0, v1 int32) {
 	m.fn126(v1, v0, i32(1), i32(32))
 }
-func (m *Module) fn1144(v0, v1 int32) {
+func (m *Module) fn1145(v0, v1 int32) {
 	m.fn261(v1, v0)
 }
-func (m *Module) fn1145(v0 int32) int32 {
+func (m *Module) fn1146(v0 int32) int32 {
 	var v1, v2 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
 	m.g0 = v1
-	m.fn642(v1+i32(8), v0)
+	m.fn640(v1+i32(8), v0)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v1))+8))
 	v0 = t1
@@ -78902,14 +78925,14 @@ func (m *Module) fn1145(v0 int32) int32 {
 	}
 	return p3
 }
-func (m *Module) fn1146(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1147(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	v4 = i32(0)
 	{
 		if v1 != v3 {
 			goto l0
 		}
-		t0 := m.fn1408(v0, v2, v1)
+		t0 := m.fn1409(v0, v2, v1)
 		var p1 int32
 		if t0 == 0 {
 			p1 = 1
@@ -78919,14 +78942,14 @@ func (m *Module) fn1146(v0, v1, v2, v3 int32) int32 {
 l0:
 	return v4
 }
-func (m *Module) fn1147(v0 int32) {
+func (m *Module) fn1148(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
 	m.g0 = v1
 l0:
 	{
-		m.fn784(v1+i32(4), v0)
+		m.fn782(v1+i32(4), v0)
 		t1 := int32(load32(m.memory, uint64(uint32(v1))+4))
 		if t1 != 0 {
 			goto l0
@@ -78934,11 +78957,11 @@ l0:
 	}
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1148(v0, v1, v2 int32) {
+func (m *Module) fn1149(v0, v1, v2 int32) {
 	m.fn336(v0+i32(4), v1, v2)
 	store32(m.memory, uint64(uint32(v0)), uint32(i32(0)))
 }
-func (m *Module) fn1149(v0, v1, v2 int32) {
+func (m *Module) fn1150(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -78951,7 +78974,7 @@ l3:
 			goto l0
 		}
 		t1 := int32(load32(mem, uint64(uint32(v4+i32(152396)))))
-		m.fn665(v3+i32(16), v1, v2, t1)
+		m.fn663(v3+i32(16), v1, v2, t1)
 		mem = m.memory
 		{
 			t2 := int32(load32(mem, uint64(uint32(v3))+16))
@@ -78963,11 +78986,11 @@ l3:
 			v6 = t3
 			store32(mem, uint64(uint32(v3))+28, uint32(i32(0)))
 			t4 := int32(load32(mem, uint64(uint32(v4+i32(152400)))))
-			m.fn621(v3+i32(8), t4, v3+i32(28))
+			m.fn619(v3+i32(8), t4, v3+i32(28))
 			mem = m.memory
 			t5 := int32(load32(mem, uint64(uint32(v3))+8))
 			t6 := int32(load32(mem, uint64(uint32(v3))+12))
-			m.fn766(v3, t5, t6, v5, v6)
+			m.fn764(v3, t5, t6, v5, v6)
 			mem = m.memory
 			t7 := int32(load32(mem, uint64(uint32(v3))+4))
 			v6 = t7
@@ -78988,7 +79011,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+4, uint32(v6))
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1150(v0 int32) int32 {
+func (m *Module) fn1151(v0 int32) int32 {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -79003,7 +79026,7 @@ func (m *Module) fn1150(v0 int32) int32 {
 	}
 	return p2
 }
-func (m *Module) fn1151(v0, v1, v2 int32, v3 int64) int32 {
+func (m *Module) fn1152(v0, v1, v2 int32, v3 int64) int32 {
 	var v4 int32
 	var v5 int64
 	v4 = i32(0)
@@ -79014,7 +79037,7 @@ func (m *Module) fn1151(v0, v1, v2 int32, v3 int64) int32 {
 			goto l0
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
-		t2 := m.fn1152(t1, v1, v2)
+		t2 := m.fn1153(t1, v1, v2)
 		mem = m.memory
 		v4 = t2
 	}
@@ -79041,7 +79064,7 @@ l0:
 		return i32(2)
 	}
 }
-func (m *Module) fn1152(v0, v1, v2 int32) int32 {
+func (m *Module) fn1153(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -79069,12 +79092,12 @@ func (m *Module) fn1152(v0, v1, v2 int32) int32 {
 			store32(mem, uint64(uint32(v3))+24, uint32(v1))
 			store32(mem, uint64(uint32(v3))+20, uint32(v0))
 			store32(mem, uint64(uint32(v3))+16, uint32(v6))
-			m.fn1096(v3+i32(4), v3+i32(16))
+			m.fn1097(v3+i32(4), v3+i32(16))
 			mem = m.memory
 			t8 := int32(load32(mem, uint64(uint32(v3))+8))
 			v2 = t8
 			t9 := int32(load32(mem, uint64(uint32(v3))+12))
-			t10 := m.fn616(v2, t9)
+			t10 := m.fn614(v2, t9)
 			mem = m.memory
 			v0 = t10
 			t11 := int32(load32(mem, uint64(uint32(v3))+4))
@@ -79083,7 +79106,7 @@ func (m *Module) fn1152(v0, v1, v2 int32) int32 {
 			goto l1
 		}
 	l0:
-		t12 := m.fn616(v1, v2)
+		t12 := m.fn614(v1, v2)
 		mem = m.memory
 		v0 = t12
 	}
@@ -79100,7 +79123,7 @@ l2:
 	m.g0 = v3 + i32(32)
 	return v2
 }
-func (m *Module) fn1153(v0, v1, v2, v3 int32) {
+func (m *Module) fn1154(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -79163,7 +79186,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn1154(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1155(v0, v1, v2, v3 int32) int32 {
 	var v4, v5 int32
 	v4 = i32(1)
 	mem := m.memory
@@ -79175,7 +79198,7 @@ func (m *Module) fn1154(v0, v1, v2, v3 int32) int32 {
 			t1 := int32(load32(mem, uint64(uint32(v3))+8))
 			if v2 == t1 {
 				t2 := int32(load32(mem, uint64(uint32(v3))+4))
-				t3 := m.fn1408(v1, t2, v2)
+				t3 := m.fn1409(v1, t2, v2)
 				mem = m.memory
 				var p4 int32
 				if t3 == 0 {
@@ -79192,7 +79215,7 @@ func (m *Module) fn1154(v0, v1, v2, v3 int32) int32 {
 					goto l4
 				}
 				t6 := int32(load32(mem, uint64(uint32(v0))+8))
-				t7 := m.fn1152(t6, v1, v2)
+				t7 := m.fn1153(t6, v1, v2)
 				mem = m.memory
 				v4 = t7
 			}
@@ -79209,7 +79232,7 @@ func (m *Module) fn1154(v0, v1, v2, v3 int32) int32 {
 		}
 	}
 }
-func (m *Module) fn1155(v0, v1, v2 int32) int32 {
+func (m *Module) fn1156(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -79237,7 +79260,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn1156(v0 int64, v1, v2 int32) int32 {
+func (m *Module) fn1157(v0 int64, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	var v6 int64
 	var v7 int32
@@ -79300,13 +79323,13 @@ l4:
 		}
 	}
 }
-func (m *Module) fn1157(v0, v1 int32) {
+func (m *Module) fn1158(v0, v1 int32) {
 	if v0 == i32(-0x80000000) {
 		return
 	}
 	m.fn125(v0, v1)
 }
-func (m *Module) fn1158(v0 int64) int32 {
+func (m *Module) fn1159(v0 int64) int32 {
 	var v1 int32
 	v1 = i32(0)
 	mem := m.memory
@@ -79317,7 +79340,7 @@ func (m *Module) fn1158(v0 int64) int32 {
 		}
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+209208))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+209212))
-		t3 := m.fn678(t1, t2, int64(uint32(i32_rotl((int32(v0)*i32(-1814600227)+int32(int64(uint64(v0)>>32)))*i32(-1814600227), i32(15)))), v0)
+		t3 := m.fn676(t1, t2, int64(uint32(i32_rotl((int32(v0)*i32(-1814600227)+int32(int64(uint64(v0)>>32)))*i32(-1814600227), i32(15)))), v0)
 		v1 = t3
 		p4 := i32(0)
 		if v1 != 0 {
@@ -79328,7 +79351,7 @@ func (m *Module) fn1158(v0 int64) int32 {
 l0:
 	return v1
 }
-func (m *Module) fn1159(v0, v1 int32) {
+func (m *Module) fn1160(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -79338,7 +79361,7 @@ func (m *Module) fn1159(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn1129(v0)
+		m.fn1130(v0)
 		mem = m.memory
 	}
 l0:
@@ -79346,7 +79369,7 @@ l0:
 	memory_copy(mem, uint32(t2+v2*i32(144)), uint32(v1), uint32(i32(144)))
 	store32(mem, uint64(uint32(v0))+8, uint32(v2+i32(1)))
 }
-func (m *Module) fn1160(v0 int32, v1 int64) {
+func (m *Module) fn1161(v0 int32, v1 int64) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -79356,7 +79379,7 @@ func (m *Module) fn1160(v0 int32, v1 int64) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn701(v0)
+		m.fn699(v0)
 		mem = m.memory
 	}
 l0:
@@ -79364,7 +79387,7 @@ l0:
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	store64(mem, uint64(uint32(t2+v2<<3)), uint64(v1))
 }
-func (m *Module) fn1161(v0, v1 int32) {
+func (m *Module) fn1162(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -79374,7 +79397,7 @@ func (m *Module) fn1161(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn769(v0)
+		m.fn767(v0)
 		mem = m.memory
 	}
 l0:
@@ -79382,12 +79405,12 @@ l0:
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	store32(mem, uint64(uint32(t2+v2<<2)), uint32(v1))
 }
-func (m *Module) fn1162(v0, v1, v2 int32) int32 {
+func (m *Module) fn1163(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn823(v3+i32(8), v0, v1, v2)
+	m.fn821(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -79396,7 +79419,7 @@ func (m *Module) fn1162(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn824(v0, v1, t2, i32(206168))
+		t3 := m.fn822(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int32(mem[uint64(uint32(v1))+8])
@@ -79410,7 +79433,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn1163(v0 int32, v1 int64) {
+func (m *Module) fn1164(v0 int32, v1 int64) {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v2 = t0 - i32(160)
@@ -79445,7 +79468,7 @@ func (m *Module) fn1163(v0 int32, v1 int64) {
 	store32(mem, uint64(uint32(v2))+28, uint32(i32(0)))
 	store32(mem, uint64(uint32(v2))+24, uint32(v5))
 	store32(mem, uint64(uint32(v2))+60, uint32(v2+i32(16)))
-	m.fn779(v2+i32(80), v2+i32(24))
+	m.fn777(v2+i32(80), v2+i32(24))
 	mem = m.memory
 	{
 		t8 := int32(mem[uint64(uint32(v2))+80])
@@ -79475,7 +79498,7 @@ func (m *Module) fn1163(v0 int32, v1 int64) {
 		v7 = i32(1)
 	l3:
 		{
-			m.fn779(v2+i32(127), v2+i32(80))
+			m.fn777(v2+i32(127), v2+i32(80))
 			mem = m.memory
 			t15 := int32(mem[uint64(uint32(v2))+127])
 			if t15 != i32(1) {
@@ -79490,7 +79513,7 @@ func (m *Module) fn1163(v0 int32, v1 int64) {
 				if v7 != t16 {
 					goto l2
 				}
-				m.fn772(v2 + i32(68))
+				m.fn770(v2 + i32(68))
 				mem = m.memory
 				t17 := int32(load32(mem, uint64(uint32(v2))+72))
 				v6 = t17
@@ -79518,7 +79541,7 @@ l0:
 l4:
 	m.g0 = v2 + i32(160)
 }
-func (m *Module) fn1164(v0 int32) int32 {
+func (m *Module) fn1165(v0 int32) int32 {
 	var v1 int32
 	var v2 int64
 	v1 = i32(0)
@@ -79528,12 +79551,12 @@ func (m *Module) fn1164(v0 int32) int32 {
 		if t0 == 0 {
 			goto l0
 		}
-		t1 := m.fn682(v0)
+		t1 := m.fn680(v0)
 		mem = m.memory
 		v2 = t1
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+209344))
 		t3 := int32(load32(mem, uint64(uint32(i32(0)))+209348))
-		t4 := m.fn842(t2, t3, v2, v0)
+		t4 := m.fn840(t2, t3, v2, v0)
 		v1 = t4
 		p5 := i32(0)
 		if v1 != 0 {
@@ -79544,7 +79567,7 @@ func (m *Module) fn1164(v0 int32) int32 {
 l0:
 	return v1
 }
-func (m *Module) fn1165(v0 int32) int64 {
+func (m *Module) fn1166(v0 int32) int64 {
 	var v1, v2, v3 int64
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(v0))+64))
@@ -79579,7 +79602,7 @@ func (m *Module) fn1165(v0 int32) int64 {
 	}
 	return p11
 }
-func (m *Module) fn1166(v0, v1 int32) {
+func (m *Module) fn1167(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6, v7 int64
 	var v8 int32
@@ -79727,7 +79750,7 @@ l4:
 	_ = m.fn426(i32(209048), v2+i32(32), v2+i32(8), v6)
 	m.g0 = v2 + i32(64)
 }
-func (m *Module) fn1167(v0 int32, v1 int64) {
+func (m *Module) fn1168(v0 int32, v1 int64) {
 	var v2, v3, v4, v5, v6, v7, v8, v9 int32
 	t0 := m.g0
 	v2 = t0 - i32(320)
@@ -79739,7 +79762,7 @@ func (m *Module) fn1167(v0 int32, v1 int64) {
 	t3 := int32(load32(mem, uint64(uint32(i32(0)))+209928))
 	t4 := v3
 	v4 = t3
-	m.fn600(t2, t4, v4, v1)
+	m.fn598(t2, t4, v4, v1)
 	mem = m.memory
 	{
 		{
@@ -79752,7 +79775,7 @@ func (m *Module) fn1167(v0 int32, v1 int64) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v2))+12))
-		t7 := m.fn1188(v3, v4, t6, i32(206152))
+		t7 := m.fn1189(v3, v4, t6, i32(206152))
 		mem = m.memory
 		v3 = t7
 		t8 := int64(load64(mem, uint64(uint32(v3))+8))
@@ -79793,7 +79816,7 @@ func (m *Module) fn1167(v0 int32, v1 int64) {
 					if t13 == i64(3) {
 						goto l7
 					}
-					m.fn1101(v7)
+					m.fn1102(v7)
 					mem = m.memory
 				}
 			l7:
@@ -79825,7 +79848,7 @@ func (m *Module) fn1167(v0 int32, v1 int64) {
 			{
 				t16 := int64(load64(mem, uint64(uint32(v3+i32(8)))))
 				if t16 == i64(2) {
-					m.fn1101(v3 + i32(8))
+					m.fn1102(v3 + i32(8))
 					mem = m.memory
 					v7 = v5 + i32(168)
 					v9 = v4
@@ -79842,7 +79865,7 @@ func (m *Module) fn1167(v0 int32, v1 int64) {
 							goto l15
 						}
 						v8 = v8 + i32(1)
-						m.fn1101(v3)
+						m.fn1102(v3)
 						mem = m.memory
 						v3 = v3 + i32(160)
 						goto l14
@@ -79868,7 +79891,7 @@ func (m *Module) fn1167(v0 int32, v1 int64) {
 l1:
 	m.g0 = v2 + i32(320)
 }
-func (m *Module) fn1168(v0 int32, v1 int64) {
+func (m *Module) fn1169(v0 int32, v1 int64) {
 	var v2 int32
 	var v3, v4, v5, v6 int64
 	var v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23, v24, v25, v26 int32
@@ -80099,10 +80122,10 @@ l1:
 																goto l50
 															}
 														}
-														m.fn1203(v31)
+														m.fn1204(v31)
 														mem = m.memory
 														mem[uint64(uint32(v24))+72] = byte(i32(2))
-														m.fn1230(v2+i32(232), v24, v21, v1)
+														m.fn1231(v2+i32(232), v24, v21, v1)
 														mem = m.memory
 														goto l51
 													}
@@ -80134,7 +80157,7 @@ l1:
 														store32(mem, uint64(uint32(v2))+472, uint32(i32(-0x80000000)))
 														m.fn403(v2+i32(904), v2+i32(472))
 														mem = m.memory
-														m.fn1230(v2+i32(232), v24, v2+i32(904), v1)
+														m.fn1231(v2+i32(232), v24, v2+i32(904), v1)
 														mem = m.memory
 														m.fn343(v17)
 														mem = m.memory
@@ -80146,7 +80169,7 @@ l1:
 														if v23 != 0 {
 															goto l54
 														}
-														t87 := m.fn1231()
+														t87 := m.fn1232()
 														mem = m.memory
 														v23 = t87
 													}
@@ -80229,14 +80252,14 @@ l1:
 												if v24&i32(1) == 0 {
 													goto l29
 												}
-												_ = m.fn1227()
+												_ = m.fn1228()
 												mem = m.memory
 												goto l30
 											l29:
-												m.fn1228()
+												m.fn1229()
 												mem = m.memory
 											l30:
-												m.fn1229(v1)
+												m.fn1230(v1)
 												mem = m.memory
 												m.fn476(v1)
 												mem = m.memory
@@ -80271,7 +80294,7 @@ l1:
 											}
 											store32(mem, uint64(uint32(i32(0)))+209628, uint32(i32(0)))
 											store32(mem, uint64(uint32(v2))+656, uint32(v23))
-											m.fn1226(i32(0), v2, v23, v1)
+											m.fn1227(i32(0), v2, v23, v1)
 											mem = m.memory
 											m.fn193(v2 + i32(656))
 											mem = m.memory
@@ -80293,7 +80316,7 @@ l1:
 												store64(mem, uint64(uint32(v2))+664, uint64(v27))
 												store32(mem, uint64(uint32(v2))+660, uint32(v28))
 												store32(mem, uint64(uint32(v2))+656, uint32(v25))
-												m.fn1244(i32(2), v2+i32(656), v5, v1)
+												m.fn1245(i32(2), v2+i32(656), v5, v1)
 												mem = m.memory
 												m.fn1019(v2 + i32(152))
 												mem = m.memory
@@ -80382,7 +80405,7 @@ l1:
 															if v23 != v22 {
 																goto l40
 															}
-															m.fn1132()
+															m.fn1133()
 															mem = m.memory
 														}
 													l40:
@@ -80424,7 +80447,7 @@ l1:
 														if t296 == i32(-0x80000000) {
 															goto l139
 														}
-														t297 := m.fn570(i32(209632), v2+i32(472))
+														t297 := m.fn567(i32(209632), v2+i32(472))
 														mem = m.memory
 														if t297 != 0 {
 															goto l139
@@ -80442,7 +80465,7 @@ l1:
 													}
 												l139:
 													{
-														t300 := m.fn1241(v2+i32(152), v1)
+														t300 := m.fn1242(v2+i32(152), v1)
 														mem = m.memory
 														if t300 != 0 {
 															t303 := int32(load32(mem, uint64(uint32(v2))+944))
@@ -80528,7 +80551,7 @@ l1:
 								store64(mem, uint64(uint32(v0)), uint64(i64(12)))
 								goto l2
 							case 2:
-								m.fn1229(v1)
+								m.fn1230(v1)
 								mem = m.memory
 								if v30&i32(1) == 0 {
 									goto l71
@@ -80546,7 +80569,7 @@ l1:
 									mem[uint64(uint32(i32(0)))+0x33308] = byte(i32(1))
 								}
 							l88:
-								m.fn1234(v24, v1)
+								m.fn1235(v24, v1)
 								mem = m.memory
 								goto l71
 							case 4:
@@ -80578,12 +80601,12 @@ l1:
 											if t105 == i32(-0x7ffffffb) {
 												p106 = i32(0)
 											}
-											t107 := m.fn1232(p106, i32(202164))
+											t107 := m.fn1233(p106, i32(202164))
 											mem = m.memory
 											if t107 != 0 {
-												_ = m.fn1227()
+												_ = m.fn1228()
 												mem = m.memory
-												m.fn1229(v1)
+												m.fn1230(v1)
 												mem = m.memory
 												goto l69
 											}
@@ -80609,11 +80632,11 @@ l1:
 											goto l68
 										}
 										t112 := int32(load32(mem, uint64(uint32(i32(0)))+209624))
-										m.fn1233(t112, v30, v1)
+										m.fn1234(t112, v30, v1)
 										mem = m.memory
 									}
 								l68:
-									m.fn1226(i32(1), v30, v24, v1)
+									m.fn1227(i32(1), v30, v24, v1)
 									mem = m.memory
 									goto l69
 								l64:
@@ -80625,19 +80648,19 @@ l1:
 										if t114 == 0 {
 											goto l70
 										}
-										m.fn1228()
+										m.fn1229()
 										mem = m.memory
-										m.fn1229(v1)
+										m.fn1230(v1)
 										mem = m.memory
 										goto l69
 									}
 								l70:
-									t115 := m.fn1231()
+									t115 := m.fn1232()
 									mem = m.memory
 									t116 := v2
 									v22 = t115
 									store32(mem, uint64(uint32(t116))+656, uint32(v22))
-									m.fn1226(i32(1), v30, v22, v1)
+									m.fn1227(i32(1), v30, v22, v1)
 									mem = m.memory
 									m.fn193(v2 + i32(656))
 									mem = m.memory
@@ -80698,14 +80721,14 @@ l1:
 								}
 							l72:
 								{
-									t124 := m.fn597(v22)
+									t124 := m.fn595(v22)
 									mem = m.memory
 									v22 = t124
 									if v22 == 0 {
 										goto l74
 									}
 									store32(mem, uint64(uint32(v2))+656, uint32(v22))
-									t125 := m.fn1195(v3, v2+i32(656), v1)
+									t125 := m.fn1196(v3, v2+i32(656), v1)
 									mem = m.memory
 									v22 = t125
 									m.fn193(v2 + i32(656))
@@ -80715,7 +80738,7 @@ l1:
 									}
 								}
 							l74:
-								m.fn1167(v2+i32(656), v3)
+								m.fn1168(v2+i32(656), v3)
 								mem = m.memory
 								t126 := int64(load64(mem, uint64(uint32(v2))+656))
 								if t126 == i64(2) {
@@ -80723,7 +80746,7 @@ l1:
 								}
 								t127 := int32(load32(mem, uint64(uint32(v2))+728))
 								if t127 == i32(-0x7ffffff1) {
-									m.fn1103(v10)
+									m.fn1104(v10)
 									mem = m.memory
 									m.fn343(v9)
 									mem = m.memory
@@ -80764,7 +80787,7 @@ l1:
 										store32(mem, uint64(uint32(v2))+296, uint32(i32(0)))
 										t138 := int64(load64(mem, uint64(uint32(v2))+24))
 										store64(mem, uint64(uint32(v2))+288, uint64(t138))
-										m.fn724(v2+i32(288), v24)
+										m.fn722(v2+i32(288), v24)
 										mem = m.memory
 										p139 := i32(1)
 										if uint32(v24) > uint32(i32(1)) {
@@ -80795,7 +80818,7 @@ l1:
 													goto l82
 												}
 												v23 = v23 + i32(-1)
-												m.fn774(v2 + i32(656))
+												m.fn772(v2 + i32(656))
 												mem = m.memory
 												goto l83
 											l82:
@@ -80814,11 +80837,11 @@ l1:
 										}
 									}
 									if uint32(v22) < uint32(i32(10)) {
-										m.fn1104(v2 + i32(232))
+										m.fn1105(v2 + i32(232))
 										mem = m.memory
 										goto l79
 									}
-									m.fn1103(v2 + i32(232))
+									m.fn1104(v2 + i32(232))
 									mem = m.memory
 									goto l79
 								}
@@ -80839,7 +80862,7 @@ l1:
 							case 9:
 								t153 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 								t154 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-								m.fn1178(v2+i32(120), t153, t154, v29)
+								m.fn1179(v2+i32(120), t153, t154, v29)
 								mem = m.memory
 								{
 									t155 := int32(mem[uint64(uint32(v2))+124])
@@ -80893,7 +80916,7 @@ l1:
 									store32(mem, uint64(uint32(v2))+952, uint32(int32(int64(uint64(v3)>>32))+i32(-2)))
 									store32(mem, uint64(uint32(v2))+948, uint32(v30+i32(2)))
 									store32(mem, uint64(uint32(v2))+944, uint32(v22))
-									m.fn1235(v2+i32(112), v2+i32(944))
+									m.fn1236(v2+i32(112), v2+i32(944))
 									mem = m.memory
 									t161 := int32(load32(mem, uint64(uint32(v2))+112))
 									v22 = t161
@@ -80943,7 +80966,7 @@ l1:
 												v31 = i32(1000000003)
 												goto l97
 											}
-											m.fn1236(v2+i32(104), v2+i32(944))
+											m.fn1237(v2+i32(104), v2+i32(944))
 											mem = m.memory
 											t172 := int32(load32(mem, uint64(uint32(v2))+104))
 											v22 = t172
@@ -80951,7 +80974,7 @@ l1:
 												goto l89
 											}
 											t173 := int32(load32(mem, uint64(uint32(v2))+108))
-											m.fn781(v2+i32(288), v22, t173)
+											m.fn779(v2+i32(288), v22, t173)
 											mem = m.memory
 											t174 := int32(mem[uint64(uint32(v2))+288])
 											if t174 == i32(1) {
@@ -80959,7 +80982,7 @@ l1:
 											}
 											t175 := int64(load64(mem, uint64(uint32(v2))+296))
 											v3 = t175
-											m.fn1236(v2+i32(96), v2+i32(944))
+											m.fn1237(v2+i32(96), v2+i32(944))
 											mem = m.memory
 											t176 := int32(load32(mem, uint64(uint32(v2))+96))
 											if t176 == 0 {
@@ -80968,7 +80991,7 @@ l1:
 											if v29 == 0 {
 												goto l95
 											}
-											m.fn1236(v2+i32(80), v2+i32(944))
+											m.fn1237(v2+i32(80), v2+i32(944))
 											mem = m.memory
 											t177 := int32(load32(mem, uint64(uint32(v2))+80))
 											v22 = t177
@@ -80982,7 +81005,7 @@ l1:
 											if v22&i32(1) != 0 {
 												goto l89
 											}
-											m.fn1236(v2+i32(72), v2+i32(944))
+											m.fn1237(v2+i32(72), v2+i32(944))
 											mem = m.memory
 											t180 := int32(load32(mem, uint64(uint32(v2))+72))
 											v29 = t180
@@ -81008,7 +81031,7 @@ l1:
 										v29 = p188
 									}
 								l96:
-									m.fn1236(v2+i32(64), v2+i32(944))
+									m.fn1237(v2+i32(64), v2+i32(944))
 									mem = m.memory
 									t189 := int32(load32(mem, uint64(uint32(v2))+64))
 									v22 = t189
@@ -81018,7 +81041,7 @@ l1:
 									t190 := int32(load32(mem, uint64(uint32(v23))+16))
 									t191 := int32(load32(mem, uint64(uint32(v23))+20))
 									t192 := int32(load32(mem, uint64(uint32(v2))+68))
-									m.fn669(v2+i32(56), t190, t191, v22, t192)
+									m.fn667(v2+i32(56), t190, t191, v22, t192)
 									mem = m.memory
 									t193 := int32(load32(mem, uint64(uint32(v2))+56))
 									v22 = t193
@@ -81066,7 +81089,7 @@ l1:
 									t204 := v2 + i32(32)
 									v26 = t203
 									t205 := int64(load64(mem, uint64(uint32(v26))+208))
-									m.fn1409(t204, t205, i64(0), i64(1000000000), i64(0))
+									m.fn1410(t204, t205, i64(0), i64(1000000000), i64(0))
 									mem = m.memory
 									t206 := int64(load32(mem, uint64(uint32(v26))+216))
 									v27 = t206
@@ -81107,7 +81130,7 @@ l1:
 									if uint64(v27) < uint64(v1) {
 										p218 = i64(-1)
 									}
-									_ = m.fn1172(t210, t211, t212, p218)
+									_ = m.fn1173(t210, t211, t212, p218)
 									mem = m.memory
 								}
 							l98:
@@ -81218,7 +81241,7 @@ l1:
 							store32(mem, uint64(uint32(v2))+308, uint32(v22))
 							t236 := int32(uint32(v28-v22) / uint32(i32(24)))
 							v23 = t236
-							m.fn601(v2 + i32(288))
+							m.fn599(v2 + i32(288))
 							mem = m.memory
 						l108:
 							if v23 == 0 {
@@ -81242,7 +81265,7 @@ l1:
 								goto l71
 							}
 							v23 = v23 + i32(-1)
-							m.fn774(v22)
+							m.fn772(v22)
 							mem = m.memory
 							v22 = v22 + i32(24)
 							goto l108
@@ -81296,7 +81319,7 @@ l1:
 				m.fn1008(v2 + i32(472))
 				mem = m.memory
 			l75:
-				m.fn812(v2 + i32(220))
+				m.fn810(v2 + i32(220))
 				mem = m.memory
 				goto l71
 			l59:
@@ -81396,16 +81419,16 @@ l1:
 									store64(mem, uint64(uint32(v2))+304, uint64(t280))
 									t281 := int32(load32(mem, uint64(uint32(v22))+16))
 									v24 = t281
-									t282 := m.fn1237()
+									t282 := m.fn1238()
 									mem = m.memory
 									t283 := v2
 									v26 = t282
 									store32(mem, uint64(uint32(t283))+656, uint32(v26))
-									m.fn1238(v24, v26, v1)
+									m.fn1239(v24, v26, v1)
 									mem = m.memory
 									m.fn193(v2 + i32(656))
 									mem = m.memory
-									m.fn1239(v24, v2+i32(904), v2+i32(288))
+									m.fn1240(v24, v2+i32(904), v2+i32(288))
 									mem = m.memory
 									v23 = v23 + i32(44)
 									v22 = v22 + i32(44)
@@ -81435,7 +81458,7 @@ l1:
 											if v24 == v22 {
 												m.fn280(v36, v40)
 												mem = m.memory
-												m.fn1229(v1)
+												m.fn1230(v1)
 												mem = m.memory
 												goto l27
 											}
@@ -81443,7 +81466,7 @@ l1:
 											t292 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 											t293 := int32(load32(mem, uint64(uint32(v36+v22))))
 											v23 = t293
-											m.fn1240(t291, t292, v23, v1)
+											m.fn1241(t291, t292, v23, v1)
 											mem = m.memory
 											store32(mem, uint64(uint32(v2))+680, uint32(v23))
 											store64(mem, uint64(uint32(v2))+672, uint64(i64(-0x7fffffffc46535fe)))
@@ -81473,12 +81496,12 @@ l1:
 							}
 							t253 := int32(load32(mem, uint64(uint32(v31))))
 							v22 = t253
-							t254 := m.fn1237()
+							t254 := m.fn1238()
 							mem = m.memory
 							t255 := v2
 							v23 = t254
 							store32(mem, uint64(uint32(t255))+656, uint32(v23))
-							m.fn1238(v22, v23, v1)
+							m.fn1239(v22, v23, v1)
 							mem = m.memory
 							m.fn193(v2 + i32(656))
 							mem = m.memory
@@ -81488,14 +81511,14 @@ l1:
 							t258 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 							t259 := v23
 							v24 = t258
-							m.fn1153(t257, t259, v24, v22)
+							m.fn1154(t257, t259, v24, v22)
 							mem = m.memory
 							t260 := int32(load32(mem, uint64(uint32(v2))+144))
 							if t260 == i32(1) {
 								goto l113
 							}
 							t261 := int32(load32(mem, uint64(uint32(v2))+148))
-							t262 := m.fn1194(v23, v24, t261, i32(206152))
+							t262 := m.fn1195(v23, v24, t261, i32(206152))
 							mem = m.memory
 							v22 = t262
 							t263 := int32(load32(mem, uint64(uint32(v22))+8))
@@ -81532,7 +81555,7 @@ l1:
 										if t268 == i32(4) {
 											goto l118
 										}
-										m.fn1109(v8)
+										m.fn1110(v8)
 										mem = m.memory
 									}
 								l118:
@@ -81560,7 +81583,7 @@ l1:
 									v26 = v22 + i32(8)
 									t271 := int32(load32(mem, uint64(uint32(v26))))
 									if t271 == i32(3) {
-										m.fn1109(v26)
+										m.fn1110(v26)
 										mem = m.memory
 										v44 = v29 + i32(200)
 										v30 = v23
@@ -81577,7 +81600,7 @@ l1:
 												goto l126
 											}
 											v26 = v26 + i32(1)
-											m.fn1109(v22)
+											m.fn1110(v22)
 											mem = m.memory
 											v22 = v22 + i32(192)
 											goto l125
@@ -81606,7 +81629,7 @@ l1:
 						store32(mem, uint64(uint32(v2))+288, uint32(i32(3)))
 					l136:
 						v31 = v31 + i32(4)
-						m.fn1109(v2 + i32(288))
+						m.fn1110(v2 + i32(288))
 						mem = m.memory
 						goto l137
 					case 2:
@@ -81614,7 +81637,7 @@ l1:
 						t295 := v2
 						v22 = t294
 						store32(mem, uint64(uint32(t295))+656, uint32(v22))
-						m.fn1226(i32(0), v2, v22, v1)
+						m.fn1227(i32(0), v2, v22, v1)
 						mem = m.memory
 						m.fn193(v2 + i32(656))
 						mem = m.memory
@@ -81631,7 +81654,7 @@ l1:
 				v22 = i32(0)
 				t305 := int32(load32(mem, uint64(uint32(i32(0)))+0x3331c))
 				t306 := int32(load32(mem, uint64(uint32(i32(0)))+0x33320))
-				m.fn1242(v2+i32(136), t305, t306)
+				m.fn1243(v2+i32(136), t305, t306)
 				mem = m.memory
 				v23 = i32(0)
 				{
@@ -81659,7 +81682,7 @@ l1:
 						}
 					}
 				l144:
-					m.fn1243(v2+i32(128), v1)
+					m.fn1244(v2+i32(128), v1)
 					mem = m.memory
 					t312 := int32(load32(mem, uint64(uint32(v2))+132))
 					v23 = t312
@@ -81708,14 +81731,14 @@ l1:
 		t324 := int64(load64(mem, uint64(uint32(v2))+944))
 		store64(mem, uint64(uint32(v2))+232, uint64(t324))
 		store64(mem, uint64(uint32(v2))+248, uint64(v4))
-		m.fn673(i32(0x3333c), v2+i32(232))
+		m.fn671(i32(0x3333c), v2+i32(232))
 		mem = m.memory
 		m.fn193(v2 + i32(272))
 		mem = m.memory
 		v22 = i32(0)
 	}
 l151:
-	m.fn1245(v22, v23, v1)
+	m.fn1246(v22, v23, v1)
 	mem = m.memory
 	goto l71
 l21:
@@ -81735,7 +81758,7 @@ l27:
 l2:
 	m.g0 = v2 + i32(960)
 }
-func (m *Module) fn1169(v0 int32) {
+func (m *Module) fn1170(v0 int32) {
 	var v1 int32
 	var v2 int64
 	var v3, v4 int32
@@ -81812,12 +81835,12 @@ func (m *Module) fn1169(v0 int32) {
 											if t17 == 0 {
 												goto l11
 											}
-											t18 := m.fn682(v1 + i32(168))
+											t18 := m.fn680(v1 + i32(168))
 											mem = m.memory
 											v14 = t18
 											t19 := int32(load32(mem, uint64(uint32(i32(0)))+209344))
 											t20 := int32(load32(mem, uint64(uint32(i32(0)))+209348))
-											t21 := m.fn842(t19, t20, v14, v9)
+											t21 := m.fn840(t19, t20, v14, v9)
 											mem = m.memory
 											var p22 int32
 											if t21 != i32(0) {
@@ -81842,12 +81865,12 @@ func (m *Module) fn1169(v0 int32) {
 												if t28 == 0 {
 													goto l12
 												}
-												t29 := m.fn682(v1 + i32(584))
+												t29 := m.fn680(v1 + i32(584))
 												mem = m.memory
 												v14 = t29
 												t30 := int32(load32(mem, uint64(uint32(i32(0)))+209224))
 												t31 := int32(load32(mem, uint64(uint32(i32(0)))+209228))
-												t32 := m.fn683(t30, t31, v14, v9)
+												t32 := m.fn681(t30, t31, v14, v9)
 												mem = m.memory
 												v15 = t32
 												if v15 == 0 {
@@ -81856,7 +81879,7 @@ func (m *Module) fn1169(v0 int32) {
 												{
 													t33 := int64(load64(mem, uint64(uint32(v15+i32(-8)))))
 													v14 = t33
-													t34 := m.fn1158(v14)
+													t34 := m.fn1159(v14)
 													mem = m.memory
 													v9 = t34
 													if v9 == 0 {
@@ -81923,7 +81946,7 @@ func (m *Module) fn1169(v0 int32) {
 												store64(mem, uint64(uint32(v1))+624, uint64(t46))
 												m.fn123(v1 + i32(512))
 												mem = m.memory
-												t47 := m.fn722(v1 + i32(616))
+												t47 := m.fn720(v1 + i32(616))
 												mem = m.memory
 												v3 = t47
 												mem[uint64(uint32(v1))+264] = byte(i32(0))
@@ -81950,7 +81973,7 @@ func (m *Module) fn1169(v0 int32) {
 												v16 = t51
 												t52 := int64(uint64(v16) / uint64(i64(1000)))
 												v17 = t52
-												t53 := m.fn585(t50, v17, int32(v16-v17*i64(1000))*i32(1000000))
+												t53 := m.fn583(t50, v17, int32(v16-v17*i64(1000))*i32(1000000))
 												mem = m.memory
 												v16 = t53
 												t54 := int32(load32(mem, uint64(uint32(v9))+80))
@@ -81991,7 +82014,7 @@ func (m *Module) fn1169(v0 int32) {
 													p65 = p63
 												}
 												if p65 != 0 {
-													m.fn1246(v9, v5)
+													m.fn1247(v9, v5)
 													mem = m.memory
 													t68 := int32(load32(mem, uint64(uint32(v9))+80))
 													v3 = t68
@@ -82022,12 +82045,12 @@ func (m *Module) fn1169(v0 int32) {
 													l23:
 														t74 := int64(load64(mem, uint64(uint32(i32(0)))+209256))
 														t75 := int64(load64(mem, uint64(uint32(i32(0)))+209264))
-														t76 := m.fn684(t74, t75, v3, v8)
+														t76 := m.fn682(t74, t75, v3, v8)
 														mem = m.memory
 														v14 = t76
 														t77 := int32(load32(mem, uint64(uint32(i32(0)))+209240))
 														t78 := int32(load32(mem, uint64(uint32(i32(0)))+209244))
-														t79 := m.fn685(t77, t78, v14, v1+i32(616))
+														t79 := m.fn683(t77, t78, v14, v1+i32(616))
 														mem = m.memory
 														v9 = t79
 														store32(mem, uint64(uint32(v1))+448, uint32(v8))
@@ -82040,11 +82063,11 @@ func (m *Module) fn1169(v0 int32) {
 													}
 												l24:
 													store32(mem, uint64(uint32(v1))+256, uint32(i32(9)))
-													m.fn676(v1 + i32(440))
+													m.fn674(v1 + i32(440))
 													mem = m.memory
 													goto l15
 												}
-												m.fn677(v1+i32(440), i32(209208), v14)
+												m.fn675(v1+i32(440), i32(209208), v14)
 												mem = m.memory
 												t67 := int32(load32(mem, uint64(uint32(v1))+440))
 												v9 = t67
@@ -82100,7 +82123,7 @@ func (m *Module) fn1169(v0 int32) {
 											store32(mem, uint64(uint32(v1))+380, uint32(t89))
 										}
 									l15:
-										m.fn868(i32(209048), v1+i32(256))
+										m.fn866(i32(209048), v1+i32(256))
 										mem = m.memory
 										m.fn51(v13, v12)
 										mem = m.memory
@@ -82129,7 +82152,7 @@ func (m *Module) fn1169(v0 int32) {
 										store32(mem, uint64(uint32(v1))+472, uint32(v1+i32(424)))
 									l28:
 										{
-											t96 := m.fn1247(v1 + i32(440))
+											t96 := m.fn1248(v1 + i32(440))
 											mem = m.memory
 											v8 = t96
 											if v8 == 0 {
@@ -82151,7 +82174,7 @@ func (m *Module) fn1169(v0 int32) {
 												store32(mem, uint64(uint32(v1))+264, uint32(v8+i32(8)))
 												store64(mem, uint64(uint32(v1))+256, uint64((v14^i64(-1))&i64(-0x7f7f7f7f7f7f7f80)))
 												store32(mem, uint64(uint32(v1))+288, uint32(v1+i32(584)))
-												m.fn696(v1+i32(48), v1+i32(256))
+												m.fn694(v1+i32(48), v1+i32(256))
 												mem = m.memory
 												{
 													{
@@ -82183,7 +82206,7 @@ func (m *Module) fn1169(v0 int32) {
 													v3 = i32(1)
 												l33:
 													{
-														m.fn696(v1+i32(32), v1+i32(440))
+														m.fn694(v1+i32(32), v1+i32(440))
 														mem = m.memory
 														t116 := int32(load32(mem, uint64(uint32(v1))+32))
 														v9 = t116
@@ -82250,7 +82273,7 @@ func (m *Module) fn1169(v0 int32) {
 											if t105 == 0 {
 												goto l28
 											}
-											m.fn1246(v8, v5)
+											m.fn1247(v8, v5)
 											mem = m.memory
 											goto l28
 										}
@@ -82281,7 +82304,7 @@ func (m *Module) fn1169(v0 int32) {
 										store32(mem, uint64(uint32(v1))+472, uint32(v1+i32(424)))
 									l35:
 										{
-											t132 := m.fn1247(v1 + i32(440))
+											t132 := m.fn1248(v1 + i32(440))
 											mem = m.memory
 											v8 = t132
 											if v8 == 0 {
@@ -82302,7 +82325,7 @@ func (m *Module) fn1169(v0 int32) {
 												store32(mem, uint64(uint32(v1))+264, uint32(v3+i32(8)))
 												store64(mem, uint64(uint32(v1))+256, uint64((v14^i64(-1))&i64(-0x7f7f7f7f7f7f7f80)))
 												store32(mem, uint64(uint32(v1))+288, uint32(v1+i32(584)))
-												m.fn696(v1+i32(104), v1+i32(256))
+												m.fn694(v1+i32(104), v1+i32(256))
 												mem = m.memory
 												{
 													{
@@ -82335,7 +82358,7 @@ func (m *Module) fn1169(v0 int32) {
 													v3 = i32(1)
 												l40:
 													{
-														m.fn696(v1+i32(88), v1+i32(440))
+														m.fn694(v1+i32(88), v1+i32(440))
 														mem = m.memory
 														t152 := int32(load32(mem, uint64(uint32(v1))+88))
 														v9 = t152
@@ -82405,7 +82428,7 @@ func (m *Module) fn1169(v0 int32) {
 												store64(mem, uint64(uint32(v1))+264, uint64((v5^i64(-1))&i64(-0x7f7f7f7f7f7f7f80)))
 												store32(mem, uint64(uint32(v1))+260, uint32(v1+i32(404)))
 												store32(mem, uint64(uint32(v1))+256, uint32(v1+i32(719)))
-												m.fn771(v1+i32(440), v1+i32(256))
+												m.fn769(v1+i32(440), v1+i32(256))
 												mem = m.memory
 												{
 													t166 := int32(mem[uint64(uint32(v1))+440])
@@ -82435,7 +82458,7 @@ func (m *Module) fn1169(v0 int32) {
 													v9 = i32(1)
 												l44:
 													{
-														m.fn771(v1+i32(616), v1+i32(440))
+														m.fn769(v1+i32(616), v1+i32(440))
 														mem = m.memory
 														t173 := int32(mem[uint64(uint32(v1))+616])
 														if t173 != i32(1) {
@@ -82448,7 +82471,7 @@ func (m *Module) fn1169(v0 int32) {
 															if v9 != t174 {
 																goto l43
 															}
-															m.fn772(v1 + i32(584))
+															m.fn770(v1 + i32(584))
 															mem = m.memory
 															t175 := int32(load32(mem, uint64(uint32(v1))+588))
 															v6 = t175
@@ -82480,7 +82503,7 @@ func (m *Module) fn1169(v0 int32) {
 											l48:
 												{
 													if v4 == v9 {
-														m.fn1143(v6, v7)
+														m.fn1144(v6, v7)
 														mem = m.memory
 														t203 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
 														store64(mem, uint64(uint32(i32(0)))+209392, uint64(t203))
@@ -82491,7 +82514,7 @@ func (m *Module) fn1169(v0 int32) {
 														store32(mem, uint64(uint32(t205))+620, uint32(v3+t206<<8))
 														store32(mem, uint64(uint32(v1))+616, uint32(v3))
 														store32(mem, uint64(uint32(v1))+624, uint32(v1+i32(212)))
-														m.fn782(v1+i32(72), v1+i32(616))
+														m.fn780(v1+i32(72), v1+i32(616))
 														mem = m.memory
 														v3 = i32(0)
 														v6 = i32(4)
@@ -82521,7 +82544,7 @@ func (m *Module) fn1169(v0 int32) {
 															v3 = i32(1)
 														l52:
 															{
-																m.fn782(v1+i32(56), v1+i32(440))
+																m.fn780(v1+i32(56), v1+i32(440))
 																mem = m.memory
 																t213 := int32(load32(mem, uint64(uint32(v1))+56))
 																if t213 != i32(1) {
@@ -82614,7 +82637,7 @@ func (m *Module) fn1169(v0 int32) {
 													t186 := int64(load64(mem, uint64(uint32(v8))))
 													store64(mem, uint64(uint32(v1))+256, uint64(t186))
 													{
-														t187 := m.fn818(i32(209344), v1+i32(256))
+														t187 := m.fn816(i32(209344), v1+i32(256))
 														mem = m.memory
 														v8 = t187
 														if v8 == 0 {
@@ -82641,7 +82664,7 @@ func (m *Module) fn1169(v0 int32) {
 															p196 = t195
 														}
 														store64(mem, uint64(uint32(t194))+48, uint64(p196))
-														t197 := m.fn1165(v8)
+														t197 := m.fn1166(v8)
 														mem = m.memory
 														t198 := v8
 														v5 = t197
@@ -82678,7 +82701,7 @@ func (m *Module) fn1169(v0 int32) {
 											if t141 == 0 {
 												goto l35
 											}
-											m.fn1246(v8, v5)
+											m.fn1247(v8, v5)
 											mem = m.memory
 											goto l35
 										}
@@ -82749,7 +82772,7 @@ func (m *Module) fn1169(v0 int32) {
 												goto l5
 											}
 											t231 := int32(load32(mem, uint64(uint32(v1))+116))
-											m.fn857(i32(209048), t231, v6)
+											m.fn855(i32(209048), t231, v6)
 											mem = m.memory
 											goto l5
 										}
@@ -82770,7 +82793,7 @@ func (m *Module) fn1169(v0 int32) {
 										store32(mem, uint64(uint32(v1))+264, uint32(v3+i32(8)))
 										store64(mem, uint64(uint32(v1))+256, uint64((v14^i64(-1))&i64(-0x7f7f7f7f7f7f7f80)))
 										store32(mem, uint64(uint32(v1))+288, uint32(v1+i32(200)))
-										m.fn783(v1+i32(440), v1+i32(256))
+										m.fn781(v1+i32(440), v1+i32(256))
 										mem = m.memory
 										{
 											t250 := int64(load64(mem, uint64(uint32(v1))+440))
@@ -82794,7 +82817,7 @@ func (m *Module) fn1169(v0 int32) {
 											v3 = i32(1)
 										l64:
 											{
-												m.fn783(v1+i32(616), v1+i32(440))
+												m.fn781(v1+i32(616), v1+i32(440))
 												mem = m.memory
 												t254 := int64(load64(mem, uint64(uint32(v1))+616))
 												if t254 != i64(1) {
@@ -82849,7 +82872,7 @@ func (m *Module) fn1169(v0 int32) {
 										{
 											t260 := int64(load64(mem, uint64(uint32(v9+v8))))
 											v14 = t260
-											t261 := m.fn1158(v14)
+											t261 := m.fn1159(v14)
 											mem = m.memory
 											v3 = t261
 											if v3 == 0 {
@@ -82901,9 +82924,9 @@ func (m *Module) fn1169(v0 int32) {
 												store64(mem, uint64(uint32(v1))+592, uint64(t277))
 												t278 := int64(load64(mem, uint64(uint32(v7))))
 												store64(mem, uint64(uint32(v1))+584, uint64(t278))
-												m.fn1248(v1+i32(440), v4+i32(8), v1+i32(584), v16)
+												m.fn1249(v1+i32(440), v4+i32(8), v1+i32(584), v16)
 												mem = m.memory
-												t279 := m.fn722(v1 + i32(440))
+												t279 := m.fn720(v1 + i32(440))
 												mem = m.memory
 												v13 = t279
 												store64(mem, uint64(uint32(v3))+16, uint64(v5))
@@ -82918,12 +82941,12 @@ func (m *Module) fn1169(v0 int32) {
 										l69:
 											store32(mem, uint64(uint32(v1))+264, uint32(v3))
 											store32(mem, uint64(uint32(v1))+256, uint32(v4))
-											m.fn1220(v14, v1+i32(256), v1+i32(424))
+											m.fn1221(v14, v1+i32(256), v1+i32(424))
 											mem = m.memory
 											store32(mem, uint64(uint32(v1))+448, uint32(v12))
 											store32(mem, uint64(uint32(v1))+444, uint32(v6))
 											store32(mem, uint64(uint32(v1))+440, uint32(i32(7)))
-											m.fn1159(v1+i32(424), v1+i32(440))
+											m.fn1160(v1+i32(424), v1+i32(440))
 											mem = m.memory
 										}
 									l67:
@@ -82968,13 +82991,13 @@ func (m *Module) fn1169(v0 int32) {
 									l74:
 										{
 											{
-												t296 := m.fn714(v1+i32(440), v6)
+												t296 := m.fn712(v1+i32(440), v6)
 												mem = m.memory
 												v3 = t296
 												if v3 != 0 {
 													goto l71
 												}
-												t297 := m.fn714(v12, v6)
+												t297 := m.fn712(v12, v6)
 												mem = m.memory
 												v3 = t297
 												if v3 == 0 {
@@ -82988,7 +83011,7 @@ func (m *Module) fn1169(v0 int32) {
 											v8 = t298
 											t301 := int32(load32(mem, uint64(uint32(v8))+8))
 											t302 := int32(load32(mem, uint64(uint32(v8))+12))
-											m.fn887(t299, t300, t301+i32(8), t302)
+											m.fn886(t299, t300, t301+i32(8), t302)
 											mem = m.memory
 											{
 												t303 := int32(load32(mem, uint64(uint32(v1))+128))
@@ -83009,7 +83032,7 @@ func (m *Module) fn1169(v0 int32) {
 												if v9 <= i32(-1) {
 													goto l22
 												}
-												m.fn1161(v7+v8*i32(12), v3)
+												m.fn1162(v7+v8*i32(12), v3)
 												mem = m.memory
 												goto l74
 											}
@@ -83053,7 +83076,7 @@ func (m *Module) fn1169(v0 int32) {
 											if v8 != t321 {
 												goto l75
 											}
-											m.fn1135(v1 + i32(584))
+											m.fn1136(v1 + i32(584))
 											mem = m.memory
 										}
 									l75:
@@ -83072,7 +83095,7 @@ func (m *Module) fn1169(v0 int32) {
 								v14 = t323
 								t324 := int32(load32(mem, uint64(uint32(v1))+592))
 								v3 = t324
-								m.fn1249(i32(209904))
+								m.fn1250(i32(209904))
 								mem = m.memory
 								store32(mem, uint64(uint32(i32(0)))+209916, uint32(v3))
 								store64(mem, uint64(uint32(i32(0)))+209904, uint64(v14))
@@ -83085,7 +83108,7 @@ func (m *Module) fn1169(v0 int32) {
 									goto l5
 								}
 								v3 = v3 + i32(-1)
-								m.fn1250()
+								m.fn1251()
 								mem = m.memory
 								goto l77
 							default:
@@ -83138,7 +83161,7 @@ func (m *Module) fn1169(v0 int32) {
 										v9 = t369
 										t370 := int32(load32(mem, uint64(uint32(v1))+152))
 										v8 = t370
-										m.fn1208(v1+i32(256), v0)
+										m.fn1209(v1+i32(256), v0)
 										mem = m.memory
 										{
 											{
@@ -83197,7 +83220,7 @@ func (m *Module) fn1169(v0 int32) {
 										v2 = t339
 										t340 := int32(load32(mem, uint64(uint32(v1))+228))
 										v12 = t340
-										m.fn1250()
+										m.fn1251()
 										mem = m.memory
 										if uint64(v2) > uint64(i64(2)) {
 											goto l84
@@ -83221,7 +83244,7 @@ func (m *Module) fn1169(v0 int32) {
 														goto l89
 													}
 													t343 := int32(load32(mem, uint64(uint32(v12))))
-													m.fn739(v1, t343+i32(24))
+													m.fn737(v1, t343+i32(24))
 													mem = m.memory
 													t344 := int32(load32(mem, uint64(uint32(v1))+4))
 													v3 = t344
@@ -83236,11 +83259,11 @@ func (m *Module) fn1169(v0 int32) {
 													store64(mem, uint64(uint32(v0)), uint64(t348))
 													store32(mem, uint64(uint32(v1))+348, uint32(i32(0)))
 													store64(mem, uint64(uint32(v1))+256, uint64(i64(0)))
-													m.fn1251(v1+i32(256), v8, v3)
+													m.fn1252(v1+i32(256), v8, v3)
 													mem = m.memory
 													memory_copy(mem, uint32(v1+i32(616)), uint32(v1+i32(256)), uint32(i32(96)))
 													v11 = v12 + i32(4)
-													m.fn1252(v1+i32(256), v1+i32(616))
+													m.fn1253(v1+i32(256), v1+i32(616))
 													mem = m.memory
 													m.fn1027(v1+i32(584), v1+i32(256))
 													mem = m.memory
@@ -83261,7 +83284,7 @@ func (m *Module) fn1169(v0 int32) {
 														v3 = v3 + i32(80)
 														t351 := int32(load32(mem, uint64(uint32(v6))))
 														t352 := int32(load32(mem, uint64(uint32(v9))))
-														t353 := m.fn647(v4, v7, t351, t352)
+														t353 := m.fn645(v4, v7, t351, t352)
 														mem = m.memory
 														if t353 == 0 {
 															goto l87
@@ -83364,7 +83387,7 @@ func (m *Module) fn1169(v0 int32) {
 						}
 						t381 := int32(load32(mem, uint64(uint32(v0))+124))
 						v6 = t381
-						t382 := m.fn1206(v0)
+						t382 := m.fn1207(v0)
 						mem = m.memory
 						t383 := m.fn286(t382, v3, v6)
 						mem = m.memory
@@ -83423,7 +83446,7 @@ func (m *Module) fn1169(v0 int32) {
 			l84:
 				store64(mem, uint64(uint32(v1))+440, uint64(v2))
 				memory_copy(mem, uint32(v1+i32(440)+i32(8)), uint32(v3), uint32(i32(104)))
-				t389 := m.fn1206(v1 + i32(440))
+				t389 := m.fn1207(v1 + i32(440))
 				mem = m.memory
 				store32(mem, uint64(uint32(v1))+424, uint32(t389))
 				{
@@ -83475,7 +83498,7 @@ func (m *Module) fn1169(v0 int32) {
 			goto l100
 		l78:
 			t395 := int64(load64(mem, uint64(uint32(i32(0)))+210016))
-			m.fn1173(v3, v0, t395)
+			m.fn1174(v3, v0, t395)
 			mem = m.memory
 		}
 	l5:
@@ -83491,7 +83514,7 @@ func (m *Module) fn1169(v0 int32) {
 l100:
 	m.g0 = v1 + i32(720)
 }
-func (m *Module) fn1170(v0 int64, v1, v2 int32, v3, v4 int64) {
+func (m *Module) fn1171(v0 int64, v1, v2 int32, v3, v4 int64) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(160)
@@ -83522,11 +83545,11 @@ func (m *Module) fn1170(v0 int64, v1, v2 int32, v3, v4 int64) {
 	store64(mem, uint64(uint32(v5))+8, uint64(i64(0)))
 	store64(mem, uint64(uint32(v5))+64, uint64(i64(0)))
 	mem[uint64(uint32(v5))+72] = byte(i32(0))
-	m.fn1180(v0, v5+i32(8))
-	m.fn487(v0, v3)
+	m.fn1181(v0, v5+i32(8))
+	m.fn484(v0, v3)
 	m.g0 = v5 + i32(160)
 }
-func (m *Module) fn1171(v0, v1 int32) {
+func (m *Module) fn1172(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	t0 := m.g0
@@ -83609,11 +83632,11 @@ func (m *Module) fn1171(v0, v1 int32) {
 						}
 						t16 := int32(load32(mem, uint64(uint32(v1))+4))
 						t17 := int32(load32(mem, uint64(uint32(v1))+8))
-						m.fn1138(v2+i32(8), t16, t17)
+						m.fn1139(v2+i32(8), t16, t17)
 						mem = m.memory
 						t18 := int32(load32(mem, uint64(uint32(v1))+16))
 						t19 := int32(load32(mem, uint64(uint32(v1))+20))
-						m.fn1137(v2+i32(20), t18, t19)
+						m.fn1138(v2+i32(20), t18, t19)
 						mem = m.memory
 						t20 := int32(load32(mem, uint64(uint32(v2))+28))
 						v9 = t20
@@ -83705,7 +83728,7 @@ func (m *Module) fn1171(v0, v1 int32) {
 		case 2:
 			t53 := int32(load32(mem, uint64(uint32(v1))+8))
 			t54 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.fn1137(v0+i32(4), t53, t54)
+			m.fn1138(v0+i32(4), t53, t54)
 			mem = m.memory
 			store32(mem, uint64(uint32(v0)), uint32(i32(-0x7ffffff4)))
 			goto l16
@@ -83736,16 +83759,16 @@ l16:
 l13:
 	panic("unreachable")
 }
-func (m *Module) fn1172(v0, v1 int32, v2, v3 int64) int64 {
+func (m *Module) fn1173(v0, v1 int32, v2, v3 int64) int64 {
 	var v4 int64
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(i32(0)))+209968))
 	v4 = t0 + i64(1) | i64(1)
 	store64(mem, uint64(uint32(i32(0)))+209968, uint64(v4))
-	m.fn1170(v4, v0, v1, v2, v3)
+	m.fn1171(v4, v0, v1, v2, v3)
 	return v4
 }
-func (m *Module) fn1173(v0, v1 int32, v2 int64) {
+func (m *Module) fn1174(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	var v10 int64
 	var v11, v12, v13, v14 int32
@@ -83792,7 +83815,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		{
 																			t175 := int64(load64(mem, uint64(uint32(v1))))
 																			if t175 == i64(10) {
-																				m.fn869(i32(209048), v0, i32(1), v2)
+																				m.fn867(i32(209048), v0, i32(1), v2)
 																				mem = m.memory
 																				goto l31
 																			}
@@ -83801,46 +83824,46 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			goto l31
 																		}
 																	case 7:
-																		t266 := int32(load32(mem, uint64(uint32(v0))+4))
-																		v5 = t266
-																		m.fn1208(v3+i32(480), v1)
+																		t265 := int32(load32(mem, uint64(uint32(v0))+4))
+																		v5 = t265
+																		m.fn1209(v3+i32(480), v1)
 																		mem = m.memory
 																		{
 																			{
-																				t267 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
-																				t268 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
-																				t269 := m.fn375(t267, t268, v5)
+																				t266 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
+																				t267 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
+																				t268 := m.fn375(t266, t267, v5)
 																				mem = m.memory
-																				v0 = t269
+																				v0 = t268
 																				if v0 == 0 {
-																					m.fn1215(v3 + i32(480))
+																					m.fn1216(v3 + i32(480))
 																					mem = m.memory
 																					goto l28
 																				}
-																				t270 := int32(load32(mem, uint64(uint32(v0))+168))
-																				v6 = t270
-																				t271 := int32(load32(mem, uint64(uint32(v6+i32(12)))))
-																				v9 = t271
-																				t272 := int32(load32(mem, uint64(uint32(v6))+8))
-																				v8 = t272
-																				t273 := int32(load32(mem, uint64(uint32(v8))))
-																				t274 := v8
-																				v6 = t273
-																				store32(mem, uint64(uint32(t274)), uint32(v6+i32(1)))
+																				t269 := int32(load32(mem, uint64(uint32(v0))+168))
+																				v6 = t269
+																				t270 := int32(load32(mem, uint64(uint32(v6+i32(12)))))
+																				v9 = t270
+																				t271 := int32(load32(mem, uint64(uint32(v6))+8))
+																				v8 = t271
+																				t272 := int32(load32(mem, uint64(uint32(v8))))
+																				t273 := v8
+																				v6 = t272
+																				store32(mem, uint64(uint32(t273)), uint32(v6+i32(1)))
 																				if v6 <= i32(-1) {
 																					goto l88
 																				}
-																				t275 := int64(load64(mem, uint64(uint32(v0))))
-																				v2 = t275
+																				t274 := int64(load64(mem, uint64(uint32(v0))))
+																				v2 = t274
 																				store64(mem, uint64(uint32(v0)), uint64(i64(0)))
-																				t276 := int64(load64(mem, uint64(uint32(v0))+16))
-																				v10 = t276
-																				t277 := int32(load32(mem, uint64(uint32(v0))+8))
-																				v12 = t277
+																				t275 := int64(load64(mem, uint64(uint32(v0))+16))
+																				v10 = t275
+																				t276 := int32(load32(mem, uint64(uint32(v0))+8))
+																				v12 = t276
 																				store32(mem, uint64(uint32(v3))+660, uint32(v9))
 																				store32(mem, uint64(uint32(v3))+656, uint32(v8))
-																				t278 := int32(load32(mem, uint64(uint32(v3))+480))
-																				v18 = t278
+																				t277 := int32(load32(mem, uint64(uint32(v3))+480))
+																				v18 = t277
 																				if v18&i32(1) != 0 {
 																					goto l89
 																				}
@@ -83850,47 +83873,47 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																					if v18&i32(0xff00) != i32(512) {
 																						goto l90
 																					}
-																					t279 := m.fn886(i32(2))
+																					t278 := m.fn885(i32(2))
 																					mem = m.memory
-																					v7 = t279
+																					v7 = t278
 																				}
 																			l90:
-																				t280 := int32(mem[uint64(uint32(v0))+179])
-																				t281 := v0
-																				var p282 int32
+																				t279 := int32(mem[uint64(uint32(v0))+179])
+																				t280 := v0
+																				var p281 int32
 																				if v7 != i32(0) {
-																					p282 = 1
+																					p281 = 1
 																				}
-																				mem[uint64(uint32(t281))+179] = byte(p282 & t280)
+																				mem[uint64(uint32(t280))+179] = byte(p281 & t279)
 																				if v7 == 0 {
 																					goto l91
 																				}
 																				store32(mem, uint64(uint32(v3))+240, uint32(v7))
 																				{
-																					t283 := int32(mem[uint64(uint32(v7))+54])
-																					if t283 != i32(2) {
+																					t282 := int32(mem[uint64(uint32(v7))+54])
+																					if t282 != i32(2) {
 																						goto l92
 																					}
-																					t284 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
-																					t285 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
-																					t286 := m.fn1212(t284, t285, v5)
+																					t283 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
+																					t284 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
+																					t285 := m.fn1213(t283, t284, v5)
 																					mem = m.memory
-																					t287 := m.fn886(t286)
+																					t286 := m.fn885(t285)
 																					mem = m.memory
-																					v7 = t287
+																					v7 = t286
 																					m.fn193(v3 + i32(240))
 																					mem = m.memory
 																				}
 																			l92:
 																				v6 = v7
 																			l91:
-																				m.fn1185(v5)
+																				m.fn1186(v5)
 																				mem = m.memory
 																				goto l93
 																			}
 																		l89:
-																			t288 := int32(load32(mem, uint64(uint32(v3))+484))
-																			v6 = t288
+																			t287 := int32(load32(mem, uint64(uint32(v3))+484))
+																			v6 = t287
 																			mem[uint64(uint32(v6))+52] = byte(i32(0))
 																			m.fn421(i32(209048), v5)
 																			mem = m.memory
@@ -83900,7 +83923,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		if v2 != i64(1) {
 																			goto l94
 																		}
-																		m.fn885(i32(209312), v12, v5, v10)
+																		m.fn884(i32(209312), v12, v5, v10)
 																		mem = m.memory
 																		{
 																			if v6 == 0 {
@@ -83908,9 +83931,9 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																				mem = m.memory
 																				goto l96
 																			}
-																			t289 := m.fn286(v6, v8+i32(8), v9)
+																			t288 := m.fn286(v6, v8+i32(8), v9)
 																			mem = m.memory
-																			m.fn371(i32(209048), v12, t289)
+																			m.fn371(i32(209048), v12, t288)
 																			mem = m.memory
 																			goto l96
 																		}
@@ -83925,37 +83948,37 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		mem = m.memory
 																		goto l28
 																	case 8:
-																		t261 := int32(load32(mem, uint64(uint32(v0))+4))
-																		v5 = t261
-																		t262 := int32(load32(mem, uint64(uint32(v0))+8))
-																		v0 = t262
+																		t260 := int32(load32(mem, uint64(uint32(v0))+4))
+																		v5 = t260
+																		t261 := int32(load32(mem, uint64(uint32(v0))+8))
+																		v0 = t261
 																		v6 = v3 + i32(664)
 																		memory_copy(mem, uint32(v6), uint32(v1), uint32(i32(112)))
 																		store32(mem, uint64(uint32(v3))+660, uint32(v0))
 																		store32(mem, uint64(uint32(v3))+656, uint32(v5))
-																		t263 := int64(load64(mem, uint64(uint32(v3))+664))
-																		v2 = t263
+																		t262 := int64(load64(mem, uint64(uint32(v3))+664))
+																		v2 = t262
 																		if v5 != i32(1) {
 																			if v2 != i64(10) {
 																				goto l86
 																			}
-																			t264 := int32(load32(mem, uint64(uint32(v3))+672))
-																			store32(mem, uint64(uint32(v3))+576, uint32(t264))
+																			t263 := int32(load32(mem, uint64(uint32(v3))+672))
+																			store32(mem, uint64(uint32(v3))+576, uint32(t263))
 																			store32(mem, uint64(uint32(v3))+244, uint32(i32(56)))
 																			store32(mem, uint64(uint32(v3))+240, uint32(v3+i32(576)))
 																			m.fn183(v3+i32(480), i32(132596), v3+i32(240))
 																			mem = m.memory
 																			store16(mem, uint64(uint32(v3))+500, uint16(i32(0)))
 																			store32(mem, uint64(uint32(v3))+492, uint32(i32(0)))
-																			m.fn486(i32(209480), v3+i32(480))
+																			m.fn883(i32(209480), v3+i32(480))
 																			mem = m.memory
 																			m.fn193(v3 + i32(576))
 																			mem = m.memory
 																			goto l28
 																		}
 																		if v2 == i64(10) {
-																			t265 := int32(load32(mem, uint64(uint32(v3))+672))
-																			m.fn371(i32(209048), v0, t265)
+																			t264 := int32(load32(mem, uint64(uint32(v3))+672))
+																			m.fn371(i32(209048), v0, t264)
 																			mem = m.memory
 																			goto l28
 																		}
@@ -83971,7 +83994,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		t177 := int32(load32(mem, uint64(uint32(i32(0)))+209424))
 																		t178 := int32(load32(mem, uint64(uint32(v0))+4))
 																		v5 = t178
-																		t179 := m.fn1162(t176, t177, v5)
+																		t179 := m.fn1163(t176, t177, v5)
 																		mem = m.memory
 																		v0 = t179
 																		if v0 == 0 {
@@ -83981,239 +84004,230 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			{
 																				{
 																					{
-																						{
+																						t180 := int32(mem[uint64(uint32(v0))])
+																						switch t180 {
+																						case 3, 4:
+																							goto l31
+																						default:
+																							t181 := int64(load64(mem, uint64(uint32(v1))))
+																							t182 := v0
+																							v10 = t181
+																							t183 := int32(mem[uint64(uint32(v0))+1])
+																							var p184 int32
+																							if v10 != i64(10) {
+																								p184 = 1
+																							}
+																							mem[uint64(uint32(t182))+1] = byte(p184 | t183)
+																							t185 := int32(load32(mem, uint64(uint32(v1))+8))
+																							v6 = t185
 																							{
-																								t180 := int32(mem[uint64(uint32(v0))])
-																								switch t180 {
-																								case 3, 4:
-																									goto l31
-																								default:
-																									t181 := int64(load64(mem, uint64(uint32(v1))))
-																									t182 := v0
-																									v10 = t181
-																									t183 := int32(mem[uint64(uint32(v0))+1])
-																									var p184 int32
-																									if v10 != i64(10) {
-																										p184 = 1
+																								{
+																									var p186 int32
+																									if v10 == i64(10) {
+																										p186 = 1
 																									}
-																									mem[uint64(uint32(t182))+1] = byte(p184 | t183)
-																									t185 := int32(load32(mem, uint64(uint32(v1))+8))
-																									v6 = t185
-																									{
-																										{
-																											var p186 int32
-																											if v10 == i64(10) {
-																												p186 = 1
-																											}
-																											v12 = p186
-																											if v12 != 0 {
-																												goto l58
-																											}
-																											store32(mem, uint64(uint32(v3))+664, uint32(v6))
-																											store64(mem, uint64(uint32(v3))+656, uint64(v10))
-																											memory_copy(mem, uint32(v3+i32(656)+i32(12)), uint32(v1+i32(12)), uint32(i32(100)))
-																											m.fn1012(v3 + i32(656))
-																											mem = m.memory
-																											v6 = i32(0)
-																											v18 = i32(0)
-																											goto l59
-																										}
-																									l58:
-																										t187 := int32(mem[uint64(uint32(v6))+55])
-																										if t187 == i32(8) {
-																											v9 = i32(0)
-																											v7 = i32(2)
-																											goto l63
-																										}
-																										t188 := int32(mem[uint64(uint32(v6))+52])
-																										v18 = t188
+																									v12 = p186
+																									if v12 != 0 {
+																										goto l58
 																									}
-																								l59:
+																									store32(mem, uint64(uint32(v3))+664, uint32(v6))
+																									store64(mem, uint64(uint32(v3))+656, uint64(v10))
+																									memory_copy(mem, uint32(v3+i32(656)+i32(12)), uint32(v1+i32(12)), uint32(i32(100)))
+																									m.fn1012(v3 + i32(656))
+																									mem = m.memory
+																									v6 = i32(0)
+																									v18 = i32(0)
+																									goto l59
+																								}
+																							l58:
+																								t187 := int32(mem[uint64(uint32(v6))+55])
+																								if t187 == i32(8) {
 																									v9 = i32(0)
 																									v7 = i32(2)
-																									{
-																										t189 := int32(mem[uint64(uint32(v0))+8])
-																										switch t189 {
-																										case 2:
-																											goto l63
-																										default:
-																											if v18&i32(1) == 0 {
-																												goto l64
-																											}
-																											t190 := int64(load64(mem, uint64(uint32(v0))+24))
-																											t191 := v2
-																											v15 = t190
-																											if uint64(t191) >= uint64(v15) {
-																												goto l64
-																											}
-																											v10 = v2 + i64(1000000000)
-																											p192 := v10
-																											if uint64(v10) < uint64(v2) {
-																												p192 = i64(-1)
-																											}
-																											v10 = p192
-																											t193 := int32(mem[uint64(uint32(v0))+9])
-																											v8 = t193
-																											v7 = i32(0)
-																											v9 = i32(0)
-																											goto l63
-																										case 1:
-																											if v18&i32(1) == 0 {
-																												goto l65
-																											}
-																											t194 := int64(load64(mem, uint64(uint32(v0))+24))
-																											t195 := v2
-																											v15 = t194
-																											if uint64(t195) >= uint64(v15) {
-																												goto l65
-																											}
-																											v10 = v2 + i64(1000000000)
-																											p196 := v10
-																											if uint64(v10) < uint64(v2) {
-																												p196 = i64(-1)
-																											}
-																											v10 = p196
-																											t197 := int32(mem[uint64(uint32(v0))+9])
-																											v8 = t197
-																											goto l66
-																										}
+																									goto l63
+																								}
+																								t188 := int32(mem[uint64(uint32(v6))+52])
+																								v18 = t188
+																							}
+																						l59:
+																							v9 = i32(0)
+																							v7 = i32(2)
+																							{
+																								t189 := int32(mem[uint64(uint32(v0))+8])
+																								switch t189 {
+																								case 2:
+																									goto l63
+																								default:
+																									if v18&i32(1) == 0 {
+																										goto l64
 																									}
+																									t190 := int64(load64(mem, uint64(uint32(v0))+24))
+																									t191 := v2
+																									v15 = t190
+																									if uint64(t191) >= uint64(v15) {
+																										goto l64
+																									}
+																									v10 = v2 + i64(1000000000)
+																									p192 := v10
+																									if uint64(v10) < uint64(v2) {
+																										p192 = i64(-1)
+																									}
+																									v10 = p192
+																									t193 := int32(mem[uint64(uint32(v0))+9])
+																									v8 = t193
+																									v7 = i32(0)
+																									v9 = i32(0)
+																									goto l63
 																								case 1:
-																									t198 := int32(load32(mem, uint64(uint32(v0))+4))
-																									v9 = t198
-																									m.fn1208(v3+i32(240), v1)
-																									mem = m.memory
-																									t199 := int64(load64(mem, uint64(uint32(v3))+240))
-																									t200 := v3
-																									v10 = t199
-																									store64(mem, uint64(uint32(t200))+576, uint64(v10))
-																									v7 = v0 + i32(24)
-																									v8 = int32(int64(uint64(v10) >> 32))
-																									v6 = int32(v10)
+																									if v18&i32(1) == 0 {
+																										goto l65
+																									}
+																									t194 := int64(load64(mem, uint64(uint32(v0))+24))
+																									t195 := v2
+																									v15 = t194
+																									if uint64(t195) >= uint64(v15) {
+																										goto l65
+																									}
+																									v10 = v2 + i64(1000000000)
+																									p196 := v10
+																									if uint64(v10) < uint64(v2) {
+																										p196 = i64(-1)
+																									}
+																									v10 = p196
+																									t197 := int32(mem[uint64(uint32(v0))+9])
+																									v8 = t197
+																									goto l66
+																								}
+																							}
+																						case 2:
+																							t198 := int64(load64(mem, uint64(uint32(v1))))
+																							t199 := v5
+																							var p200 int32
+																							if t198 != i64(10) {
+																								p200 = 1
+																							}
+																							m.fn974(i32(209048), t199, p200)
+																							mem = m.memory
+																							goto l31
+																						case 1:
+																							t201 := int32(load32(mem, uint64(uint32(v0))+4))
+																							v9 = t201
+																							m.fn1209(v3+i32(240), v1)
+																							mem = m.memory
+																							t202 := int64(load64(mem, uint64(uint32(v3))+240))
+																							t203 := v3
+																							v10 = t202
+																							store64(mem, uint64(uint32(t203))+576, uint64(v10))
+																							v7 = v0 + i32(24)
+																							v8 = int32(int64(uint64(v10) >> 32))
+																							v6 = int32(v10)
+																							{
+																								{
 																									{
-																										t201 := int64(load64(mem, uint64(uint32(v0))+24))
-																										if t201 != i64(0) {
+																										t204 := int32(mem[uint64(uint32(v0))+40])
+																										if t204 != 0 {
 																											goto l67
 																										}
-																										t202 := int32(load32(mem, uint64(uint32(v0))+32))
-																										if t202 == i32(20000000) {
+																										t205 := int64(load64(mem, uint64(uint32(v0))+16))
+																										v15 = t205
+																										m.fn1215(v3+i32(656), v7, v6, v8)
+																										mem = m.memory
+																										t206 := int32(load32(mem, uint64(uint32(v3))+664))
+																										v0 = t206
+																										if v0 != i32(1000000000) {
 																											goto l68
 																										}
+																										if v6&i32(1) != 0 {
+																											goto l69
+																										}
+																										if v10&i64(0xff00) != i64(512) {
+																											goto l70
+																										}
+																										if uint64(v2) >= uint64(v15) {
+																											goto l70
+																										}
+																										t207 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
+																										t208 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
+																										m.fn962(v3+i32(224), t207, t208, v9)
+																										mem = m.memory
+																										t209 := int32(load32(mem, uint64(uint32(v3))+224))
+																										v0 = t209
+																										if v0 == 0 {
+																											goto l70
+																										}
+																										t210 := int32(load32(mem, uint64(uint32(v3))+228))
+																										t211 := v3
+																										v6 = t210
+																										store32(mem, uint64(uint32(t211))+484, uint32(v6))
+																										store32(mem, uint64(uint32(v3))+480, uint32(v0))
+																										m.fn926(v3+i32(216), i32(209512), v0+i32(8), v6)
+																										mem = m.memory
+																										t212 := int32(load32(mem, uint64(uint32(v3))+216))
+																										t213 := int32(load32(mem, uint64(uint32(v3))+220))
+																										t214 := m.fn1101(t212, t213, v9)
+																										mem = m.memory
+																										if t214 != 0 {
+																											t225 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
+																											t226 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
+																											t227 := m.fn1213(t225, t226, v9)
+																											mem = m.memory
+																											t228 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+																											m.fn882(v3+i32(656), i32(209080), v0, v6, t227, t228)
+																											mem = m.memory
+																											m.fn784(i32(209480), v3+i32(656))
+																											mem = m.memory
+																											goto l72
+																										}
+																										goto l72
 																									}
 																								l67:
-																									m.fn1214(v3+i32(656), v7, v6, v8)
+																									m.fn1215(v3+i32(656), v7, v6, v8)
 																									mem = m.memory
-																									t203 := int32(load32(mem, uint64(uint32(v3))+664))
-																									v0 = t203
-																									if v0 != i32(1000000000) {
-																										goto l69
-																									}
-																									if v6&i32(1) != 0 {
+																									t215 := int32(load32(mem, uint64(uint32(v3))+664))
+																									v0 = t215
+																									if v0 == i32(1000000000) {
+																										if v6&i32(1) != 0 {
+																											goto l69
+																										}
 																										goto l70
 																									}
-																									goto l71
-																								case 2:
-																									t204 := int64(load64(mem, uint64(uint32(v1))))
-																									t205 := v5
-																									var p206 int32
-																									if t204 != i64(10) {
-																										p206 = 1
-																									}
-																									m.fn974(i32(209048), t205, p206)
-																									mem = m.memory
-																									goto l31
 																								}
-																							}
-																						l68:
-																							t207 := int64(load64(mem, uint64(uint32(v0))+16))
-																							v15 = t207
-																							m.fn1214(v3+i32(656), v7, v6, v8)
-																							mem = m.memory
-																							t208 := int32(load32(mem, uint64(uint32(v3))+664))
-																							v0 = t208
-																							if v0 == i32(1000000000) {
-																								if v6&i32(1) != 0 {
-																									goto l70
+																							l68:
+																								t216 := int64(load64(mem, uint64(uint32(v3))+656))
+																								m.fn1410(v3+i32(192), t216, i64(0), i64(1000000000), i64(0))
+																								mem = m.memory
+																								t217 := int64(load64(mem, uint64(uint32(v3))+192))
+																								t218 := v5
+																								t219 := v2
+																								v10 = t217
+																								v15 = v10 + int64(uint32(v0))
+																								t220 := int64(load64(mem, uint64(uint32(v3))+200))
+																								t221 := v15
+																								var p222 int32
+																								if uint64(v15) < uint64(v10) {
+																									p222 = 1
 																								}
-																								if v10&i64(0xff00) != i64(512) {
-																									goto l71
+																								p223 := i64(-1)
+																								if t220+int64(uint32(p222)) == 0 {
+																									p223 = t221
 																								}
-																								if uint64(v2) >= uint64(v15) {
-																									goto l71
+																								v10 = t219 + p223
+																								p224 := v10
+																								if uint64(v10) < uint64(v2) {
+																									p224 = i64(-1)
 																								}
-																								t218 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
-																								t219 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
-																								m.fn962(v3+i32(200), t218, t219, v9)
+																								m.fn825(i32(209416), t218, p224)
 																								mem = m.memory
-																								t220 := int32(load32(mem, uint64(uint32(v3))+200))
-																								v0 = t220
-																								if v0 == 0 {
-																									goto l71
-																								}
-																								t221 := int32(load32(mem, uint64(uint32(v3))+204))
-																								t222 := v3
-																								v6 = t221
-																								store32(mem, uint64(uint32(t222))+484, uint32(v6))
-																								store32(mem, uint64(uint32(v3))+480, uint32(v0))
-																								m.fn926(v3+i32(192), i32(209512), v0+i32(8), v6)
+																								m.fn1216(v3 + i32(576))
 																								mem = m.memory
-																								t223 := int32(load32(mem, uint64(uint32(v3))+192))
-																								t224 := int32(load32(mem, uint64(uint32(v3))+196))
-																								t225 := m.fn1100(t223, t224, v9)
-																								mem = m.memory
-																								if t225 == 0 {
-																									goto l73
-																								}
-																								t226 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
-																								t227 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
-																								t228 := m.fn1212(t226, t227, v9)
-																								mem = m.memory
-																								t229 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-																								m.fn884(v3+i32(656), i32(209080), v0, v6, t228, t229)
-																								mem = m.memory
-																								m.fn786(i32(209480), v3+i32(656))
-																								mem = m.memory
-																								goto l73
+																								goto l28
 																							}
 																						}
-																					l69:
-																						t209 := int64(load64(mem, uint64(uint32(v3))+656))
-																						m.fn1409(v3+i32(208), t209, i64(0), i64(1000000000), i64(0))
-																						mem = m.memory
-																						t210 := int64(load64(mem, uint64(uint32(v3))+208))
-																						t211 := v5
-																						t212 := v2
-																						v10 = t210
-																						v15 = v10 + int64(uint32(v0))
-																						t213 := int64(load64(mem, uint64(uint32(v3))+216))
-																						t214 := v15
-																						var p215 int32
-																						if uint64(v15) < uint64(v10) {
-																							p215 = 1
-																						}
-																						p216 := i64(-1)
-																						if t213+int64(uint32(p215)) == 0 {
-																							p216 = t214
-																						}
-																						v10 = t212 + p216
-																						p217 := v10
-																						if uint64(v10) < uint64(v2) {
-																							p217 = i64(-1)
-																						}
-																						m.fn827(i32(209416), t211, p217)
-																						mem = m.memory
-																						m.fn1215(v3 + i32(576))
-																						mem = m.memory
-																						goto l28
 																					}
-																				l73:
-																					m.fn123(v3 + i32(480))
-																					mem = m.memory
-																					goto l71
-																				l70:
+																				l69:
 																					{
-																						t230 := int32(mem[uint64(uint32(v8))+55])
-																						if t230 != i32(8) {
+																						t229 := int32(mem[uint64(uint32(v8))+55])
+																						if t229 != i32(8) {
 																							store32(mem, uint64(uint32(v3))+376, uint32(v8))
 																							store32(mem, uint64(uint32(v3))+484, uint32(i32(56)))
 																							store32(mem, uint64(uint32(v3))+480, uint32(v3+i32(376)))
@@ -84221,21 +84235,21 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																							mem = m.memory
 																							store16(mem, uint64(uint32(v3))+676, uint16(i32(1)))
 																							store32(mem, uint64(uint32(v3))+668, uint32(i32(0)))
-																							m.fn486(i32(209480), v3+i32(656))
+																							m.fn883(i32(209480), v3+i32(656))
 																							mem = m.memory
 																							m.fn193(v3 + i32(376))
 																							mem = m.memory
 																							m.fn964(v3+i32(656), i32(209416), v5)
 																							mem = m.memory
-																							m.fn825(v3 + i32(656))
+																							m.fn823(v3 + i32(656))
 																							mem = m.memory
 																							goto l75
 																						}
 																						m.fn964(v3+i32(656), i32(209416), v5)
 																						mem = m.memory
-																						m.fn825(v3 + i32(656))
+																						m.fn823(v3 + i32(656))
 																						mem = m.memory
-																						m.fn1185(v9)
+																						m.fn1186(v9)
 																						mem = m.memory
 																						if v6&i32(1) == 0 {
 																							goto l28
@@ -84244,65 +84258,68 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						mem = m.memory
 																						goto l28
 																					}
-																				l71:
+																				l72:
+																					m.fn123(v3 + i32(480))
+																					mem = m.memory
+																				l70:
 																					m.fn964(v3+i32(656), i32(209416), v5)
 																					mem = m.memory
-																					m.fn825(v3 + i32(656))
+																					m.fn823(v3 + i32(656))
 																					mem = m.memory
 																				l75:
-																					m.fn1185(v9)
+																					m.fn1186(v9)
 																					mem = m.memory
 																					goto l28
 																				l65:
-																					t231 := int32(mem[uint64(uint32(v0))+9])
-																					if t231 != 0 {
+																					t230 := int32(mem[uint64(uint32(v0))+9])
+																					if t230 != 0 {
 																						goto l76
 																					}
-																					t232 := int64(load64(mem, uint64(uint32(v0))+32))
-																					m.fn1409(v3+i32(176), t232, i64(0), i64(1000000000), i64(0))
+																					t231 := int64(load64(mem, uint64(uint32(v0))+32))
+																					m.fn1410(v3+i32(176), t231, i64(0), i64(1000000000), i64(0))
 																					mem = m.memory
-																					t233 := int64(load64(mem, uint64(uint32(v3))+176))
-																					t234 := v2
-																					v10 = t233
-																					t235 := int64(load32(mem, uint64(uint32(v0))+40))
-																					v15 = v10 + t235
-																					t236 := int64(load64(mem, uint64(uint32(v3))+184))
-																					t237 := v15
-																					var p238 int32
+																					t232 := int64(load64(mem, uint64(uint32(v3))+176))
+																					t233 := v2
+																					v10 = t232
+																					t234 := int64(load32(mem, uint64(uint32(v0))+40))
+																					v15 = v10 + t234
+																					t235 := int64(load64(mem, uint64(uint32(v3))+184))
+																					t236 := v15
+																					var p237 int32
 																					if uint64(v15) < uint64(v10) {
-																						p238 = 1
+																						p237 = 1
 																					}
-																					p239 := i64(-1)
-																					if t236+int64(uint32(p238)) == 0 {
-																						p239 = t237
+																					p238 := i64(-1)
+																					if t235+int64(uint32(p237)) == 0 {
+																						p238 = t236
 																					}
-																					v15 = p239
-																					v10 = t234 + v15
-																					p240 := v10
+																					v15 = p238
+																					v10 = t233 + v15
+																					p239 := v10
 																					if uint64(v10) < uint64(v2) {
+																						p239 = i64(-1)
+																					}
+																					v10 = p239
+																					v2 = v10 + v15
+																					p240 := v2
+																					if uint64(v2) < uint64(v10) {
 																						p240 = i64(-1)
 																					}
-																					v10 = p240
-																					v2 = v10 + v15
-																					p241 := v2
-																					if uint64(v2) < uint64(v10) {
+																					v2 = p240
+																					v15 = v2 + i64(600000000000)
+																					p241 := v15
+																					if uint64(v15) < uint64(v2) {
 																						p241 = i64(-1)
 																					}
-																					v2 = p241
-																					v15 = v2 + i64(600000000000)
-																					p242 := v15
-																					if uint64(v15) < uint64(v2) {
-																						p242 = i64(-1)
-																					}
-																					v15 = p242
+																					v15 = p241
 																					v8 = i32(1)
 																				}
 																			l66:
 																				v7 = i32(1)
 																				goto l63
 																			l64:
-																				t243 := int32(mem[uint64(uint32(v0))+9])
-																				if t243 != 0 {
+																				t242 := int32(mem[uint64(uint32(v0))+9])
+																				if t242 != 0 {
 																					goto l77
 																				}
 																			}
@@ -84310,42 +84327,42 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			v9 = v12
 																			goto l63
 																		l77:
-																			t244 := int64(load64(mem, uint64(uint32(v0))+32))
-																			m.fn1409(v3+i32(160), t244, i64(0), i64(1000000000), i64(0))
+																			t243 := int64(load64(mem, uint64(uint32(v0))+32))
+																			m.fn1410(v3+i32(160), t243, i64(0), i64(1000000000), i64(0))
 																			mem = m.memory
 																			v10 = v2 + i64(1000000000)
-																			p245 := v10
+																			p244 := v10
 																			if uint64(v10) < uint64(v2) {
-																				p245 = i64(-1)
+																				p244 = i64(-1)
 																			}
-																			v10 = p245
-																			t246 := int64(load64(mem, uint64(uint32(v3))+160))
-																			t247 := v10
-																			v2 = t246
-																			t248 := int64(load32(mem, uint64(uint32(v0))+40))
-																			v15 = v2 + t248
-																			t249 := int64(load64(mem, uint64(uint32(v3))+168))
-																			t250 := v15
-																			var p251 int32
+																			v10 = p244
+																			t245 := int64(load64(mem, uint64(uint32(v3))+160))
+																			t246 := v10
+																			v2 = t245
+																			t247 := int64(load32(mem, uint64(uint32(v0))+40))
+																			v15 = v2 + t247
+																			t248 := int64(load64(mem, uint64(uint32(v3))+168))
+																			t249 := v15
+																			var p250 int32
 																			if uint64(v15) < uint64(v2) {
-																				p251 = 1
+																				p250 = 1
 																			}
-																			p252 := i64(-1)
-																			if t249+int64(uint32(p251)) == 0 {
-																				p252 = t250
+																			p251 := i64(-1)
+																			if t248+int64(uint32(p250)) == 0 {
+																				p251 = t249
 																			}
-																			v2 = t247 + p252
-																			p253 := v2
+																			v2 = t246 + p251
+																			p252 := v2
 																			if uint64(v2) < uint64(v10) {
+																				p252 = i64(-1)
+																			}
+																			v2 = p252
+																			v15 = v2 + i64(600000000000)
+																			p253 := v15
+																			if uint64(v15) < uint64(v2) {
 																				p253 = i64(-1)
 																			}
-																			v2 = p253
-																			v15 = v2 + i64(600000000000)
-																			p254 := v15
-																			if uint64(v15) < uint64(v2) {
-																				p254 = i64(-1)
-																			}
-																			v15 = p254
+																			v15 = p253
 																			v7 = i32(1)
 																			v8 = i32(0)
 																			v9 = v12
@@ -84356,15 +84373,15 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		mem[uint64(uint32(v0))+9] = byte(v8)
 																		mem[uint64(uint32(v0))+8] = byte(v7)
 																		{
-																			t255 := m.fn368(v6)
+																			t254 := m.fn368(v6)
 																			mem = m.memory
-																			v6 = t255
+																			v6 = t254
 																			if v6 == 0 {
 																				goto l78
 																			}
 																			store32(mem, uint64(uint32(v3))+576, uint32(v6))
-																			t256 := int32(load32(mem, uint64(uint32(v0))+4))
-																			v6 = t256
+																			t255 := int32(load32(mem, uint64(uint32(v0))+4))
+																			v6 = t255
 																			store32(mem, uint64(uint32(v3))+240, uint32(v3+i32(576)))
 																			if v9 != 0 {
 																				goto l79
@@ -84385,9 +84402,9 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			mem[uint64(uint32(v3))+677] = byte(i32(0))
 																			store32(mem, uint64(uint32(v3))+668, uint32(i32(0)))
 																			mem[uint64(uint32(v3))+676] = byte(v8)
-																			t257 := int32(load32(mem, uint64(uint32(v6))+8))
-																			t258 := int32(load32(mem, uint64(uint32(v6+i32(12)))))
-																			m.fn793(v3+i32(480), v3+i32(656), t257, t258)
+																			t256 := int32(load32(mem, uint64(uint32(v6))+8))
+																			t257 := int32(load32(mem, uint64(uint32(v6+i32(12)))))
+																			m.fn791(v3+i32(480), v3+i32(656), t256, t257)
 																			mem = m.memory
 																			m.fn193(v3 + i32(576))
 																			mem = m.memory
@@ -84397,22 +84414,22 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		store32(mem, uint64(uint32(v3))+480, uint32(i32(-0x7fffffff)))
 																	l81:
 																		{
-																			t259 := int32(mem[uint64(uint32(v0))+8])
-																			if t259 == i32(2) {
+																			t258 := int32(mem[uint64(uint32(v0))+8])
+																			if t258 == i32(2) {
 																				goto l82
 																			}
-																			t260 := int64(load64(mem, uint64(uint32(v0))+16))
-																			m.fn827(i32(209416), v5, t260)
+																			t259 := int64(load64(mem, uint64(uint32(v0))+16))
+																			m.fn825(i32(209416), v5, t259)
 																			mem = m.memory
 																			goto l83
 																		}
 																	l82:
 																		m.fn964(v3+i32(656), i32(209416), v5)
 																		mem = m.memory
-																		m.fn825(v3 + i32(656))
+																		m.fn823(v3 + i32(656))
 																		mem = m.memory
 																	l83:
-																		m.fn786(i32(209480), v3+i32(480))
+																		m.fn784(i32(209480), v3+i32(480))
 																		mem = m.memory
 																		goto l28
 																	default:
@@ -84453,12 +84470,12 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			goto l10
 																		}
 																		t15 := int32(load32(mem, uint64(uint32(v0))+88))
-																		t16 := m.fn693(t15+i32(24), v7+i32(24))
+																		t16 := m.fn691(t15+i32(24), v7+i32(24))
 																		mem = m.memory
 																		if t16 == 0 {
 																			goto l10
 																		}
-																		m.fn864(v3+i32(656), i32(209160), v6, v5)
+																		m.fn862(v3+i32(656), i32(209160), v6, v5)
 																		mem = m.memory
 																		t17 := int64(load64(mem, uint64(uint32(v3))+656))
 																		if t17 == i64(2) {
@@ -84494,35 +84511,35 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			v12 = t172
 																			switch v12 {
 																			case 0:
-																				t476 := int32(load32(mem, uint64(uint32(v7))))
-																				t477 := v7
-																				v0 = t476
-																				store32(mem, uint64(uint32(t477)), uint32(v0+i32(1)))
+																				t475 := int32(load32(mem, uint64(uint32(v7))))
+																				t476 := v7
+																				v0 = t475
+																				store32(mem, uint64(uint32(t476)), uint32(v0+i32(1)))
 																				if v0 <= i32(-1) {
 																					goto l88
 																				}
-																				t478 := m.fn971(i32(209048), v3+i32(316), v7, v8, v15, v9&i32(1))
+																				t477 := m.fn971(i32(209048), v3+i32(316), v7, v8, v15, v9&i32(1))
 																				mem = m.memory
-																				v0 = t478
+																				v0 = t477
 																				{
-																					t479 := int32(load32(mem, uint64(uint32(v3))+240))
+																					t478 := int32(load32(mem, uint64(uint32(v3))+240))
+																					if t478 == 0 {
+																						goto l162
+																					}
+																					t479 := int32(load32(mem, uint64(uint32(i32(0)))+209220))
 																					if t479 == 0 {
 																						goto l162
 																					}
-																					t480 := int32(load32(mem, uint64(uint32(i32(0)))+209220))
-																					if t480 == 0 {
-																						goto l162
-																					}
-																					t481 := int32(load32(mem, uint64(uint32(i32(0)))+209208))
-																					t482 := int32(load32(mem, uint64(uint32(i32(0)))+209212))
-																					t483 := int64(load64(mem, uint64(uint32(v3))+248))
-																					v2 = t483
-																					t484 := m.fn678(t481, t482, int64(uint32(i32_rotl((int32(v2)*i32(-1814600227)+int32(int64(uint64(v2)>>32)))*i32(-1814600227), i32(15)))), v2)
+																					t480 := int32(load32(mem, uint64(uint32(i32(0)))+209208))
+																					t481 := int32(load32(mem, uint64(uint32(i32(0)))+209212))
+																					t482 := int64(load64(mem, uint64(uint32(v3))+248))
+																					v2 = t482
+																					t483 := m.fn676(t480, t481, int64(uint32(i32_rotl((int32(v2)*i32(-1814600227)+int32(int64(uint64(v2)>>32)))*i32(-1814600227), i32(15)))), v2)
 																					mem = m.memory
-																					if t484 == 0 {
+																					if t483 == 0 {
 																						goto l162
 																					}
-																					m.fn677(v3+i32(656), i32(209208), v2)
+																					m.fn675(v3+i32(656), i32(209208), v2)
 																					mem = m.memory
 																					m.fn936(v3 + i32(656))
 																					mem = m.memory
@@ -84530,7 +84547,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			l162:
 																				store32(mem, uint64(uint32(v3))+660, uint32(v0))
 																				store32(mem, uint64(uint32(v3))+656, uint32(i32(1)))
-																				m.fn854(i32(209048), v6, v5, v3+i32(656))
+																				m.fn852(i32(209048), v6, v5, v3+i32(656))
 																				mem = m.memory
 																				m.fn947(v3 + i32(240))
 																				mem = m.memory
@@ -84543,45 +84560,45 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						if v9&i32(1) == 0 {
 																							goto l165
 																						}
-																						t485 := int32(load32(mem, uint64(uint32(v7))))
-																						t486 := v7
-																						v0 = t485
-																						store32(mem, uint64(uint32(t486)), uint32(v0+i32(1)))
+																						t484 := int32(load32(mem, uint64(uint32(v7))))
+																						t485 := v7
+																						v0 = t484
+																						store32(mem, uint64(uint32(t485)), uint32(v0+i32(1)))
 																						if v0 <= i32(-1) {
 																							goto l88
 																						}
-																						t487 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-																						m.fn869(i32(209048), v7, i32(1), t487)
+																						t486 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+																						m.fn867(i32(209048), v7, i32(1), t486)
 																						mem = m.memory
 																					}
 																				l165:
-																					t488 := m.fn938(i32(209048), v3+i32(240))
+																					t487 := m.fn938(i32(209048), v3+i32(240))
 																					mem = m.memory
-																					v2 = t488
+																					v2 = t487
 																					{
-																						t489 := int32(load32(mem, uint64(uint32(v3))+312))
-																						v9 = t489
+																						t488 := int32(load32(mem, uint64(uint32(v3))+312))
+																						v9 = t488
 																						if v9 == 0 {
 																							goto l166
 																						}
-																						t490 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-																						if uint64(v2) <= uint64(t490) {
+																						t489 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+																						if uint64(v2) <= uint64(t489) {
 																							goto l166
 																						}
 																						v8 = i32(0)
 																						store32(mem, uint64(uint32(v3))+312, uint32(i32(0)))
-																						t491 := int32(load32(mem, uint64(uint32(v3))+308))
-																						v12 = t491
-																						t492 := int32(load32(mem, uint64(uint32(v3))+304))
-																						v18 = t492
+																						t490 := int32(load32(mem, uint64(uint32(v3))+308))
+																						v12 = t490
+																						t491 := int32(load32(mem, uint64(uint32(v3))+304))
+																						v18 = t491
 																						store64(mem, uint64(uint32(v3))+304, uint64(i64(0x400000000)))
 																						memory_copy(mem, uint32(v3+i32(656)), uint32(v3+i32(240)), uint32(i32(96)))
 																						m.fn939(i32(209160), v6, v5, v3+i32(656))
 																						mem = m.memory
-																						t493 := int32(load32(mem, uint64(uint32(v7))+8))
-																						v0 = t493
-																						t494 := int32(load32(mem, uint64(uint32(v7))+12))
-																						store32(mem, uint64(uint32(v3))+664, uint32(t494))
+																						t492 := int32(load32(mem, uint64(uint32(v7))+8))
+																						v0 = t492
+																						t493 := int32(load32(mem, uint64(uint32(v7))+12))
+																						store32(mem, uint64(uint32(v3))+664, uint32(t493))
 																						store32(mem, uint64(uint32(v3))+660, uint32(v0+i32(8)))
 																						store32(mem, uint64(uint32(v3))+656, uint32(i32(209512)))
 																						v0 = v12
@@ -84589,10 +84606,10 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						l169:
 																							{
 																								{
-																									t495 := int32(load32(mem, uint64(uint32(v0))))
-																									t496 := m.fn1099(v3+i32(656), t495)
+																									t494 := int32(load32(mem, uint64(uint32(v0))))
+																									t495 := m.fn1100(v3+i32(656), t494)
 																									mem = m.memory
-																									if t496 != 0 {
+																									if t495 != 0 {
 																										goto l167
 																									}
 																									v0 = v8
@@ -84600,9 +84617,9 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																								}
 																							l167:
 																								v0 = v0 + i32(4)
-																								t497 := v9
+																								t496 := v9
 																								v8 = v8 + i32(1)
-																								if t497 != v8 {
+																								if t496 != v8 {
 																									goto l169
 																								}
 																							}
@@ -84617,77 +84634,77 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																									if uint32(v0) >= uint32(v9) {
 																										goto l171
 																									}
-																									t498 := v3 + i32(656)
+																									t497 := v3 + i32(656)
 																									v7 = v7 + i32(4)
-																									t499 := int32(load32(mem, uint64(uint32(v7))))
-																									t500 := m.fn1099(t498, t499)
+																									t498 := int32(load32(mem, uint64(uint32(v7))))
+																									t499 := m.fn1100(t497, t498)
 																									mem = m.memory
-																									if t500 == 0 {
+																									if t499 == 0 {
 																										goto l172
 																									}
 																								}
-																								t501 := int32(load32(mem, uint64(uint32(v7))))
-																								store32(mem, uint64(uint32(v12+v8<<2)), uint32(t501))
+																								t500 := int32(load32(mem, uint64(uint32(v7))))
+																								store32(mem, uint64(uint32(v12+v8<<2)), uint32(t500))
 																								v8 = v8 + i32(1)
 																								goto l173
 																							}
 																						l171:
 																							if v8 == 0 {
-																								m.fn1184(v6, v5)
+																								m.fn1185(v6, v5)
 																								mem = m.memory
 																								m.fn109(v18, v12)
 																								mem = m.memory
 																								goto l10
 																							}
 																						l170:
-																							t502 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-																							t503 := v3 + i32(656)
-																							t504 := v2
-																							v10 = t502
-																							v15 = t504 - v10
-																							p505 := v15
+																							t501 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+																							t502 := v3 + i32(656)
+																							t503 := v2
+																							v10 = t501
+																							v15 = t503 - v10
+																							p504 := v15
 																							if uint64(v15) > uint64(v2) {
-																								p505 = i64(0)
+																								p504 = i64(0)
 																							}
-																							v2 = p505
-																							t506 := int64(uint64(v2) / uint64(i64(1000000000)))
-																							v15 = t506
-																							m.fn328(t503, v15, int32(v2-v15*i64(1000000000)), i32(2))
+																							v2 = p504
+																							t505 := int64(uint64(v2) / uint64(i64(1000000000)))
+																							v15 = t505
+																							m.fn328(t502, v15, int32(v2-v15*i64(1000000000)), i32(2))
 																							mem = m.memory
-																							t507 := int64(load32(mem, uint64(uint32(v3))+664))
-																							v2 = t507
-																							t508 := int64(load64(mem, uint64(uint32(v3))+656))
-																							v15 = t508
+																							t506 := int64(load32(mem, uint64(uint32(v3))+664))
+																							v2 = t506
+																							t507 := int64(load64(mem, uint64(uint32(v3))+656))
+																							v15 = t507
 																							store32(mem, uint64(uint32(v3))+664, uint32(v5))
 																							store32(mem, uint64(uint32(v3))+660, uint32(v6))
 																							mem[uint64(uint32(v3))+656] = byte(i32(4))
-																							t510 := v3 + i32(656)
-																							t511 := v10
-																							p509 := i64(1000000000)
+																							t509 := v3 + i32(656)
+																							t510 := v10
+																							p508 := i64(1000000000)
 																							if v15 == 0 {
-																								p509 = v2
+																								p508 = v2
 																							}
-																							v2 = t511 + p509
-																							p512 := v2
+																							v2 = t510 + p508
+																							p511 := v2
 																							if uint64(v2) < uint64(v10) {
-																								p512 = i64(-1)
+																								p511 = i64(-1)
 																							}
-																							t513 := m.fn820(i32(209416), t510, p512)
+																							t512 := m.fn818(i32(209416), t509, p511)
 																							mem = m.memory
-																							v9 = t513
+																							v9 = t512
 																							{
-																								t514 := int32(load32(mem, uint64(uint32(i32(0)))+209520))
-																								v7 = t514
-																								t515 := int32(load32(mem, uint64(uint32(i32(0)))+209512))
-																								if v7 != t515 {
+																								t513 := int32(load32(mem, uint64(uint32(i32(0)))+209520))
+																								v7 = t513
+																								t514 := int32(load32(mem, uint64(uint32(i32(0)))+209512))
+																								if v7 != t514 {
 																									goto l175
 																								}
-																								m.fn1131()
+																								m.fn1132()
 																								mem = m.memory
 																							}
 																						l175:
-																							t516 := int32(load32(mem, uint64(uint32(i32(0)))+209516))
-																							v0 = t516 + v7*i32(24)
+																							t515 := int32(load32(mem, uint64(uint32(i32(0)))+209516))
+																							v0 = t515 + v7*i32(24)
 																							store32(mem, uint64(uint32(v0))+20, uint32(v9))
 																							store32(mem, uint64(uint32(v0))+16, uint32(v8))
 																							store32(mem, uint64(uint32(v0))+12, uint32(v12))
@@ -84700,7 +84717,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																					}
 																				l166:
 																					store32(mem, uint64(uint32(v3))+656, uint32(i32(0)))
-																					m.fn854(i32(209048), v6, v5, v3+i32(656))
+																					m.fn852(i32(209048), v6, v5, v3+i32(656))
 																					mem = m.memory
 																					m.fn947(v3 + i32(240))
 																					mem = m.memory
@@ -84710,7 +84727,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																				goto l164
 																			}
 																		}
-																		t19 := m.fn1206(v1)
+																		t19 := m.fn1207(v1)
 																		mem = m.memory
 																		v0 = t19
 																		t20 := int32(mem[uint64(uint32(v3))+328])
@@ -84779,7 +84796,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			t40 := int32(load32(mem, uint64(uint32(v0))+8))
 																			t41 := v6
 																			v8 = t40
-																			t42 := m.fn874(t37, t38, t41, v8)
+																			t42 := m.fn872(t37, t38, t41, v8)
 																			mem = m.memory
 																			v0 = t42
 																			if v0 == 0 {
@@ -84855,7 +84872,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																								case 2:
 																									goto l21
 																								default:
-																									t68 := m.fn886(i32(2))
+																									t68 := m.fn885(i32(2))
 																									mem = m.memory
 																									v9 = t68
 																									goto l21
@@ -84876,13 +84893,13 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																									store32(mem, uint64(uint32(v0))+172, uint32(v18))
 																								}
 																							l27:
-																								m.fn878(i32(209048), v6, v8, v5)
+																								m.fn876(i32(209048), v6, v8, v5)
 																								mem = m.memory
 																								goto l28
 																							}
 																						}
 																					l22:
-																						t59 := m.fn1207(i32(0), v7)
+																						t59 := m.fn1208(i32(0), v7)
 																						mem = m.memory
 																						v9 = t59
 																						m.fn1014(v3 + i32(480))
@@ -84890,7 +84907,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						goto l21
 																					}
 																				}
-																				t52 := m.fn1206(v1)
+																				t52 := m.fn1207(v1)
 																				mem = m.memory
 																				v9 = t52
 																				goto l21
@@ -84923,7 +84940,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			t74 := int32(load32(mem, uint64(uint32(v0))+8))
 																			t75 := v9
 																			v12 = t74
-																			t76 := m.fn874(t71, t72, t75, v12)
+																			t76 := m.fn872(t71, t72, t75, v12)
 																			mem = m.memory
 																			v5 = t76
 																			if v5 == 0 {
@@ -85015,7 +85032,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																									mem = m.memory
 																									t104 := int64(load64(mem, uint64(uint32(v3))+480))
 																									t105 := int32(load32(mem, uint64(uint32(v3))+488))
-																									m.fn590(v3+i32(480), t104, t105, i64(0), i32(1000000))
+																									m.fn588(v3+i32(480), t104, t105, i64(0), i32(1000000))
 																									mem = m.memory
 																									t106 := int32(load32(mem, uint64(uint32(v3))+488))
 																									t107 := int64(load64(mem, uint64(uint32(v3))+480))
@@ -85037,7 +85054,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																										goto l38
 																									}
 																									v0 = v0 + i32(80)
-																									m.fn591(v3+i32(480), v10, v6, v22, v18)
+																									m.fn589(v3+i32(480), v10, v6, v22, v18)
 																									mem = m.memory
 																									v6 = v7 + i32(-80)
 																									t112 := int32(load32(mem, uint64(uint32(v3))+488))
@@ -85099,11 +85116,11 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						if v7 != i32(0) {
 																							p123 = 1
 																						}
-																						m.fn1209(t120, t121, t122, p123, v0, v2)
+																						m.fn1210(t120, t121, t122, p123, v0, v2)
 																						mem = m.memory
 																						t124 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 																						t125 := int32(load32(mem, uint64(uint32(i32(0)))+0x33100))
-																						m.fn1210(t124, t125, v9, v12, v8)
+																						m.fn1211(t124, t125, v9, v12, v8)
 																						mem = m.memory
 																						m.fn918(i32(209048), v9, v12)
 																						mem = m.memory
@@ -85112,18 +85129,18 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						goto l28
 																					}
 																				}
-																				m.fn1208(v3+i32(576), v1)
+																				m.fn1209(v3+i32(576), v1)
 																				mem = m.memory
 																				t88 := int32(mem[uint64(uint32(v3))+576])
 																				if t88 == 0 {
 																					t129 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
 																					t130 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
 																					t131 := int32(load32(mem, uint64(uint32(v3))+376))
-																					m.fn1209(t129, t130, v8, i32(0), t131, v2)
+																					m.fn1210(t129, t130, v8, i32(0), t131, v2)
 																					mem = m.memory
 																					t132 := int32(load32(mem, uint64(uint32(i32(0)))+209148))
 																					t133 := int32(load32(mem, uint64(uint32(i32(0)))+0x33100))
-																					m.fn1210(t132, t133, v9, v12, v8)
+																					m.fn1211(t132, t133, v9, v12, v8)
 																					mem = m.memory
 																					m.fn918(i32(209048), v9, v12)
 																					mem = m.memory
@@ -85141,7 +85158,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																				mem = m.memory
 																				store32(mem, uint64(uint32(v3))+480, uint32(i32(2)))
 																				store32(mem, uint64(uint32(v3))+484, uint32(v0))
-																				m.fn876(i32(209048), v9, v12, v3+i32(480))
+																				m.fn874(i32(209048), v9, v12, v3+i32(480))
 																				mem = m.memory
 																				goto l36
 																			}
@@ -85174,7 +85191,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		t138 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
 																		t139 := int32(load32(mem, uint64(uint32(v0))+16))
 																		v6 = t139
-																		t140 := m.fn879(t137, t138, v6)
+																		t140 := m.fn877(t137, t138, v6)
 																		mem = m.memory
 																		v0 = t140
 																		if v0 == 0 {
@@ -85195,17 +85212,17 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																				if t147 == i32(2) {
 																					t148 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
 																					t149 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
-																					t150 := m.fn1212(t148, t149, v5)
+																					t150 := m.fn1213(t148, t149, v5)
 																					mem = m.memory
-																					m.fn857(i32(209048), v5, t150)
+																					m.fn855(i32(209048), v5, t150)
 																					mem = m.memory
 																					goto l31
 																				}
-																				m.fn1211(v6, v1+i32(8), v2)
+																				m.fn1212(v6, v1+i32(8), v2)
 																				mem = m.memory
 																				goto l31
 																			}
-																			t144 := m.fn1206(v1)
+																			t144 := m.fn1207(v1)
 																			mem = m.memory
 																			t145 := v3
 																			v0 = t144
@@ -85221,14 +85238,14 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																				mem = m.memory
 																				store16(mem, uint64(uint32(v3))+676, uint16(i32(0)))
 																				store32(mem, uint64(uint32(v3))+668, uint32(i32(0)))
-																				m.fn486(i32(209480), v3+i32(656))
+																				m.fn883(i32(209480), v3+i32(656))
 																				mem = m.memory
 																			}
 																		l43:
 																			mem[uint64(uint32(v3))+496] = byte(i32(2))
 																			m.fn193(v3 + i32(576))
 																			mem = m.memory
-																			m.fn1211(v6, v3+i32(480), v2)
+																			m.fn1212(v6, v3+i32(480), v2)
 																			mem = m.memory
 																			goto l28
 																		}
@@ -85278,7 +85295,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																						t161 := v3
 																						v8 = t160
 																						store32(mem, uint64(uint32(t161))+240, uint32(v8))
-																						m.fn1213(v8, v3+i32(656))
+																						m.fn1214(v8, v3+i32(656))
 																						mem = m.memory
 																						v5 = v5 + i32(-24)
 																						v6 = v6 + i32(24)
@@ -85291,7 +85308,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																				}
 																			l49:
 																				store32(mem, uint64(uint32(v3))+484, uint32(v7))
-																				m.fn595(v3 + i32(480))
+																				m.fn593(v3 + i32(480))
 																				mem = m.memory
 																				goto l48
 																			}
@@ -85305,16 +85322,16 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																mem = m.memory
 																goto l28
 															l47:
-																t290 := int32(load32(mem, uint64(uint32(v0))+4))
-																v18 = t290
-																t291 := int32(load32(mem, uint64(uint32(v1))+12))
-																v20 = t291
-																t292 := int32(load32(mem, uint64(uint32(v1))+16))
-																t293 := v20
-																v12 = t292 << 5
-																v21 = t293 + v12
-																t294 := int32(load32(mem, uint64(uint32(v1))+8))
-																v24 = t294
+																t289 := int32(load32(mem, uint64(uint32(v0))+4))
+																v18 = t289
+																t290 := int32(load32(mem, uint64(uint32(v1))+12))
+																v20 = t290
+																t291 := int32(load32(mem, uint64(uint32(v1))+16))
+																t292 := v20
+																v12 = t291 << 5
+																v21 = t292 + v12
+																t293 := int32(load32(mem, uint64(uint32(v1))+8))
+																v24 = t293
 																v5 = i32(0)
 																v0 = v20
 															l104:
@@ -85325,21 +85342,21 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																goto l98
 															l97:
 																{
-																	t295 := int64(load64(mem, uint64(uint32(v0))+8))
-																	v2 = t295
+																	t294 := int64(load64(mem, uint64(uint32(v0))+8))
+																	v2 = t294
 																	if v2 == i64(3) {
 																		goto l99
 																	}
-																	t296 := int32(load32(mem, uint64(uint32(v0))+24))
-																	v7 = t296
-																	t297 := int32(load32(mem, uint64(uint32(v0))+20))
-																	v9 = t297
-																	t298 := int32(load32(mem, uint64(uint32(v0))+16))
-																	v8 = t298
-																	t299 := int32(load32(mem, uint64(uint32(v0))))
-																	t300 := v3
-																	v6 = t299
-																	store32(mem, uint64(uint32(t300))+480, uint32(v6))
+																	t295 := int32(load32(mem, uint64(uint32(v0))+24))
+																	v7 = t295
+																	t296 := int32(load32(mem, uint64(uint32(v0))+20))
+																	v9 = t296
+																	t297 := int32(load32(mem, uint64(uint32(v0))+16))
+																	v8 = t297
+																	t298 := int32(load32(mem, uint64(uint32(v0))))
+																	t299 := v3
+																	v6 = t298
+																	store32(mem, uint64(uint32(t299))+480, uint32(v6))
 																	{
 																		if v2 != i64(2) {
 																			goto l100
@@ -85360,15 +85377,15 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		store64(mem, uint64(uint32(v3))+656, uint64(v2))
 																		goto l101
 																	l103:
-																		t301 := m.fn1207(v7, v18)
+																		t300 := m.fn1208(v7, v18)
 																		mem = m.memory
-																		v8 = t301
+																		v8 = t300
 																		store64(mem, uint64(uint32(v3))+656, uint64(i64(2)))
 																		store32(mem, uint64(uint32(v3))+664, uint32(v8))
 																	}
 																l101:
 																	v0 = v0 + i32(32)
-																	m.fn1213(v6, v3+i32(656))
+																	m.fn1214(v6, v3+i32(656))
 																	mem = m.memory
 																	v5 = v5 + i32(32)
 																	m.fn115(v3 + i32(480))
@@ -85393,8 +85410,8 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																mem = m.memory
 															}
 														l48:
-															t302 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-															store64(mem, uint64(uint32(i32(0)))+209392, uint64(t302))
+															t301 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+															store64(mem, uint64(uint32(i32(0)))+209392, uint64(t301))
 															if uint64(v10) < uint64(i64(3)) {
 																goto l29
 															}
@@ -85407,203 +85424,203 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 														mem = m.memory
 														goto l28
 													l26:
-														t303 := m.fn1207(v18, v7)
+														t302 := m.fn1208(v18, v7)
 														mem = m.memory
-														v9 = t303
+														v9 = t302
 													}
 												l21:
-													t304 := int32(load32(mem, uint64(uint32(v0+i32(88)))))
-													t305 := int32(load32(mem, uint64(uint32(v0+i32(92)))))
-													t306 := m.fn285(t304, t305)
+													t303 := int32(load32(mem, uint64(uint32(v0+i32(88)))))
+													t304 := int32(load32(mem, uint64(uint32(v0+i32(92)))))
+													t305 := m.fn285(t303, t304)
 													mem = m.memory
-													t307 := v3
-													v7 = t306
-													store32(mem, uint64(uint32(t307))+656, uint32(v7))
-													t308 := int32(load32(mem, uint64(uint32(v7))+32))
-													t309 := int32(load32(mem, uint64(uint32(v7))+36))
-													t310 := m.fn286(v9, t308+i32(8), t309)
+													t306 := v3
+													v7 = t305
+													store32(mem, uint64(uint32(t306))+656, uint32(v7))
+													t307 := int32(load32(mem, uint64(uint32(v7))+32))
+													t308 := int32(load32(mem, uint64(uint32(v7))+36))
+													t309 := m.fn286(v9, t307+i32(8), t308)
 													mem = m.memory
-													t311 := v3
-													v7 = t310
-													store32(mem, uint64(uint32(t311))+480, uint32(v7))
+													t310 := v3
+													v7 = t309
+													store32(mem, uint64(uint32(t310))+480, uint32(v7))
 													m.fn287(v3 + i32(656))
 													mem = m.memory
-													t312 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-													t313 := v0
-													v2 = t312
-													t314 := int64(load64(mem, uint64(uint32(v0))+40))
-													t315 := v2
-													v10 = t314
-													p316 := v10
+													t311 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+													t312 := v0
+													v2 = t311
+													t313 := int64(load64(mem, uint64(uint32(v0))+40))
+													t314 := v2
+													v10 = t313
+													p315 := v10
 													if uint64(v2) < uint64(v10) {
-														p316 = t315
+														p315 = t314
 													}
-													v15 = p316
-													store64(mem, uint64(uint32(t313))+40, uint64(v15))
+													v15 = p315
+													store64(mem, uint64(uint32(t312))+40, uint64(v15))
 													v10 = v2
 													{
-														t317 := int32(load32(mem, uint64(uint32(v0))))
-														switch t317 {
+														t316 := int32(load32(mem, uint64(uint32(v0))))
+														switch t316 {
 														default:
 															goto l107
 														case 1:
-															t318 := int64(load64(mem, uint64(uint32(v0))+72))
-															v10 = t318
-															t319 := int32(load32(mem, uint64(uint32(v0))+16))
-															v9 = t319
-															t320 := int64(load64(mem, uint64(uint32(v0))+8))
-															m.fn1409(v3+i32(128), t320, i64(0), i64(1000000000), i64(0))
+															t317 := int64(load64(mem, uint64(uint32(v0))+72))
+															v10 = t317
+															t318 := int32(load32(mem, uint64(uint32(v0))+16))
+															v9 = t318
+															t319 := int64(load64(mem, uint64(uint32(v0))+8))
+															m.fn1410(v3+i32(128), t319, i64(0), i64(1000000000), i64(0))
 															mem = m.memory
-															t321 := int64(load64(mem, uint64(uint32(v3))+128))
-															t322 := v10
-															v15 = t321
+															t320 := int64(load64(mem, uint64(uint32(v3))+128))
+															t321 := v10
+															v15 = t320
 															v23 = v15 + int64(uint32(v9))
-															t323 := int64(load64(mem, uint64(uint32(v3))+136))
-															t324 := v23
-															var p325 int32
+															t322 := int64(load64(mem, uint64(uint32(v3))+136))
+															t323 := v23
+															var p324 int32
 															if uint64(v23) < uint64(v15) {
-																p325 = 1
+																p324 = 1
 															}
-															p326 := i64(-1)
-															if t323+int64(uint32(p325)) == 0 {
-																p326 = t324
+															p325 := i64(-1)
+															if t322+int64(uint32(p324)) == 0 {
+																p325 = t323
 															}
-															v15 = t322 + p326
-															p327 := v15
+															v15 = t321 + p325
+															p326 := v15
 															if uint64(v15) < uint64(v10) {
-																p327 = i64(-1)
+																p326 = i64(-1)
 															}
-															v10 = p327
+															v10 = p326
 															goto l107
 														case 2:
 															v10 = v15 + i64(30000000000)
-															p328 := v10
+															p327 := v10
 															if uint64(v10) < uint64(v15) {
-																p328 = i64(-1)
+																p327 = i64(-1)
 															}
-															v10 = p328
+															v10 = p327
 														}
 													}
 												l107:
 													{
 														{
 															{
-																t329 := int32(mem[uint64(uint32(v7))+52])
-																if t329 != 0 {
+																t328 := int32(mem[uint64(uint32(v7))+52])
+																if t328 != 0 {
 																	goto l110
 																}
-																t330 := int64(load64(mem, uint64(uint32(v0))+48))
-																t331 := v3 + i32(112)
-																v23 = t330
-																m.fn1409(t331, v23, i64(0), i64(1000000000), i64(0))
+																t329 := int64(load64(mem, uint64(uint32(v0))+48))
+																t330 := v3 + i32(112)
+																v23 = t329
+																m.fn1410(t330, v23, i64(0), i64(1000000000), i64(0))
 																mem = m.memory
-																t332 := int32(mem[uint64(uint32(v7))+54])
-																if t332 == 0 {
+																t331 := int32(mem[uint64(uint32(v7))+54])
+																if t331 == 0 {
 																	goto l111
 																}
-																t333 := int64(load64(mem, uint64(uint32(v3))+112))
-																t334 := v2
-																v15 = t333
-																t335 := int32(load32(mem, uint64(uint32(v0))+56))
-																t336 := v15
-																v9 = t335
-																v22 = t336 + int64(uint32(v9))
-																t337 := int64(load64(mem, uint64(uint32(v3))+120))
-																t338 := v22
-																var p339 int32
+																t332 := int64(load64(mem, uint64(uint32(v3))+112))
+																t333 := v2
+																v15 = t332
+																t334 := int32(load32(mem, uint64(uint32(v0))+56))
+																t335 := v15
+																v9 = t334
+																v22 = t335 + int64(uint32(v9))
+																t336 := int64(load64(mem, uint64(uint32(v3))+120))
+																t337 := v22
+																var p338 int32
 																if uint64(v22) < uint64(v15) {
-																	p339 = 1
+																	p338 = 1
 																}
-																p340 := i64(-1)
-																if t337+int64(uint32(p339)) == 0 {
-																	p340 = t338
+																p339 := i64(-1)
+																if t336+int64(uint32(p338)) == 0 {
+																	p339 = t337
 																}
-																v15 = t334 + p340
-																p341 := v15
+																v15 = t333 + p339
+																p340 := v15
 																if uint64(v15) < uint64(v2) {
-																	p341 = i64(-1)
+																	p340 = i64(-1)
 																}
-																v2 = p341
+																v2 = p340
 																goto l112
 															}
 														l110:
-															t342 := int64(load64(mem, uint64(uint32(v0))+48))
-															t343 := v3 + i32(96)
-															v23 = t342
-															m.fn1409(t343, v23, i64(0), i64(1000000000), i64(0))
+															t341 := int64(load64(mem, uint64(uint32(v0))+48))
+															t342 := v3 + i32(96)
+															v23 = t341
+															m.fn1410(t342, v23, i64(0), i64(1000000000), i64(0))
 															mem = m.memory
-															t344 := int64(load64(mem, uint64(uint32(v3))+96))
-															t345 := v2
-															v15 = t344
-															t346 := int32(load32(mem, uint64(uint32(v0))+56))
-															t347 := v15
-															v9 = t346
-															v22 = t347 + int64(uint32(v9))
-															t348 := int64(load64(mem, uint64(uint32(v3))+104))
-															t349 := v22
-															var p350 int32
+															t343 := int64(load64(mem, uint64(uint32(v3))+96))
+															t344 := v2
+															v15 = t343
+															t345 := int32(load32(mem, uint64(uint32(v0))+56))
+															t346 := v15
+															v9 = t345
+															v22 = t346 + int64(uint32(v9))
+															t347 := int64(load64(mem, uint64(uint32(v3))+104))
+															t348 := v22
+															var p349 int32
 															if uint64(v22) < uint64(v15) {
-																p350 = 1
+																p349 = 1
 															}
-															p351 := i64(-1)
-															if t348+int64(uint32(p350)) == 0 {
-																p351 = t349
+															p350 := i64(-1)
+															if t347+int64(uint32(p349)) == 0 {
+																p350 = t348
 															}
-															v15 = t345 + p351
-															p352 := v15
+															v15 = t344 + p350
+															p351 := v15
 															if uint64(v15) < uint64(v2) {
-																p352 = i64(-1)
+																p351 = i64(-1)
 															}
-															v2 = p352
+															v2 = p351
 														}
 													l112:
 														v15 = v2 + i64(250000000)
-														p353 := v15
+														p352 := v15
 														if uint64(v15) < uint64(v2) {
-															p353 = i64(-1)
+															p352 = i64(-1)
 														}
-														if uint64(p353) >= uint64(v10) {
+														if uint64(p352) >= uint64(v10) {
 															goto l111
 														}
 														m.fn319(v3+i32(656), v23, v9, i32(2))
 														mem = m.memory
-														t354 := int32(load32(mem, uint64(uint32(v3))+664))
-														v7 = t354
-														t355 := int64(load64(mem, uint64(uint32(v3))+656))
-														v10 = t355
+														t353 := int32(load32(mem, uint64(uint32(v3))+664))
+														v7 = t353
+														t354 := int64(load64(mem, uint64(uint32(v3))+656))
+														v10 = t354
 														store32(mem, uint64(uint32(v0))+24, uint32(i32(3)))
-														t357 := v0
-														t358 := v7
-														var p359 int32
+														t356 := v0
+														t357 := v7
+														var p358 int32
 														if v7 != i32(0) {
+															p358 = 1
+														}
+														var p359 int32
+														if uint64(v10) > uint64(i64(1)) {
 															p359 = 1
 														}
-														var p360 int32
-														if uint64(v10) > uint64(i64(1)) {
-															p360 = 1
-														}
-														p356 := p360
+														p355 := p359
 														if v10 == i64(1) {
-															p356 = p359
+															p355 = p358
 														}
-														v9 = p356
-														p361 := t358
+														v9 = p355
+														p360 := t357
 														if v9 != 0 {
-															p361 = i32(0)
+															p360 = i32(0)
 														}
-														store32(mem, uint64(uint32(t357))+56, uint32(p361))
-														t363 := v0
-														p362 := v10
+														store32(mem, uint64(uint32(t356))+56, uint32(p360))
+														t362 := v0
+														p361 := v10
 														if v9 != 0 {
-															p362 = i64(1)
+															p361 = i64(1)
 														}
-														store64(mem, uint64(uint32(t363))+48, uint64(p362))
+														store64(mem, uint64(uint32(t362))+48, uint64(p361))
 														m.fn354(i32(209048), v5)
 														mem = m.memory
 														store32(mem, uint64(uint32(v3))+664, uint32(v8))
 														store32(mem, uint64(uint32(v3))+660, uint32(v6))
 														mem[uint64(uint32(v3))+656] = byte(i32(3))
-														_ = m.fn820(i32(209416), v3+i32(656), v2)
+														_ = m.fn818(i32(209416), v3+i32(656), v2)
 														mem = m.memory
 														m.fn193(v3 + i32(480))
 														mem = m.memory
@@ -85613,16 +85630,16 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 													store32(mem, uint64(uint32(v0))+24, uint32(i32(3)))
 													m.fn354(i32(209048), v5)
 													mem = m.memory
-													m.fn875(i32(209048), v6, v8, v7)
+													m.fn873(i32(209048), v6, v8, v7)
 													mem = m.memory
 													goto l28
 												}
 											l14:
 												v16 = i32(0)
 												v9 = i32(-0x80000000)
-												t365 := m.fn1206(v1)
+												t364 := m.fn1207(v1)
 												mem = m.memory
-												v6 = t365
+												v6 = t364
 											}
 										l18:
 											{
@@ -85633,13 +85650,13 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												v7 = int32(v2)
 												goto l114
 											l113:
-												t366 := m.fn223(i32(8), i32(8))
+												t365 := m.fn223(i32(8), i32(8))
 												mem = m.memory
-												v13 = t366
+												v13 = t365
 												store64(mem, uint64(uint32(v13)), uint64(v2))
-												t367 := m.fn223(i32(4), i32(4))
+												t366 := m.fn223(i32(4), i32(4))
 												mem = m.memory
-												v0 = t367
+												v0 = t366
 												store32(mem, uint64(uint32(v0)), uint32(v14))
 												v8 = i32(1)
 												v14 = v0
@@ -85657,26 +85674,26 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												m.fn270(v3+i32(88), v8, i32(8), i32(48))
 												mem = m.memory
 												store32(mem, uint64(uint32(v3))+488, uint32(i32(0)))
-												t368 := int64(load64(mem, uint64(uint32(v3))+88))
-												store64(mem, uint64(uint32(v3))+480, uint64(t368))
-												m.fn1111(v3+i32(480), v8)
+												t367 := int64(load64(mem, uint64(uint32(v3))+88))
+												store64(mem, uint64(uint32(v3))+480, uint64(t367))
+												m.fn1112(v3+i32(480), v8)
 												mem = m.memory
-												p369 := i32(1)
+												p368 := i32(1)
 												if uint32(v8) > uint32(i32(1)) {
-													p369 = v8
+													p368 = v8
 												}
-												v9 = p369
+												v9 = p368
 												v5 = v9 + i32(-1)
-												t370 := int32(load32(mem, uint64(uint32(v3))+484))
-												t371 := int32(load32(mem, uint64(uint32(v3))+488))
-												v17 = t371
-												v0 = t370 + v17*i32(48)
+												t369 := int32(load32(mem, uint64(uint32(v3))+484))
+												t370 := int32(load32(mem, uint64(uint32(v3))+488))
+												v17 = t370
+												v0 = t369 + v17*i32(48)
 											l120:
 												{
 													if v5 != 0 {
-														t373 := m.fn182(v6)
+														t372 := m.fn182(v6)
 														mem = m.memory
-														store32(mem, uint64(uint32(v0+i32(4))), uint32(t373))
+														store32(mem, uint64(uint32(v0+i32(4))), uint32(t372))
 														mem[uint64(uint32(v0))] = byte(i32(4))
 														v5 = v5 + i32(-1)
 														v0 = v0 + i32(48)
@@ -85687,14 +85704,14 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 														goto l117
 													}
 													v5 = v5 + i32(-1)
-													m.fn602(v3 + i32(656))
+													m.fn600(v3 + i32(656))
 													mem = m.memory
 													goto l118
 												l117:
 													memory_copy(mem, uint32(v0), uint32(v3+i32(656)), uint32(i32(48)))
 												l118:
-													t372 := int64(load64(mem, uint64(uint32(v3))+480))
-													store64(mem, uint64(uint32(v3))+376, uint64(t372))
+													t371 := int64(load64(mem, uint64(uint32(v3))+480))
+													store64(mem, uint64(uint32(v3))+376, uint64(t371))
 													store32(mem, uint64(uint32(v3))+384, uint32(v5))
 													goto l119
 												}
@@ -85722,13 +85739,13 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 														goto l123
 													}
 													store32(mem, uint64(uint32(v3))+384, uint32(v8))
-													t374 := int32(load32(mem, uint64(uint32(v3))+380))
-													v25 = t374
+													t373 := int32(load32(mem, uint64(uint32(v3))+380))
+													v25 = t373
 													v0 = v25 + v8*i32(48)
 												l126:
 													if v8 != v5 {
 														v5 = v5 + i32(-1)
-														m.fn602(v0)
+														m.fn600(v0)
 														mem = m.memory
 														v0 = v0 + i32(48)
 														goto l126
@@ -85737,21 +85754,21 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 													goto l125
 												}
 											l123:
-												m.fn1111(v3+i32(376), v8-v5)
+												m.fn1112(v3+i32(376), v8-v5)
 												mem = m.memory
 												v6 = v5 - v8
-												t375 := int32(load32(mem, uint64(uint32(v3))+384))
-												t376 := v8
-												v0 = t375
-												v5 = t376 + v0 - v5
-												t377 := int32(load32(mem, uint64(uint32(v3))+380))
-												v25 = t377
+												t374 := int32(load32(mem, uint64(uint32(v3))+384))
+												t375 := v8
+												v0 = t374
+												v5 = t375 + v0 - v5
+												t376 := int32(load32(mem, uint64(uint32(v3))+380))
+												v25 = t376
 												v0 = v25 + v0*i32(48)
 											l127:
 												{
-													t378 := m.fn393(i32(159403), i32(4))
+													t377 := m.fn393(i32(159403), i32(4))
 													mem = m.memory
-													store32(mem, uint64(uint32(v0+i32(4))), uint32(t378))
+													store32(mem, uint64(uint32(v0+i32(4))), uint32(t377))
 													mem[uint64(uint32(v0))] = byte(i32(4))
 													v0 = v0 + i32(48)
 													v6 = v6 + i32(1)
@@ -85762,32 +85779,32 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												store32(mem, uint64(uint32(v3))+384, uint32(v5))
 											}
 										l125:
-											t379 := int32(load32(mem, uint64(uint32(v3))+376))
-											v26 = t379
-											t381 := v3 + i32(80)
-											t382 := v5
-											p380 := v7
+											t378 := int32(load32(mem, uint64(uint32(v3))+376))
+											v26 = t378
+											t380 := v3 + i32(80)
+											t381 := v5
+											p379 := v7
 											if uint32(v8) < uint32(v7) {
-												p380 = v8
+												p379 = v8
 											}
-											v0 = p380
-											p383 := v0
+											v0 = p379
+											p382 := v0
 											if uint32(v5) < uint32(v0) {
-												p383 = t382
+												p382 = t381
 											}
-											v27 = p383
-											m.fn270(t381, v27, i32(8), i32(64))
+											v27 = p382
+											m.fn270(t380, v27, i32(8), i32(64))
 											mem = m.memory
 											v28 = i32(0)
 											store32(mem, uint64(uint32(v3))+584, uint32(i32(0)))
-											t384 := int32(load32(mem, uint64(uint32(v3))+84))
-											t385 := v3
-											v21 = t384
-											store32(mem, uint64(uint32(t385))+580, uint32(v21))
-											t386 := int32(load32(mem, uint64(uint32(v3))+80))
-											t387 := v3
-											v0 = t386
-											store32(mem, uint64(uint32(t387))+576, uint32(v0))
+											t383 := int32(load32(mem, uint64(uint32(v3))+84))
+											t384 := v3
+											v21 = t383
+											store32(mem, uint64(uint32(t384))+580, uint32(v21))
+											t385 := int32(load32(mem, uint64(uint32(v3))+80))
+											t386 := v3
+											v0 = t385
+											store32(mem, uint64(uint32(t386))+576, uint32(v0))
 											v24 = v25 + v5*i32(48)
 											v29 = v14 + v8<<2
 											v30 = v13 + v7<<3
@@ -85797,10 +85814,10 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												}
 												m.fn76(v3+i32(576), i32(0), v27, i32(8), i32(64))
 												mem = m.memory
-												t388 := int32(load32(mem, uint64(uint32(v3))+584))
-												v28 = t388
-												t389 := int32(load32(mem, uint64(uint32(v3))+580))
-												v21 = t389
+												t387 := int32(load32(mem, uint64(uint32(v3))+584))
+												v28 = t387
+												t388 := int32(load32(mem, uint64(uint32(v3))+580))
+												v21 = t388
 											}
 										l128:
 											v31 = v12 + i32(8)
@@ -85834,18 +85851,18 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												store32(mem, uint64(uint32(v3))+700, uint32(v0))
 												m.fn295(v13, v4)
 												mem = m.memory
-												m.fn601(v32)
+												m.fn599(v32)
 												mem = m.memory
-												t393 := int32(uint32(v24-v0) / uint32(i32(48)))
-												v5 = t393
+												t392 := int32(uint32(v24-v0) / uint32(i32(48)))
+												v5 = t392
 											l136:
 												if v5 == 0 {
 													m.fn126(v26, v25, i32(8), i32(48))
 													mem = m.memory
-													t394 := int32(load32(mem, uint64(uint32(v3))+576))
-													v24 = t394
-													t395 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-													v10 = t395
+													t393 := int32(load32(mem, uint64(uint32(v3))+576))
+													v24 = t393
+													t394 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+													v10 = t394
 													store32(mem, uint64(uint32(v3))+248, uint32(i32(0)))
 													store64(mem, uint64(uint32(v3))+240, uint64(i64(0x800000000)))
 													v7 = v21 + i32(64)
@@ -85861,32 +85878,32 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 															if v5 == 0 {
 																goto l137
 															}
-															t396 := int32(mem[uint64(uint32(v0))+16])
-															v8 = t396
+															t395 := int32(mem[uint64(uint32(v0))+16])
+															v8 = t395
 															if v8 != i32(5) {
-																t397 := int64(load64(mem, uint64(uint32(v0))))
-																v2 = t397
-																t398 := int32(load32(mem, uint64(uint32(v0))+8))
-																t399 := v3
-																v9 = t398
-																store32(mem, uint64(uint32(t399))+576, uint32(v9))
+																t396 := int64(load64(mem, uint64(uint32(v0))))
+																v2 = t396
+																t397 := int32(load32(mem, uint64(uint32(v0))+8))
+																t398 := v3
+																v9 = t397
+																store32(mem, uint64(uint32(t398))+576, uint32(v9))
 																mem[uint64(uint32(v3))+656] = byte(v8)
 																memory_copy(mem, uint32(v18), uint32(v0+i32(17)), uint32(i32(47)))
-																t400 := m.fn1216(v2)
+																t399 := m.fn1217(v2)
 																mem = m.memory
-																v12 = t400
+																v12 = t399
 																if v12 == 0 {
 																	goto l141
 																}
-																t401 := int32(load32(mem, uint64(uint32(v12))+80))
-																t402 := m.fn693(t401+i32(24), v9+i32(24))
+																t400 := int32(load32(mem, uint64(uint32(v12))+80))
+																t401 := m.fn691(t400+i32(24), v9+i32(24))
 																mem = m.memory
-																if t402 == 0 {
+																if t401 == 0 {
 																	goto l141
 																}
-																t403 := m.fn1158(v2)
+																t402 := m.fn1159(v2)
 																mem = m.memory
-																v9 = t403
+																v9 = t402
 																if v9 == 0 {
 																	goto l141
 																}
@@ -85899,118 +85916,118 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																		store32(mem, uint64(uint32(v9))+88, uint32(i32(0)))
 																		switch v8 {
 																		default:
-																			t407 := int64(load64(mem, uint64(uint32(v3))+664))
-																			store64(mem, uint64(uint32(v3))+512, uint64(t407))
-																			t408 := int64(load64(mem, uint64(uint32(v20))+24))
-																			store64(mem, uint64(uint32(v3))+504, uint64(t408))
-																			t409 := int64(load64(mem, uint64(uint32(v20))+16))
-																			store64(mem, uint64(uint32(v3))+496, uint64(t409))
-																			t410 := int64(load64(mem, uint64(uint32(v20))+8))
-																			store64(mem, uint64(uint32(v3))+488, uint64(t410))
-																			t411 := int64(load64(mem, uint64(uint32(v20))))
-																			store64(mem, uint64(uint32(v3))+480, uint64(t411))
+																			t406 := int64(load64(mem, uint64(uint32(v3))+664))
+																			store64(mem, uint64(uint32(v3))+512, uint64(t406))
+																			t407 := int64(load64(mem, uint64(uint32(v20))+24))
+																			store64(mem, uint64(uint32(v3))+504, uint64(t407))
+																			t408 := int64(load64(mem, uint64(uint32(v20))+16))
+																			store64(mem, uint64(uint32(v3))+496, uint64(t408))
+																			t409 := int64(load64(mem, uint64(uint32(v20))+8))
+																			store64(mem, uint64(uint32(v3))+488, uint64(t409))
+																			t410 := int64(load64(mem, uint64(uint32(v20))))
+																			store64(mem, uint64(uint32(v3))+480, uint64(t410))
 																			goto l144
 																		case 2:
-																			t412 := int32(load32(mem, uint64(uint32(v9))+80))
-																			t413 := int32(mem[uint64(uint32(v9))+8])
-																			t415 := v4
-																			p414 := t412 + i32(64)
-																			if t413 == i32(2) {
-																				p414 = v9 + i32(16)
+																			t411 := int32(load32(mem, uint64(uint32(v9))+80))
+																			t412 := int32(mem[uint64(uint32(v9))+8])
+																			t414 := v4
+																			p413 := t411 + i32(64)
+																			if t412 == i32(2) {
+																				p413 = v9 + i32(16)
 																			}
-																			t416 := int32(load32(mem, uint64(uint32(v3))+680))
-																			p417 := p414
-																			if t416 != 0 {
-																				p417 = t415
+																			t415 := int32(load32(mem, uint64(uint32(v3))+680))
+																			p416 := p413
+																			if t415 != 0 {
+																				p416 = t414
 																			}
-																			t418 := int64(load64(mem, uint64(uint32(p417))))
-																			v23 = t418
-																			t419 := int64(load64(mem, uint64(uint32(v3))+664))
-																			t420 := int32(mem[uint64(uint32(v9))+92])
-																			t422 := v9
-																			p421 := t419
-																			if t420 != 0 {
-																				p421 = v10
+																			t417 := int64(load64(mem, uint64(uint32(p416))))
+																			v23 = t417
+																			t418 := int64(load64(mem, uint64(uint32(v3))+664))
+																			t419 := int32(mem[uint64(uint32(v9))+92])
+																			t421 := v9
+																			p420 := t418
+																			if t419 != 0 {
+																				p420 = v10
 																			}
-																			store64(mem, uint64(uint32(t422))+24, uint64(p421))
+																			store64(mem, uint64(uint32(t421))+24, uint64(p420))
 																			store64(mem, uint64(uint32(v9))+16, uint64(v23))
-																			t423 := int32(mem[uint64(uint32(v3))+657])
-																			mem[uint64(uint32(v9))+9] = byte(t423)
+																			t422 := int32(mem[uint64(uint32(v3))+657])
+																			mem[uint64(uint32(v9))+9] = byte(t422)
 																			mem[uint64(uint32(v9))+8] = byte(i32(2))
 																			v8 = i32(32)
-																			t424 := int64(load64(mem, uint64(uint32(v3))+672))
-																			v23 = t424
+																			t423 := int64(load64(mem, uint64(uint32(v3))+672))
+																			v23 = t423
 																			goto l149
 																		case 3:
-																			m.fn1217(v3+i32(480), v9, v10)
+																			m.fn1218(v3+i32(480), v9, v10)
 																			mem = m.memory
 																			goto l144
 																		case 1:
 																			mem[uint64(uint32(v9))+8] = byte(i32(1))
 																			v8 = i32(16)
-																			t425 := int64(load64(mem, uint64(uint32(v3))+664))
-																			v23 = t425
+																			t424 := int64(load64(mem, uint64(uint32(v3))+664))
+																			v23 = t424
 																		}
 																	l149:
 																		store64(mem, uint64(uint32(v9+v8)), uint64(v23))
 																		goto l150
 																	}
-																	t404 := int32(load32(mem, uint64(uint32(v3))+660))
-																	v8 = t404
-																	t405 := int32(mem[uint64(uint32(v8))+52])
-																	if t405 != 0 {
-																		t426 := m.fn1218(v8)
+																	t403 := int32(load32(mem, uint64(uint32(v3))+660))
+																	v8 = t403
+																	t404 := int32(mem[uint64(uint32(v8))+52])
+																	if t404 != 0 {
+																		t425 := m.fn1219(v8)
 																		mem = m.memory
-																		v12 = t426
-																		t427 := int32(mem[uint64(uint32(v9))+93])
-																		t428 := int32(mem[uint64(uint32(v8))+53])
-																		t429 := v9
-																		v29 = t427 | t428
-																		mem[uint64(uint32(t429))+93] = byte(v29)
-																		t430 := int32(load32(mem, uint64(uint32(v9))+84))
-																		t431 := v9
-																		v30 = t430 + i32(1)
-																		p432 := i32(-1)
+																		v12 = t425
+																		t426 := int32(mem[uint64(uint32(v9))+93])
+																		t427 := int32(mem[uint64(uint32(v8))+53])
+																		t428 := v9
+																		v29 = t426 | t427
+																		mem[uint64(uint32(t428))+93] = byte(v29)
+																		t429 := int32(load32(mem, uint64(uint32(v9))+84))
+																		t430 := v9
+																		v30 = t429 + i32(1)
+																		p431 := i32(-1)
 																		if v30 != 0 {
-																			p432 = v30
+																			p431 = v30
 																		}
-																		v30 = p432
-																		store32(mem, uint64(uint32(t431))+84, uint32(v30))
-																		t433 := int64(load64(mem, uint64(uint32(v9))+64))
-																		t434 := v9
-																		t435 := v10
-																		v23 = t433
-																		p436 := v23
+																		v30 = p431
+																		store32(mem, uint64(uint32(t430))+84, uint32(v30))
+																		t432 := int64(load64(mem, uint64(uint32(v9))+64))
+																		t433 := v9
+																		t434 := v10
+																		v23 = t432
+																		p435 := v23
 																		if uint64(v10) < uint64(v23) {
-																			p436 = t435
+																			p435 = t434
 																		}
-																		p437 := p436
+																		p436 := p435
 																		if v12 != 0 {
-																			p437 = i64(-1)
+																			p436 = i64(-1)
 																		}
-																		v23 = p437
-																		store64(mem, uint64(uint32(t434))+64, uint64(v23))
-																		t438 := m.fn182(v8)
+																		v23 = p436
+																		store64(mem, uint64(uint32(t433))+64, uint64(v23))
+																		t437 := m.fn182(v8)
 																		mem = m.memory
-																		v12 = t438
+																		v12 = t437
 																		m.fn343(v9 + i32(88))
 																		mem = m.memory
 																		store32(mem, uint64(uint32(v9))+88, uint32(v12))
 																		{
 																			{
-																				t439 := int64(load64(mem, uint64(uint32(v9))+40))
-																				if t439 != i64(-1) {
+																				t438 := int64(load64(mem, uint64(uint32(v9))+40))
+																				if t438 != i64(-1) {
 																					goto l151
 																				}
 																				v23 = v10 - v23
-																				p440 := v23
+																				p439 := v23
 																				if uint64(v23) > uint64(v10) {
-																					p440 = i64(0)
+																					p439 = i64(0)
 																				}
-																				if uint64(p440) > uint64(i64(29999999999)) {
-																					t441 := m.fn182(v8)
+																				if uint64(p439) > uint64(i64(29999999999)) {
+																					t440 := m.fn182(v8)
 																					mem = m.memory
-																					v8 = t441
+																					v8 = t440
 																					store32(mem, uint64(uint32(v3))+488, uint32(i32(1000000003)))
 																					store32(mem, uint64(uint32(v3))+480, uint32(v8))
 																					goto l144
@@ -86024,71 +86041,71 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			v23 = i64(0)
 																			goto l154
 																		l153:
-																			t442 := fn1219(v30 + i32(-1))
+																			t441 := fn1220(v30 + i32(-1))
 																			mem = m.memory
-																			m.fn319(v3+i32(480), i64(0), i32(10000000), t442)
+																			m.fn319(v3+i32(480), i64(0), i32(10000000), t441)
 																			mem = m.memory
-																			t443 := int32(load32(mem, uint64(uint32(v3))+488))
-																			v8 = t443
-																			t444 := int64(load64(mem, uint64(uint32(v3))+480))
-																			t445 := v8
-																			var p446 int32
+																			t442 := int32(load32(mem, uint64(uint32(v3))+488))
+																			v8 = t442
+																			t443 := int64(load64(mem, uint64(uint32(v3))+480))
+																			t444 := v8
+																			var p445 int32
 																			if v8 != i32(0) {
-																				p446 = 1
+																				p445 = 1
 																			}
-																			v23 = t444
-																			var p448 int32
+																			v23 = t443
+																			var p447 int32
 																			if uint64(v23) > uint64(i64(1)) {
-																				p448 = 1
+																				p447 = 1
 																			}
-																			p447 := p448
+																			p446 := p447
 																			if v23 == i64(1) {
-																				p447 = p446
+																				p446 = p445
 																			}
-																			v12 = p447
-																			p449 := t445
+																			v12 = p446
+																			p448 := t444
 																			if v12 != 0 {
-																				p449 = i32(0)
+																				p448 = i32(0)
 																			}
-																			v8 = p449
-																			p450 := v23
+																			v8 = p448
+																			p449 := v23
 																			if v12 != 0 {
-																				p450 = i64(1)
+																				p449 = i64(1)
 																			}
-																			v23 = p450
+																			v23 = p449
 																		}
 																	l154:
-																		m.fn1409(v3+i32(64), v23, i64(0), i64(1000000000), i64(0))
+																		m.fn1410(v3+i32(64), v23, i64(0), i64(1000000000), i64(0))
 																		mem = m.memory
-																		t451 := int64(load64(mem, uint64(uint32(v3))+64))
-																		t452 := v10
-																		v23 = t451
+																		t450 := int64(load64(mem, uint64(uint32(v3))+64))
+																		t451 := v10
+																		v23 = t450
 																		v22 = v23 + int64(uint32(v8))
-																		t453 := int64(load64(mem, uint64(uint32(v3))+72))
-																		t454 := v22
-																		var p455 int32
+																		t452 := int64(load64(mem, uint64(uint32(v3))+72))
+																		t453 := v22
+																		var p454 int32
 																		if uint64(v22) < uint64(v23) {
-																			p455 = 1
+																			p454 = 1
 																		}
-																		p456 := i64(-1)
-																		if t453+int64(uint32(p455)) == 0 {
-																			p456 = t454
+																		p455 := i64(-1)
+																		if t452+int64(uint32(p454)) == 0 {
+																			p455 = t453
 																		}
-																		v23 = t452 + p456
-																		p457 := v23
+																		v23 = t451 + p455
+																		p456 := v23
 																		if uint64(v23) < uint64(v10) {
-																			p457 = i64(-1)
+																			p456 = i64(-1)
 																		}
-																		v23 = p457
+																		v23 = p456
 																		{
-																			t458 := int32(mem[uint64(uint32(v9))+8])
-																			if t458 != i32(2) {
+																			t457 := int32(mem[uint64(uint32(v9))+8])
+																			if t457 != i32(2) {
 																				store64(mem, uint64(uint32(v9))+16, uint64(v23))
 																				mem[uint64(uint32(v9))+8] = byte(i32(1))
-																				t459 := int32(load32(mem, uint64(uint32(v9))+80))
-																				v8 = t459
-																				t460 := int32(load32(mem, uint64(uint32(v8))+72))
-																				if t460 == 0 {
+																				t458 := int32(load32(mem, uint64(uint32(v9))+80))
+																				v8 = t458
+																				t459 := int32(load32(mem, uint64(uint32(v8))+72))
+																				if t459 == 0 {
 																					goto l156
 																				}
 																				if v29&i32(255) == 0 {
@@ -86100,9 +86117,9 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 																			goto l150
 																		}
 																	}
-																	t406 := m.fn182(v8)
+																	t405 := m.fn182(v8)
 																	mem = m.memory
-																	v8 = t406
+																	v8 = t405
 																	store32(mem, uint64(uint32(v3))+488, uint32(i32(1000000003)))
 																	store32(mem, uint64(uint32(v3))+480, uint32(v8))
 																	goto l144
@@ -86117,29 +86134,29 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 														if v5 == 0 {
 															m.fn126(v24, v21, i32(8), i32(64))
 															mem = m.memory
-															t461 := int32(load32(mem, uint64(uint32(v3))+248))
-															store32(mem, uint64(uint32(v3))+664, uint32(t461))
-															t462 := int64(load64(mem, uint64(uint32(v3))+240))
-															store64(mem, uint64(uint32(v3))+656, uint64(t462))
-															m.fn887(v3+i32(56), i32(209280), v31, v11)
+															t460 := int32(load32(mem, uint64(uint32(v3))+248))
+															store32(mem, uint64(uint32(v3))+664, uint32(t460))
+															t461 := int64(load64(mem, uint64(uint32(v3))+240))
+															store64(mem, uint64(uint32(v3))+656, uint64(t461))
+															m.fn886(v3+i32(56), i32(209280), v31, v11)
 															mem = m.memory
 															{
-																t463 := int32(load32(mem, uint64(uint32(v3))+56))
-																if t463 != i32(1) {
+																t462 := int32(load32(mem, uint64(uint32(v3))+56))
+																if t462 != i32(1) {
 																	goto l158
 																}
-																t464 := int32(load32(mem, uint64(uint32(i32(0)))+0x3311c))
-																t465 := int32(load32(mem, uint64(uint32(i32(0)))+209184))
-																t466 := int32(load32(mem, uint64(uint32(v3))+60))
-																v0 = t466
-																t467 := m.fn1155(t464, t465, v0)
+																t463 := int32(load32(mem, uint64(uint32(i32(0)))+0x3311c))
+																t464 := int32(load32(mem, uint64(uint32(i32(0)))+209184))
+																t465 := int32(load32(mem, uint64(uint32(v3))+60))
+																v0 = t465
+																t466 := m.fn1156(t463, t464, v0)
 																mem = m.memory
-																v5 = t467
+																v5 = t466
 																if v5 == 0 {
 																	goto l158
 																}
 																mem[uint64(uint32(v5))+16] = byte(i32(0))
-																m.fn852(i32(209192), v0)
+																m.fn850(i32(209192), v0)
 																mem = m.memory
 															}
 														l158:
@@ -86167,65 +86184,65 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 														}
 														m.fn115(v0 + i32(-8))
 														mem = m.memory
-														m.fn602(v0)
+														m.fn600(v0)
 														mem = m.memory
 														v5 = v5 + i32(-1)
 														v0 = v0 + i32(64)
 														goto l140
 													l156:
-														t468 := int64(load64(mem, uint64(uint32(v9))+56))
-														v22 = v10 - t468
-														p469 := v22
+														t467 := int64(load64(mem, uint64(uint32(v9))+56))
+														v22 = v10 - t467
+														p468 := v22
 														if uint64(v22) > uint64(v10) {
-															p469 = i64(0)
+															p468 = i64(0)
 														}
-														v33 = p469
-														t470 := int64(uint64(v33) / uint64(i64(1000000000)))
-														v22 = t470
-														t471 := int64(load64(mem, uint64(uint32(v8))+56))
-														v34 = t471
-														t472 := int64(uint64(v34) / uint64(i64(1000)))
-														v19 = t472
+														v33 = p468
+														t469 := int64(uint64(v33) / uint64(i64(1000000000)))
+														v22 = t469
+														t470 := int64(load64(mem, uint64(uint32(v8))+56))
+														v34 = t470
+														t471 := int64(uint64(v34) / uint64(i64(1000)))
+														v19 = t471
 														if v29&i32(255) == 0 {
 															goto l150
 														}
-														var p474 int32
+														var p473 int32
 														if uint32(int32(v34-v19*i64(1000))*i32(1000000)) <= uint32(int32(v33-v22*i64(1000000000))) {
+															p473 = 1
+														}
+														var p474 int32
+														if uint64(v22) >= uint64(v19) {
 															p474 = 1
 														}
-														var p475 int32
-														if uint64(v22) >= uint64(v19) {
-															p475 = 1
-														}
-														p473 := p475
+														p472 := p474
 														if v22 == v19 {
-															p473 = p474
+															p472 = p473
 														}
-														if p473 == 0 {
+														if p472 == 0 {
 															goto l150
 														}
 													}
 												l157:
-													m.fn1217(v3+i32(480), v9, v23)
+													m.fn1218(v3+i32(480), v9, v23)
 													mem = m.memory
 													goto l144
 												l150:
 													store32(mem, uint64(uint32(v3))+488, uint32(i32(1000000001)))
 												l144:
-													m.fn1220(v2, v3+i32(480), v3+i32(240))
+													m.fn1221(v2, v3+i32(480), v3+i32(240))
 													mem = m.memory
 												l141:
 													v0 = v0 + i32(64)
 													v5 = v5 + i32(-64)
 													v7 = v7 + i32(64)
-													m.fn602(v3 + i32(656))
+													m.fn600(v3 + i32(656))
 													mem = m.memory
 													m.fn115(v3 + i32(576))
 													mem = m.memory
 													goto l161
 												}
 												v5 = v5 + i32(-1)
-												m.fn602(v0)
+												m.fn600(v0)
 												mem = m.memory
 												v0 = v0 + i32(48)
 												goto l136
@@ -86239,10 +86256,10 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												if v17 == v29 {
 													goto l131
 												}
-												t390 := int32(load32(mem, uint64(uint32(v17))))
-												v9 = t390
-												t391 := int64(load64(mem, uint64(uint32(v7))))
-												v2 = t391
+												t389 := int32(load32(mem, uint64(uint32(v17))))
+												v9 = t389
+												t390 := int64(load64(mem, uint64(uint32(v7))))
+												v2 = t390
 												v14 = v17 + i32(4)
 												v17 = v14
 											}
@@ -86256,8 +86273,8 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 												v18 = i32(5)
 												goto l133
 											l132:
-												t392 := int32(mem[uint64(uint32(v0))])
-												v18 = t392
+												t391 := int32(mem[uint64(uint32(v0))])
+												v18 = t391
 												memory_copy(mem, uint32(v3+i32(240)), uint32(v0+i32(1)), uint32(i32(47)))
 												v0 = v0 + i32(48)
 											}
@@ -86277,8 +86294,8 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 										if v2 == 0 {
 											goto l176
 										}
-										t517 := int32(mem[uint64(uint32(v0))+52])
-										if t517 == 0 {
+										t516 := int32(mem[uint64(uint32(v0))+52])
+										if t516 == 0 {
 											goto l176
 										}
 										v8 = v3 + i32(336)
@@ -86290,62 +86307,62 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 									store64(mem, uint64(uint32(v3))+392, uint64(v15))
 									store32(mem, uint64(uint32(v3))+388, uint32(v0))
 									mem[uint64(uint32(v3))+376] = byte(i32(2))
-									t518 := int32(load16(mem, uint64(uint32(v7))))
-									store16(mem, uint64(uint32(v3))+385, uint16(t518))
-									t519 := int32(mem[uint64(uint32(v7))+2])
-									mem[uint64(uint32(v3))+387] = byte(t519)
-									t520 := int64(load64(mem, uint64(uint32(v8))))
-									store64(mem, uint64(uint32(v3))+400, uint64(t520))
-									t521 := int64(load64(mem, uint64(uint32(v8))+8))
-									store64(mem, uint64(uint32(v3))+408, uint64(t521))
-									t522 := int64(load64(mem, uint64(uint32(v8))+16))
-									store64(mem, uint64(uint32(v3))+416, uint64(t522))
-									t523 := int64(load64(mem, uint64(uint32(v8))+24))
-									store64(mem, uint64(uint32(v3))+424, uint64(t523))
+									t517 := int32(load16(mem, uint64(uint32(v7))))
+									store16(mem, uint64(uint32(v3))+385, uint16(t517))
+									t518 := int32(mem[uint64(uint32(v7))+2])
+									mem[uint64(uint32(v3))+387] = byte(t518)
+									t519 := int64(load64(mem, uint64(uint32(v8))))
+									store64(mem, uint64(uint32(v3))+400, uint64(t519))
+									t520 := int64(load64(mem, uint64(uint32(v8))+8))
+									store64(mem, uint64(uint32(v3))+408, uint64(t520))
+									t521 := int64(load64(mem, uint64(uint32(v8))+16))
+									store64(mem, uint64(uint32(v3))+416, uint64(t521))
+									t522 := int64(load64(mem, uint64(uint32(v8))+24))
+									store64(mem, uint64(uint32(v3))+424, uint64(t522))
 									memory_copy(mem, uint32(v3+i32(432)), uint32(v3+i32(384)), uint32(i32(48)))
 									memory_copy(mem, uint32(v3+i32(480)), uint32(v3+i32(240)), uint32(i32(96)))
 									v2 = i64(-1)
 									{
-										t524 := int64(load64(mem, uint64(uint32(v3))+512))
-										if t524 != i64(1) {
+										t523 := int64(load64(mem, uint64(uint32(v3))+512))
+										if t523 != i64(1) {
 											goto l177
 										}
-										t525 := int64(load64(mem, uint64(uint32(v3))+520))
-										m.fn1409(v3+i32(32), t525, i64(0), i64(1000000000), i64(0))
+										t524 := int64(load64(mem, uint64(uint32(v3))+520))
+										m.fn1410(v3+i32(32), t524, i64(0), i64(1000000000), i64(0))
 										mem = m.memory
-										t526 := int64(load64(mem, uint64(uint32(v3))+536))
-										v2 = t526
-										t527 := int64(load64(mem, uint64(uint32(v3))+32))
-										t528 := v2
-										v15 = t527
-										t529 := int64(load32(mem, uint64(uint32(v3))+528))
-										v23 = v15 + t529
-										t530 := int64(load64(mem, uint64(uint32(v3))+40))
-										t531 := v23
-										var p532 int32
+										t525 := int64(load64(mem, uint64(uint32(v3))+536))
+										v2 = t525
+										t526 := int64(load64(mem, uint64(uint32(v3))+32))
+										t527 := v2
+										v15 = t526
+										t528 := int64(load32(mem, uint64(uint32(v3))+528))
+										v23 = v15 + t528
+										t529 := int64(load64(mem, uint64(uint32(v3))+40))
+										t530 := v23
+										var p531 int32
 										if uint64(v23) < uint64(v15) {
-											p532 = 1
+											p531 = 1
 										}
-										p533 := i64(-1)
-										if t530+int64(uint32(p532)) == 0 {
-											p533 = t531
+										p532 := i64(-1)
+										if t529+int64(uint32(p531)) == 0 {
+											p532 = t530
 										}
-										v15 = t528 + p533
-										p534 := v15
+										v15 = t527 + p532
+										p533 := v15
 										if uint64(v15) < uint64(v2) {
-											p534 = i64(-1)
+											p533 = i64(-1)
 										}
-										v2 = p534
+										v2 = p533
 									}
 								l177:
-									t535 := int32(load32(mem, uint64(uint32(v3))+564))
-									v8 = t535
-									t536 := int64(load64(mem, uint64(uint32(v3))+480))
-									if t536 != i64(1) {
+									t534 := int32(load32(mem, uint64(uint32(v3))+564))
+									v8 = t534
+									t535 := int64(load64(mem, uint64(uint32(v3))+480))
+									if t535 != i64(1) {
 										goto l178
 									}
-									t537 := int64(load64(mem, uint64(uint32(v3))+488))
-									v2 = t537
+									t536 := int64(load64(mem, uint64(uint32(v3))+488))
+									v2 = t536
 									goto l179
 								}
 							l176:
@@ -86354,15 +86371,15 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 									goto l180
 								}
 								store32(mem, uint64(uint32(v3))+380, uint32(v0))
-								t538 := int32(mem[uint64(uint32(v0))+53])
-								if t538 == 0 {
+								t537 := int32(mem[uint64(uint32(v0))+53])
+								if t537 == 0 {
 									goto l180
 								}
 								mem[uint64(uint32(v3))+376] = byte(i32(3))
-								t539 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-								t540 := m.fn938(i32(209048), v3+i32(240))
+								t538 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+								t539 := m.fn938(i32(209048), v3+i32(240))
 								mem = m.memory
-								if uint64(t539) < uint64(t540) {
+								if uint64(t538) < uint64(t539) {
 									mem[uint64(uint32(v3))+328] = byte(i32(1))
 									memory_copy(mem, uint32(v3+i32(656)), uint32(v3+i32(240)), uint32(i32(96)))
 									m.fn927(i32(209048), v6, v5, v3+i32(656))
@@ -86375,7 +86392,7 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 									goto l182
 								}
 								memory_copy(mem, uint32(v3+i32(656)), uint32(v3+i32(240)), uint32(i32(96)))
-								m.fn1221(v6, v5, v3+i32(656), v0, i32(1))
+								m.fn1222(v6, v5, v3+i32(656), v0, i32(1))
 								mem = m.memory
 								if v10 == i64(4) {
 									goto l10
@@ -86383,95 +86400,95 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 								goto l182
 							}
 						l178:
-							t541 := int32(load32(mem, uint64(uint32(v3))+560))
-							t542 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-							t543 := m.fn925(i32(209208), t541, v6, v5, v2, t542)
+							t540 := int32(load32(mem, uint64(uint32(v3))+560))
+							t541 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+							t542 := m.fn925(i32(209208), t540, v6, v5, v2, t541)
 							mem = m.memory
-							t544 := v3
-							v2 = t543
-							store64(mem, uint64(uint32(t544))+488, uint64(v2))
+							t543 := v3
+							v2 = t542
+							store64(mem, uint64(uint32(t543))+488, uint64(v2))
 							store64(mem, uint64(uint32(v3))+480, uint64(i64(1)))
 						}
 					l179:
 						m.fn939(i32(209160), v6, v5, v3+i32(480))
 						mem = m.memory
 						{
-							t545 := m.fn1158(v2)
+							t544 := m.fn1159(v2)
 							mem = m.memory
-							v0 = t545
+							v0 = t544
 							if v0 == 0 {
 								goto l183
 							}
-							t546 := int32(load32(mem, uint64(uint32(v0))+80))
-							v5 = t546
-							t547 := int32(load32(mem, uint64(uint32(v5))+72))
-							if t547 == v8 {
+							t545 := int32(load32(mem, uint64(uint32(v0))+80))
+							v5 = t545
+							t546 := int32(load32(mem, uint64(uint32(v5))+72))
+							if t546 == v8 {
 								goto l183
 							}
-							m.fn721(v3+i32(656), v5+i32(8))
+							m.fn719(v3+i32(656), v5+i32(8))
 							mem = m.memory
 							store32(mem, uint64(uint32(v3))+640, uint32(v8))
-							t548 := int64(load64(mem, uint64(uint32(v3))+656))
-							store64(mem, uint64(uint32(v3))+576, uint64(t548))
-							t549 := int64(load64(mem, uint64(uint32(v3))+672))
-							store64(mem, uint64(uint32(v3))+592, uint64(t549))
-							t550 := int64(load64(mem, uint64(uint32(v3))+680))
-							store64(mem, uint64(uint32(v3))+600, uint64(t550))
-							t551 := int64(load64(mem, uint64(uint32(v3))+688))
-							store64(mem, uint64(uint32(v3))+608, uint64(t551))
-							t552 := int64(load64(mem, uint64(uint32(v3))+696))
-							store64(mem, uint64(uint32(v3))+616, uint64(t552))
-							t553 := int64(load64(mem, uint64(uint32(v3))+704))
-							store64(mem, uint64(uint32(v3))+624, uint64(t553))
-							t554 := int64(load64(mem, uint64(uint32(v3))+664))
-							store64(mem, uint64(uint32(v3))+584, uint64(t554))
-							t555 := int64(load64(mem, uint64(uint32(v3))+712))
-							store64(mem, uint64(uint32(v3))+632, uint64(t555))
-							t556 := m.fn722(v3 + i32(576))
+							t547 := int64(load64(mem, uint64(uint32(v3))+656))
+							store64(mem, uint64(uint32(v3))+576, uint64(t547))
+							t548 := int64(load64(mem, uint64(uint32(v3))+672))
+							store64(mem, uint64(uint32(v3))+592, uint64(t548))
+							t549 := int64(load64(mem, uint64(uint32(v3))+680))
+							store64(mem, uint64(uint32(v3))+600, uint64(t549))
+							t550 := int64(load64(mem, uint64(uint32(v3))+688))
+							store64(mem, uint64(uint32(v3))+608, uint64(t550))
+							t551 := int64(load64(mem, uint64(uint32(v3))+696))
+							store64(mem, uint64(uint32(v3))+616, uint64(t551))
+							t552 := int64(load64(mem, uint64(uint32(v3))+704))
+							store64(mem, uint64(uint32(v3))+624, uint64(t552))
+							t553 := int64(load64(mem, uint64(uint32(v3))+664))
+							store64(mem, uint64(uint32(v3))+584, uint64(t553))
+							t554 := int64(load64(mem, uint64(uint32(v3))+712))
+							store64(mem, uint64(uint32(v3))+632, uint64(t554))
+							t555 := m.fn720(v3 + i32(576))
 							mem = m.memory
-							v5 = t556
+							v5 = t555
 							v0 = v0 + i32(80)
 							m.fn115(v0)
 							mem = m.memory
 							store32(mem, uint64(uint32(v0)), uint32(v5))
 						}
 					l183:
-						t557 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-						v15 = t557
+						t556 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
+						v15 = t556
 						{
-							t558 := m.fn1158(v2)
+							t557 := m.fn1159(v2)
 							mem = m.memory
-							v0 = t558
+							v0 = t557
 							if v0 == 0 {
 								store32(mem, uint64(uint32(v3))+664, uint32(i32(0)))
 								store64(mem, uint64(uint32(v3))+656, uint64(i64(0x800000000)))
 								goto l201
 							}
 							mem[uint64(uint32(v0))+94] = byte(i32(1))
-							t559 := int32(load32(mem, uint64(uint32(v0))+80))
-							v0 = t559
-							t560 := int32(load32(mem, uint64(uint32(v0+i32(12)))))
-							v6 = t560
-							t561 := int32(load32(mem, uint64(uint32(v0))+8))
-							v5 = t561
-							t562 := int32(load32(mem, uint64(uint32(v5))))
-							t563 := v5
-							v0 = t562
-							store32(mem, uint64(uint32(t563)), uint32(v0+i32(1)))
+							t558 := int32(load32(mem, uint64(uint32(v0))+80))
+							v0 = t558
+							t559 := int32(load32(mem, uint64(uint32(v0+i32(12)))))
+							v6 = t559
+							t560 := int32(load32(mem, uint64(uint32(v0))+8))
+							v5 = t560
+							t561 := int32(load32(mem, uint64(uint32(v5))))
+							t562 := v5
+							v0 = t561
+							store32(mem, uint64(uint32(t562)), uint32(v0+i32(1)))
 							if v0 <= i32(-1) {
 								goto l88
 							}
 							store32(mem, uint64(uint32(v3))+584, uint32(i32(0)))
 							store64(mem, uint64(uint32(v3))+576, uint64(i64(0x800000000)))
-							t564 := m.fn1158(v2)
+							t563 := m.fn1159(v2)
 							mem = m.memory
-							v0 = t564
+							v0 = t563
 							if v0 == 0 {
 								goto l185
 							}
 							{
-								t565 := int32(mem[uint64(uint32(v3))+432])
-								v8 = t565
+								t564 := int32(mem[uint64(uint32(v3))+432])
+								v8 = t564
 								if v8 != i32(4) {
 									store64(mem, uint64(uint32(v0))+64, uint64(i64(-1)))
 									store32(mem, uint64(uint32(v0))+84, uint32(i32(0)))
@@ -86480,122 +86497,122 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 									store32(mem, uint64(uint32(v0))+88, uint32(i32(0)))
 									switch v8 {
 									default:
-										t569 := int64(load64(mem, uint64(uint32(v3))+440))
-										store64(mem, uint64(uint32(v3))+688, uint64(t569))
-										t570 := v3
+										t568 := int64(load64(mem, uint64(uint32(v3))+440))
+										store64(mem, uint64(uint32(v3))+688, uint64(t568))
+										t569 := v3
 										v0 = v3 + i32(400)
-										t571 := int64(load64(mem, uint64(uint32(v0))+24))
-										store64(mem, uint64(uint32(t570))+680, uint64(t571))
-										t572 := int64(load64(mem, uint64(uint32(v0))+16))
-										store64(mem, uint64(uint32(v3))+672, uint64(t572))
-										t573 := int64(load64(mem, uint64(uint32(v0))+8))
-										store64(mem, uint64(uint32(v3))+664, uint64(t573))
-										t574 := int64(load64(mem, uint64(uint32(v0))))
-										store64(mem, uint64(uint32(v3))+656, uint64(t574))
+										t570 := int64(load64(mem, uint64(uint32(v0))+24))
+										store64(mem, uint64(uint32(t569))+680, uint64(t570))
+										t571 := int64(load64(mem, uint64(uint32(v0))+16))
+										store64(mem, uint64(uint32(v3))+672, uint64(t571))
+										t572 := int64(load64(mem, uint64(uint32(v0))+8))
+										store64(mem, uint64(uint32(v3))+664, uint64(t572))
+										t573 := int64(load64(mem, uint64(uint32(v0))))
+										store64(mem, uint64(uint32(v3))+656, uint64(t573))
 										goto l188
 									case 2:
 										v8 = i32(32)
-										t575 := int32(load32(mem, uint64(uint32(v0))+80))
-										t576 := int32(mem[uint64(uint32(v0))+8])
-										t578 := v3 + i32(432) + i32(32)
-										p577 := t575 + i32(64)
-										if t576 == i32(2) {
-											p577 = v0 + i32(16)
+										t574 := int32(load32(mem, uint64(uint32(v0))+80))
+										t575 := int32(mem[uint64(uint32(v0))+8])
+										t577 := v3 + i32(432) + i32(32)
+										p576 := t574 + i32(64)
+										if t575 == i32(2) {
+											p576 = v0 + i32(16)
 										}
-										t579 := int32(load32(mem, uint64(uint32(v3))+456))
-										p580 := p577
-										if t579 != 0 {
-											p580 = t578
+										t578 := int32(load32(mem, uint64(uint32(v3))+456))
+										p579 := p576
+										if t578 != 0 {
+											p579 = t577
 										}
-										t581 := int64(load64(mem, uint64(uint32(p580))))
-										v23 = t581
-										t582 := int64(load64(mem, uint64(uint32(v3))+440))
-										t583 := int32(mem[uint64(uint32(v0))+92])
-										t585 := v0
-										p584 := t582
-										if t583 != 0 {
-											p584 = v15
+										t580 := int64(load64(mem, uint64(uint32(p579))))
+										v23 = t580
+										t581 := int64(load64(mem, uint64(uint32(v3))+440))
+										t582 := int32(mem[uint64(uint32(v0))+92])
+										t584 := v0
+										p583 := t581
+										if t582 != 0 {
+											p583 = v15
 										}
-										store64(mem, uint64(uint32(t585))+24, uint64(p584))
+										store64(mem, uint64(uint32(t584))+24, uint64(p583))
 										store64(mem, uint64(uint32(v0))+16, uint64(v23))
-										t586 := int32(mem[uint64(uint32(v3))+433])
-										mem[uint64(uint32(v0))+9] = byte(t586)
+										t585 := int32(mem[uint64(uint32(v3))+433])
+										mem[uint64(uint32(v0))+9] = byte(t585)
 										mem[uint64(uint32(v0))+8] = byte(i32(2))
-										t587 := int64(load64(mem, uint64(uint32(v3))+448))
-										v15 = t587
+										t586 := int64(load64(mem, uint64(uint32(v3))+448))
+										v15 = t586
 										goto l193
 									case 3:
-										t588 := int32(load32(mem, uint64(uint32(i32(0)))+209608))
-										m.fn1222(v3+i32(656), v0, v15, t588)
+										t587 := int32(load32(mem, uint64(uint32(i32(0)))+209608))
+										m.fn1223(v3+i32(656), v0, v15, t587)
 										mem = m.memory
 										goto l188
 									case 1:
 										mem[uint64(uint32(v0))+8] = byte(i32(1))
 										v8 = i32(16)
-										t589 := int64(load64(mem, uint64(uint32(v3))+440))
-										v15 = t589
+										t588 := int64(load64(mem, uint64(uint32(v3))+440))
+										v15 = t588
 									}
 								l193:
 									store64(mem, uint64(uint32(v0+v8)), uint64(v15))
 									store32(mem, uint64(uint32(v3))+664, uint32(i32(1000000001)))
 									goto l188
 								}
-								t566 := int32(load32(mem, uint64(uint32(v3))+436))
-								v8 = t566
-								t567 := int32(mem[uint64(uint32(v8))+52])
-								if t567 != 0 {
-									t590 := m.fn1218(v8)
+								t565 := int32(load32(mem, uint64(uint32(v3))+436))
+								v8 = t565
+								t566 := int32(mem[uint64(uint32(v8))+52])
+								if t566 != 0 {
+									t589 := m.fn1219(v8)
 									mem = m.memory
-									v7 = t590
-									t591 := int32(mem[uint64(uint32(v0))+93])
-									t592 := int32(mem[uint64(uint32(v8))+53])
-									t593 := v0
-									v12 = t591 | t592
-									mem[uint64(uint32(t593))+93] = byte(v12)
-									t594 := int32(load32(mem, uint64(uint32(v0))+84))
-									t595 := v0
-									v9 = t594 + i32(1)
-									p596 := i32(-1)
+									v7 = t589
+									t590 := int32(mem[uint64(uint32(v0))+93])
+									t591 := int32(mem[uint64(uint32(v8))+53])
+									t592 := v0
+									v12 = t590 | t591
+									mem[uint64(uint32(t592))+93] = byte(v12)
+									t593 := int32(load32(mem, uint64(uint32(v0))+84))
+									t594 := v0
+									v9 = t593 + i32(1)
+									p595 := i32(-1)
 									if v9 != 0 {
-										p596 = v9
+										p595 = v9
 									}
-									v9 = p596
-									store32(mem, uint64(uint32(t595))+84, uint32(v9))
-									t597 := int64(load64(mem, uint64(uint32(v0))+64))
-									t598 := v0
-									t599 := v15
-									v23 = t597
-									p600 := v23
+									v9 = p595
+									store32(mem, uint64(uint32(t594))+84, uint32(v9))
+									t596 := int64(load64(mem, uint64(uint32(v0))+64))
+									t597 := v0
+									t598 := v15
+									v23 = t596
+									p599 := v23
 									if uint64(v15) < uint64(v23) {
-										p600 = t599
+										p599 = t598
 									}
-									p601 := p600
+									p600 := p599
 									if v7 != 0 {
-										p601 = i64(-1)
+										p600 = i64(-1)
 									}
-									v23 = p601
-									store64(mem, uint64(uint32(t598))+64, uint64(v23))
-									t602 := m.fn182(v8)
+									v23 = p600
+									store64(mem, uint64(uint32(t597))+64, uint64(v23))
+									t601 := m.fn182(v8)
 									mem = m.memory
-									v7 = t602
+									v7 = t601
 									m.fn343(v0 + i32(88))
 									mem = m.memory
 									store32(mem, uint64(uint32(v0))+88, uint32(v7))
 									v22 = i64(0)
 									{
-										t603 := int64(load64(mem, uint64(uint32(v0))+40))
-										if t603 != i64(-1) {
+										t602 := int64(load64(mem, uint64(uint32(v0))+40))
+										if t602 != i64(-1) {
 											goto l194
 										}
 										v23 = v15 - v23
-										p604 := v23
+										p603 := v23
 										if uint64(v23) > uint64(v15) {
-											p604 = i64(0)
+											p603 = i64(0)
 										}
-										if uint64(p604) > uint64(i64(29999999999)) {
-											t624 := m.fn182(v8)
+										if uint64(p603) > uint64(i64(29999999999)) {
+											t623 := m.fn182(v8)
 											mem = m.memory
-											v0 = t624
+											v0 = t623
 											store32(mem, uint64(uint32(v3))+664, uint32(i32(1000000003)))
 											store32(mem, uint64(uint32(v3))+656, uint32(v0))
 											goto l188
@@ -86607,71 +86624,71 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 										if v9 == i32(1) {
 											goto l196
 										}
-										t605 := fn1219(v9 + i32(-1))
+										t604 := fn1220(v9 + i32(-1))
 										mem = m.memory
-										m.fn319(v3+i32(656), i64(0), i32(10000000), t605)
+										m.fn319(v3+i32(656), i64(0), i32(10000000), t604)
 										mem = m.memory
-										t606 := int32(load32(mem, uint64(uint32(v3))+664))
-										v8 = t606
-										t607 := int64(load64(mem, uint64(uint32(v3))+656))
-										t608 := v8
-										var p609 int32
+										t605 := int32(load32(mem, uint64(uint32(v3))+664))
+										v8 = t605
+										t606 := int64(load64(mem, uint64(uint32(v3))+656))
+										t607 := v8
+										var p608 int32
 										if v8 != i32(0) {
-											p609 = 1
+											p608 = 1
 										}
-										v23 = t607
-										var p611 int32
+										v23 = t606
+										var p610 int32
 										if uint64(v23) > uint64(i64(1)) {
-											p611 = 1
+											p610 = 1
 										}
-										p610 := p611
+										p609 := p610
 										if v23 == i64(1) {
-											p610 = p609
+											p609 = p608
 										}
-										v7 = p610
-										p612 := t608
+										v7 = p609
+										p611 := t607
 										if v7 != 0 {
-											p612 = i32(0)
+											p611 = i32(0)
 										}
-										v8 = p612
-										p613 := v23
+										v8 = p611
+										p612 := v23
 										if v7 != 0 {
-											p613 = i64(1)
+											p612 = i64(1)
 										}
-										v22 = p613
+										v22 = p612
 									}
 								l196:
-									m.fn1409(v3+i32(16), v22, i64(0), i64(1000000000), i64(0))
+									m.fn1410(v3+i32(16), v22, i64(0), i64(1000000000), i64(0))
 									mem = m.memory
-									t614 := int64(load64(mem, uint64(uint32(v3))+16))
-									t615 := v15
-									v23 = t614
+									t613 := int64(load64(mem, uint64(uint32(v3))+16))
+									t614 := v15
+									v23 = t613
 									v22 = v23 + int64(uint32(v8))
-									t616 := int64(load64(mem, uint64(uint32(v3))+24))
-									t617 := v22
-									var p618 int32
+									t615 := int64(load64(mem, uint64(uint32(v3))+24))
+									t616 := v22
+									var p617 int32
 									if uint64(v22) < uint64(v23) {
-										p618 = 1
+										p617 = 1
 									}
-									p619 := i64(-1)
-									if t616+int64(uint32(p618)) == 0 {
-										p619 = t617
+									p618 := i64(-1)
+									if t615+int64(uint32(p617)) == 0 {
+										p618 = t616
 									}
-									v23 = t615 + p619
-									p620 := v23
+									v23 = t614 + p618
+									p619 := v23
 									if uint64(v23) < uint64(v15) {
-										p620 = i64(-1)
+										p619 = i64(-1)
 									}
-									v23 = p620
+									v23 = p619
 									{
-										t621 := int32(mem[uint64(uint32(v0))+8])
-										if t621 != i32(2) {
+										t620 := int32(mem[uint64(uint32(v0))+8])
+										if t620 != i32(2) {
 											store64(mem, uint64(uint32(v0))+16, uint64(v23))
 											mem[uint64(uint32(v0))+8] = byte(i32(1))
-											t622 := int32(load32(mem, uint64(uint32(v0))+80))
-											v8 = t622
-											t623 := int32(load32(mem, uint64(uint32(v8))+72))
-											if t623 == 0 {
+											t621 := int32(load32(mem, uint64(uint32(v0))+80))
+											v8 = t621
+											t622 := int32(load32(mem, uint64(uint32(v8))+72))
+											if t622 == 0 {
 												goto l199
 											}
 											if v12&i32(255) == 0 {
@@ -86683,9 +86700,9 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 										goto l198
 									}
 								}
-								t568 := m.fn182(v8)
+								t567 := m.fn182(v8)
 								mem = m.memory
-								v0 = t568
+								v0 = t567
 								store32(mem, uint64(uint32(v3))+664, uint32(i32(1000000003)))
 								store32(mem, uint64(uint32(v3))+656, uint32(v0))
 								goto l188
@@ -86694,128 +86711,128 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 					}
 				l180:
 					memory_copy(mem, uint32(v3+i32(656)), uint32(v3+i32(240)), uint32(i32(96)))
-					m.fn1221(v6, v5, v3+i32(656), v0, v8)
+					m.fn1222(v6, v5, v3+i32(656), v0, v8)
 					mem = m.memory
 					if v10 == i64(4) {
 						goto l10
 					}
 					goto l182
 				l199:
-					t625 := int64(load64(mem, uint64(uint32(v0))+56))
-					v22 = v15 - t625
-					p626 := v22
+					t624 := int64(load64(mem, uint64(uint32(v0))+56))
+					v22 = v15 - t624
+					p625 := v22
 					if uint64(v22) > uint64(v15) {
-						p626 = i64(0)
+						p625 = i64(0)
 					}
-					v19 = p626
-					t627 := int64(uint64(v19) / uint64(i64(1000000000)))
-					v15 = t627
-					t628 := int64(load64(mem, uint64(uint32(v8))+56))
-					v33 = t628
-					t629 := int64(uint64(v33) / uint64(i64(1000)))
-					v22 = t629
+					v19 = p625
+					t626 := int64(uint64(v19) / uint64(i64(1000000000)))
+					v15 = t626
+					t627 := int64(load64(mem, uint64(uint32(v8))+56))
+					v33 = t627
+					t628 := int64(uint64(v33) / uint64(i64(1000)))
+					v22 = t628
 					if v12&i32(255) == 0 {
 						goto l198
 					}
-					var p631 int32
+					var p630 int32
 					if uint32(int32(v33-v22*i64(1000))*i32(1000000)) <= uint32(int32(v19-v15*i64(1000000000))) {
+						p630 = 1
+					}
+					var p631 int32
+					if uint64(v15) >= uint64(v22) {
 						p631 = 1
 					}
-					var p632 int32
-					if uint64(v15) >= uint64(v22) {
-						p632 = 1
-					}
-					p630 := p632
+					p629 := p631
 					if v15 == v22 {
-						p630 = p631
+						p629 = p630
 					}
-					if p630 == 0 {
+					if p629 == 0 {
 						goto l198
 					}
 				}
 			l200:
-				t633 := int32(load32(mem, uint64(uint32(i32(0)))+209608))
-				m.fn1222(v3+i32(656), v0, v23, t633)
+				t632 := int32(load32(mem, uint64(uint32(i32(0)))+209608))
+				m.fn1223(v3+i32(656), v0, v23, t632)
 				mem = m.memory
 				goto l188
 			}
 		l198:
 			store32(mem, uint64(uint32(v3))+664, uint32(i32(1000000001)))
 		l188:
-			m.fn1220(v2, v3+i32(656), v3+i32(576))
+			m.fn1221(v2, v3+i32(656), v3+i32(576))
 			mem = m.memory
 		l185:
 			store32(mem, uint64(uint32(v3))+652, uint32(v6))
 			store32(mem, uint64(uint32(v3))+648, uint32(v5))
-			t634 := m.fn1216(v2)
+			t633 := m.fn1217(v2)
 			mem = m.memory
-			v0 = t634
+			v0 = t633
 			if v0 == 0 {
 				goto l202
 			}
 			{
-				t635 := m.fn681(i32(209240), v3+i32(648))
+				t634 := m.fn679(i32(209240), v3+i32(648))
 				mem = m.memory
-				v8 = t635
+				v8 = t634
 				if v8 == 0 {
-					t644 := int32(load32(mem, uint64(uint32(v5))))
-					t645 := v5
-					v0 = t644
-					store32(mem, uint64(uint32(t645)), uint32(v0+i32(1)))
+					t643 := int32(load32(mem, uint64(uint32(v5))))
+					t644 := v5
+					v0 = t643
+					store32(mem, uint64(uint32(t644)), uint32(v0+i32(1)))
 					if v0 <= i32(-1) {
 						goto l88
 					}
-					t646 := m.fn223(i32(8), i32(8))
+					t645 := m.fn223(i32(8), i32(8))
 					mem = m.memory
-					v7 = t646
+					v7 = t645
 					store64(mem, uint64(uint32(v7)), uint64(v2))
 					store32(mem, uint64(uint32(v3))+808, uint32(v6))
 					store32(mem, uint64(uint32(v3))+804, uint32(v5))
-					t647 := int64(load64(mem, uint64(uint32(i32(0)))+209256))
-					t648 := int64(load64(mem, uint64(uint32(i32(0)))+209264))
-					t649 := m.fn684(t647, t648, v5, v6)
+					t646 := int64(load64(mem, uint64(uint32(i32(0)))+209256))
+					t647 := int64(load64(mem, uint64(uint32(i32(0)))+209264))
+					t648 := m.fn682(t646, t647, v5, v6)
 					mem = m.memory
-					v2 = t649
+					v2 = t648
 					store32(mem, uint64(uint32(v3))+812, uint32(v3+i32(804)))
 					{
-						t650 := int32(load32(mem, uint64(uint32(i32(0)))+209248))
-						if t650 != 0 {
+						t649 := int32(load32(mem, uint64(uint32(i32(0)))+209248))
+						if t649 != 0 {
 							goto l209
 						}
-						_ = m.fn1223()
+						_ = m.fn1224()
 						mem = m.memory
 					}
 				l209:
 					store32(mem, uint64(uint32(v3))+660, uint32(i32(209240)))
 					store32(mem, uint64(uint32(v3))+656, uint32(v3+i32(812)))
-					t652 := int32(load32(mem, uint64(uint32(i32(0)))+209240))
-					t653 := int32(load32(mem, uint64(uint32(i32(0)))+209244))
-					m.fn935(v3+i32(8), t652, t653, v2, v3+i32(656), i32(57))
+					t651 := int32(load32(mem, uint64(uint32(i32(0)))+209240))
+					t652 := int32(load32(mem, uint64(uint32(i32(0)))+209244))
+					m.fn935(v3+i32(8), t651, t652, v2, v3+i32(656), i32(57))
 					mem = m.memory
-					t654 := int32(load32(mem, uint64(uint32(i32(0)))+209240))
-					v0 = t654
-					t655 := int32(load32(mem, uint64(uint32(v3))+12))
-					v8 = t655
+					t653 := int32(load32(mem, uint64(uint32(i32(0)))+209240))
+					v0 = t653
+					t654 := int32(load32(mem, uint64(uint32(v3))+12))
+					v8 = t654
 					{
 						{
-							t656 := int32(load32(mem, uint64(uint32(v3))+8))
-							if t656 != i32(1) {
+							t655 := int32(load32(mem, uint64(uint32(v3))+8))
+							if t655 != i32(1) {
 								goto l210
 							}
 							v9 = v0 + v8
-							t657 := int32(mem[uint64(uint32(v9))])
-							v12 = t657
-							t658 := int64(load64(mem, uint64(uint32(v3))+804))
-							v15 = t658
-							t659 := v9
+							t656 := int32(mem[uint64(uint32(v9))])
+							v12 = t656
+							t657 := int64(load64(mem, uint64(uint32(v3))+804))
+							v15 = t657
+							t658 := v9
 							v18 = int32(uint32(int32(v2)) >> 25)
-							mem[uint64(uint32(t659))] = byte(v18)
-							t660 := int32(load32(mem, uint64(uint32(i32(0)))+209244))
-							mem[uint64(uint32(v0+t660&(v8+i32(-8))+i32(8)))] = byte(v18)
-							t661 := int32(load32(mem, uint64(uint32(i32(0)))+209248))
-							store32(mem, uint64(uint32(i32(0)))+209248, uint32(t661-v12&i32(1)))
-							t662 := int32(load32(mem, uint64(uint32(i32(0)))+209252))
-							store32(mem, uint64(uint32(i32(0)))+209252, uint32(t662+i32(1)))
+							mem[uint64(uint32(t658))] = byte(v18)
+							t659 := int32(load32(mem, uint64(uint32(i32(0)))+209244))
+							mem[uint64(uint32(v0+t659&(v8+i32(-8))+i32(8)))] = byte(v18)
+							t660 := int32(load32(mem, uint64(uint32(i32(0)))+209248))
+							store32(mem, uint64(uint32(i32(0)))+209248, uint32(t660-v12&i32(1)))
+							t661 := int32(load32(mem, uint64(uint32(i32(0)))+209252))
+							store32(mem, uint64(uint32(i32(0)))+209252, uint32(t661+i32(1)))
 							v0 = v0 - v8<<5
 							store32(mem, uint64(uint32(v0+i32(-8))), uint32(i32(1)))
 							store32(mem, uint64(uint32(v0+i32(-12))), uint32(v7))
@@ -86830,61 +86847,61 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 						store32(mem, uint64(uint32(v0+i32(-8))), uint32(i32(1)))
 						store64(mem, uint64(uint32(v0+i32(-24))), uint64(i64(0)))
 						v9 = v0 + i32(-12)
-						t663 := int32(load32(mem, uint64(uint32(v9))))
-						v8 = t663
+						t662 := int32(load32(mem, uint64(uint32(v9))))
+						v8 = t662
 						store32(mem, uint64(uint32(v9)), uint32(v7))
 						v7 = v0 + i32(-16)
-						t664 := int32(load32(mem, uint64(uint32(v7))))
-						v0 = t664
+						t663 := int32(load32(mem, uint64(uint32(v7))))
+						v0 = t663
 						store32(mem, uint64(uint32(v7)), uint32(i32(1)))
 						m.fn123(v3 + i32(804))
 						mem = m.memory
 					}
 				l211:
-					m.fn1157(v0, v8)
+					m.fn1158(v0, v8)
 					mem = m.memory
 					store32(mem, uint64(uint32(v3))+664, uint32(v6))
 					store32(mem, uint64(uint32(v3))+660, uint32(v5))
 					store32(mem, uint64(uint32(v3))+656, uint32(i32(6)))
-					m.fn1159(v3+i32(576), v3+i32(656))
+					m.fn1160(v3+i32(576), v3+i32(656))
 					mem = m.memory
 					goto l208
 				}
-				m.fn1160(v8+i32(8), v2)
+				m.fn1161(v8+i32(8), v2)
 				mem = m.memory
 				v7 = i32(16)
 				v2 = i64(-1)
 				{
-					t636 := int32(mem[uint64(uint32(v0))+8])
-					switch t636 {
+					t635 := int32(mem[uint64(uint32(v0))+8])
+					switch t635 {
 					case 2:
 						v7 = i32(24)
 						fallthrough
 					case 1:
-						t637 := int64(load64(mem, uint64(uint32(v0+v7))))
-						v2 = t637
+						t636 := int64(load64(mem, uint64(uint32(v0+v7))))
+						v2 = t636
 						fallthrough
 					default:
-						t638 := int64(load64(mem, uint64(uint32(v0))+72))
-						v15 = t638
-						t639 := int64(load64(mem, uint64(uint32(v0))+40))
-						t640 := v15
-						v23 = t639
-						p641 := v2
+						t637 := int64(load64(mem, uint64(uint32(v0))+72))
+						v15 = t637
+						t638 := int64(load64(mem, uint64(uint32(v0))+40))
+						t639 := v15
+						v23 = t638
+						p640 := v2
 						if uint64(v23) < uint64(v2) {
-							p641 = v23
+							p640 = v23
 						}
-						v2 = p641
-						p642 := v2
+						v2 = p640
+						p641 := v2
 						if uint64(v15) < uint64(v2) {
-							p642 = t640
+							p641 = t639
 						}
-						t643 := int64(load64(mem, uint64(uint32(v8))))
-						if uint64(p642) < uint64(t643) {
+						t642 := int64(load64(mem, uint64(uint32(v8))))
+						if uint64(p641) < uint64(t642) {
 							store32(mem, uint64(uint32(v3))+664, uint32(v6))
 							store32(mem, uint64(uint32(v3))+660, uint32(v5))
 							store32(mem, uint64(uint32(v3))+656, uint32(i32(7)))
-							m.fn1159(v3+i32(576), v3+i32(656))
+							m.fn1160(v3+i32(576), v3+i32(656))
 							mem = m.memory
 							goto l208
 						}
@@ -86901,14 +86918,14 @@ func (m *Module) fn1173(v0, v1 int32, v2 int64) {
 		m.fn123(v3 + i32(648))
 		mem = m.memory
 	l208:
-		t665 := int64(load64(mem, uint64(uint32(v3))+576))
-		store64(mem, uint64(uint32(v3))+656, uint64(t665))
-		t666 := int32(load32(mem, uint64(uint32(v3))+584))
-		store32(mem, uint64(uint32(v3))+664, uint32(t666))
+		t664 := int64(load64(mem, uint64(uint32(v3))+576))
+		store64(mem, uint64(uint32(v3))+656, uint64(t664))
+		t665 := int32(load32(mem, uint64(uint32(v3))+584))
+		store32(mem, uint64(uint32(v3))+664, uint32(t665))
 	}
 l201:
 	m.fn303(v3 + i32(656))
-	m.fn602(v3 + i32(432))
+	m.fn600(v3 + i32(432))
 	if v10 != i64(4) {
 		goto l182
 	}
@@ -86919,7 +86936,7 @@ l182:
 l28:
 	m.g0 = v3 + i32(816)
 }
-func (m *Module) fn1174(v0, v1, v2, v3, v4 int32, v5, v6 int64) {
+func (m *Module) fn1175(v0, v1, v2, v3, v4 int32, v5, v6 int64) {
 	var v7 int32
 	var v8 int64
 	t0 := m.g0
@@ -86935,7 +86952,7 @@ func (m *Module) fn1174(v0, v1, v2, v3, v4 int32, v5, v6 int64) {
 	v2 = v7 + i32(99)
 l1:
 	{
-		m.fn1225(v7+i32(8), v7+i32(20))
+		m.fn1226(v7+i32(8), v7+i32(20))
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v7))+8))
 		v1 = t1
@@ -86943,7 +86960,7 @@ l1:
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v7))+12))
-		m.fn1137(v7+i32(84), v1, t2)
+		m.fn1138(v7+i32(84), v1, t2)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v7))+92))
 		store32(mem, uint64(uint32(v2))+8, uint32(t3))
@@ -86954,9 +86971,9 @@ l1:
 		t6 := int64(load64(mem, uint64(uint32(v7))+103))
 		store64(mem, uint64(uint32(v3))+7, uint64(t6))
 		mem[uint64(uint32(v7))+56] = byte(i32(4))
-		m.fn1171(v7+i32(96), v0)
+		m.fn1172(v7+i32(96), v0)
 		mem = m.memory
-		t7 := m.fn1172(v7+i32(96), v7+i32(56), v5, v6)
+		t7 := m.fn1173(v7+i32(96), v7+i32(56), v5, v6)
 		mem = m.memory
 		v8 = t7
 		t8 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
@@ -86973,7 +86990,7 @@ l1:
 l0:
 	m.g0 = v7 + i32(128)
 }
-func (m *Module) fn1175(v0 int32) {
+func (m *Module) fn1176(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -86984,7 +87001,7 @@ func (m *Module) fn1175(v0 int32) {
 	t2 := int32(load32(mem, uint64(uint32(v0))))
 	m.fn257(t2, v1)
 }
-func (m *Module) fn1176(v0 int32) {
+func (m *Module) fn1177(v0 int32) {
 	var v1 int64
 	mem := m.memory
 	{
@@ -87004,9 +87021,9 @@ func (m *Module) fn1176(v0 int32) {
 			t4 := int32(load32(mem, uint64(uint32(v0+i32(84)))))
 			m.fn109(t3, t4)
 			mem = m.memory
-			m.fn1202(v0 + i32(16))
+			m.fn1203(v0 + i32(16))
 			mem = m.memory
-			m.fn1203(v0 + i32(48))
+			m.fn1204(v0 + i32(48))
 			mem = m.memory
 			t5 := int32(load32(mem, uint64(uint32(v0))+32))
 			t6 := int32(load32(mem, uint64(uint32(v0+i32(36)))))
@@ -87019,21 +87036,21 @@ func (m *Module) fn1176(v0 int32) {
 			m.fn343(v0 + i32(12))
 			return
 		case 2:
-			m.fn1126(v0 + i32(96))
+			m.fn1127(v0 + i32(96))
 			m.fn416(v0 + i32(16))
-			m.fn1204(v0 + i32(64))
-			m.fn1205(v0 + i32(108))
+			m.fn1205(v0 + i32(64))
+			m.fn1206(v0 + i32(108))
 		}
 	}
 }
-func (m *Module) fn1177(v0 int32) {
+func (m *Module) fn1178(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == i32(-0x80000000) {
 		return
 	}
 	m.fn246(v0)
 }
-func (m *Module) fn1178(v0, v1, v2, v3 int32) {
+func (m *Module) fn1179(v0, v1, v2, v3 int32) {
 	mem := m.memory
 	{
 		{
@@ -87061,7 +87078,7 @@ l1:
 	mem[uint64(uint32(v0))+4] = byte(v3)
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn1179(v0, v1, v2, v3 int32) {
+func (m *Module) fn1180(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.g0
 	v4 = t0 - i32(64)
@@ -87072,18 +87089,18 @@ func (m *Module) fn1179(v0, v1, v2, v3 int32) {
 		if v5 != 0 {
 			goto l0
 		}
-		t2 := m.fn1189()
+		t2 := m.fn1190()
 		v5 = t2
 	}
 l0:
 	t3 := int32(load32(m.memory, uint64(uint32(v3))))
 	t4 := int32(load32(m.memory, uint64(uint32(v3))+4))
-	m.fn1190(v4, v1, v2, v5, t3+i32(8), t4, i32(201112), i32(5))
-	t5 := m.fn1191(v4, v3)
+	m.fn1191(v4, v1, v2, v5, t3+i32(8), t4, i32(201112), i32(5))
+	t5 := m.fn1192(v4, v3)
 	memory_copy(m.memory, uint32(v0), uint32(t5), uint32(i32(64)))
 	m.g0 = v4 + i32(64)
 }
-func (m *Module) fn1180(v0 int64, v1 int32) {
+func (m *Module) fn1181(v0 int64, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(160)
@@ -87105,7 +87122,7 @@ func (m *Module) fn1180(v0 int64, v1 int32) {
 		if uint64(t3) < uint64(v0) {
 			goto l0
 		}
-		m.fn600(v2, v3, v4, v0)
+		m.fn598(v2, v3, v4, v0)
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v2))+4))
 		v5 = t4
@@ -87113,7 +87130,7 @@ func (m *Module) fn1180(v0 int64, v1 int32) {
 		if t5&i32(1) != 0 {
 			goto l1
 		}
-		t6 := m.fn1188(v3, v4, v5, i32(206120))
+		t6 := m.fn1189(v3, v4, v5, i32(206120))
 		mem = m.memory
 		t7 := v2 + i32(8)
 		v4 = t6 + i32(8)
@@ -87126,7 +87143,7 @@ func (m *Module) fn1180(v0 int64, v1 int32) {
 			p10 = 1
 		}
 		store32(mem, uint64(uint32(i32(0)))+209932, uint32(t8-p10))
-		m.fn1101(v2 + i32(8))
+		m.fn1102(v2 + i32(8))
 		mem = m.memory
 		goto l2
 	}
@@ -87136,7 +87153,7 @@ l0:
 		if v4 != t11 {
 			goto l3
 		}
-		m.fn1117()
+		m.fn1118()
 		mem = m.memory
 		t12 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
 		v3 = t12
@@ -87157,7 +87174,7 @@ l1:
 		if v4 != t13 {
 			goto l5
 		}
-		m.fn1117()
+		m.fn1118()
 		mem = m.memory
 		t14 := int32(load32(mem, uint64(uint32(i32(0)))+209924))
 		v3 = t14
@@ -87179,12 +87196,12 @@ l6:
 l2:
 	m.g0 = v2 + i32(160)
 }
-func (m *Module) fn1181(v0, v1, v2 int32) int32 {
+func (m *Module) fn1182(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1153(v3+i32(8), v0, v1, v2)
+	m.fn1154(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -87193,7 +87210,7 @@ func (m *Module) fn1181(v0, v1, v2 int32) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn1194(v0, v1, t2, i32(206168))
+		t3 := m.fn1195(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -87207,7 +87224,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn1182(v0, v1 int32, v2, v3 int64, v4 int32) int64 {
+func (m *Module) fn1183(v0, v1 int32, v2, v3 int64, v4 int32) int64 {
 	var v5 int32
 	var v6, v7 int64
 	t0 := m.g0
@@ -87232,9 +87249,9 @@ func (m *Module) fn1182(v0, v1 int32, v2, v3 int64, v4 int32) int64 {
 	}
 l0:
 	t6 := int32(mem[uint64(uint32(v1))+61])
-	m.fn748(v0, t6, v2, v3)
+	m.fn746(v0, t6, v2, v3)
 	mem = m.memory
-	m.fn757(v1, v0+i32(104))
+	m.fn755(v1, v0+i32(104))
 	mem = m.memory
 	memory_copy(mem, uint32(v5+i32(144)), uint32(v1), uint32(i32(64)))
 	store64(mem, uint64(uint32(v5))+112, uint64(v3))
@@ -87247,31 +87264,31 @@ l0:
 	t9 := int64(load64(mem, uint64(uint32(v4))))
 	store64(mem, uint64(uint32(v5))+120, uint64(t9))
 	memory_copy(mem, uint32(v5+i32(8)), uint32(v5+i32(120)), uint32(i32(88)))
-	m.fn758(v0, v5+i32(8))
+	m.fn756(v0, v5+i32(8))
 	m.g0 = v5 + i32(208)
 	return v6
 }
-func (m *Module) fn1183(v0, v1, v2 int32) {
+func (m *Module) fn1184(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	var v5 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	t1 := m.fn893(v1, v2)
+	t1 := m.fn892(v1, v2)
 	v4 = t1
 	mem := m.memory
 	{
 		t2 := int32(load32(mem, uint64(uint32(v0))))
 		v5 = t2
 		t3 := int32(load32(mem, uint64(uint32(v0))+4))
-		t4 := m.fn894(v5, t3, v4, v1, v2)
+		t4 := m.fn893(v5, t3, v4, v1, v2)
 		mem = m.memory
 		v2 = t4
 		if v2 == 0 {
 			goto l0
 		}
-		m.fn679(v0, (v5-v2)/i32(12))
+		m.fn677(v0, (v5-v2)/i32(12))
 		mem = m.memory
 		v0 = v2 + i32(-12)
 		t5 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -87288,15 +87305,15 @@ func (m *Module) fn1183(v0, v1, v2 int32) {
 l0:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1184(v0, v1 int32) {
+func (m *Module) fn1185(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	var v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(144)
 	m.g0 = v2
-	m.fn865(i32(209048), v0, v1)
-	m.fn864(v2+i32(48), i32(209160), v0, v1)
+	m.fn863(i32(209048), v0, v1)
+	m.fn862(v2+i32(48), i32(209160), v0, v1)
 	mem := m.memory
 	{
 		t1 := int64(load64(mem, uint64(uint32(v2))+48))
@@ -87350,7 +87367,7 @@ func (m *Module) fn1184(v0, v1 int32) {
 l0:
 	m.g0 = v2 + i32(144)
 }
-func (m *Module) fn1185(v0 int32) {
+func (m *Module) fn1186(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	var v7 int64
 	var v8, v9, v10, v11 int32
@@ -87384,7 +87401,7 @@ func (m *Module) fn1185(v0 int32) {
 			mem = m.memory
 			t8 := int32(load32(mem, uint64(uint32(v2))+8))
 			t9 := int32(load32(mem, uint64(uint32(v2))+12))
-			m.fn887(v1, i32(209572), t8+i32(8), t9)
+			m.fn886(v1, i32(209572), t8+i32(8), t9)
 			mem = m.memory
 			{
 				t10 := int32(load32(mem, uint64(uint32(v1))))
@@ -87395,7 +87412,7 @@ func (m *Module) fn1185(v0 int32) {
 				t12 := int32(load32(mem, uint64(uint32(i32(0)))+209548))
 				t13 := int32(load32(mem, uint64(uint32(v1))+4))
 				v4 = t13
-				t14 := m.fn879(t11, t12, v4)
+				t14 := m.fn877(t11, t12, v4)
 				mem = m.memory
 				v3 = t14
 				if v3 == 0 {
@@ -87409,7 +87426,7 @@ func (m *Module) fn1185(v0 int32) {
 				if t16 != v0 {
 					goto l2
 				}
-				m.fn859(i32(209048), v4)
+				m.fn857(i32(209048), v4)
 				mem = m.memory
 			}
 		l2:
@@ -87422,7 +87439,7 @@ func (m *Module) fn1185(v0 int32) {
 			t19 := int32(load32(mem, uint64(uint32(v2))+12))
 			t20 := v5
 			v6 = t19
-			t21 := m.fn893(t20, v6)
+			t21 := m.fn892(t20, v6)
 			mem = m.memory
 			v7 = t21
 			t22 := int32(load32(mem, uint64(uint32(i32(0)))+209524))
@@ -87447,14 +87464,14 @@ func (m *Module) fn1185(v0 int32) {
 			{
 				t27 := int32(load32(mem, uint64(uint32(v3))))
 				if t27 == v0 {
-					_ = m.fn1187(v8, v4)
+					_ = m.fn1188(v8, v4)
 					mem = m.memory
 					{
 						t29 := int32(load32(mem, uint64(uint32(v9))))
 						if t29 != 0 {
 							goto l6
 						}
-						t30 := m.fn893(v5, v6)
+						t30 := m.fn892(v5, v6)
 						mem = m.memory
 						v7 = t30
 						{
@@ -87471,7 +87488,7 @@ func (m *Module) fn1185(v0 int32) {
 							goto l6
 						}
 					l7:
-						m.fn679(i32(209524), (v3-v2)/i32(20))
+						m.fn677(i32(209524), (v3-v2)/i32(20))
 						mem = m.memory
 						v2 = v2 + i32(-20)
 						t34 := int64(load64(mem, uint64(uint32(v2))))
@@ -87519,7 +87536,7 @@ func (m *Module) fn1185(v0 int32) {
 								}
 								t47 := int32(load32(mem, uint64(uint32(v2))))
 								t48 := int32(load32(mem, uint64(uint32(v2))+4))
-								m.fn1184(t47, t48)
+								m.fn1185(t47, t48)
 								mem = m.memory
 								v3 = v3 + i32(-8)
 								v2 = v2 + i32(8)
@@ -87624,14 +87641,14 @@ func (m *Module) fn1185(v0 int32) {
 			}
 		}
 	l3:
-		m.fn889(i32(209048), v0)
-		m.fn816(i32(209048), v0)
+		m.fn888(i32(209048), v0)
+		m.fn814(i32(209048), v0)
 		m.fn115(v1 + i32(20))
 	}
 l0:
 	m.g0 = v1 + i32(48)
 }
-func (m *Module) fn1186(v0, v1 int32) {
+func (m *Module) fn1187(v0, v1 int32) {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -87647,7 +87664,7 @@ func (m *Module) fn1186(v0, v1 int32) {
 	store64(mem, uint64(uint32(v0)), uint64(t3))
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn1187(v0, v1 int32) int32 {
+func (m *Module) fn1188(v0, v1 int32) int32 {
 	var v2, v3 int32
 	mem := m.memory
 	{
@@ -87655,7 +87672,7 @@ func (m *Module) fn1187(v0, v1 int32) int32 {
 		t1 := v1
 		v2 = t0
 		if uint32(t1) >= uint32(v2) {
-			m.fn506(v1, v2)
+			m.fn503(v1, v2)
 			panic("unreachable")
 		}
 		t2 := v0
@@ -87671,19 +87688,19 @@ func (m *Module) fn1187(v0, v1 int32) int32 {
 		return v3
 	}
 }
-func (m *Module) fn1188(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1189(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(160)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1189() int32 {
+func (m *Module) fn1190() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(191808), i32(551), i32(164361), i32(7))
+	m.fn1295(v0+i32(8), i32(191808), i32(551), i32(164361), i32(7))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -87706,17 +87723,17 @@ func (m *Module) fn1189() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1190(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
+func (m *Module) fn1191(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
 	var v8, v9 int32
 	t0 := m.g0
 	v8 = t0 - i32(16)
 	m.g0 = v8
-	m.fn759(v8, i32(201150), i32(7), i32(384))
+	m.fn757(v8, i32(201150), i32(7), i32(384))
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v3))+16))
 	t2 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -87727,7 +87744,7 @@ func (m *Module) fn1190(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
 	t5 := v1
 	t6 := v2
 	v9 = t4
-	m.fn1290(t5, t6, v9, v4, v5, v6, v7)
+	m.fn1291(t5, t6, v9, v4, v5, v6, v7)
 	mem = m.memory
 	store32(mem, uint64(uint32(v0))+56, uint32(v3))
 	store16(mem, uint64(uint32(v0))+60, uint16(i32(0)))
@@ -87739,7 +87756,7 @@ func (m *Module) fn1190(v0, v1, v2, v3, v4, v5, v6, v7 int32) {
 	store64(mem, uint64(uint32(v0)), uint64(t8))
 	m.g0 = v8 + i32(16)
 }
-func (m *Module) fn1191(v0, v1 int32) int32 {
+func (m *Module) fn1192(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -87754,16 +87771,16 @@ func (m *Module) fn1191(v0, v1 int32) int32 {
 	store64(mem, uint64(uint32(v0))+33, uint64(t3))
 	t4 := int64(load64(mem, uint64(uint32(v1))+40))
 	store64(mem, uint64(uint32(v0))+41, uint64(t4))
-	m.fn739(v2+i32(8), v1+i32(16))
+	m.fn737(v2+i32(8), v1+i32(16))
 	mem = m.memory
 	t5 := int32(load32(mem, uint64(uint32(v2))+8))
 	t6 := int32(load32(mem, uint64(uint32(v2))+12))
-	t7 := m.fn746(v0, t5, t6)
+	t7 := m.fn744(v0, t5, t6)
 	v0 = t7
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn1192(v0, v1, v2, v3 int32) {
+func (m *Module) fn1193(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -87826,21 +87843,21 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn1193(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1194(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(176)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1194(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1195(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(192)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
+func (m *Module) fn1196(v0 int64, v1 int32, v2 int64) int32 {
 	var v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	var v10, v11, v12, v13, v14, v15 int32
@@ -87898,12 +87915,12 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 						}
 						v7 = i32(0)
 						t18 := int32(load32(mem, uint64(uint32(i32(0)))+209624))
-						m.fn1233(t18, v10, v2)
+						m.fn1234(t18, v10, v2)
 						mem = m.memory
 						goto l8
 					}
 					v12 = i32(1)
-					t11 := m.fn1227()
+					t11 := m.fn1228()
 					mem = m.memory
 					v13 = t11
 					p12 := i32(1)
@@ -87931,11 +87948,11 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 					case 1:
 						t19 := int32(load32(mem, uint64(uint32(v1))+40))
 						v14 = t19
-						m.fn1266(v3+i32(96), v13, v8, v10)
+						m.fn1267(v3+i32(96), v13, v8, v10)
 						mem = m.memory
 						t20 := int32(load32(mem, uint64(uint32(v13+i32(20)))))
 						t21 := int32(load32(mem, uint64(uint32(v13+i32(24)))))
-						m.fn1262(v3+i32(40), t20, t21, v3+i32(96))
+						m.fn1263(v3+i32(40), t20, t21, v3+i32(96))
 						mem = m.memory
 						t22 := int32(load32(mem, uint64(uint32(v3))+44))
 						v15 = t22
@@ -88003,11 +88020,11 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 			if v5 != i32(2) {
 				goto l8
 			}
-			m.fn1266(v3+i32(80), v13, v1+i32(28), v10)
+			m.fn1267(v3+i32(80), v13, v1+i32(28), v10)
 			mem = m.memory
 			t37 := int32(load32(mem, uint64(uint32(v13+i32(20)))))
 			t38 := int32(load32(mem, uint64(uint32(v13+i32(24)))))
-			m.fn1262(v3+i32(32), t37, t38, v3+i32(80))
+			m.fn1263(v3+i32(32), t37, t38, v3+i32(80))
 			mem = m.memory
 			{
 				{
@@ -88031,7 +88048,7 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 				m.fn229(v3+i32(96), v3+i32(80))
 				mem = m.memory
 				store32(mem, uint64(uint32(v3))+112, uint32(i32(-0x80000000)))
-				m.fn1261(v13+i32(16), v5, v3+i32(96))
+				m.fn1262(v13+i32(16), v5, v3+i32(96))
 				mem = m.memory
 				t45 := int32(load32(mem, uint64(uint32(v13))+96))
 				v11 = t45
@@ -88051,7 +88068,7 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 				store32(mem, uint64(uint32(v3))+76, uint32(t50))
 				store32(mem, uint64(uint32(v3))+108, uint32(i32(-0x80000000)))
 				store32(mem, uint64(uint32(v3))+96, uint32(i32(-0x80000000)))
-				m.fn1239(v11, v3+i32(64), v3+i32(96))
+				m.fn1240(v11, v3+i32(64), v3+i32(96))
 				mem = m.memory
 			}
 		l10:
@@ -88123,7 +88140,7 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 				if t60 == i32(-0x7ffffffb) {
 					p61 = i32(0)
 				}
-				t63 := m.fn1232(p61, i32(156052))
+				t63 := m.fn1233(p61, i32(156052))
 				mem = m.memory
 				t64 := int32(mem[uint64(uint32(v5))+64])
 				mem[uint64(uint32(t62))+64] = byte(t63 | t64)
@@ -88165,7 +88182,7 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 			t70 := int64(load64(mem, uint64(uint32(v5))+40))
 			t71 := v3
 			v17 = t70
-			m.fn1409(t71, v17, i64(0), i64(1000000000), i64(0))
+			m.fn1410(t71, v17, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t72 := int64(load64(mem, uint64(uint32(v3))))
 			t73 := v2
@@ -88233,7 +88250,7 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 			m.fn343(v5 + i32(60))
 			mem = m.memory
 			store32(mem, uint64(uint32(v5))+60, uint32(v4))
-			m.fn829(i32(209976), v2, v0)
+			m.fn827(i32(209976), v2, v0)
 			mem = m.memory
 			goto l19
 		}
@@ -88244,7 +88261,7 @@ func (m *Module) fn1195(v0 int64, v1 int32, v2 int64) int32 {
 	l18:
 		store32(mem, uint64(uint32(v5))+36, uint32(v11))
 		store32(mem, uint64(uint32(v5))+32, uint32(v7))
-		m.fn487(v0, v2)
+		m.fn484(v0, v2)
 	l19:
 		v4 = i32(1)
 	}
@@ -88252,7 +88269,7 @@ l0:
 	m.g0 = v3 + i32(128)
 	return v4
 }
-func (m *Module) fn1196(v0, v1, v2 int32) {
+func (m *Module) fn1197(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -88264,7 +88281,7 @@ func (m *Module) fn1196(v0, v1, v2 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
 	t4 := v4
 	v5 = t3
-	m.fn661(t2, t4, v5, v2)
+	m.fn659(t2, t4, v5, v2)
 	mem = m.memory
 	{
 		{
@@ -88277,7 +88294,7 @@ func (m *Module) fn1196(v0, v1, v2 int32) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v3))+12))
-		t7 := m.fn1265(v4, v5, t6, i32(206152))
+		t7 := m.fn1266(v4, v5, t6, i32(206152))
 		mem = m.memory
 		v2 = t7
 		t8 := int32(load32(mem, uint64(uint32(v2))+24))
@@ -88397,13 +88414,13 @@ func (m *Module) fn1196(v0, v1, v2 int32) {
 l1:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1197(v0, v1 int32) {
+func (m *Module) fn1198(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	t0 := m.g0
 	v2 = t0 - i32(16)
 	m.g0 = v2
-	m.fn584(v2, v1)
+	m.fn582(v2, v1)
 	mem := m.memory
 	{
 		{
@@ -88443,7 +88460,7 @@ l4:
 	mem[uint64(uint32(v0))] = byte(v1)
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn1198(v0, v1, v2 int32) {
+func (m *Module) fn1199(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v3 = t0 - i32(112)
@@ -88510,7 +88527,7 @@ func (m *Module) fn1198(v0, v1, v2 int32) {
 								store32(mem, uint64(uint32(v0)), uint32(v10))
 								store32(mem, uint64(uint32(v3))+28, uint32(i32(8)))
 								store32(mem, uint64(uint32(v3))+20, uint32(i32(8)))
-								m.fn752(v3 + i32(16))
+								m.fn750(v3 + i32(16))
 								mem = m.memory
 								goto l3
 							}
@@ -88528,11 +88545,11 @@ func (m *Module) fn1198(v0, v1, v2 int32) {
 							store64(mem, uint64(uint32(v3))+72, uint64(t22))
 							t23 := int64(load64(mem, uint64(uint32(v6))))
 							store64(mem, uint64(uint32(v3))+64, uint64(t23))
-							m.fn623(v3+i32(8), v3+i32(64))
+							m.fn621(v3+i32(8), v3+i32(64))
 							mem = m.memory
 							t24 := int64(load64(mem, uint64(uint32(v3))+8))
 							store64(mem, uint64(uint32(v3))+88, uint64(t24))
-							t25 := m.fn624(v3 + i32(88))
+							t25 := m.fn622(v3 + i32(88))
 							mem = m.memory
 							v7 = t25
 							m.fn394(v3+i32(88), v11)
@@ -88638,7 +88655,7 @@ func (m *Module) fn1198(v0, v1, v2 int32) {
 				goto l14
 			}
 			v8 = v8 + i32(-1)
-			m.fn588(v3 + i32(88))
+			m.fn586(v3 + i32(88))
 			mem = m.memory
 			goto l15
 		l14:
@@ -88666,7 +88683,7 @@ func (m *Module) fn1198(v0, v1, v2 int32) {
 l3:
 	m.g0 = v3 + i32(112)
 }
-func (m *Module) fn1199(v0, v1 int32) {
+func (m *Module) fn1200(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6, v7, v8, v9 int32
@@ -88680,7 +88697,7 @@ func (m *Module) fn1199(v0, v1 int32) {
 	t3 := int32(load32(mem, uint64(uint32(i32(0)))+0x33368))
 	t4 := v3
 	v4 = t3
-	m.fn1192(t2, t4, v4, v1)
+	m.fn1193(t2, t4, v4, v1)
 	mem = m.memory
 	{
 		{
@@ -88693,7 +88710,7 @@ func (m *Module) fn1199(v0, v1 int32) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v2))+12))
-		t7 := m.fn1193(v3, v4, t6, i32(206152))
+		t7 := m.fn1194(v3, v4, t6, i32(206152))
 		mem = m.memory
 		v1 = t7
 		t8 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -88734,7 +88751,7 @@ func (m *Module) fn1199(v0, v1 int32) {
 					if t13 == i64(4) {
 						goto l7
 					}
-					m.fn1097(v7)
+					m.fn1098(v7)
 					mem = m.memory
 				}
 			l7:
@@ -88766,7 +88783,7 @@ func (m *Module) fn1199(v0, v1 int32) {
 			{
 				t16 := int64(load64(mem, uint64(uint32(v1+i32(8)))))
 				if t16 == i64(3) {
-					m.fn1097(v1 + i32(8))
+					m.fn1098(v1 + i32(8))
 					mem = m.memory
 					v7 = v6 + i32(184)
 					v9 = v3
@@ -88783,7 +88800,7 @@ func (m *Module) fn1199(v0, v1 int32) {
 							goto l15
 						}
 						v8 = v8 + i32(1)
-						m.fn1097(v1)
+						m.fn1098(v1)
 						mem = m.memory
 						v1 = v1 + i32(176)
 						goto l14
@@ -88809,7 +88826,7 @@ func (m *Module) fn1199(v0, v1 int32) {
 l1:
 	m.g0 = v2 + i32(352)
 }
-func (m *Module) fn1200(v0, v1 int32, v2 int64) {
+func (m *Module) fn1201(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	t0 := m.g0
@@ -88905,12 +88922,12 @@ l0:
 		store64(mem, uint64(uint32(v3))+16, uint64(v11))
 		store32(mem, uint64(uint32(v3))+8, uint32(i32(-0x7ffffff4)))
 		m.fn472(v3 + i32(8))
-		m.fn1271(v2)
+		m.fn1272(v2)
 	}
 l6:
 	m.g0 = v3 + i32(80)
 }
-func (m *Module) fn1201(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn1202(v0, v1, v2 int32, v3 int64) {
 	var v4, v5, v6, v7, v8, v9 int32
 	var v10 int64
 	t0 := m.g0
@@ -88920,7 +88937,7 @@ func (m *Module) fn1201(v0, v1, v2 int32, v3 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-		t3 := m.fn1181(t1, t2, v0)
+		t3 := m.fn1182(t1, t2, v0)
 		mem = m.memory
 		v5 = t3
 		if v5 == 0 {
@@ -89027,7 +89044,7 @@ func (m *Module) fn1201(v0, v1, v2 int32, v3 int64) {
 					{
 						t24 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 						t25 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-						t26 := m.fn1181(t24, t25, v0)
+						t26 := m.fn1182(t24, t25, v0)
 						mem = m.memory
 						v6 = t26
 						if v6 == 0 {
@@ -89083,7 +89100,7 @@ func (m *Module) fn1201(v0, v1, v2 int32, v3 int64) {
 l0:
 	m.g0 = v4 + i32(96)
 }
-func (m *Module) fn1202(v0 int32) {
+func (m *Module) fn1203(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -89094,14 +89111,14 @@ func (m *Module) fn1202(v0 int32) {
 	t2 := int32(load32(mem, uint64(uint32(v0))))
 	m.fn250(t2, v1)
 }
-func (m *Module) fn1203(v0 int32) {
+func (m *Module) fn1204(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))+24])
 	if t0 == i32(2) {
 		return
 	}
 	m.fn343(v0 + i32(20))
 }
-func (m *Module) fn1204(v0 int32) {
+func (m *Module) fn1205(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+8))
 	if t0 == i32(-0x80000000) {
 		return
@@ -89109,7 +89126,7 @@ func (m *Module) fn1204(v0 int32) {
 	m.fn414(v0 + i32(8))
 	m.fn343(v0 + i32(24))
 }
-func (m *Module) fn1205(v0 int32) {
+func (m *Module) fn1206(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -89120,7 +89137,7 @@ func (m *Module) fn1205(v0 int32) {
 	t2 := int32(load32(mem, uint64(uint32(v0))))
 	m.fn237(t2, v1)
 }
-func (m *Module) fn1206(v0 int32) int32 {
+func (m *Module) fn1207(v0 int32) int32 {
 	mem := m.memory
 	{
 		t0 := int64(load64(mem, uint64(uint32(v0))))
@@ -89133,7 +89150,7 @@ func (m *Module) fn1206(v0 int32) int32 {
 		return t1
 	}
 }
-func (m *Module) fn1207(v0, v1 int32) int32 {
+func (m *Module) fn1208(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(48)
@@ -89151,7 +89168,7 @@ func (m *Module) fn1207(v0, v1 int32) int32 {
 	m.g0 = v2 + i32(48)
 	return v1
 }
-func (m *Module) fn1208(v0, v1 int32) {
+func (m *Module) fn1209(v0, v1 int32) {
 	mem := m.memory
 	{
 		{
@@ -89159,7 +89176,7 @@ func (m *Module) fn1208(v0, v1 int32) {
 			if t0 == i64(6) {
 				goto l0
 			}
-			t1 := m.fn1206(v1)
+			t1 := m.fn1207(v1)
 			mem = m.memory
 			store32(mem, uint64(uint32(v0))+4, uint32(t1))
 			v1 = i32(1)
@@ -89175,7 +89192,7 @@ func (m *Module) fn1208(v0, v1 int32) {
 l1:
 	mem[uint64(uint32(v0))] = byte(v1)
 }
-func (m *Module) fn1209(v0, v1, v2, v3, v4 int32, v5 int64) {
+func (m *Module) fn1210(v0, v1, v2, v3, v4 int32, v5 int64) {
 	mem := m.memory
 	{
 		t0 := m.fn375(v0, v1, v2)
@@ -89201,22 +89218,22 @@ func (m *Module) fn1209(v0, v1, v2, v3, v4 int32, v5 int64) {
 			}
 		}
 	l2:
-		m.fn822(v2 + i32(48))
+		m.fn820(v2 + i32(48))
 		mem = m.memory
 		store64(mem, uint64(uint32(v2))+56, uint64(v5))
 		store32(mem, uint64(uint32(v2))+52, uint32(v4))
 		store32(mem, uint64(uint32(v2))+48, uint32(v1))
 	}
 }
-func (m *Module) fn1210(v0, v1, v2, v3, v4 int32) {
-	t0 := m.fn874(v0, v1, v2, v3)
+func (m *Module) fn1211(v0, v1, v2, v3, v4 int32) {
+	t0 := m.fn872(v0, v1, v2, v3)
 	v3 = t0
 	if v3 == 0 {
 		return
 	}
 	m.fn268(v3+i32(80), v4)
 }
-func (m *Module) fn1211(v0, v1 int32, v2 int64) {
+func (m *Module) fn1212(v0, v1 int32, v2 int64) {
 	var v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -89271,7 +89288,7 @@ func (m *Module) fn1211(v0, v1 int32, v2 int64) {
 			m.fn328(t8, t10, t11, p13)
 			mem = m.memory
 			t14 := int64(load64(mem, uint64(uint32(v3))+48))
-			m.fn1409(v3+i32(16), t14, i64(0), i64(1000000000), i64(0))
+			m.fn1410(v3+i32(16), t14, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t15 := int64(load64(mem, uint64(uint32(v3))+16))
 			t16 := v5
@@ -89313,7 +89330,7 @@ func (m *Module) fn1211(v0, v1 int32, v2 int64) {
 		if v6&i32(1) != 0 {
 			goto l2
 		}
-		m.fn1409(v3, v9, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v3, v9, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t25 := int64(load64(mem, uint64(uint32(v5))+96))
 		t26 := v5
@@ -89360,7 +89377,7 @@ l1:
 l4:
 	m.g0 = v3 + i32(64)
 }
-func (m *Module) fn1212(v0, v1, v2 int32) int32 {
+func (m *Module) fn1213(v0, v1, v2 int32) int32 {
 	var v3 int32
 	var v4, v5, v6 int64
 	t0 := m.g0
@@ -89380,7 +89397,7 @@ func (m *Module) fn1212(v0, v1, v2 int32) int32 {
 		}
 	l0:
 		t2 := int64(load64(mem, uint64(uint32(v2))+64))
-		m.fn1409(v3, t2, i64(0), i64(1000000000), i64(0))
+		m.fn1410(v3, t2, i64(0), i64(1000000000), i64(0))
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v2))+168))
 		v1 = t3
@@ -89417,14 +89434,14 @@ func (m *Module) fn1212(v0, v1, v2 int32) int32 {
 		if uint64(v5) > uint64(v4) {
 			p18 = i64(0)
 		}
-		t19 := m.fn1151(i32(209616), t7, t5, p18)
+		t19 := m.fn1152(i32(209616), t7, t5, p18)
 		v2 = t19
 	}
 l1:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn1213(v0, v1 int32) {
+func (m *Module) fn1214(v0, v1 int32) {
 	var v2 int32
 	var v3, v4 int64
 	var v5, v6, v7, v8 int32
@@ -89442,7 +89459,7 @@ func (m *Module) fn1213(v0, v1 int32) {
 	{
 		{
 			v5 = v0 + i32(24)
-			t2 := m.fn1164(v5)
+			t2 := m.fn1165(v5)
 			mem = m.memory
 			v6 = t2
 			if v6 != 0 {
@@ -89500,7 +89517,7 @@ l1:
 						}
 						v4 = p49
 						{
-							t50 := m.fn818(i32(209344), v5)
+							t50 := m.fn816(i32(209344), v5)
 							mem = m.memory
 							v1 = t50
 							if v1 == 0 {
@@ -89546,7 +89563,7 @@ l1:
 							}
 						l11:
 							store64(mem, uint64(uint32(v1))+48, uint64(v11))
-							t65 := m.fn1165(v1)
+							t65 := m.fn1166(v1)
 							mem = m.memory
 							t66 := v1
 							v11 = t65
@@ -89592,7 +89609,7 @@ l1:
 							if uint32(v0) < uint32(i32(8)) {
 								goto l14
 							}
-							t79 := m.fn883(v1+i32(128), v3)
+							t79 := m.fn881(v1+i32(128), v3)
 							mem = m.memory
 							v0 = t79 & i32(255)
 							if v0 == 0 {
@@ -89615,14 +89632,14 @@ l1:
 					l14:
 						m.fn985(v2+i32(24), i32(209344), v5)
 						mem = m.memory
-						m.fn857(i32(209048), v7, v0)
+						m.fn855(i32(209048), v7, v0)
 						mem = m.memory
 						goto l13
 					}
 					t15 := int32(load32(mem, uint64(uint32(v1))+8))
 					v10 = t15
 					{
-						t16 := m.fn818(i32(209344), v5)
+						t16 := m.fn816(i32(209344), v5)
 						mem = m.memory
 						v1 = t16
 						if v1 == 0 {
@@ -89653,10 +89670,10 @@ l1:
 							mem = m.memory
 							t25 := int64(load64(mem, uint64(uint32(v2))+80))
 							t26 := int32(load32(mem, uint64(uint32(v2))+88))
-							m.fn613(v2+i32(80), t25, t26, i64(0), i32(10000000), i64(1))
+							m.fn611(v2+i32(80), t25, t26, i64(0), i32(10000000), i64(1))
 							mem = m.memory
 							t27 := int64(load64(mem, uint64(uint32(v2))+80))
-							m.fn1409(v2, t27, i64(0), i64(1000000000), i64(0))
+							m.fn1410(v2, t27, i64(0), i64(1000000000), i64(0))
 							mem = m.memory
 							t28 := int64(load64(mem, uint64(uint32(v2))))
 							t29 := v3
@@ -89682,7 +89699,7 @@ l1:
 						}
 					l4:
 						store64(mem, uint64(uint32(v1))+48, uint64(v4))
-						t36 := m.fn1165(v1)
+						t36 := m.fn1166(v1)
 						mem = m.memory
 						t37 := v1
 						v4 = t36
@@ -89719,7 +89736,7 @@ l1:
 					v5 = t43
 					store32(mem, uint64(uint32(v2))+124, uint32(v2+i32(52)))
 					t44 := int32(load32(mem, uint64(uint32(v0))+8))
-					t45 := m.fn891(i32(209104), t44, v5, v3)
+					t45 := m.fn890(i32(209104), t44, v5, v3)
 					mem = m.memory
 					if t45 != 0 {
 						goto l7
@@ -89736,11 +89753,11 @@ l1:
 				store32(mem, uint64(uint32(v2))+92, uint32(i32(0)))
 				t83 := int32(load32(mem, uint64(uint32(v0))+8))
 				t84 := int32(load32(mem, uint64(uint32(v1))))
-				m.fn793(v2+i32(56), v2+i32(80), t83, t84)
+				m.fn791(v2+i32(56), v2+i32(80), t83, t84)
 				mem = m.memory
 			}
 		l8:
-			m.fn786(i32(209480), v2+i32(56))
+			m.fn784(i32(209480), v2+i32(56))
 			mem = m.memory
 			t85 := int32(load32(mem, uint64(uint32(v2))+52))
 			v10 = t85
@@ -89760,9 +89777,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+48, uint32(i32(0)))
 		t86 := int32(load32(mem, uint64(uint32(i32(0)))+209316))
 		t87 := int32(load32(mem, uint64(uint32(i32(0)))+209320))
-		t88 := m.fn1212(t86, t87, v7)
+		t88 := m.fn1213(t86, t87, v7)
 		mem = m.memory
-		m.fn857(i32(209048), v7, t88)
+		m.fn855(i32(209048), v7, t88)
 		mem = m.memory
 	}
 l13:
@@ -89818,7 +89835,7 @@ l13:
 			goto l17
 		}
 	l16:
-		m.fn675(v0, v13)
+		m.fn673(v0, v13)
 		mem = m.memory
 		t101 := int32(load32(mem, uint64(uint32(v2))+64))
 		v0 = t101
@@ -89866,7 +89883,7 @@ l13:
 			t115 := int32(load32(mem, uint64(uint32(v5))+8))
 			v6 = t115
 			t116 := int64(load64(mem, uint64(uint32(v5))))
-			m.fn885(i32(209312), v6, v7, t116)
+			m.fn884(i32(209312), v6, v7, t116)
 			mem = m.memory
 			{
 				{
@@ -89900,7 +89917,7 @@ l13:
 			goto l23
 		}
 	l19:
-		m.fn675(v13, v15)
+		m.fn673(v13, v15)
 		m.fn434(v7)
 		m.fn123(v2 + i32(80))
 	}
@@ -89909,7 +89926,7 @@ l15:
 l12:
 	m.g0 = v2 + i32(144)
 }
-func (m *Module) fn1214(v0, v1, v2, v3 int32) {
+func (m *Module) fn1215(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	var v6, v7 int64
 	t0 := m.g0
@@ -89925,58 +89942,61 @@ func (m *Module) fn1214(v0, v1, v2, v3 int32) {
 		if t1 != i32(1) {
 			goto l0
 		}
-		t2 := int64(load64(mem, uint64(uint32(v1))))
-		t3 := v4
-		v6 = t2
-		t4 := int32(load32(mem, uint64(uint32(v1))+8))
-		t5 := v6
-		v5 = t4
-		m.fn319(t3, t5, v5, i32(2))
+		t2 := int32(mem[uint64(uint32(v1))+16])
+		t3 := int32(mem[uint64(uint32(v3))+53])
+		mem[uint64(uint32(v1))+16] = byte(t2 | t3)
+		t4 := int64(load64(mem, uint64(uint32(v1))))
+		t5 := v4
+		v6 = t4
+		t6 := int32(load32(mem, uint64(uint32(v1))+8))
+		t7 := v6
+		v5 = t6
+		m.fn319(t5, t7, v5, i32(2))
 		mem = m.memory
-		t6 := int32(load32(mem, uint64(uint32(v4))+8))
-		v2 = t6
-		t7 := int64(load64(mem, uint64(uint32(v4))))
-		v7 = t7
+		t8 := int32(load32(mem, uint64(uint32(v4))+8))
+		v2 = t8
+		t9 := int64(load64(mem, uint64(uint32(v4))))
+		v7 = t9
 		store64(mem, uint64(uint32(v0)), uint64(v6))
-		t9 := v1
-		t10 := v2
-		var p11 int32
+		t11 := v1
+		t12 := v2
+		var p13 int32
 		if v2 != i32(0) {
-			p11 = 1
+			p13 = 1
 		}
-		var p12 int32
+		var p14 int32
 		if uint64(v7) > uint64(i64(1)) {
-			p12 = 1
+			p14 = 1
 		}
-		p8 := p12
+		p10 := p14
 		if v7 == i64(1) {
-			p8 = p11
+			p10 = p13
 		}
-		v3 = p8
-		p13 := t10
+		v3 = p10
+		p15 := t12
 		if v3 != 0 {
-			p13 = i32(0)
+			p15 = i32(0)
 		}
-		store32(mem, uint64(uint32(t9))+8, uint32(p13))
-		t15 := v1
-		p14 := v7
+		store32(mem, uint64(uint32(t11))+8, uint32(p15))
+		t17 := v1
+		p16 := v7
 		if v3 != 0 {
-			p14 = i64(1)
+			p16 = i64(1)
 		}
-		store64(mem, uint64(uint32(t15)), uint64(p14))
+		store64(mem, uint64(uint32(t17)), uint64(p16))
 	}
 l0:
 	store32(mem, uint64(uint32(v0))+8, uint32(v5))
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn1215(v0 int32) {
+func (m *Module) fn1216(v0 int32) {
 	t0 := int32(m.memory[uint64(uint32(v0))])
 	if t0 == 0 {
 		return
 	}
 	m.fn193(v0 + i32(4))
 }
-func (m *Module) fn1216(v0 int64) int32 {
+func (m *Module) fn1217(v0 int64) int32 {
 	var v1 int32
 	v1 = i32(0)
 	mem := m.memory
@@ -89987,7 +90007,7 @@ func (m *Module) fn1216(v0 int64) int32 {
 		}
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+209208))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+209212))
-		t3 := m.fn678(t1, t2, int64(uint32(i32_rotl((int32(v0)*i32(-1814600227)+int32(int64(uint64(v0)>>32)))*i32(-1814600227), i32(15)))), v0)
+		t3 := m.fn676(t1, t2, int64(uint32(i32_rotl((int32(v0)*i32(-1814600227)+int32(int64(uint64(v0)>>32)))*i32(-1814600227), i32(15)))), v0)
 		v1 = t3
 		p4 := i32(0)
 		if v1 != 0 {
@@ -89998,7 +90018,7 @@ func (m *Module) fn1216(v0 int64) int32 {
 l0:
 	return v1
 }
-func (m *Module) fn1217(v0, v1 int32, v2 int64) {
+func (m *Module) fn1218(v0, v1 int32, v2 int64) {
 	var v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -90039,9 +90059,9 @@ func (m *Module) fn1217(v0, v1 int32, v2 int64) {
 		store64(mem, uint64(uint32(v3))+48, uint64(t11))
 		t12 := int64(load64(mem, uint64(uint32(v3))+5))
 		store64(mem, uint64(uint32(v3))+40, uint64(t12))
-		m.fn1248(v3+i32(72), v4+i32(8), v3+i32(40), v5)
+		m.fn1249(v3+i32(72), v4+i32(8), v3+i32(40), v5)
 		mem = m.memory
-		t13 := m.fn722(v3 + i32(72))
+		t13 := m.fn720(v3 + i32(72))
 		mem = m.memory
 		v6 = t13
 		store64(mem, uint64(uint32(v1))+16, uint64(v2))
@@ -90058,7 +90078,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 	m.g0 = v3 + i32(144)
 }
-func (m *Module) fn1218(v0 int32) int32 {
+func (m *Module) fn1219(v0 int32) int32 {
 	var v1 int32
 	v1 = i32(0)
 	{
@@ -90066,13 +90086,13 @@ func (m *Module) fn1218(v0 int32) int32 {
 		if t0 == i32(-0x7ffffffb) {
 			goto l0
 		}
-		t1 := m.fn1264(v0+i32(24), i32(156052))
+		t1 := m.fn1265(v0+i32(24), i32(156052))
 		v1 = t1
 	}
 l0:
 	return v1
 }
-func fn1219(v0 int32) int32 {
+func fn1220(v0 int32) int32 {
 	var v1, v2 int32
 	var v3 int64
 	v1 = i32(2)
@@ -90103,7 +90123,7 @@ l1:
 l2:
 	return v2
 }
-func (m *Module) fn1220(v0 int64, v1, v2 int32) {
+func (m *Module) fn1221(v0 int64, v1, v2 int32) {
 	var v3, v4 int32
 	var v5 int64
 	var v6, v7 int32
@@ -90124,7 +90144,7 @@ func (m *Module) fn1220(v0 int64, v1, v2 int32) {
 		case 1:
 			t3 := int64(load64(mem, uint64(uint32(v1))+32))
 			v5 = t3
-			m.fn677(v3+i32(16), i32(209208), v0)
+			m.fn675(v3+i32(16), i32(209208), v0)
 			mem = m.memory
 			t4 := int32(load32(mem, uint64(uint32(v3))+16))
 			if t4 == i32(3) {
@@ -90147,7 +90167,7 @@ func (m *Module) fn1220(v0 int64, v1, v2 int32) {
 			t11 := int64(load64(mem, uint64(uint32(v1))+24))
 			store64(mem, uint64(uint32(v3))+232, uint64(t11))
 			mem[uint64(uint32(v3))+248] = byte(v4 & i32(1))
-			m.fn1159(v2, v3+i32(112))
+			m.fn1160(v2, v3+i32(112))
 			mem = m.memory
 			goto l0
 		case 2:
@@ -90155,7 +90175,7 @@ func (m *Module) fn1220(v0 int64, v1, v2 int32) {
 			t13 := v3
 			v4 = t12
 			store32(mem, uint64(uint32(t13))+12, uint32(v4))
-			m.fn677(v3+i32(16), i32(209208), v0)
+			m.fn675(v3+i32(16), i32(209208), v0)
 			mem = m.memory
 			{
 				t14 := int32(load32(mem, uint64(uint32(v3))+16))
@@ -90192,12 +90212,12 @@ func (m *Module) fn1220(v0 int64, v1, v2 int32) {
 				mem[uint64(uint32(v3))+212] = byte(t23)
 				t24 := int64(load64(mem, uint64(uint32(v3))+100))
 				store64(mem, uint64(uint32(v3))+204, uint64(t24))
-				m.fn1159(v2, v3+i32(112))
+				m.fn1160(v2, v3+i32(112))
 				mem = m.memory
 				mem[uint64(uint32(v3))+120] = byte(v6)
 				store32(mem, uint64(uint32(v3))+116, uint32(v1))
 				store32(mem, uint64(uint32(v3))+112, uint32(i32(5)))
-				m.fn1159(v2, v3+i32(112))
+				m.fn1160(v2, v3+i32(112))
 				mem = m.memory
 				goto l0
 			}
@@ -90207,10 +90227,10 @@ func (m *Module) fn1220(v0 int64, v1, v2 int32) {
 			t26 := int32(load32(mem, uint64(uint32(v1))))
 			t27 := v3 + i32(112)
 			v6 = t26
-			m.fn680(t27, i32(209224), v6+i32(24))
+			m.fn678(t27, i32(209224), v6+i32(24))
 			mem = m.memory
 			{
-				t28 := m.fn1216(v0)
+				t28 := m.fn1217(v0)
 				mem = m.memory
 				v1 = t28
 				if v1 == 0 {
@@ -90234,13 +90254,13 @@ func (m *Module) fn1220(v0 int64, v1, v2 int32) {
 			mem[uint64(uint32(v3))+120] = byte(v4)
 			store32(mem, uint64(uint32(v3))+116, uint32(v6))
 			store32(mem, uint64(uint32(v3))+112, uint32(i32(5)))
-			m.fn1159(v2, v3+i32(112))
+			m.fn1160(v2, v3+i32(112))
 		}
 	}
 l0:
 	m.g0 = v3 + i32(256)
 }
-func (m *Module) fn1221(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1222(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7 int32
 	t0 := m.g0
 	v5 = t0 - i32(160)
@@ -90259,7 +90279,7 @@ func (m *Module) fn1221(v0, v1, v2, v3, v4 int32) {
 l0:
 	store32(mem, uint64(uint32(v5))+8, uint32(i32(9)))
 l1:
-	m.fn868(i32(209048), v5+i32(8))
+	m.fn866(i32(209048), v5+i32(8))
 	mem = m.memory
 	v6 = v2 + i32(76)
 	t3 := int32(load32(mem, uint64(uint32(v2))+76))
@@ -90280,7 +90300,7 @@ l1:
 	l2:
 		store32(mem, uint64(uint32(v5))+152, uint32(i32(2)))
 		store32(mem, uint64(uint32(v5))+156, uint32(v3))
-		m.fn854(i32(209048), v0, v1, v5+i32(152))
+		m.fn852(i32(209048), v0, v1, v5+i32(152))
 		mem = m.memory
 		m.fn287(v6)
 		mem = m.memory
@@ -90290,11 +90310,11 @@ l1:
 	l3:
 		t8 := int32(load32(mem, uint64(uint32(v2))+80))
 		t9 := int64(load64(mem, uint64(uint32(i32(0)))+209496))
-		m.fn869(i32(209048), t8, i32(1), t9)
+		m.fn867(i32(209048), t8, i32(1), t9)
 		mem = m.memory
 		store32(mem, uint64(uint32(v5))+152, uint32(i32(2)))
 		store32(mem, uint64(uint32(v5))+156, uint32(v3))
-		m.fn854(i32(209048), v0, v1, v5+i32(152))
+		m.fn852(i32(209048), v0, v1, v5+i32(152))
 		mem = m.memory
 		m.fn287(v6)
 		mem = m.memory
@@ -90305,7 +90325,7 @@ l4:
 	m.fn109(t10, t11)
 	m.g0 = v5 + i32(160)
 }
-func (m *Module) fn1222(v0, v1 int32, v2 int64, v3 int32) {
+func (m *Module) fn1223(v0, v1 int32, v2 int64, v3 int32) {
 	var v4, v5 int32
 	var v6 int64
 	t0 := m.g0
@@ -90344,9 +90364,9 @@ func (m *Module) fn1222(v0, v1 int32, v2 int64, v3 int32) {
 		store64(mem, uint64(uint32(v4))+48, uint64(t10))
 		t11 := int64(load64(mem, uint64(uint32(v4))+5))
 		store64(mem, uint64(uint32(v4))+40, uint64(t11))
-		m.fn1248(v4+i32(72), v5+i32(8), v4+i32(40), v6)
+		m.fn1249(v4+i32(72), v5+i32(8), v4+i32(40), v6)
 		mem = m.memory
-		t12 := m.fn722(v4 + i32(72))
+		t12 := m.fn720(v4 + i32(72))
 		mem = m.memory
 		v3 = t12
 		store64(mem, uint64(uint32(v1))+16, uint64(v2))
@@ -90363,7 +90383,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v5))
 	m.g0 = v4 + i32(144)
 }
-func (m *Module) fn1223() int32 {
+func (m *Module) fn1224() int32 {
 	var v0, v1, v2, v3, v4, v5, v6 int32
 	var v7 int64
 	var v8, v9 int32
@@ -90443,7 +90463,7 @@ func (m *Module) fn1223() int32 {
 				t16 := v4
 				t17 := v0 + i32(16)
 				v9 = int32(uint32(int64(bits.TrailingZeros64(uint64(v7))))>>3) + v2
-				t18 := m.fn1303(t17, i32(209240), v9)
+				t18 := m.fn1304(t17, i32(209240), v9)
 				mem = m.memory
 				v10 = t18
 				t19 := m.fn353(t15, t16, v10)
@@ -90484,7 +90504,7 @@ l2:
 	m.g0 = v0 + i32(64)
 	return v4
 }
-func (m *Module) fn1224(v0, v1 int32) int32 {
+func (m *Module) fn1225(v0, v1 int32) int32 {
 	var v2 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -90497,10 +90517,10 @@ func (m *Module) fn1224(v0, v1 int32) int32 {
 	v0 = t5 - v1<<5
 	t6 := int32(load32(mem, uint64(uint32(v0+i32(-32)))))
 	t7 := int32(load32(mem, uint64(uint32(v0+i32(-28)))))
-	t8 := m.fn688(t2, t3, t6, t7)
+	t8 := m.fn686(t2, t3, t6, t7)
 	return t8
 }
-func (m *Module) fn1225(v0, v1 int32) {
+func (m *Module) fn1226(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -90509,7 +90529,7 @@ func (m *Module) fn1225(v0, v1 int32) {
 	mem := m.memory
 l7:
 	{
-		m.fn1297(v2+i32(8), v3)
+		m.fn1298(v2+i32(8), v3)
 		mem = m.memory
 		{
 			{
@@ -90539,14 +90559,14 @@ l7:
 			l5:
 				if v7 != v4 {
 					t5 := int32(load32(mem, uint64(uint32(v5))))
-					t6 := m.fn1150(t5 + i32(8))
+					t6 := m.fn1151(t5 + i32(8))
 					mem = m.memory
 					if t6 == 0 {
 						goto l4
 					}
 					v5 = v5 + i32(4)
 					t7 := int32(load32(mem, uint64(uint32(v5))))
-					t8 := m.fn1150(t7 + i32(8))
+					t8 := m.fn1151(t7 + i32(8))
 					mem = m.memory
 					if t8 == 0 {
 						goto l4
@@ -90558,7 +90578,7 @@ l7:
 				goto l4
 			}
 		l2:
-			m.fn1297(v2, v1+i32(24))
+			m.fn1298(v2, v1+i32(24))
 			mem = m.memory
 			t9 := int32(load32(mem, uint64(uint32(v2))+4))
 			v5 = t9
@@ -90571,7 +90591,7 @@ l7:
 		m.g0 = v2 + i32(32)
 		return
 	l4:
-		m.fn1298(v2+i32(16), v6, v7, v4, i32(146416))
+		m.fn1299(v2+i32(16), v6, v7, v4, i32(146416))
 		mem = m.memory
 		t11 := int32(load32(mem, uint64(uint32(v2))+20))
 		v4 = t11
@@ -90595,7 +90615,7 @@ l7:
 	m.fn144(i32(144728), i32(55), i32(201580))
 	panic("unreachable")
 }
-func (m *Module) fn1226(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn1227(v0, v1, v2 int32, v3 int64) {
 	var v4 int32
 	var v5, v6, v7, v8 int64
 	t0 := m.g0
@@ -90616,11 +90636,11 @@ func (m *Module) fn1226(v0, v1, v2 int32, v3 int64) {
 	store32(mem, uint64(uint32(v4))+116, uint32(v4+i32(8)))
 	t1 := int32(load32(mem, uint64(uint32(v4))+64))
 	t2 := int32(load32(mem, uint64(uint32(v4))+68))
-	m.fn698(t1, t2, v4+i32(112))
+	m.fn696(t1, t2, v4+i32(112))
 	mem = m.memory
 	t3 := int32(load32(mem, uint64(uint32(v4))+72))
 	t4 := int32(load32(mem, uint64(uint32(v4))+76))
-	m.fn698(t3, t4, v4+i32(112))
+	m.fn696(t3, t4, v4+i32(112))
 	mem = m.memory
 	t5 := int64(load64(mem, uint64(uint32(v4))+88))
 	t6 := v4
@@ -90671,7 +90691,7 @@ l0:
 	m.fn246(v4 + i32(96))
 	m.g0 = v4 + i32(128)
 }
-func (m *Module) fn1227() int32 {
+func (m *Module) fn1228() int32 {
 	var v0, v1 int32
 	mem := m.memory
 	{
@@ -90703,14 +90723,14 @@ func (m *Module) fn1227() int32 {
 		store64(mem, uint64(uint32(v1))+16, uint64(i64(0x400000000)))
 		store64(mem, uint64(uint32(v1)), uint64(i64(0)))
 		mem[uint64(uint32(v1))+104] = byte(i32(0))
-		m.fn1176(i32(209616))
+		m.fn1177(i32(209616))
 		mem = m.memory
 		store32(mem, uint64(uint32(i32(0)))+209624, uint32(v1))
 		store64(mem, uint64(uint32(i32(0)))+209616, uint64(i64(5)))
 		return v1
 	}
 }
-func (m *Module) fn1228() {
+func (m *Module) fn1229() {
 	var v0 int32
 	t0 := m.g0
 	v0 = t0 - i32(48)
@@ -90723,7 +90743,7 @@ func (m *Module) fn1228() {
 	t3 := int32(load32(mem, uint64(uint32(v0))+12))
 	m.fn226(v0+i32(36), t2, t3)
 	mem = m.memory
-	m.fn1176(i32(209616))
+	m.fn1177(i32(209616))
 	mem = m.memory
 	store32(mem, uint64(uint32(i32(0)))+209688, uint32(i32(-0x80000000)))
 	store32(mem, uint64(uint32(i32(0)))+209632, uint32(i32(-0x80000000)))
@@ -90743,7 +90763,7 @@ func (m *Module) fn1228() {
 	store32(mem, uint64(uint32(i32(0)))+0x33344, uint32(i32(0)))
 	m.g0 = v0 + i32(48)
 }
-func (m *Module) fn1229(v0 int64) {
+func (m *Module) fn1230(v0 int64) {
 	var v1 int32
 	var v2, v3 int64
 	t0 := m.g0
@@ -90767,7 +90787,7 @@ l1:
 			goto l0
 		}
 		t4 := int64(load64(mem, uint64(uint32(v1))+24))
-		m.fn487(t4, v0)
+		m.fn484(t4, v0)
 		mem = m.memory
 		goto l1
 	}
@@ -90775,7 +90795,7 @@ l0:
 	m.fn246(v1)
 	m.g0 = v1 + i32(32)
 }
-func (m *Module) fn1230(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn1231(v0, v1, v2 int32, v3 int64) {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19 int32
 	var v20, v21 int64
 	var v22, v23, v24, v25, v26, v27, v28, v29, v30, v31, v32, v33, v34 int32
@@ -90861,7 +90881,7 @@ l1:
 							t105 := v5
 							v2 = v2 + i32(-20)
 							v7 = t105 + v2
-							t106 := m.fn570(v7, v4+i32(64))
+							t106 := m.fn567(v7, v4+i32(64))
 							mem = m.memory
 							if t106 == 0 {
 								goto l37
@@ -90879,7 +90899,7 @@ l1:
 						}
 					}
 				l36:
-					m.fn1262(v4+i32(32), v15, v14, v4+i32(64))
+					m.fn1263(v4+i32(32), v15, v14, v4+i32(64))
 					mem = m.memory
 					{
 						{
@@ -90906,7 +90926,7 @@ l1:
 						if v5 != t113 {
 							goto l41
 						}
-						m.fn1134(v4 + i32(40))
+						m.fn1135(v4 + i32(40))
 						mem = m.memory
 					}
 				l41:
@@ -90989,7 +91009,7 @@ l1:
 			t32 := int32(load32(mem, uint64(uint32(v2))+16))
 			t33 := v16
 			v7 = t32
-			m.fn1259(t29, t31, t33, v7)
+			m.fn1260(t29, t31, t33, v7)
 			mem = m.memory
 			{
 				{
@@ -91000,7 +91020,7 @@ l1:
 								goto l5
 							}
 							t35 := int32(load32(mem, uint64(uint32(v4))+28))
-							t36 := m.fn1260(v5, v16, t35, i32(206152))
+							t36 := m.fn1261(v5, v16, t35, i32(206152))
 							mem = m.memory
 							v5 = t36
 							t37 := int32(load32(mem, uint64(uint32(v5))+4))
@@ -91050,7 +91070,7 @@ l1:
 											if t53 == i32(-0x7fffffff) {
 												goto l12
 											}
-											m.fn1105(v28)
+											m.fn1106(v28)
 											mem = m.memory
 										}
 									l12:
@@ -91081,7 +91101,7 @@ l1:
 									v17 = v2 + i32(4)
 									t47 := int32(load32(mem, uint64(uint32(v17))))
 									if t47 == i32(-0x80000000) {
-										m.fn1105(v17)
+										m.fn1106(v17)
 										mem = m.memory
 										v17 = v5
 									l17:
@@ -91108,7 +91128,7 @@ l1:
 													goto l17
 												}
 												v6 = v6 + i32(1)
-												m.fn1105(v2)
+												m.fn1106(v2)
 												mem = m.memory
 												v2 = v2 + i32(32)
 												goto l16
@@ -91135,12 +91155,12 @@ l1:
 							if v10 == i32(-0x80000000) {
 								goto l5
 							}
-							t60 := m.fn616(int32(v21), int32(int64(uint64(v21)>>32)))
+							t60 := m.fn614(int32(v21), int32(int64(uint64(v21)>>32)))
 							mem = m.memory
 							v2 = t60
 							t61 := int32(load32(mem, uint64(uint32(v1))+84))
 							t62 := int32(load32(mem, uint64(uint32(v1))+88))
-							t63 := m.fn653(t61, t62, v2, i32(202964))
+							t63 := m.fn651(t61, t62, v2, i32(202964))
 							mem = m.memory
 							t64 := int32(load32(mem, uint64(uint32(t63))))
 							if t64 == v7 {
@@ -91166,7 +91186,7 @@ l1:
 								mem = m.memory
 								goto l24
 							}
-							m.fn615(v4+i32(192), v2)
+							m.fn613(v4+i32(192), v2)
 							mem = m.memory
 							t67 := int32(load32(mem, uint64(uint32(v4))+196))
 							t68 := v8
@@ -91175,9 +91195,9 @@ l1:
 							t70 := int32(load32(mem, uint64(uint32(v4))+200))
 							t71 := v17
 							v10 = t70
-							t72 := m.fn616(t71, v10)
+							t72 := m.fn614(t71, v10)
 							mem = m.memory
-							t73 := m.fn653(t68, t69, t72, i32(202980))
+							t73 := m.fn651(t68, t69, t72, i32(202980))
 							mem = m.memory
 							v16 = t73
 							t74 := int32(load32(mem, uint64(uint32(v4))+192))
@@ -91204,13 +91224,13 @@ l1:
 					store32(mem, uint64(uint32(v4))+160, uint32(v10))
 					store32(mem, uint64(uint32(v4))+156, uint32(v17))
 					store32(mem, uint64(uint32(v4))+152, uint32(v5))
-					t76 := m.fn616(v17, v10)
+					t76 := m.fn614(v17, v10)
 					mem = m.memory
 					v13 = t76
 					v33 = v17
 				}
 			l24:
-				m.fn598(v4+i32(164), v4+i32(152))
+				m.fn596(v4+i32(164), v4+i32(152))
 				mem = m.memory
 				v5 = i32(0)
 			l31:
@@ -91218,7 +91238,7 @@ l1:
 					if v5 == i32(200000) {
 						goto l26
 					}
-					m.fn615(v4+i32(192), v5)
+					m.fn613(v4+i32(192), v5)
 					mem = m.memory
 					t77 := int32(load32(mem, uint64(uint32(v4))+196))
 					t78 := v8
@@ -91227,10 +91247,10 @@ l1:
 					t80 := int32(load32(mem, uint64(uint32(v4))+200))
 					t81 := v9
 					v11 = t80
-					t82 := m.fn616(t81, v11)
+					t82 := m.fn614(t81, v11)
 					mem = m.memory
 					v10 = t82
-					t83 := m.fn653(t78, t79, v10, i32(202948))
+					t83 := m.fn651(t78, t79, v10, i32(202948))
 					mem = m.memory
 					v17 = t83
 					t84 := int32(load32(mem, uint64(uint32(v4))+192))
@@ -91286,7 +91306,7 @@ l1:
 					if v5 != t91 {
 						goto l33
 					}
-					m.fn1130(v4 + i32(100))
+					m.fn1131(v4 + i32(100))
 					mem = m.memory
 				}
 			l33:
@@ -91314,7 +91334,7 @@ l1:
 			store64(mem, uint64(uint32(v4))+200, uint64(t99))
 			t100 := int64(load64(mem, uint64(uint32(v4))+136))
 			store64(mem, uint64(uint32(v4))+192, uint64(t100))
-			m.fn1261(v22, v7, v4+i32(192))
+			m.fn1262(v22, v7, v4+i32(192))
 			mem = m.memory
 			v2 = v14
 			goto l34
@@ -91371,14 +91391,14 @@ l46:
 		if t128 == v16 {
 			goto l45
 		}
-		t129 := m.fn1263(v8, v17, v7)
+		t129 := m.fn1264(v8, v17, v7)
 		mem = m.memory
 		if t129 == 0 {
 			goto l45
 		}
 		t130 := int32(load32(mem, uint64(uint32(v4))+128))
 		t131 := int32(load32(mem, uint64(uint32(v4))+132))
-		t132 := m.fn1100(t130, t131, v16)
+		t132 := m.fn1101(t130, t131, v16)
 		mem = m.memory
 		if t132 != 0 {
 			goto l45
@@ -91393,7 +91413,7 @@ l45:
 l44:
 	store32(mem, uint64(uint32(v4))+164, uint32(v8))
 	store32(mem, uint64(uint32(v4))+168, uint32(v8+v17<<5))
-	m.fn704(v4+i32(16), v4+i32(164))
+	m.fn702(v4+i32(16), v4+i32(164))
 	mem = m.memory
 	{
 		{
@@ -91426,7 +91446,7 @@ l44:
 		v2 = i32(1)
 	l51:
 		{
-			m.fn704(v4, v4+i32(176))
+			m.fn702(v4, v4+i32(176))
 			mem = m.memory
 			t138 := int32(load32(mem, uint64(uint32(v4))))
 			if t138 != i32(1) {
@@ -91465,15 +91485,15 @@ l48:
 	store32(mem, uint64(uint32(v4))+116, uint32(v16))
 	store32(mem, uint64(uint32(v4))+112, uint32(v5))
 	memory_copy(mem, uint32(v0), uint32(v4+i32(100)), uint32(i32(36)))
-	m.fn1202(v4 + i32(80))
+	m.fn1203(v4 + i32(80))
 	m.fn109(v18, v15)
 	m.g0 = v4 + i32(224)
 }
-func (m *Module) fn1231() int32 {
+func (m *Module) fn1232() int32 {
 	t0 := m.fn413(i32(10), i32(159981), i32(68), i32(160049), i32(68))
 	return t0
 }
-func (m *Module) fn1232(v0, v1 int32) int32 {
+func (m *Module) fn1233(v0, v1 int32) int32 {
 	var v2 int32
 	var p0 int32
 	if v0|v1 == 0 {
@@ -91487,13 +91507,13 @@ func (m *Module) fn1232(v0, v1 int32) int32 {
 		if v1 == 0 {
 			goto l0
 		}
-		t1 := m.fn1264(v0, v1)
+		t1 := m.fn1265(v0, v1)
 		v2 = t1
 	}
 l0:
 	return v2
 }
-func (m *Module) fn1233(v0, v1 int32, v2 int64) {
+func (m *Module) fn1234(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	var v8 int32
@@ -91508,7 +91528,7 @@ func (m *Module) fn1233(v0, v1 int32, v2 int64) {
 		t2 := int32(load32(mem, uint64(uint32(v0))+40))
 		t3 := v4
 		v5 = t2
-		t4 := m.fn660(t3, v5, v1)
+		t4 := m.fn658(t3, v5, v1)
 		mem = m.memory
 		if t4 != 0 {
 			goto l0
@@ -91532,7 +91552,7 @@ func (m *Module) fn1233(v0, v1 int32, v2 int64) {
 			if uint32(t6) < uint32(v1) {
 				goto l1
 			}
-			m.fn661(v3+i32(8), v4, v5, v1)
+			m.fn659(v3+i32(8), v4, v5, v1)
 			mem = m.memory
 			t7 := int32(load32(mem, uint64(uint32(v3))+12))
 			v8 = t7
@@ -91540,7 +91560,7 @@ func (m *Module) fn1233(v0, v1 int32, v2 int64) {
 			if t8&i32(1) != 0 {
 				goto l2
 			}
-			t9 := m.fn1265(v4, v5, v8, i32(206120))
+			t9 := m.fn1266(v4, v5, v8, i32(206120))
 			mem = m.memory
 			v5 = t9
 			store64(mem, uint64(uint32(v5))+16, uint64(i64(0)))
@@ -91611,7 +91631,7 @@ func (m *Module) fn1233(v0, v1 int32, v2 int64) {
 l0:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1234(v0 int32, v1 int64) {
+func (m *Module) fn1235(v0 int32, v1 int64) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	var v9, v10 int64
 	t0 := m.g0
@@ -91669,7 +91689,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 					{
 						t9 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 						t10 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-						t11 := m.fn1181(t9, t10, i32(0))
+						t11 := m.fn1182(t9, t10, i32(0))
 						mem = m.memory
 						v6 = t11
 						if v6 == 0 {
@@ -91722,7 +91742,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 				t25 := v2
 				v6 = t24
 				t26 := int64(load64(mem, uint64(uint32(v6))+208))
-				m.fn1409(t25, t26, i64(0), i64(1000000000), i64(0))
+				m.fn1410(t25, t26, i64(0), i64(1000000000), i64(0))
 				mem = m.memory
 				t27 := int64(load64(mem, uint64(uint32(v2))))
 				t28 := v1
@@ -91744,7 +91764,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 				if uint64(v9) < uint64(v1) {
 					p34 = i64(-1)
 				}
-				m.fn1257(p34, v1)
+				m.fn1258(p34, v1)
 				mem = m.memory
 				goto l6
 			}
@@ -91775,7 +91795,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 		store32(mem, uint64(uint32(t42))+88, uint32(v3))
 		store32(mem, uint64(uint32(v2))+92, uint32(v3+v6*i32(176)))
 		store32(mem, uint64(uint32(v2))+96, uint32(v2+i32(84)))
-		m.fn725(v2+i32(56), v2+i32(88))
+		m.fn723(v2+i32(56), v2+i32(88))
 		mem = m.memory
 		v6 = i32(0)
 		v3 = i32(4)
@@ -91805,7 +91825,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 			v6 = i32(1)
 		l10:
 			{
-				m.fn725(v2+i32(40), v2+i32(112))
+				m.fn723(v2+i32(40), v2+i32(112))
 				mem = m.memory
 				t49 := int32(load32(mem, uint64(uint32(v2))+40))
 				if t49 != i32(1) {
@@ -91876,7 +91896,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 				t61 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 				t62 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 				t63 := int32(load32(mem, uint64(uint32(v2))+84))
-				t64 := m.fn1181(t61, t62, t63)
+				t64 := m.fn1182(t61, t62, t63)
 				mem = m.memory
 				v6 = t64
 				if v6 != 0 {
@@ -91898,7 +91918,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 			t68 := v2 + i32(16)
 			v6 = t67
 			t69 := int64(load64(mem, uint64(uint32(v6))+208))
-			m.fn1409(t68, t69, i64(0), i64(1000000000), i64(0))
+			m.fn1410(t68, t69, i64(0), i64(1000000000), i64(0))
 			mem = m.memory
 			t70 := int64(load64(mem, uint64(uint32(v2))+16))
 			t71 := v1
@@ -91923,12 +91943,12 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 			v9 = p77
 		}
 	l17:
-		t78 := m.fn1267(v0, v9, v1)
+		t78 := m.fn1268(v0, v9, v1)
 		mem = m.memory
 		v5 = t78
 		t79 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 		t80 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-		t81 := m.fn1181(t79, t80, v0)
+		t81 := m.fn1182(t79, t80, v0)
 		mem = m.memory
 		v6 = t81
 		if v6 == 0 {
@@ -91938,7 +91958,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 		v8 = t82
 		t83 := int32(mem[uint64(uint32(v6))+172])
 		v4 = t83
-		m.fn1110(v6 + i32(16))
+		m.fn1111(v6 + i32(16))
 		mem = m.memory
 		store16(mem, uint64(uint32(v6))+47, uint16(i32(256)))
 		mem[uint64(uint32(v6))+46] = byte(v3 & i32(1))
@@ -91952,7 +91972,7 @@ func (m *Module) fn1234(v0 int32, v1 int64) {
 l6:
 	m.g0 = v2 + i32(128)
 }
-func (m *Module) fn1235(v0, v1 int32) {
+func (m *Module) fn1236(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	v2 = i32(0)
 	mem := m.memory
@@ -92012,12 +92032,12 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn1236(v0, v1 int32) {
+func (m *Module) fn1237(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
 	m.g0 = v2
-	m.fn1235(v2+i32(8), v1)
+	m.fn1236(v2+i32(8), v1)
 	mem := m.memory
 	{
 		{
@@ -92031,7 +92051,7 @@ func (m *Module) fn1236(v0, v1 int32) {
 		}
 	l0:
 		t2 := int32(load32(mem, uint64(uint32(v2))+12))
-		m.fn526(v2+i32(20), v1, t2)
+		m.fn523(v2+i32(20), v1, t2)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v2))+24))
 		t4 := int32(load32(mem, uint64(uint32(v2))+20))
@@ -92048,11 +92068,11 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn1237() int32 {
+func (m *Module) fn1238() int32 {
 	t0 := m.fn190(i32(159524), i32(39))
 	return t0
 }
-func (m *Module) fn1238(v0, v1 int32, v2 int64) {
+func (m *Module) fn1239(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(80)
@@ -92062,18 +92082,18 @@ func (m *Module) fn1238(v0, v1 int32, v2 int64) {
 	v4 = i32(0)
 	t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 	t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-	m.fn1240(t1, t2, v0, v2)
+	m.fn1241(t1, t2, v0, v2)
 	mem = m.memory
 	{
 		t3 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 		t4 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-		t5 := m.fn1181(t3, t4, v0)
+		t5 := m.fn1182(t3, t4, v0)
 		mem = m.memory
 		v0 = t5
 		if v0 == 0 {
 			goto l0
 		}
-		m.fn1110(v0 + i32(16))
+		m.fn1111(v0 + i32(16))
 		mem = m.memory
 		store32(mem, uint64(uint32(v0))+16, uint32(i32(2)))
 	}
@@ -92086,7 +92106,7 @@ l0:
 	store32(mem, uint64(uint32(t8))+40, uint32(v5))
 	store32(mem, uint64(uint32(v3))+44, uint32(v5+v0*i32(176)))
 	store32(mem, uint64(uint32(v3))+48, uint32(v3+i32(36)))
-	m.fn725(v3+i32(24), v3+i32(40))
+	m.fn723(v3+i32(24), v3+i32(40))
 	mem = m.memory
 	v0 = i32(4)
 	v6 = i32(0)
@@ -92115,7 +92135,7 @@ l0:
 		v4 = i32(1)
 	l4:
 		{
-			m.fn725(v3+i32(8), v3+i32(64))
+			m.fn723(v3+i32(8), v3+i32(64))
 			mem = m.memory
 			t15 := int32(load32(mem, uint64(uint32(v3))+8))
 			if t15 != i32(1) {
@@ -92165,7 +92185,7 @@ l5:
 	m.fn280(v0, v6)
 	m.g0 = v3 + i32(80)
 }
-func (m *Module) fn1239(v0, v1, v2 int32) {
+func (m *Module) fn1240(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(448)
@@ -92308,15 +92328,15 @@ l2:
 	m.fn119(v3 + i32(224))
 	m.g0 = v3 + i32(448)
 }
-func (m *Module) fn1240(v0, v1, v2 int32, v3 int64) {
-	t0 := m.fn1181(v0, v1, v2)
+func (m *Module) fn1241(v0, v1, v2 int32, v3 int64) {
+	t0 := m.fn1182(v0, v1, v2)
 	v2 = t0
 	if v2 == 0 {
 		return
 	}
 	store64(m.memory, uint64(uint32(v2))+104, uint64(v3))
 }
-func (m *Module) fn1241(v0 int32, v1 int64) int32 {
+func (m *Module) fn1242(v0 int32, v1 int64) int32 {
 	var v2 int32
 	var v3, v4, v5 int64
 	var v6, v7 int32
@@ -92362,7 +92382,7 @@ func (m *Module) fn1241(v0 int32, v1 int64) int32 {
 		v2 = i32(1)
 		t9 := int32(load32(mem, uint64(uint32(i32(0)))+209636))
 		t10 := int32(load32(mem, uint64(uint32(i32(0)))+209640))
-		t11 := m.fn1256(t9, t10, v6, v7)
+		t11 := m.fn1257(t9, t10, v6, v7)
 		mem = m.memory
 		if t11 != 0 {
 			goto l3
@@ -92387,7 +92407,7 @@ l4:
 	memory_copy(mem, uint32(i32(209632)), uint32(v0), uint32(i32(40)))
 	return v2
 }
-func (m *Module) fn1242(v0, v1, v2 int32) {
+func (m *Module) fn1243(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	var v10 int64
 	var v11, v12, v13 int32
@@ -92404,7 +92424,7 @@ func (m *Module) fn1242(v0, v1, v2 int32) {
 		v4 = i32(0)
 		goto l1
 	l0:
-		m.fn567(v3+i32(8), v1, v2, v1)
+		m.fn564(v3+i32(8), v1, v2, v1)
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v3))+12))
 		v5 = t1
@@ -92426,7 +92446,7 @@ func (m *Module) fn1242(v0, v1, v2 int32) {
 			v7 = v6
 		l7:
 			{
-				m.fn567(v3, v1, v2, v8)
+				m.fn564(v3, v1, v2, v8)
 				mem = m.memory
 				t5 := int32(load32(mem, uint64(uint32(v3))+4))
 				v12 = t5
@@ -92472,7 +92492,7 @@ func (m *Module) fn1242(v0, v1, v2 int32) {
 					t14 := int32(load32(mem, uint64(uint32(v6))+8))
 					t15 := int32(load32(mem, uint64(uint32(v13))+4))
 					t16 := int32(load32(mem, uint64(uint32(v13))+8))
-					t17 := m.fn569(t13, t14, t15, t16)
+					t17 := m.fn566(t13, t14, t15, t16)
 					mem = m.memory
 					v4 = t17
 					if v4&i32(255) != 0 {
@@ -92545,7 +92565,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1243(v0 int32, v1 int64) {
+func (m *Module) fn1244(v0 int32, v1 int64) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	var v7 int32
@@ -92574,7 +92594,7 @@ func (m *Module) fn1243(v0 int32, v1 int64) {
 		v3 = int32(v6)
 		t5 := v3
 		v4 = int32(int64(uint64(v6) >> 32))
-		m.fn1242(t4, t5, v4)
+		m.fn1243(t4, t5, v4)
 		mem = m.memory
 		{
 			t6 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -92595,7 +92615,7 @@ func (m *Module) fn1243(v0 int32, v1 int64) {
 					if t7 != t8 {
 						goto l4
 					}
-					t9 := m.fn568(v3, v7)
+					t9 := m.fn565(v3, v7)
 					mem = m.memory
 					if t9 == 0 {
 						goto l5
@@ -92657,7 +92677,7 @@ func (m *Module) fn1243(v0 int32, v1 int64) {
 			}
 			store32(mem, uint64(uint32(v2))+72, uint32(v3))
 			memory_copy(mem, uint32(v2+i32(72)|i32(4)), uint32(v2+i32(36)), uint32(i32(36)))
-			t19 := m.fn1241(v2+i32(72), v1)
+			t19 := m.fn1242(v2+i32(72), v1)
 			mem = m.memory
 			v3 = t19
 			mem[uint64(uint32(i32(0)))+0x33308] = byte(i32(0))
@@ -92740,7 +92760,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 	m.g0 = v2 + i32(192)
 }
-func (m *Module) fn1244(v0, v1 int32, v2, v3 int64) {
+func (m *Module) fn1245(v0, v1 int32, v2, v3 int64) {
 	var v4 int64
 	mem := m.memory
 	{
@@ -92754,7 +92774,7 @@ func (m *Module) fn1244(v0, v1 int32, v2, v3 int64) {
 		}
 	}
 l0:
-	m.fn1258(v0, v1, v2, i64(0), v2)
+	m.fn1259(v0, v1, v2, i64(0), v2)
 	return
 l1:
 	t2 := v0
@@ -92770,9 +92790,9 @@ l1:
 	if uint64(v3) < uint64(v2) {
 		p6 = v3
 	}
-	m.fn1258(t2, t3, t4, i64(1), p6)
+	m.fn1259(t2, t3, t4, i64(1), p6)
 }
-func (m *Module) fn1245(v0, v1 int32, v2 int64) {
+func (m *Module) fn1246(v0, v1 int32, v2 int64) {
 	var v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -92818,12 +92838,12 @@ func (m *Module) fn1245(v0, v1 int32, v2 int64) {
 			mem = m.memory
 		}
 	l5:
-		t7 := m.fn1237()
+		t7 := m.fn1238()
 		mem = m.memory
 		t8 := v3
 		v0 = t7
 		store32(mem, uint64(uint32(t8))+32, uint32(v0))
-		m.fn1238(i32(0), v0, v2)
+		m.fn1239(i32(0), v0, v2)
 		mem = m.memory
 		m.fn193(v3 + i32(32))
 		mem = m.memory
@@ -92837,12 +92857,12 @@ func (m *Module) fn1245(v0, v1 int32, v2 int64) {
 		mem = m.memory
 		fallthrough
 	case 1:
-		m.fn1229(v2)
+		m.fn1230(v2)
 		mem = m.memory
 		goto l0
 	case 4:
 		store32(mem, uint64(uint32(v3))+32, uint32(v1))
-		m.fn1226(i32(1), i32(0), v1, v2)
+		m.fn1227(i32(1), i32(0), v1, v2)
 		mem = m.memory
 		m.fn193(v3 + i32(32))
 		mem = m.memory
@@ -92857,12 +92877,12 @@ func (m *Module) fn1245(v0, v1 int32, v2 int64) {
 		if uint64(v4) < uint64(v2) {
 			p10 = i64(-1)
 		}
-		m.fn1257(p10, v2)
+		m.fn1258(p10, v2)
 	}
 l0:
 	m.g0 = v3 + i32(176)
 }
-func (m *Module) fn1246(v0 int32, v1 int64) {
+func (m *Module) fn1247(v0 int32, v1 int64) {
 	var v2 int32
 	var v3 int64
 	mem := m.memory
@@ -92889,13 +92909,13 @@ func (m *Module) fn1246(v0 int32, v1 int64) {
 		}
 	}
 }
-func (m *Module) fn1247(v0 int32) int32 {
+func (m *Module) fn1248(v0 int32) int32 {
 	var v1 int32
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+24))
 		if t0 != 0 {
-			t1 := m.fn703(v0)
+			t1 := m.fn701(v0)
 			mem = m.memory
 			v1 = t1
 			t2 := int32(load32(mem, uint64(uint32(v0))+24))
@@ -92905,7 +92925,7 @@ func (m *Module) fn1247(v0 int32) int32 {
 		return i32(0)
 	}
 }
-func (m *Module) fn1248(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn1249(v0, v1, v2 int32, v3 int64) {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(80)
@@ -92916,7 +92936,7 @@ func (m *Module) fn1248(v0, v1, v2 int32, v3 int64) {
 	t2 := int32(load16(mem, uint64(uint32(v4))+2))
 	m.fn924(v0+i32(16), v2, t1, t2)
 	mem = m.memory
-	m.fn721(v4+i32(8), v1)
+	m.fn719(v4+i32(8), v1)
 	mem = m.memory
 	store32(mem, uint64(uint32(v0))+64, uint32(i32(0)))
 	store64(mem, uint64(uint32(v0))+56, uint64(v3))
@@ -92928,14 +92948,14 @@ func (m *Module) fn1248(v0, v1, v2 int32, v3 int64) {
 	store64(mem, uint64(uint32(v0))+8, uint64(t5))
 	m.g0 = v4 + i32(80)
 }
-func (m *Module) fn1249(v0 int32) {
+func (m *Module) fn1250(v0 int32) {
 	m.fn262(v0)
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
 	m.fn134(t0, t1)
 }
-func (m *Module) fn1250() {
+func (m *Module) fn1251() {
 	var v0, v1, v2, v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -93006,7 +93026,7 @@ func (m *Module) fn1250() {
 l0:
 	m.g0 = v0 + i32(80)
 }
-func (m *Module) fn1251(v0, v1, v2 int32) {
+func (m *Module) fn1252(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -93029,18 +93049,18 @@ func (m *Module) fn1251(v0, v1, v2 int32) {
 		}
 		v6 = p4
 		v7 = v6 + v5
-		m.fn1351(t2, t3, v7, v4, i32(64), i32(206828))
+		m.fn1352(t2, t3, v7, v4, i32(64), i32(206828))
 		mem = m.memory
 		t5 := int32(load32(mem, uint64(uint32(v3))+16))
 		t6 := int32(load32(mem, uint64(uint32(v3))+20))
-		m.fn1346(t5, t6, v1, v6, i32(206844))
+		m.fn1347(t5, t6, v1, v6, i32(206844))
 		mem = m.memory
 		if v7 != i32(64) {
 			t7 := int32(load32(mem, uint64(uint32(v0))+92))
 			store32(mem, uint64(uint32(v0))+92, uint32(t7+v6))
 			goto l2
 		}
-		m.fn1355(v0, v3+i32(28), v4)
+		m.fn1356(v0, v3+i32(28), v4)
 		mem = m.memory
 		store32(mem, uint64(uint32(v0))+92, uint32(i32(0)))
 		v1 = v1 + v6
@@ -93067,17 +93087,17 @@ l4:
 		v2 = t8 - v5
 		v7 = v1 + v5
 		if v6 != 0 {
-			m.fn1348(v3+i32(8), v5, v4, i32(64), i32(206860))
+			m.fn1349(v3+i32(8), v5, v4, i32(64), i32(206860))
 			mem = m.memory
 			t12 := int32(load32(mem, uint64(uint32(v3))+8))
 			t13 := int32(load32(mem, uint64(uint32(v3))+12))
-			m.fn1346(t12, t13, v1, v5, i32(206876))
+			m.fn1347(t12, t13, v1, v5, i32(206876))
 			mem = m.memory
 			store32(mem, uint64(uint32(v0))+92, uint32(v5))
 			v1 = v7
 			goto l4
 		}
-		m.fn1355(v0, v3+i32(28), v1)
+		m.fn1356(v0, v3+i32(28), v1)
 		mem = m.memory
 		v1 = v7
 		goto l4
@@ -93085,7 +93105,7 @@ l4:
 l2:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1252(v0, v1 int32) {
+func (m *Module) fn1253(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -93105,7 +93125,7 @@ func (m *Module) fn1252(v0, v1 int32) {
 	v4 = t4 + int64(uint32(v3))
 	store64(mem, uint64(uint32(t6))+56, uint64(v4<<59|v4<<43&i64(0xff000000000000)|(v4<<27&i64(0xff0000000000)|v4<<11&i64(0xff00000000))|(int64(uint64(v4)>>5)&i64(0xff000000)|int64(uint64(v4)>>21)&i64(0xff0000)|(int64(uint64(v4)>>37)&i64(0xff00)|int64(uint64(v4<<3)>>56)))))
 	memory_zero(mem, uint32(v2+i32(64)), uint32(i32(128)))
-	m.fn1348(v2+i32(24), v3, v2+i32(64), i32(128), i32(206716))
+	m.fn1349(v2+i32(24), v3, v2+i32(64), i32(128), i32(206716))
 	mem = m.memory
 	{
 		if uint32(v3) >= uint32(i32(65)) {
@@ -93114,7 +93134,7 @@ func (m *Module) fn1252(v0, v1 int32) {
 		}
 		t7 := int32(load32(mem, uint64(uint32(v2))+24))
 		t8 := int32(load32(mem, uint64(uint32(v2))+28))
-		m.fn1346(t7, t8, v1+i32(28), v3, i32(206748))
+		m.fn1347(t7, t8, v1+i32(28), v3, i32(206748))
 		mem = m.memory
 		mem[uint64(uint32(v2+i32(64)+v3))] = byte(i32(128))
 		{
@@ -93122,28 +93142,28 @@ func (m *Module) fn1252(v0, v1 int32) {
 				if uint32(v3) < uint32(i32(56)) {
 					goto l1
 				}
-				m.fn1349(v2+i32(16), v2+i32(64), i32(120), i32(128), i32(206764))
+				m.fn1350(v2+i32(16), v2+i32(64), i32(120), i32(128), i32(206764))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v2))+16))
 				t10 := int32(load32(mem, uint64(uint32(v2))+20))
-				m.fn1346(t9, t10, v2+i32(56), i32(8), i32(206780))
+				m.fn1347(t9, t10, v2+i32(56), i32(8), i32(206780))
 				mem = m.memory
-				m.fn1350(v2+i32(32), v2+i32(64))
+				m.fn1351(v2+i32(32), v2+i32(64))
 				mem = m.memory
 				v1 = v2 + i32(128)
 				goto l2
 			}
 		l1:
-			m.fn1349(v2+i32(8), v2+i32(64), i32(56), i32(64), i32(206796))
+			m.fn1350(v2+i32(8), v2+i32(64), i32(56), i32(64), i32(206796))
 			mem = m.memory
 			t11 := int32(load32(mem, uint64(uint32(v2))+8))
 			t12 := int32(load32(mem, uint64(uint32(v2))+12))
-			m.fn1346(t11, t12, v2+i32(56), i32(8), i32(206812))
+			m.fn1347(t11, t12, v2+i32(56), i32(8), i32(206812))
 			mem = m.memory
 			v1 = v2 + i32(64)
 		}
 	l2:
-		m.fn1350(v2+i32(32), v1)
+		m.fn1351(v2+i32(32), v1)
 		mem = m.memory
 		t13 := int32(load32(mem, uint64(uint32(v2))+48))
 		store32(mem, uint64(uint32(v0))+16, uint32(t13))
@@ -93155,7 +93175,7 @@ func (m *Module) fn1252(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) fn1253(v0 int32) {
+func (m *Module) fn1254(v0 int32) {
 	var v1 int32
 	m.fn233(v0 + i32(220))
 	t0 := int32(load32(m.memory, uint64(uint32(v0))+132))
@@ -93184,9 +93204,9 @@ func (m *Module) fn1253(v0 int32) {
 	t11 := int32(load32(m.memory, uint64(uint32(v0))+204))
 	t12 := int32(load32(m.memory, uint64(uint32(v0))+208))
 	m.fn248(t11, t12)
-	m.fn1176(v0)
+	m.fn1177(v0)
 	m.fn233(v0 + i32(264))
-	m.fn1175(v0 + i32(232))
+	m.fn1176(v0 + i32(232))
 	m.fn258(v0 + i32(248))
 	t13 := int32(load32(m.memory, uint64(uint32(v0))+248))
 	t14 := int32(load32(m.memory, uint64(uint32(v0))+252))
@@ -93195,7 +93215,7 @@ func (m *Module) fn1253(v0 int32) {
 	t15 := int32(load32(m.memory, uint64(uint32(v0))+272))
 	t16 := int32(load32(m.memory, uint64(uint32(v0))+276))
 	m.fn261(t15, t16)
-	m.fn1249(v0 + i32(288))
+	m.fn1250(v0 + i32(288))
 	t17 := int32(load32(m.memory, uint64(uint32(v0))+308))
 	v1 = t17
 	t18 := int32(load32(m.memory, uint64(uint32(v0))+312))
@@ -93209,7 +93229,7 @@ func (m *Module) fn1253(v0 int32) {
 	t21 := int32(load32(m.memory, uint64(uint32(v0))+340))
 	m.fn266(t20, t21)
 }
-func (m *Module) fn1254(v0 int32, v1, v2 int64) {
+func (m *Module) fn1255(v0 int32, v1, v2 int64) {
 	var v3 int32
 	var v4, v5 int64
 	mem := m.memory
@@ -93250,7 +93270,7 @@ func (m *Module) fn1254(v0 int32, v1, v2 int64) {
 			v2 = p6
 		}
 	l1:
-		m.fn1203(v3)
+		m.fn1204(v3)
 		mem = m.memory
 		store64(mem, uint64(uint32(v0))+64, uint64(i64(0)))
 		store64(mem, uint64(uint32(v0))+56, uint64(v1))
@@ -93258,7 +93278,7 @@ func (m *Module) fn1254(v0 int32, v1, v2 int64) {
 		mem[uint64(uint32(v0))+72] = byte(i32(0))
 	}
 }
-func (m *Module) fn1255(v0, v1 int32) {
+func (m *Module) fn1256(v0, v1 int32) {
 	var v2 int32
 	mem := m.memory
 	{
@@ -93268,7 +93288,7 @@ func (m *Module) fn1255(v0, v1 int32) {
 		if v2 != t1 {
 			goto l0
 		}
-		m.fn1127(v0)
+		m.fn1128(v0)
 		mem = m.memory
 	}
 l0:
@@ -93280,11 +93300,11 @@ l0:
 	t4 := int64(load64(mem, uint64(uint32(v1))+8))
 	store64(mem, uint64(uint32(v0))+8, uint64(t4))
 }
-func (m *Module) fn1256(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1257(v0, v1, v2, v3 int32) int32 {
 	t0 := m.fn440(v0, v1, v2, v3)
 	return t0 ^ i32(1)
 }
-func (m *Module) fn1257(v0, v1 int64) {
+func (m *Module) fn1258(v0, v1 int64) {
 	var v2 int32
 	var v3 int64
 	var v4, v5, v6, v7, v8 int32
@@ -93317,7 +93337,7 @@ func (m *Module) fn1257(v0, v1 int64) {
 	l1:
 		t5 := int32(load32(mem, uint64(uint32(i32(0)))+0x33338))
 		v4 = t5
-		m.fn1204(i32(0x33310))
+		m.fn1205(i32(0x33310))
 		mem = m.memory
 		store32(mem, uint64(uint32(i32(0)))+209700, uint32(v4))
 		store64(mem, uint64(uint32(i32(0)))+209688, uint64(i64(0x800000000)))
@@ -93334,7 +93354,7 @@ func (m *Module) fn1257(v0, v1 int64) {
 		}
 		m.fn229(v2+i32(24), v5)
 		mem = m.memory
-		m.fn1244(i32(1), v2+i32(24), v0, v1)
+		m.fn1245(i32(1), v2+i32(24), v0, v1)
 		mem = m.memory
 		v4 = v4 + i32(-16)
 		v5 = v5 + i32(16)
@@ -93400,7 +93420,7 @@ func (m *Module) fn1257(v0, v1 int64) {
 		v4 = v8
 	l6:
 		store32(mem, uint64(uint32(v2))+20, uint32(v4))
-		m.fn1205(i32(0x3333c))
+		m.fn1206(i32(0x3333c))
 		mem = m.memory
 		t20 := int32(load32(mem, uint64(uint32(v2))+20))
 		store32(mem, uint64(uint32(i32(0)))+0x33344, uint32(t20))
@@ -93410,7 +93430,7 @@ func (m *Module) fn1257(v0, v1 int64) {
 l0:
 	m.g0 = v2 + i32(48)
 }
-func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
+func (m *Module) fn1259(v0, v1 int32, v2, v3, v4 int64) {
 	var v5, v6, v7, v8 int32
 	t0 := m.g0
 	v5 = t0 - i32(224)
@@ -93464,7 +93484,7 @@ func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
 				if uint32(t12) < uint32(v7) {
 					goto l0
 				}
-				m.fn1301(v5+i32(8), v1, v6, v7)
+				m.fn1302(v5+i32(8), v1, v6, v7)
 				mem = m.memory
 				t13 := int32(load32(mem, uint64(uint32(v5))+12))
 				v8 = t13
@@ -93472,7 +93492,7 @@ func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
 				if t14&i32(1) != 0 {
 					goto l1
 				}
-				t15 := m.fn1302(v1, v6, v8, i32(206120))
+				t15 := m.fn1303(v1, v6, v8, i32(206120))
 				mem = m.memory
 				t16 := v5 + i32(80)
 				v1 = t15
@@ -93500,7 +93520,7 @@ func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
 					p22 = 1
 				}
 				store32(mem, uint64(uint32(i32(0)))+0x333c4, uint32(t20-p22))
-				m.fn1106(v5 + i32(80))
+				m.fn1107(v5 + i32(80))
 				mem = m.memory
 				goto l2
 			}
@@ -93510,7 +93530,7 @@ func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
 				if v6 != t23 {
 					goto l3
 				}
-				m.fn1114()
+				m.fn1115()
 				mem = m.memory
 				t24 := int32(load32(mem, uint64(uint32(i32(0)))+0x333bc))
 				v1 = t24
@@ -93547,7 +93567,7 @@ func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
 			if v6 != t28 {
 				goto l5
 			}
-			m.fn1114()
+			m.fn1115()
 			mem = m.memory
 			t29 := int32(load32(mem, uint64(uint32(i32(0)))+0x333bc))
 			v1 = t29
@@ -93585,7 +93605,7 @@ func (m *Module) fn1258(v0, v1 int32, v2, v3, v4 int64) {
 l2:
 	m.g0 = v5 + i32(224)
 }
-func (m *Module) fn1259(v0, v1, v2, v3 int32) {
+func (m *Module) fn1260(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -93648,14 +93668,14 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn1260(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1261(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2<<5
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1261(v0, v1, v2 int32) {
+func (m *Module) fn1262(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.g0
@@ -93680,7 +93700,7 @@ func (m *Module) fn1261(v0, v1, v2 int32) {
 				if uint32(t3) < uint32(v1) {
 					goto l0
 				}
-				m.fn1259(v3+i32(8), v4, v5, v1)
+				m.fn1260(v3+i32(8), v4, v5, v1)
 				mem = m.memory
 				t4 := int32(load32(mem, uint64(uint32(v3))+12))
 				v6 = t4
@@ -93688,7 +93708,7 @@ func (m *Module) fn1261(v0, v1, v2 int32) {
 				if t5&i32(1) != 0 {
 					goto l1
 				}
-				t6 := m.fn1260(v4, v5, v6, i32(206120))
+				t6 := m.fn1261(v4, v5, v6, i32(206120))
 				mem = m.memory
 				t7 := v3
 				v5 = t6
@@ -93717,7 +93737,7 @@ func (m *Module) fn1261(v0, v1, v2 int32) {
 					p19 = 1
 				}
 				store32(mem, uint64(uint32(t18))+12, uint32(t17-p19))
-				m.fn1105(v3 + i32(16))
+				m.fn1106(v3 + i32(16))
 				mem = m.memory
 				goto l2
 			}
@@ -93727,7 +93747,7 @@ func (m *Module) fn1261(v0, v1, v2 int32) {
 				if v5 != t20 {
 					goto l3
 				}
-				m.fn1116(v0)
+				m.fn1117(v0)
 				mem = m.memory
 				t21 := int32(load32(mem, uint64(uint32(v0))+4))
 				v4 = t21
@@ -93756,7 +93776,7 @@ func (m *Module) fn1261(v0, v1, v2 int32) {
 			if v5 != t26 {
 				goto l5
 			}
-			m.fn1116(v0)
+			m.fn1117(v0)
 			mem = m.memory
 			t27 := int32(load32(mem, uint64(uint32(v0))+4))
 			v4 = t27
@@ -93786,7 +93806,7 @@ func (m *Module) fn1261(v0, v1, v2 int32) {
 l2:
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn1262(v0, v1, v2, v3 int32) {
+func (m *Module) fn1263(v0, v1, v2, v3 int32) {
 	var v4 int32
 	v4 = v2 << 5
 	v2 = v1 + i32(4)
@@ -93804,7 +93824,7 @@ func (m *Module) fn1262(v0, v1, v2, v3 int32) {
 			if t0 == i32(-0x80000000) {
 				goto l2
 			}
-			t1 := m.fn570(v2, v3)
+			t1 := m.fn567(v2, v3)
 			mem = m.memory
 			if t1 != 0 {
 				goto l3
@@ -93823,12 +93843,12 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) fn1263(v0, v1, v2 int32) int32 {
+func (m *Module) fn1264(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1259(v3+i32(8), v0, v1, v2)
+	m.fn1260(v3+i32(8), v0, v1, v2)
 	v2 = i32(0)
 	mem := m.memory
 	{
@@ -93854,7 +93874,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v2
 }
-func (m *Module) fn1264(v0, v1 int32) int32 {
+func (m *Module) fn1265(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	v2 = i32(1)
 	mem := m.memory
@@ -93878,7 +93898,7 @@ func (m *Module) fn1264(v0, v1 int32) int32 {
 			default:
 				goto l1
 			case 1:
-				t5 := m.fn570(v0+i32(4), v1+i32(4))
+				t5 := m.fn567(v0+i32(4), v1+i32(4))
 				mem = m.memory
 				return t5
 			case 0:
@@ -93888,7 +93908,7 @@ func (m *Module) fn1264(v0, v1 int32) int32 {
 				if t6 != t7 {
 					goto l1
 				}
-				t8 := m.fn570(v0, v1)
+				t8 := m.fn567(v0, v1)
 				return t8
 			}
 		}
@@ -93898,14 +93918,14 @@ func (m *Module) fn1264(v0, v1 int32) int32 {
 l1:
 	return v2
 }
-func (m *Module) fn1265(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1266(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2<<5
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1266(v0, v1, v2, v3 int32) {
+func (m *Module) fn1267(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	t0 := m.g0
 	v4 = t0 - i32(32)
@@ -93941,7 +93961,7 @@ func (m *Module) fn1266(v0, v1, v2, v3 int32) {
 		{
 			t7 := int32(load32(mem, uint64(uint32(v1))+20))
 			t8 := int32(load32(mem, uint64(uint32(v1))+24))
-			t9 := m.fn1263(t7, t8, v3)
+			t9 := m.fn1264(t7, t8, v3)
 			mem = m.memory
 			v5 = t9
 			if v5 != 0 {
@@ -93996,7 +94016,7 @@ l2:
 	m.fn406(v0, t25, t26, v4+i32(16))
 	m.g0 = v4 + i32(32)
 }
-func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
+func (m *Module) fn1268(v0 int32, v1, v2 int64) int32 {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v3 = t0 - i32(192)
@@ -94022,7 +94042,7 @@ func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
 			if uint32(t4) < uint32(v4) {
 				goto l0
 			}
-			m.fn1192(v3, v5, v6, v4)
+			m.fn1193(v3, v5, v6, v4)
 			mem = m.memory
 			t5 := int32(load32(mem, uint64(uint32(v3))+4))
 			v7 = t5
@@ -94030,7 +94050,7 @@ func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
 			if t6&i32(1) != 0 {
 				goto l1
 			}
-			t7 := m.fn1193(v5, v6, v7, i32(206120))
+			t7 := m.fn1194(v5, v6, v7, i32(206120))
 			mem = m.memory
 			t8 := v3 + i32(24)
 			v5 = t7
@@ -94048,7 +94068,7 @@ func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
 				p11 = 1
 			}
 			store32(mem, uint64(uint32(i32(0)))+209772, uint32(t9-p11))
-			m.fn1097(v3 + i32(24))
+			m.fn1098(v3 + i32(24))
 			mem = m.memory
 			goto l2
 		}
@@ -94058,7 +94078,7 @@ func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
 			if v6 != t12 {
 				goto l3
 			}
-			m.fn1115()
+			m.fn1116()
 			mem = m.memory
 			t13 := int32(load32(mem, uint64(uint32(i32(0)))+0x33364))
 			v5 = t13
@@ -94084,7 +94104,7 @@ func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
 			if v6 != t14 {
 				goto l5
 			}
-			m.fn1115()
+			m.fn1116()
 			mem = m.memory
 			t15 := int32(load32(mem, uint64(uint32(i32(0)))+0x33364))
 			v5 = t15
@@ -94152,7 +94172,7 @@ func (m *Module) fn1267(v0 int32, v1, v2 int64) int32 {
 		return v5
 	}
 }
-func (m *Module) fn1268(v0, v1 int32, v2 int64, v3, v4 int32) {
+func (m *Module) fn1269(v0, v1 int32, v2 int64, v3, v4 int32) {
 	t0 := m.fn479(v0, v1, v2)
 	v1 = t0
 	if v1 == 0 {
@@ -94161,7 +94181,7 @@ func (m *Module) fn1268(v0, v1 int32, v2 int64, v3, v4 int32) {
 	store32(m.memory, uint64(uint32(v1))+28, uint32(v4))
 	store32(m.memory, uint64(uint32(v1))+24, uint32(v3))
 }
-func (m *Module) fn1269(v0, v1, v2 int32, v3 int64) {
+func (m *Module) fn1270(v0, v1, v2 int32, v3 int64) {
 	var v4, v5, v6 int32
 	var v7 int64
 	v4 = i32(1)
@@ -94225,14 +94245,14 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn1270(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1271(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(80)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1271(v0 int64) {
+func (m *Module) fn1272(v0 int64) {
 	var v1, v2, v3, v4, v5 int32
 	var v6, v7 int64
 	var v8 int32
@@ -94281,7 +94301,7 @@ l3:
 		t7 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
 		t8 := int64(load64(mem, uint64(uint32(v1))+8))
 		v6 = t8
-		t9 := m.fn1286(t6, t7, v6)
+		t9 := m.fn1287(t6, t7, v6)
 		mem = m.memory
 		v2 = t9
 		if v2 == 0 {
@@ -94320,10 +94340,10 @@ l3:
 					if t19 == i64(2) {
 						goto l5
 					}
-					t20 := m.fn1287(v2)
+					t20 := m.fn1288(v2)
 					mem = m.memory
 					if t20 != 0 {
-						t21 := m.fn1187(i32(0x33390), v5)
+						t21 := m.fn1188(i32(0x33390), v5)
 						mem = m.memory
 						v4 = t21
 						goto l8
@@ -94336,7 +94356,7 @@ l3:
 				goto l7
 			}
 		l4:
-			t22 := m.fn1267(v8, v7, v0)
+			t22 := m.fn1268(v8, v7, v0)
 			mem = m.memory
 			v4 = t22
 		}
@@ -94356,7 +94376,7 @@ l3:
 		{
 			t26 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 			t27 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
-			t28 := m.fn1288(t26, t27, v6)
+			t28 := m.fn1289(t26, t27, v6)
 			mem = m.memory
 			v2 = t28
 			if v2 == 0 {
@@ -94369,19 +94389,19 @@ l3:
 		if v3 == 0 {
 			goto l3
 		}
-		m.fn1289(v6, v0)
+		m.fn1290(v6, v0)
 		mem = m.memory
 		goto l3
 	}
 l2:
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1272() int32 {
+func (m *Module) fn1273() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(172447), i32(268), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(172447), i32(268), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94404,17 +94424,17 @@ func (m *Module) fn1272() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1273() int32 {
+func (m *Module) fn1274() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(194206), i32(1503), i32(164361), i32(7))
+	m.fn1295(v0+i32(8), i32(194206), i32(1503), i32(164361), i32(7))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94437,17 +94457,17 @@ func (m *Module) fn1273() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1274() int32 {
+func (m *Module) fn1275() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(167162), i32(1740), i32(164361), i32(7))
+	m.fn1295(v0+i32(8), i32(167162), i32(1740), i32(164361), i32(7))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94470,17 +94490,17 @@ func (m *Module) fn1274() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1275() int32 {
+func (m *Module) fn1276() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(169467), i32(1657), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(169467), i32(1657), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94503,12 +94523,12 @@ func (m *Module) fn1275() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1276(v0, v1, v2 int32) {
+func (m *Module) fn1277(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -94533,7 +94553,7 @@ l0:
 l1:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) fn1278(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8, v9, v10 int32
 	t0 := m.g0
 	v6 = t0 - i32(96)
@@ -94555,7 +94575,7 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 						if v5 != 0 {
 							t3 := int32(load32(mem, uint64(uint32(v3))))
 							v5 = t3
-							t4 := m.fn1150(v5 + i32(8))
+							t4 := m.fn1151(v5 + i32(8))
 							mem = m.memory
 							if t4 == 0 {
 								goto l3
@@ -94566,20 +94586,20 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 								if v3 != 0 {
 									goto l4
 								}
-								t6 := m.fn1291()
+								t6 := m.fn1292()
 								mem = m.memory
 								v3 = t6
 							}
 						l4:
 							t7 := int32(load32(mem, uint64(uint32(v5))+8))
 							t8 := int32(load32(mem, uint64(uint32(v5))+12))
-							m.fn1190(v6+i32(32), v1, v2, v3, t7+i32(8), t8, i32(1), i32(0))
+							m.fn1191(v6+i32(32), v1, v2, v3, t7+i32(8), t8, i32(1), i32(0))
 							mem = m.memory
-							m.fn739(v6, v5+i32(24))
+							m.fn737(v6, v5+i32(24))
 							mem = m.memory
 							t9 := int32(load32(mem, uint64(uint32(v6))))
 							t10 := int32(load32(mem, uint64(uint32(v6))+4))
-							t11 := m.fn746(v6+i32(32), t9, t10)
+							t11 := m.fn744(v6+i32(32), t9, t10)
 							mem = m.memory
 							t12 := int64(load64(mem, uint64(uint32(v5))+56))
 							t13 := m.fn316(t11, t12)
@@ -94609,20 +94629,20 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 						if v3 != 0 {
 							goto l9
 						}
-						t23 := m.fn1293()
+						t23 := m.fn1294()
 						mem = m.memory
 						v3 = t23
 					}
 				l9:
 					t24 := int32(load32(mem, uint64(uint32(v5))+8))
 					t25 := int32(load32(mem, uint64(uint32(v5))+12))
-					m.fn1190(v6+i32(32), v1, v2, v3, t24+i32(8), t25, i32(201110), i32(2))
+					m.fn1191(v6+i32(32), v1, v2, v3, t24+i32(8), t25, i32(201110), i32(2))
 					mem = m.memory
-					m.fn739(v6+i32(16), v7)
+					m.fn737(v6+i32(16), v7)
 					mem = m.memory
 					t26 := int32(load32(mem, uint64(uint32(v6))+16))
 					t27 := int32(load32(mem, uint64(uint32(v6))+20))
-					t28 := m.fn746(v6+i32(32), t26, t27)
+					t28 := m.fn744(v6+i32(32), t26, t27)
 					mem = m.memory
 					t29 := int64(load64(mem, uint64(uint32(v5))+56))
 					t30 := m.fn316(t28, t29)
@@ -94638,12 +94658,12 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 				if v8 != 0 {
 					goto l7
 				}
-				t17 := m.fn1292()
+				t17 := m.fn1293()
 				mem = m.memory
 				v8 = t17
 			}
 		l7:
-			m.fn759(v6+i32(32), i32(201150), i32(7), v4*i32(384))
+			m.fn757(v6+i32(32), i32(201150), i32(7), v4*i32(384))
 			mem = m.memory
 			v5 = v4 << 2
 			t18 := int32(load32(mem, uint64(uint32(v8+i32(16)))))
@@ -94668,7 +94688,7 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 			v10 = t31
 			t35 := int32(load32(mem, uint64(uint32(v10))+8))
 			t36 := int32(load32(mem, uint64(uint32(v10))+12))
-			m.fn1290(t32, t33, t34, t35+i32(8), t36, i32(150443), i32(1))
+			m.fn1291(t32, t33, t34, t35+i32(8), t36, i32(150443), i32(1))
 			mem = m.memory
 			v5 = v5 + i32(-4)
 			v7 = v7 + i32(4)
@@ -94684,11 +94704,11 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 			t37 := int32(load32(mem, uint64(uint32(v3))))
 			t38 := v6 + i32(8)
 			v7 = t37
-			m.fn739(t38, v7+i32(24))
+			m.fn737(t38, v7+i32(24))
 			mem = m.memory
 			t39 := int32(load32(mem, uint64(uint32(v6))+8))
 			t40 := int32(load32(mem, uint64(uint32(v6))+12))
-			t41 := m.fn746(v9, t39, t40)
+			t41 := m.fn744(v9, t39, t40)
 			mem = m.memory
 			t42 := int64(load64(mem, uint64(uint32(v7))+56))
 			_ = m.fn316(t41, t42)
@@ -94710,12 +94730,12 @@ func (m *Module) fn1277(v0, v1, v2, v3, v4, v5 int32) {
 l5:
 	m.g0 = v6 + i32(96)
 }
-func (m *Module) fn1278() int32 {
+func (m *Module) fn1279() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(171124), i32(1323), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(171124), i32(1323), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94738,17 +94758,17 @@ func (m *Module) fn1278() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1279() int32 {
+func (m *Module) fn1280() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(195709), i32(1247), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(195709), i32(1247), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94771,17 +94791,17 @@ func (m *Module) fn1279() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1280() int32 {
+func (m *Module) fn1281() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(166089), i32(1073), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(166089), i32(1073), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94804,17 +94824,17 @@ func (m *Module) fn1280() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1281() int32 {
+func (m *Module) fn1282() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(164139), i32(222), i32(164361), i32(7))
+	m.fn1295(v0+i32(8), i32(164139), i32(222), i32(164361), i32(7))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94837,12 +94857,12 @@ func (m *Module) fn1281() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1282(v0, v1 int32) int32 {
+func (m *Module) fn1283(v0, v1 int32) int32 {
 	var v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -94852,9 +94872,9 @@ func (m *Module) fn1282(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))+8))
 	t3 := v0
 	v3 = t2
-	m.fn760(t3, i32(36), v3)
+	m.fn758(t3, i32(36), v3)
 	mem = m.memory
-	m.fn761(v0, v2, v3)
+	m.fn759(v0, v2, v3)
 	mem = m.memory
 	m.fn26(v0, i32(159415), i32(2))
 	mem = m.memory
@@ -94862,12 +94882,12 @@ func (m *Module) fn1282(v0, v1 int32) int32 {
 	m.fn51(t4, v2)
 	return v0
 }
-func (m *Module) fn1283() int32 {
+func (m *Module) fn1284() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(196956), i32(1833), i32(164361), i32(7))
+	m.fn1295(v0+i32(8), i32(196956), i32(1833), i32(164361), i32(7))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94890,17 +94910,17 @@ func (m *Module) fn1283() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1284() int32 {
+func (m *Module) fn1285() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(168902), i32(565), i32(164361), i32(7))
+	m.fn1295(v0+i32(8), i32(168902), i32(565), i32(164361), i32(7))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -94923,17 +94943,17 @@ func (m *Module) fn1284() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1285(v0, v1, v2 int32) {
+func (m *Module) fn1286(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
 	m.g0 = v3
-	m.fn617(v3+i32(8), v1, v2)
+	m.fn615(v3+i32(8), v1, v2)
 	mem := m.memory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -94962,7 +94982,7 @@ l0:
 	}
 l2:
 	{
-		t4 := m.fn616(v1, v2)
+		t4 := m.fn614(v1, v2)
 		mem = m.memory
 		v5 = t4
 		v1 = v5 << 2
@@ -94978,14 +94998,14 @@ l2:
 			if v2 == i32(200000) {
 				goto l4
 			}
-			m.fn615(v3+i32(20), v2)
+			m.fn613(v3+i32(20), v2)
 			mem = m.memory
 			t6 := int32(load32(mem, uint64(uint32(v3))+24))
 			v7 = t6
 			t7 := int32(load32(mem, uint64(uint32(v3))+28))
 			t8 := v7
 			v8 = t7
-			t9 := m.fn616(t8, v8)
+			t9 := m.fn614(t8, v8)
 			mem = m.memory
 			v4 = t9
 			t10 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -95011,7 +95031,7 @@ l2:
 		v8 = i32(0)
 		v1 = i32(0)
 	l7:
-		m.fn635(v3+i32(20), v7, v8)
+		m.fn633(v3+i32(20), v7, v8)
 		mem = m.memory
 		t11 := int32(mem[uint64(uint32(v3))+20])
 		v2 = t11
@@ -95029,16 +95049,16 @@ l2:
 		goto l1
 	}
 l3:
-	m.fn615(v0, v2+i32(-1))
+	m.fn613(v0, v2+i32(-1))
 l1:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1286(v0, v1 int32, v2 int64) int32 {
+func (m *Module) fn1287(v0, v1 int32, v2 int64) int32 {
 	var v3, v4 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1269(v3+i32(8), v0, v1, v2)
+	m.fn1270(v3+i32(8), v0, v1, v2)
 	v4 = i32(0)
 	mem := m.memory
 	{
@@ -95064,7 +95084,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v4
 }
-func (m *Module) fn1287(v0 int32) int32 {
+func (m *Module) fn1288(v0 int32) int32 {
 	var v1, v2 int32
 	v1 = i32(1)
 	mem := m.memory
@@ -95112,12 +95132,12 @@ l0:
 l2:
 	return v2
 }
-func (m *Module) fn1288(v0, v1 int32, v2 int64) int32 {
+func (m *Module) fn1289(v0, v1 int32, v2 int64) int32 {
 	var v3, v4 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn1269(v3+i32(8), v0, v1, v2)
+	m.fn1270(v3+i32(8), v0, v1, v2)
 	v4 = i32(0)
 	mem := m.memory
 	{
@@ -95126,7 +95146,7 @@ func (m *Module) fn1288(v0, v1 int32, v2 int64) int32 {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v3))+12))
-		t3 := m.fn1270(v0, v1, t2, i32(206168))
+		t3 := m.fn1271(v0, v1, t2, i32(206168))
 		mem = m.memory
 		v1 = t3
 		t4 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -95140,7 +95160,7 @@ l0:
 	m.g0 = v3 + i32(16)
 	return v4
 }
-func (m *Module) fn1289(v0, v1 int64) {
+func (m *Module) fn1290(v0, v1 int64) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6, v7, v8, v9 int32
@@ -95152,7 +95172,7 @@ func (m *Module) fn1289(v0, v1 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
-		t3 := m.fn1286(t1, t2, v0)
+		t3 := m.fn1287(t1, t2, v0)
 		mem = m.memory
 		v4 = t3
 		if v4 == 0 {
@@ -95170,7 +95190,7 @@ func (m *Module) fn1289(v0, v1 int64) {
 		v7 = i32(0)
 	l3:
 		{
-			m.fn1225(v2+i32(8), v2+i32(28))
+			m.fn1226(v2+i32(8), v2+i32(28))
 			mem = m.memory
 			t5 := int32(load32(mem, uint64(uint32(v2))+8))
 			if t5 == 0 {
@@ -95183,7 +95203,7 @@ func (m *Module) fn1289(v0, v1 int64) {
 				if v3 != t7 {
 					goto l2
 				}
-				m.fn1133(v2 + i32(16))
+				m.fn1134(v2 + i32(16))
 				mem = m.memory
 				t8 := int32(load32(mem, uint64(uint32(v2))+20))
 				v6 = t8
@@ -95203,15 +95223,15 @@ func (m *Module) fn1289(v0, v1 int64) {
 		t10 := int32(load32(mem, uint64(uint32(v2))+20))
 		t11 := v0
 		v4 = t10
-		m.fn1296(t11, v4, v3, v1)
+		m.fn1297(t11, v4, v3, v1)
 		mem = m.memory
 		t12 := int32(load32(mem, uint64(uint32(v2))+16))
-		m.fn719(t12, v4)
+		m.fn717(t12, v4)
 	}
 l0:
 	m.g0 = v2 + i32(64)
 }
-func (m *Module) fn1290(v0, v1, v2, v3, v4, v5, v6 int32) {
+func (m *Module) fn1291(v0, v1, v2, v3, v4, v5, v6 int32) {
 	var v7 int32
 	t0 := m.g0
 	v7 = t0 - i32(32)
@@ -95225,29 +95245,29 @@ func (m *Module) fn1290(v0, v1, v2, v3, v4, v5, v6 int32) {
 		store32(mem, uint64(uint32(v7))+24, uint32(v3))
 		store32(mem, uint64(uint32(v7))+20, uint32(v1))
 		store32(mem, uint64(uint32(v7))+16, uint32(v0))
-		m.fn1096(v7+i32(4), v7+i32(16))
+		m.fn1097(v7+i32(4), v7+i32(16))
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v7))+8))
 		t2 := v2
 		v1 = t1
 		t3 := int32(load32(mem, uint64(uint32(v7))+12))
-		m.fn1295(t2, v1, t3, v5, v6)
+		m.fn1296(t2, v1, t3, v5, v6)
 		mem = m.memory
 		t4 := int32(load32(mem, uint64(uint32(v7))+4))
 		m.fn51(t4, v1)
 		goto l1
 	}
 l0:
-	m.fn1295(v2, v3, v4, v5, v6)
+	m.fn1296(v2, v3, v4, v5, v6)
 l1:
 	m.g0 = v7 + i32(32)
 }
-func (m *Module) fn1291() int32 {
+func (m *Module) fn1292() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(163814), i32(307), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(163814), i32(307), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -95270,17 +95290,17 @@ func (m *Module) fn1291() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1292() int32 {
+func (m *Module) fn1293() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(192359), i32(1847), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(192359), i32(1847), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -95303,17 +95323,17 @@ func (m *Module) fn1292() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1293() int32 {
+func (m *Module) fn1294() int32 {
 	var v0, v1, v2 int32
 	t0 := m.g0
 	v0 = t0 - i32(32)
 	m.g0 = v0
-	m.fn1294(v0+i32(8), i32(164368), i32(1721), i32(164121), i32(18))
+	m.fn1295(v0+i32(8), i32(164368), i32(1721), i32(164121), i32(18))
 	t1 := m.fn223(i32(4), i32(24))
 	v1 = t1
 	mem := m.memory
@@ -95336,30 +95356,30 @@ func (m *Module) fn1293() int32 {
 	v2 = v1
 	goto l1
 l0:
-	m.fn1141(v1)
+	m.fn1142(v1)
 l1:
 	m.g0 = v0 + i32(32)
 	return v2
 }
-func (m *Module) fn1294(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1295(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8 int32
 	var v9 int64
 	t0 := m.g0
 	v5 = t0 - i32(256)
 	m.g0 = v5
-	m.fn1095(v5+i32(160), v1, v2, i32(172715), i32(8), i32(172723), i32(1383))
+	m.fn1096(v5+i32(160), v1, v2, i32(172715), i32(8), i32(172723), i32(1383))
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v5))+164))
 	t2 := v5 + i32(64)
 	v2 = t1
 	t3 := int32(load32(mem, uint64(uint32(v5))+168))
-	m.fn1095(t2, v2, t3, i32(174106), i32(9), i32(174115), i32(8231))
+	m.fn1096(t2, v2, t3, i32(174106), i32(9), i32(174115), i32(8231))
 	mem = m.memory
 	t4 := int32(load32(mem, uint64(uint32(v5))+68))
 	t5 := v5 + i32(8)
 	v1 = t4
 	t6 := int32(load32(mem, uint64(uint32(v5))+72))
-	m.fn1095(t5, v1, t6, i32(182346), i32(9), i32(182355), i32(9120))
+	m.fn1096(t5, v1, t6, i32(182346), i32(9), i32(182355), i32(9120))
 	mem = m.memory
 	t7 := int32(load32(mem, uint64(uint32(v5))+64))
 	m.fn51(t7, v1)
@@ -95371,7 +95391,7 @@ func (m *Module) fn1294(v0, v1, v2, v3, v4 int32) {
 	t10 := v5 + i32(160)
 	v1 = t9
 	t11 := int32(load32(mem, uint64(uint32(v5))+16))
-	m.fn618(t10, v1, t11, i32(10))
+	m.fn616(t10, v1, t11, i32(10))
 	mem = m.memory
 	{
 		{
@@ -95395,13 +95415,13 @@ func (m *Module) fn1294(v0, v1, v2, v3, v4 int32) {
 		v8 = t15
 	}
 l1:
-	m.fn639(v5+i32(160), i32(191475), i32(309), i32(191784), i32(8), v2, v8)
+	m.fn637(v5+i32(160), i32(191475), i32(309), i32(191784), i32(8), v2, v8)
 	mem = m.memory
 	t16 := int32(load32(mem, uint64(uint32(v5))+164))
 	t17 := v5 + i32(20)
 	v2 = t16
 	t18 := int32(load32(mem, uint64(uint32(v5))+168))
-	m.fn639(t17, v2, t18, i32(191792), i32(7), v3, v4)
+	m.fn637(t17, v2, t18, i32(191792), i32(7), v3, v4)
 	mem = m.memory
 	t19 := int32(load32(mem, uint64(uint32(v5))+160))
 	m.fn51(t19, v2)
@@ -95410,7 +95430,7 @@ l1:
 	t21 := v5 + i32(32)
 	v2 = t20
 	t22 := int32(load32(mem, uint64(uint32(v5))+28))
-	m.fn1095(t21, v2, t22, i32(191799), i32(9), v6, v7)
+	m.fn1096(t21, v2, t22, i32(191799), i32(9), v6, v7)
 	mem = m.memory
 	t23 := int32(load32(mem, uint64(uint32(v5))+36))
 	v4 = t23
@@ -95425,10 +95445,10 @@ l1:
 	store64(mem, uint64(uint32(v5))+176, uint64(t26))
 	t27 := int64(load64(mem, uint64(uint32(i32(0)))+206340))
 	store64(mem, uint64(uint32(v5))+168, uint64(t27))
-	m.fn1251(v5+i32(160), v4, v3)
+	m.fn1252(v5+i32(160), v4, v3)
 	mem = m.memory
 	memory_copy(mem, uint32(v5+i32(64)), uint32(v5+i32(160)), uint32(i32(96)))
-	m.fn1252(v5+i32(44), v5+i32(64))
+	m.fn1253(v5+i32(44), v5+i32(64))
 	mem = m.memory
 	m.fn1027(v5+i32(172), v5+i32(44))
 	mem = m.memory
@@ -95450,7 +95470,7 @@ l1:
 	m.fn51(t34, v1)
 	m.g0 = v5 + i32(256)
 }
-func (m *Module) fn1295(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1296(v0, v1, v2, v3, v4 int32) {
 	var v5, v6 int32
 	t0 := m.g0
 	v5 = t0 - i32(64)
@@ -95462,7 +95482,7 @@ func (m *Module) fn1295(v0, v1, v2, v3, v4 int32) {
 	store32(mem, uint64(uint32(v5))+40, uint32(i32(0)))
 	t2 := int64(load64(mem, uint64(uint32(v5))+24))
 	store64(mem, uint64(uint32(v5))+32, uint64(t2))
-	m.fn617(v5+i32(16), v1, v2)
+	m.fn615(v5+i32(16), v1, v2)
 	mem = m.memory
 	{
 		t3 := int32(load32(mem, uint64(uint32(v5))+16))
@@ -95472,10 +95492,10 @@ func (m *Module) fn1295(v0, v1, v2, v3, v4 int32) {
 		t4 := m.fn359(v1, v2, i32(125))
 		mem = m.memory
 		v6 = t4
-		m.fn581(v5+i32(32), i32(123))
+		m.fn579(v5+i32(32), i32(123))
 		mem = m.memory
 		if v6 != 0 {
-			m.fn1285(v5+i32(44), v1, v2)
+			m.fn1286(v5+i32(44), v1, v2)
 			mem = m.memory
 			t5 := int32(load32(mem, uint64(uint32(v5))+48))
 			t6 := v5 + i32(32)
@@ -95486,7 +95506,7 @@ func (m *Module) fn1295(v0, v1, v2, v3, v4 int32) {
 			t8 := int32(load32(mem, uint64(uint32(v5))+44))
 			m.fn404(t8, v6)
 			mem = m.memory
-			m.fn581(v5+i32(32), i32(125))
+			m.fn579(v5+i32(32), i32(125))
 			mem = m.memory
 			m.fn26(v5+i32(32), v1, v2)
 			mem = m.memory
@@ -95510,13 +95530,13 @@ l2:
 	store32(mem, uint64(uint32(v5))+60, uint32(v3+v4))
 l4:
 	{
-		t9 := m.fn1145(v5 + i32(56))
+		t9 := m.fn1146(v5 + i32(56))
 		mem = m.memory
 		v2 = t9
 		if v2 == i32(1114112) {
 			goto l3
 		}
-		m.fn581(v5+i32(32), v2)
+		m.fn579(v5+i32(32), v2)
 		mem = m.memory
 		t10 := int32(load32(mem, uint64(uint32(v5))+36))
 		t11 := v0
@@ -95528,7 +95548,7 @@ l4:
 		mem = m.memory
 		store32(mem, uint64(uint32(v5))+48, uint32(v2+v1))
 		store32(mem, uint64(uint32(v5))+44, uint32(v2))
-		m.fn644(v5+i32(8), v5+i32(44))
+		m.fn642(v5+i32(8), v5+i32(44))
 		mem = m.memory
 		t15 := int32(load32(mem, uint64(uint32(v5))+8))
 		if t15 != i32(1) {
@@ -95567,7 +95587,7 @@ l3:
 	m.fn51(t18, t19)
 	m.g0 = v5 + i32(64)
 }
-func (m *Module) fn1296(v0 int64, v1, v2 int32, v3 int64) {
+func (m *Module) fn1297(v0 int64, v1, v2 int32, v3 int64) {
 	var v4, v5 int32
 	var v6 int64
 	var v7, v8, v9, v10, v11, v12, v13 int32
@@ -95579,7 +95599,7 @@ func (m *Module) fn1296(v0 int64, v1, v2 int32, v3 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
-		t3 := m.fn1288(t1, t2, v0)
+		t3 := m.fn1289(t1, t2, v0)
 		mem = m.memory
 		v5 = t3
 		if v5 == 0 {
@@ -95640,11 +95660,11 @@ func (m *Module) fn1296(v0 int64, v1, v2 int32, v3 int64) {
 			t20 := int32(load32(mem, uint64(uint32(v10))))
 			t21 := int32(load32(mem, uint64(uint32(v5))+28))
 			t22 := int32(mem[uint64(uint32(v5))+68])
-			m.fn1277(v4+i32(8), t19, t20, t21+v7<<2, v2, t22)
+			m.fn1278(v4+i32(8), t19, t20, t21+v7<<2, v2, t22)
 			mem = m.memory
 			t23 := int32(mem[uint64(uint32(v5))+69])
 			mem[uint64(uint32(v4))+69] = byte(t23)
-			m.fn749(v4+i32(72), v4+i32(8))
+			m.fn747(v4+i32(72), v4+i32(8))
 			mem = m.memory
 			t24 := int32(load32(mem, uint64(uint32(v4))+8))
 			t25 := int32(load32(mem, uint64(uint32(v4))+12))
@@ -95659,7 +95679,7 @@ func (m *Module) fn1296(v0 int64, v1, v2 int32, v3 int64) {
 			store32(mem, uint64(uint32(v4))+144, uint32(v7))
 			store64(mem, uint64(uint32(v4))+152, uint64(v0))
 			store64(mem, uint64(uint32(v4))+136, uint64(i64(7)))
-			_ = m.fn1182(v8, v4+i32(72), v3, v6, v4+i32(136))
+			_ = m.fn1183(v8, v4+i32(72), v3, v6, v4+i32(136))
 			mem = m.memory
 			v9 = v9 + i32(-8)
 			v1 = v1 + i32(8)
@@ -95686,7 +95706,7 @@ func (m *Module) fn1296(v0 int64, v1, v2 int32, v3 int64) {
 		if uint64(v14) < uint64(v6) {
 			p35 = v14
 		}
-		m.fn1299(t33, p35, v3)
+		m.fn1300(t33, p35, v3)
 	}
 l0:
 	m.g0 = v4 + i32(160)
@@ -95695,7 +95715,7 @@ l2:
 	m.fn60(v7, v13, v12, i32(201948))
 	panic("unreachable")
 }
-func (m *Module) fn1297(v0, v1 int32) {
+func (m *Module) fn1298(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -95726,7 +95746,7 @@ l0:
 		if uint32(v5) < uint32(v4) {
 			p7 = v5
 		}
-		m.fn1298(t4, t5, t6, p7, i32(146400))
+		m.fn1299(t4, t5, t6, p7, i32(146400))
 		mem = m.memory
 		t8 := int32(load32(mem, uint64(uint32(v2))+4))
 		v3 = t8
@@ -95744,7 +95764,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn1298(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1299(v0, v1, v2, v3, v4 int32) {
 	if uint32(v2) >= uint32(v3) {
 		goto l0
 	}
@@ -95757,7 +95777,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+12, uint32(v2-v3))
 	store32(mem, uint64(uint32(v0))+8, uint32(v1+v3<<2))
 }
-func (m *Module) fn1299(v0, v1, v2 int64) {
+func (m *Module) fn1300(v0, v1, v2 int64) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7, v8 int32
@@ -95768,7 +95788,7 @@ func (m *Module) fn1299(v0, v1, v2 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33374))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33378))
-		t3 := m.fn1286(t1, t2, v0)
+		t3 := m.fn1287(t1, t2, v0)
 		mem = m.memory
 		v4 = t3
 		if v4 == 0 {
@@ -95815,7 +95835,7 @@ func (m *Module) fn1299(v0, v1, v2 int64) {
 		if uint64(v5) < uint64(v1) {
 			p21 = i64(-1)
 		}
-		m.fn1300(t13, t14, t15, t16, t17, t18, t19, t20, p21)
+		m.fn1301(t13, t14, t15, t16, t17, t18, t19, t20, p21)
 		mem = m.memory
 		t22 := int32(load32(mem, uint64(uint32(v7))))
 		t23 := int32(load32(mem, uint64(uint32(v7))+4))
@@ -95824,7 +95844,7 @@ func (m *Module) fn1299(v0, v1, v2 int64) {
 l0:
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1300(v0, v1, v2, v3 int32, v4 int64, v5, v6 int32, v7, v8 int64) {
+func (m *Module) fn1301(v0, v1, v2, v3 int32, v4 int64, v5, v6 int32, v7, v8 int64) {
 	var v9 int32
 	t0 := m.g0
 	v9 = t0 - i32(32)
@@ -95865,7 +95885,7 @@ func (m *Module) fn1300(v0, v1, v2, v3 int32, v4 int64, v5, v6 int32, v7, v8 int
 l0:
 	m.g0 = v9 + i32(32)
 }
-func (m *Module) fn1301(v0, v1, v2, v3 int32) {
+func (m *Module) fn1302(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = i32(1)
 	v5 = i32(0)
@@ -95928,14 +95948,14 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 }
-func (m *Module) fn1302(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1303(v0, v1, v2, v3 int32) int32 {
 	if uint32(v2) < uint32(v1) {
 		return v0 + v2*i32(152)
 	}
 	m.fn165(v2, v1, v3)
 	panic("unreachable")
 }
-func (m *Module) fn1303(v0, v1, v2 int32) int64 {
+func (m *Module) fn1304(v0, v1, v2 int32) int64 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(t0))))
@@ -95946,10 +95966,10 @@ func (m *Module) fn1303(v0, v1, v2 int32) int64 {
 	v2 = t4 - v2<<5
 	t5 := int32(load32(mem, uint64(uint32(v2+i32(-32)))))
 	t6 := int32(load32(mem, uint64(uint32(v2+i32(-28)))))
-	t7 := m.fn684(t2, t3, t5, t6)
+	t7 := m.fn682(t2, t3, t5, t6)
 	return t7
 }
-func (m *Module) fn1304(v0 int32) {
+func (m *Module) fn1305(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -96010,7 +96030,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+8, uint32(i32(0)))
 	m.g0 = v1 + i32(16)
 }
-func (m *Module) fn1305(v0, v1 int32, v2 int64) {
+func (m *Module) fn1306(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -96030,7 +96050,7 @@ func (m *Module) fn1305(v0, v1 int32, v2 int64) {
 		t5 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
 		t6 := int32(load32(mem, uint64(uint32(v4))+160))
 		v5 = t6
-		t7 := m.fn1310(t4, t5, v5)
+		t7 := m.fn1311(t4, t5, v5)
 		mem = m.memory
 		v4 = t7
 		if v4 == 0 {
@@ -96053,7 +96073,7 @@ func (m *Module) fn1305(v0, v1 int32, v2 int64) {
 		v1 = i32(0)
 	l2:
 		mem[uint64(uint32(v3))+8] = byte(v1)
-		m.fn1311(v4, v3+i32(8))
+		m.fn1312(v4, v3+i32(8))
 		mem = m.memory
 		{
 			t9 := int32(load32(mem, uint64(uint32(v4))))
@@ -96064,10 +96084,10 @@ func (m *Module) fn1305(v0, v1 int32, v2 int64) {
 			if t10 != v0 {
 				goto l3
 			}
-			m.fn1313(v5, v2)
+			m.fn1314(v5, v2)
 		}
 	l3:
-		m.fn1312(v5, v2)
+		m.fn1313(v5, v2)
 		goto l4
 	}
 l0:
@@ -96075,7 +96095,7 @@ l0:
 l4:
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1306(v0, v1 int32) {
+func (m *Module) fn1307(v0, v1 int32) {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -96092,9 +96112,9 @@ func (m *Module) fn1306(v0, v1 int32) {
 	}
 l0:
 	store32(mem, uint64(uint32(v0)), uint32(i32(-0x7ffffffc)))
-	m.fn588(v1)
+	m.fn586(v1)
 }
-func (m *Module) fn1307(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1308(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(96)
@@ -96102,13 +96122,13 @@ func (m *Module) fn1307(v0, v1, v2, v3, v4 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v5))+48, uint32(v4))
 	store32(mem, uint64(uint32(v5))+44, uint32(v3))
-	m.fn755(v5+i32(52), v1, v2)
+	m.fn753(v5+i32(52), v1, v2)
 	mem = m.memory
 	store32(mem, uint64(uint32(v5))+92, uint32(v5+i32(44)))
 	{
 	l4:
 		{
-			m.fn756(v5+i32(32), v5+i32(52))
+			m.fn754(v5+i32(32), v5+i32(52))
 			mem = m.memory
 			{
 				t1 := int32(load32(mem, uint64(uint32(v5))+32))
@@ -96126,7 +96146,7 @@ func (m *Module) fn1307(v0, v1, v2, v3, v4 int32) {
 			t4 := int32(load32(mem, uint64(uint32(v3))))
 			t5 := int32(load32(mem, uint64(uint32(v3))+4))
 			t6 := int32(load32(mem, uint64(uint32(v5))+36))
-			m.fn669(t3, t4, t5, v4, t6)
+			m.fn667(t3, t4, t5, v4, t6)
 			mem = m.memory
 			{
 				{
@@ -96140,7 +96160,7 @@ func (m *Module) fn1307(v0, v1, v2, v3, v4 int32) {
 				}
 			l2:
 				t8 := int32(load32(mem, uint64(uint32(v5))+28))
-				m.fn665(v5+i32(16), v4, t8, i32(58))
+				m.fn663(v5+i32(16), v4, t8, i32(58))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v5))+20))
 				v3 = t9
@@ -96173,7 +96193,7 @@ l1:
 	store32(mem, uint64(uint32(t14)), uint32(p15))
 	m.g0 = v5 + i32(96)
 }
-func (m *Module) fn1308(v0, v1, v2, v3 int32, v4 int64) {
+func (m *Module) fn1309(v0, v1, v2, v3 int32, v4 int64) {
 	var v5, v6 int32
 	var v7, v8, v9 int64
 	t0 := m.g0
@@ -96184,7 +96204,7 @@ func (m *Module) fn1308(v0, v1, v2, v3 int32, v4 int64) {
 	t2 := v5
 	v6 = t1
 	t3 := int64(load64(mem, uint64(uint32(v6))+208))
-	m.fn1409(t2, t3, i64(0), i64(1000000000), i64(0))
+	m.fn1410(t2, t3, i64(0), i64(1000000000), i64(0))
 	mem = m.memory
 	t4 := int64(load32(mem, uint64(uint32(v6))+216))
 	v7 = t4
@@ -96237,15 +96257,15 @@ l0:
 	m.fn51(t20, t21)
 	m.g0 = v5 + i32(32)
 }
-func (m *Module) fn1309(v0 int32) {
+func (m *Module) fn1310(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == i32(-0x7ffffffc) {
 		return
 	}
 	m.fn395(v0)
 }
-func (m *Module) fn1310(v0, v1, v2 int32) int32 {
-	t0 := m.fn1181(v0, v1, v2)
+func (m *Module) fn1311(v0, v1, v2 int32) int32 {
+	t0 := m.fn1182(v0, v1, v2)
 	v2 = t0
 	if v2 != 0 {
 		t1 := int32(load32(m.memory, uint64(uint32(v2))+16))
@@ -96257,7 +96277,7 @@ func (m *Module) fn1310(v0, v1, v2 int32) int32 {
 	}
 	return i32(0)
 }
-func (m *Module) fn1311(v0, v1 int32) {
+func (m *Module) fn1312(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -96286,7 +96306,7 @@ func (m *Module) fn1311(v0, v1 int32) {
 		if t7 == i32(11) {
 			goto l1
 		}
-		_ = m.fn750(v0+i32(24), v1)
+		_ = m.fn748(v0+i32(24), v1)
 		mem = m.memory
 		goto l2
 	}
@@ -96297,7 +96317,7 @@ l1:
 l2:
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn1312(v0 int32, v1 int64) {
+func (m *Module) fn1313(v0 int32, v1 int64) {
 	var v2, v3, v4 int32
 	t0 := m.g0
 	v2 = t0 - i32(64)
@@ -96420,12 +96440,12 @@ func (m *Module) fn1312(v0 int32, v1 int64) {
 			m.fn392(v4, v2+i32(16))
 		}
 	l5:
-		m.fn1319(v0, v3, v1)
+		m.fn1320(v0, v3, v1)
 	}
 l0:
 	m.g0 = v2 + i32(64)
 }
-func (m *Module) fn1313(v0 int32, v1 int64) {
+func (m *Module) fn1314(v0 int32, v1 int64) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
@@ -96436,7 +96456,7 @@ func (m *Module) fn1313(v0 int32, v1 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-		t3 := m.fn1181(t1, t2, v0)
+		t3 := m.fn1182(t1, t2, v0)
 		mem = m.memory
 		v3 = t3
 		if v3 == 0 {
@@ -96463,7 +96483,7 @@ func (m *Module) fn1313(v0 int32, v1 int64) {
 		v5 = t10
 		t11 := int32(load32(mem, uint64(uint32(v3))+136))
 		t12 := int32(load32(mem, uint64(uint32(v3))+140))
-		m.fn1316(v2+i32(12), t11, t12)
+		m.fn1317(v2+i32(12), t11, t12)
 		mem = m.memory
 		{
 			t13 := int32(mem[uint64(uint32(v3))+156])
@@ -96537,7 +96557,7 @@ func (m *Module) fn1313(v0 int32, v1 int64) {
 			store32(mem, uint64(uint32(v2))+96, uint32(v2+i32(56)))
 			m.fn183(v2+i32(76), i32(133495), v2+i32(88))
 			mem = m.memory
-			t29 := m.fn1282(v15, v2+i32(76))
+			t29 := m.fn1283(v15, v2+i32(76))
 			mem = m.memory
 			t30 := m.fn314(t29, v8, v9)
 			mem = m.memory
@@ -96572,7 +96592,7 @@ func (m *Module) fn1313(v0 int32, v1 int64) {
 l0:
 	m.g0 = v2 + i32(112)
 }
-func (m *Module) fn1314(v0 int64, v1 int32, v2 int64) {
+func (m *Module) fn1315(v0 int64, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14 int64
 	var v15 int32
@@ -96624,7 +96644,7 @@ func (m *Module) fn1314(v0 int64, v1 int32, v2 int64) {
 		store32(mem, uint64(uint32(v3))+172, uint32(i32(0)))
 		t10 := int64(load64(mem, uint64(uint32(v3))+8))
 		store64(mem, uint64(uint32(v3))+164, uint64(t10))
-		m.fn724(v3+i32(164), v5)
+		m.fn722(v3+i32(164), v5)
 		mem = m.memory
 		v9 = v5 << 4
 		v10 = v7 + i32(12)
@@ -96687,7 +96707,7 @@ func (m *Module) fn1314(v0 int64, v1 int32, v2 int64) {
 		store32(mem, uint64(uint32(v3))+88, uint32(i32(-0x7ffffff4)))
 		m.fn472(v3 + i32(88))
 		mem = m.memory
-		m.fn1271(v2)
+		m.fn1272(v2)
 		mem = m.memory
 		m.fn107(v3 + i32(40))
 		mem = m.memory
@@ -96698,14 +96718,14 @@ func (m *Module) fn1314(v0 int64, v1 int32, v2 int64) {
 l0:
 	m.g0 = v3 + i32(176)
 }
-func (m *Module) fn1315(v0 int32) {
+func (m *Module) fn1316(v0 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	if t0 == 0 {
 		return
 	}
 	m.fn193(v0 + i32(4))
 }
-func (m *Module) fn1316(v0, v1, v2 int32) {
+func (m *Module) fn1317(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -96718,7 +96738,7 @@ func (m *Module) fn1316(v0, v1, v2 int32) {
 	m.fn183(v0, i32(131500), v3+i32(8))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1317(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1318(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(16)
@@ -96734,7 +96754,7 @@ func (m *Module) fn1317(v0, v1, v2, v3, v4 int32) {
 	store64(mem, uint64(uint32(v0)), uint64(t4))
 	m.g0 = v5 + i32(16)
 }
-func (m *Module) fn1318(v0, v1, v2 int32, v3, v4 int64) {
+func (m *Module) fn1319(v0, v1, v2 int32, v3, v4 int64) {
 	var v5, v6 int32
 	t0 := m.g0
 	v5 = t0 - i32(96)
@@ -96760,7 +96780,7 @@ l1:
 l0:
 	m.g0 = v5 + i32(96)
 }
-func (m *Module) fn1319(v0, v1 int32, v2 int64) {
+func (m *Module) fn1320(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v3 = t0 - i32(48)
@@ -96769,7 +96789,7 @@ func (m *Module) fn1319(v0, v1 int32, v2 int64) {
 	{
 		t1 := int32(load32(mem, uint64(uint32(i32(0)))+0x33354))
 		t2 := int32(load32(mem, uint64(uint32(i32(0)))+0x33358))
-		t3 := m.fn1181(t1, t2, v0)
+		t3 := m.fn1182(t1, t2, v0)
 		mem = m.memory
 		v4 = t3
 		if v4 == 0 {
@@ -96789,7 +96809,7 @@ func (m *Module) fn1319(v0, v1 int32, v2 int64) {
 			v7 = t6
 			t7 := int32(load32(mem, uint64(uint32(v3))+24))
 			v8 = t7
-			m.fn1110(v3 + i32(8))
+			m.fn1111(v3 + i32(8))
 			mem = m.memory
 			mem[uint64(uint32(v4))+172] = byte(i32(1))
 			mem[uint64(uint32(v4))+12] = byte(v1)
@@ -96808,30 +96828,30 @@ func (m *Module) fn1319(v0, v1 int32, v2 int64) {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v3))+8, uint32(i32(4)))
-			m.fn1308(v8, i32(152413), i32(6), v3+i32(8), v2)
+			m.fn1309(v8, i32(152413), i32(6), v3+i32(8), v2)
 			goto l0
 		}
 	l1:
-		m.fn1110(v3 + i32(8))
+		m.fn1111(v3 + i32(8))
 	}
 l0:
 	m.g0 = v3 + i32(48)
 }
-func (m *Module) fn1320() int32 {
+func (m *Module) fn1321() int32 {
 	t0 := m.fn221(i32(153543), i32(42), i32(153585), i32(98))
 	return t0
 }
-func (m *Module) fn1321(v0, v1, v2, v3 int32) {
+func (m *Module) fn1322(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.g0
 	v4 = t0 - i32(112)
 	m.g0 = v4
-	m.fn633(v4+i32(40), v1, v2, i32(44))
+	m.fn631(v4+i32(40), v1, v2, i32(44))
 	mem := m.memory
 	{
-		t1 := m.fn1329(v4 + i32(40))
+		t1 := m.fn1330(v4 + i32(40))
 		mem = m.memory
-		t2 := m.fn1328(t1)
+		t2 := m.fn1329(t1)
 		mem = m.memory
 		v5 = t2
 		if v5 == 0 {
@@ -96841,11 +96861,11 @@ func (m *Module) fn1321(v0, v1, v2, v3 int32) {
 				if t3 == 0 {
 					goto l2
 				}
-				m.fn633(v4+i32(40), v1, v2, i32(44))
+				m.fn631(v4+i32(40), v1, v2, i32(44))
 				mem = m.memory
 			l4:
 				{
-					m.fn634(v4+i32(16), v4+i32(40))
+					m.fn632(v4+i32(16), v4+i32(40))
 					mem = m.memory
 					t4 := int32(load32(mem, uint64(uint32(v4))+16))
 					v5 = t4
@@ -96871,10 +96891,10 @@ func (m *Module) fn1321(v0, v1, v2, v3 int32) {
 		l2:
 			store32(mem, uint64(uint32(v4))+36, uint32(i32(0)))
 			store64(mem, uint64(uint32(v4))+28, uint64(i64(0x400000000)))
-			m.fn633(v4+i32(40), v1, v2, i32(44))
+			m.fn631(v4+i32(40), v1, v2, i32(44))
 			mem = m.memory
 		l8:
-			m.fn634(v4+i32(8), v4+i32(40))
+			m.fn632(v4+i32(8), v4+i32(40))
 			mem = m.memory
 			{
 				t7 := int32(load32(mem, uint64(uint32(v4))+8))
@@ -96887,7 +96907,7 @@ func (m *Module) fn1321(v0, v1, v2, v3 int32) {
 					goto l1
 				}
 				t8 := int32(load32(mem, uint64(uint32(v4))+12))
-				m.fn664(v4+i32(96), v5, t8, v3, i32(153438), i32(105))
+				m.fn662(v4+i32(96), v5, t8, v3, i32(153438), i32(105))
 				mem = m.memory
 				t9 := int32(load32(mem, uint64(uint32(v4))+100))
 				v5 = t9
@@ -96904,7 +96924,7 @@ func (m *Module) fn1321(v0, v1, v2, v3 int32) {
 						t16 := m.fn1074(v4+i32(80), t14, t15)
 						mem = m.memory
 						if t16 == 0 {
-							m.fn1255(v4+i32(28), v4+i32(80))
+							m.fn1256(v4+i32(28), v4+i32(80))
 							mem = m.memory
 							goto l8
 						}
@@ -96915,7 +96935,7 @@ func (m *Module) fn1321(v0, v1, v2, v3 int32) {
 				}
 				store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
 				store32(mem, uint64(uint32(v0))+4, uint32(v5))
-				m.fn1126(v4 + i32(28))
+				m.fn1127(v4 + i32(28))
 				mem = m.memory
 				goto l1
 			}
@@ -96927,12 +96947,12 @@ func (m *Module) fn1321(v0, v1, v2, v3 int32) {
 l1:
 	m.g0 = v4 + i32(112)
 }
-func (m *Module) fn1322(v0, v1, v2 int32) {
+func (m *Module) fn1323(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
 	m.g0 = v3
-	m.fn635(v3+i32(8), v1, v2)
+	m.fn633(v3+i32(8), v1, v2)
 	mem := m.memory
 	{
 		{
@@ -96944,11 +96964,11 @@ func (m *Module) fn1322(v0, v1, v2 int32) {
 			v4 = t2
 			v5 = i32(0)
 			store32(mem, uint64(uint32(v3))+8, uint32(i32(0)))
-			m.fn621(v3, i32(43), v3+i32(8))
+			m.fn619(v3, i32(43), v3+i32(8))
 			mem = m.memory
 			t3 := int32(load32(mem, uint64(uint32(v3))))
 			t4 := int32(load32(mem, uint64(uint32(v3))+4))
-			t5 := m.fn647(v1, v2, t3, t4)
+			t5 := m.fn645(v1, v2, t3, t4)
 			mem = m.memory
 			if t5 == 0 {
 				goto l1
@@ -96965,7 +96985,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v5))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1323(v0, v1, v2 int32) {
+func (m *Module) fn1324(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(32)
@@ -96977,7 +96997,7 @@ func (m *Module) fn1323(v0, v1, v2 int32) {
 	store32(m.memory, uint64(uint32(v3))+28, uint32(v1+v2))
 l0:
 	{
-		t1 := m.fn1145(v3 + i32(24))
+		t1 := m.fn1146(v3 + i32(24))
 		v1 = t1
 		if v1 == i32(45) {
 			goto l0
@@ -96988,7 +97008,7 @@ l0:
 		if v1 == i32(1114112) {
 			goto l1
 		}
-		m.fn581(v3+i32(12), v1)
+		m.fn579(v3+i32(12), v1)
 		goto l0
 	l1:
 	}
@@ -96998,20 +97018,20 @@ l0:
 	t4 := v0
 	v2 = t3
 	t5 := int32(load32(m.memory, uint64(uint32(v3))+20))
-	m.fn668(t4, v2, t5)
+	m.fn666(t4, v2, t5)
 	m.fn51(v1, v2)
 	m.g0 = v3 + i32(32)
 }
-func (m *Module) fn1324(v0, v1 int32) int32 {
+func (m *Module) fn1325(v0, v1 int32) int32 {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	t1 := m.fn64(t0, v1)
 	return t1
 }
-func (m *Module) fn1325(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1326(v0, v1, v2, v3 int32) int32 {
 	t0 := m.fn1075(v0, v1, v2, v3)
 	return t0
 }
-func (m *Module) fn1326(v0, v1, v2, v3 int32) int32 {
+func (m *Module) fn1327(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	t0 := m.g0
 	v4 = t0 - i32(32)
@@ -97031,7 +97051,7 @@ l1:
 		t2 := int32(load32(mem, uint64(uint32(v2))))
 		v3 = t2
 		v2 = v2 + i32(8)
-		t3 := m.fn632(i32(147905), i32(4), v3, v0)
+		t3 := m.fn630(i32(147905), i32(4), v3, v0)
 		mem = m.memory
 		if t3 == 0 {
 			goto l1
@@ -97050,14 +97070,14 @@ l2:
 	m.g0 = v4 + i32(32)
 	return v2
 }
-func (m *Module) fn1327(v0 int32) int32 {
+func (m *Module) fn1328(v0 int32) int32 {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))))
 		if t0 != i32(-0x7fffffff) {
 			goto l0
 		}
-		m.fn1124(v0)
+		m.fn1125(v0)
 		mem = m.memory
 		store32(mem, uint64(uint32(v0))+36, uint32(i32(-0x80000000)))
 		store32(mem, uint64(uint32(v0))+24, uint32(i32(-0x80000000)))
@@ -97067,7 +97087,7 @@ func (m *Module) fn1327(v0 int32) int32 {
 l0:
 	return v0
 }
-func (m *Module) fn1328(v0 int32) int32 {
+func (m *Module) fn1329(v0 int32) int32 {
 	var v1, v2 int32
 	t0 := m.g0
 	v1 = t0 - i32(32)
@@ -97089,7 +97109,7 @@ l0:
 	m.g0 = v1 + i32(32)
 	return v2
 }
-func (m *Module) fn1329(v0 int32) int32 {
+func (m *Module) fn1330(v0 int32) int32 {
 	var v1, v2 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -97097,7 +97117,7 @@ func (m *Module) fn1329(v0 int32) int32 {
 	v2 = i32(-1)
 l0:
 	{
-		m.fn634(v1+i32(8), v0)
+		m.fn632(v1+i32(8), v0)
 		v2 = v2 + i32(1)
 		t1 := int32(load32(m.memory, uint64(uint32(v1))+8))
 		if t1 != 0 {
@@ -97107,7 +97127,7 @@ l0:
 	m.g0 = v1 + i32(16)
 	return v2
 }
-func (m *Module) fn1330(v0, v1, v2 int32) {
+func (m *Module) fn1331(v0, v1, v2 int32) {
 	var v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -97137,16 +97157,16 @@ func (m *Module) fn1330(v0, v1, v2 int32) {
 	t10 := int32(load32(mem, uint64(uint32(v1+i32(4)))))
 	m.fn57(t9, t10)
 }
-func (m *Module) fn1331(v0, v1 int32) {
-	m.fn1335(v0, v1)
-	m.fn1335(v0+i32(16), v1+i32(16))
-	m.fn1335(v0+i32(32), v1+i32(32))
-	m.fn598(v0+i32(48), v1+i32(48))
+func (m *Module) fn1332(v0, v1 int32) {
+	m.fn1336(v0, v1)
+	m.fn1336(v0+i32(16), v1+i32(16))
+	m.fn1336(v0+i32(32), v1+i32(32))
+	m.fn596(v0+i32(48), v1+i32(48))
 	mem := m.memory
 	t0 := int32(load16(mem, uint64(uint32(v1))+60))
 	store16(mem, uint64(uint32(v0))+60, uint16(t0))
 }
-func (m *Module) fn1332(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1333(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(32)
@@ -97169,7 +97189,7 @@ func (m *Module) fn1332(v0, v1, v2, v3, v4 int32) {
 			if t3 == i32(2) {
 				goto l0
 			}
-			t4 := m.fn1336(v3, v4)
+			t4 := m.fn1337(v3, v4)
 			mem = m.memory
 			if t4 != 0 {
 				goto l0
@@ -97209,7 +97229,7 @@ func (m *Module) fn1332(v0, v1, v2, v3, v4 int32) {
 l1:
 	m.g0 = v5 + i32(32)
 }
-func (m *Module) fn1333(v0, v1 int32) int32 {
+func (m *Module) fn1334(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -97233,13 +97253,13 @@ func (m *Module) fn1333(v0, v1 int32) int32 {
 		if v3 == i32(2) {
 			goto l0
 		}
-		t5 := m.fn1336(v0, v1)
+		t5 := m.fn1337(v0, v1)
 		v4 = t5
 	}
 l0:
 	return v4
 }
-func (m *Module) fn1334(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1335(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(80)
@@ -97314,7 +97334,7 @@ func (m *Module) fn1334(v0, v1, v2, v3, v4 int32) {
 l3:
 	m.g0 = v5 + i32(80)
 }
-func (m *Module) fn1335(v0, v1 int32) {
+func (m *Module) fn1336(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -97342,7 +97362,7 @@ l0:
 l1:
 	m.g0 = v2 + i32(16)
 }
-func (m *Module) fn1336(v0, v1 int32) int32 {
+func (m *Module) fn1337(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.g0
 	v2 = t0 - i32(128)
@@ -97408,7 +97428,7 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 			if v0 != v1 {
 				goto l4
 			}
-			t16 := m.fn1408(v3, v4, v0)
+			t16 := m.fn1409(v3, v4, v0)
 			mem = m.memory
 			if t16 != 0 {
 				goto l4
@@ -97429,14 +97449,14 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 		store32(mem, uint64(uint32(v2))+40, uint32(v4))
 	l8:
 		{
-			m.fn1337(v2+i32(72), v2+i32(8))
+			m.fn1338(v2+i32(72), v2+i32(8))
 			mem = m.memory
 			t17 := int32(mem[uint64(uint32(v2))+72])
 			v1 = t17
 			if v1 == i32(10) {
 				goto l5
 			}
-			m.fn1337(v2+i32(100), v2+i32(40))
+			m.fn1338(v2+i32(100), v2+i32(40))
 			mem = m.memory
 			{
 				t18 := int32(mem[uint64(uint32(v2))+100])
@@ -97486,7 +97506,7 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 					v3 = t31
 					switch v1 {
 					case 3:
-						t37 := m.fn1146(v7, v6, v5, v4)
+						t37 := m.fn1147(v7, v6, v5, v4)
 						mem = m.memory
 						if t37 != 0 {
 							goto l8
@@ -97505,24 +97525,24 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 						}
 						goto l6
 					case 1:
-						t32 := m.fn1146(v7, v6, v5, v4)
+						t32 := m.fn1147(v7, v6, v5, v4)
 						mem = m.memory
 						if t32 == 0 {
 							goto l6
 						}
-						t33 := m.fn1146(v11, v10, v9, v8)
+						t33 := m.fn1147(v11, v10, v9, v8)
 						mem = m.memory
 						if t33 != 0 {
 							goto l8
 						}
 						goto l6
 					case 4:
-						t34 := m.fn1146(v7, v6, v5, v4)
+						t34 := m.fn1147(v7, v6, v5, v4)
 						mem = m.memory
 						if t34 == 0 {
 							goto l6
 						}
-						t35 := m.fn1146(v11, v10, v9, v8)
+						t35 := m.fn1147(v11, v10, v9, v8)
 						mem = m.memory
 						if t35 != 0 {
 							goto l8
@@ -97530,7 +97550,7 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 						goto l6
 					}
 				case 4:
-					t36 := m.fn1146(v7, v6, v5, v4)
+					t36 := m.fn1147(v7, v6, v5, v4)
 					mem = m.memory
 					if t36 != 0 {
 						goto l8
@@ -97538,7 +97558,7 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 					goto l6
 				}
 			l10:
-				t38 := m.fn1146(v7, v6, v5, v4)
+				t38 := m.fn1147(v7, v6, v5, v4)
 				mem = m.memory
 				if t38 != 0 {
 					goto l8
@@ -97549,7 +97569,7 @@ func (m *Module) fn1336(v0, v1 int32) int32 {
 		v3 = i32(0)
 		goto l0
 	l5:
-		m.fn1337(v2+i32(100), v2+i32(40))
+		m.fn1338(v2+i32(100), v2+i32(40))
 		mem = m.memory
 		t39 := int32(mem[uint64(uint32(v2))+100])
 		var p40 int32
@@ -97562,7 +97582,7 @@ l0:
 	m.g0 = v2 + i32(128)
 	return v3
 }
-func (m *Module) fn1337(v0, v1 int32) {
+func (m *Module) fn1338(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9 int32
 	t0 := m.g0
 	v2 = t0 - i32(32)
@@ -97606,7 +97626,7 @@ func (m *Module) fn1337(v0, v1 int32) {
 						if v5 == 0 {
 							goto l24
 						}
-						m.fn1383(v2, v1)
+						m.fn1384(v2, v1)
 						mem = m.memory
 						t37 := int64(load64(mem, uint64(uint32(v7))))
 						store64(mem, uint64(uint32(v0)), uint64(t37))
@@ -97654,7 +97674,7 @@ func (m *Module) fn1337(v0, v1 int32) {
 					if v5 == 0 {
 						goto l24
 					}
-					m.fn1383(v2, v1)
+					m.fn1384(v2, v1)
 					mem = m.memory
 					t29 := int64(load64(mem, uint64(uint32(v7))))
 					store64(mem, uint64(uint32(v0)), uint64(t29))
@@ -97751,7 +97771,7 @@ func (m *Module) fn1337(v0, v1 int32) {
 					v4 = i32(1)
 				l13:
 					if uint32(v5) > uint32(v4) {
-						m.fn1383(v2, v1)
+						m.fn1384(v2, v1)
 						mem = m.memory
 						t19 := int64(load64(mem, uint64(uint32(v7))))
 						store64(mem, uint64(uint32(v0)), uint64(t19))
@@ -97816,7 +97836,7 @@ func (m *Module) fn1337(v0, v1 int32) {
 					goto l7
 				l6:
 				}
-				m.fn1383(v2, v1)
+				m.fn1384(v2, v1)
 				mem = m.memory
 				t8 := int64(load64(mem, uint64(uint32(v7))))
 				store64(mem, uint64(uint32(v0)), uint64(t8))
@@ -97870,7 +97890,7 @@ l0:
 l10:
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn1338(v0, v1 int32) {
+func (m *Module) fn1339(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6, v7, v8, v9 int32
@@ -97884,7 +97904,7 @@ func (m *Module) fn1338(v0, v1 int32) {
 	t3 := int32(load32(mem, uint64(uint32(i32(0)))+0x333c0))
 	t4 := v3
 	v4 = t3
-	m.fn1301(t2, t4, v4, v1)
+	m.fn1302(t2, t4, v4, v1)
 	mem = m.memory
 	{
 		{
@@ -97897,7 +97917,7 @@ func (m *Module) fn1338(v0, v1 int32) {
 		}
 	l0:
 		t6 := int32(load32(mem, uint64(uint32(v2))+12))
-		t7 := m.fn1302(v3, v4, t6, i32(206152))
+		t7 := m.fn1303(v3, v4, t6, i32(206152))
 		mem = m.memory
 		v1 = t7
 		t8 := int64(load64(mem, uint64(uint32(v1))+8))
@@ -97938,7 +97958,7 @@ func (m *Module) fn1338(v0, v1 int32) {
 					if t13 == i64(4) {
 						goto l7
 					}
-					m.fn1106(v7)
+					m.fn1107(v7)
 					mem = m.memory
 				}
 			l7:
@@ -97970,7 +97990,7 @@ func (m *Module) fn1338(v0, v1 int32) {
 			{
 				t16 := int64(load64(mem, uint64(uint32(v1+i32(8)))))
 				if t16 == i64(3) {
-					m.fn1106(v1 + i32(8))
+					m.fn1107(v1 + i32(8))
 					mem = m.memory
 					v7 = v6 + i32(160)
 					v9 = v3
@@ -97987,7 +98007,7 @@ func (m *Module) fn1338(v0, v1 int32) {
 							goto l15
 						}
 						v8 = v8 + i32(1)
-						m.fn1106(v1)
+						m.fn1107(v1)
 						mem = m.memory
 						v1 = v1 + i32(152)
 						goto l14
@@ -98013,7 +98033,7 @@ func (m *Module) fn1338(v0, v1 int32) {
 l1:
 	m.g0 = v2 + i32(304)
 }
-func (m *Module) fn1339(v0, v1, v2, v3 int32) {
+func (m *Module) fn1340(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	t0 := m.g0
 	v4 = t0 - i32(96)
@@ -98039,7 +98059,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 				mem = m.memory
 				store32(mem, uint64(uint32(v4))+80, uint32(i32(55)))
 				store32(mem, uint64(uint32(v4))+76, uint32(i32(151516)))
-				t5 := m.fn1340(v2, v3, v4+i32(64), i32(151516), i32(55))
+				t5 := m.fn1341(v2, v3, v4+i32(64), i32(151516), i32(55))
 				mem = m.memory
 				v1 = t5
 				t6 := int32(load32(mem, uint64(uint32(v4))+40))
@@ -98074,7 +98094,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 				mem = m.memory
 				store32(mem, uint64(uint32(v4))+80, uint32(i32(34)))
 				store32(mem, uint64(uint32(v4))+76, uint32(i32(151416)))
-				t36 := m.fn1340(v2, v3, v4+i32(64), i32(151416), i32(34))
+				t36 := m.fn1341(v2, v3, v4+i32(64), i32(151416), i32(34))
 				mem = m.memory
 				v3 = t36
 				store32(mem, uint64(uint32(v0)), uint32(i32(-0x80000000)))
@@ -98083,7 +98103,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 				mem = m.memory
 				goto l3
 			}
-			m.fn656(v4+i32(40), v4+i32(28))
+			m.fn654(v4+i32(40), v4+i32(28))
 			mem = m.memory
 			{
 				{
@@ -98098,7 +98118,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 					mem = m.memory
 					store32(mem, uint64(uint32(v4))+80, uint32(i32(52)))
 					store32(mem, uint64(uint32(v4))+76, uint32(i32(151589)))
-					t14 := m.fn1340(v2, v3, v4+i32(64), i32(151589), i32(52))
+					t14 := m.fn1341(v2, v3, v4+i32(64), i32(151589), i32(52))
 					mem = m.memory
 					v7 = t14
 					m.fn51(v1, v5)
@@ -98115,7 +98135,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 					t18 := v4 + i32(64)
 					t19 := v7
 					v9 = t17
-					m.fn619(t18, i32(65279), t19, v9)
+					m.fn617(t18, i32(65279), t19, v9)
 					mem = m.memory
 					t20 := int32(load32(mem, uint64(uint32(v4))+68))
 					v6 = t20
@@ -98134,7 +98154,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 						t26 := v6
 						v5 = v1
 						store32(mem, uint64(uint32(t25))+40, uint32(t26+v5))
-						m.fn642(v4, v4+i32(40))
+						m.fn640(v4, v4+i32(40))
 						mem = m.memory
 						t27 := int32(load32(mem, uint64(uint32(v4))))
 						if t27 != i32(1) {
@@ -98180,7 +98200,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 									mem = m.memory
 									store32(mem, uint64(uint32(v4))+80, uint32(i32(34)))
 									store32(mem, uint64(uint32(v4))+76, uint32(i32(151416)))
-									t35 := m.fn1340(v2, v3, v4+i32(64), i32(151416), i32(34))
+									t35 := m.fn1341(v2, v3, v4+i32(64), i32(151416), i32(34))
 									mem = m.memory
 									v3 = t35
 									goto l16
@@ -98206,7 +98226,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 			mem = m.memory
 			store32(mem, uint64(uint32(v4))+80, uint32(i32(32)))
 			store32(mem, uint64(uint32(v4))+76, uint32(i32(151458)))
-			t37 := m.fn1340(v2, v3, v4+i32(64), i32(151458), i32(32))
+			t37 := m.fn1341(v2, v3, v4+i32(64), i32(151458), i32(32))
 			mem = m.memory
 			v3 = t37
 		}
@@ -98219,7 +98239,7 @@ func (m *Module) fn1339(v0, v1, v2, v3 int32) {
 l3:
 	m.g0 = v4 + i32(96)
 }
-func (m *Module) fn1340(v0, v1, v2, v3, v4 int32) int32 {
+func (m *Module) fn1341(v0, v1, v2, v3, v4 int32) int32 {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(48)
@@ -98242,7 +98262,7 @@ func (m *Module) fn1340(v0, v1, v2, v3, v4 int32) int32 {
 	m.g0 = v5 + i32(48)
 	return v1
 }
-func (m *Module) fn1341(v0, v1, v2 int32) int64 {
+func (m *Module) fn1342(v0, v1, v2 int32) int64 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	v2 = t0 + (i32(0)-v2)*i32(20)
@@ -98251,7 +98271,7 @@ func (m *Module) fn1341(v0, v1, v2 int32) int64 {
 	t3 := m.fn350(t1, t2)
 	return t3
 }
-func (m *Module) fn1342(v0 int32) {
+func (m *Module) fn1343(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -98261,9 +98281,9 @@ func (m *Module) fn1342(v0 int32) {
 	if v1 != i32(1) {
 		return
 	}
-	m.fn1343(v0)
+	m.fn1344(v0)
 }
-func (m *Module) fn1343(v0 int32) {
+func (m *Module) fn1344(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	{
@@ -98313,10 +98333,10 @@ l0:
 			panic("unreachable")
 		}
 	l3:
-		m.fn566(v0)
+		m.fn563(v0)
 	}
 }
-func (m *Module) fn1344(v0 int32) int32 {
+func (m *Module) fn1345(v0 int32) int32 {
 	var v1, v2, v3 int64
 	mem := m.memory
 	if v0 == 0 {
@@ -98333,7 +98353,7 @@ func (m *Module) fn1344(v0 int32) int32 {
 			l4:
 				{
 					if v2 == i64(-1) {
-						m.fn1382()
+						m.fn1383()
 						panic("unreachable")
 					}
 					v1 = v2 + i64(1)
@@ -98385,15 +98405,15 @@ func (m *Module) fn1344(v0 int32) int32 {
 l1:
 	panic("unreachable")
 }
-func (m *Module) fn1345(v0 int32) {
+func (m *Module) fn1346(v0 int32) {
 	if v0 == 0 {
 		return
 	}
-	m.fn1342(v0)
+	m.fn1343(v0)
 }
-func (m *Module) fn1346(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1347(v0, v1, v2, v3, v4 int32) {
 	if v1 != v3 {
-		m.fn540(v1, v3, v4)
+		m.fn537(v1, v3, v4)
 		panic("unreachable")
 	}
 	if v1 == 0 {
@@ -98401,7 +98421,7 @@ func (m *Module) fn1346(v0, v1, v2, v3, v4 int32) {
 	}
 	memory_copy(m.memory, uint32(v0), uint32(v2), uint32(v1))
 }
-func (m *Module) fn1347(v0, v1, v2 int32) {
+func (m *Module) fn1348(v0, v1, v2 int32) {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v2))+12))
 	t1 := int32(load32(mem, uint64(uint32(v1))+12))
@@ -98416,26 +98436,12 @@ func (m *Module) fn1347(v0, v1, v2 int32) {
 	t7 := int32(load32(mem, uint64(uint32(v1))))
 	store32(mem, uint64(uint32(v0)), uint32(t6+t7))
 }
-func (m *Module) fn1348(v0, v1, v2, v3, v4 int32) {
-	var v5 int32
-	t0 := m.g0
-	v5 = t0 - i32(16)
-	m.g0 = v5
-	m.fn1351(v5+i32(8), i32(0), v1, v2, v3, v4)
-	mem := m.memory
-	t1 := int32(load32(mem, uint64(uint32(v5))+12))
-	v4 = t1
-	t2 := int32(load32(mem, uint64(uint32(v5))+8))
-	store32(mem, uint64(uint32(v0)), uint32(t2))
-	store32(mem, uint64(uint32(v0))+4, uint32(v4))
-	m.g0 = v5 + i32(16)
-}
 func (m *Module) fn1349(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.g0
 	v5 = t0 - i32(16)
 	m.g0 = v5
-	m.fn1351(v5+i32(8), v2, v3, v1, i32(128), v4)
+	m.fn1352(v5+i32(8), i32(0), v1, v2, v3, v4)
 	mem := m.memory
 	t1 := int32(load32(mem, uint64(uint32(v5))+12))
 	v4 = t1
@@ -98444,7 +98450,21 @@ func (m *Module) fn1349(v0, v1, v2, v3, v4 int32) {
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	m.g0 = v5 + i32(16)
 }
-func (m *Module) fn1350(v0, v1 int32) {
+func (m *Module) fn1350(v0, v1, v2, v3, v4 int32) {
+	var v5 int32
+	t0 := m.g0
+	v5 = t0 - i32(16)
+	m.g0 = v5
+	m.fn1352(v5+i32(8), v2, v3, v1, i32(128), v4)
+	mem := m.memory
+	t1 := int32(load32(mem, uint64(uint32(v5))+12))
+	v4 = t1
+	t2 := int32(load32(mem, uint64(uint32(v5))+8))
+	store32(mem, uint64(uint32(v0)), uint32(t2))
+	store32(mem, uint64(uint32(v0))+4, uint32(v4))
+	m.g0 = v5 + i32(16)
+}
+func (m *Module) fn1351(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	t0 := m.g0
 	v2 = t0 - i32(192)
@@ -98491,7 +98511,7 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v1))
 		t13 := int32(load32(mem, uint64(uint32(v0))+16))
 		store32(mem, uint64(uint32(v2))+176, uint32(v5+t13))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(0))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(0))
 		mem = m.memory
 		t14 := int32(load32(mem, uint64(uint32(v2))+28))
 		t15 := v2
@@ -98513,7 +98533,7 @@ l1:
 		store32(mem, uint64(uint32(v2))+184, uint32(v5))
 		store32(mem, uint64(uint32(v2))+180, uint32(v4))
 		store32(mem, uint64(uint32(v2))+176, uint32(v1+i32_rotl(v6, i32(30))))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(0))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(0))
 		mem = m.memory
 		t22 := int32(load32(mem, uint64(uint32(v2))+44))
 		t23 := v2
@@ -98536,7 +98556,7 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v5))
 		t30 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(v6+i32_rotl(t30, i32(30))))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(0))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(0))
 		mem = m.memory
 		t31 := int32(load32(mem, uint64(uint32(v2))+60))
 		t32 := v2
@@ -98559,9 +98579,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v3))
 		t39 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(v11+i32_rotl(t39, i32(30))))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(0))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(0))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(64), v1, v4)
+		m.fn1354(v2+i32(176), v2+i32(64), v1, v4)
 		mem = m.memory
 		t40 := int32(load32(mem, uint64(uint32(v2))+184))
 		t41 := v2
@@ -98584,9 +98604,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v4))
 		t48 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t48, i32(30))+v1))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(0))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(0))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(80), v6, v5)
+		m.fn1354(v2+i32(176), v2+i32(80), v6, v5)
 		mem = m.memory
 		t49 := int32(load32(mem, uint64(uint32(v2))+184))
 		t50 := v2
@@ -98609,9 +98629,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v5))
 		t57 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t57, i32(30))+v6))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(1))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(1))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(96), v11, v3)
+		m.fn1354(v2+i32(176), v2+i32(96), v11, v3)
 		mem = m.memory
 		t58 := int32(load32(mem, uint64(uint32(v2))+184))
 		t59 := v2
@@ -98634,9 +98654,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v3))
 		t66 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t66, i32(30))+v9))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(1))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(1))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(112), v1, v4)
+		m.fn1354(v2+i32(176), v2+i32(112), v1, v4)
 		mem = m.memory
 		t67 := int32(load32(mem, uint64(uint32(v2))+184))
 		t68 := v2
@@ -98659,9 +98679,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v4))
 		t75 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t75, i32(30))+v1))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(1))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(1))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(144), v6, v5)
+		m.fn1354(v2+i32(176), v2+i32(144), v6, v5)
 		mem = m.memory
 		t76 := int32(load32(mem, uint64(uint32(v2))+184))
 		t77 := v2
@@ -98684,9 +98704,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v5))
 		t84 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t84, i32(30))+v6))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(1))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(1))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(64), v9, v3)
+		m.fn1354(v2+i32(176), v2+i32(64), v9, v3)
 		mem = m.memory
 		t85 := int32(load32(mem, uint64(uint32(v2))+184))
 		t86 := v2
@@ -98709,9 +98729,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v3))
 		t93 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t93, i32(30))+v9))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(1))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(1))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(80), v1, v4)
+		m.fn1354(v2+i32(176), v2+i32(80), v1, v4)
 		mem = m.memory
 		t94 := int32(load32(mem, uint64(uint32(v2))+184))
 		t95 := v2
@@ -98734,9 +98754,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v4))
 		t102 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t102, i32(30))+v1))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(2))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(2))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(96), v6, v5)
+		m.fn1354(v2+i32(176), v2+i32(96), v6, v5)
 		mem = m.memory
 		t103 := int32(load32(mem, uint64(uint32(v2))+184))
 		t104 := v2
@@ -98759,9 +98779,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v5))
 		t111 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t111, i32(30))+v6))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(2))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(2))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(112), v9, v3)
+		m.fn1354(v2+i32(176), v2+i32(112), v9, v3)
 		mem = m.memory
 		t112 := int32(load32(mem, uint64(uint32(v2))+184))
 		t113 := v2
@@ -98784,9 +98804,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v3))
 		t120 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t120, i32(30))+v9))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(2))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(2))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(144), v1, v4)
+		m.fn1354(v2+i32(176), v2+i32(144), v1, v4)
 		mem = m.memory
 		t121 := int32(load32(mem, uint64(uint32(v2))+184))
 		t122 := v2
@@ -98809,9 +98829,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v4))
 		t129 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t129, i32(30))+v1))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(2))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(2))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(64), v6, v5)
+		m.fn1354(v2+i32(176), v2+i32(64), v6, v5)
 		mem = m.memory
 		t130 := int32(load32(mem, uint64(uint32(v2))+184))
 		t131 := v2
@@ -98834,9 +98854,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v5))
 		t138 := int32(load32(mem, uint64(uint32(v2))+128))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t138, i32(30))+v6))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(2))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(2))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(80), v9, v3)
+		m.fn1354(v2+i32(176), v2+i32(80), v9, v3)
 		mem = m.memory
 		t139 := int32(load32(mem, uint64(uint32(v2))+184))
 		t140 := v2
@@ -98859,9 +98879,9 @@ l1:
 		store32(mem, uint64(uint32(v2))+180, uint32(v3))
 		t147 := int32(load32(mem, uint64(uint32(v2))+160))
 		store32(mem, uint64(uint32(v2))+176, uint32(i32_rotl(t147, i32(30))+v9))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(3))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(3))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(96), v1, v4)
+		m.fn1354(v2+i32(176), v2+i32(96), v1, v4)
 		mem = m.memory
 		t148 := int32(load32(mem, uint64(uint32(v2))+184))
 		v12 = t148
@@ -98884,9 +98904,9 @@ l1:
 		t157 := v2
 		v11 = i32_rotl(v11^v12^v7, i32(1))
 		store32(mem, uint64(uint32(t157))+184, uint32(v11))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(3))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(3))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(112), v6, v5)
+		m.fn1354(v2+i32(176), v2+i32(112), v6, v5)
 		mem = m.memory
 		t158 := int32(load32(mem, uint64(uint32(v2))+180))
 		v12 = t158
@@ -98909,9 +98929,9 @@ l1:
 		t167 := v2
 		v7 = i32_rotl(v3^v12^v11, i32(1))
 		store32(mem, uint64(uint32(t167))+180, uint32(v7))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(3))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(3))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(144), v9, v3)
+		m.fn1354(v2+i32(176), v2+i32(144), v9, v3)
 		mem = m.memory
 		t168 := int32(load32(mem, uint64(uint32(v2))+184))
 		v3 = t168
@@ -98934,9 +98954,9 @@ l1:
 		t177 := v2
 		v3 = i32_rotl(v11^v3^v6, i32(1))
 		store32(mem, uint64(uint32(t177))+184, uint32(v3))
-		m.fn1352(v2+i32(128), v2+i32(160), v2+i32(176), i32(3))
+		m.fn1353(v2+i32(128), v2+i32(160), v2+i32(176), i32(3))
 		mem = m.memory
-		m.fn1353(v2+i32(176), v2+i32(64), v1, v4)
+		m.fn1354(v2+i32(176), v2+i32(64), v1, v4)
 		mem = m.memory
 		t178 := int32(load32(mem, uint64(uint32(v2))+188))
 		v4 = t178
@@ -98953,7 +98973,7 @@ l1:
 		v3 = i32_rotl(v5^v1^v9, i32(1))
 		store32(mem, uint64(uint32(t183))+176, uint32(t184+v3))
 		store32(mem, uint64(uint32(v2))+188, uint32(i32_rotl(v4^v6^v3, i32(1))))
-		m.fn1352(v2+i32(160), v2+i32(128), v2+i32(176), i32(3))
+		m.fn1353(v2+i32(160), v2+i32(128), v2+i32(176), i32(3))
 		mem = m.memory
 		t185 := int32(load32(mem, uint64(uint32(v0))))
 		t186 := int32(load32(mem, uint64(uint32(v2))+160))
@@ -98974,7 +98994,7 @@ l1:
 		return
 	}
 }
-func (m *Module) fn1351(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) fn1352(v0, v1, v2, v3, v4, v5 int32) {
 	mem := m.memory
 	if uint32(v2) < uint32(v1) {
 		goto l0
@@ -98989,7 +99009,7 @@ l0:
 	m.fn60(v1, v2, v4, v5)
 	panic("unreachable")
 }
-func (m *Module) fn1352(v0, v1, v2, v3 int32) {
+func (m *Module) fn1353(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	t0 := m.g0
 	v4 = t0 - i32(16)
@@ -98997,7 +99017,7 @@ func (m *Module) fn1352(v0, v1, v2, v3 int32) {
 	mem := m.memory
 	switch v3 & i32(255) {
 	default:
-		m.fn1347(v4, v2, i32(206652))
+		m.fn1348(v4, v2, i32(206652))
 		mem = m.memory
 		t1 := int32(load32(mem, uint64(uint32(v4))))
 		t2 := int32(load32(mem, uint64(uint32(v1))))
@@ -99036,11 +99056,11 @@ func (m *Module) fn1352(v0, v1, v2, v3 int32) {
 		store32(mem, uint64(uint32(v0)), uint32(t21+v1+(v5&(v7^v3)^v3)+i32_rotl(v2, i32(5))))
 		goto l4
 	case 1:
-		m.fn1347(v4, v2, i32(206668))
+		m.fn1348(v4, v2, i32(206668))
 		mem = m.memory
 		goto l5
 	case 2:
-		m.fn1347(v4, v2, i32(206684))
+		m.fn1348(v4, v2, i32(206684))
 		mem = m.memory
 		t22 := int32(load32(mem, uint64(uint32(v4))))
 		t23 := int32(load32(mem, uint64(uint32(v1))))
@@ -99078,14 +99098,14 @@ func (m *Module) fn1352(v0, v1, v2, v3 int32) {
 		store32(mem, uint64(uint32(v0)), uint32(t41+v1+(v5&(v7^v3)^v7&v3)+i32_rotl(v2, i32(5))))
 		goto l4
 	case 3:
-		m.fn1347(v4, v2, i32(206700))
+		m.fn1348(v4, v2, i32(206700))
 	}
 l5:
-	m.fn1354(v0, v1, v4)
+	m.fn1355(v0, v1, v4)
 l4:
 	m.g0 = v4 + i32(16)
 }
-func (m *Module) fn1353(v0, v1, v2, v3 int32) {
+func (m *Module) fn1354(v0, v1, v2, v3 int32) {
 	var v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+12))
@@ -99103,7 +99123,7 @@ func (m *Module) fn1353(v0, v1, v2, v3 int32) {
 	t7 := int32(load32(mem, uint64(uint32(v1))))
 	store32(mem, uint64(uint32(v0)), uint32(v3^t7))
 }
-func (m *Module) fn1354(v0, v1, v2 int32) {
+func (m *Module) fn1355(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -99140,14 +99160,14 @@ func (m *Module) fn1354(v0, v1, v2 int32) {
 	t18 := int32(load32(mem, uint64(uint32(v2))+12))
 	store32(mem, uint64(uint32(v0)), uint32(t18+v4+(v7^v1^v5)+i32_rotl(v3, i32(5))))
 }
-func (m *Module) fn1355(v0, v1, v2 int32) {
+func (m *Module) fn1356(v0, v1, v2 int32) {
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(v0))))
 	store64(mem, uint64(uint32(v0)), uint64(t0+i64(64)))
 	t1 := int32(load32(mem, uint64(uint32(v1))))
-	m.fn1350(t1, v2)
+	m.fn1351(t1, v2)
 }
-func (m *Module) fn1356(v0, v1, v2, v3, v4 int32) {
+func (m *Module) fn1357(v0, v1, v2, v3, v4 int32) {
 	var v5, v6 int32
 	t0 := m.g0
 	v5 = t0 - i32(32)
@@ -99198,7 +99218,7 @@ func (m *Module) fn1356(v0, v1, v2, v3, v4 int32) {
 			if v3 == 0 {
 				goto l0
 			}
-			fn1357()
+			fn1358()
 			mem = m.memory
 			panic("unreachable")
 		}
@@ -99209,25 +99229,25 @@ func (m *Module) fn1356(v0, v1, v2, v3, v4 int32) {
 l0:
 	panic("unreachable")
 }
-func fn1357() {
+func fn1358() {
 	panic("unreachable")
 }
-func (m *Module) fn1358(v0, v1 int32) {
+func (m *Module) fn1359(v0, v1 int32) {
 	store32(m.memory, uint64(uint32(v0)), uint32(i32(0)))
 }
-func (m *Module) fn1359(v0, v1 int32) {
+func (m *Module) fn1360(v0, v1 int32) {
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(i32(0)))+207012))
 	store64(mem, uint64(uint32(v0))+8, uint64(t0))
 	t1 := int64(load64(mem, uint64(uint32(i32(0)))+207004))
 	store64(mem, uint64(uint32(v0)), uint64(t1))
 }
-func (m *Module) fn1360(v0, v1 int32) int32 {
+func (m *Module) fn1361(v0, v1 int32) int32 {
 	t0 := int32(load32(m.memory, uint64(uint32(v0))))
 	t1 := m.fn30(t0, v1)
 	return t1
 }
-func (m *Module) fn1361(v0 int32) {
+func (m *Module) fn1362(v0 int32) {
 	var v1 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -99235,10 +99255,10 @@ func (m *Module) fn1361(v0 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v1))+12, uint32(i32(208140)))
 	store32(mem, uint64(uint32(v1))+8, uint32(v0))
-	m.fn513(i32(0), v1+i32(8), i32(206908), v1+i32(12), i32(206908), i32(0), v1, i32(208144))
+	m.fn510(i32(0), v1+i32(8), i32(206908), v1+i32(12), i32(206908), i32(0), v1, i32(208144))
 	panic("unreachable")
 }
-func (m *Module) fn1362(v0, v1 int32) int32 {
+func (m *Module) fn1363(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -99362,15 +99382,15 @@ l7:
 	m.g0 = v2 + i32(16)
 	return v0
 }
-func (m *Module) fn1363(v0, v1 int32) {
+func (m *Module) fn1364(v0, v1 int32) {
 	m.memory[uint64(uint32(i32(0)))+276536] = byte(i32(1))
 	panic("unreachable")
 }
-func (m *Module) fn1364(v0 int32) {
-	m.fn1365(v0)
+func (m *Module) fn1365(v0 int32) {
+	m.fn1366(v0)
 	panic("unreachable")
 }
-func (m *Module) fn1365(v0 int32) {
+func (m *Module) fn1366(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -99390,7 +99410,7 @@ func (m *Module) fn1365(v0 int32) {
 			v0 = t10
 			t12 := int32(mem[uint64(uint32(v0))+8])
 			t13 := int32(mem[uint64(uint32(v0))+9])
-			m.fn1356(t11, i32(206976), t9, t12, t13)
+			m.fn1357(t11, i32(206976), t9, t12, t13)
 			panic("unreachable")
 		}
 		t3 := int32(load32(mem, uint64(uint32(v2))))
@@ -99403,12 +99423,12 @@ func (m *Module) fn1365(v0 int32) {
 		v0 = t5
 		t7 := int32(mem[uint64(uint32(v0))+8])
 		t8 := int32(mem[uint64(uint32(v0))+9])
-		m.fn1356(t6, i32(206948), t4, t7, t8)
+		m.fn1357(t6, i32(206948), t4, t7, t8)
 		mem = m.memory
 		panic("unreachable")
 	}
 }
-func (m *Module) fn1366(v0 int32) {
+func (m *Module) fn1367(v0 int32) {
 	var v1 int32
 	mem := m.memory
 	{
@@ -99421,7 +99441,7 @@ func (m *Module) fn1366(v0 int32) {
 		m.fn28(t1, v1, i32(1))
 	}
 }
-func (m *Module) fn1367(v0, v1 int32) int32 {
+func (m *Module) fn1368(v0, v1 int32) int32 {
 	mem := m.memory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -99446,7 +99466,7 @@ func (m *Module) fn1367(v0, v1 int32) int32 {
 		return t6
 	}
 }
-func (m *Module) fn1368(v0, v1 int32) {
+func (m *Module) fn1369(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -99509,7 +99529,7 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v2 + i32(48)
 }
-func (m *Module) fn1369(v0, v1 int32) {
+func (m *Module) fn1370(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	t0 := m.g0
@@ -99548,7 +99568,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 	m.g0 = v2 + i32(32)
 }
-func (m *Module) fn1370(v0, v1, v2 int32) {
+func (m *Module) fn1371(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.g0
 	v3 = t0 - i32(16)
@@ -99578,7 +99598,7 @@ l0:
 		p7 = v2
 	}
 	v2 = p7
-	m.fn1371(t2, t4, t3, v2)
+	m.fn1372(t2, t4, t3, v2)
 	mem = m.memory
 	{
 		t8 := int32(load32(mem, uint64(uint32(v3))+4))
@@ -99598,7 +99618,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.g0 = v3 + i32(16)
 }
-func (m *Module) fn1371(v0, v1, v2, v3 int32) {
+func (m *Module) fn1372(v0, v1, v2, v3 int32) {
 	var v4 int32
 	v4 = i32(0)
 	mem := m.memory
@@ -99614,7 +99634,7 @@ l0:
 			if v1 == 0 {
 				goto l2
 			}
-			t0 := m.fn500(v2, v1, i32(1), v3)
+			t0 := m.fn497(v2, v1, i32(1), v3)
 			mem = m.memory
 			v4 = t0
 			goto l3
@@ -99641,14 +99661,14 @@ l1:
 	store32(mem, uint64(uint32(v0+v2)), uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn1372(v0, v1 int32) {
+func (m *Module) fn1373(v0, v1 int32) {
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(i32(0)))+207028))
 	store64(mem, uint64(uint32(v0))+8, uint64(t0))
 	t1 := int64(load64(mem, uint64(uint32(i32(0)))+207020))
 	store64(mem, uint64(uint32(v0)), uint64(t1))
 }
-func (m *Module) fn1373(v0, v1, v2 int32) int32 {
+func (m *Module) fn1374(v0, v1, v2 int32) int32 {
 	var v3 int32
 	mem := m.memory
 	{
@@ -99660,7 +99680,7 @@ func (m *Module) fn1373(v0, v1, v2 int32) int32 {
 			if uint32(t2) <= uint32(t0-v3) {
 				goto l0
 			}
-			m.fn1370(v0, v3, v2)
+			m.fn1371(v0, v3, v2)
 			mem = m.memory
 			t3 := int32(load32(mem, uint64(uint32(v0))+8))
 			v3 = t3
@@ -99681,7 +99701,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3+v2))
 	return i32(0)
 }
-func (m *Module) fn1374(v0, v1 int32) int32 {
+func (m *Module) fn1375(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -99712,7 +99732,7 @@ l1:
 		if uint32(v3) <= uint32(t2-v2) {
 			goto l3
 		}
-		m.fn1370(v0, v2, v3)
+		m.fn1371(v0, v2, v3)
 		mem = m.memory
 		t3 := int32(load32(mem, uint64(uint32(v0))+8))
 		v4 = t3
@@ -99749,11 +99769,11 @@ l6:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3+v2))
 	return i32(0)
 }
-func (m *Module) fn1375(v0, v1, v2 int32) int32 {
+func (m *Module) fn1376(v0, v1, v2 int32) int32 {
 	t0 := m.fn50(v0, i32(206924), v1, v2)
 	return t0
 }
-func (m *Module) fn1376(v0, v1 int32) int32 {
+func (m *Module) fn1377(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v0))))
@@ -99763,7 +99783,7 @@ func (m *Module) fn1376(v0, v1 int32) int32 {
 	t5 := m.t0[uint(t4)].(func(int32, int32, int32) int32)(t0, t1, t2)
 	return t5
 }
-func (m *Module) fn1377(v0, v1 int32) {
+func (m *Module) fn1378(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -99787,17 +99807,17 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(i32(207488)))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn1378(v0, v1 int32) {
+func (m *Module) fn1379(v0, v1 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v0))+4, uint32(i32(207488)))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn1379(v0, v1 int32) {
+func (m *Module) fn1380(v0, v1 int32) {
 	mem := m.memory
 	t0 := int64(load64(mem, uint64(uint32(v1))))
 	store64(mem, uint64(uint32(v0)), uint64(t0))
 }
-func (m *Module) fn1380(v0, v1 int32) {
+func (m *Module) fn1381(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	v2 = i32(31)
 	{
@@ -99879,15 +99899,15 @@ l4:
 	store32(mem, uint64(uint32(v0))+12, uint32(v0))
 	store32(mem, uint64(uint32(v0))+8, uint32(v0))
 }
-func (m *Module) fn1381(v0, v1 int32) {
-	m.fn1363(v0, v1)
+func (m *Module) fn1382(v0, v1 int32) {
+	m.fn1364(v0, v1)
 	panic("unreachable")
 }
-func (m *Module) fn1382() {
+func (m *Module) fn1383() {
 	m.fn144(i32(207416), i32(111), i32(207472))
 	panic("unreachable")
 }
-func (m *Module) fn1383(v0, v1 int32) {
+func (m *Module) fn1384(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	mem := m.memory
 	{
@@ -100012,7 +100032,7 @@ l11:
 	mem[uint64(uint32(v0))+4] = byte(v5)
 	store32(mem, uint64(uint32(v0)), uint32(v7+v1))
 }
-func (m *Module) fn1384(v0, v1 int32) int32 {
+func (m *Module) fn1385(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -100020,29 +100040,29 @@ func (m *Module) fn1384(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32, int32) int32)(t0, i32(207516), i32(11))
 	return t3
 }
-func fn1385(v0, v1 int32) int32 {
-	return i32(0)
-}
 func fn1386(v0, v1 int32) int32 {
 	return i32(0)
 }
-func fn1387(v0 int32) int32 {
+func fn1387(v0, v1 int32) int32 {
+	return i32(0)
+}
+func fn1388(v0 int32) int32 {
 	return i32(6)
 }
-func fn1388(v0, v1 int32) int64 {
+func fn1389(v0, v1 int32) int64 {
 	return i64(57005)
 }
-func fn1389(v0, v1 int32) int32 {
+func fn1390(v0, v1 int32) int32 {
 	return i32(1)
 }
-func (m *Module) fn1390(v0, v1 int32) int64 {
+func (m *Module) fn1391(v0, v1 int32) int64 {
 	t0 := int64(load64(m.memory, uint64(uint32(v1))))
 	return t0
 }
-func (m *Module) fn1391(v0, v1 int32) {
+func (m *Module) fn1392(v0, v1 int32) {
 	store32(m.memory, uint64(uint32(v0)), uint32(i32(2)))
 }
-func (m *Module) fn1392(v0, v1, v2 int32) {
+func (m *Module) fn1393(v0, v1, v2 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	t0 := int64(load64(mem, uint64(uint32(v2))))
@@ -100054,7 +100074,7 @@ func (m *Module) fn1392(v0, v1, v2 int32) {
 	}
 	store32(mem, uint64(uint32(t2)), uint32(p3))
 }
-func (m *Module) fn1393(v0, v1, v2 int32) {
+func (m *Module) fn1394(v0, v1, v2 int32) {
 	var v3, v4 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -100088,7 +100108,7 @@ l0:
 	}
 	mem[uint64(uint32(t6))] = byte(p10)
 }
-func (m *Module) fn1394(v0 int32) {
+func (m *Module) fn1395(v0 int32) {
 	var v1, v2 int32
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -100129,7 +100149,7 @@ l0:
 		m.fn27(t7, v2, (v2+t9+i32(7))&(i32(0)-v2))
 	}
 }
-func (m *Module) fn1395(v0, v1 int32) int32 {
+func (m *Module) fn1396(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -100161,7 +100181,7 @@ func (m *Module) fn1395(v0, v1 int32) int32 {
 			store32(mem, uint64(uint32(v2))+4, uint32(v7))
 			store32(mem, uint64(uint32(v2))+12, uint32(i32(61)))
 			store32(mem, uint64(uint32(v2))+8, uint32(v2+i32(4)))
-			t8 := m.fn641(v4, v5, i32(208104), v2+i32(8))
+			t8 := m.fn639(v4, v5, i32(208104), v2+i32(8))
 			mem = m.memory
 			if t8 != 0 {
 				goto l0
@@ -100181,7 +100201,7 @@ func (m *Module) fn1395(v0, v1 int32) int32 {
 			store32(mem, uint64(uint32(v2))+4, uint32(v1))
 			store32(mem, uint64(uint32(v2))+12, uint32(i32(61)))
 			store32(mem, uint64(uint32(v2))+8, uint32(v2+i32(4)))
-			t9 := m.fn641(v4, v5, i32(208112), v2+i32(8))
+			t9 := m.fn639(v4, v5, i32(208112), v2+i32(8))
 			mem = m.memory
 			if t9 == 0 {
 				v1 = v1 + i32(1)
@@ -100195,14 +100215,14 @@ l0:
 	m.g0 = v2 + i32(16)
 	return v3
 }
-func (m *Module) fn1396(v0, v1 int32) int32 {
+func (m *Module) fn1397(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(mem[uint64(uint32(t0))])
-	t2 := m.fn557(t1, v1)
+	t2 := m.fn554(t1, v1)
 	return t2
 }
-func (m *Module) fn1397(v0, v1 int32) int32 {
+func (m *Module) fn1398(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -100210,7 +100230,7 @@ func (m *Module) fn1397(v0, v1 int32) int32 {
 	t3 := m.t0[uint(t2)].(func(int32, int32) int32)(t0, v1)
 	return t3
 }
-func (m *Module) fn1398(v0, v1 int32) {
+func (m *Module) fn1399(v0, v1 int32) {
 	var v2 int32
 	t0 := m.g0
 	v2 = t0 - i32(16)
@@ -100218,14 +100238,14 @@ func (m *Module) fn1398(v0, v1 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v2))+12, uint32(v1))
 	store32(mem, uint64(uint32(v2))+8, uint32(v0))
-	m.fn513(i32(1), v2+i32(8), i32(208056), v2+i32(12), i32(208072), i32(207740), i32(503), i32(207992))
+	m.fn510(i32(1), v2+i32(8), i32(208056), v2+i32(12), i32(208072), i32(207740), i32(503), i32(207992))
 	panic("unreachable")
 }
-func (m *Module) fn1399(v0 int32) int32 {
-	_ = m.fn1400(v0)
+func (m *Module) fn1400(v0 int32) int32 {
+	_ = m.fn1401(v0)
 	return i32(1)
 }
-func (m *Module) fn1400(v0 int32) int32 {
+func (m *Module) fn1401(v0 int32) int32 {
 	var v1, v2, v3, v4 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -100286,23 +100306,23 @@ func (m *Module) fn1400(v0 int32) int32 {
 		return i32(1)
 	}
 }
-func (m *Module) fn1401(v0 int32) {
+func (m *Module) fn1402(v0 int32) {
 	mem := m.memory
 	store64(mem, uint64(uint32(v0))+8, uint64(i64(4)))
 	store64(mem, uint64(uint32(v0)), uint64(i64(0)))
 }
-func (m *Module) fn1402(v0, v1 int32) int32 {
+func (m *Module) fn1403(v0, v1 int32) int32 {
 	mem := m.memory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(t0))))
-	t2 := m.fn531(t1, v1)
+	t2 := m.fn528(t1, v1)
 	return t2
 }
-func (m *Module) fn1403(v0 int32) int32 {
-	_ = m.fn1404(v0)
+func (m *Module) fn1404(v0 int32) int32 {
+	_ = m.fn1405(v0)
 	return i32(1)
 }
-func (m *Module) fn1404(v0 int32) int32 {
+func (m *Module) fn1405(v0 int32) int32 {
 	var v1, v2, v3 int32
 	t0 := m.g0
 	v1 = t0 - i32(16)
@@ -100349,13 +100369,13 @@ func (m *Module) fn1404(v0 int32) int32 {
 		return i32(1)
 	}
 }
-func (m *Module) fn1405(v0 int32) {
+func (m *Module) fn1406(v0 int32) {
 	mem := m.memory
 	store32(mem, uint64(uint32(v0))+12, uint32(i32(0)))
 	store64(mem, uint64(uint32(v0))+4, uint64(i64(0x400000000)))
 	mem[uint64(uint32(v0))] = byte(i32(0))
 }
-func (m *Module) fn1406(v0, v1, v2 int32) {
+func (m *Module) fn1407(v0, v1, v2 int32) {
 	{
 		if v2 == 0 {
 			goto l0
@@ -100368,11 +100388,11 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) fn1407(v0, v1, v2, v3 int32) {
+func (m *Module) fn1408(v0, v1, v2, v3 int32) {
 	t0 := int32(load32(m.memory, uint64(uint32(v3))+48))
 	m.t0[uint(t0)].(func(int32, int32, int32, int32))(v2, v1, v0, i32(208124))
 }
-func (m *Module) fn1408(v0, v1, v2 int32) int32 {
+func (m *Module) fn1409(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	v3 = i32(0)
 	mem := m.memory
@@ -100402,7 +100422,7 @@ l1:
 l0:
 	return v3
 }
-func (m *Module) fn1409(v0 int32, v1, v2, v3, v4 int64) {
+func (m *Module) fn1410(v0 int32, v1, v2, v3, v4 int64) {
 	var v5, v6, v7, v8, v9, v10 int64
 	t0 := v0
 	v5 = v3 & i64(0xffffffff)
@@ -100432,7 +100452,7 @@ func (m *Module) fn1409(v0 int32, v1, v2, v3, v4 int64) {
 	}
 	store64(mem, uint64(uint32(t5))+8, uint64(t8+int64(uint32(p9))+(v4*v1+v3*v2)))
 }
-func fn1410(v0, v1 float64) float64 {
+func fn1411(v0, v1 float64) float64 {
 	t1 := v1
 	p0 := v0
 	if v0 < v1 {
@@ -100444,7 +100464,7 @@ func fn1410(v0, v1 float64) float64 {
 	}
 	return p2
 }
-func (m *Module) fn1411(v0 int32, v1, v2 int64, v3 int32) {
+func (m *Module) fn1412(v0 int32, v1, v2 int64, v3 int32) {
 	var v4 int64
 	{
 		if v3&i32(64) != 0 {

@@ -79,6 +79,12 @@ impl Server {
             return None;
         }
         let Some(mut connection) = self.idle.take() else { return Some(done) };
+        if connection.is_ended() {
+            // A release that is lost with its connection may have reached the server. If the server
+            // has forgotten the lease, nobody would hear of that.
+            self.idle.close_all();
+            return Some(done);
+        }
         // If it fails the release is repeated, as its answer is lost.
         connection.send_release(call(), deadline, done);
         self.idle.put(connection);

@@ -553,6 +553,12 @@ impl<T> Wire<T> {
         !self.outstanding.is_empty()
     }
 
+    /// Whether this request, or an earlier one, is outstanding.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn is_behind(&self, request: RequestId) -> bool {
+        self.outstanding.iter().any(|outstanding| outstanding.id.0 <= request.0)
+    }
+
     /// Whether somebody waits for an answer.
     pub fn is_awaited(&self) -> bool {
         self.outstanding.iter().any(|request| request.kind.is_awaited())

@@ -184,8 +184,8 @@ impl Machine {
             }
             Some(Chore::Release { lease, repetition, until, .. }) => {
                 let (lease, answer) = (*lease, how_released(answer));
-                // An earlier request may have freed the lock, and a late one finds that it has lapsed.
-                let is_telling = repetition.is_first() && now < *until;
+                // A late release finds that the lease has lapsed, which is no loss.
+                let is_telling = !repetition.maybe_done() && now < *until;
                 if let Some(pause) = repetition.again(&answer) {
                     return self.chores.again(number, now + pause);
                 }

@@ -101,6 +101,8 @@ impl Machine {
                     Remark::warning(text).of(lock)
                 });
                 self.remarks.extend(left);
+                // The process may end before the next summary is due.
+                self.warnings.sum_up(Moment::NEVER, &mut self.remarks);
                 self.orders.push_back(Order::Shut { until });
             }
             Stage::Closed if !closing.calls.is_empty() => {

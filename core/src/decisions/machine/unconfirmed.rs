@@ -103,7 +103,7 @@ impl Machine {
         }
     }
 
-    /// The server did not have a lease when its first release came. If its holder has left, only the log can say so.
+    /// The server did not have a lease when its release came. If its holder has left, only the log can say so.
     pub(super) fn warn_of_unconfirmed(&mut self, lease: u32, servers: &dyn Servers) {
         let Some(lock) = self.leases.name(lease) else { return };
         if self.unconfirmed.of(&lock).contains(&lease) {

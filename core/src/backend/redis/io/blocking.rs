@@ -28,6 +28,9 @@ const JUST_NOW: Duration = Duration::from_millis(5);
 /// After this many reads for one answer, we look at the clock: a server may talk without end.
 const READS: u32 = 16;
 
+/// A socket has room for so many bytes if all that was written before is answered.
+const ROOM: usize = 2048;
+
 /// A connection that one thread at a time uses.
 #[derive(Debug)]
 pub(in crate::backend::redis) struct BlockingConnection {
@@ -267,8 +270,14 @@ impl BlockingConnection {
         deadline: Moment,
         done: Done<Released>,
     ) {
+        let is_idle = !self.is_busy();
         self.open.wire.call(call, until(deadline), Purpose::Release(done));
-        self.write_at_once();
+        if is_idle && self.open.wire.to_write().len() <= ROOM {
+            // To make the socket non-blocking and back would take four system calls.
+            self.write();
+        } else {
+            self.write_at_once();
+        }
     }
 
     fn write_at_once(&mut self) {

@@ -3,6 +3,7 @@
 //! requests are gathered until the loop has run what is ready.
 
 mod requests;
+mod unawaited;
 
 use std::io;
 use std::os::fd::RawFd;
@@ -12,6 +13,7 @@ use std::sync::{Arc, Weak};
 use mio::Token;
 use tokio::sync::oneshot;
 
+use self::unawaited::Unawaited;
 use super::socket::Socket;
 use crate::backend::Claim;
 use crate::backend::redis::command::Command;
@@ -61,19 +63,9 @@ struct State {
     listener: Option<Listener>,
     /// Notifies the caller that waits until the connection listens.
     subscribing: Option<oneshot::Sender<Result<()>>>,
-    /// The last release that nobody waits for, if only such releases were outstanding before it.
-    unawaited: Option<RequestId>,
+    unawaited: Unawaited,
     /// Keeps the connection alive until its last answer, once its owner has gone.
     kept: Option<Arc<LoopConnection>>,
-}
-
-impl State {
-    /// Whether no caller waits for an answer here. Then there is nothing to gather a request with.
-    fn is_alone(&self) -> bool {
-        self.open.as_ref().is_some_and(|Open { wire, .. }| {
-            !wire.is_busy() || self.unawaited == Some(wire.last_request())
-        })
-    }
 }
 
 /// An open socket, and the requests on it.
@@ -152,7 +144,7 @@ impl LoopConnection {
             alarm: Moment::NEVER,
             listener: None,
             subscribing: None,
-            unawaited: None,
+            unawaited: Unawaited::default(),
             kept: None,
         };
         let watched = event_loop.watch(descriptor, |token| {

@@ -128,20 +128,7 @@ impl LoopConnection {
         answer
     }
 
-    /// Releases as [`Pipeline::release`], but writes the request now, whatever else is gathered.
-    pub(in crate::backend::redis) fn release_now(
-        &self,
-        call: Call,
-        deadline: Moment,
-        done: Done<Released>,
-    ) {
-        let mut state = self.state();
-        let alone = state.is_alone();
-        state.unawaited = self.put_release(&mut state, call, deadline, done).filter(|_| alone);
-        self.write_if_there_is_room(&mut state);
-    }
-
-    fn put_release(
+    pub(super) fn put_release(
         &self,
         state: &mut State,
         call: Call,
