@@ -5,7 +5,7 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -52,9 +52,6 @@ pub(crate) struct SharedLoop {
     flusher: Option<Flusher>,
     /// Whether `waker` was used since the last turn.
     woken: AtomicBool,
-    /// How many sockets are full, and watched until they have room again. A socket that was closed
-    /// meanwhile counts on, which costs a look per turn.
-    full: AtomicUsize,
     /// Whether the engine is about to look if something is unsent.
     looked_after: AtomicBool,
 }
@@ -87,6 +84,9 @@ pub(crate) struct Ready {
 pub(crate) trait Connection: std::fmt::Debug + Send + Sync {
     /// Writes and reads as far as the connection is ready. Returns whether anything has come.
     fn turn(&self, ready: Ready) -> bool;
+
+    /// Whether it waits for nothing: for no answer, no message and no room to write.
+    fn is_idle(&self) -> bool;
 
     /// Sends the requests that were gathered.
     fn flush(&self);
@@ -125,7 +125,6 @@ impl EventLoop {
             unsent: AtomicBool::new(false),
             flusher,
             woken: AtomicBool::new(false),
-            full: AtomicUsize::new(0),
             looked_after: AtomicBool::new(false),
         };
         Ok(Self {
@@ -156,21 +155,25 @@ impl EventLoop {
         // Most turns begin because an answer has come. To read at once saves asking what has come.
         let woken = self.shared.woken.swap(false, Ordering::AcqRel);
         let readable = Ready { readable: true, ..Ready::default() };
-        let mut heard = false;
+        let (mut heard, mut may_forget) = (false, false);
         let all = self.shared.all();
         if all.len() <= FEW {
             for connection in all {
                 heard |= connection.turn(readable);
+                // Events that are left make the descriptor readable again, but not for a runtime,
+                // which learns of each event once. It would miss that a socket has room again, or
+                // has ended behind an answer. An idle connection learns that by its next request.
+                may_forget |= self.shared.flusher.is_some() && !connection.is_idle();
             }
         }
-        // Events that are left make the descriptor readable again, but not for a runtime: it learns
-        // of each event once, and would miss that a full socket has room again.
-        let may_forget =
-            self.shared.flusher.is_some() && self.shared.full.load(Ordering::Acquire) > 0;
         if heard && !woken && !may_forget {
             return;
         }
-        for (token, ready) in self.shared.ready() {
+        let events = self.shared.ready();
+        if events.len() == EVENTS {
+            self.shared.wake();
+        }
+        for (token, ready) in events {
             if token == WAKER {
                 for connection in self.shared.all() {
                     connection.turn(Ready::default());
@@ -319,11 +322,6 @@ impl SharedLoop {
 
     /// Begins or ends to watch whether a full socket has room again.
     pub(crate) fn watch_writing(&self, fd: RawFd, token: Token, writing: bool) {
-        if writing {
-            self.full.fetch_add(1, Ordering::AcqRel);
-        } else {
-            self.full.fetch_sub(1, Ordering::AcqRel);
-        }
         let interest =
             if writing { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
         if let Some(poll) = self.poll() {
@@ -345,18 +343,26 @@ impl SharedLoop {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+    use std::net::Shutdown;
     use std::os::unix::net::UnixStream;
+    use std::time::Instant;
 
     use super::*;
 
-    /// Always hears something, and remembers whether it could write.
-    #[derive(Debug)]
-    struct Busy(AtomicBool);
+    /// Always hears something, and remembers all that it was ready for.
+    #[derive(Debug, Default)]
+    struct Busy(Mutex<Ready>);
 
     impl Connection for Busy {
         fn turn(&self, ready: Ready) -> bool {
-            self.0.fetch_or(ready.writable, Ordering::Relaxed);
+            let mut known = self.0.lock();
+            known.writable |= ready.writable;
+            known.ended |= ready.ended;
             ready.readable
+        }
+
+        fn is_idle(&self) -> bool {
+            false
         }
 
         fn flush(&self) {}
@@ -364,19 +370,49 @@ mod tests {
         fn loop_ended(&self) {}
     }
 
+    fn watch(event_loop: &EventLoop, socket: &UnixStream) -> (Arc<Busy>, Token) {
+        let mut token = WAKER;
+        let busy = event_loop.shared.watch(socket.as_raw_fd(), |given| {
+            token = given;
+            Arc::new(Busy::default())
+        });
+        (busy.unwrap().unwrap(), token)
+    }
+
     #[test]
     fn a_runtime_hears_in_the_same_turn_that_a_full_socket_has_room_again() {
         let event_loop = EventLoop::of_runtime(|| {}).unwrap();
         let (socket, mut server) = UnixStream::pair().unwrap();
-        let (fd, mut token) = (socket.as_raw_fd(), WAKER);
-        let busy = event_loop.shared.watch(fd, |given| {
-            token = given;
-            Arc::new(Busy(AtomicBool::new(false)))
-        });
-        let busy = busy.unwrap().unwrap();
-        event_loop.shared.watch_writing(fd, token, true);
+        let (busy, token) = watch(&event_loop, &socket);
+        event_loop.shared.watch_writing(socket.as_raw_fd(), token, true);
         server.write_all(b"an answer").unwrap();
         event_loop.turn();
-        assert!(busy.0.load(Ordering::Relaxed), "nothing would tell it a second time");
+        assert!(busy.0.lock().writable, "nothing would tell it a second time");
+    }
+
+    #[test]
+    fn a_runtime_hears_in_the_same_turn_that_a_socket_has_ended_behind_an_answer() {
+        let event_loop = EventLoop::of_runtime(|| {}).unwrap();
+        let (socket, mut server) = UnixStream::pair().unwrap();
+        let (busy, _) = watch(&event_loop, &socket);
+        server.write_all(b"an answer").unwrap();
+        server.shutdown(Shutdown::Both).unwrap();
+        event_loop.turn();
+        assert!(busy.0.lock().ended, "its other requests would wait for their deadlines");
+    }
+
+    #[tokio::test]
+    async fn a_runtime_hears_of_more_sockets_than_one_turn_takes() {
+        let event_loop = crate::process::runtimes::here().unwrap();
+        let sockets: Vec<_> = (0..2 * EVENTS + 1).map(|_| UnixStream::pair().unwrap()).collect();
+        let busy: Vec<_> = sockets.iter().map(|(socket, _)| watch(&event_loop, socket).0).collect();
+        for (_, server) in &sockets {
+            server.shutdown(Shutdown::Both).unwrap();
+        }
+        let began = Instant::now();
+        while !busy.iter().all(|busy| busy.0.lock().ended) {
+            assert!(began.elapsed() < Duration::from_secs(5), "some sockets were forgotten");
+            tokio::task::yield_now().await;
+        }
     }
 }

@@ -466,6 +466,12 @@ impl Connection for LoopConnection {
         heard
     }
 
+    fn is_idle(&self) -> bool {
+        let state = self.state();
+        let is_busy = state.open.as_ref().is_some_and(|open| open.wire.is_busy());
+        !is_busy && !state.full && state.listener.is_none()
+    }
+
     fn flush(&self) {
         self.write_if_there_is_room(&mut self.state());
     }
