@@ -156,7 +156,7 @@ module Fencelock
         number = @client.events.number
         handle = @holding.pop or raise released_before
         # To run the finalizer would cost more than all else here.
-        ObjectSpace.undefine_finalizer(self)
+        ObjectSpace.undefine_finalizer(self) unless frozen?
         @client.events.forget(@watch) if @watch
         results = Native.results
         status = Native.public_send(function, handle, 1, number, results.done, results.error)
