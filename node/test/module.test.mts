@@ -33,12 +33,12 @@ test("a bug in the module ends every call and every lease, and the next call wor
 
 test("a module of another version is refused", async () => {
     const program = `${BEGIN}
-        inside("./exports.js").VERSION = 2;
+        inside("./exports.js").VERSION = 3;
         await connect().catch((error) => console.log(error.name, error.message));`;
     const { output, errors } = await run(server.url, program);
     assert.match(
         output,
-        /^UnsupportedError .*speaks version 1 of its interface, and this package 2; install both/,
+        /^UnsupportedError .*speaks version 2 of its interface, and this package 3; install both/,
         errors,
     );
 });

@@ -145,16 +145,11 @@ client = fencelock.connect(response_timeout=600)
 lock = client.lock(sys.argv[1], ttl=1000)
 leases = [client.lock(f"{sys.argv[1]}-{number}", ttl=1000).acquire() for number in range(4)]
 os.kill(int(sys.argv[2]), signal.SIGSTOP)
-entered = threading.Semaphore(0)
-
-def stuck(lease):
-    entered.release()
-    lease.release()
-
 for lease in leases:
-    threading.Thread(target=stuck, args=(lease,), daemon=True).start()
-for lease in leases:
-    entered.acquire()
+    threading.Thread(target=lease.release, daemon=True).start()
+# A lease ends as its release begins. An earlier exit would close the client under the threads.
+while any(lease.is_held() for lease in leases):
+    time.sleep(0.001)
 sys.modules["keep"] = AtTheVeryEnd()
 print("ready", flush=True)
 """
