@@ -13,11 +13,10 @@ import random
 import statistics
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 from harness import pinned
-from harness.contenders import BENCH, CC, CONTENDERS, OUT, TRIP, Contender, build, not_installed
+from harness.contenders import BENCH, CC, CONTENDERS, OUT, TRIP, build, not_installed
 from harness.entrant import Entrant
 from harness.figures import head, row
 from harness.measures.pair import samples
@@ -44,36 +43,35 @@ def arguments() -> argparse.Namespace:
     return chosen
 
 
-@contextmanager
-def delayed(server: Server, ms: float) -> Iterator[str]:
-    """The URL of the server at this distance."""
-    command = [str(OUT / "delay"), str(server.port), str(round(ms * 1000))]
-    proxy = pinned.start(command, min(pinned.ALLOWED), sys.stderr.fileno())
-    try:
-        assert proxy.stdout
-        yield f"redis://127.0.0.1:{int(proxy.stdout.readline())}"
-    finally:
-        proxy.terminate()
-        proxy.communicate()
+class Proxy:
+    """The network between the clients and the server. It adds no time at first."""
+
+    def __init__(self, server: Server) -> None:
+        command = [str(OUT / "delay"), str(server.port)]
+        self._process = pinned.start(command, min(pinned.ALLOWED), sys.stderr.fileno())
+        assert self._process.stdout
+        self.url = f"redis://127.0.0.1:{int(self._process.stdout.readline())}"
+
+    def set_delay(self, ms: float) -> None:
+        assert self._process.stdin
+        assert self._process.stdout
+        self._process.stdin.write(b"%d\n" % round(ms * 1000))
+        self._process.stdin.flush()
+        self._process.stdout.readline()
+
+    def stop(self) -> None:
+        self._process.communicate()
 
 
-def measure(
-    contenders: list[Contender], url: str, chosen: argparse.Namespace
-) -> dict[Row, list[float]]:
+def measure(entrants: list[Entrant], chosen: argparse.Namespace) -> dict[Row, list[float]]:
     """The median time of a section in each round, in ns."""
-    with ExitStack() as stack:
-        turns: list[tuple[Entrant, str]] = []
-        for contender in contenders:
-            entrant = Entrant(contender, [*contender.command, url], max(pinned.ALLOWED), [])
-            stack.callback(entrant.shrink, 0)
-            entrant.grow(1)
-            turns += [(entrant, request) for request in ("pair", "scope") if entrant.can(request)]
-        medians: dict[Row, list[float]] = {(one.name, request): [] for one, request in turns}
-        for _ in range(chosen.rounds):
-            for entrant, request in random.sample(turns, len(turns)):
-                times = samples(entrant, request, chosen.sections)
-                medians[entrant.name, request].append(statistics.median(times))
-        return medians
+    turns = [(one, what) for one in entrants for what in ("pair", "scope") if one.can(what)]
+    medians: dict[Row, list[float]] = {(one.name, request): [] for one, request in turns}
+    for _ in range(chosen.rounds):
+        for entrant, request in random.sample(turns, len(turns)):
+            times = samples(entrant, request, chosen.sections)
+            medians[entrant.name, request].append(statistics.median(times))
+    return medians
 
 
 def cell(medians: dict[Row, list[float]], of: Row) -> str:
@@ -90,14 +88,21 @@ def main() -> int:
     subprocess.run([*CC, str(BENCH / "harness/delay.c"), "-o", str(OUT / "delay")], check=True)
     contenders = [c for c in contenders if c.name not in failed]
     os.sched_setaffinity(0, {max(pinned.ALLOWED)})
-    server = Server("redis-server", max(pinned.ALLOWED))
-    try:
-        columns = []
+    columns = []
+    with ExitStack() as stack:
+        server = Server("redis-server", max(pinned.ALLOWED))
+        stack.callback(server.stop)
+        proxy = Proxy(server)
+        stack.callback(proxy.stop)
+        core = max(pinned.ALLOWED)
+        entrants = [Entrant(c, [*c.command, proxy.url], core, []) for c in contenders]
+        # A warm-up has thousands of round trips, so it comes before the delay.
+        for entrant in entrants:
+            stack.callback(entrant.shrink, 0)
+            entrant.grow(1)
         for ms in chosen.ms:
-            with delayed(server, ms) as url:
-                columns.append(measure(contenders, url, chosen))
-    finally:
-        server.stop()
+            proxy.set_delay(ms)
+            columns.append(measure(entrants, chosen))
     print(*head("round trips", *(f"{ms:g} ms" for ms in chosen.ms)), sep="\n")
     for name, request in columns[0]:
         title = name if request == "pair" else f"{name}, scope without confirmation"

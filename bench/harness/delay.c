@@ -1,6 +1,7 @@
-// A network between clients and a server on this machine: delay SERVER_PORT ROUND_TRIP_US. It
-// prints its own port, and passes each byte on half the round trip after it came. While bytes are
-// on their way it does not sleep, as timers are too coarse for that: give it a core of its own.
+// A network between clients and a server on this machine: delay SERVER_PORT. It prints its own
+// port, and passes each byte on half the round trip after it came. The round trip is 0 at first.
+// Each line of input sets it in µs, and is answered. While bytes are on their way it does not
+// sleep, as timers are too coarse for that: give it a core of its own.
 #include <arpa/inet.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -99,12 +100,22 @@ static void pass_on(void) {
   free(piece);
 }
 
+// Half of the round trip that the input asks for. The program ends with its input.
+static long long read_one_way_ns(void) {
+  char line[32];
+  if (fgets(line, sizeof line, stdin) == NULL)
+    exit(0);
+  puts("set");
+  fflush(stdout);
+  return atoll(line) * 1000 / 2;
+}
+
 int main(int argc, char **argv) {
-  if (argc != 3) {
-    fprintf(stderr, "usage: delay SERVER_PORT ROUND_TRIP_US\n");
+  if (argc != 2) {
+    fprintf(stderr, "usage: delay SERVER_PORT\n");
     return 2;
   }
-  long long one_way_ns = atoll(argv[2]) * 1000 / 2;
+  long long one_way_ns = 0;
   int listener = must(socket(AF_INET, SOCK_STREAM, 0), "socket");
   struct sockaddr_in address = loopback(0);
   socklen_t length = sizeof address;
@@ -113,6 +124,7 @@ int main(int argc, char **argv) {
   must(getsockname(listener, (struct sockaddr *)&address, &length), "getsockname");
   events = must(epoll_create1(0), "epoll_create1");
   watch(listener);
+  watch(STDIN_FILENO);
   printf("%d\n", ntohs(address.sin_port));
   fflush(stdout);
   for (;;) {
@@ -121,6 +133,8 @@ int main(int argc, char **argv) {
     for (int i = 0; i < count; i++) {
       if (ready[i].data.fd == listener)
         admit(listener, atoi(argv[1]));
+      else if (ready[i].data.fd == STDIN_FILENO)
+        one_way_ns = read_one_way_ns();
       else
         take(ready[i].data.fd, now_ns() + one_way_ns);
     }
