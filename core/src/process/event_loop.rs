@@ -404,7 +404,7 @@ mod tests {
     #[tokio::test]
     async fn a_runtime_hears_of_more_sockets_than_one_turn_takes() {
         let event_loop = crate::process::runtimes::here().unwrap();
-        let sockets: Vec<_> = (0..2 * EVENTS + 1).map(|_| UnixStream::pair().unwrap()).collect();
+        let sockets: Vec<_> = (0..3 * EVENTS).map(|_| UnixStream::pair().unwrap()).collect();
         let busy: Vec<_> = sockets.iter().map(|(socket, _)| watch(&event_loop, socket).0).collect();
         for (_, server) in &sockets {
             server.shutdown(Shutdown::Both).unwrap();
