@@ -88,10 +88,17 @@ impl Server {
         // If it fails the release is repeated, as its answer is lost.
         connection.send_release(call(), deadline, done);
         self.idle.put(connection);
-        if !self.idle.is_looked_at.swap(true, Ordering::AcqRel) {
-            engine::spawn(self.clone().look_for_answers());
-        }
+        self.have_answers_read();
         None
+    }
+
+    /// Has the engine read the answers that are outstanding on idle connections.
+    pub(super) fn have_answers_read(&self) {
+        if !self.idle.is_looked_at.swap(true, Ordering::AcqRel)
+            && let Some(me) = self.me.upgrade()
+        {
+            engine::spawn(me.look_for_answers());
+        }
     }
 
     async fn look_for_answers(self: Arc<Self>) {

@@ -549,7 +549,12 @@ impl Server {
             // restarted. The next caller gets a new one.
             self.idle.close_all();
         } else if self.check_open().is_ok() {
+            // A release that had to be sent again is answered after the caller's own request.
+            let is_busy = connection.is_busy();
             self.idle.put(connection);
+            if is_busy {
+                self.have_answers_read();
+            }
         }
     }
 }
