@@ -1,18 +1,21 @@
 #!/usr/bin/env bash
 # Installs servers that Debian does not have from conda-forge, as far as they are missing, and prints a line for each:
-# its name and its program. servers.sh NAME…: only these. Without a program that installs from there it ends with 2.
+# its name and its program. servers.sh NAME…: these; without a name, all that speak Redis' protocol. Without a program that
+# installs from there it ends with 2.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
+
+[[ $# != 0 ]] || set -- valkey redis-8 redis-6.2
 
 installer=
 for program in micromamba mamba conda; do
     [[ -n "$installer" ]] || ! command -v "$program" >/dev/null || installer="$program"
 done
 
-for server in valkey:valkey-server=9.1.0 redis-8:redis-server=8.8.0 redis-6.2:redis-server=6.2.6; do
+for server in valkey:valkey-server=9.1.0 redis-8:redis-server=8.8.0 redis-6.2:redis-server=6.2.6 postgres-18:postgresql=18.6; do
     name="${server%%:*}" package="${server#*:}"
-    [[ $# == 0 || " $* " == *" $name "* ]] || continue
+    [[ " $* " == *" $name "* ]] || continue
     into="$CARGO_TARGET_DIR/servers/$package"
     if [[ ! -d "$into/conda-meta" ]]; then
         [[ -n "$installer" ]] || {
@@ -22,5 +25,6 @@ for server in valkey:valkey-server=9.1.0 redis-8:redis-server=8.8.0 redis-6.2:re
         "$installer" create --yes --quiet --prefix "$into" --channel conda-forge "$package" >&2 ||
             fail "$installer could not install $package"
     fi
-    echo "$name $into/bin/${package%%=*}"
+    program="${package%%=*}"
+    echo "$name $into/bin/${program/postgresql/postgres}"
 done

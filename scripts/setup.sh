@@ -52,6 +52,8 @@ find_missing_packages() {
         need ruby-ffi ruby -rffi -e ''
         need ruby-redis ruby -rredis -e ''
         need zookeeper test -e /usr/share/java/zookeeper.jar
+        need postgresql compgen -G "${FENCELOCK_POSTGRES_BIN:-/usr/lib/postgresql/*/bin}/postgres"
+        need pgbouncer env PATH="$PATH:/usr/sbin" pgbouncer --version
         need libsqlite3-dev test -e /usr/include/sqlite3.h
     fi
     # Debian splits the standard library's venv from its own python3.
@@ -76,7 +78,7 @@ install_packages() {
     command -v apt-get >/dev/null ||
         fail "please install these (Debian's names) and try again: ${missing[*]}"
     say "installing Debian packages: ${missing[*]}"
-    # Debian starts a packaged server at once, on port 6379; ours are private ones.
+    # Debian starts a packaged server at once, on its usual port; ours are private ones.
     local policy=/usr/sbin/policy-rc.d wrote_policy=
     if [[ ! -e "$policy" ]]; then
         printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
@@ -92,9 +94,12 @@ install_packages() {
     [[ -z "$wrote_policy" ]] || as_root rm -f "$policy"
     [[ "$status" == 0 ]] || fail "apt-get could not install ${missing[*]}"
     # Nor is it to start at the next boot.
-    if [[ " ${missing[*]} " == *" redis-server "* ]] && command -v systemctl >/dev/null; then
-        as_root systemctl disable redis-server >/dev/null 2>&1 || true
-    fi
+    local server
+    for server in redis-server postgresql pgbouncer; do
+        if [[ " ${missing[*]} " == *" $server "* ]] && command -v systemctl >/dev/null; then
+            as_root systemctl disable "$server" >/dev/null 2>&1 || true
+        fi
+    done
 }
 
 # --- toolchains --------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-//! Private Redis, Valkey and `ZooKeeper` servers for tests and benchmarks.
+//! Private Redis, Valkey, `ZooKeeper` and `PostgreSQL` servers for tests and benchmarks.
 //!
 //! Every [`TestServer`] is a process of its own on a free port of 127.0.0.1, with an empty
 //! temporary directory and no persistence. It ends when its value is dropped, and also when the
@@ -16,6 +16,7 @@
 mod clock;
 mod cluster;
 mod commands;
+mod postgres;
 pub mod preload;
 mod process;
 mod program;
@@ -27,12 +28,13 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clock::Clock;
 pub use cluster::TestCluster;
+pub use postgres::{Rows, Session, SqlError, TestBouncer, TestPostgres};
 pub use program::compile;
 pub use sentinel::TestGroup;
 pub use tls::{Authority, Issued};
@@ -315,6 +317,20 @@ fn free_port() -> u16 {
             Ok(address) if bind(address.port() + BUS).is_err() => {}
             Ok(address) => return address.port(),
             Err(error) => panic!("no free port: {error}"),
+        }
+    }
+}
+
+/// A free port that nobody's outgoing connection gets meanwhile: the servers come back to theirs again
+/// and again.
+fn fixed_port() -> u16 {
+    static LAST: AtomicU16 = AtomicU16::new(0);
+    loop {
+        let step = LAST.fetch_add(1, Ordering::Relaxed);
+        let start = std::process::id().wrapping_mul(97) % 20_000;
+        let port = 10_000 + (u16::try_from(start).unwrap_or(0) + step) % 20_000;
+        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+            return port;
         }
     }
 }

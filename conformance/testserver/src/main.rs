@@ -1,13 +1,16 @@
 //! Starts a private server for tests in other languages: prints its address, and stops it when
 //! standard input closes or SIGTERM or SIGINT arrives. A Redis with these arguments; `zookeeper`,
-//! `sentinel` or `cluster` alone stands for one of those.
+//! `sentinel`, `cluster`, `postgres` or `pgbouncer` (in transaction mode) alone stands for one of
+//! those.
 #![expect(clippy::print_stdout, reason = "the address on standard output is the interface")]
 
 use std::io;
 use std::sync::mpsc;
 use std::thread;
 
-use fencelock_testserver::{TestCluster, TestEnsemble, TestGroup, TestServer};
+use fencelock_testserver::{
+    TestBouncer, TestCluster, TestEnsemble, TestGroup, TestPostgres, TestServer,
+};
 
 fn main() {
     // Before any thread starts, so that all of them inherit the mask.
@@ -15,7 +18,7 @@ fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     // Kept until the end.
-    let (redis, zookeeper, group, cluster);
+    let (redis, zookeeper, group, cluster, postgres, bouncer);
     if arguments == ["sentinel"] {
         group = TestGroup::start(1);
         println!("{}", group.url());
@@ -25,6 +28,13 @@ fn main() {
     } else if arguments == ["zookeeper"] {
         zookeeper = TestEnsemble::start(1, 500);
         println!("{}", zookeeper.url());
+    } else if arguments == ["postgres"] {
+        postgres = TestPostgres::start();
+        println!("{}", postgres.url());
+    } else if arguments == ["pgbouncer"] {
+        postgres = TestPostgres::start();
+        bouncer = TestBouncer::start(&postgres, "transaction");
+        println!("{}", bouncer.url());
     } else {
         redis = TestServer::start_with(&arguments);
         println!("{}", redis.url());

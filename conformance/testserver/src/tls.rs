@@ -54,6 +54,13 @@ impl Authority {
         self.sign(names, &made(CertificateParams::new(owned(names))))
     }
 
+    /// A client's certificate whose common name is this role's, as `PostgreSQL`'s `cert` demands.
+    pub fn issue_to_role(&self, role: &str) -> Issued {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, role);
+        self.sign(&[role], &params)
+    }
+
     /// A certificate that has expired.
     pub fn issue_expired(&self, names: &[&str]) -> Issued {
         let mut params = made(CertificateParams::new(owned(names)));

@@ -3,16 +3,15 @@
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{Issued, START_LIMIT, create_dir, kill_and_reap, process};
+use crate::{Issued, START_LIMIT, create_dir, fixed_port, kill_and_reap, process};
 
 /// Debian's package `zookeeper`; `FENCELOCK_ZOOKEEPER` names another Java class path.
 const CLASS_PATH: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar";
@@ -245,20 +244,6 @@ impl Drop for TestEnsemble {
             self.kill(number);
         }
         let _ = fs::remove_dir_all(&self.dir);
-    }
-}
-
-/// A free port that nobody's outgoing connection gets meanwhile: the servers come back to theirs again
-/// and again.
-fn fixed_port() -> u16 {
-    static LAST: AtomicU16 = AtomicU16::new(0);
-    loop {
-        let step = LAST.fetch_add(1, Ordering::Relaxed);
-        let start = std::process::id().wrapping_mul(97) % 20_000;
-        let port = 10_000 + (u16::try_from(start).unwrap_or(0) + step) % 20_000;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
     }
 }
 
