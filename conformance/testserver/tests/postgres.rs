@@ -1,5 +1,4 @@
 //! The private `PostgreSQL` keeps its promises.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
