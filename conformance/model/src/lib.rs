@@ -3,7 +3,7 @@
 //! at random ones far beyond, and [`controls`] shows that both would find bugs.
 //!
 //! The scripts run on the fake Redis of `fencelock-reference`. The clients are those without I/O, as they ship, and decide
-//! as all others do.
+//! as all others do. [`postgres`] is a model of its own, of what the Postgres backend does after a crash.
 
 mod chances;
 mod clients;
@@ -16,6 +16,7 @@ mod holders;
 mod lab;
 mod ledger;
 mod moving;
+pub mod postgres;
 mod rules;
 mod search;
 mod server;

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use fencelock_model::{Clients, Report, searches, tally, walks};
+use fencelock_model::{Clients, Report, postgres, searches, tally, walks};
 
 fn say(line: &str) {
     // Nobody is there to be told that nobody reads.
@@ -19,6 +19,12 @@ fn main() -> ExitCode {
     for clients in Clients::ALL {
         say(&format!("{clients:?} clients"));
         broken |= search(clients, enough, seed, paths);
+    }
+    say("PostgreSQL after a crash or a fail-over");
+    for setting in postgres::short().into_iter().chain(postgres::long()) {
+        let report = setting.search();
+        say(&report.to_string());
+        broken |= report.found.is_some();
     }
     ExitCode::from(u8::from(broken))
 }

@@ -2,7 +2,9 @@
 
 use std::io::Write;
 
-use fencelock_model::{Clients, Control, Report, controls, replay, searches, tally, walks};
+use fencelock_model::{
+    Clients, Control, Report, controls, postgres, replay, searches, tally, walks,
+};
 use libtest_mimic::{Arguments, Failed, Trial};
 
 /// How many states each setting is searched for, at least, and with one connection for each client. `FENCELOCK_LONG=1` asks for
@@ -132,8 +134,27 @@ fn once_broken(clients: Clients, setting: &str, words: &str) -> Result<(), Faile
     if story.violation.is_some() { Err(story.to_string().into()) } else { Ok(()) }
 }
 
+/// Judges a search of the Postgres model, which has to find a broken rule or must not.
+fn postgres_search(report: &postgres::Report, must_find: bool) -> Result<(), Failed> {
+    say(&report.to_string());
+    if report.found.is_some() == must_find { Ok(()) } else { Err(report.to_string().into()) }
+}
+
+fn postgres_trials() -> Vec<Trial> {
+    let every_state =
+        || postgres::short().iter().try_for_each(|one| postgres_search(&one.search(), false));
+    let mut trials = vec![Trial::test("postgres::every_state", every_state)];
+    for (kind, controls) in [("control", postgres::bugs()), ("limit", postgres::limits())] {
+        for one in controls {
+            let name = format!("postgres::{kind}::{}", one.name());
+            trials.push(Trial::test(name, move || postgres_search(&one.search(), true)));
+        }
+    }
+    trials
+}
+
 fn main() {
-    let mut trials = Vec::new();
+    let mut trials = postgres_trials();
     for clients in Clients::ALL {
         let of = format!("{clients:?}").to_lowercase();
         let name = format!("{of}::every_path_and_random_walks");

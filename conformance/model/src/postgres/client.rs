@@ -1,0 +1,116 @@
+//! A client that takes the lock once, and what is under way between it and the server.
+
+use super::server::{Answer, Request};
+use super::tables::Grant;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Phase {
+    #[default]
+    Idle,
+    /// It has sent an acquire, and has no answer.
+    Asking,
+    Queued,
+    Holding,
+    /// It holds, and was told to claim its lease back.
+    Claiming,
+    Over,
+}
+
+/// A transaction that reads, calls `check`, and writes. It is stale once a rival has written since it read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Transaction {
+    #[default]
+    NotBegun,
+    Fresh,
+    Stale,
+    Ended,
+}
+
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Client {
+    pub phase: Phase,
+    /// Its lease lasts for so many ticks by its own clock. While it waits, a lease that came by a message would.
+    pub left: u8,
+    /// It keeps its grant after the lease, as a late writer does.
+    pub grant: Option<Grant>,
+    /// An answer is under way, and a lease that it brings lasts for so many ticks.
+    pub late: Option<(Answer, u8)>,
+    /// A request is under way whose answer nobody awaits.
+    pub straggler: Option<Request>,
+    pub message: Option<Grant>,
+    pub transaction: Transaction,
+}
+
+impl Client {
+    pub(super) fn holds(&self) -> bool {
+        matches!(self.phase, Phase::Holding | Phase::Claiming)
+    }
+
+    pub(super) fn waits(&self) -> bool {
+        matches!(self.phase, Phase::Asking | Phase::Queued)
+    }
+
+    /// For so many ticks it may hold the lock without asking the server again.
+    pub(super) fn reach(&self) -> u8 {
+        let promised = match self.late {
+            Some((Answer::Granted(_) | Answer::Renewed, left)) => left,
+            Some((Answer::Queued, left)) if self.message.is_some() => left,
+            _ => 0,
+        };
+        promised.max(if self.holds() || self.message.is_some() { self.left } else { 0 })
+    }
+
+    /// The requests that it may send: one to go on, and one to stop.
+    pub(super) fn requests(&self) -> impl Iterator<Item = Request> + use<> {
+        let (on, stop) = match self.phase {
+            Phase::Idle => (Some(Request::Acquire), None),
+            Phase::Asking => (Some(Request::Acquire), Some(Request::Cancel)),
+            Phase::Queued => (Some(Request::Poll), Some(Request::Cancel)),
+            Phase::Holding => (Some(Request::Extend), Some(Request::Release)),
+            Phase::Claiming => (Some(Request::Reclaim), Some(Request::Release)),
+            Phase::Over => (None, None),
+        };
+        on.filter(|_| self.late.is_none()).into_iter().chain(stop)
+    }
+
+    pub(super) fn send(&mut self, request: Request, ttl: u8) {
+        match request {
+            Request::Acquire if self.phase == Phase::Idle => {
+                (self.phase, self.left) = (Phase::Asking, ttl);
+            }
+            Request::Release | Request::Cancel => self.stop(),
+            _ => {}
+        }
+    }
+
+    /// Takes an answer, whose request was sent `left` ticks before the end of a TTL.
+    pub(super) fn hear(&mut self, answer: Answer, left: u8) {
+        match answer {
+            Answer::Granted(grant) if left > 0 => self.hold(grant, left),
+            Answer::Queued => (self.phase, self.left) = (Phase::Queued, left),
+            Answer::Renewed => (self.phase, self.left) = (Phase::Holding, self.left.max(left)),
+            Answer::ClaimIt => self.phase = Phase::Claiming,
+            Answer::Unready => {}
+            Answer::Granted(_) | Answer::Gone | Answer::NotHeld | Answer::Freed => self.stop(),
+        }
+    }
+
+    pub(super) fn hold(&mut self, grant: Grant, left: u8) {
+        let (phase, grant) = (Phase::Holding, Some(grant));
+        *self = Self { phase, left, grant, late: None, message: None, ..*self };
+    }
+
+    fn stop(&mut self) {
+        *self = Self { phase: Phase::Over, left: 0, late: None, message: None, ..*self };
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.left = self.left.saturating_sub(1);
+        if let Some((_, left)) = &mut self.late {
+            *left = left.saturating_sub(1);
+        }
+        if self.holds() && self.left == 0 {
+            self.stop();
+        }
+    }
+}

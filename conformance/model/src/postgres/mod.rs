@@ -1,0 +1,26 @@
+//! The rule of the Postgres backend after a crash or a fail-over: nobody new gets in for one TTL, and holders claim their
+//! leases back. PL/pgSQL can't run here, so `server.rs` says again what the functions in `core/src/backend/postgres/sql` do to
+//! one lock. Timers count down, so each setting has finitely many states, and all of them are searched.
+//!
+//! The model makes four assumptions, and [`limits`] shows what breaks without each:
+//!
+//! - After a fail-over, nobody reaches the old primary.
+//! - If a fail-over loses a lease that is longer than the pause, its holder reaches the new server within the pause.
+//! - The new server's clock is not behind by more than the time that the fail-over takes.
+//! - A message about a grant does not arrive after the answer to a later request.
+
+mod client;
+mod flaw;
+mod rules;
+mod search;
+mod server;
+mod setting;
+mod suite;
+mod tables;
+mod world;
+
+pub use flaw::{Control, bugs, limits};
+pub use rules::Rule;
+pub use search::Report;
+pub use setting::Setting;
+pub use suite::{long, short};
