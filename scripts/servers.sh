@@ -13,10 +13,17 @@ for program in micromamba mamba conda; do
     [[ -n "$installer" ]] || ! command -v "$program" >/dev/null || installer="$program"
 done
 
+# Root's PostgreSQL runs as nobody, who may not get as far as the target directory.
+is_hidden_from_nobody() {
+    mkdir -p "$CARGO_TARGET_DIR"
+    [[ "$(id -u)" == 0 ]] && ! setpriv --reuid=65534 --regid=65534 --clear-groups test -x "$CARGO_TARGET_DIR"
+}
+
 for server in valkey:valkey-server=9.1.0 redis-8:redis-server=8.8.0 redis-6.2:redis-server=6.2.6 postgres-18:postgresql=18.6; do
     name="${server%%:*}" package="${server#*:}"
     [[ " $* " == *" $name "* ]] || continue
     into="$CARGO_TARGET_DIR/servers/$package"
+    [[ "$name" != postgres-* ]] || ! is_hidden_from_nobody || into="/var/cache/fencelock/servers/$package"
     if [[ ! -d "$into/conda-meta" ]]; then
         [[ -n "$installer" ]] || {
             echo "micromamba is missing, which installs servers for tests: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html" >&2

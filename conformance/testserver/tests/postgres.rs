@@ -73,6 +73,9 @@ fn a_replica_that_is_cut_off_takes_over_without_what_followed() {
     replica.promote();
     assert_eq!(count(&replica), 1);
     replica.session("postgres").run("DELETE FROM t");
+    primary.crash();
+    primary.start_as_replica_of(&replica);
+    assert_eq!(count(&primary), 0);
 }
 
 #[test]

@@ -13,14 +13,15 @@ use crate::{create_dir, process};
 /// `PostgreSQL` and `PgBouncer` refuse to run as root, so root's servers run as `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// This script waits for a line or for the end of our process. Then it removes what a killed server
-/// leaves: stopped children, which can't notice its death, a segment of shared memory, and files.
-const SWEEPER: &str = r#"
-read -r _
-cd "$1" || exit
-kill -KILL $(cat stopped)
-ipcrm -m "$(awk 'NR == 7 { print $2 }' data/postmaster.pid)"
-rm -rf "$1" || { sleep 1; rm -rf "$1"; }
+/// This script waits for a line or for the end of our process. Then it kills the server's stopped
+/// children, which can't notice its death.
+const AWAIT_THE_END: &str = r#"read -r _; kill -KILL $(cat "$1/stopped")"#;
+
+/// This script removes the files of a killed server, and the segment of shared memory that they name.
+/// A process that is just ending may still write one.
+const REMOVE_DATA: &str = r#"
+ipcrm -m "$(awk 'NR == 7 { print $2 }' "$1/data/postmaster.pid")"
+rm -rf "$1/data" || { sleep 1; rm -rf "$1/data"; }
 "#;
 
 /// A directory that is removed when its value is dropped, or else when this process ends.
@@ -35,7 +36,8 @@ impl Home {
         let path = create_dir();
         must(chown(&path, other_user(), other_user()), &path);
         let mut sweeper = Command::new("sh");
-        sweeper.args(["-c", SWEEPER, "sweeper"]).arg(&path);
+        let script = format!(r#"{AWAIT_THE_END}; {REMOVE_DATA} rm -rf "$1""#);
+        sweeper.args(["-c", &script, "sweeper"]).arg(&path);
         // A group of its own keeps it from the signal that ends the tests.
         sweeper.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Self { sweeper: must(sweeper.spawn(), Path::new("sh")), path }
@@ -52,6 +54,13 @@ impl Home {
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
         must(file.and_then(|mut file| file.write_all(text.as_bytes())), &path);
         must(chown(&path, other_user(), other_user()), &path);
+    }
+
+    /// Removes the data of a server that does not run.
+    pub(super) fn remove_data(&self) {
+        let mut remove = self.command(Path::new("sh"));
+        remove.args(["-c", REMOVE_DATA, "sh"]).arg(&self.path);
+        self.run(remove);
     }
 
     /// Tells the sweeper which processes stand still.

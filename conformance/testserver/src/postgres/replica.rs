@@ -8,14 +8,27 @@ impl TestPostgres {
     #[must_use]
     pub fn replica(&self) -> Self {
         let home = Home::new();
+        self.back_up_into(&home);
+        let replica = Self::start_on_a_free_port(home);
+        replica.catch_up_with(self);
+        replica
+    }
+
+    /// Starts a server that has stopped or crashed on the same port, as a new replica of another.
+    pub fn start_as_replica_of(&self, primary: &Self) {
+        assert!(self.postmaster().is_none(), "the server on port {} still runs", self.port);
+        self.home.remove_data();
+        primary.back_up_into(&self.home);
+        self.start_again();
+        self.catch_up_with(primary);
+    }
+
+    fn back_up_into(&self, home: &Home) {
         let mut backup = home.command(&programs::path("pg_basebackup"));
         backup.args(["-D", "data", "-U", POSTGRES, "-p", &self.port.to_string(), "-h"]);
         backup.arg(self.socket_dir());
         backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--no-manifest"]);
         home.run(backup);
-        let replica = Self::start_on_a_free_port(home);
-        replica.catch_up_with(self);
-        replica
     }
 
     /// Returns when this replica shows all that its primary has committed so far.
