@@ -159,6 +159,8 @@ mod process;
 #[cfg(not(target_family = "wasm"))]
 mod session;
 
+#[cfg(all(feature = "postgres", not(target_family = "wasm")))]
+pub use backend::postgres::schema::postgres_schema;
 pub use base::error::{Error, ErrorKind, LossReason, Result};
 #[doc(hidden)]
 pub use base::options::LockSettings;

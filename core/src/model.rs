@@ -39,6 +39,12 @@ pub mod zookeeper {
     pub use crate::backend::zookeeper::wire::{Event, Garbled, Outstanding, Ticket, Wire};
 }
 
+/// The messages of a PostgreSQL, for the fuzzer.
+#[cfg(feature = "postgres")]
+pub mod postgres {
+    pub use crate::backend::postgres::wire::{Garbled, Message, Row, ServerError, decode};
+}
+
 use crate::backend::redis::scripts;
 use crate::base::error::{Error, Result};
 
@@ -122,6 +128,7 @@ pub mod parse {
             Url::Redis(url) => format!("{url} {url:?}"),
             Url::Embedded(url) => format!("{url} {url:?}"),
             Url::ZooKeeper(url) => format!("{url} {url:?}"),
+            Url::Postgres(url) => format!("{url} {url:?}"),
         })
     }
 

@@ -6,6 +6,7 @@ mod exit;
 mod look;
 mod output;
 mod run;
+mod schema;
 mod watch;
 
 use std::io::{Write, stdout};
@@ -39,6 +40,8 @@ enum Command {
     Release(look::Release),
     /// Check whether a server can keep fencelock's guarantees, and say how to fix it
     Doctor(doctor::Doctor),
+    /// Print the SQL that installs or migrates the schema in a PostgreSQL database
+    PostgresSchema(schema::Schema),
     /// Print the completions for a shell
     Completions {
         /// The shell
@@ -56,8 +59,8 @@ enum Command {
 }
 
 /// Not a comment of the option, where rustdoc would want brackets around the URL.
-const URL_HELP: &str = "The server, such as redis://host:6379/0, or file:PATH. Other users can see \
-    a password here, so set FENCELOCK_URL instead";
+const URL_HELP: &str = "The server, such as redis://host:6379/0, postgres://user@host/database or \
+    file:PATH. Other users can see a password here, so set FENCELOCK_URL instead";
 
 /// How long connecting takes at most.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -116,6 +119,7 @@ fn main() -> ExitCode {
         Command::Show(show) => show.carry_out(),
         Command::Release(release) => release.carry_out(),
         Command::Doctor(doctor) => doctor.carry_out(),
+        Command::PostgresSchema(schema) => Ok(schema.carry_out()),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Program::command(), "fencelock", &mut script);

@@ -9,6 +9,11 @@ pub(crate) mod embedded;
 mod fast_path;
 mod net;
 pub(crate) mod poll_times;
+#[cfg(feature = "postgres")]
+pub(crate) mod postgres;
+#[cfg(not(feature = "postgres"))]
+#[path = "without_postgres.rs"]
+pub(crate) mod postgres;
 pub(crate) mod redis;
 pub(crate) mod target;
 mod types;
@@ -29,6 +34,7 @@ pub(crate) use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 pub use crate::base::mode::Mode;
+use crate::base::options::LockOptions;
 use crate::process::event_loop::EventLoop;
 pub(crate) use crate::process::interrupt::Interrupt;
 
@@ -37,8 +43,8 @@ pub(crate) use crate::process::interrupt::Interrupt;
 /// A call that has no answer by its `deadline` fails with `Unavailable`. If the error
 /// `is_ambiguous`, the request may still have been carried out.
 pub(crate) trait Backend: std::fmt::Debug + Send + Sync {
-    /// Fails if a lock does not outlive its client here, so that none can say that a job was done.
-    fn check_once(&self) -> Result<()> {
+    /// Fails if this backend can't serve a lock with these options.
+    fn check_options(&self, _options: &LockOptions) -> Result<()> {
         Ok(())
     }
 

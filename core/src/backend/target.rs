@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::embedded::{self, StoreLocation};
+use super::postgres::{self, Database};
 use super::redis::{Endpoint, RedisBackend};
 use super::zookeeper::{Ensemble, ZooKeeperBackend};
 use super::{Backend, SignalSink};
@@ -17,6 +18,7 @@ pub(crate) enum Target {
     Redis(Arc<Endpoint>),
     Embedded(Arc<StoreLocation>),
     ZooKeeper(Arc<Ensemble>),
+    Postgres(Arc<Database>),
 }
 
 impl Target {
@@ -25,6 +27,7 @@ impl Target {
             Url::Redis(url) => Self::Redis(Arc::new(Endpoint::new(url, options)?)),
             Url::Embedded(url) => Self::Embedded(Arc::new(StoreLocation::new(url, options)?)),
             Url::ZooKeeper(url) => Self::ZooKeeper(Arc::new(Ensemble::new(url, options)?)),
+            Url::Postgres(url) => Self::Postgres(Arc::new(Database::new(*url, options)?)),
         })
     }
 
@@ -43,6 +46,7 @@ impl Target {
             Self::ZooKeeper(ensemble) => {
                 Box::new(ZooKeeperBackend::new(ensemble.clone(), options, sink))
             }
+            Self::Postgres(database) => postgres::backend(database, options, sink),
         }
     }
 }
@@ -54,6 +58,7 @@ impl fmt::Display for Target {
             Self::Redis(endpoint) => endpoint.fmt(f),
             Self::Embedded(location) => location.fmt(f),
             Self::ZooKeeper(ensemble) => ensemble.fmt(f),
+            Self::Postgres(database) => database.fmt(f),
         }
     }
 }
@@ -70,6 +75,7 @@ mod tests {
         for (url, feature, is_there) in [
             ("file:locks.db", "`embedded`", cfg!(feature = "embedded")),
             ("memory:", "`embedded`", cfg!(feature = "embedded")),
+            ("postgres://user@host", "`postgres`", cfg!(feature = "postgres")),
             ("rediss://host?danger_accept_invalid_certs=true", "`tls`", cfg!(feature = "tls")),
         ] {
             let target = Target::new(url::parse(url).unwrap(), &ClientOptions::new());

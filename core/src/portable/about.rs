@@ -108,6 +108,8 @@ impl About {
             Url::Embedded(_) => return Err(url::without_engine("files")),
             #[cfg(not(target_family = "wasm"))]
             Url::ZooKeeper(_) => return Err(url::without_engine("ZooKeeper")),
+            #[cfg(not(target_family = "wasm"))]
+            Url::Postgres(_) => return Err(url::without_engine("PostgreSQL")),
         };
         let read = outside.read;
         let tls = match url.tls_options(&options.tls)? {

@@ -45,11 +45,10 @@ impl LockDescription {
         let checked = options.check().and_then(|()| {
             // A closed client tells that it is when the lock is acquired.
             let Ok(session) = shared.session() else { return Ok(()) };
-            if options.once.is_none() {
-                return Ok(());
+            if options.once.is_some() {
+                check_name(shared.prefix(), &marks::mark_of(name))?;
             }
-            check_name(shared.prefix(), &marks::mark_of(name))?;
-            session.backend.check_once()
+            session.backend.check_options(options)
         });
         checked.map_err(|error| error.at(name))
     }

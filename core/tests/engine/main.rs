@@ -16,6 +16,7 @@ mod listening;
 mod lock;
 mod old_stores;
 mod one_address;
+mod postgres;
 mod released;
 mod replicas;
 mod resp2;

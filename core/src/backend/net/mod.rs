@@ -10,7 +10,6 @@ pub(in crate::backend) mod tls;
 pub(in crate::backend) mod tls;
 
 use std::os::fd::AsRawFd;
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -24,6 +23,12 @@ pub(in crate::backend) struct Stream {
     pub(in crate::backend) bytes: Box<dyn Bytes>,
     /// Has a forked child close the connection.
     _inherited: Inherited,
+}
+
+impl Stream {
+    pub(in crate::backend) fn new(bytes: impl Bytes + AsRawFd + 'static) -> Self {
+        Self { _inherited: Inherited::register(bytes.as_raw_fd()), bytes: Box::new(bytes) }
+    }
 }
 
 pub(in crate::backend) trait Bytes:
@@ -40,16 +45,8 @@ pub(in crate::backend) async fn open(
     (host, port): (&str, u16),
     deadline: Moment,
 ) -> Result<Stream> {
-    let kept = |bytes: Box<dyn Bytes>, descriptor| Stream {
-        bytes,
-        _inherited: Inherited::register(descriptor),
-    };
-    let Some(settings) = tls else {
-        let (stream, _): (_, Duration) = open_tcp(server, host, port, deadline).await?;
-        let descriptor = stream.as_raw_fd();
-        return Ok(kept(Box::new(stream), descriptor));
-    };
-    let (stream, _): (_, Duration) = tls::open(server, settings, host, port, deadline).await?;
-    let descriptor = stream.as_raw_fd();
-    Ok(kept(Box::new(stream), descriptor))
+    Ok(match tls {
+        None => Stream::new(open_tcp(server, host, port, deadline).await?.0),
+        Some(settings) => Stream::new(tls::open(server, settings, host, port, deadline).await?.0),
+    })
 }

@@ -33,7 +33,7 @@ use self::sessions::Core;
 use super::{Answer, Backend, Boxed, Claim, Direct, Inspection, Released, SignalSink};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::base::options::ClientOptions;
+use crate::base::options::{ClientOptions, LockOptions};
 use crate::process::engine;
 use crate::process::exit;
 
@@ -94,7 +94,10 @@ impl Drop for Attempting<'_> {
 }
 
 impl Backend for ZooKeeperBackend {
-    fn check_once(&self) -> Result<()> {
+    fn check_options(&self, options: &LockOptions) -> Result<()> {
+        if options.once.is_none() {
+            return Ok(());
+        }
         Err(Error::new(
             ErrorKind::Unsupported,
             "`once` does not work on ZooKeeper, which forgets a finished job when its client \

@@ -6,6 +6,12 @@
 mod embedded;
 mod parameters;
 mod password_file;
+#[cfg(not(target_family = "wasm"))]
+#[cfg_attr(
+    not(feature = "postgres"),
+    expect(dead_code, reason = "only its client uses most of it")
+)]
+mod postgres;
 mod redis;
 mod text;
 #[cfg(not(target_family = "wasm"))]
@@ -20,6 +26,10 @@ use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::embedded::{EmbeddedUrl, Location};
 pub(crate) use self::password_file::{password_in, read_password};
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::postgres::PostgresUrl;
+#[cfg(all(feature = "postgres", not(target_family = "wasm")))]
+pub(crate) use self::postgres::{Binding, SslMode};
 pub(crate) use self::redis::{Address, Login, RedisUrl};
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::zookeeper::{Access, Layout, ZooKeeperUrl};
@@ -83,6 +93,8 @@ pub(crate) enum Url {
     Embedded(EmbeddedUrl),
     #[cfg(not(target_family = "wasm"))]
     ZooKeeper(ZooKeeperUrl),
+    #[cfg(not(target_family = "wasm"))]
+    Postgres(Box<PostgresUrl>),
 }
 
 impl Url {
@@ -93,6 +105,8 @@ impl Url {
             Self::Embedded(url) => url.prefix.as_deref(),
             #[cfg(not(target_family = "wasm"))]
             Self::ZooKeeper(url) => url.prefix.as_deref(),
+            #[cfg(not(target_family = "wasm"))]
+            Self::Postgres(url) => url.prefix.as_deref(),
         }
     }
 
@@ -122,7 +136,7 @@ impl Url {
         match self {
             Self::Redis(url) => url.min_replicas,
             #[cfg(not(target_family = "wasm"))]
-            Self::Embedded(_) | Self::ZooKeeper(_) => 0,
+            Self::Embedded(_) | Self::ZooKeeper(_) | Self::Postgres(_) => 0,
         }
     }
 }
@@ -161,9 +175,18 @@ pub(crate) fn parse(text: &str) -> Result<Url> {
         if let Some(ensemble) = zookeeper::parse(url)? {
             return Ok(Url::ZooKeeper(ensemble));
         }
+        if let Some(database) = postgres::parse(url)? {
+            return Ok(Url::Postgres(Box::new(database)));
+        }
     }
     #[cfg(target_family = "wasm")]
-    for (scheme, what) in [("file:", "files"), ("memory:", "memory"), ("zookeeper", "ZooKeeper")] {
+    for (scheme, what) in [
+        ("file:", "files"),
+        ("memory:", "memory"),
+        ("zookeeper", "ZooKeeper"),
+        ("postg", "PostgreSQL"),
+        ("jdbc:postgresql", "PostgreSQL"),
+    ] {
         if url.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme)) {
             return Err(without_engine(what));
         }

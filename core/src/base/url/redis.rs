@@ -169,8 +169,8 @@ fn parse_scheme(scheme: &str) -> Result<Scheme> {
 fn unknown_scheme() -> Error {
     Error::invalid(
         "the URL does not begin with a known scheme",
-        "begin it with redis:// (rediss:// for TLS), redis+unix:///path, zookeeper://, file:PATH \
-         or memory:",
+        "begin it with redis:// (rediss:// for TLS), redis+unix:///path, postgres://, \
+         zookeeper://, file:PATH or memory:",
     )
 }
 

@@ -19,10 +19,13 @@ use super::version1::Version1;
 
 type Result<T> = std::result::Result<T, rustls::Error>;
 
-/// Verifies the certificate that a server shows, if `tls_ca` was given.
+/// Verifies the certificate that a server shows, unless the system's CAs decide.
 #[derive(Debug)]
 pub(super) struct Given {
-    pub(super) usual: Arc<WebPkiServerVerifier>,
+    /// Without it, any certificate is accepted.
+    pub(super) usual: Option<Arc<WebPkiServerVerifier>>,
+    /// Whether a trusted certificate may be for another name.
+    pub(super) any_name: bool,
     pub(super) certificates: Vec<CertificateDer<'static>>,
     pub(super) provider: Arc<CryptoProvider>,
 }
@@ -35,8 +38,9 @@ fn is_of_ca(error: &rustls::Error) -> bool {
     why.0.to_string() == "CaUsedAsEndEntity"
 }
 
-impl ServerCertVerifier for Given {
-    fn verify_server_cert(
+impl Given {
+    /// The name is the last thing that is checked.
+    fn verify(
         &self,
         shown: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
@@ -44,7 +48,8 @@ impl ServerCertVerifier for Given {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified> {
-        let error = match self.usual.verify_server_cert(shown, others, name, ocsp, now) {
+        let Some(usual) = &self.usual else { return Ok(ServerCertVerified::assertion()) };
+        let error = match usual.verify_server_cert(shown, others, name, ocsp, now) {
             Err(error) => error,
             verified => return verified,
         };
@@ -56,6 +61,24 @@ impl ServerCertVerifier for Given {
         let algorithms = self.provider.signature_verification_algorithms.all;
         certificate.verify(&self.certificates, algorithms, name, now)?;
         Ok(ServerCertVerified::assertion())
+    }
+}
+
+impl ServerCertVerifier for Given {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified> {
+        match self.verify(shown, others, name, ocsp, now) {
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if self.any_name => Ok(ServerCertVerified::assertion()),
+            verified => verified,
+        }
     }
 
     fn verify_tls12_signature(
@@ -131,7 +154,8 @@ mod tests {
         roots.add(certificate(given)).unwrap();
         let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
         let given = Given {
-            usual: usual.build().unwrap(),
+            usual: Some(usual.build().unwrap()),
+            any_name: false,
             certificates: vec![certificate(given)],
             provider,
         };

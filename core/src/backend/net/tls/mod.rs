@@ -6,6 +6,8 @@ mod handshake;
 mod pem;
 mod settings;
 mod unsignalled;
+#[cfg(feature = "postgres")]
+mod upgrade;
 mod version1;
 
 use std::io::{self, Read, Write};
@@ -19,6 +21,8 @@ use tokio_rustls::client::TlsStream;
 
 pub(in crate::backend) use self::settings::Settings;
 use self::unsignalled::Unsignalled;
+#[cfg(feature = "postgres")]
+pub(in crate::backend) use self::upgrade::{Shown, upgrade};
 use super::tcp::{ShownServer, open_tcp};
 use crate::base::clock::Moment;
 use crate::base::error::Result;

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
 
 use super::given::Given;
 use crate::base::error::{Error, Result};
@@ -27,6 +27,16 @@ pub(in crate::backend) struct Settings {
 
 impl Settings {
     pub(in crate::backend) fn new(options: &TlsOptions, host: &str) -> Result<Self> {
+        Self::checking(options, host, false)
+    }
+
+    /// As [`new`](Self::new), but a certificate that `tls_ca` has signed may be for any name.
+    #[cfg(feature = "postgres")]
+    pub(in crate::backend) fn for_any_name(options: &TlsOptions, host: &str) -> Result<Self> {
+        Self::checking(options, host, true)
+    }
+
+    fn checking(options: &TlsOptions, host: &str, any_name: bool) -> Result<Self> {
         options.check()?;
         let name = server_name(options.server_name.as_deref().unwrap_or(host))?;
         let provider = Arc::new(ring::default_provider());
@@ -36,11 +46,16 @@ impl Settings {
         };
         let verifier: Arc<dyn ServerCertVerifier> =
             if options.danger_accept_invalid_certs == Some(true) {
-                Arc::new(Unverified(provider.clone()))
+                Arc::new(Given {
+                    usual: None,
+                    any_name,
+                    certificates: Vec::new(),
+                    provider: provider.clone(),
+                })
             } else if let Some(ca) = &options.ca {
                 let certificates = ca.certificates("tls_ca")?;
-                let usual = verifier(given_roots(&certificates)?, &provider)?;
-                Arc::new(Given { usual, certificates, provider: provider.clone() })
+                let usual = Some(verifier(given_roots(&certificates)?, &provider)?);
+                Arc::new(Given { usual, any_name, certificates, provider: provider.clone() })
             } else {
                 verifier(system_roots()?, &provider)?
             };
@@ -125,43 +140,4 @@ fn system_roots() -> Result<RootCertStore> {
         ));
     }
     Ok(roots)
-}
-
-/// Accepts any certificate, for `danger_accept_invalid_certs`.
-#[derive(Debug)]
-struct Unverified(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Unverified {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> std::result::Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }

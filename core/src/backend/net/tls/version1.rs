@@ -159,6 +159,12 @@ impl Key<'_> {
     }
 }
 
+/// The algorithm by which a certificate of any version is signed, in DER.
+#[cfg(feature = "postgres")]
+pub(super) fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
+    Certificate::read(certificate).map(|certificate| certificate.algorithm)
+}
+
 impl<'a> Version1<'a> {
     /// Reads a certificate; `None` if it has another version.
     pub(super) fn read(certificate: &'a CertificateDer<'_>) -> Option<Self> {

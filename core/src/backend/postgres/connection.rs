@@ -1,0 +1,116 @@
+//! Moves the bytes of one connection, on the engine's thread.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::refusal;
+use super::wire::{Garbled, Message, Output, Row, ServerError, decode};
+use crate::backend::net::Stream;
+use crate::base::error::{Error, ErrorKind, Result};
+
+/// A connection, before or after its login.
+pub(super) struct Connection {
+    stream: Stream,
+    /// The server, as errors name it.
+    pub(super) server: String,
+    /// The next wait for a message writes these.
+    pub(super) output: Output,
+    input: Vec<u8>,
+    /// How much of the input was decoded.
+    taken: usize,
+}
+
+impl Connection {
+    pub(super) fn new(stream: Stream, server: String) -> Self {
+        Self { stream, server, output: Output::default(), input: Vec::new(), taken: 0 }
+    }
+
+    /// Writes the output, and waits for the next message. It is cancel-safe.
+    pub(super) async fn next(&mut self) -> Result<Message> {
+        loop {
+            let decoded = decode(&self.input[self.taken..]);
+            if let Some((message, length)) = decoded.map_err(|Garbled| garbled(&self.server))? {
+                self.taken += length;
+                return Ok(message);
+            }
+            self.input.drain(..std::mem::take(&mut self.taken));
+            poll_fn(|cx| self.poll_bytes(cx)).await.map_err(|error| {
+                Error::unavailable(format!("the connection to {} broke: {error}", self.server))
+            })?;
+        }
+    }
+
+    /// Waits for the whole answer to the next statement, and drops messages meanwhile.
+    pub(super) async fn answer(&mut self) -> Result<std::result::Result<Vec<Row>, ServerError>> {
+        let mut answer = Ok(Vec::new());
+        loop {
+            match (self.next().await, &mut answer) {
+                (Ok(Message::Ready), _) => return Ok(answer),
+                (Ok(Message::Row(row)), Ok(rows)) => rows.push(row),
+                (Ok(Message::Error(error)), _) => answer = Err(error),
+                (Ok(_), _) => {}
+                // The server has said why it ends the connection.
+                (Err(_), Err(_)) => return Ok(answer),
+                (Err(error), Ok(_)) => return Err(error),
+            }
+        }
+    }
+
+    /// Runs statements in one transaction, and returns the last row.
+    pub(super) async fn query(&mut self, sql: &str) -> Result<Row> {
+        self.output.query(sql);
+        let answer = self.answer().await?;
+        let mut rows = answer.map_err(|error| refusal::read(&self.server, &error))?;
+        Ok(rows.pop().unwrap_or_default())
+    }
+
+    /// Writes as much as the socket takes, and is ready when more was read. Both go on at once, as
+    /// a server that can't write stops to read.
+    fn poll_bytes(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let written = self.poll_write(cx);
+        let mut bytes = [std::mem::MaybeUninit::uninit(); 8192];
+        let mut read = ReadBuf::uninit(&mut bytes);
+        match (Pin::new(&mut self.stream.bytes).poll_read(cx, &mut read), written) {
+            (Poll::Ready(Ok(())), _) if read.filled().is_empty() => {
+                Poll::Ready(Err(io::Error::other("the server closed it")))
+            }
+            (Poll::Ready(result), _) => {
+                self.input.extend(read.filled());
+                Poll::Ready(result)
+            }
+            (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error)),
+            (Poll::Pending, _) => Poll::Pending,
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut stream = Pin::new(&mut self.stream.bytes);
+        while !self.output.0.is_empty() {
+            match ready!(stream.as_mut().poll_write(cx, &self.output.0))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => drop(self.output.0.drain(..written)),
+            }
+        }
+        stream.poll_flush(cx)
+    }
+
+    /// Writes what is left and ends the session, as far as that is possible without waiting.
+    pub(super) fn close(mut self) {
+        self.output.terminate();
+        // The socket is closed either way.
+        let _ = self.poll_write(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
+/// The error of a server that is not a PostgreSQL.
+pub(super) fn garbled(server: &str) -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        format!("{server} does not answer like a PostgreSQL"),
+        "check the URL's host and port (usually 5432)",
+    )
+}

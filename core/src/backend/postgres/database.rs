@@ -1,0 +1,174 @@
+//! The database that a URL names: its hosts, the login, and how much of TLS is wanted.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use super::passfile;
+use crate::backend::net::tls::Settings;
+use crate::base::error::{Error, Result};
+use crate::base::options::ClientOptions;
+use crate::base::tls::{Pem, TlsOptions};
+use crate::base::url::{Binding, Host, PostgresUrl, SslMode, read_password};
+
+/// Where distributions put the server's socket, in the order in which we look.
+const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+
+/// What a URL, the variables of libpq and the options say of a database.
+#[derive(Debug)]
+pub(crate) struct Database {
+    pub(super) url: PostgresUrl,
+    pub(super) ssl_mode: SslMode,
+    pub(super) servers: Vec<Server>,
+}
+
+/// One of the hosts that may be the primary.
+#[derive(Debug)]
+pub(super) struct Server {
+    pub(super) host: Host,
+    /// `None` for a socket, and with `sslmode=disable`.
+    pub(super) tls: Option<Settings>,
+}
+
+/// Shows the URL to people, without the password.
+impl fmt::Display for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.url.fmt(f)
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.socket() {
+            Some(path) => write!(f, "PostgreSQL at {}", path.display()),
+            None => write!(f, "PostgreSQL {}:{}", self.host.0, self.host.1),
+        }
+    }
+}
+
+impl Server {
+    /// The path of its Unix socket, if the host is a directory.
+    pub(super) fn socket(&self) -> Option<PathBuf> {
+        let (directory, port) = &self.host;
+        directory.starts_with('/').then(|| socket_in(directory, *port))
+    }
+}
+
+fn socket_in(directory: &str, port: u16) -> PathBuf {
+    Path::new(directory).join(format!(".s.PGSQL.{port}"))
+}
+
+impl Database {
+    /// Reads the variables of libpq, and the files that the TLS options name.
+    pub(crate) fn new(url: PostgresUrl, options: &ClientOptions) -> Result<Self> {
+        let mut url = url.completed(|name| std::env::var(name).ok())?;
+        url.user = url.user.or_else(system_user);
+        if url.user.is_none() {
+            return Err(Error::invalid(
+                "the URL names no user",
+                "write postgres://user@host/database",
+            ));
+        }
+        url.database = url.database.or_else(|| url.user.clone());
+        let words = [&url.user, &url.database, &url.application_name].map(Option::as_deref);
+        let secrets =
+            [&url.password, &url.options].map(|text| text.as_ref().map(|text| text.reveal()));
+        if words.iter().chain(&secrets).flatten().any(|text| text.contains('\0')) {
+            return Err(Error::invalid(
+                "the URL has %00 in it",
+                "remove it: PostgreSQL has no such text",
+            ));
+        }
+        for (name, port) in url.hosts.iter_mut().filter(|(name, _)| name.is_empty()) {
+            let found = SOCKETS.iter().find(|directory| socket_in(directory, *port).exists());
+            (*found.unwrap_or(&SOCKETS[0])).clone_into(name);
+        }
+        let mut tls = options.tls.clone().merge(url.tls.clone())?;
+        let ssl_mode = ssl_mode(&url, &mut tls)?;
+        let mut servers = Vec::new();
+        for host in &url.hosts {
+            let settings = match ssl_mode {
+                _ if host.0.starts_with('/') => None,
+                SslMode::Disable => None,
+                SslMode::VerifyCa => Some(Settings::for_any_name(&tls, &host.0)?),
+                _ => Some(Settings::new(&tls, &host.0)?),
+            };
+            servers.push(Server { host: host.clone(), tls: settings });
+        }
+        Ok(Self { url, ssl_mode, servers })
+    }
+
+    pub(super) fn user(&self) -> &str {
+        self.url.user.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.url.database.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn binding(&self) -> Binding {
+        self.url.binding.unwrap_or(Binding::Prefer)
+    }
+
+    /// The password for a server. Files are read each time, as passwords are rotated.
+    pub(super) fn password(&self, server: &Server) -> Result<String> {
+        if let Some(password) = &self.url.password {
+            return Ok(password.reveal().to_owned());
+        }
+        if let Some(path) = &self.url.password_file {
+            return read_password(path);
+        }
+        let (host, port) = &server.host;
+        let host = if SOCKETS.contains(&host.as_str()) { "localhost" } else { host };
+        let path = self.url.passfile.clone().or_else(|| in_home(".pgpass"));
+        passfile::find(path.as_deref(), [host, &port.to_string(), self.name(), self.user()])
+    }
+}
+
+/// Decides as libpq does how certificates are checked, and makes the options say so.
+fn ssl_mode(url: &PostgresUrl, tls: &mut TlsOptions) -> Result<SslMode> {
+    let has_roots = tls.ca.is_some() || url.system_roots;
+    let wants_tls = *tls != TlsOptions::default() || url.binding == Some(Binding::Require);
+    let asked = url.ssl_mode.unwrap_or(match (has_roots, wants_tls) {
+        (true, _) => SslMode::VerifyFull,
+        (false, true) => SslMode::Require,
+        (false, false) => SslMode::Prefer,
+    });
+    if asked >= SslMode::VerifyCa && tls.danger_accept_invalid_certs == Some(true) {
+        return Err(Error::invalid(
+            "sslmode has the certificate checked, but danger_accept_invalid_certs is set",
+            "give only one of them",
+        ));
+    }
+    if asked >= SslMode::VerifyCa && !has_roots {
+        tls.ca = in_home(".postgresql/root.crt").filter(|path| path.exists()).map(Pem::file);
+    }
+    Ok(match asked {
+        SslMode::Disable => SslMode::Disable,
+        SslMode::Prefer | SslMode::Require if !has_roots => {
+            tls.danger_accept_invalid_certs = Some(true);
+            asked
+        }
+        // Anybody gets a certificate for some name from the system's CAs.
+        _ if tls.ca.is_none() => SslMode::VerifyFull,
+        _ => asked.max(SslMode::VerifyCa),
+    })
+}
+
+fn in_home(path: &str) -> Option<PathBuf> {
+    std::env::home_dir().map(|home| home.join(path))
+}
+
+/// The name of the user that this process runs as.
+#[expect(unsafe_code, reason = "the standard library does not know users")]
+fn system_user() -> Option<String> {
+    let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
+    let (mut texts, mut found) = (vec![0; 16 * 1024], std::ptr::null_mut());
+    // SAFETY: the pointers are valid for the call. If it has found the user, `found` points to
+    // `entry`, whose name is a C string in `texts`.
+    unsafe {
+        let (user, room) = (libc::geteuid(), texts.len());
+        libc::getpwuid_r(user, entry.as_mut_ptr(), texts.as_mut_ptr(), room, &raw mut found);
+        let name = std::ffi::CStr::from_ptr(found.as_ref()?.pw_name);
+        name.to_str().ok().map(str::to_owned)
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds a password in a file such as `~/.pgpass`, whose lines are `host:port:database:user:password`.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::base::error::{Error, ErrorKind, Result};
+
+/// The longest file that is read, in bytes.
+const MAX_BYTES: u64 = 4 * 1024 * 1024;
+
+/// The password of the first line that fits the host, port, database and user.
+///
+/// # Errors
+///
+/// `Denied` if there is none, or if other users can read the file: libpq ignores it then, too.
+pub(super) fn find(path: Option<&Path>, wanted: [&str; 4]) -> Result<String> {
+    let missing = |why: String| {
+        Error::new(
+            ErrorKind::Denied,
+            format!("the server wants a password for the user {:?}, but {why}", wanted[3]),
+            "give it in the URL, as PGPASSWORD, as password_file, or in ~/.pgpass with mode 0600",
+        )
+    };
+    let file = path.and_then(|path| Some((path, path.metadata().ok()?)));
+    let Some((path, file)) = file.filter(|(_, file)| file.is_file() && file.len() <= MAX_BYTES)
+    else {
+        return Err(missing("none was given".to_owned()));
+    };
+    let shown = path.display();
+    if file.permissions().mode() & 0o077 != 0 {
+        return Err(missing(format!("other users have access to {shown}")));
+    }
+    let bytes =
+        std::fs::read(path).map_err(|error| missing(format!("{shown} can't be read: {error}")))?;
+    search(&String::from_utf8_lossy(&bytes), wanted)
+        .ok_or_else(|| missing(format!("{shown} has no line for it")))
+}
+
+fn search(text: &str, wanted: [&str; 4]) -> Option<String> {
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    lines.filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
+        let fits = |(field, wanted): (&String, &&str)| field == "*" || field == wanted;
+        fields.get(4).filter(|_| fields.iter().zip(&wanted).all(fits)).cloned()
+    })
+}
+
+/// Splits a line at its colons. A backslash takes the next letter as it is.
+fn fields(line: &str) -> Vec<String> {
+    let (mut fields, mut field, mut letters) = (Vec::new(), String::new(), line.chars());
+    while let Some(letter) = letters.next() {
+        match letter {
+            ':' => fields.push(std::mem::take(&mut field)),
+            '\\' => field.push(letters.next().unwrap_or('\\')),
+            _ => field.push(letter),
+        }
+    }
+    fields.push(field);
+    fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_that_fits_counts() {
+        let text = "# db:5432:shop:app:no\r\nshort:line\r\ndb:1:*:*:port\r\n\\:\\:1:*:*:app:a\\:b\\\\\r\n\
+            db:*:shop:app:first\r\n*:*:*:app:any";
+        let found = |host, user| search(text, [host, "5432", "shop", user]);
+        assert_eq!(found("db", "app").as_deref(), Some("first"));
+        assert_eq!(found("::1", "app").as_deref(), Some("a:b\\"));
+        assert_eq!(found("other", "app").as_deref(), Some("any"));
+        assert_eq!(found("db", "other"), None);
+    }
+}

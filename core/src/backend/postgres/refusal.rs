@@ -1,0 +1,109 @@
+//! What an error of the server means, and what to do about it. Its text may be in any language, so
+//! the SQLSTATE decides.
+
+use super::wire::ServerError;
+use crate::base::error::{Error, ErrorKind};
+
+/// The SQLSTATE of a statement that has waited too long for a row.
+pub(super) const ROW_IS_LOCKED: &str = "55P03";
+/// The SQLSTATE of a missing permission.
+pub(super) const FORBIDDEN: &str = "42501";
+/// The SQLSTATE of a login that `pg_hba.conf` does not allow, or of an unknown role.
+const RULES: &str = "28000";
+
+const GRANT: &str = "have the schema's owner run: GRANT USAGE ON SCHEMA fencelock TO role; GRANT \
+    SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA fencelock TO role; GRANT EXECUTE ON ALL \
+    FUNCTIONS IN SCHEMA fencelock TO role";
+pub(super) const PRIMARY: &str = "name the primary in the URL, or all hosts with commas between \
+    them; check that default_transaction_read_only is off";
+
+/// The error of a statement. Its transaction was rolled back, unless the error is ambiguous.
+pub(super) fn read(server: &str, error: &ServerError) -> Error {
+    use ErrorKind::{Backend, Denied, InvalidArgument, Unavailable};
+    let (kind, advice) = match error.code.as_str() {
+        FORBIDDEN => (Denied, GRANT),
+        "25006" => (Unavailable, PRIMARY),
+        ROW_IS_LOCKED => (
+            Unavailable,
+            "end the transaction that has locked a row or table of the schema fencelock \
+             (pg_stat_activity shows it)",
+        ),
+        "57014" => (
+            Unavailable,
+            "give this role a statement_timeout of 1 s or more: ALTER ROLE role SET \
+             statement_timeout = '1s'",
+        ),
+        "53100" => (Unavailable, "make room on the server's disk"),
+        "53300" => (
+            Unavailable,
+            "close other connections, raise max_connections or the role's limit, or connect through \
+             a pooler",
+        ),
+        "57P03" => (Unavailable, "try again when the server has started"),
+        "22P05" | "22021" => {
+            (InvalidArgument, "use names and labels that the database's encoding has")
+        }
+        _ if is_of_schema(error) => (
+            Unavailable,
+            "try again, which installs a missing schema; for a damaged one, run DROP SCHEMA \
+             fencelock CASCADE while no lock is held",
+        ),
+        code if ["08", "40", "53", "57", "58"].iter().any(|class| code.starts_with(class)) => {
+            (Unavailable, "check that the server runs and has room, then try again")
+        }
+        _ => (Backend, "look for the cause in the server's log"),
+    };
+    let read = Error::new(kind, told(server, error), advice);
+    // These end the session, and may come after the commit.
+    if error.code.starts_with("57P") || error.code.starts_with("08") {
+        read.maybe_done()
+    } else {
+        read
+    }
+}
+
+/// The error of a login.
+pub(super) fn read_at_login(server: &str, error: &ServerError) -> Error {
+    use ErrorKind::{Denied, InvalidArgument};
+    let says = |words: &[&str]| words.iter().any(|word| error.message.contains(word));
+    let (kind, advice) = match error.code.as_str() {
+        RULES => (Denied, "check the URL's user and sslmode, and the server's pg_hba.conf"),
+        "28P01" => (Denied, "check the user and the password"),
+        FORBIDDEN => {
+            (Denied, "have the database's owner run: GRANT CONNECT ON DATABASE name TO role")
+        }
+        "3D000" => (InvalidArgument, "name a database that exists after the URL's /"),
+        "42601" | "42704" | "22023" => (InvalidArgument, "correct the URL's options, or PGOPTIONS"),
+        // PgBouncer has one code for everything, and speaks English only.
+        "08P01" if says(&["authentication failed", "no such user", "login rejected"]) => {
+            (Denied, "check the user and the password, also at the pooler")
+        }
+        "08P01" if says(&["no such database"]) => {
+            (InvalidArgument, "name a database of the pooler after the URL's /")
+        }
+        "08P01" if says(&["startup parameter"]) => {
+            (InvalidArgument, "leave the URL's options, and PGOPTIONS, out behind this pooler")
+        }
+        _ => return read(server, error).not_done(),
+    };
+    Error::new(kind, told(server, error), advice)
+}
+
+fn told(server: &str, error: &ServerError) -> String {
+    format!("{server} answered: {} ({})", error.message, error.code)
+}
+
+/// Whether `pg_hba.conf` may allow a login with TLS that it has refused without, or the reverse.
+pub(super) fn is_of_rules(error: &Error) -> bool {
+    error.what().ends_with(&format!("({RULES})"))
+}
+
+/// Whether the schema, or a table or function of it, is missing.
+fn is_of_schema(error: &ServerError) -> bool {
+    matches!(error.code.as_str(), "3F000" | "42P01" | "42883")
+}
+
+/// Whether a new connection may fare better: it looks for the primary, and installs the schema.
+pub(super) fn ends_connection(error: &ServerError) -> bool {
+    is_of_schema(error) || matches!(error.code.as_str(), "25006" | "26000" | "0A000")
+}

@@ -1,0 +1,108 @@
+//! Renews leases in bulk, and claims those back that the server has forgotten in a crash.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::answers::not_understood;
+use super::calls::{Core, longest};
+use super::link::Link;
+use crate::backend::Claim;
+use crate::base::clock::{Moment, valid_until};
+use crate::base::error::{Error, Result};
+
+/// So many leases go into one call. It keeps their rows locked for some 10 ms.
+const AT_ONCE: usize = 500;
+/// If a renewal has no answer after this time, or after a quarter of the time that it has, it is
+/// sent on the spare link, too. The main one may be dead, or busy with other calls.
+const HEDGE: Duration = Duration::from_millis(300);
+
+/// Until when each lease is valid now; `None` where the server refused.
+type Renewed = Vec<Result<Option<Moment>>>;
+
+impl Core {
+    pub(super) async fn extend(
+        self: &Arc<Self>,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Renewed {
+        let mut links = [&self.main, &self.spare];
+        let mut renewed = Vec::with_capacity(claims.len());
+        for claims in claims.chunks(AT_ONCE) {
+            let [first, second] = links;
+            let hedge = HEDGE.min(deadline.since(Moment::now()) / 4);
+            let mut usual = pin!(self.extend_on(first, claims, deadline));
+            let hedged = async {
+                tokio::time::sleep(hedge).await;
+                self.extend_on(second, claims, deadline).await
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = &mut usual => answer,
+                answer = hedged => if answer.is_ok() {
+                    links.reverse();
+                    answer
+                } else {
+                    usual.await
+                },
+            };
+            renewed.extend(answer.unwrap_or_else(|error| vec![Err(error); claims.len()]));
+        }
+        renewed
+    }
+
+    async fn extend_on(
+        self: &Arc<Self>,
+        link: &Link,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Result<Renewed> {
+        let (sent, grants) = (Moment::now(), &self.common.grants);
+        let fence = |claim: &Arc<Claim>| grants.get(&claim.token).map_or(0, |grant| grant.fence);
+        let fences: &[u64] = &claims.iter().map(fence).collect::<Vec<_>>();
+        let extend = |skip| {
+            self.lease(
+                link,
+                move || self.speaker.extend(claims, fences, skip),
+                longest(claims),
+                deadline,
+            )
+        };
+        let reply = match extend(false).await {
+            Err(failure) if failure.row_is_locked => extend(true).await?,
+            outcome => outcome?,
+        };
+        if reply.text().len() != claims.len() {
+            return Err(not_understood("extend"));
+        }
+        let mut renewed = Vec::with_capacity(claims.len());
+        for (claim, digit) in claims.iter().zip(reply.text().bytes()) {
+            let is_held = match digit {
+                b'0' => Ok(false),
+                b'1' => Ok(true),
+                b'2' => self.reclaim(link, claim, deadline).await,
+                b'3' => Err(Error::unavailable("another transaction has locked the lease's row")),
+                _ => Err(not_understood("extend")),
+            };
+            match is_held {
+                Ok(true) => grants.prolong(&claim.token, claim.ttl()),
+                Ok(false) => drop(grants.take(&claim.token)),
+                Err(_) => {}
+            }
+            renewed.push(is_held.map(|is_held| is_held.then(|| valid_until(sent, claim.ttl()))));
+        }
+        Ok(renewed)
+    }
+
+    /// Claims a lease back, unless it was released or has run out meanwhile.
+    async fn reclaim(
+        self: &Arc<Self>,
+        link: &Link,
+        claim: &Claim,
+        deadline: Moment,
+    ) -> Result<bool> {
+        let Some(grant) = self.common.grants.get(&claim.token) else { return Ok(false) };
+        let reclaim = || self.speaker.reclaim(claim, grant);
+        Ok(self.lease(link, reclaim, claim.ttl_ms, deadline).await?.text() == "1")
+    }
+}

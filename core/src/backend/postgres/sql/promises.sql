@@ -1,0 +1,72 @@
+-- Functions that a program calls in its own transactions. They need no permission for the tables.
+
+-- Either nobody else gets the lock before this transaction ends, or this raises FL001 and the transaction can't commit.
+CREATE OR REPLACE FUNCTION fencelock.check(lock text, fence bigint) RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE checked text[] := coalesce(nullif(current_setting('fencelock.checked', true), ''), '{}'); confirmed bigint; ignored text;
+BEGIN
+    SELECT k.confirmed INTO confirmed FROM fencelock.lock k WHERE k.name = $1 AND k.fence = $2 AND k.token IS NOT NULL FOR KEY SHARE;
+    IF NOT FOUND THEN
+        SELECT k.confirmed INTO confirmed FROM fencelock.sharer k WHERE k.name = $1 AND k.fence = $2 AND k.until > 0 FOR KEY SHARE;
+    END IF;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'the lock "%" is not held under fence %', $1, $2 USING ERRCODE = 'FL001',
+            HINT = 'Another client may have it: roll back, and begin again with a new lease. The name includes the client''s prefix.';
+    END IF;
+    -- In the pause, a later grant to another client may be forgotten. Only a lease that was renewed since is surely the last.
+    PERFORM FROM fencelock.boot b WHERE b.one AND (b.opens = confirmed OR b.opens <= fencelock.clock());
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'the lock "%" was not renewed under fence % since the server recovered', $1, $2 USING ERRCODE = 'FL001',
+            HINT = 'Roll back, and try again when the lease is renewed.';
+    END IF;
+    -- A writer that stands still keeps everybody else out.
+    IF current_setting('idle_in_transaction_session_timeout') = '0' THEN
+        ignored := set_config('idle_in_transaction_session_timeout', '60s', true);
+    END IF;
+    IF $1 <> ALL (checked) THEN ignored := set_config('fencelock.checked', (checked || $1)::text, true); END IF;
+    RETURN $2;
+END $$;
+
+-- Checks the lock `job@tick`, and notes the job as done if and only if this transaction commits. Raises FL004 if it was done.
+CREATE OR REPLACE FUNCTION fencelock.done(lock text, fence bigint, keep interval DEFAULT '7 days') RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE now bigint := fencelock.clock(); mark fencelock.lock;
+BEGIN
+    IF keep IS NULL OR keep <= interval '0' THEN
+        RAISE EXCEPTION 'keep is %', keep USING ERRCODE = '22023', HINT = 'Give the time for which the job is remembered.';
+    END IF;
+    PERFORM fencelock.check($1, $2);
+    SELECT * INTO mark FROM fencelock.lock k WHERE k.name = $1 || ':done' ORDER BY k.fence DESC LIMIT 1;
+    IF mark.token IS NULL OR mark.until <= now THEN
+        -- The newest row of a name counts. A second transaction under this lease makes the same key, whatever its snapshot.
+        INSERT INTO fencelock.lock (name, fence, token, until)
+            VALUES ($1 || ':done', greatest($2, mark.fence + 1), 'fl1-done------------------', now + date_part('epoch', keep) * 1000000)
+            ON CONFLICT DO NOTHING;
+        IF FOUND THEN RETURN $2; END IF;
+    END IF;
+    RAISE EXCEPTION 'the job "%" is done already', $1 USING ERRCODE = 'FL004', HINT = 'Roll back: its effects are committed.';
+END $$;
+
+-- A deferred constraint trigger with this function refuses a commit without check(): FL003.
+-- guard('name') wants this lock. guard('prefix', 'column') wants the lock whose name is the prefix and the row's value.
+CREATE OR REPLACE FUNCTION fencelock.guard() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE checked text[] := coalesce(nullif(current_setting('fencelock.checked', true), ''), '{}'); wanted text[]; name text;
+BEGIN
+    IF TG_NARGS = 1 THEN
+        wanted := ARRAY[TG_ARGV[0]];
+    ELSIF TG_NARGS = 2 AND TG_LEVEL = 'ROW' THEN
+        EXECUTE format('SELECT ARRAY[$1 || ($2).%1$I::text, $1 || ($3).%1$I::text]', TG_ARGV[1]) INTO wanted
+            USING TG_ARGV[0], CASE TG_OP WHEN 'INSERT' THEN NEW ELSE OLD END, CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
+    ELSE
+        RAISE EXCEPTION 'the trigger % on % names no lock for this statement', TG_NAME, TG_TABLE_NAME USING ERRCODE = 'FL003',
+            HINT = 'Write fencelock.guard(''name''), or for each row fencelock.guard(''prefix'', ''column'').';
+    END IF;
+    FOREACH name IN ARRAY wanted LOOP
+        IF (name = ANY (checked)) IS NOT TRUE THEN
+            RAISE EXCEPTION 'the table % was written without the lock "%"', TG_TABLE_NAME, name USING ERRCODE = 'FL003',
+                HINT = 'Take the lock, and call fencelock.check(name, fence) in the same transaction.';
+        END IF;
+    END LOOP;
+    -- A trigger that runs before the change lets it through.
+    RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
+END $$;

@@ -1,0 +1,198 @@
+//! The statements that a client sends, with their values. `sql/calls.sql` says what each does.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use super::opening::Terms;
+use super::wire::Output;
+use crate::backend::{Claim, Granted};
+use crate::base::token::Token;
+
+/// A statement, and the name under which a session has prepared it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Statement {
+    pub(super) name: &'static str,
+    pub(super) sql: &'static str,
+}
+
+const fn statement(name: &'static str, sql: &'static str) -> Statement {
+    Statement { name, sql }
+}
+
+const ACQUIRE: Statement =
+    statement("acquire", "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7)");
+const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
+const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
+const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
+const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
+
+impl Statement {
+    /// Those that are worth preparing. The others have no name.
+    pub(super) const ALL: [Self; 5] = [ACQUIRE, POLL, RELEASE, CANCEL, EXTEND];
+}
+
+/// A statement with its values.
+#[derive(Clone)]
+pub(super) struct Call {
+    statement: Statement,
+    values: Vec<Option<String>>,
+    /// Whether two more values follow: the connection's client id, and whether it listens.
+    queues: bool,
+}
+
+impl Call {
+    fn new<const N: usize>(statement: Statement, values: [String; N]) -> Self {
+        Self { statement, values: values.map(Some).into(), queues: false }
+    }
+
+    fn rare<const N: usize>(sql: &'static str, values: [String; N]) -> Self {
+        Self::new(statement("", sql), values)
+    }
+
+    /// Notes that locks of this TTL are in use.
+    pub(super) fn use_for(ttl_ms: u64) -> Self {
+        Self::rare("SELECT fencelock.use($1)", [ttl_ms.to_string()])
+    }
+
+    pub(super) fn tidy() -> Self {
+        Self::rare("SELECT fencelock.tidy()", [])
+    }
+
+    /// The page of names that follows this one.
+    pub(super) fn names(after: String) -> Self {
+        Self::rare("SELECT * FROM fencelock.names($1)", [after])
+    }
+
+    /// Asks for settings and state that `fencelock doctor` judges, as lines of `name:value`.
+    pub(super) fn report() -> Self {
+        Self::rare(
+            "SELECT concat_ws(chr(10), 'fsync:' || current_setting('fsync'), \
+             'autovacuum:' || current_setting('autovacuum'), \
+             'max_connections:' || current_setting('max_connections'), \
+             'connections:' || (SELECT sum(numbackends) FROM pg_catalog.pg_stat_database), \
+             'oldest_transaction_s:' || (SELECT date_part('epoch', now() - min(xact_start))::bigint \
+             FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
+             'published:' || EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE schemaname = 'fencelock'), \
+             'pause_ms:' || (SELECT greatest(0, opens - fencelock.clock()) / 1000 FROM fencelock.boot WHERE one), \
+             'longest_ms:' || (SELECT longest FROM fencelock.used WHERE one))",
+            [],
+        )
+    }
+
+    /// Writes it as a transaction of its own.
+    pub(super) fn write(&self, terms: &Terms, output: &mut Output) {
+        let Statement { mut name, sql } = self.statement;
+        if terms.pooled {
+            // The session is another one each time: it has neither our settings nor our statements.
+            output.parse("", "SET transaction_isolation = 'read committed'");
+            output.execute("", std::iter::empty());
+            name = "";
+        }
+        if name.is_empty() {
+            output.parse("", sql);
+        }
+        let own = [Some(terms.client.as_str()), Some(if terms.push { "t" } else { "f" })];
+        let own = own.into_iter().filter(|_| self.queues);
+        output.execute(name, self.values.iter().map(Option::as_deref).chain(own));
+        output.sync();
+    }
+}
+
+/// Makes the calls about locks for a client with this prefix.
+#[derive(Debug)]
+pub(super) struct Speaker {
+    pub(super) prefix: String,
+}
+
+impl Speaker {
+    /// The name of a lock on the server.
+    pub(super) fn key(&self, name: &str) -> String {
+        [escaped(&self.prefix), escaped(name)].concat()
+    }
+
+    pub(super) fn acquire(&self, claim: &Claim, queues: bool) -> Call {
+        let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
+        let (ttl, ticket) = (claim.ttl_ms.to_string(), claim.ticket.to_string());
+        let mut call = Call::new(ACQUIRE, [name, text(&claim.token), ttl, label, ticket]);
+        if !queues {
+            call.values.extend([None, None]);
+        }
+        Call { queues, ..call }
+    }
+
+    /// The claims are for one lock.
+    pub(super) fn poll(&self, claims: &[Arc<Claim>]) -> Call {
+        let name = self.key(claims.first().map_or("", |claim| &claim.name));
+        let tokens = array(claims.iter().map(|claim| text(&claim.token)));
+        let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
+        Call { queues: true, ..Call::new(POLL, [name, tokens, ttls]) }
+    }
+
+    pub(super) fn release(&self, claim: &Claim, fence: u64) -> Call {
+        Call::new(RELEASE, [self.key(&claim.name), text(&claim.token), fence.to_string()])
+    }
+
+    pub(super) fn cancel(&self, claim: &Claim) -> Call {
+        Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)])
+    }
+
+    /// With `skip`, it leaves out the leases whose rows are locked.
+    pub(super) fn extend(&self, claims: &[Arc<Claim>], fences: &[u64], skip: bool) -> Call {
+        let names = array(claims.iter().map(|claim| self.key(&claim.name)));
+        let tokens = array(claims.iter().map(|claim| text(&claim.token)));
+        let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
+        Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()])
+    }
+
+    pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
+        let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
+        let (fence, ttl, slot) =
+            (grant.fence.to_string(), claim.ttl_ms.to_string(), grant.slot.to_string());
+        let values = [name, text(&claim.token), fence, ttl, label, slot];
+        Call::rare("SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)", values)
+    }
+
+    pub(super) fn force_release(&self, name: &str) -> Call {
+        Call::rare("SELECT fencelock.force_release($1)", [self.key(name)])
+    }
+
+    pub(super) fn inspect(&self, name: &str) -> Call {
+        Call::rare("SELECT * FROM fencelock.inspect($1)", [self.key(name)])
+    }
+}
+
+fn text(token: &Token) -> String {
+    String::from_utf8_lossy(token.as_bytes()).into_owned()
+}
+
+fn array(items: impl Iterator<Item = impl Display>) -> String {
+    let quoted = |item: String| format!("\"{}\"", item.replace('\\', "\\\\").replace('"', "\\\""));
+    format!("{{{}}}", items.map(|item| quoted(item.to_string())).collect::<Vec<_>>().join(","))
+}
+
+/// PostgreSQL's text has no NUL. So U+0000 and U+0001 become U+0001 and a digit.
+fn escaped(text: &str) -> Cow<'_, str> {
+    if !text.contains(['\0', '\u{1}']) {
+        return text.into();
+    }
+    text.replace('\u{1}', "\u{1}1").replace('\0', "\u{1}0").into()
+}
+
+/// A name or a label from the server, as its user has given it.
+pub(super) fn unescaped(text: &str) -> String {
+    text.replace("\u{1}0", "\0").replace("\u{1}1", "\u{1}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_text_comes_back_as_it_was() {
+        for text in ["plain", "a\0b", "\u{1}0", "\u{1}\0", "\u{1}1\u{1}", "\u{1}\u{1}00"] {
+            assert!(!escaped(text).contains('\0'));
+            assert_eq!(unescaped(&escaped(text)), text);
+        }
+    }
+}

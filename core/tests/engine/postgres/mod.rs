@@ -1,0 +1,50 @@
+//! Locks in PostgreSQL: what the scenarios, which all backends share, do not show.
+
+mod locks;
+
+use std::time::{Duration, Instant};
+
+use fencelock::blocking::Client;
+use fencelock_testserver::{Session, TestPostgres};
+
+/// Whatever is to happen has happened by then, even on a slow machine.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// A server of a test's own.
+struct Stage {
+    server: TestPostgres,
+}
+
+impl Stage {
+    fn new() -> Self {
+        Self::with(&[])
+    }
+
+    fn with(settings: &[&str]) -> Self {
+        Self { server: TestPostgres::start_with(settings) }
+    }
+
+    /// A new client of the superuser.
+    fn client(&self) -> Client {
+        Client::connect(&self.server.url()).unwrap()
+    }
+
+    /// A new session of the superuser.
+    fn session(&self) -> Session {
+        self.server.session("postgres")
+    }
+}
+
+/// Waits for a state that nothing announces.
+fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < LIMIT, "never: {what}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Waits until a lock has so many waiters.
+fn await_waiters(client: &Client, lock: &str, count: u64) {
+    eventually("waiters in the queue", || client.inspect(lock).unwrap().waiters == count);
+}
