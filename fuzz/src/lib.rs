@@ -7,6 +7,7 @@ mod line;
 mod message;
 mod name;
 mod options;
+mod postgres;
 mod reply;
 mod resp;
 mod url;
@@ -17,12 +18,13 @@ mod zookeeper;
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which its corpus's folder has, too.
-pub const TARGETS: [(&str, Target); 10] = [
+pub const TARGETS: [(&str, Target); 11] = [
     ("c_calls", c_calls::run),
     ("line", line::run),
     ("message", message::run),
     ("name", name::run),
     ("options", options::run),
+    ("postgres", postgres::run),
     ("reply", reply::run),
     ("resp", resp::run),
     ("url", url::run),

@@ -58,7 +58,7 @@ impl Core {
     pub(super) async fn ask(&self, call: impl Fn() -> Call, deadline: Moment) -> Result<Reply> {
         loop {
             match self.main.send(call(), deadline).outcome().await {
-                Err(failure) if failure.row_is_locked && has_time(deadline) => {}
+                Err(failure) if failure.timed_out && has_time(deadline) => {}
                 outcome => return Ok(outcome?),
             }
         }
@@ -90,7 +90,7 @@ impl Core {
             Ok(is_due) if is_due.text() == "t" => self.tidy(),
             Ok(_) => {}
             // Another client's call waits for the disk.
-            Err(failure) if failure.row_is_locked && has_time(deadline) => {}
+            Err(failure) if failure.timed_out && has_time(deadline) => {}
             Err(failure) => return Err(failure.error.not_done()),
         }
         Ok(())
@@ -123,7 +123,7 @@ impl Core {
                     self.note_use(&self.main, claim.ttl_ms, deadline).await?;
                 }
                 Ok(reply) => return self.read(reply.text(), claim, sent, reply.push),
-                Err(failure) if failure.row_is_locked && has_time(deadline) => {}
+                Err(failure) if failure.timed_out && has_time(deadline) => {}
                 Err(failure) => return Err(failure.error),
             }
         }

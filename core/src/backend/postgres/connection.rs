@@ -60,9 +60,10 @@ impl Connection {
         }
     }
 
-    /// Runs statements in one transaction, and returns the last row.
+    /// Runs statements in one transaction, and returns the last row. The role's `statement_timeout`
+    /// is meant for the program's statements: the caller limits ours.
     pub(super) async fn query(&mut self, sql: &str) -> Result<Row> {
-        self.output.query(sql);
+        self.output.query(&format!("SET LOCAL statement_timeout = 0; {sql}"));
         let answer = self.answer().await?;
         let mut rows = answer.map_err(|error| refusal::read(&self.server, &error))?;
         Ok(rows.pop().unwrap_or_default())

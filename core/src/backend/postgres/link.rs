@@ -50,13 +50,14 @@ pub(super) struct Common {
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) error: Error,
-    /// Whether the call has waited too long for a row. Then nothing was done.
-    pub(super) row_is_locked: bool,
+    /// Whether the server has ended the call, as a rule because a row stayed locked. Then nothing was
+    /// done.
+    pub(super) timed_out: bool,
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self { error, row_is_locked: false }
+        Self { error, timed_out: false }
     }
 }
 
@@ -369,9 +370,9 @@ impl Task {
             request.end(Ok(Reply { rows: answer.rows, push }));
             return Ok(());
         };
-        let (error, row_is_locked) =
-            (refusal::read(server, &refused), refused.code == refusal::ROW_IS_LOCKED);
-        request.end(Err(Failure { error: error.clone(), row_is_locked }));
+        let (error, timed_out) =
+            (refusal::read(server, &refused), refusal::TIME_OUTS.contains(&&*refused.code));
+        request.end(Err(Failure { error: error.clone(), timed_out }));
         if refusal::ends_connection(&refused) { Err(error.may_pass()) } else { Ok(()) }
     }
 

@@ -60,29 +60,43 @@ pub(super) async fn open(
     deadline: Moment,
 ) -> Result<(Connection, Terms)> {
     let opening = async {
-        let primary = find_primary(database, deadline).await?;
-        let LoggedIn { mut connection, process, encrypted } = primary.logged_in;
-        let schema = schema::provide(&mut connection, database, primary.has_schema).await?;
-        let client = client_id()?;
-        // A pooler makes up the id that it tells at the login.
-        let pooled = primary.process != process.to_string();
-        let push = listens
-            && (!pooled
-                || passes_messages(&mut connection, database, primary.number, &client).await?);
-        let pooled = pooled && !push;
-        if !pooled {
-            settle(&mut connection, push.then_some(&client)).await?;
+        // A role's limit may be so short that it ends the statement that lifts it.
+        for _ in 0..3 {
+            match open_once(database, listens, deadline).await {
+                Err(error) if refusal::is_time_out(&error) => {}
+                opened => return opened,
+            }
         }
-        let report = format!(
-            "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
-            primary.version
-        );
-        Ok((connection, Terms { client, push, pooled, report }))
+        open_once(database, listens, deadline).await
     };
     // Each host has its own error a little before.
     let limit = (deadline + Duration::from_millis(10)).for_timer();
     let opened = tokio::time::timeout_at(limit, opening).await;
     opened.unwrap_or_else(|_| Err(silent(database))).map_err(Error::not_done)
+}
+
+async fn open_once(
+    database: &Arc<Database>,
+    listens: bool,
+    deadline: Moment,
+) -> Result<(Connection, Terms)> {
+    let primary = find_primary(database, deadline).await?;
+    let LoggedIn { mut connection, process, encrypted } = primary.logged_in;
+    let schema = schema::provide(&mut connection, database, primary.has_schema).await?;
+    let client = client_id()?;
+    // A pooler makes up the id that it tells at the login.
+    let pooled = primary.process != process.to_string();
+    let push = listens
+        && (!pooled || passes_messages(&mut connection, database, primary.number, &client).await?);
+    let pooled = pooled && !push;
+    if !pooled {
+        settle(&mut connection, push.then_some(&client)).await?;
+    }
+    let report = format!(
+        "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
+        primary.version
+    );
+    Ok((connection, Terms { client, push, pooled, report }))
 }
 
 /// The error of a server that takes connections, and does not answer.
@@ -130,7 +144,11 @@ async fn examine(database: &Database, number: usize, deadline: Moment) -> Result
     // Another database may not understand the question, and is still to be named.
     let product = match &facts {
         Ok(facts) => facts.first().cloned(),
-        Err(_) => connection.query("SELECT version()").await.unwrap_or_default().pop(),
+        Err(_) => {
+            connection.output.query("SELECT version()");
+            let rows = connection.answer().await.ok().and_then(std::result::Result::ok);
+            rows.unwrap_or_default().concat().pop()
+        }
     };
     check_product(&connection.server, &product.flatten().unwrap_or_default())?;
     let facts: Vec<String> = facts?.into_iter().flatten().collect();
@@ -208,7 +226,7 @@ async fn settle(connection: &mut Connection, client: Option<&String>) -> Result<
     // The role's limit is meant for the program's statements. Ours limit their waits themselves.
     connection
         .output
-        .query("SET statement_timeout = 0; SET default_transaction_isolation = 'read committed'");
+        .query("SET statement_timeout = 0; SET lock_timeout = 0; SET default_transaction_isolation = 'read committed'");
     // Others try the advisory lock to see whether this session lives.
     connection.output.query(&client.map_or_else(String::new, |client| {
         format!(

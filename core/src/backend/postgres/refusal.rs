@@ -5,7 +5,10 @@ use super::wire::ServerError;
 use crate::base::error::{Error, ErrorKind};
 
 /// The SQLSTATE of a statement that has waited too long for a row.
-pub(super) const ROW_IS_LOCKED: &str = "55P03";
+const ROW_IS_LOCKED: &str = "55P03";
+/// The SQLSTATE of a statement that `statement_timeout` or an administrator has cancelled.
+const CANCELLED: &str = "57014";
+pub(super) const TIME_OUTS: [&str; 2] = [ROW_IS_LOCKED, CANCELLED];
 /// The SQLSTATE of a missing permission.
 pub(super) const FORBIDDEN: &str = "42501";
 /// The SQLSTATE of a login that `pg_hba.conf` does not allow, or of an unknown role.
@@ -28,7 +31,7 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
             "end the transaction that has locked a row or table of the schema fencelock \
              (pg_stat_activity shows it)",
         ),
-        "57014" => (
+        CANCELLED => (
             Unavailable,
             "give this role a statement_timeout of 1 s or more: ALTER ROLE role SET \
              statement_timeout = '1s'",
@@ -96,6 +99,11 @@ fn told(server: &str, error: &ServerError) -> String {
 /// Whether `pg_hba.conf` may allow a login with TLS that it has refused without, or the reverse.
 pub(super) fn is_of_rules(error: &Error) -> bool {
     error.what().ends_with(&format!("({RULES})"))
+}
+
+/// Whether a time limit of the role has ended a statement.
+pub(super) fn is_time_out(error: &Error) -> bool {
+    TIME_OUTS.iter().any(|code| error.what().ends_with(&format!("({code})")))
 }
 
 /// Whether the schema, or a table or function of it, is missing.

@@ -69,7 +69,7 @@ impl Core {
             )
         };
         let reply = match extend(false).await {
-            Err(failure) if failure.row_is_locked => extend(true).await?,
+            Err(failure) if failure.timed_out => extend(true).await?,
             outcome => outcome?,
         };
         if reply.text().len() != claims.len() {

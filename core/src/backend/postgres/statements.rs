@@ -87,6 +87,8 @@ impl Call {
             // The session is another one each time: it has neither our settings nor our statements.
             output.parse("", "SET transaction_isolation = 'read committed'");
             output.execute("", std::iter::empty());
+            output.parse("", "SELECT WHERE set_config('statement_timeout', '0', true) IS NULL");
+            output.execute("", std::iter::empty());
             name = "";
         }
         if name.is_empty() {

@@ -1,19 +1,158 @@
 //! Locks on a server that works.
 
 use std::thread;
+use std::time::{Duration, Instant};
 
-use super::{LIMIT, Stage, await_waiters};
+use fencelock::blocking::Client;
+use fencelock::{ClientOptions, ErrorKind};
+
+use super::{LIMIT, Stage, await_waiters, eventually};
+
+const CONNECTIONS: &str =
+    "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'fencelock'";
 
 #[test]
-fn a_lock_is_handed_on_with_a_higher_fence() {
+fn a_waiter_is_called_long_before_it_would_ask() {
     let stage = Stage::new();
     let (first, second) = (stage.client(), stage.client());
-    let held = first.lock("a").acquire().unwrap();
+    let ttl = Duration::from_secs(30);
+    let held = first.lock("a").ttl(ttl).acquire().unwrap();
     assert!(second.lock("a").try_acquire().unwrap().is_none());
-    let waiter = thread::spawn(move || second.lock("a").acquire_timeout(LIMIT).unwrap().fence());
+    let waiter =
+        thread::spawn(move || second.lock("a").ttl(ttl).acquire_timeout(LIMIT).unwrap().fence());
     await_waiters(&first, "a", 1);
-    let fence = held.fence();
+    let (fence, released) = (held.fence(), Instant::now());
     held.release().unwrap();
     assert!(waiter.join().unwrap() > fence);
-    assert!(stage.session().truth("SELECT (fencelock.version()).version = 1"));
+    // Its heartbeat comes after 9 s.
+    assert!(released.elapsed() < Duration::from_secs(5));
+}
+
+#[test]
+fn many_callers_of_a_client_share_one_connection() {
+    let stage = Stage::new();
+    let client = stage.client();
+    let held = client.lock("a").acquire().unwrap();
+    thread::scope(|scope| {
+        for _ in 0..50 {
+            scope.spawn(|| client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap());
+        }
+        await_waiters(&client, "a", 50);
+        assert_eq!(stage.session().number(CONNECTIONS), 1);
+        held.release().unwrap();
+    });
+    client.close();
+    eventually("the connection is closed", || stage.session().number(CONNECTIONS) == 0);
+    assert!(!stage.server.log().contains("unexpected EOF"), "{}", stage.server.log());
+}
+
+#[test]
+fn names_and_labels_stay_text_in_every_call() {
+    let stage = Stage::new();
+    let connect =
+        || Client::connect_with(&stage.server.url(), ClientOptions::new().prefix("p\0 ")).unwrap();
+    let (first, second) = (connect(), connect());
+    let mut names =
+        ["a\0b", "a\u{1}0b", "'); DROP SCHEMA fencelock; --", "{\"\\,}", "NULL", " ü 😀\n"];
+    let mut leases = Vec::new();
+    for name in names {
+        let held = first.lock(name).label(name).acquire().unwrap();
+        let lock = second.lock(name).label(name);
+        let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+        await_waiters(&first, name, 1);
+        held.release().unwrap();
+        let lease = waiter.join().unwrap();
+        lease.renew().unwrap();
+        leases.push(lease);
+    }
+    names.sort_unstable();
+    let listed = first.list("*", 100).unwrap();
+    assert_eq!(listed.iter().map(|lock| &lock.name).collect::<Vec<_>>(), names);
+    assert!(listed.iter().all(|lock| lock.holders[0].label == lock.name));
+}
+
+#[test]
+fn a_list_has_the_locks_of_every_page() {
+    let stage = Stage::new();
+    let client = stage.client();
+    stage.session().run("INSERT INTO fencelock.lock (name, fence) SELECT 'm' || i, 1 FROM generate_series(1, 5000) i");
+    let _held = ["a", "m2500", "z"].map(|name| client.lock(name).acquire().unwrap());
+    let listed: Vec<_> = client.list("*", 10).unwrap().into_iter().map(|lock| lock.name).collect();
+    assert_eq!(listed, ["a", "m2500", "z"]);
+}
+
+#[test]
+fn options_that_it_lacks_are_refused_by_name() {
+    let stage = Stage::new();
+    let lock = stage.client().lock("a");
+    let lingering = lock.clone().linger(Duration::from_millis(10));
+    for (name, lock) in [("linger", lingering), ("min_replicas", lock.min_replicas(1))] {
+        let refused = lock.try_acquire().unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Unsupported);
+        assert!(refused.to_string().contains(name), "{refused}");
+    }
+}
+
+#[test]
+fn old_locks_are_deleted_and_their_fences_still_grow() {
+    let stage = Stage::new();
+    let (client, mut session) = (stage.client(), stage.session());
+    let long_held = client.lock("held").acquire().unwrap();
+    session.run(
+        "INSERT INTO fencelock.lock (name, fence) SELECT 'old' || i, i FROM generate_series(1, 1200) i;
+         INSERT INTO fencelock.lock (name, fence, token, until, waiting, sharing)
+             VALUES ('mark', 1, 'fl1-done------------------', fencelock.clock() + 1e9, 0, 0), ('dead', 1, NULL, 0, 1, 1);
+         INSERT INTO fencelock.waiter VALUES ('dead', 1, 'w', 1000, 'gone', '');
+         INSERT INTO fencelock.sharer VALUES ('dead', 1, 's', 0, 1, 1000, '');
+         INSERT INTO fencelock.client VALUES ('gone', 1, false, 1);
+         UPDATE fencelock.tidying SET due = 0; UPDATE fencelock.boot SET marked = 0",
+    );
+    long_held.renew().unwrap();
+    eventually("the round is over", || session.truth("SELECT due > 0 FROM fencelock.tidying"));
+    assert_eq!(
+        session.text("SELECT string_agg(name, ' ' ORDER BY name) FROM fencelock.lock"),
+        "held mark"
+    );
+    let others =
+        "SELECT (SELECT count(*) FROM fencelock.waiter) + (SELECT count(*) FROM fencelock.sharer)
+        + (SELECT count(*) FROM fencelock.client)";
+    assert_eq!(session.number(others), 0);
+    assert_eq!(session.number("SELECT floor FROM fencelock.tidying"), 1200);
+    // So it looks when the clock was set back since.
+    let floor = session
+        .number("UPDATE fencelock.tidying SET floor = fencelock.clock() + 1e12 RETURNING floor");
+    assert!(client.lock("old1").acquire().unwrap().fence() > floor.unsigned_abs());
+}
+
+/// The rows and index entries that the server has read in the schema, for so many of each kind of call.
+fn reads_for(count: u32) -> i64 {
+    let stage = Stage::new();
+    drop(stage.client().lock("a").acquire().unwrap());
+    let mut session = stage.session();
+    // Statistics that call the tables empty tempt the planner to read them whole.
+    session.run("VACUUM ANALYZE");
+    let token = |kind: char| format!("'fl1-{kind}' || lpad(i::text, 21, '0')");
+    let (reader, waiter, holder) = (format!("{} || ':r'", token('r')), token('w'), token('h'));
+    for call in [
+        format!("acquire('n' || i, {holder}, 10000, '', 0, NULL, NULL)"),
+        format!("acquire('a', {reader}, 10000, '', 0, NULL, NULL)"),
+        format!("acquire('a', {waiter}, 10000, '', 0, 'c', true)"),
+        format!("poll('a', ARRAY[{waiter}], '{{10000}}', 'c', true)"),
+        format!("extend('{{a}}', ARRAY[{reader}], '{{0}}', '{{10000}}', false)"),
+        format!("release('a', {reader}, 0)"),
+        format!("cancel('a', {waiter})"),
+        format!("release('n' || i, {holder}, 0)"),
+    ] {
+        session.run(&format!(
+            "DO $$ BEGIN FOR i IN 1 .. {count} LOOP PERFORM fencelock.{call}; COMMIT; END LOOP; END $$"
+        ));
+    }
+    session.run("SELECT pg_stat_force_next_flush()");
+    session.number("SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_user_tables")
+}
+
+#[test]
+fn ten_times_the_locks_readers_and_waiters_are_ten_times_the_work() {
+    let (few, many) = (reads_for(100), reads_for(1000));
+    assert!(few > 1000 && many < 13 * few, "{few} and {many}");
 }

@@ -1,10 +1,13 @@
 //! `fencelock doctor`: whether this server can keep the promise, what is missing, and what mends it.
 
+mod postgres;
+mod redis;
+
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use fencelock::Error;
 use fencelock::blocking::Client;
-use fencelock::{Error, Eviction, eviction, is_active_active};
 use serde_json::json;
 
 use crate::Server;
@@ -59,18 +62,25 @@ fn warning(what: String, remedy: impl Into<String>) -> Finding {
     Finding { level: Level::Warning, what, remedy: remedy.into() }
 }
 
+fn wrong(what: String, remedy: &str) -> Finding {
+    Finding { level: Level::Wrong, what, remedy: remedy.to_owned() }
+}
+
 impl Doctor {
     pub(crate) fn carry_out(self) -> Result<u8, Failure> {
         let begun = Instant::now();
         let client = self.server.connect()?;
         let mut findings =
             vec![good(format!("connected to {} in {:.1?}", client.server(), begun.elapsed()))];
+        let is_postgres = client.server().starts_with("postgres:");
         match client.server_info() {
             Ok(said) => {
                 for (server, info) in said {
-                    findings.extend(of_redis(&server, &Info(&info)));
+                    let judge = if is_postgres { postgres::judge } else { redis::judge };
+                    findings.extend(judge(&server, &Info(&info)));
                 }
             }
+            Err(error) if is_postgres => findings.push(wrong(error.to_string(), "")),
             // Locks need no INFO, and some hosted servers lack it.
             Err(error) => findings.push(warning(
                 format!("the server does not report its configuration: {error}"),
@@ -78,15 +88,9 @@ impl Doctor {
                  is noeviction",
             )),
         }
-        match probe(&client) {
+        match probe(&client, is_postgres) {
             Ok(found) => findings.extend(found),
-            Err(error) => {
-                findings.push(Finding {
-                    level: Level::Wrong,
-                    what: error.to_string(),
-                    remedy: String::new(),
-                });
-            }
+            Err(error) => findings.push(wrong(error.to_string(), "")),
         }
         for Finding { level, what, remedy } in &findings {
             if self.json {
@@ -101,7 +105,7 @@ impl Doctor {
     }
 }
 
-/// What a Redis says of itself.
+/// What a server says of itself, as lines of `name:value`.
 struct Info<'a>(&'a str);
 
 impl Info<'_> {
@@ -111,83 +115,8 @@ impl Info<'_> {
     }
 }
 
-/// How a server is set up otherwise: by a command that can be run as it stands, or where no command may do it.
-fn configure(info: &Info<'_>, name: &str, value: &str) -> String {
-    let (Some("yes"), Some(command)) = (info.get("may_configure"), info.get("redis_cli")) else {
-        return format!(
-            "this user may not use CONFIG: ask the server's administrator to set {name} to \
-             {value}; on a hosted server, set it in the provider's console (parameter group, or \
-             the database's settings)"
-        );
-    };
-    if info.get("config_file").is_none_or(str::is_empty) {
-        return format!(
-            "{command} CONFIG SET {name} {value}\nand start the server with --{name} {value}, as \
-             it has no configuration file to keep the setting"
-        );
-    }
-    format!("{command} CONFIG SET {name} {value} && {command} CONFIG REWRITE")
-}
-
-fn of_redis(server: &str, info: &Info<'_>) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let config = |name: &str, value: &str| configure(info, name, value);
-    let (name, version) = match (info.get("valkey_version"), info.get("redis_version")) {
-        (Some(version), _) => ("Valkey", version),
-        (None, version) => ("Redis", version.unwrap_or("of an unknown version")),
-    };
-    findings.push(good(format!("{server} is a {name} {version}")));
-    if is_active_active(info.0) {
-        findings.push(Finding {
-            level: Level::Wrong,
-            what: "the server is an Active-Active database: each region grants the same lock, so \
-                two clients can hold it"
-                .to_owned(),
-            remedy: "use a database of one region for locks".to_owned(),
-        });
-    }
-    findings.push(match eviction(info.0) {
-        Eviction::Never => good("the server never evicts locks".to_owned()),
-        Eviction::Untold => warning(
-            "the server does not report whether it evicts keys when its memory is full: two \
-             clients could then hold one lock"
-                .to_owned(),
-            "set the database's eviction policy to noeviction, in the provider's console",
-        ),
-        Eviction::By(policy) => warning(
-            format!(
-                "the server evicts keys when its memory is full ({policy}), also locks: two \
-                 clients can then hold one lock"
-            ),
-            config("maxmemory-policy", "noeviction") + "\nor use another Redis for locks",
-        ),
-    });
-    if info.get("aof_enabled") == Some("1") {
-        findings.push(good("the server keeps locks when it restarts (AOF)".to_owned()));
-    } else if info.get("aof_enabled").is_none() {
-        findings.push(warning(
-            "the server does not report whether it keeps locks when it restarts".to_owned(),
-            "check the database's persistence in the provider's console",
-        ));
-    } else {
-        findings.push(warning(
-            "the server forgets locks when it restarts: holders are then notified, and only the \
-             fencing token rejects their late writes"
-                .to_owned(),
-            config("appendonly", "yes"),
-        ));
-    }
-    match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {
-        Some(0) | None => {}
-        Some(count) => findings.push(good(format!(
-            "{count} replicas; with min_replicas=1, a lock outlives the loss of this server"
-        ))),
-    }
-    findings
-}
-
 /// Uses locks as everybody does. What is forbidden is named by the error.
-fn probe(client: &Client) -> Result<Vec<Finding>, Error> {
+fn probe(client: &Client, is_postgres: bool) -> Result<Vec<Finding>, Error> {
     let lock = client.lock(PROBE).label("fencelock doctor");
     let mut times = Vec::new();
     let mut fence = 0;
@@ -204,7 +133,7 @@ fn probe(client: &Client) -> Result<Vec<Finding>, Error> {
         times[PAIRS / 2],
         times[PAIRS - 1]
     ))];
-    findings.push(hand_off(client)?);
+    findings.push(hand_off(client, is_postgres)?);
     // A fence has the server's time in it.
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let apart = ours.abs_diff(Duration::from_micros(fence));
@@ -223,7 +152,7 @@ fn probe(client: &Client) -> Result<Vec<Finding>, Error> {
 }
 
 /// Measures the hand-over: a message has to call the waiter, which would otherwise poll.
-fn hand_off(client: &Client) -> Result<Finding, Error> {
+fn hand_off(client: &Client, is_postgres: bool) -> Result<Finding, Error> {
     let lock = client.lock(PROBE).label("fencelock doctor");
     let held = lock.acquire_timeout(Duration::from_secs(10))?;
     let waiting = {
@@ -249,29 +178,7 @@ fn hand_off(client: &Client) -> Result<Finding, Error> {
             format!(
                 "a waiter gets the lock only {took:.2?} after its release, as messages don't arrive"
             ),
-            "let this user subscribe to channels that begin with fl:c: (ACL SETUSER … &fl:c:*), \
-             and connect without a proxy",
+            if is_postgres { postgres::WITHOUT_POOLER } else { redis::SUBSCRIBE },
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_may_lose_locks_is_told_with_its_remedy() {
-        let warned = |info: &str| {
-            let findings = of_redis("x", &Info(info));
-            findings
-                .iter()
-                .filter(|found| found.level == Level::Warning && !found.remedy.is_empty())
-                .count()
-        };
-        let safe = "redis_version:7.0.15\r\nmaxmemory:9\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";
-        assert_eq!(warned(safe), 0);
-        assert_eq!(warned(&safe.replace("noeviction", "allkeys-lru")), 1);
-        assert_eq!(warned(&safe.replace("maxmemory", "hidden")), 1);
-        assert_eq!(warned(&safe.replace("aof_enabled:1", "aof_enabled:0")), 1);
-    }
 }

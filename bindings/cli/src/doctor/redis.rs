@@ -1,0 +1,105 @@
+//! Judges what a Redis says of itself.
+
+use fencelock::{Eviction, eviction, is_active_active};
+
+use super::{Finding, Info, Level, good, warning};
+
+/// The remedy for messages that don't arrive.
+pub(super) const SUBSCRIBE: &str = "let this user subscribe to channels that begin with fl:c: (ACL \
+    SETUSER … &fl:c:*), and connect without a proxy";
+
+/// How a server is set up otherwise: by a command that can be run as it stands, or where no command may do it.
+fn configure(info: &Info<'_>, name: &str, value: &str) -> String {
+    let (Some("yes"), Some(command)) = (info.get("may_configure"), info.get("redis_cli")) else {
+        return format!(
+            "this user may not use CONFIG: ask the server's administrator to set {name} to \
+             {value}; on a hosted server, set it in the provider's console (parameter group, or \
+             the database's settings)"
+        );
+    };
+    if info.get("config_file").is_none_or(str::is_empty) {
+        return format!(
+            "{command} CONFIG SET {name} {value}\nand start the server with --{name} {value}, as \
+             it has no configuration file to keep the setting"
+        );
+    }
+    format!("{command} CONFIG SET {name} {value} && {command} CONFIG REWRITE")
+}
+
+pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let config = |name: &str, value: &str| configure(info, name, value);
+    let (name, version) = match (info.get("valkey_version"), info.get("redis_version")) {
+        (Some(version), _) => ("Valkey", version),
+        (None, version) => ("Redis", version.unwrap_or("of an unknown version")),
+    };
+    findings.push(good(format!("{server} is a {name} {version}")));
+    if is_active_active(info.0) {
+        findings.push(Finding {
+            level: Level::Wrong,
+            what: "the server is an Active-Active database: each region grants the same lock, so \
+                two clients can hold it"
+                .to_owned(),
+            remedy: "use a database of one region for locks".to_owned(),
+        });
+    }
+    findings.push(match eviction(info.0) {
+        Eviction::Never => good("the server never evicts locks".to_owned()),
+        Eviction::Untold => warning(
+            "the server does not report whether it evicts keys when its memory is full: two \
+             clients could then hold one lock"
+                .to_owned(),
+            "set the database's eviction policy to noeviction, in the provider's console",
+        ),
+        Eviction::By(policy) => warning(
+            format!(
+                "the server evicts keys when its memory is full ({policy}), also locks: two \
+                 clients can then hold one lock"
+            ),
+            config("maxmemory-policy", "noeviction") + "\nor use another Redis for locks",
+        ),
+    });
+    if info.get("aof_enabled") == Some("1") {
+        findings.push(good("the server keeps locks when it restarts (AOF)".to_owned()));
+    } else if info.get("aof_enabled").is_none() {
+        findings.push(warning(
+            "the server does not report whether it keeps locks when it restarts".to_owned(),
+            "check the database's persistence in the provider's console",
+        ));
+    } else {
+        findings.push(warning(
+            "the server forgets locks when it restarts: holders are then notified, and only the \
+             fencing token rejects their late writes"
+                .to_owned(),
+            config("appendonly", "yes"),
+        ));
+    }
+    match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {
+        Some(0) | None => {}
+        Some(count) => findings.push(good(format!(
+            "{count} replicas; with min_replicas=1, a lock outlives the loss of this server"
+        ))),
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_may_lose_locks_is_told_with_its_remedy() {
+        let warned = |info: &str| {
+            let findings = judge("x", &Info(info));
+            findings
+                .iter()
+                .filter(|found| found.level == Level::Warning && !found.remedy.is_empty())
+                .count()
+        };
+        let safe = "redis_version:7.0.15\r\nmaxmemory:9\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";
+        assert_eq!(warned(safe), 0);
+        assert_eq!(warned(&safe.replace("noeviction", "allkeys-lru")), 1);
+        assert_eq!(warned(&safe.replace("maxmemory", "hidden")), 1);
+        assert_eq!(warned(&safe.replace("aof_enabled:1", "aof_enabled:0")), 1);
+    }
+}

@@ -1,0 +1,128 @@
+//! Connections that break, or fall silent.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::thread;
+use std::time::Duration;
+
+use fencelock::blocking::Client;
+
+use super::{LIMIT, Stage, await_waiters, eventually};
+
+/// Stands between clients and a server. It numbers its connections from 0 on.
+#[derive(Default)]
+struct Network {
+    opened: AtomicUsize,
+    /// Connections with a smaller number pass nothing on, and stay open.
+    silent_below: AtomicUsize,
+    /// So many answers are still lost with their connections.
+    losses: AtomicUsize,
+}
+
+impl Network {
+    fn before(stage: &Stage) -> (Arc<Self>, Client) {
+        let (network, listener) =
+            (Arc::new(Self::default()), TcpListener::bind("127.0.0.1:0").unwrap());
+        let url = format!("postgres://postgres@{}/postgres", listener.local_addr().unwrap());
+        let (shared, port) = (network.clone(), stage.server.port());
+        thread::spawn(move || {
+            for client in listener.incoming().map_while(Result::ok) {
+                let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
+                let number = shared.opened.fetch_add(1, SeqCst);
+                let copy = |socket: &TcpStream| socket.try_clone().unwrap();
+                for (from, to, answers) in
+                    [(copy(&client), copy(&server), false), (server, client, true)]
+                {
+                    let network = shared.clone();
+                    thread::spawn(move || network.pass(number, from, to, answers));
+                }
+            }
+        });
+        let client = Client::connect(&url).unwrap();
+        // The first lock takes more calls than others.
+        client.lock("first").ttl(Duration::from_secs(30)).acquire().unwrap().release().unwrap();
+        (network, client)
+    }
+
+    fn pass(&self, number: usize, mut from: TcpStream, mut to: TcpStream, answers: bool) {
+        let mut bytes = [0; 8192];
+        while let Ok(count @ 1..) = from.read(&mut bytes) {
+            if number < self.silent_below.load(SeqCst) {
+                // The other side never hears of this connection again.
+                return std::mem::forget((from, to));
+            }
+            let loses =
+                || self.losses.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            if answers && loses() || to.write_all(&bytes[..count]).is_err() {
+                break;
+            }
+        }
+        let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+    }
+
+    fn fall_silent(&self) {
+        self.silent_below.store(self.opened.load(SeqCst), SeqCst);
+    }
+}
+
+#[test]
+fn a_lease_outlives_a_connection_that_falls_silent_for_longer_than_it_has_left() {
+    let stage = Stage::new();
+    let (network, client) = Network::before(&stage);
+    // The connection is given up 2 s after the renewal, and the lease has only 1.9 s left then.
+    let held = client.lock("a").ttl(Duration::from_millis(2900)).acquire().unwrap();
+    network.fall_silent();
+    eventually("a spare and a new connection", || network.opened.load(SeqCst) >= 3);
+    held.release().unwrap();
+}
+
+#[test]
+fn a_waiter_keeps_its_place_when_its_old_session_lives_on_in_silence() {
+    let stage = Stage::new();
+    let ((network, client), other) = (Network::before(&stage), stage.client());
+    let held = other.lock("a").acquire().unwrap();
+    let wait = |client: &Client| {
+        let lock = client.lock("a").ttl(Duration::from_secs(3));
+        thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap().fence())
+    };
+    let first = wait(&client);
+    await_waiters(&other, "a", 1);
+    let second = wait(&other);
+    await_waiters(&other, "a", 2);
+    let mut session = stage.session();
+    let mut listener =
+        || session.text("SELECT client FROM fencelock.waiter ORDER BY ticket LIMIT 1");
+    let old = listener();
+    network.fall_silent();
+    eventually("the waiter has moved", || listener() != old);
+    held.release().unwrap();
+    assert!(first.join().unwrap() < second.join().unwrap());
+}
+
+#[test]
+fn an_acquire_and_a_release_whose_answers_are_lost_are_repeated() {
+    let stage = Stage::new();
+    let (network, client) = Network::before(&stage);
+    network.losses.store(1, SeqCst);
+    let lease = client.lock("a").try_acquire().unwrap().unwrap();
+    assert_eq!(client.inspect("a").unwrap().holder.unwrap().fence, Some(lease.fence()));
+    network.losses.store(1, SeqCst);
+    lease.release().unwrap();
+    assert_eq!(network.losses.load(SeqCst), 0);
+    assert!(stage.client().lock("a").try_acquire().unwrap().is_some());
+}
+
+#[test]
+fn a_holder_is_told_of_a_forced_release_after_its_session_was_ended() {
+    let stage = Stage::new();
+    let (client, mut session) = (stage.client(), stage.session());
+    let held = client.lock("a").ttl(Duration::from_secs(3600)).acquire().unwrap();
+    let listeners = "SELECT coalesce(max(pid), 0) FROM pg_locks WHERE locktype = 'advisory'";
+    let old = session.number(listeners);
+    session.run(&format!("SELECT pg_terminate_backend({old}, 10000)"));
+    eventually("the client listens again", || ![0, old].contains(&session.number(listeners)));
+    assert!(held.is_held() && session.truth("SELECT fencelock.force_release('a')"));
+    eventually("the holder is told", || !held.is_held());
+}

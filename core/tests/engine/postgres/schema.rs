@@ -1,0 +1,100 @@
+//! Installing the schema, its versions, and permissions.
+
+use std::thread;
+
+use fencelock::blocking::Client;
+use fencelock::{ErrorKind, postgres_schema};
+
+use super::{LIMIT, Stage};
+
+impl Stage {
+    fn pretend_version(&self, version: u32, oldest: u32) {
+        self.session().run(&format!(
+            "CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer)
+             LANGUAGE sql AS 'SELECT {version}, {oldest}'"
+        ));
+    }
+
+    fn version(&self) -> i64 {
+        self.session().number("SELECT version FROM fencelock.version()")
+    }
+}
+
+#[test]
+fn clients_that_start_at_once_install_it_once_whatever_the_roles_settings() {
+    let stage = Stage::new();
+    stage.session().run(
+        "CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app;
+         ALTER ROLE app SET default_transaction_isolation = 'serializable';
+         ALTER ROLE app SET statement_timeout = '10ms'; ALTER ROLE app SET lock_timeout = '1ms';
+         ALTER ROLE app SET idle_in_transaction_session_timeout = '1ms'; ALTER ROLE app SET search_path = ''",
+    );
+    thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                let client = Client::connect(&stage.url_for("app")).unwrap();
+                client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
+            });
+        }
+    });
+    assert_eq!(stage.session().number("SELECT count(*) FROM fencelock.lock"), 1);
+}
+
+#[test]
+fn a_role_without_permissions_is_told_what_to_run() {
+    let stage = Stage::new();
+    let mut owner = stage.session();
+    owner.run("CREATE ROLE app LOGIN");
+    let take = || Client::connect(&stage.url_for("app"))?.lock("a").acquire_timeout(LIMIT);
+    let missing = take().unwrap_err();
+    assert_eq!(missing.kind(), ErrorKind::Denied);
+    assert!(missing.to_string().contains("fencelock postgres-schema"), "{missing}");
+    owner.run(&postgres_schema());
+    let forbidden = take().unwrap_err().to_string();
+    owner.run("GRANT USAGE ON SCHEMA fencelock TO app");
+    assert_eq!(take().unwrap_err().kind(), ErrorKind::Denied);
+    let (_, advised) = forbidden.split_once("run: ").unwrap();
+    owner.run(&advised.replace("TO role", "TO app"));
+    take().unwrap().release().unwrap();
+}
+
+#[test]
+fn a_role_installs_into_an_empty_schema_that_it_was_given() {
+    let stage = Stage::new();
+    stage.session().run("CREATE ROLE app LOGIN; CREATE SCHEMA fencelock AUTHORIZATION app");
+    Client::connect(&stage.url_for("app")).unwrap().lock("a").acquire().unwrap().release().unwrap();
+}
+
+#[test]
+fn an_older_schema_is_migrated_under_its_holders_and_a_newer_one_is_left_alone() {
+    let stage = Stage::new();
+    let held = stage.client().lock("a").acquire().unwrap();
+    stage.pretend_version(0, 0);
+    assert!(stage.client().lock("a").try_acquire().unwrap().is_none());
+    assert_eq!(stage.version(), 1);
+    held.renew().unwrap();
+    stage.pretend_version(2, 1);
+    stage.session().run(&postgres_schema());
+    assert!(stage.client().lock("a").try_acquire().unwrap().is_none());
+    assert_eq!(stage.version(), 2);
+    stage.pretend_version(3, 2);
+    let refused = Client::connect(&stage.server.url()).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unsupported);
+    assert!(refused.to_string().contains("version 3"), "{refused}");
+}
+
+#[test]
+fn a_client_goes_on_when_a_test_suite_has_emptied_or_dropped_the_schema() {
+    let stage = Stage::new();
+    let client = stage.client();
+    let mut fence = client.lock("a").acquire().unwrap().fence();
+    for sql in [
+        "TRUNCATE fencelock.lock, fencelock.boot, fencelock.used, fencelock.tidying",
+        "DROP SCHEMA fencelock CASCADE",
+    ] {
+        stage.session().run(sql);
+        let lease = client.lock("a").acquire_timeout(LIMIT).unwrap();
+        assert!(std::mem::replace(&mut fence, lease.fence()) < lease.fence());
+        lease.release().unwrap();
+    }
+}

@@ -1,0 +1,143 @@
+//! Servers that can't serve locks, or not now: each is named within the caller's limit.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fencelock::blocking::Client;
+use fencelock::{ClientOptions, Error, ErrorKind};
+use fencelock_testserver::TestBouncer;
+
+use super::{LIMIT, Stage};
+
+fn assert_says(error: &Error, kind: ErrorKind, words: &str) {
+    assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
+}
+
+fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+    [&[kind][..], &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
+}
+
+/// A server that answers the first packets of a connection by these, and then says nothing.
+fn pretend(answers: Vec<Vec<u8>>) -> (String, thread::JoinHandle<TcpStream>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://app:canary@{}/d?sslmode=disable", listener.local_addr().unwrap());
+    let server = thread::spawn(move || {
+        let (mut socket, _) = listener.accept().unwrap();
+        for answer in answers {
+            assert!(socket.read(&mut [0; 4096]).unwrap() > 0);
+            socket.write_all(&answer).unwrap();
+        }
+        socket
+    });
+    (url, server)
+}
+
+fn refusal_of(answers: Vec<Vec<u8>>) -> Error {
+    let (url, _server) = pretend(answers);
+    Client::connect(&url).unwrap_err()
+}
+
+#[test]
+fn other_databases_are_refused_by_name_even_if_they_refuse_our_question() {
+    let ready = message(b'Z', b"I");
+    let logged_in = [message(b'R', &[0; 4]), ready.clone()].concat();
+    let unknown = [message(b'E', b"C42883\0Munknown function\0\0"), ready.clone()].concat();
+    for (version, name) in [
+        ("CockroachDB CCL v25.1.0", "CockroachDB"),
+        ("PostgreSQL 15.12-YB-2025.1.0.0-b0 on x86_64", "YugabyteDB"),
+    ] {
+        let length = u32::try_from(version.len()).unwrap().to_be_bytes();
+        let row =
+            [message(b'D', &[&[0, 1], &length[..], version.as_bytes()].concat()), ready.clone()]
+                .concat();
+        assert_says(
+            &refusal_of(vec![logged_in.clone(), row.clone()]),
+            ErrorKind::Unsupported,
+            name,
+        );
+        assert_says(
+            &refusal_of(vec![logged_in.clone(), unknown.clone(), row]),
+            ErrorKind::Unsupported,
+            name,
+        );
+    }
+}
+
+#[test]
+fn a_server_that_starts_or_is_none_is_named() {
+    let starting = message(b'E', b"C57P03\0Mthe database system is starting up\0\0");
+    assert_says(&refusal_of(vec![starting]), ErrorKind::Unavailable, "starting up");
+    let redis = b"-ERR unknown command\r\n".to_vec();
+    assert_says(&refusal_of(vec![redis]), ErrorKind::Backend, "does not answer like a PostgreSQL");
+    let kerberos = message(b'R', &[0, 0, 0, 7]);
+    assert_says(&refusal_of(vec![kerberos]), ErrorKind::Unsupported, "Kerberos");
+    let (url, _server) = pretend(Vec::new());
+    let (options, begun) =
+        (ClientOptions::new().connect_timeout(Duration::from_millis(200)), Instant::now());
+    assert_says(
+        &Client::connect_with(&url, options).unwrap_err(),
+        ErrorKind::Unavailable,
+        "in time",
+    );
+    assert!(begun.elapsed() < Duration::from_secs(4));
+}
+
+#[test]
+fn a_server_that_lets_in_without_proving_the_password_is_not_believed() {
+    let offer = message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0");
+    let logged_in = [message(b'R', &[0; 4]), message(b'Z', b"I")].concat();
+    assert_says(&refusal_of(vec![offer, logged_in]), ErrorKind::Denied, "has not proved");
+}
+
+#[test]
+fn the_primary_is_found_behind_a_silent_host_and_a_replica() {
+    let stage = Stage::new();
+    let replica = stage.server.replica();
+    assert_says(&Client::connect(&replica.url()).unwrap_err(), ErrorKind::Unavailable, "read-only");
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let hosts = [silent.local_addr().unwrap().port(), replica.port(), stage.server.port()];
+    let hosts = hosts.map(|port| format!("127.0.0.1:{port}")).join(",");
+    let client = Client::connect(&format!("postgres://postgres@{hosts}/postgres")).unwrap();
+    let _held = client.lock("a").acquire().unwrap();
+    assert!(stage.client().lock("a").try_acquire().unwrap().is_none());
+}
+
+#[test]
+fn a_full_server_says_what_it_lacks_and_a_waiter_outlasts_it() {
+    let stage = Stage::new();
+    let (client, mut session) = (stage.client(), stage.session());
+    session.run("CREATE ROLE app LOGIN CONNECTION LIMIT 0");
+    assert_says(
+        &Client::connect(&stage.url_for("app")).unwrap_err(),
+        ErrorKind::Unavailable,
+        "max_connections",
+    );
+    session.run(
+        "CREATE SEQUENCE refusals;
+         CREATE FUNCTION is_full() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+             IF nextval('refusals') < 4 THEN RAISE disk_full USING MESSAGE = 'No space left on device'; END IF;
+             RETURN NEW; END $$;
+         CREATE TRIGGER is_full BEFORE INSERT ON fencelock.lock FOR EACH ROW EXECUTE FUNCTION is_full()",
+    );
+    assert_says(&client.lock("a").try_acquire().unwrap_err(), ErrorKind::Unavailable, "disk");
+    client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
+}
+
+#[test]
+fn a_short_statement_timeout_behind_a_pooler_does_not_stop_locks() {
+    let stage = Stage::new();
+    let held = stage.client().lock("a").acquire().unwrap();
+    let mut session = stage.session();
+    session.run("ALTER DATABASE postgres SET statement_timeout = '10ms'");
+    let bouncer = TestBouncer::start(&stage.server, "transaction");
+    let client = Client::connect(&bouncer.url()).unwrap();
+    client.lock("b").try_acquire().unwrap().unwrap().release().unwrap();
+    // A row that stays locked is named as the cause.
+    session.run("BEGIN; SELECT FROM fencelock.lock FOR UPDATE");
+    let error = client.lock("a").acquire_timeout(Duration::from_secs(2)).unwrap_err();
+    assert_says(&error, ErrorKind::Unavailable, "end the transaction");
+    session.run("ROLLBACK");
+    drop(held);
+}
