@@ -189,7 +189,9 @@ pub const CURATOR: Language = Language {
 /// A class that Maven has compiled.
 fn java(folder: &str, class: &str) -> Command {
     let class_path = format!("{0}/classes:{0}/lib/*", built(folder).display());
-    let mut java = Command::new("java");
+    // Cargo's library path would have JNA load an old debug build in place of the library in the jar.
+    let mut java = Command::new("env");
+    java.args(["-u", "LD_LIBRARY_PATH", "java"]);
     // It ends long before HotSpot's second compiler would pay.
     java.args([
         "-XX:TieredStopAtLevel=1",
