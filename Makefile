@@ -7,7 +7,7 @@ help:
 	@echo "make test      lint and tests (sets up what they need first)"
 	@echo "make test-all  make test, and the longer checks"
 	@echo "make model     ten million states of the scripts and the client's logic, and random paths"
-	@echo "make torture   random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|file|… FAULTS= REPORT="
+	@echo "make torture   random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|postgres|file|… FAULTS= REPORT="
 	@echo "make fuzz      parsers and the C interface: SECONDS=60 for each target, TARGETS=all"
 	@echo "make docs      docs/ as a site with search, in target/site"
 	@echo "make install   the C library, its headers and the program fencelock: PREFIX=/usr/local, DESTDIR=, LIBDIR="

@@ -51,6 +51,14 @@ for on in sentinel cluster; do
     FENCELOCK_CONFORMANCE_ON="$on" FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_REDIS_SERVER="$valkey" run "the conformance suite on $on: Valkey" \
         cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 done
+# Debian's PostgreSQL has played above.
+postgres="$(scripts/servers.sh postgres-18)"
+postgres="$(dirname "${postgres#* }")"
+FENCELOCK_POSTGRES_BIN="$postgres" run "the engine on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock --test engine -- postgres::
+FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_POSTGRES_BIN="$postgres" \
+    run "the conformance suite on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_CONFORMANCE_POOLER=transaction \
+    run "the conformance suite through PgBouncer" cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 run "Go, long" scripts/test-go.sh
 jdk="$CARGO_TARGET_DIR/servers/openjdk=25"
 [[ -d "$jdk/conda-meta" ]] || micromamba create --yes --quiet --prefix "$jdk" --channel conda-forge openjdk=25
@@ -75,6 +83,9 @@ run "torture on a file" env SECONDS_=120 REPORT=target/torture-file.json BACKEND
 run "torture behind Sentinels" env SECONDS_=120 REPORT=target/torture-sentinel.json BACKEND=sentinel scripts/torture.sh
 run "torture on a cluster" env SECONDS_=120 REPORT=target/torture-cluster.json BACKEND=cluster scripts/torture.sh
 run "torture on three ZooKeepers" env SECONDS_=120 REPORT=target/torture-zookeeper.json BACKEND=zookeeper scripts/torture.sh
+run "torture on Debian's PostgreSQL" env SECONDS_=120 REPORT=target/torture-postgres.json BACKEND=postgres scripts/torture.sh
+run "torture on PostgreSQL 18" env SECONDS_=120 REPORT=target/torture-postgres-18.json BACKEND=postgres \
+    FENCELOCK_POSTGRES_BIN="$postgres" scripts/torture.sh
 run "fuzzing, ten seconds a target" "$(dirname "$0")/fuzz.sh" 10
 run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --features fuzzer -- -D warnings
 run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings

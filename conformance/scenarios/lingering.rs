@@ -10,16 +10,23 @@ use crate::{SLACK, between, millis};
 /// Longer than what should happen at once.
 const LINGER: u64 = 1_000;
 
+/// `PostgreSQL` refuses `linger`, which `postgres.rs` tests.
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("a_lingering_lock_goes_to_who_waits", goes_to_who_waits),
-    Scenario::pair("a_busy_client_lets_others_in", a_busy_client_lets_others_in),
-    Scenario::pair("a_client_with_a_line_lets_others_in", a_client_with_a_line_lets_others_in),
-    Scenario::solo("callers_of_a_client_take_turns", callers_take_turns),
-    Scenario::pair("a_killed_client_with_a_lingering_lock", a_killed_client),
-    Scenario::pair("a_stopped_client_with_a_lingering_lock", a_stopped_client),
-    Scenario::pair("a_closed_client_with_a_lingering_lock", a_closed_client),
-    Scenario::pair("a_lingering_lock_is_lost", a_lingering_lock_is_lost),
-    Scenario::solo("max_hold_of_a_lingering_lock", max_hold),
+    Scenario::pair("a_lingering_lock_goes_to_who_waits", goes_to_who_waits)
+        .not_on(Backend::Postgres),
+    Scenario::pair("a_busy_client_lets_others_in", a_busy_client_lets_others_in)
+        .not_on(Backend::Postgres),
+    Scenario::pair("a_client_with_a_line_lets_others_in", a_client_with_a_line_lets_others_in)
+        .not_on(Backend::Postgres),
+    Scenario::solo("callers_of_a_client_take_turns", callers_take_turns).not_on(Backend::Postgres),
+    Scenario::pair("a_killed_client_with_a_lingering_lock", a_killed_client)
+        .not_on(Backend::Postgres),
+    Scenario::pair("a_stopped_client_with_a_lingering_lock", a_stopped_client)
+        .not_on(Backend::Postgres),
+    Scenario::pair("a_closed_client_with_a_lingering_lock", a_closed_client)
+        .not_on(Backend::Postgres),
+    Scenario::pair("a_lingering_lock_is_lost", a_lingering_lock_is_lost).not_on(Backend::Postgres),
+    Scenario::solo("max_hold_of_a_lingering_lock", max_hold).not_on(Backend::Postgres),
     Scenario::solo("what_does_not_linger", what_does_not_linger),
 ];
 

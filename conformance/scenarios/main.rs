@@ -21,6 +21,7 @@ mod listing;
 mod loss;
 mod networks;
 mod outages;
+mod postgres;
 mod processes;
 mod recipes;
 mod scopes;
@@ -77,6 +78,7 @@ fn main() -> ExitCode {
         secrets::ALL,
         embedded::ALL,
         zookeeper::ALL,
+        postgres::ALL,
         servers::ALL,
         recipes::ALL,
         sharing::ALL,

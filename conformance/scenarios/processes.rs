@@ -3,7 +3,8 @@
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::Stage;
+use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::tables::Tables;
 
 use crate::{SLACK, between, millis};
 
@@ -36,13 +37,20 @@ fn killed_holder(stage: &Stage) {
 fn killed_waiter(stage: &Stage) {
     let (holder, killed, next) = (stage.party(0), stage.party(1), stage.party(0));
     let lease = holder.acquire("x").lease();
-    // A ZooKeeper finds out by the end of the session.
-    let ttl = if stage.backend == Backend::ZooKeeper { 1_000 } else { 60_000 };
+    // A ZooKeeper finds out by the end of the session, a PostgreSQL behind a pooler by the waiter's silence.
+    let is_pooled = stage.tables().is_some_and(Tables::is_pooled);
+    let ttl = if stage.backend == Backend::ZooKeeper || is_pooled { 1_000 } else { 60_000 };
     killed.acquire("x").ttl(ttl).start();
     stage.await_queue("x", 1);
     let waiting = next.acquire("x").start();
     stage.await_queue("x", 2);
+    let listeners =
+        stage.tables().filter(|_| !is_pooled).map(|tables| (tables, tables.listeners()));
     killed.kill();
+    if let Some((tables, before)) = listeners {
+        // Each session has a process of its own, which may see the end of its connection late.
+        eventually("its session has ended", || (tables.listeners() < before).then_some(()));
+    }
     if stage.backend == Backend::Redis {
         // The server may read the release before the end of a connection that ended first. Once it has
         // answered this, it has seen both.

@@ -31,12 +31,14 @@ pub enum Backend {
     Sentinel,
     /// One Redis Cluster for all scenarios, with a prefix of its own.
     Cluster,
+    /// One `PostgreSQL` for all scenarios, in a database of its own.
+    Postgres,
 }
 
 impl Backend {
     /// All, in the order in which they are played.
-    pub const ALL: [Self; 5] =
-        [Self::Redis, Self::File, Self::ZooKeeper, Self::Sentinel, Self::Cluster];
+    pub const ALL: [Self; 6] =
+        [Self::Redis, Self::File, Self::ZooKeeper, Self::Sentinel, Self::Cluster, Self::Postgres];
 
     /// As the trials and `FENCELOCK_CONFORMANCE_ON` name it.
     pub const fn name(self) -> &'static str {
@@ -46,6 +48,7 @@ impl Backend {
             Self::ZooKeeper => "zookeeper",
             Self::Sentinel => "sentinel",
             Self::Cluster => "cluster",
+            Self::Postgres => "postgres",
         }
     }
 }
@@ -176,6 +179,9 @@ impl Stage {
 impl Stage {
     /// The owner token of the lock's holder.
     pub fn value(&self, lock: &str) -> Option<String> {
+        if let Some(tables) = &self.tables {
+            return tables.holder(lock).map(|(token, _)| token);
+        }
         if let Some(nodes) = &self.nodes {
             return nodes.holder(lock);
         }
@@ -187,6 +193,9 @@ impl Stage {
 
     /// How long the lock stays held, in ms; below 0 if nobody holds it.
     pub fn remaining(&self, lock: &str) -> i64 {
+        if let Some(tables) = &self.tables {
+            return tables.holder(lock).map_or(-2, |(_, ms)| ms);
+        }
         if let Some(nodes) = &self.nodes {
             // As long as its session.
             return nodes.holder(lock).map_or(-2, |_| i64::MAX);
@@ -199,6 +208,9 @@ impl Stage {
 
     /// How many stand in the lock's queue. Only for names without braces.
     pub fn queue(&self, lock: &str) -> u64 {
+        if let Some(tables) = &self.tables {
+            return tables.waiters(lock);
+        }
         if let Some(nodes) = &self.nodes {
             return nodes.waiters(lock) as u64;
         }
@@ -214,6 +226,8 @@ impl Stage {
         let mut left = Vec::new();
         if let Some(nodes) = &self.nodes {
             left = nodes.line(lock);
+        } else if let Some(tables) = &self.tables {
+            left = tables.left(lock);
         } else if self.store.is_some() {
             left.resize(usize::try_from(self.queue(lock)).unwrap_or(0), "a waiter".to_owned());
         } else {
@@ -227,6 +241,9 @@ impl Stage {
 
     /// Has somebody hold the lock who never releases it.
     pub fn plant(&self, lock: &str, token: &str, ms: i64) {
+        if let Some(tables) = &self.tables {
+            return tables.plant(lock, token, ms);
+        }
         if let Some(nodes) = &self.nodes {
             return nodes.plant(lock, token);
         }
@@ -246,6 +263,10 @@ impl Stage {
 
     /// Makes the lock free, as nobody should.
     pub fn delete(&self, lock: &str) {
+        if let Some(tables) = &self.tables {
+            tables.delete(lock);
+            return;
+        }
         if let Some(nodes) = &self.nodes {
             nodes.delete(lock);
             return;
@@ -260,6 +281,9 @@ impl Stage {
 
     /// Has the lease end so soon.
     pub fn expire_in(&self, lock: &str, ms: i64) {
+        if let Some(tables) = &self.tables {
+            return tables.expire_in(lock, ms);
+        }
         if self.nodes.is_some() {
             // A node has no time of its own.
             return;
@@ -275,6 +299,9 @@ impl Stage {
 
     /// Puts so many in the queue who are long dead, under tokens that begin with `w`.
     pub fn fill_queue(&self, lock: &str, count: u32) {
+        if let Some(tables) = &self.tables {
+            return tables.fill_queue(lock, count);
+        }
         let Some(store) = &self.store else {
             return self.about(lock, |key| {
                 let mut fill = vec!["ZADD".to_owned(), format!("{{{key}}}:fl:q")];
@@ -294,6 +321,10 @@ impl Stage {
 
     /// How many of those stand in the queue, and how many others.
     pub fn filled_queue(&self, lock: &str) -> (u64, u64) {
+        if let Some(tables) = &self.tables {
+            let filled = tables.filled_queue(lock);
+            return (filled, tables.waiters(lock) - filled);
+        }
         let Some(store) = &self.store else {
             let tokens: Vec<String> = self.about(lock, |key| {
                 ["ZRANGE", &format!("{{{key}}}:fl:q"), "0", "-1"].map(str::to_owned).to_vec()
@@ -308,6 +339,10 @@ impl Stage {
 
     /// Asserts that nobody ever took a lock here.
     pub fn is_untouched(&self) {
+        if let Some(tables) = &self.tables {
+            assert_eq!(tables.locks(), 0, "somebody took a lock, or waits");
+            return;
+        }
         if let Some(nodes) = &self.nodes {
             assert!(nodes.locks().is_empty(), "somebody took a lock, or waits");
             return;

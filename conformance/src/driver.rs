@@ -55,8 +55,8 @@ pub enum Turns {
 impl Language {
     /// Whether it has locks there.
     pub fn serves(&self, backend: Backend) -> bool {
-        let is_without_server = matches!(backend, Backend::File | Backend::ZooKeeper);
-        self.turns != Some(Turns::Module) || !is_without_server
+        let is_redis = matches!(backend, Backend::Redis | Backend::Sentinel | Backend::Cluster);
+        self.turns != Some(Turns::Module) || is_redis
     }
 }
 

@@ -21,3 +21,4 @@ pub mod proxy;
 pub mod runner;
 pub mod stage;
 pub mod stall;
+pub mod tables;

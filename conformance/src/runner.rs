@@ -14,6 +14,7 @@ use crate::kit::boot_nanos;
 use crate::nodes::Nodes;
 use crate::stage::Stage;
 use crate::stall;
+use crate::tables::Tables;
 
 /// How many scenarios run at a time: they wait far more than they compute.
 const AT_ONCE: usize = 8;
@@ -161,7 +162,8 @@ fn backends() -> Vec<Backend> {
         Backend::ALL.into_iter().filter(|backend| backend.name() == named).collect();
     assert!(
         !found.is_empty(),
-        "FENCELOCK_CONFORMANCE_ON is {named:?}, not redis, file, zookeeper, sentinel or cluster"
+        "FENCELOCK_CONFORMANCE_ON is {named:?}, none of {:?}",
+        Backend::ALL.map(Backend::name)
     );
     found
 }
@@ -240,5 +242,6 @@ pub fn main(scenarios: &[Scenario], languages: &'static [Language]) -> ExitCode 
     let played = libtest_mimic::run(&arguments, trials);
     Nodes::stop_shared();
     Group::stop_shared();
+    Tables::stop_shared();
     played.exit_code()
 }

@@ -19,6 +19,7 @@ use crate::kit::open;
 use crate::line::{Fault, Fields, decode};
 use crate::nodes::Nodes;
 use crate::party::Party;
+use crate::tables::Tables;
 
 /// Begins every owner token; no driver may show one.
 const TOKEN: &str = "fl1-";
@@ -36,6 +37,8 @@ pub struct Stage {
     pub(crate) nodes: Option<Nodes>,
     /// The servers, if they are several that know which of them has a lock.
     pub(crate) group: Option<Group>,
+    /// The database, if that is one.
+    pub(crate) tables: Option<Tables>,
     /// How its drivers reach it; a server by `FENCELOCK_CONFORMANCE_VIA` (`tls`, `unix`, `resp2`).
     pub url: String,
     _authority: Option<Authority>,
@@ -85,7 +88,18 @@ impl Stage {
             }
             Backend::Sentinel => Self::with_group(cast, backend, Group::replicated()),
             Backend::Cluster => Self::with_group(cast, backend, Group::sharded()),
+            Backend::Postgres => Self::with_tables(cast, Tables::shared()),
         }
+    }
+
+    fn with_tables(cast: Vec<&'static Language>, tables: Tables) -> Self {
+        let stage = Self::with(cast, Backend::Postgres, Server(None), None, tables.url(), None);
+        Self { tables: Some(tables), ..stage }
+    }
+
+    /// Sets the stage with a `PostgreSQL` of its own that has a replica.
+    pub fn open_replicated_postgres(cast: Vec<&'static Language>) -> Self {
+        Self::with_tables(cast, Tables::replicated())
     }
 
     fn with_group(cast: Vec<&'static Language>, backend: Backend, group: Group) -> Self {
@@ -139,6 +153,7 @@ impl Stage {
             store,
             nodes: None,
             group: None,
+            tables: None,
             url,
             _authority: authority,
             history: History::default(),
@@ -168,6 +183,11 @@ impl Stage {
     /// The ensemble that the locks are kept in, if it is one.
     pub const fn nodes(&self) -> Option<&Nodes> {
         self.nodes.as_ref()
+    }
+
+    /// The database that the locks are kept in, if it is one.
+    pub const fn tables(&self) -> Option<&Tables> {
+        self.tables.as_ref()
     }
 
     /// Whether the driver in a role can do this.

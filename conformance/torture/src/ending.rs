@@ -88,6 +88,9 @@ fn take(lock: &str, seat: &Seat, log: &Log) {
 
 /// What should not be there any more.
 fn left(stage: &Stage) -> Vec<String> {
+    if let Some(tables) = stage.tables() {
+        return tables.left("%");
+    }
     if let Some(store) = stage.kept_in() {
         let now = i64::try_from(boot_nanos()).unwrap_or(i64::MAX);
         let held = "SELECT count(*) FROM lock WHERE token IS NOT NULL AND until > ?1";

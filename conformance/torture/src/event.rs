@@ -50,6 +50,9 @@ pub enum What {
     /// A write under a fence by one who had read version `seen`; `version` is what the fenced store
     /// had before. `lost` if the store without a fence lost an update by it.
     Write { lock: String, fence: u64, accepted: bool, seen: u64, version: u64, lost: bool },
+    /// A transaction in `PostgreSQL` by one who had read version `seen` replaced `version`, unless
+    /// `fencelock.check` refused it.
+    Checked { lock: String, fence: u64, committed: bool, seen: u64, version: u64 },
     /// A driver is there.
     Started { driver: String, language: String },
     /// A driver was killed.
@@ -99,6 +102,10 @@ impl What {
                 let f = f.with("lock", lock).with("fence", fence).with("seen", seen);
                 let f = f.with("accepted", u8::from(*accepted)).with("version", version);
                 ("write", f.with("lost", u8::from(*lost)))
+            }
+            Self::Checked { lock, fence, committed, seen, version } => {
+                let f = f.with("lock", lock).with("fence", fence).with("seen", seen);
+                ("checked", f.with("committed", u8::from(*committed)).with("version", version))
             }
             Self::Started { driver, language } => {
                 ("started", f.with("driver", driver).with("language", language))
@@ -165,6 +172,13 @@ impl What {
                 seen: number("seen")?,
                 version: number("version")?,
                 lost: truth("lost")?,
+            },
+            "checked" => Self::Checked {
+                lock: text("lock")?,
+                fence: number("fence")?,
+                committed: truth("committed")?,
+                seen: number("seen")?,
+                version: number("version")?,
             },
             "started" => Self::Started { driver: text("driver")?, language: text("language")? },
             "killed" => Self::Killed { driver: text("driver")? },
@@ -244,6 +258,7 @@ mod tests {
             What::End { lease: text(), how: text() },
             What::Read { lock: text(), fence: 1, accepted: true },
             What::Write { lock: text(), fence: 1, accepted: true, seen: 2, version: 3, lost: true },
+            What::Checked { lock: text(), fence: 1, committed: true, seen: 2, version: 3 },
             What::Started { driver: text(), language: text() },
             What::Killed { driver: text() },
             What::Begin { fault: 1, kind: Kind::ClientStop, lock: Some(text()), driver: None },

@@ -13,6 +13,7 @@ use fencelock_conformance::line::Fields;
 use fencelock_conformance::nodes::Nodes;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::stage::Stage;
+use fencelock_conformance::tables::Tables;
 
 use crate::event::What;
 use crate::kind::Kind;
@@ -69,6 +70,11 @@ impl Field<'_> {
         {
             return worked;
         }
+        if let Some(tables) = stage.tables()
+            && let Some(worked) = self.disturb_postgres(tables, kind, rng)
+        {
+            return worked;
+        }
         if let (Some(group), Some(lock)) = (stage.group(), rng.choice(self.locks)) {
             match kind {
                 Kind::FailOver => return group.fail_over(lock),
@@ -107,6 +113,49 @@ impl Field<'_> {
             }
             _ => self.proxy.is_some_and(|proxy| disturb_network(proxy, kind, rng)),
         }
+    }
+
+    /// Does something to the primary; `None` if this kind is not about servers.
+    fn disturb_postgres(&self, tables: &Tables, kind: Kind, rng: &mut Rng) -> Option<bool> {
+        let server = tables.primary();
+        match kind {
+            Kind::ServerStop | Kind::ServerStopLong => {
+                server.pause();
+                pause(rng.u64(if kind == Kind::ServerStop { SHORT } else { LONG }));
+                server.resume();
+            }
+            Kind::ServerRestart | Kind::Crash => {
+                if kind == Kind::Crash {
+                    server.crash();
+                } else {
+                    server.stop();
+                }
+                // Leases outlive only a short absence, and only they can be given twice.
+                pause(if rng.bool() { 0 } else { rng.u64(0..=1500) });
+                server.start_again();
+            }
+            Kind::CrashInPlace => server.crash_in_place(),
+            Kind::Promotion => {
+                let lead = |port| self.proxy.into_iter().for_each(|proxy| proxy.lead_to(port));
+                tables.fail_over(|| pause(rng.u64(0..=1000)), lead);
+            }
+            Kind::Disconnect => {
+                let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+                           WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
+                return Some(!tables.rows(sql).is_empty());
+            }
+            Kind::Locked => {
+                let (mut session, lock) = (tables.session(), rng.choice(self.locks)?);
+                let sql =
+                    format!("BEGIN; SELECT FROM fencelock.lock WHERE name = '{lock}' FOR UPDATE");
+                let locked = !session.rows(&sql).is_empty();
+                pause(rng.u64(100..=3000));
+                session.run("ROLLBACK");
+                return Some(locked);
+            }
+            _ => return None,
+        }
+        Some(true)
     }
 
     fn stop_clients(&self, kind: Kind, ms: u64, rng: &mut Rng) -> bool {
@@ -248,6 +297,9 @@ impl Field<'_> {
     }
 
     fn delete(&self, lock: &str) -> bool {
+        if let Some(tables) = self.stage.tables() {
+            return tables.delete(lock);
+        }
         if let Some(nodes) = self.stage.nodes() {
             return nodes.delete(lock);
         }

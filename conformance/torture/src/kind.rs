@@ -20,11 +20,12 @@ pub enum Kind {
     ServerStop,
     /// As that, for longer than any lease.
     ServerStopLong,
-    /// The server is killed, and starts again with what it had; of an ensemble one.
+    /// The server is killed, and starts again with what it had; of an ensemble one. `PostgreSQL`
+    /// is shut down cleanly.
     ServerRestart,
     /// The server is killed, and starts again empty.
     ServerRestartEmpty,
-    /// CLIENT KILL of every connection.
+    /// The server ends every connection: CLIENT KILL, or `pg_terminate_backend`.
     Disconnect,
     /// CLIENT PAUSE.
     Pause,
@@ -52,7 +53,7 @@ pub enum Kind {
     Cut,
     /// A client's disk has no room left.
     DiskFull,
-    /// Another program keeps the file's write lock.
+    /// Another program keeps the file's write lock, or the row of a lock.
     Locked,
     /// A server of an ensemble is cut off from the others, without a sign.
     Partition,
@@ -66,11 +67,17 @@ pub enum Kind {
     PrimaryStop,
     /// A lock's slot is moved to another server of the cluster.
     MoveSlot,
+    /// All processes of a `PostgreSQL` are killed, and it starts again without its last commits.
+    Crash,
+    /// One of its processes is killed, at which it ends the others and recovers.
+    CrashInPlace,
+    /// It crashes, and a replica takes over that has missed its last moments.
+    Promotion,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 33] = [
         Self::ClientStop,
         Self::ClientStopLong,
         Self::ClientKill,
@@ -101,6 +108,9 @@ impl Kind {
         Self::PrimaryKill,
         Self::PrimaryStop,
         Self::MoveSlot,
+        Self::Crash,
+        Self::CrashInPlace,
+        Self::Promotion,
     ];
 
     /// As logs and reports name it.
@@ -136,6 +146,9 @@ impl Kind {
             Self::PrimaryKill => "primary-kill",
             Self::PrimaryStop => "primary-stop",
             Self::MoveSlot => "move-slot",
+            Self::Crash => "crash",
+            Self::CrashInPlace => "crash-in-place",
+            Self::Promotion => "promotion",
         }
     }
 
@@ -182,25 +195,30 @@ impl Kind {
         );
         let on_network = matches!(self, Self::Delay | Self::CutReply | Self::Hole | Self::Cut);
         let of_group = matches!(self, Self::FailOver | Self::PrimaryKill | Self::PrimaryStop);
+        let of_server =
+            matches!(self, Self::ServerStop | Self::ServerStopLong | Self::ServerRestart);
+        let only_postgres = matches!(self, Self::Crash | Self::CrashInPlace | Self::Promotion);
         match backend {
             Backend::Sentinel => everywhere || on_network || of_group,
             Backend::Cluster => {
                 everywhere || on_network || of_group || matches!(self, Self::MoveSlot)
             }
             Backend::Redis => {
-                !only_file && !of_group && !matches!(self, Self::Partition | Self::MoveSlot)
+                !only_file
+                    && !of_group
+                    && !only_postgres
+                    && !matches!(self, Self::Partition | Self::MoveSlot)
             }
             Backend::File => only_file || everywhere,
             Backend::ZooKeeper => {
+                everywhere || on_network || of_server || matches!(self, Self::Partition)
+            }
+            Backend::Postgres => {
                 everywhere
                     || on_network
-                    || matches!(
-                        self,
-                        Self::ServerStop
-                            | Self::ServerStopLong
-                            | Self::ServerRestart
-                            | Self::Partition
-                    )
+                    || of_server
+                    || only_postgres
+                    || matches!(self, Self::Disconnect | Self::Locked)
             }
         }
     }

@@ -6,6 +6,7 @@ pub mod event;
 pub mod kind;
 pub mod log;
 pub mod nemesis;
+pub mod records;
 pub mod report;
 pub mod run;
 pub mod seat;

@@ -12,12 +12,13 @@ use fencelock_torture::run::{BOUNDS, Config, run};
 use fencelock_torture::{log, report};
 
 const USAGE: &str = "\
-torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluster] [--processes N] [--faults KIND,KIND]
-        [--report FILE] [--log FILE]
+torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluster|postgres] [--processes N]
+        [--faults KIND,KIND] [--report FILE] [--log FILE]
     60 seconds, a random seed, redis, 2 processes of each language, every kind of fault.
 torture --check LOG
     judges a log that was kept once more.
-    FENCELOCK_REDIS_SERVER names another server than redis-server.";
+    FENCELOCK_REDIS_SERVER names another server than redis-server,
+    FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL than Debian's.";
 
 struct Arguments {
     config: Config,

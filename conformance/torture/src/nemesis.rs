@@ -14,6 +14,7 @@ use fencelock_conformance::stage::Stage;
 use crate::kind::Kind;
 use crate::log::Log;
 use crate::seat::{RESPONSE_TIMEOUT, Seat};
+use crate::worker::LONGEST_LEASE;
 
 /// Where faults are done.
 #[derive(Debug)]
@@ -98,6 +99,8 @@ pub(crate) const fn extra(kind: Kind) -> u64 {
         | Kind::DiskFull => 0,
         // The others notice it, elect a leader and count every session anew.
         Kind::Partition => 4_000 + RESPONSE_TIMEOUT,
+        // Nobody new is let in for the longest lease.
+        Kind::Crash | Kind::CrashInPlace | Kind::Promotion => LONGEST_LEASE + RESPONSE_TIMEOUT,
         // A request may have been swallowed.
         _ => RESPONSE_TIMEOUT,
     };

@@ -58,6 +58,8 @@ pub fn json(config: &Config, outcome: &Outcome) -> Value {
         "writes": v.writes,
         "refused_old": v.refused_old,
         "lost_updates_unfenced": v.lost_updates,
+        "checked": v.checked,
+        "checked_refused": v.checked_refused,
         "recoveries": v.recoveries,
         "worst_recovery": recovery,
         "orders": v.orders,
@@ -108,6 +110,10 @@ pub fn verdict(v: &Verdict) -> String {
          without a fence {} updates were lost",
         v.writes, v.refused_old, v.lost_updates
     ));
+    if v.checked > 0 {
+        let (committed, refused) = (v.checked, v.checked_refused);
+        line(format!("fencelock.check   {committed} transactions committed, {refused} refused"));
+    }
     if let Some(worst) = &v.worst_recovery {
         line(format!(
             "recovery          {} judged, worst {} of {} allowed, after {}",

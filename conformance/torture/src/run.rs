@@ -20,6 +20,7 @@ use crate::ending;
 use crate::event::What;
 use crate::log::{self, Log};
 use crate::nemesis::{self, Field, Plan};
+use crate::records::Records;
 use crate::seat::{LANGUAGES, Seat};
 use crate::store::Stores;
 use crate::worker::{Common, LINGERED, LONGEST_LEASE, READ, SLOTTED, Worker};
@@ -51,7 +52,8 @@ pub struct Config {
     pub log: PathBuf,
     /// A negative control: workers believe a lease for ever.
     pub credulous: bool,
-    /// A negative control unless it is set: the fenced store does not look at fences.
+    /// A negative control unless it is set: the fenced store does not look at fences, and writers
+    /// in `PostgreSQL` do not check theirs.
     pub store_looks: bool,
 }
 
@@ -111,6 +113,7 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
         Backend::Redis => Stage::open_durable(Vec::new()),
         Backend::File => Stage::open(Vec::new(), Backend::File),
         Backend::ZooKeeper => Stage::open_ensemble(Vec::new()),
+        Backend::Postgres => Stage::open_replicated_postgres(Vec::new()),
         backend @ (Backend::Sentinel | Backend::Cluster) => Stage::open(Vec::new(), backend),
     };
     let server = version(&stage);
@@ -123,24 +126,21 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
 fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
     stall::watch();
     let begun = fencelock_conformance::kit::boot_nanos();
-    let proxied = match stage.backend {
-        Backend::Redis => Some(stage.server.port()),
-        Backend::File => None,
-        Backend::ZooKeeper => stage.nodes().map(|nodes| nodes.ensemble.port(0)),
-        Backend::Sentinel | Backend::Cluster => stage.group().map(Group::port),
-    };
-    let proxy = proxied.map(Proxy::start);
+    let proxy = proxied(stage).map(Proxy::start);
     let seats = seats(config, stage, proxy.as_ref());
-    let mut locks: Vec<String> = (0..LOCKS).map(|number| format!("lock-{number}")).collect();
-    LINGERED.clone_into(&mut locks[LOCKS - 3]);
-    if config.backend != Backend::ZooKeeper {
-        READ.clone_into(&mut locks[LOCKS - 2]);
-        SLOTTED.clone_into(&mut locks[LOCKS - 1]);
-    }
+    let locks = locks(config.backend);
+    let records =
+        stage.tables().map(|tables| Records::new(tables, &locks, log, config.store_looks));
     let stores = Stores::new(log, config.store_looks);
     let (over, calm) = (AtomicBool::new(false), AtomicBool::new(false));
-    let common =
-        Common { log, stores: &stores, locks: &locks, over: &over, credulous: config.credulous };
+    let common = Common {
+        log,
+        stores: &stores,
+        records: records.as_ref(),
+        locks: &locks,
+        over: &over,
+        credulous: config.credulous,
+    };
     let field = Field::new(stage, proxy.as_ref(), &seats, &locks, log);
     // Drivers end with the thread that started them, so workers stay until the curtain falls.
     let (curtain, parked) = (RwLock::new(()), AtomicUsize::new(0));
@@ -182,17 +182,42 @@ fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
     Ok(())
 }
 
+/// The port of the server that half the drivers reach through the proxy.
+fn proxied(stage: &Stage) -> Option<u16> {
+    match stage.backend {
+        Backend::Redis => Some(stage.server.port()),
+        Backend::File => None,
+        Backend::ZooKeeper => stage.nodes().map(|nodes| nodes.ensemble.port(0)),
+        Backend::Sentinel | Backend::Cluster => stage.group().map(Group::port),
+        Backend::Postgres => stage.tables().map(|tables| tables.primary().port()),
+    }
+}
+
+/// The locks' names, by which workers know how to ask for each.
+fn locks(backend: Backend) -> Vec<String> {
+    let mut locks: Vec<String> = (0..LOCKS).map(|number| format!("lock-{number}")).collect();
+    if backend != Backend::Postgres {
+        LINGERED.clone_into(&mut locks[LOCKS - 3]);
+    }
+    if backend != Backend::ZooKeeper {
+        READ.clone_into(&mut locks[LOCKS - 2]);
+        SLOTTED.clone_into(&mut locks[LOCKS - 1]);
+    }
+    locks
+}
+
 fn seats(config: &Config, stage: &Stage, proxy: Option<&Proxy>) -> Vec<Seat> {
     let mut seats = Vec::new();
     for process in 0..config.processes {
         for (number, language) in config.languages.iter().enumerate() {
             // One half goes through the proxy, another half is never killed.
             let by_proxy = proxy.filter(|_| (process + number / 2).is_multiple_of(2));
-            let url = match (by_proxy, stage.nodes(), stage.group()) {
+            let url = match (by_proxy, stage.nodes(), stage.group(), stage.tables()) {
                 (None, ..) => stage.url.clone(),
-                (Some(proxy), Some(nodes), _) => nodes.url_by(proxy.port()),
-                (Some(proxy), _, Some(group)) => group.url_by(proxy.port()),
-                (Some(proxy), None, None) => proxy.url(),
+                (Some(proxy), Some(nodes), ..) => nodes.url_by(proxy.port()),
+                (Some(proxy), _, Some(group), _) => group.url_by(proxy.port()),
+                (Some(proxy), .., Some(tables)) => tables.url_by([proxy.port()]),
+                (Some(proxy), None, None, None) => proxy.url(),
             };
             let spared = (process + number).is_multiple_of(2);
             seats.push(Seat::new(seats.len(), language, &url, spared));
@@ -219,6 +244,10 @@ fn version(stage: &Stage) -> String {
     if let Some(nodes) = stage.nodes() {
         let (version, size) = (nodes.ensemble.version(), nodes.ensemble.size());
         return format!("ZooKeeper {version}, {size} servers");
+    }
+    if let Some(tables) = stage.tables() {
+        let version = tables.text("SELECT split_part(current_setting('server_version'), ' ', 1)");
+        return format!("PostgreSQL {}, 1 replica", version.unwrap_or_default());
     }
     let info: String = match stage.group() {
         Some(group) => group.ask("x", &["INFO", "server"]),

@@ -14,6 +14,7 @@ use fencelock_conformance::line::{Answer, Fields};
 
 use crate::event::What;
 use crate::log::Log;
+use crate::records::{Records, Update, Writer};
 use crate::seat::{Reply, Seat, ask, await_answer};
 use crate::store::{Seen, Stores};
 
@@ -37,6 +38,8 @@ pub struct Common<'a> {
     pub log: &'a Log,
     /// What the locks protect.
     pub stores: &'a Stores<'a>,
+    /// What they protect in `PostgreSQL`, if they are kept there.
+    pub records: Option<&'a Records<'a>>,
     /// The locks' names. The first is asked for most.
     pub locks: &'a [String],
     /// Set when all is over.
@@ -90,10 +93,11 @@ impl<'a> Worker<'a> {
 
     /// Works until all is over.
     pub fn work(mut self) {
+        let mut writer = self.common.records.map(Records::writer);
         while !self.common.over.load(Ordering::Relaxed) {
             let Some(driver) = self.seat.driver(self.common.log, self.common.over) else { return };
             // What is gone shows at the next look at the seat.
-            let _ = self.round(&driver);
+            let _ = self.round(&driver, writer.as_mut());
             self.note_losses(&driver);
         }
     }
@@ -134,13 +138,47 @@ impl<'a> Worker<'a> {
         self.said(driver, op, reply)
     }
 
-    fn round(&mut self, driver: &Arc<Driver>) -> Result<(), Gone> {
+    fn round(&mut self, driver: &Arc<Driver>, writer: Option<&mut Writer<'_>>) -> Result<(), Gone> {
         let Some(had) = self.acquire(driver)? else { return Ok(()) };
+        let writer = writer.filter(|_| had.sharing == Sharing::No);
+        let update = writer.and_then(|writer| Some((writer.read(&had.lock, had.fence)?, writer)));
         self.hold(&had)?;
         if self.seat.fork.swap(false, Ordering::Relaxed) {
             self.fork(&had)?;
         }
-        self.let_go(&had)
+        match update {
+            Some((update, writer)) => self.let_go_and_update(&had, writer, update),
+            None => self.let_go(&had),
+        }
+    }
+
+    /// Lets go after the commit, as one should; or before the commit; or even before the write.
+    fn let_go_and_update(
+        &mut self,
+        had: &Had<'_>,
+        writer: &mut Writer<'_>,
+        mut update: Update,
+    ) -> Result<(), Gone> {
+        let outcome;
+        match self.rng.u32(..100) {
+            0..60 => {
+                writer.write(&mut update);
+                writer.commit(&update);
+                return self.let_go(had);
+            }
+            60..80 => {
+                writer.write(&mut update);
+                outcome = self.let_go(had);
+                pause(self.rng.u64(..20));
+            }
+            _ => {
+                outcome = self.let_go(had);
+                pause(self.rng.u64(..400));
+                writer.write(&mut update);
+            }
+        }
+        writer.commit(&update);
+        outcome
     }
 
     #[expect(clippy::too_many_lines, reason = "a branch for each way to acquire")]

@@ -82,6 +82,26 @@ fn a_cluster_is_tortured() {
 }
 
 #[test]
+fn a_database_is_tortured() {
+    let mut config = config("database", Backend::Postgres, 10);
+    config.plan.kinds = vec![Kind::Crash, Kind::Promotion, Kind::Disconnect, Kind::ClientStop];
+    config.plan.pauses = [1500..=2500, 2500..=3500];
+    config.plan.whole = true;
+    let outcome = run(&config).unwrap();
+    assert_clean(&config, &outcome);
+    assert!(outcome.verdict.checked > 0 && outcome.verdict.checked_refused > 0);
+}
+
+#[test]
+fn writers_that_do_not_check_their_fence_are_found() {
+    let mut config = config("unchecked", Backend::Postgres, 2);
+    config.languages = &LANGUAGES[..2];
+    config.store_looks = false;
+    config.plan.kinds.clear();
+    assert_finds(config, &["I9: "]);
+}
+
+#[test]
 fn callers_that_believe_a_lease_for_ever_are_found_and_a_store_that_takes_any_fence() {
     let mut config = config("credulous", Backend::Redis, 5);
     config.credulous = true;

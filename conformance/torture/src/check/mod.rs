@@ -10,6 +10,7 @@
 //! | I6 | first come, first served, where there were no faults |
 //! | I7 | a loss is told no later than the deadline, and no lease comes back |
 //! | I8 | every request is answered |
+//! | I9 | no transaction that `fencelock.check` let commit has lost an update |
 
 mod claims;
 mod exclusion;
@@ -18,6 +19,7 @@ mod fences;
 mod left;
 mod loss;
 mod order;
+mod records;
 mod recovery;
 mod stores;
 #[cfg(test)]
@@ -79,6 +81,10 @@ pub struct Verdict {
     pub refused_old: u64,
     /// Updates that the store without a fence lost.
     pub lost_updates: u64,
+    /// Transactions in `PostgreSQL` that checked their fence and committed.
+    pub checked: u64,
+    /// Those that the check refused.
+    pub checked_refused: u64,
     /// How often a recovery was judged, of one lock each.
     pub recoveries: u64,
     /// The slowest, measured against its own bound.
@@ -153,6 +159,7 @@ pub fn check(mut events: Vec<Event>, bounds: &Bounds) -> Verdict {
     }
     let claims = Claims::of(&events, &mut verdict);
     stores::check(&events, &mut verdict);
+    records::check(&events, &mut verdict);
     exclusion::check(&claims, &faults, &events, &mut verdict);
     fences::check(&claims, &faults, &mut verdict);
     recovery::check(&events, &faults, bounds, &mut verdict);

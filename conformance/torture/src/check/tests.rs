@@ -373,6 +373,25 @@ fn i8_who_does_not_answer() {
 }
 
 #[test]
+fn i9_a_checked_transaction_that_has_lost_an_update() {
+    let story = |committed, seen, version| {
+        Story::default()
+            .at(1, What::Checked { lock: "x".to_owned(), fence: 1, committed, seen, version })
+    };
+    assert_eq!(story(true, 4, 4).fine().checked, 1);
+    assert_eq!(story(false, 4, 5).fine().checked_refused, 1);
+    assert!(story(true, 4, 5).wrong().starts_with("I9"));
+}
+
+#[test]
+fn no_crash_of_a_postgres_excuses_two_holders() {
+    for kind in [Kind::Crash, Kind::CrashInPlace, Kind::Promotion] {
+        let story = Story::default().grant(10, "a", 1).fault(20, 30, kind, None).grant(40, "b", 2);
+        assert_eq!(story.judged().overlaps_inside, 1, "{kind:?}");
+    }
+}
+
+#[test]
 fn faults_count_when_they_have_done_something() {
     let (fault, kind) = (7, Kind::Deaf);
     let story = Story::default().fault(1, 2, Kind::Pause, None);
