@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::answers::{Reply, not_understood, read_release, read_standing};
-use super::link::{Common, Link, Outcome, Pending};
+use super::link::{Common, Link};
+use super::queue::{Outcome, Pending};
 use super::statements::{Call, Speaker};
 use crate::backend::withdrawal::Withdrawal;
 use crate::backend::withdrawing::withdraw;

@@ -49,12 +49,11 @@ impl Connection {
         let mut answer = Ok(Vec::new());
         loop {
             match (self.next().await, &mut answer) {
-                (Ok(Message::Ready), _) => return Ok(answer),
+                // A server that ends the connection may have said why.
+                (Ok(Message::Ready), _) | (Err(_), Err(_)) => return Ok(answer),
                 (Ok(Message::Row(row)), Ok(rows)) => rows.push(row),
                 (Ok(Message::Error(error)), _) => answer = Err(error),
                 (Ok(_), _) => {}
-                // The server has said why it ends the connection.
-                (Err(_), Err(_)) => return Ok(answer),
                 (Err(error), Ok(_)) => return Err(error),
             }
         }

@@ -8,7 +8,7 @@ use crate::backend::net::tls::Settings;
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
 use crate::base::tls::{Pem, TlsOptions};
-use crate::base::url::{Binding, Host, PostgresUrl, SslMode, read_password};
+use crate::base::url::{Binding, Host, PostgresUrl, Secret, SslMode, read_password};
 
 /// Where distributions put the server's socket, in the order in which we look.
 const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
@@ -70,8 +70,7 @@ impl Database {
         }
         url.database = url.database.or_else(|| url.user.clone());
         let words = [&url.user, &url.database, &url.application_name].map(Option::as_deref);
-        let secrets =
-            [&url.password, &url.options].map(|text| text.as_ref().map(|text| text.reveal()));
+        let secrets = [&url.password, &url.options].map(|text| text.as_ref().map(Secret::reveal));
         if words.iter().chain(&secrets).flatten().any(|text| text.contains('\0')) {
             return Err(Error::invalid(
                 "the URL has %00 in it",
@@ -81,6 +80,12 @@ impl Database {
         for (name, port) in url.hosts.iter_mut().filter(|(name, _)| name.is_empty()) {
             let found = SOCKETS.iter().find(|directory| socket_in(directory, *port).exists());
             (*found.unwrap_or(&SOCKETS[0])).clone_into(name);
+        }
+        if url.ssl_mode == Some(SslMode::Disable) && options.tls != TlsOptions::default() {
+            return Err(Error::invalid(
+                "TLS options are given, but sslmode or PGSSLMODE is disable",
+                "give only one of them",
+            ));
         }
         let mut tls = options.tls.clone().merge(url.tls.clone())?;
         let ssl_mode = ssl_mode(&url, &mut tls)?;
@@ -139,18 +144,26 @@ fn ssl_mode(url: &PostgresUrl, tls: &mut TlsOptions) -> Result<SslMode> {
             "give only one of them",
         ));
     }
-    if asked >= SslMode::VerifyCa && !has_roots {
-        tls.ca = in_home(".postgresql/root.crt").filter(|path| path.exists()).map(Pem::file);
+    if asked == SslMode::Disable {
+        return Ok(asked);
     }
-    Ok(match asked {
-        SslMode::Disable => SslMode::Disable,
-        SslMode::Prefer | SslMode::Require if !has_roots => {
-            tls.danger_accept_invalid_certs = Some(true);
-            asked
-        }
+    let own = |name| in_home(name).filter(|path| path.exists()).map(Pem::file);
+    if !has_roots && asked >= SslMode::Require && tls.danger_accept_invalid_certs != Some(true) {
+        tls.ca = own(".postgresql/root.crt");
+    }
+    if let (None, None, Some(cert), Some(key)) =
+        (&tls.cert, &tls.key, own(".postgresql/postgresql.crt"), own(".postgresql/postgresql.key"))
+    {
+        (tls.cert, tls.key) = (Some(cert), Some(key));
+    }
+    Ok(if tls.ca.is_some() {
+        asked.max(SslMode::VerifyCa)
+    } else if url.system_roots || asked >= SslMode::VerifyCa {
         // Anybody gets a certificate for some name from the system's CAs.
-        _ if tls.ca.is_none() => SslMode::VerifyFull,
-        _ => asked.max(SslMode::VerifyCa),
+        SslMode::VerifyFull
+    } else {
+        tls.danger_accept_invalid_certs = Some(true);
+        asked
     })
 }
 

@@ -1,19 +1,19 @@
 //! One connection that is opened when it is needed. Its task on the engine writes calls in the order
 //! in which they came, and minds their deadlines, so that a caller needs no runtime.
 
-use std::collections::VecDeque;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Sleep, sleep_until};
+use tokio::sync::mpsc;
+use tokio::time::sleep_until;
 
 use super::answers::{Reply, read_message};
 use super::connection::Connection;
 use super::database::Database;
 use super::grants::Grants;
 use super::opening::{self, Terms, silent};
+use super::queue::{Failure, Pending, Queue, Request};
 use super::refusal;
 use super::statements::Call;
 use super::wire::{Message, Row, ServerError};
@@ -24,8 +24,6 @@ use crate::base::sync::Mutex;
 use crate::process::background::caught;
 use crate::process::engine;
 
-/// So many calls are written before the first is answered. The others can still be taken back.
-const AT_ONCE: usize = 32;
 /// A connection is given up if it owes an answer, and says nothing for this long. No call waits
 /// longer than 500 ms for a row.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -46,59 +44,6 @@ pub(super) struct Common {
     pub(super) report: Mutex<String>,
 }
 
-/// Why a call has no reply.
-#[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) error: Error,
-    /// Whether the server has ended the call, as a rule because a row stayed locked. Then nothing was
-    /// done.
-    pub(super) timed_out: bool,
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self { error, timed_out: false }
-    }
-}
-
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
-        failure.error
-    }
-}
-
-pub(super) type Outcome = std::result::Result<Reply, Failure>;
-
-/// A call that was given to a link. If this is dropped before the call is written, it never is.
-pub(super) struct Pending(oneshot::Receiver<Outcome>);
-
-impl Pending {
-    /// Waits for the outcome, which comes by the call's deadline. It is cancel-safe.
-    pub(super) async fn outcome(&mut self) -> Outcome {
-        let dropped = |_| Err(Error::unavailable("the request was dropped").maybe_done().into());
-        (&mut self.0).await.unwrap_or_else(dropped)
-    }
-}
-
-struct Request {
-    /// Without a call, it only waits for the connection.
-    call: Option<Call>,
-    deadline: Moment,
-    /// `None` when the caller has its outcome.
-    caller: Option<oneshot::Sender<Outcome>>,
-}
-
-impl Request {
-    fn end(&mut self, outcome: Outcome) {
-        // The caller may have gone.
-        let _ = self.caller.take().map(|caller| caller.send(outcome));
-    }
-
-    fn is_wanted(&self) -> bool {
-        self.caller.as_ref().is_some_and(|caller| !caller.is_closed())
-    }
-}
-
 /// The way to a connection's task. `None` closes the link.
 pub(super) struct Link {
     common: Arc<Common>,
@@ -114,14 +59,13 @@ impl Link {
 
     /// Puts a call behind all earlier ones, at once and from any thread.
     pub(super) fn send(&self, call: impl Into<Option<Call>>, deadline: Moment) -> Pending {
-        let (caller, outcome) = oneshot::channel();
-        let request = Request { call: call.into(), deadline, caller: Some(caller) };
+        let (request, pending) = Request::new(call.into(), deadline);
         if let Err(mpsc::error::SendError(Some(mut request))) =
             self.task.get_or_init(|| self.start()).send(Some(request))
         {
             request.end(Err(Error::closed().into()));
         }
-        Pending(outcome)
+        pending
     }
 
     fn start(&self) -> mpsc::UnboundedSender<Option<Request>> {
@@ -141,102 +85,11 @@ impl Link {
     }
 }
 
-/// The calls of a link that have no answer yet.
-struct Queue {
-    arriving: mpsc::UnboundedReceiver<Option<Request>>,
-    unsent: VecDeque<Request>,
-    sent: VecDeque<Request>,
-    /// No deadline is earlier. The timer is set only when this falls, and so seldom.
-    wake_at: Moment,
-    timer: Pin<Box<Sleep>>,
-    is_closed: bool,
-}
-
-impl Queue {
-    fn new(arriving: mpsc::UnboundedReceiver<Option<Request>>) -> Self {
-        let wake_at = Moment::now();
-        let timer = Box::pin(sleep_until(wake_at.for_timer()));
-        Self {
-            arriving,
-            unsent: VecDeque::new(),
-            sent: VecDeque::new(),
-            wake_at,
-            timer,
-            is_closed: false,
-        }
-    }
-
-    /// Waits until a call has arrived, the link is closed, or the timer is due: then it returns
-    /// true, and has failed the calls that are late. It is cancel-safe.
-    async fn turn(&mut self, late: impl Fn() -> Error) -> bool {
-        tokio::select! {
-            biased;
-            () = &mut self.timer => {}
-            request = self.arriving.recv() => {
-                match request.flatten() {
-                    Some(request) => {
-                        self.wake_by(request.deadline);
-                        self.unsent.push_back(request);
-                    }
-                    None => self.is_closed = true,
-                }
-                return false;
-            }
-        }
-        let now = Moment::now();
-        let is_late = |request: &&mut Request| request.deadline <= now;
-        self.sent
-            .iter_mut()
-            .filter(is_late)
-            .for_each(|sent| sent.end(Err(late().maybe_done().into())));
-        self.unsent.iter_mut().filter(is_late).for_each(|unsent| unsent.end(Err(late().into())));
-        self.unsent.retain(Request::is_wanted);
-        let awaited = self.sent.iter().chain(&self.unsent).filter(|request| request.is_wanted());
-        self.wake_at = awaited.map(|request| request.deadline).fold(now + IDLE, Moment::min);
-        self.timer.as_mut().reset(self.wake_at.for_timer());
-        true
-    }
-
-    fn wake_by(&mut self, at: Moment) {
-        if at < self.wake_at {
-            self.wake_at = at;
-            self.timer.as_mut().reset(at.for_timer());
-        }
-    }
-
-    fn fail_unsent(&mut self, error: &Error) {
-        self.unsent.drain(..).for_each(|mut request| request.end(Err(error.clone().into())));
-    }
-
-    fn fail_sent(&mut self, error: &Error) {
-        self.sent
-            .drain(..)
-            .for_each(|mut request| request.end(Err(error.clone().maybe_done().into())));
-    }
-
-    /// Writes as many calls as the connection may have under way.
-    fn write(&mut self, connection: &mut Connection, terms: &Terms) {
-        // A pooler may give the next call to another session, where it could overtake.
-        let most = if terms.pooled { 1 } else { AT_ONCE };
-        while self.sent.len() < most
-            && let Some(mut request) = self.unsent.pop_front()
-        {
-            match request.call.take().filter(|_| request.is_wanted()) {
-                Some(call) => {
-                    call.write(terms, &mut connection.output);
-                    self.sent.push_back(request);
-                }
-                None => request.end(Ok(Reply { rows: Vec::new(), push: terms.push })),
-            }
-        }
-    }
-}
-
 struct Task {
     common: Arc<Common>,
     listens: bool,
     queue: Queue,
-    /// Why the last try to connect has failed, when the next may begin, and the pause between them.
+    /// Why the last connection or try has failed, when the next may begin, and the pause between them.
     last_failure: Option<(Error, Moment, Duration)>,
     /// Whether the last connection broke.
     was_lost: bool,
@@ -245,49 +98,59 @@ struct Task {
 impl Task {
     async fn run(mut self) {
         while !self.queue.is_closed {
-            if self.queue.unsent.is_empty() {
+            // A holder has to claim its lease back after a crash, also if it never renews it.
+            if self.queue.unsent.is_empty() && !(self.was_lost && self.has_holders()) {
                 self.queue.turn(Error::closed).await;
             } else if let Err(panic) = caught(self.connect_and_serve()).await {
                 self.queue.fail_sent(&panic);
                 self.queue.fail_unsent(&panic);
             }
         }
-        self.queue.arriving.close();
-        self.queue.fail_sent(&Error::closed());
-        while let Ok(request) = self.queue.arriving.try_recv() {
-            self.queue.unsent.extend(request);
-        }
-        self.queue.fail_unsent(&Error::closed());
+        self.queue.close();
     }
 
     async fn connect_and_serve(&mut self) {
         let (mut connection, terms) = match self.connect().await {
             Ok(opened) => opened,
             Err(error) => {
-                let before = self.last_failure.take();
-                let pause = before.map_or(PAUSES.0, |(.., pause)| (pause * 2).min(PAUSES.1));
                 self.queue.fail_unsent(&error);
-                self.last_failure = Some((error, Moment::now() + pause, pause));
-                return;
+                return self.pause(error);
             }
         };
-        self.last_failure = None;
+        let opened = Moment::now();
         if self.listens {
             terms.report.clone_into(&mut self.common.report.lock());
         }
         if std::mem::take(&mut self.was_lost) {
             self.suspect();
         }
-        match self.serve(&mut connection, &terms).await {
+        let served = self.serve(&mut connection, &terms).await;
+        // A server that ends each connection at once is not to be asked ever faster.
+        self.last_failure.take_if(|_| Moment::now().since(opened) > PAUSES.1);
+        match served {
             Ok(()) => connection.close(),
             Err(error) => {
                 drop(connection);
                 tracing::debug!("a connection has ended: {error}");
                 self.queue.fail_sent(&error);
+                self.pause(error);
                 self.was_lost = true;
                 self.suspect();
             }
         }
+    }
+
+    /// Whether leases rely on this link to hear of their end.
+    fn has_holders(&self) -> bool {
+        self.listens && self.common.grants.any()
+    }
+
+    /// Puts the next try to connect off, a little longer each time.
+    fn pause(&mut self, error: Error) {
+        let before = self.last_failure.take();
+        let pause =
+            before.map_or(Duration::ZERO, |(.., pause)| (pause * 2).clamp(PAUSES.0, PAUSES.1));
+        self.last_failure = Some((error, Moment::now() + pause, pause));
     }
 
     /// Has leases confirmed and waiters polled: messages may be lost, and the server may have crashed.
@@ -300,7 +163,7 @@ impl Task {
     async fn connect(&mut self) -> Result<(Connection, Terms)> {
         let (common, listens, last) = (&self.common, self.listens, self.last_failure.as_ref());
         let mut opening = pin!(async {
-            if let Some((_, again, _)) = last {
+            if let Some((_, again, _)) = last.filter(|(.., pause)| !pause.is_zero()) {
                 sleep_until(again.for_timer()).await;
             }
             opening::open(&common.database, listens, Moment::now() + common.connect_timeout).await
@@ -323,7 +186,7 @@ impl Task {
         let mut quiet_since = Moment::now();
         while !self.queue.is_closed {
             let was_idle = self.queue.sent.is_empty();
-            self.queue.write(connection, terms);
+            self.queue.write(&mut connection.output, terms);
             if was_idle && !self.queue.sent.is_empty() {
                 quiet_since = Moment::now();
             }
@@ -352,7 +215,7 @@ impl Task {
                     if is_due && owes && quiet >= SILENCE {
                         return Err(silent(&server));
                     }
-                    if is_due && !owes && quiet >= IDLE && !(self.listens && self.common.grants.any()) {
+                    if is_due && !owes && quiet >= IDLE && !self.has_holders() {
                         break;
                     }
                 }

@@ -2,9 +2,9 @@
 //! (`docs/postgres.md`).
 //!
 //! `wire` has the messages as bytes, and `connection` moves them. `login` and `opening` make a
-//! connection ready for locks, and `link` keeps one open. `statements` makes the calls, `answers`
-//! reads what comes back, and `calls` and `renewals` repeat what has to be. This file serves the
-//! engine by them.
+//! connection ready for locks, and `link` keeps one open for the calls in its `queue`.
+//! `statements` makes the calls, `answers` reads what comes back, and `calls` and `renewals` repeat
+//! what has to be. This file serves the engine by them.
 
 mod answers;
 mod calls;
@@ -16,6 +16,7 @@ mod login;
 mod md5;
 mod opening;
 mod passfile;
+mod queue;
 mod refusal;
 mod renewals;
 pub(crate) mod schema;

@@ -53,7 +53,7 @@ struct Primary {
     has_schema: bool,
 }
 
-/// Opens a connection by the deadline. One that `listens` is notified of grants, where it can be.
+/// Opens a connection by the deadline. With `listens`, it is notified of grants if it can be.
 pub(super) async fn open(
     database: &Arc<Database>,
     listens: bool,
@@ -119,7 +119,7 @@ async fn find_primary(database: &Arc<Database>, deadline: Moment) -> Result<Prim
             });
         }
         tokio::select! {
-            tried = tries.join_next() => match tried {
+            ended = tries.join_next() => match ended {
                 Some(Ok(Ok(primary))) => return Ok(primary),
                 Some(Ok(Err(error))) => failures.push(error),
                 Some(Err(error)) => failures.push(Error::unavailable(error.to_string())),
@@ -142,13 +142,12 @@ async fn examine(database: &Database, number: usize, deadline: Moment) -> Result
     let connection = &mut logged_in.connection;
     let facts = connection.query(FACTS).await;
     // Another database may not understand the question, and is still to be named.
-    let product = match &facts {
-        Ok(facts) => facts.first().cloned(),
-        Err(_) => {
-            connection.output.query("SELECT version()");
-            let rows = connection.answer().await.ok().and_then(std::result::Result::ok);
-            rows.unwrap_or_default().concat().pop()
-        }
+    let product = if let Ok(facts) = &facts {
+        facts.first().cloned()
+    } else {
+        connection.output.query("SELECT version()");
+        let rows = connection.answer().await.ok().and_then(std::result::Result::ok);
+        rows.unwrap_or_default().concat().pop()
     };
     check_product(&connection.server, &product.flatten().unwrap_or_default())?;
     let facts: Vec<String> = facts?.into_iter().flatten().collect();

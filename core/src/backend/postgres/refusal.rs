@@ -14,9 +14,8 @@ pub(super) const FORBIDDEN: &str = "42501";
 /// The SQLSTATE of a login that `pg_hba.conf` does not allow, or of an unknown role.
 const RULES: &str = "28000";
 
-const GRANT: &str = "have the schema's owner run: GRANT USAGE ON SCHEMA fencelock TO role; GRANT \
-    SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA fencelock TO role; GRANT EXECUTE ON ALL \
-    FUNCTIONS IN SCHEMA fencelock TO role";
+const GRANT: &str = "as the schema's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
+    ON_ERROR_STOP=1 URL`, or the GRANT statements of docs/postgres.md";
 pub(super) const PRIMARY: &str = "name the primary in the URL, or all hosts with commas between \
     them; check that default_transaction_read_only is off";
 

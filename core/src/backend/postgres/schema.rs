@@ -56,8 +56,8 @@ pub(super) async fn provide(
                         database.user(),
                         error.message
                     ),
-                    "as the database's owner, run `fencelock postgres-schema --grant ROLE | psql \
-                     URL`, or put that SQL into a migration",
+                    "as the database's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
+                     ON_ERROR_STOP=1 URL`, or put that SQL into a migration",
                 ));
             }
             Err(error) => return Err(refusal::read(&connection.server, &error)),

@@ -303,6 +303,16 @@ impl PostgresUrl {
     /// Fills in what the URL leaves out: from the variables of libpq, and then the usual ports.
     /// A host without a name stays for the caller to fill.
     pub(crate) fn completed(self, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        // The program's own driver would go elsewhere, and its checks would see no lock.
+        let is_set = |name: &&str| variable(name).is_some_and(|value| !value.is_empty());
+        if let Some(name) = ["PGSERVICE", "PGHOSTADDR"].into_iter().find(is_set)
+            && (self.hosts.is_empty() || self.database.is_none())
+        {
+            return Err(Error::invalid(
+                format!("{name} is set, but fencelock does not read it"),
+                "name the host and the database in the URL",
+            ));
+        }
         let mut given = Self::default();
         for (variable, parameter, value) in VARIABLES.iter().filter_map(|&(name, parameter)| {
             Some((name, parameter, variable(name).filter(|value| !value.is_empty())?))

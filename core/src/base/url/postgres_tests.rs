@@ -65,6 +65,9 @@ fn variables_fill_in_only_what_the_url_leaves_out() {
     assert_eq!((own.password.unwrap().reveal(), own.ssl_mode), ("mine", Some(SslMode::Disable)));
     let wrong = PostgresUrl::default().completed(|name| (name == "PGPORT").then(|| "x".to_owned()));
     assert!(wrong.unwrap_err().to_string().contains("PGPORT"));
+    let service =
+        PostgresUrl::default().completed(|name| (name == "PGSERVICE").then(|| "x".to_owned()));
+    assert!(service.unwrap_err().to_string().contains("PGSERVICE"));
 }
 
 #[test]

@@ -156,3 +156,20 @@ fn ten_times_the_locks_readers_and_waiters_are_ten_times_the_work() {
     let (few, many) = (reads_for(100), reads_for(1000));
     assert!(few > 1000 && many < 13 * few, "{few} and {many}");
 }
+
+#[test]
+#[ignore = "it waits for more than a minute: make test-all runs it"]
+fn an_idle_client_gives_its_connection_back_and_a_holder_keeps_its_own() {
+    let stage = Stage::new();
+    let (holder, idle, mut session) = (stage.client(), stage.client(), stage.session());
+    let held = holder.lock("a").ttl(Duration::from_secs(3600)).acquire().unwrap();
+    idle.lock("b").acquire().unwrap().release().unwrap();
+    let begun = Instant::now();
+    while session.number(CONNECTIONS) == 2 {
+        assert!(begun.elapsed() < Duration::from_secs(100));
+        thread::sleep(Duration::from_millis(100));
+    }
+    assert!(begun.elapsed() > Duration::from_secs(55));
+    assert!(idle.force_release("a").unwrap());
+    eventually("the holder is told", || !held.is_held());
+}

@@ -126,3 +126,19 @@ fn a_holder_is_told_of_a_forced_release_after_its_session_was_ended() {
     assert!(held.is_held() && session.truth("SELECT fencelock.force_release('a')"));
     eventually("the holder is told", || !held.is_held());
 }
+
+#[test]
+fn a_lease_that_is_not_renewed_is_confirmed_when_the_server_is_back() {
+    let stage = Stage::new();
+    let client = stage.client();
+    let held = client.lock("a").ttl(Duration::from_secs(3600)).renew(false).acquire().unwrap();
+    stage.server.crash();
+    // The client has tried to confirm the lease by now, as its calls keep their order.
+    eventually("the server is missed", || {
+        client.inspect("a").is_err_and(|error| !error.is_ambiguous())
+    });
+    stage.server.start_again();
+    let (mut session, check) =
+        (stage.session(), format!("SELECT fencelock.check('a', {})", held.fence()));
+    eventually("the lease counts again", || session.query(&check).is_ok());
+}

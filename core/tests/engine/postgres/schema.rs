@@ -53,8 +53,8 @@ fn a_role_without_permissions_is_told_what_to_run() {
     let forbidden = take().unwrap_err().to_string();
     owner.run("GRANT USAGE ON SCHEMA fencelock TO app");
     assert_eq!(take().unwrap_err().kind(), ErrorKind::Denied);
-    let (_, advised) = forbidden.split_once("run: ").unwrap();
-    owner.run(&advised.replace("TO role", "TO app"));
+    assert!(forbidden.contains("--grant ROLE"), "{forbidden}");
+    owner.run("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA fencelock TO app");
     take().unwrap().release().unwrap();
 }
 

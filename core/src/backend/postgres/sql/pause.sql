@@ -93,10 +93,11 @@ BEGIN
     IF opens = 0 OR f <= r.forced THEN RETURN '0'; END IF;
     IF length(t) = 26 AND (f < r.fence OR f = r.fence AND r.token IS DISTINCT FROM t) THEN RETURN '0'; END IF;
     -- The end of a rival's lease is forgotten, too. It gives way unless it is newer, or has shown itself in this pause.
-    IF r.token <> t AND (f < r.fence OR r.confirmed = opens) THEN RETURN '0'; END IF;
-    rivals := ARRAY(SELECT s.fence FROM fencelock.sharer s WHERE s.name = l AND s.token <> t AND s.until > 0
+    IF r.token IS DISTINCT FROM t AND r.confirmed = opens OR r.token <> t AND f < r.fence THEN RETURN '0'; END IF;
+    rivals := ARRAY(SELECT s.fence FROM fencelock.sharer s WHERE s.name = l AND s.token <> t
         AND (slots IS NULL OR (slots = 0) <> (fencelock.slots(s.token) = 0) OR slots > 0 AND s.slot = slot));
-    IF EXISTS (SELECT FROM fencelock.sharer s WHERE s.name = l AND s.fence = ANY (rivals) AND (s.fence > f OR s.confirmed = opens))
+    IF EXISTS (SELECT FROM fencelock.sharer s WHERE s.name = l AND s.fence = ANY (rivals)
+            AND (s.fence > f AND s.until > 0 OR s.confirmed = opens))
         OR EXISTS (SELECT FROM fencelock.sharer s WHERE s.token = t AND s.until = 0)
         OR f > r.fence AND NOT fencelock.may_mint(r) THEN
         RETURN '0';
