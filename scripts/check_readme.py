@@ -17,7 +17,7 @@ from pathlib import Path
 
 from private_server import ROOT, cargo_build, private_server
 
-# But for those behind a line with a file's name: check_services.py and check_c.py run them.
+# But for those behind a line with a file's name: the other check_*.py run them.
 BLOCK = re.compile(r"(?<! -->\n)^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\]\((?!https?:|#)([^)#]+)")
 ENSEMBLE = re.compile(r"zookeeper://[^\"\s]+(?=\")")

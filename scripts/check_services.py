@@ -234,8 +234,8 @@ def documented() -> dict[str, dict[str, str]]:
     for page in sorted((ROOT / "docs").glob("*.md")):
         for name, code in FILE.findall(page.read_text()):
             program, _, inner = name.partition("/")
-            # Those of the C library belong to check_c.py, those below bindings/ to check_others.py.
-            if program not in ("examples", "bindings"):
+            # These belong to check_c.py, check_others.py and check_postgres.py.
+            if program not in ("examples", "bindings", "postgres"):
                 programs.setdefault(program, {})[inner or name] = code
     return programs
 

@@ -48,6 +48,7 @@ python="$!"
 {
     run "$VENV/bin/python" scripts/check_readme.py
     run "$VENV/bin/python" scripts/check_services.py
+    run "$VENV/bin/python" scripts/check_postgres.py
     run "$VENV/bin/python" scripts/check_c.py
     run scripts/test-cli.sh
     run scripts/test-node.sh

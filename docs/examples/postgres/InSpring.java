@@ -1,0 +1,18 @@
+import io.github.fencelock.Client;
+import io.github.fencelock.Fencelock;
+import io.github.fencelock.Lease;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.transaction.support.TransactionTemplate;
+
+public class InSpring {
+  public static void main(String[] arguments) throws InterruptedException {
+    var source = new DriverManagerDataSource(System.getenv("JDBC_URL"));
+    var jdbc = new JdbcTemplate(source);
+    var transactions = new TransactionTemplate(new DataSourceTransactionManager(source));
+    try (Client locks = Fencelock.connect(source.getUrl())) {
+      // EXAMPLE
+    }
+  }
+}
