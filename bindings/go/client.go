@@ -58,7 +58,8 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 }
 
 // Module says what runs this client: "native" for the C library, "wasm" for the module that is part of this package. The
-// module serves Redis and Valkey, and needs neither cgo nor a library. Locks in files and on ZooKeeper need the library.
+// module serves Redis and Valkey, and needs neither cgo nor a library. Locks in files, on PostgreSQL and on
+// ZooKeeper need the library.
 func (c *Client) Module() string { return c.module }
 
 // Close ends every wait with ErrClosed, releases every lease and closes the connections. It takes 1 s at most.

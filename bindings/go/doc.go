@@ -1,5 +1,5 @@
-// Package fencelock has distributed locks on Redis, Valkey, ZooKeeper or a file. Processes on all hosts and in all
-// languages can share a lock.
+// Package fencelock has distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file. Processes on all hosts
+// and in all languages can share a lock.
 //
 //	client, err := fencelock.Connect(ctx, "redis://localhost:6379/0")
 //	if err != nil { … }
@@ -14,7 +14,7 @@
 // client can get the lock. Its fencing token, Fence, is larger than that of every earlier lease. Pass it to the
 // resource, and have the resource reject smaller ones.
 //
-// Locks on files and on ZooKeeper need cgo and fencelock's C library. This command says what is missing for them:
+// Locks on files, PostgreSQL and ZooKeeper need cgo and fencelock's C library. This command says what is missing:
 //
 //	go run github.com/fencelock/fencelock/bindings/go/cmd/fencelock-check
 package fencelock

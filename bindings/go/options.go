@@ -101,8 +101,8 @@ func Lazy() ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.IsLazy = true }}
 }
 
-// TLSCA has the CA certificates to trust instead of the system's, as a text in PEM. TLS options need a rediss:// or
-// zookeeper+tls:// URL.
+// TLSCA has the CA certificates to trust instead of the system's, as a text in PEM. TLS options need a rediss://,
+// postgres:// or zookeeper+tls:// URL.
 func TLSCA(pem string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSCA = &pem }}
 }

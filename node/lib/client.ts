@@ -59,7 +59,8 @@ export interface Inspection {
  * Connects to a server.
  *
  * @param url A URL such as `redis://user:password@host:6379/0`, `rediss://…` for TLS, `redis+unix:///path?db=0`,
- *   `zookeeper://h1,h2,h3/path` or `file:PATH`. Default: the environment variable `FENCELOCK_URL`.
+ *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path` or `file:PATH`. Default: the environment variable
+ *   `FENCELOCK_URL`.
  * @param options A prefix, time limits (ms), TLS.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
  * @throws {InvalidArgumentError} The URL is missing, or the URL or an option can't be used.

@@ -1,6 +1,6 @@
 /**
- * Distributed locks that a service can trust: on Redis, Valkey, ZooKeeper or in a file, with a fencing token on every lock,
- * waiters served first come, first served, and a holder that is notified when its lock is lost.
+ * Distributed locks that a service can trust: on Redis, Valkey, PostgreSQL, ZooKeeper or in a file, with a fencing token on
+ * every lock, waiters served first come, first served, and a holder that is notified when its lock is lost.
  *
  * ```ts
  * const client = await connect(); // the URL from FENCELOCK_URL

@@ -9,8 +9,8 @@ end
 require "io/wait"
 require "English"
 
-# Distributed locks on Redis, Valkey, ZooKeeper or a file, with fencing tokens. All processes and hosts share them,
-# in any language.
+# Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file, with fencing tokens. All processes and hosts
+# share them, in any language.
 #
 #   client = Fencelock.connect("redis://localhost:6379/0")
 #   client.lock("invoice-17", ttl: 10).synchronize(timeout: 5) { |lease| write(lease.fence) }

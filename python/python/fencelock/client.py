@@ -106,16 +106,18 @@ def connect(
 
     Args:
         url: A URL such as `redis://user:password@host:6379/0`, `rediss://...` for TLS,
-            `redis+unix:///path?db=0` or `zookeeper://h1,h2,h3/path`. Without a server, use
-            `file:PATH` (all processes of this machine), `file:` (the user's own file) or `memory:`
-            (this process). Default: the environment variable `FENCELOCK_URL`.
+            `redis+unix:///path?db=0`, `postgres://user@host/database` or
+            `zookeeper://h1,h2,h3/path`. Without a server, use `file:PATH` (all processes of this
+            machine), `file:` (the user's own file) or `memory:` (this process). Default: the
+            environment variable `FENCELOCK_URL`.
         prefix: A text before every lock's name in the key. Clients with different prefixes don't
             exclude each other. Default none.
         connect_timeout: How many seconds connecting may take. Default 5.
         response_timeout: How many seconds an answer may take. Default 5.
         tls_ca: The CA certificates to trust instead of the system's: a file's path, or PEM as
-            bytes. TLS options need a `rediss://` or `zookeeper+tls://` URL, and are refused with
-            others. The URL can also have each of them, under the same name and with file paths.
+            bytes. TLS options need a `rediss://`, `postgres://` or `zookeeper+tls://` URL, and are
+            refused with others. The URL can also have each of them, under the same name and with
+            file paths.
         tls_cert: The client certificate with its chain. It needs `tls_key`.
         tls_key: The certificate's private key, not encrypted.
         tls_server_name: The name that the server's certificate must be for. Default: the URL's

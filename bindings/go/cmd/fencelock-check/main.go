@@ -1,5 +1,5 @@
 // Command fencelock-check says whether programs that are built on this machine contain fencelock's C library, and what
-// is missing. Without the library, programs have no locks on files and on ZooKeeper.
+// is missing. Without the library, programs have no locks on files, PostgreSQL and ZooKeeper.
 package main
 
 import (

@@ -10,7 +10,7 @@ module Fencelock
   # - `connect_timeout`, `response_timeout`: how long connecting and an answer of the server may take. Default 5.
   # - `lazy`: whether to connect at the first use of a lock. Default false.
   # - `tls_ca`, `tls_cert`, `tls_key` (texts in PEM), `tls_server_name`, `tls_min_version` ("1.2" or "1.3") and
-  #   `danger_accept_invalid_certs`: options for rediss:// and zookeeper+tls:// URLs.
+  #   `danger_accept_invalid_certs`: options for rediss://, postgres:// and zookeeper+tls:// URLs.
   #
   # Raises {InvalidArgumentError} if the URL or an option can't be used, {UnavailableError} if the server can't be
   # reached, and {DeniedError} if the server refuses the password.

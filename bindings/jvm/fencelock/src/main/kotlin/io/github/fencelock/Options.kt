@@ -26,8 +26,8 @@ public class ClientOptions private constructor(internal val settings: ClientSett
     public fun lazy(): ClientOptions = with { copy(lazy = true) }
 
     /**
-     * The CA certificates to trust instead of the system's, as a text in PEM. TLS options need a `rediss://` or
-     * `zookeeper+tls://` URL.
+     * The CA certificates to trust instead of the system's, as a text in PEM. TLS options need a `rediss://`,
+     * `postgres://` or `zookeeper+tls://` URL.
      */
     public fun tlsCa(pem: String): ClientOptions = with { copy(tlsCa = pem) }
 
