@@ -78,6 +78,8 @@ impl Client {
             Request::Acquire if self.phase == Phase::Idle => {
                 (self.phase, self.left) = (Phase::Asking, ttl);
             }
+            // If the answer is lost, it begins again with a renewal, as the pause may be over by then.
+            Request::Reclaim => self.phase = Phase::Holding,
             Request::Release | Request::Cancel => self.stop(),
             _ => {}
         }

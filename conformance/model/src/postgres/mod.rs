@@ -5,8 +5,8 @@
 //! The model makes four assumptions, and [`limits`] shows what breaks without each:
 //!
 //! - After a fail-over, nobody reaches the old primary.
-//! - If a fail-over loses a lease that is longer than the pause, its holder reaches the new server within the pause.
-//! - The new server's clock is not behind by more than the time that the fail-over takes.
+//! - If a fail-over loses a lease that is longer than the pause, its holder claims it back within the pause.
+//! - The new server's clock is not behind by more than the pause.
 //! - A message about a grant does not arrive after the answer to a later request.
 
 mod client;

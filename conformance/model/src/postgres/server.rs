@@ -157,22 +157,23 @@ impl<'a> Call<'a> {
 
     fn ask(&mut self, client: usize, request: Request) -> Answer {
         self.server.listening[client] = true;
-        if request == Request::Poll {
-            self.admit(Some(client));
-        }
-        let lapsed_will_do = request == Request::Poll && self.has(Flaw::PollRevivesLapsed);
-        let known = self.server.tables.leases[client];
-        if let Some(lease) = known.filter(|lease| lease.left > 0 || lapsed_will_do) {
-            self.prolong(client);
-            return Answer::Granted(lease.grant);
-        }
-        if request == Request::Acquire {
+        self.admit(Some(client));
+        let is_new = request == Request::Acquire && self.server.tables.leases[client].is_none();
+        if is_new {
             self.server.tables.join_line(client);
             self.admit(Some(client));
         }
+        // In the pause, a later grant to another client may be forgotten.
+        let may_confirm = !self.server.in_doubt() || self.has(Flaw::GrantConfirmedInPause);
+        let lapsed_will_do = self.has(Flaw::LapsedGrantConfirmed);
         match self.server.tables.leases[client] {
+            Some(lease) if may_confirm && (lease.left > 0 || lapsed_will_do) => {
+                if !is_new {
+                    self.prolong(client);
+                }
+                Answer::Granted(lease.grant)
+            }
             _ if self.server.tables.places[client] > 0 => Answer::Queued,
-            Some(lease) if lease.left > 0 => Answer::Granted(lease.grant),
             _ => Answer::Gone,
         }
     }
@@ -266,9 +267,7 @@ impl<'a> Call<'a> {
                 || lease.confirmed && !self.has(Flaw::ReclaimDisplacesConfirmed)
         };
         let changes_key = grant.fence > tables.fence || self.has(Flaw::ReclaimFearsOwnWriter);
-        // The answer to a claim may be lost, and the pause over when it is repeated.
-        let runs = known.is_some_and(|lease| lease.left > 0) && !self.has(Flaw::ReclaimOnlyOnce);
-        (self.server.in_doubt() || runs || self.has(Flaw::ReclaimAfterPause))
+        (self.server.in_doubt() || self.has(Flaw::ReclaimAfterPause))
             && !(is_over || forced || changes_key && self.is_guarded())
             && !self.rivals(client, grant.slot).any(stays)
     }

@@ -101,8 +101,7 @@ impl World {
         match game.setting.faults.get(usize::from(self.faults)) {
             Some(Fault::Crash) => steps.push(Step::Crash),
             Some(Fault::FailOver) => {
-                steps.extend([Clock::Same, Clock::Ahead].map(Step::FailOver));
-                steps.extend(game.has(Flaw::ClockBehind).then_some(Step::FailOver(Clock::Behind)));
+                steps.extend([Clock::Same, Clock::Ahead, Clock::Behind].map(Step::FailOver));
             }
             None => {}
         }
@@ -207,7 +206,6 @@ impl World {
     fn execute(&mut self, number: usize, request: Request, game: Game) -> Result<Answer, Rule> {
         let grant = self.clients[number].grant.unwrap_or_default();
         let answer = self.call(Some(number), game, |call| call.answer(number, request, grant));
-        self.uncovered[number] &= answer != Answer::Renewed;
         self.judge_execution(number, request, answer, game)?;
         Ok(answer)
     }
@@ -221,7 +219,9 @@ impl World {
     ) -> Result<(), Rule> {
         let ttl = game.setting.ttl(number);
         self.troubles += u8::from(fate != Fate::Answered);
-        self.clients[number].send(request, ttl);
+        if !(request == Request::Reclaim && game.has(Flaw::ReclaimRepeated)) {
+            self.clients[number].send(request, ttl);
+        }
         if fate == Fate::Straggles {
             self.clients[number].straggler = Some(request);
             return Ok(());
@@ -230,6 +230,7 @@ impl World {
             self.clients[number].message = None;
         }
         let answer = self.execute(number, request, game)?;
+        self.uncovered[number] &= answer != Answer::Renewed;
         self.judge_answer(answer, request)?;
         match fate {
             Fate::Answered => self.clients[number].hear(answer, ttl),
@@ -305,10 +306,10 @@ impl World {
             Clock::Same => {}
             Clock::Ahead => tables.tick(),
             Clock::Behind => {
-                self.server.behind = LONG;
+                self.server.behind = if game.has(Flaw::ClockFarBehind) { LONG } else { 1 };
                 for (lease, (_, ttl)) in tables.leases.iter_mut().zip(game.setting.clients) {
                     if let Some(lease) = lease.as_mut().filter(|lease| !lease.ended) {
-                        lease.left = *ttl;
+                        lease.left = (lease.left + 1).min(*ttl);
                     }
                 }
             }
