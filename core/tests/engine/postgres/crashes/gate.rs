@@ -1,0 +1,49 @@
+//! A way to a server that a test can shut, so that it decides when a client hears of a crash.
+
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub(super) struct Gate {
+    pub(super) port: u16,
+    is_open: Arc<AtomicBool>,
+}
+
+impl Gate {
+    pub(super) fn before(server: u16) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let is_open = Arc::new(AtomicBool::new(true));
+        let gate = Arc::downgrade(&is_open);
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Some(is_open) = gate.upgrade() else { return };
+                if is_open.load(Ordering::SeqCst)
+                    && let Ok(server) = TcpStream::connect(("127.0.0.1", server))
+                {
+                    forward(&client, &server);
+                    forward(&server, &client);
+                }
+            }
+        });
+        Self { port, is_open }
+    }
+
+    /// New connections are closed at once. Those that are open stay so.
+    pub(super) fn shut(&self) {
+        self.is_open.store(false, Ordering::SeqCst);
+    }
+
+    pub(super) fn open(&self) {
+        self.is_open.store(true, Ordering::SeqCst);
+    }
+}
+
+fn forward(from: &TcpStream, to: &TcpStream) {
+    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+    to.set_nodelay(true).unwrap();
+    std::thread::spawn(move || {
+        let _ = std::io::copy(&mut from, &mut to);
+        let _ = to.shutdown(Shutdown::Both);
+    });
+}

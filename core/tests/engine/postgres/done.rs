@@ -1,0 +1,165 @@
+//! `fencelock.done` in a job's own transaction: the tick is noted if and only if the job's effects are committed.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use fencelock::blocking::{Client, Lease};
+use fencelock::{Error, Result};
+
+use super::check::refusal;
+use super::{Stage, await_waiters, eventually};
+
+fn office() -> Stage {
+    let stage = Stage::new();
+    stage.session().run("CREATE TABLE invoice ()");
+    stage
+}
+
+fn invoices(stage: &Stage) -> i64 {
+    stage.session().number("SELECT count(*) FROM invoice")
+}
+
+/// The job's transaction, up to its end.
+fn bill(lease: &Lease) -> String {
+    let done = format!("SELECT fencelock.done('{}', {})", lease.name(), lease.fence());
+    format!("BEGIN; INSERT INTO invoice DEFAULT VALUES; {done}")
+}
+
+/// The lease of a job whose host dies before the client can note anything.
+fn begin_job(client: &Client) -> Lease {
+    let lease = client.lock("billing").once("monday", None).acquire().unwrap();
+    assert!(!lease.is_done());
+    lease
+}
+
+/// Whether another client runs the job of this tick.
+fn runs(stage: &Stage, tick: &str) -> bool {
+    stage.client().once("billing", tick).run(|_| Ok::<_, Error>(())).unwrap().is_some()
+}
+
+#[test]
+fn the_clients_own_finish_follows_it_and_others_skip_the_job() {
+    let stage = office();
+    let job = |lease: &Lease| -> Result<()> {
+        stage.session().run(&format!("{}; COMMIT", bill(lease)));
+        Ok(())
+    };
+    let client = stage.client();
+    assert_eq!(client.once("billing", "monday").run(job).unwrap(), Some(()));
+    assert_eq!(client.once("billing", "monday").run(job).unwrap(), None);
+    assert!(!runs(&stage, "monday"));
+    assert!(runs(&stage, "tuesday"));
+    assert_eq!(invoices(&stage), 1);
+}
+
+#[test]
+fn a_job_is_noted_if_and_only_if_it_commits() {
+    for (end, committed) in [("COMMIT", true), ("ROLLBACK", false)] {
+        let stage = office();
+        let lease = begin_job(&stage.client());
+        stage.session().run(&format!("{}; {end}", bill(&lease)));
+        lease.release().unwrap();
+        assert_eq!(runs(&stage, "monday"), !committed, "{end}");
+        assert_eq!(invoices(&stage), i64::from(committed));
+    }
+}
+
+#[test]
+fn the_next_host_waits_for_the_commit_and_skips_the_job() {
+    let stage = office();
+    let client = stage.client();
+    let lease = begin_job(&client);
+    let mut session = stage.session();
+    session.run(&bill(&lease));
+    lease.release().unwrap();
+    std::thread::scope(|scope| {
+        let next = scope.spawn(|| runs(&stage, "monday"));
+        await_waiters(&client, lease.name(), 1);
+        session.run("COMMIT");
+        assert!(!next.join().unwrap());
+    });
+}
+
+#[test]
+fn a_second_transaction_for_the_tick_is_refused() {
+    let stage = office();
+    let lease = begin_job(&stage.client());
+    let mut old_snapshot = stage.session();
+    old_snapshot.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM invoice");
+    stage.session().run(&format!("{}; COMMIT", bill(&lease)));
+    assert_eq!(refusal(&mut stage.session(), &bill(&lease)), "FL004");
+    assert_eq!(refusal(&mut old_snapshot, &bill(&lease)), "40001");
+    old_snapshot.run("ROLLBACK");
+
+    lease.release().unwrap();
+    let later = stage.client().lock(lease.name()).acquire().unwrap();
+    assert_eq!(refusal(&mut stage.session(), &bill(&later)), "FL004");
+    assert_eq!(invoices(&stage), 1);
+}
+
+#[test]
+fn of_two_open_transactions_for_the_tick_one_commits() {
+    let stage = office();
+    let lease = begin_job(&stage.client());
+    let (mut first, mut second) = (stage.session(), stage.session());
+    let blocked = format!("SELECT pg_blocking_pids({}) <> '{{}}'", second.pid());
+    first.run(&bill(&lease));
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| refusal(&mut second, &bill(&lease)));
+        eventually("the second waits for the first", || first.truth(&blocked));
+        first.run("COMMIT");
+        assert_eq!(second.join().unwrap(), "FL004");
+    });
+}
+
+#[test]
+fn it_is_refused_after_the_clients_own_mark() {
+    let stage = office();
+    let lease = begin_job(&stage.client());
+    lease.mark_done_with(None).unwrap();
+    assert_eq!(refusal(&mut stage.session(), &bill(&lease)), "FL004");
+}
+
+#[test]
+fn a_job_that_has_lost_its_lock_notes_nothing() {
+    let stage = office();
+    let client = stage.client();
+    let lease = begin_job(&client);
+    assert!(client.force_release(lease.name()).unwrap());
+    assert_eq!(refusal(&mut stage.session(), &bill(&lease)), "FL001");
+    assert!(runs(&stage, "monday"));
+}
+
+#[test]
+fn a_job_is_remembered_for_as_long_as_it_says() {
+    let stage = office();
+    let client = stage.client();
+    let lease = begin_job(&client);
+    let done =
+        |keep| format!("SELECT fencelock.done('{}', {}, {keep})", lease.name(), lease.fence());
+    for keep in ["NULL", "'0'", "'-1 day'"] {
+        assert_eq!(refusal(&mut stage.session(), &done(keep)), "22023");
+    }
+    stage.session().run(&done("'1 ms'"));
+    let mark = format!("{}:done", lease.name());
+    eventually("the mark has lapsed", || client.inspect(&mark).unwrap().holder.is_none());
+    lease.release().unwrap();
+    assert!(runs(&stage, "monday"));
+    assert!(!runs(&stage, "monday"));
+}
+
+/// The client's mark is a lock, and the server refuses new ones after a crash.
+#[test]
+fn a_job_that_ends_in_the_pause_is_noted() {
+    let stage = office();
+    let job = |_: &Lease| -> Result<()> {
+        // This is all that a crash leaves to be seen.
+        stage.session().run("DELETE FROM fencelock.boot");
+        Ok(())
+    };
+    let client = stage.client();
+    let once = client.once("billing", "monday").ttl(Duration::from_secs(3));
+    assert_eq!(once.run(job).unwrap(), Some(()));
+    assert!(stage.session().truth("SELECT opens > 0 FROM fencelock.boot"), "there was no pause");
+    assert!(client.inspect("billing@monday:done").unwrap().holder.is_some());
+}
