@@ -3,6 +3,8 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
+cargo build --locked --quiet --workspace --bin fencelock-testserver
+export FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver"
 # Names each test: one that hangs is known then.
 ruby -W bindings/ruby/test/test_fencelock.rb -v
 scripts/check_api.sh ruby

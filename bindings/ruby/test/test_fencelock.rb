@@ -44,6 +44,20 @@ class TestFencelock < Minitest::Test
     assert_raises(Fencelock::NotHeldError) { lease.check }
   end
 
+  # There, an event answers each release, and the thread for events reads most of them first.
+  def test_a_release_on_postgresql_ends_with_its_answer
+    IO.popen([ENV.fetch("FENCELOCK_TESTSERVER"), "postgres"], "r+") do |server|
+      client = Fencelock.connect(server.gets.chomp)
+      slow = Array.new(40) { client.lock("a#{_1}").acquire }.count do |lease|
+        begun = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+        lease.release
+        Process.clock_gettime(Process::CLOCK_MONOTONIC) - begun >= 0.05
+      end
+      client.close
+      assert_operator slow, :<, 10
+    end
+  end
+
   def test_a_lease_is_released_in_a_signal_handler
     lease = lock(ttl: 60).acquire
     before = trap("USR1") { lease.release }

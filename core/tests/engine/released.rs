@@ -187,3 +187,17 @@ async fn async_functions_give_what_they_gave() {
     let _: () = client.close().await;
     let _: () = other.close_within(Duration::ZERO).await;
 }
+
+/// With a second `From` for `Error`, even a private one, the compiler can't infer the block's error.
+#[test]
+fn a_question_mark_infers_the_error_of_a_block() {
+    let connect = || -> Result<()> {
+        let block = async {
+            Client::lazy("nonsense", ClientOptions::new())?;
+            Ok(())
+        };
+        futures_executor::block_on(block)?;
+        Ok(())
+    };
+    assert_eq!(connect().unwrap_err().kind(), ErrorKind::InvalidArgument);
+}

@@ -13,6 +13,8 @@ module Fencelock
 
     def initialize
       @told = Thread::Queue.new
+      @mutex = Mutex.new
+      @answered = ConditionVariable.new
     end
 
     def answered? = @told.closed?
@@ -23,11 +25,17 @@ module Fencelock
       self
     end
 
+    # Waits for the answer, for so many seconds at most.
+    def wait_for(seconds)
+      @mutex.synchronize { @answered.wait(@mutex, seconds) unless answered? }
+    end
+
     def answer(lease, fence, failure)
       @lease = lease
       @fence = fence
       @failure = failure
       @told.close
+      @mutex.synchronize { @answered.broadcast }
     end
   end
   private_constant :Call
@@ -68,7 +76,10 @@ module Fencelock
     # events may end before a thread that releases a lock.
     def settle(number)
       call = call(number)
-      @readable.wait_readable(0.05) while pass_all_on && !call.answered?
+      while pass_all_on && !call.answered?
+        # The thread for events may read the answer first, and then the file shows nothing.
+        @thread&.alive? && @thread != Thread.current ? call.wait_for(0.05) : @readable.wait_readable(0.05)
+      end
       forget(number)
       call
     end

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::answers::{Reply, not_understood, read_release, read_standing};
 use super::link::{Common, Link};
-use super::queue::{Outcome, Pending};
+use super::queue::{Failure, Outcome, Pending};
 use super::statements::{Call, Speaker};
 use crate::backend::withdrawal::Withdrawal;
 use crate::backend::withdrawing::withdraw;
@@ -60,7 +60,7 @@ impl Core {
         loop {
             match self.main.send(call(), deadline).outcome().await {
                 Err(failure) if failure.timed_out && has_time(deadline) => {}
-                outcome => return Ok(outcome?),
+                outcome => return outcome.map_err(Failure::into_error),
             }
         }
     }
@@ -136,7 +136,8 @@ impl Core {
         deadline: Moment,
     ) -> Result<Vec<Answer>> {
         let (sent, poll) = (Moment::now(), || self.speaker.poll(claims));
-        let reply = self.lease(&self.main, poll, longest(claims), deadline).await?;
+        let reply = self.lease(&self.main, poll, longest(claims), deadline).await;
+        let reply = reply.map_err(Failure::into_error)?;
         if reply.text().split(',').count() != claims.len() {
             return Err(not_understood("poll"));
         }

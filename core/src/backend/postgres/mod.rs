@@ -29,6 +29,7 @@ use std::sync::Arc;
 use self::calls::Core;
 pub(crate) use self::database::Database;
 use self::link::Common;
+use self::queue::Failure;
 use self::statements::{Call, unescaped};
 use super::{Answer, Backend, Boxed, Claim, Direct, Inspection, Released, SignalSink};
 use crate::base::clock::Moment;
@@ -88,7 +89,7 @@ impl Backend for PostgresBackend {
     fn listen<'a>(&'a self, lock: Option<&'a str>, deadline: Moment) -> Boxed<'a, Result<()>> {
         Box::pin(async move {
             if lock.is_none() {
-                self.core.main.send(None, deadline).outcome().await?;
+                self.core.main.send(None, deadline).outcome().await.map_err(Failure::into_error)?;
             }
             Ok(())
         })

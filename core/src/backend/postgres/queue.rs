@@ -34,9 +34,10 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
-        failure.error
+impl Failure {
+    /// This is no `From`: with one, users' code that lets `?` infer `Error` would not compile.
+    pub(super) fn into_error(self) -> Error {
+        self.error
     }
 }
 

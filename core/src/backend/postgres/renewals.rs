@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::answers::not_understood;
 use super::calls::{Core, longest};
 use super::link::Link;
+use super::queue::Failure;
 use crate::backend::Claim;
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, Result};
@@ -69,9 +70,10 @@ impl Core {
             )
         };
         let reply = match extend(false).await {
-            Err(failure) if failure.timed_out => extend(true).await?,
-            outcome => outcome?,
+            Err(failure) if failure.timed_out => extend(true).await,
+            outcome => outcome,
         };
+        let reply = reply.map_err(Failure::into_error)?;
         if reply.text().len() != claims.len() {
             return Err(not_understood("extend"));
         }
@@ -103,6 +105,7 @@ impl Core {
     ) -> Result<bool> {
         let Some(grant) = self.common.grants.get(&claim.token) else { return Ok(false) };
         let reclaim = || self.speaker.reclaim(claim, grant);
-        Ok(self.lease(link, reclaim, claim.ttl_ms, deadline).await?.text() == "1")
+        let outcome = self.lease(link, reclaim, claim.ttl_ms, deadline).await;
+        outcome.map(|reply| reply.text() == "1").map_err(Failure::into_error)
     }
 }

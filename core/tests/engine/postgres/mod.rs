@@ -1,6 +1,16 @@
 //! Locks in PostgreSQL: what the scenarios, which all backends share, do not show.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod check;
+mod crashes;
+mod done;
+mod guard;
 mod locks;
+mod logins;
+mod networks;
+mod poolers;
+mod schema;
+mod unfit;
 
 use std::time::{Duration, Instant};
 
