@@ -1,5 +1,4 @@
 //! `fencelock.check` in a writer's own transaction: what it lets through, and whom it keeps out.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Barrier;
 use std::thread;

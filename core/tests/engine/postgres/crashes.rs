@@ -1,5 +1,4 @@
 //! After a crash or a fail-over nobody new gets in for one TTL, and holders claim their leases back.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod gate;
 mod site;

@@ -1,5 +1,4 @@
 //! `fencelock.done` in a job's own transaction: the tick is noted if and only if the job's effects are committed.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! `fencelock.guard`: a table that refuses the commit of a transaction without `check`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use fencelock::blocking::Client;
 use fencelock_testserver::Session;
