@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# Ruby's locks on Redis as contenders: locks.rb fencelock|redis URL. The line protocol is in bench/README.md.
+# Ruby's locks as contenders: locks.rb fencelock|redis|advisory URL. The line protocol is in bench/README.md.
 
 require "securerandom"
 
@@ -33,6 +33,27 @@ class Bare
   end
 end
 
+# The gem with_advisory_lock on ActiveRecord, at its defaults: its waiters ask after a random 50 to 150 ms.
+class Advisory
+  def initialize(url)
+    # ActiveSupport before 7.1 uses Logger without loading it.
+    %w[logger active_record with_advisory_lock].each { |library| require library }
+    # The pool only limits the connections, of which each waiter needs one.
+    ActiveRecord::Base.establish_connection(url:, pool: 250)
+    @pool = ActiveRecord::Base.connection_pool
+  end
+
+  def synchronize(name, &) = @pool.with_connection { ActiveRecord::Base.with_advisory_lock(name, &) }
+
+  # The gem takes only a block, so a fiber stays in that block until the release.
+  def acquire(name) = Fiber.new { synchronize(name) { Fiber.yield } }.tap(&:resume).method(:resume)
+
+  def connections(count)
+    @pool.disconnect!
+    Array.new(count) { @pool.checkout }.each { |connection| @pool.checkin(connection) }
+  end
+end
+
 # Ours.
 class Ours
   def initialize(url)
@@ -51,17 +72,28 @@ class Ours
   end
 end
 
-locks = {"fencelock" => Ours, "redis" => Bare}.fetch(ARGV[0]).new(ARGV[1])
-ops = "pair,handoff,flight,cycle#{",scope" if locks.respond_to?(:scope)}"
+# When acquire was called, when it returned, and when release was called.
+def section(locks, name)
+  requested = now
+  return locks.synchronize(name) { [requested, now, now] } if locks.respond_to?(:synchronize)
+
+  release = locks.acquire(name)
+  [requested, now, now].tap { release.call }
+end
+
+locks = {"fencelock" => Ours, "redis" => Bare, "advisory" => Advisory}.fetch(ARGV[0]).new(ARGV[1])
+ops = (%w[pair handoff flight cycle trickle] + %w[scope connections].select { |op| locks.respond_to?(op) }).join(",")
+poll_ms = {"redis" => 10, "advisory" => 100}.fetch(ARGV[0], 0)
 held = {}
 pass = ->(name) { locks.acquire(name).call }
+pass = ->(name) { locks.synchronize(name) { nil } } if locks.respond_to?(:synchronize)
 $stdout.sync = true
 $stdin.each_line do |line|
   request, name, *numbers = line.split
   numbers.map!(&:to_i)
   puts(
     case request
-    when "hello" then "ok name=#{ARGV[0]} ops=#{ops} poll_ms=#{ARGV[0] == "redis" ? 10 : 0}"
+    when "hello" then "ok name=#{ARGV[0]} ops=#{ops} poll_ms=#{poll_ms}"
     when "pair" then samples(numbers[0]) { pass[name] }
     when "scope" then locks.scope(name).then { |scope| samples(numbers[0]) { scope.call } }
     when "cycle"
@@ -72,6 +104,16 @@ $stdin.each_line do |line|
       start = now
       Array.new(numbers[0]) { |i| Thread.new { numbers[1].times { pass["#{name}:#{i}"] } } }.each(&:join)
       "ok #{now - start}"
+    when "trickle"
+      waiters = Array.new(numbers[0]) do
+        sleep numbers[1] / 1e6
+        Thread.new { section(locks, name) }
+      end
+      puts "waiting"
+      "ok #{waiters.flat_map(&:value).join(" ")}"
+    when "connections"
+      locks.connections(numbers[0])
+      "ok"
     when "hold"
       held[name] = locks.acquire(name)
       "ok"

@@ -44,15 +44,17 @@ def serve(
     keep: Keep[Held] | None = None,
     threads: bool = True,
     scopes: Callable[[str, int], list[int]] | None = None,
+    connections: Callable[[int], None] | None = None,
 ) -> None:
     """Answer the runner until it closes our standard input. ``acquire`` waits without limit.
 
     ``threads``: whether many threads may call ``acquire`` for one lock.
     ``scopes``: how long each of so many scopes takes that don't wait for their release.
+    ``connections``: opens or closes some until there are so many, if each waiter needs its own.
     """
     held: dict[str, Held] = {}
-    ops = "pair,handoff,loop,cycle" + ",crowd" * threads + ",keep" * (keep is not None)
-    ops += ",scope" * (scopes is not None)
+    ops = "pair,handoff,loop,cycle" + ",crowd,trickle" * threads + ",keep" * (keep is not None)
+    ops += ",scope" * (scopes is not None) + ",connections" * (connections is not None)
 
     def section(lock: str, hold_s: float) -> Section:
         requested = now_ns()
@@ -88,6 +90,17 @@ def serve(
                     waiting = [pool.submit(section, lock, 0) for _ in range(int(waiters))]
                     say("waiting")
                     say_sections([waiter.result() for waiter in waiting])
+            case ["trickle", lock, waiters, gap_us] if threads:
+                with ThreadPoolExecutor(int(waiters)) as pool:
+                    waiting = []
+                    for _ in range(int(waiters)):
+                        time.sleep(int(gap_us) / 1e6)
+                        waiting.append(pool.submit(section, lock, 0))
+                    say("waiting")
+                    say_sections([waiter.result() for waiter in waiting])
+            case ["connections", _, count] if connections:
+                connections(int(count))
+                say("ok")
             case ["cycle", lock, count]:
                 start = now_ns()
                 for _ in range(int(count)):

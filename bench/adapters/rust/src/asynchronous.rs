@@ -54,7 +54,7 @@ impl Async {
 
 impl Contender for Async {
     fn ops(&self) -> &'static str {
-        "pair,scope,handoff,loop,flight,cycle,crowd,keep"
+        "pair,scope,handoff,loop,flight,cycle,crowd,trickle,keep,hoard"
     }
 
     fn flight(&mut self, lock: &str, tasks: usize, sections: usize) -> Result<i64> {
@@ -100,10 +100,17 @@ impl Contender for Async {
         })
     }
 
-    fn crowd(&mut self, lock: &str, waiters: usize, waiting: Tell<'_>) -> Result<Vec<Section>> {
+    fn crowd(
+        &mut self,
+        lock: &str,
+        waiters: usize,
+        gap: Duration,
+        waiting: Tell<'_>,
+    ) -> Result<Vec<Section>> {
         let lock = self.lock(lock);
         let running: Vec<_> = (0..waiters)
             .map(|_| {
+                std::thread::sleep(gap);
                 let lock = lock.clone();
                 self.runtime.spawn(async move { section(&lock, Duration::ZERO).await })
             })
@@ -124,14 +131,17 @@ impl Contender for Async {
         Ok(())
     }
 
-    fn drop_kept(&mut self) -> Result<usize> {
+    fn lost(&self) -> usize {
+        self.kept.iter().filter(|lease| !lease.is_held()).count()
+    }
+
+    fn drop_kept(&mut self) -> Result<()> {
         let kept = mem::take(&mut self.kept);
-        let lost = kept.iter().filter(|lease| !lease.is_held()).count();
         self.on_worker(async move {
             for lease in kept.into_iter().filter(Lease::is_held) {
                 lease.release().await?;
             }
-            Ok(lost)
+            Ok(())
         })
     }
 

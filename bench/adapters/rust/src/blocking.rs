@@ -40,7 +40,7 @@ impl Blocking {
 
 impl Contender for Blocking {
     fn ops(&self) -> &'static str {
-        "pair,scope,handoff,loop,cycle,crowd,keep"
+        "pair,scope,handoff,loop,cycle,crowd,trickle,keep,hoard"
     }
 
     fn pairs(&mut self, lock: &str, count: usize) -> Result<Vec<i64>> {
@@ -83,11 +83,21 @@ impl Contender for Blocking {
     }
 
     /// A thread for each waiter.
-    fn crowd(&mut self, lock: &str, waiters: usize, waiting: Tell<'_>) -> Result<Vec<Section>> {
+    fn crowd(
+        &mut self,
+        lock: &str,
+        waiters: usize,
+        gap: Duration,
+        waiting: Tell<'_>,
+    ) -> Result<Vec<Section>> {
         let lock = self.lock(lock);
         thread::scope(|scope| {
-            let running: Vec<_> =
-                (0..waiters).map(|_| scope.spawn(|| section(&lock, Duration::ZERO))).collect();
+            let running: Vec<_> = (0..waiters)
+                .map(|_| {
+                    thread::sleep(gap);
+                    scope.spawn(|| section(&lock, Duration::ZERO))
+                })
+                .collect();
             waiting()?;
             running.into_iter().map(|one| one.join().map_err(|_| "a waiter panicked")?).collect()
         })
@@ -100,13 +110,34 @@ impl Contender for Blocking {
         Ok(())
     }
 
-    fn drop_kept(&mut self) -> Result<usize> {
+    /// Many threads acquire at once, so that the server never waits for the next request.
+    fn hoard(&mut self, lock: &str, leases: usize, ttl: Duration) -> Result<()> {
+        const THREADS: usize = 32;
+        let client = &self.client;
+        let take = |number| client.lock(format!("{lock}:{number}")).ttl(ttl).acquire();
+        let share = |first| -> fencelock::Result<Vec<Lease>> {
+            (first..leases).step_by(THREADS).map(take).collect()
+        };
+        thread::scope(|scope| {
+            let running: Vec<_> =
+                (0..THREADS).map(|first| scope.spawn(move || share(first))).collect();
+            for one in running {
+                self.kept.extend(one.join().map_err(|_| "a thread panicked")??);
+            }
+            Ok(())
+        })
+    }
+
+    fn lost(&self) -> usize {
+        self.kept.iter().filter(|lease| !lease.is_held()).count()
+    }
+
+    fn drop_kept(&mut self) -> Result<()> {
         let kept = mem::take(&mut self.kept);
-        let lost = kept.iter().filter(|lease| !lease.is_held()).count();
         for lease in kept.iter().filter(|lease| lease.is_held()) {
             lease.release()?;
         }
-        Ok(lost)
+        Ok(())
     }
 
     fn hold(&mut self, lock: &str) -> Result<i64> {

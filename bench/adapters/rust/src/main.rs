@@ -25,16 +25,28 @@ trait Contender {
     fn cycle(&mut self, lock: &str, count: usize) -> Result<i64>;
     /// One section after the other, until this moment.
     fn sections(&mut self, lock: &str, until: i64, hold: Duration) -> Result<Vec<Section>>;
-    /// So many waiters at once for one lock, each for one section.
-    fn crowd(&mut self, lock: &str, waiters: usize, waiting: Tell<'_>) -> Result<Vec<Section>>;
+    /// So many waiters for one lock, `gap` after one another, each for one section.
+    fn crowd(
+        &mut self,
+        lock: &str,
+        waiters: usize,
+        gap: Duration,
+        waiting: Tell<'_>,
+    ) -> Result<Vec<Section>>;
     /// Takes and gives back so many locks at once, each so often; how long it all took.
     fn flight(&mut self, _lock: &str, _tasks: usize, _sections: usize) -> Result<i64> {
         Err("not offered".into())
     }
     /// Takes so many leases of this TTL, which are renewed until [`Contender::drop_kept`].
     fn keep(&mut self, lock: &str, leases: usize, ttl: Duration) -> Result<()>;
-    /// Releases them; how many were lost.
-    fn drop_kept(&mut self) -> Result<usize>;
+    /// The same, as fast as it can.
+    fn hoard(&mut self, lock: &str, leases: usize, ttl: Duration) -> Result<()> {
+        self.keep(lock, leases, ttl)
+    }
+    /// How many of them are lost.
+    fn lost(&self) -> usize;
+    /// Releases them.
+    fn drop_kept(&mut self) -> Result<()>;
     /// Acquires and keeps; when acquire had returned.
     fn hold(&mut self, lock: &str) -> Result<i64>;
     /// Releases; when release was about to be called.
@@ -96,22 +108,28 @@ fn serve(mode: &str, contender: &mut dyn Contender) -> Result<()> {
                 let hold = Duration::from_micros(hold_us.parse()?);
                 say_sections(&mut out, &contender.sections(lock, until.parse()?, hold)?)?;
             }
-            ["crowd", lock, waiters] => {
+            ["crowd" | "trickle", lock, waiters, ref gap_us @ ..] => {
+                let gap = Duration::from_micros(gap_us.first().unwrap_or(&"0").parse()?);
                 let mut waiting = || {
                     writeln!(out, "waiting")?;
                     out.flush()
                 };
-                let sections = contender.crowd(lock, waiters.parse()?, &mut waiting)?;
+                let sections = contender.crowd(lock, waiters.parse()?, gap, &mut waiting)?;
                 say_sections(&mut out, &sections)?;
             }
-            ["keep", lock, leases, ttl_ms, ms] => {
-                contender.keep(lock, leases.parse()?, Duration::from_millis(ttl_ms.parse()?))?;
+            [request @ ("keep" | "hoard"), lock, leases, ttl_ms, ms] => {
+                let take = if request == "keep" { Contender::keep } else { Contender::hoard };
+                take(contender, lock, leases.parse()?, Duration::from_millis(ttl_ms.parse()?))?;
                 writeln!(out, "keeping")?;
                 out.flush()?;
                 let (start, busy) = (now(), processor_time());
                 thread::sleep(Duration::from_millis(ms.parse()?));
                 let (wall, busy) = (now() - start, processor_time() - busy);
-                writeln!(out, "ok {wall} {busy} {}", contender.drop_kept()?)?;
+                let lost = contender.lost();
+                if request == "keep" {
+                    contender.drop_kept()?;
+                }
+                writeln!(out, "ok {wall} {busy} {lost}")?;
             }
             ["hold", lock] => {
                 contender.hold(lock)?;

@@ -12,7 +12,7 @@ import java.util.stream.LongStream;
 
 /** Ours, as Java's users take it. */
 final class FencelockPeer implements Peer {
-    private static final int WARM_PAIRS = 20_000;
+    private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
     private static final int WARM_WAITS = 1_000;
 
     private final Client client;
@@ -29,7 +29,7 @@ final class FencelockPeer implements Peer {
 
     @Override
     public String features() {
-        return "name=fencelock-jvm ops=warm,pair,scope,handoff,loop,flight,cycle,crowd";
+        return "name=fencelock-jvm ops=warm,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
     }
 
     @Override
@@ -116,11 +116,12 @@ final class FencelockPeer implements Peer {
     }
 
     @Override
-    public long[] crowd(String name, int waiters, Runnable sayWaiting) {
+    public long[] trickle(String name, int waiters, long gapNanos, Runnable sayWaiting) {
         Lock lock = client.lock(name);
         long[] moments = new long[3 * waiters];
         CompletableFuture<?>[] running = IntStream.range(0, waiters)
                 .mapToObj(i -> {
+                    LockSupport.parkNanos(gapNanos);
                     moments[3 * i] = System.nanoTime();
                     return lock.acquireAsync().thenCompose(lease -> {
                         moments[3 * i + 1] = moments[3 * i + 2] = System.nanoTime();

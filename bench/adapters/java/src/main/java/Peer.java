@@ -3,6 +3,11 @@ interface Peer extends AutoCloseable {
     /** Its name, and what it can do, as `hello` is answered. */
     String features();
 
+    /** How long its waiters sleep between two attempts; 0 if the server tells them. */
+    default long pollMs() {
+        return 0;
+    }
+
     @Override
     void close();
 
@@ -18,7 +23,9 @@ interface Peer extends AutoCloseable {
     }
 
     /** How long so many pairs took in all. */
-    long cycles(String name, long count) throws Exception;
+    default long cycles(String name, long count) throws Exception {
+        throw new UnsupportedOperationException("cycle");
+    }
 
     /** Acquires and keeps; when that was done. */
     long hold(String name) throws Exception;
@@ -27,10 +34,19 @@ interface Peer extends AutoCloseable {
     long free(String name) throws Exception;
 
     /** Of each section when the lock was asked for, when it was had, and when it was given back. */
-    long[] loop(String name, long until, long holdNanos) throws Exception;
+    default long[] loop(String name, long until, long holdNanos) throws Exception {
+        throw new UnsupportedOperationException("loop");
+    }
 
     /** So many waiters of one lock, each for one section; the moments as those of loop. */
-    long[] crowd(String name, int waiters, Runnable sayWaiting) throws Exception;
+    default long[] crowd(String name, int waiters, Runnable sayWaiting) throws Exception {
+        return trickle(name, waiters, 0, sayWaiting);
+    }
+
+    /** The same with waiters that come one after the other. */
+    default long[] trickle(String name, int waiters, long gapNanos, Runnable sayWaiting) throws Exception {
+        throw new UnsupportedOperationException("trickle");
+    }
 
     /** How long so many locks took at once, each so often. */
     default long flight(String name, int tasks, int sections) {

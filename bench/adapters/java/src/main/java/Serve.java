@@ -23,6 +23,9 @@ public final class Serve {
     }
 
     private static Peer peer(String url) {
+        if (url.startsWith("postgres:")) {
+            return new ShedLockPeer(url);
+        }
         return url.startsWith("zookeeper:") ? new CuratorPeer(url) : new RedissonPeer(url);
     }
 
@@ -38,8 +41,7 @@ public final class Serve {
         long[] numbers = Arrays.stream(words).skip(2).mapToLong(Long::parseLong).toArray();
         switch (words[0]) {
             case "hello":
-                // Waiters are told by the server, and do not poll.
-                return "ok " + peer.features() + " poll_ms=0";
+                return "ok " + peer.features() + " poll_ms=" + peer.pollMs();
             case "warm":
                 peer.warm(words[1]);
                 return "ok";
@@ -53,6 +55,8 @@ public final class Serve {
                 return listed(peer.loop(words[1], numbers[0], numbers[1] * 1000));
             case "crowd":
                 return listed(peer.crowd(words[1], (int) numbers[0], Serve::sayWaiting));
+            case "trickle":
+                return listed(peer.trickle(words[1], (int) numbers[0], numbers[1] * 1000, Serve::sayWaiting));
             case "flight":
                 return "ok " + peer.flight(words[1], (int) numbers[0], (int) numbers[1]);
             case "keep":

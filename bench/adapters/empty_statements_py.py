@@ -1,0 +1,21 @@
+"""The floor on PostgreSQL, and not a lock: an empty statement in the place of each call."""
+
+from __future__ import annotations
+
+import sys
+
+import psycopg
+from py_serve import serve
+
+
+def main() -> None:
+    connection = psycopg.connect(sys.argv[1], autocommit=True)
+
+    def empty(_: object) -> None:
+        # This calls libpq directly, as psycopg's cursors take longer than the server does.
+        connection.pgconn.exec_(b"")
+
+    serve("empty", empty, empty, threads=False)
+
+
+main()

@@ -1,0 +1,119 @@
+"""The contenders on PostgreSQL. Ours are taken as cargo last built them, and say their profile."""
+
+from __future__ import annotations
+
+import platform
+import shlex
+import shutil
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from harness.contenders import BENCH, CARGO_TARGET, OUT, VENV_PYTHON, Contender
+from harness.tools import Tool
+
+FLOOR = "empty"
+RUST = "fencelock-rust"
+PYTHON = "fencelock-python"
+ADVISORY = "pg_advisory_lock"
+
+ADAPTERS = BENCH / "adapters"
+NATIVE = OUT / "postgres-native"
+PLATFORM = f"linux-{platform.machine().replace('_', '-')}"
+PSYCOPG = "3.3.11"
+# Later versions of the gem need a newer Ruby and ActiveRecord than Debian 12 has.
+GEMS = ("with_advisory_lock:5.3.0", "activerecord:6.1.7.10", "pg:1.4.5")
+# The default of 20,000 would take a quarter of the run.
+WARM_PAIRS = 6_000
+
+CHECKS = {
+    "none": "without `check`",
+    "statement": "`SELECT fencelock.check(…)` before the commit",
+    "inline": "`UPDATE … AND fencelock.check(…) > 0`",
+}
+
+
+def last_built(name: str, how: str, profiles: tuple[str, ...] = ("release", "quick")) -> Path:
+    """The newest file of this name that cargo has built; its folder is named after the profile."""
+    places = [f"{target}{profile}/{name}" for profile in profiles for target in ("", "*-linux-*/")]
+    found = [path for place in places for path in CARGO_TARGET.glob(place)]
+    if not found:
+        sys.exit(f"{name} is not built; run: {how}")
+    return max(found, key=lambda path: path.stat().st_mtime)
+
+
+def _python_profile() -> str:
+    """scripts/setup.sh notes how it has built the package."""
+    stamp = Path(VENV_PYTHON).parent.parent / ".package-stamp"
+    return stamp.read_text().split()[0] if stamp.exists() else "profile unknown"
+
+
+def _psycopg(name: str, about: str, adapter: str, *arguments: str) -> Contender:
+    """The psycopg of .venv lacks the part in C, without which the peer would be slower."""
+    # mypy skips folders of this name when it checks bench/.
+    folder = OUT / f"psycopg-{PSYCOPG}/site-packages"
+    pip = [VENV_PYTHON, "-m", "pip", "--disable-pip-version-check", "install", "--quiet"]
+    install = [*pip, "--target", str(folder), f"psycopg[binary]=={PSYCOPG}"]
+    command = ["env", f"PYTHONPATH={folder}", VENV_PYTHON, str(ADAPTERS / adapter), *arguments]
+    return Contender(name, about, command, None if folder.is_dir() else install)
+
+
+def _java(name: str, about: str, warm_pairs: int, *arguments: str) -> Contender:
+    build = ["mvn", "--quiet", "--batch-mode", "--file", str(ADAPTERS / "java"), "compile"]
+    command = ["java", f"-Djna.library.path={NATIVE / PLATFORM}", f"-Dwarm.pairs={warm_pairs}"]
+    command += ["-cp", f"{OUT}/java/classes:{OUT}/java/lib/*", "Serve", *arguments]
+    jdk = Tool("javac", ("--version",), (17,))
+    return Contender(name, about, command, build, needs=(jdk, Tool("mvn")))
+
+
+def _ruby(name: str, about: str, which: str, setting: str) -> Contender:
+    command = ["env", setting, "ruby", str(ADAPTERS / "locks.rb"), which]
+    return Contender(name, about, command, needs=(Tool("ruby"),))
+
+
+def _gem() -> Contender:
+    folder = OUT / "gems"
+    # The colon at the end stands for the gems of the system.
+    path = f"GEM_PATH={folder}:"
+    loads = ["env", path, "ruby", "-rlogger", "-ractive_record", "-rpg", "-rwith_advisory_lock"]
+    install = ["env", path, f"GEM_HOME={folder}", "gem", "install", "--conservative", "-N", *GEMS]
+    build = ["sh", "-c", f"{shlex.join(loads)} -e '' 2>/dev/null || {shlex.join(install)} >&2"]
+    gem = _ruby("with_advisory_lock", "`with_advisory_lock`, ActiveRecord", "advisory", path)
+    return replace(gem, build=build)
+
+
+def locks(quick: bool) -> list[Contender]:
+    adapter = last_built("fencelock-bench", "cargo build --release -p fencelock-bench")
+    library = last_built("libfencelock_uniffi.so", "make setup")
+    (NATIVE / PLATFORM).mkdir(parents=True, exist_ok=True)
+    shutil.copy(library, NATIVE / PLATFORM)
+    rust, python, others = adapter.parent.name, _python_profile(), library.parent.name
+    warm_pairs = 100 if quick else WARM_PAIRS
+    return [
+        _psycopg(FLOOR, "two empty statements, libpq", "empty_statements_py.py"),
+        Contender(RUST, f"fencelock, Rust ({rust})", [str(adapter), "--mode", "blocking"]),
+        Contender(
+            PYTHON,
+            f"fencelock, Python ({python})",
+            [VENV_PYTHON, str(ADAPTERS / "fencelock_py.py")],
+        ),
+        _psycopg(ADVISORY, "`pg_advisory_lock`, psycopg", "advisory_py.py"),
+        _java("fencelock-jvm", f"fencelock, Java ({others})", warm_pairs, "fencelock"),
+        _java("shedlock", "ShedLock, JdbcTemplate", warm_pairs),
+        _ruby(
+            "fencelock-ruby",
+            f"fencelock, Ruby ({others})",
+            "fencelock",
+            f"FENCELOCK_NATIVE={NATIVE}",
+        ),
+        _gem(),
+    ]
+
+
+def writers() -> list[Contender]:
+    """Each way to call `check`, with a commit that waits for the disk and one that does not."""
+    return [
+        _psycopg(f"{check}-{synchronous}", about, "writing_py.py", check, synchronous)
+        for check, about in CHECKS.items()
+        for synchronous in ("on", "off")
+    ]

@@ -1,0 +1,67 @@
+"""A private PostgreSQL on one core."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+from harness import pinned
+
+DURABILITY = ("fsync", "synchronous_commit", "full_page_writes")
+
+
+class Postgres:
+    def __init__(self, testserver: Path, core: int) -> None:
+        self._process = pinned.start([str(testserver), "postgres"], core, stderr=2)
+        assert self._process.stdout
+        self._url = self._process.stdout.readline().decode().strip()
+        if not self._url:
+            raise RuntimeError(f"{testserver} started no PostgreSQL")
+        self._databases = 0
+        self._data = Path(self.sql("SHOW data_directory"))
+        self._postmaster = (self._data / "postmaster.pid").read_text().split()[0]
+
+    def sql(self, *statements: str) -> str:
+        psql = Path(os.environ.get("FENCELOCK_POSTGRES_BIN", "")) / "psql"
+        command = [str(psql), "-XAtq", "-v", "ON_ERROR_STOP=1", self._url]
+        command += [f"--command={statement}" for statement in statements]
+        return subprocess.check_output(command, text=True).strip()
+
+    def new_database(self) -> str:
+        """Its URL. Each contender gets one, as a message wakes all listeners of a database."""
+        self._databases += 1
+        self.sql(f"CREATE DATABASE bench{self._databases}")
+        return f"{self._url.rpartition('/')[0]}/bench{self._databases}"
+
+    def make_durable(self) -> None:
+        """Takes back the tests' `fsync=off`."""
+        self.sql(*(f"ALTER SYSTEM SET {setting} = on" for setting in DURABILITY))
+        self.sql("SELECT pg_reload_conf()", "CHECKPOINT")
+        # What was written so far would otherwise go to the disk beside the measured commits.
+        subprocess.run(["sync", "--file-system", self._data], check=True)
+        for setting in DURABILITY:
+            if self.sql(f"SHOW {setting}") != "on":
+                raise RuntimeError(f"PostgreSQL's {setting} is not on")
+
+    def about(self) -> str:
+        version = self.sql("SHOW server_version").split()[0]
+        shown = (*DURABILITY[:2], "shared_buffers")
+        settings = ", ".join(f"`{name}={self.sql(f'SHOW {name}')}`" for name in shown)
+        kind = subprocess.check_output(["df", "--output=fstype", self._data], text=True).split()[-1]
+        return f"PostgreSQL {version} on {kind} ({settings})"
+
+    def processor_s(self) -> float:
+        """Processor time of all its processes, also of those that have ended."""
+        ticks = 0
+        for stat in Path("/proc").glob("[0-9]*/stat"):
+            with suppress(FileNotFoundError, ProcessLookupError):
+                fields = stat.read_text().rpartition(")")[2].split()
+                if self._postmaster in (stat.parent.name, fields[1]):
+                    ticks += sum(map(int, fields[11:15]))
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def stop(self) -> None:
+        """The end of its input makes it stop the server and remove the files."""
+        self._process.communicate()
