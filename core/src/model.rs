@@ -24,7 +24,7 @@ pub use crate::backend::redis::answers::{
     Exchange, read_acquire, read_extend, read_poll, read_release,
 };
 pub use crate::backend::redis::protocol::{Call, PushMode, Speaker, channel};
-pub use crate::backend::{Answer, Claim, Granted, Mode, Released, Scope, Signal};
+pub use crate::backend::{Answer, Claim, Granted, Mode, Obstacle, Released, Scope, Signal};
 pub use crate::base::clock::{Moment, valid_until};
 pub use crate::base::planted_bug::{PlantedBug, with_planted_bug};
 pub use crate::base::token::Token;

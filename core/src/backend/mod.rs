@@ -26,7 +26,9 @@ use std::sync::Arc;
 pub(crate) use self::fast_path::{
     Attempted, Direct, Done, GrantListener, Heard, Pipeline, Queueing,
 };
-pub use self::types::{Answer, Claim, Granted, Holder, Inspection, Released, Scope, Signal};
+pub use self::types::{
+    Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
+};
 pub(crate) use self::types::{
     ENGINE, Replicated, SignalSink, Turn, not_understood, other_kind, queue_full,
 };

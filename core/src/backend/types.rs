@@ -99,12 +99,25 @@ pub enum Answer {
         look_at: Moment,
         /// Until when the lease is valid if a signal reports a grant.
         granted_until: Moment,
-        /// Whether the lock never becomes free by itself, because another library holds it without
-        /// a time-out, or its key is no lock at all.
-        endless: bool,
+        /// Why the claim has to wait.
+        obstacle: Obstacle,
     },
     /// The claim is not in the queue any more. Its token can't be used again.
     Gone,
+}
+
+/// What keeps a waiter from a lock. A wait that ends without the lock names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Obstacle {
+    /// A holder's lease, which ends.
+    Lease,
+    /// The lock never becomes free by itself: another library holds it without a time-out, or its
+    /// key is no lock at all.
+    Endless,
+    /// PostgreSQL has no holder, but a transaction of the last one, or a waiter that polls.
+    Transaction,
+    /// PostgreSQL grants nothing for a while, after a crash or a fail-over.
+    Pause,
 }
 
 /// How a release ended.

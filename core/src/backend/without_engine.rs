@@ -7,6 +7,8 @@ pub(crate) mod redis;
 mod types;
 pub(crate) mod withdrawal;
 
-pub use self::types::{Answer, Claim, Granted, Holder, Inspection, Released, Scope, Signal};
+pub use self::types::{
+    Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
+};
 pub(crate) use self::types::{ENGINE, Replicated, Turn, not_understood, other_kind, queue_full};
 pub use crate::base::mode::Mode;

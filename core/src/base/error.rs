@@ -311,6 +311,14 @@ impl Error {
         self
     }
 
+    /// The same error in other words.
+    #[cfg(feature = "postgres")]
+    #[must_use]
+    pub(crate) fn retold(mut self, what: String) -> Self {
+        self.0.what = what;
+        self
+    }
+
     /// What happened, without the lock and the advice.
     pub(crate) fn what(&self) -> &str {
         &self.0.what

@@ -23,7 +23,12 @@ fn broken() -> Result<Answer> {
 
 fn queued(sent: Moment, look_at: Moment) -> Answer {
     let granted_until = valid_until(sent, TTL);
-    Answer::Queued { ticket: Some(7), look_at, granted_until, endless: false }
+    Answer::Queued {
+        ticket: Some(7),
+        look_at,
+        granted_until,
+        obstacle: crate::backend::Obstacle::Lease,
+    }
 }
 
 fn plan(table: &mut Table<&'static str>, now: Moment) -> Plan<&'static str> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::withdrawal::Withdrawal;
-use crate::backend::{Answer, Claim, Granted};
+use crate::backend::{Answer, Claim, Granted, Obstacle};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::planted_bug::{self, PlantedBug};
@@ -71,8 +71,8 @@ pub(crate) enum Stage {
         look_at: Moment,
         /// If a message reports a grant, the lease is surely valid until this moment.
         granted_until: Moment,
-        /// Whether the lock never becomes free by itself, as the last answer says.
-        endless: bool,
+        /// Why it has to wait, as the last answer says.
+        obstacle: Obstacle,
     },
 }
 
@@ -157,7 +157,7 @@ impl<C> Waiter<C> {
 
     /// Whether the lock never becomes free by itself.
     pub(super) fn is_endless(&self) -> bool {
-        matches!(self.stage, Stage::Queued { endless: true, .. })
+        matches!(self.stage, Stage::Queued { obstacle: Obstacle::Endless, .. })
     }
 
     /// Has it ask now, because messages may have been missed, or the server can be reached again.
@@ -248,10 +248,10 @@ impl<C> Waiter<C> {
             Answer::Granted { grant, valid_until } => {
                 return NextStep::Granted { grant, valid_until };
             }
-            Answer::Queued { ticket, look_at, granted_until, endless } => {
+            Answer::Queued { ticket, look_at, granted_until, obstacle } => {
                 let look_at = if self.look_soon { now } else { look_at };
                 let ticket = ticket.unwrap_or_else(|| self.ticket());
-                self.stage = Stage::Queued { ticket, look_at, granted_until, endless };
+                self.stage = Stage::Queued { ticket, look_at, granted_until, obstacle };
             }
             Answer::Busy { retry_at } => self.stage = Stage::Join { at: retry_at },
             Answer::Gone => return self.change_token(now, new_token),
@@ -272,7 +272,7 @@ impl<C> Waiter<C> {
         let error = self.last_error.take().unwrap_or_else(|| match self.stage {
             // No answer has ever said that the lock is taken.
             Stage::Attempting if !heard => Error::unavailable("the server did not answer in time"),
-            _ if self.is_endless() => never_free(waited),
+            Stage::Queued { obstacle, .. } => kept_out(obstacle, waited),
             _ => timed_out(waited),
         });
         let ttl = self.claim.ttl();
@@ -323,12 +323,26 @@ pub(crate) fn timed_out(waited: Duration) -> Error {
     )
 }
 
-fn never_free(waited: Duration) -> Error {
-    Error::new(
-        ErrorKind::AcquireTimeout,
-        format!("not acquired in {} s, and {ENDLESS}", seconds(waited)),
-        "look at it with inspect; if no client uses it, free it with force_release",
-    )
+fn kept_out(obstacle: Obstacle, waited: Duration) -> Error {
+    let (kind, why, advice) = match obstacle {
+        Obstacle::Lease => return timed_out(waited),
+        Obstacle::Endless => (
+            ErrorKind::AcquireTimeout,
+            ENDLESS,
+            "look at it with inspect; if no client uses it, free it with force_release",
+        ),
+        Obstacle::Transaction => (
+            ErrorKind::AcquireTimeout,
+            "its last holder's transaction is still open, or another waiter is first",
+            "wait longer, or end the transaction that has called fencelock.check",
+        ),
+        Obstacle::Pause => (
+            ErrorKind::Unavailable,
+            "the server grants no lock yet, as it has recovered from a crash or a fail-over",
+            "try again in 30 s at the latest: holders claim their leases back meanwhile",
+        ),
+    };
+    Error::new(kind, format!("not acquired in {} s, and {why}", seconds(waited)), advice)
 }
 
 /// What we know of a lock that never becomes free. It may have become free since we asked.

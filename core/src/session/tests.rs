@@ -7,7 +7,7 @@ use tokio::task::{JoinHandle, yield_now};
 use super::fake::{Asked, Stage};
 use super::lease::Lease;
 use crate::backend::withdrawal::Withdrawal;
-use crate::backend::{Answer, Claim, Granted, Scope, Signal, withdrawing};
+use crate::backend::{Answer, Claim, Granted, Obstacle, Scope, Signal, withdrawing};
 use crate::base::clock::{Moment, testing, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::token::Token;
@@ -31,7 +31,7 @@ fn queued(ago: Duration) -> Answer {
         ticket: Some(7),
         look_at: now + Duration::from_secs(60),
         granted_until: valid_until(now - ago, TTL),
-        endless: false,
+        obstacle: Obstacle::Lease,
     }
 }
 

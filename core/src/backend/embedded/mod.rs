@@ -214,7 +214,7 @@ impl Core {
                     ticket: Some(ticket),
                     look_at: now + after,
                     granted_until: until,
-                    endless: false,
+                    obstacle: super::Obstacle::Lease,
                 }
             }
             ClaimStatus::Full => return Err(queue_full()),

@@ -6,8 +6,8 @@ use super::statements::unescaped;
 use super::wire::Row;
 use crate::backend::poll_times::{at_expiry, heartbeat};
 use crate::backend::{
-    Answer, Claim, Granted, Holder, Inspection, Mode, Released, Scope, Signal, other_kind,
-    queue_full,
+    Answer, Claim, Granted, Holder, Inspection, Mode, Obstacle, Released, Scope, Signal,
+    other_kind, queue_full,
 };
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, LossReason, Result};
@@ -41,10 +41,10 @@ pub(super) fn not_understood(what: &str) -> Error {
 /// Reads how a claim stands, from the answer to an acquire or a poll that was sent then.
 pub(super) fn read_standing(text: &str, claim: &Claim, sent: Moment, push: bool) -> Result<Answer> {
     let (now, until) = (Moment::now(), valid_until(sent, claim.ttl()));
-    let queued = |rank: &str, remaining: &str, ticket: &str| {
+    let queued = |rank: &str, remaining: &str, ticket: &str, obstacle| {
         let after = look_after(claim, rank.parse().ok()?, remaining.parse().ok()?, push);
         let ticket = Some(ticket.parse().ok()?);
-        Some(Answer::Queued { ticket, look_at: now + after, granted_until: until, endless: false })
+        Some(Answer::Queued { ticket, look_at: now + after, granted_until: until, obstacle })
     };
     let answer = match text.split(' ').collect::<Vec<_>>()[..] {
         // The next request joins the queue.
@@ -54,7 +54,11 @@ pub(super) fn read_standing(text: &str, claim: &Claim, sent: Moment, push: bool)
         ["full"] => return Err(queue_full()),
         ["kind", "r"] => return Err(other_kind(Mode::Shared)),
         ["kind", _] => return Err(other_kind(Mode::Slots(0))),
-        ["queued", rank, remaining, ticket] => queued(rank, remaining, ticket),
+        ["queued", rank, remaining, ticket, "paused"] => {
+            queued(rank, remaining, ticket, Obstacle::Pause)
+        }
+        ["queued", rank, "0", ticket] => queued(rank, "0", ticket, Obstacle::Transaction),
+        ["queued", rank, remaining, ticket] => queued(rank, remaining, ticket, Obstacle::Lease),
         [fence, slot] => {
             read_grant(fence, slot).map(|grant| Answer::Granted { grant, valid_until: until })
         }

@@ -94,8 +94,10 @@ impl Database {
             let settings = match ssl_mode {
                 _ if host.0.starts_with('/') => None,
                 SslMode::Disable => None,
-                SslMode::VerifyCa => Some(Settings::for_any_name(&tls, &host.0)?),
-                _ => Some(Settings::new(&tls, &host.0)?),
+                SslMode::VerifyCa => {
+                    Some(Settings::for_any_name(&tls, &host.0).map_err(in_libpqs_words)?)
+                }
+                _ => Some(Settings::new(&tls, &host.0).map_err(in_libpqs_words)?),
             };
             servers.push(Server { host: host.clone(), tls: settings });
         }
@@ -165,6 +167,14 @@ fn ssl_mode(url: &PostgresUrl, tls: &mut TlsOptions) -> Result<SslMode> {
         tls.danger_accept_invalid_certs = Some(true);
         asked
     })
+}
+
+/// An error about a file of TLS also names the parameter by which libpq knows it.
+fn in_libpqs_words(error: Error) -> Error {
+    let names = [("tls_ca", "sslrootcert"), ("tls_cert", "sslcert"), ("tls_key", "sslkey")];
+    let add = |what: String, (ours, theirs)| what.replacen(ours, &format!("{ours} ({theirs})"), 1);
+    let what = names.into_iter().fold(error.what().to_owned(), add);
+    error.retold(what)
 }
 
 fn in_home(path: &str) -> Option<PathBuf> {

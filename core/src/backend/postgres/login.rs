@@ -46,7 +46,7 @@ pub(super) async fn open(
         }
         b'N' => {
             return Err(Error::new(
-                ErrorKind::Denied,
+                ErrorKind::Unavailable,
                 format!("{server} does not speak TLS, which the URL or the options ask for"),
                 "turn ssl on at the server, or write sslmode=disable",
             ));

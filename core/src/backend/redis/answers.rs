@@ -8,7 +8,7 @@ use super::refusal;
 use super::resp::{Reply, ServerError};
 use crate::backend::poll_times::{at_expiry, heartbeat};
 use crate::backend::{
-    Answer, Claim, Granted, Mode, Released, not_understood, other_kind, queue_full,
+    Answer, Claim, Granted, Mode, Obstacle, Released, not_understood, other_kind, queue_full,
 };
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::Result;
@@ -121,7 +121,11 @@ impl Exchange {
             granted_until: self.valid_until(claim.ttl()),
             // Only another library's hold has no end: our own would have got one just now, by
             // look() in common.lua.
-            endless: look.foreign && look.remaining == -1,
+            obstacle: if look.foreign && look.remaining == -1 {
+                Obstacle::Endless
+            } else {
+                Obstacle::Lease
+            },
         }
     }
 

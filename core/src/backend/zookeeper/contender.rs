@@ -15,7 +15,7 @@ use super::protocol::{Code, NodeKind, Reply, Request, Stat};
 use super::refusal::{no_chroot, other_layout, used_up};
 use super::room::Room;
 use super::session::{Failure, Session, Watched};
-use crate::backend::{Answer, Claim, Granted, Mode, other_kind};
+use crate::backend::{Answer, Claim, Granted, Mode, Obstacle, other_kind};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 
@@ -279,7 +279,7 @@ impl Contender {
             ticket: None,
             look_at,
             granted_until: self.session.valid_until(),
-            endless: false,
+            obstacle: Obstacle::Lease,
         };
         let mut newer = None;
         loop {

@@ -99,6 +99,7 @@ const IDLE: &[&str] = &[
     "statementcachesize",
     "supa",
     "uselibpqcompat",
+    "workaround",
     // JDBC
     "assumeminserverversion",
     "currentschema",
@@ -113,6 +114,7 @@ const IDLE: &[&str] = &[
     "tcpkeepalive",
     // Django, SQLAlchemy, Rails, node-postgres and pgx
     "advisorylocks",
+    "atomicrequests",
     "checkouttimeout",
     "connhealthchecks",
     "connmaxage",
@@ -120,6 +122,7 @@ const IDLE: &[&str] = &[
     "encoding",
     "idleintransactionsessiontimeout",
     "locktimeout",
+    "max",
     "pool",
     "poolhealthcheckperiod",
     "poolmaxconnidletime",
@@ -158,12 +161,17 @@ const VARIABLES: [(&str, &str); 14] = [
 
 /// Reads a URL; `None` if it is of another kind.
 pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
-    let Some((scheme, rest)) = url.split_once("://") else { return Ok(None) };
+    let Some((scheme, rest)) = url.split_once("://") else {
+        if url.split(' ').any(|word| word.starts_with("dbname=") || word.starts_with("host=")) {
+            return Err(Error::invalid("libpq's key=value form is no URL", FORM));
+        }
+        return Ok(None);
+    };
     let scheme = scheme.to_ascii_lowercase();
     let is_jdbc = scheme == "jdbc:postgresql";
     // SQLAlchemy names its driver after a +.
     let kind = scheme.split('+').next().unwrap_or_default();
-    if !is_jdbc && !matches!(kind, "postgres" | "postgresql" | "postgis") {
+    if !is_jdbc && !matches!(kind, "postgres" | "postgresql" | "postgis" | "pgsql" | "psql") {
         return Ok(None);
     }
     if rest.contains('#') {
@@ -268,6 +276,7 @@ impl PostgresUrl {
             "options" => self.options = text.map(Secret),
             "applicationname" => self.application_name = text,
             "prefix" => self.prefix = Some(value.to_owned()),
+            "sslmode" if value.is_empty() => {}
             "sslmode" => self.ssl_mode = Some(read_ssl_mode(value)?),
             "ssl" => self.ssl_mode = self.ssl_mode.or(Some(read_ssl_mode(value)?)),
             "sslaccept" if value == "strict" => self.ssl_mode = Some(SslMode::VerifyFull),

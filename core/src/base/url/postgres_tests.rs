@@ -18,6 +18,7 @@ fn a_database_is_the_same_in_the_spelling_of_every_client() {
         "postgres://app:p%40ss@db/shop",
         "postgresql://app:p@ss@DB:5432/shop?target_session_attrs=read-write&connect_timeout=3",
         "postgis://app:p%40ss@db/shop?conn_max_age=60",
+        "psql://app:p%40ss@db/shop?atomic_requests=true&sslmode=",
         "postgresql+psycopg://app:p%40ss@/shop?host=db:5432",
         "postgresql://app:p%40ss@db/shop?schema=public&connection_limit=5&pgbouncer=true",
         "jdbc:postgresql://db/shop?user=app&password=p@ss&targetServerType=primary",
@@ -85,6 +86,7 @@ fn the_parameters_of_hosted_services_are_understood() {
 fn what_is_not_known_is_refused_without_repeating_a_password() {
     for url in [
         "postgres://h:0/d",
+        "host=h dbname=d password=secret",
         "postgres://h,/d",
         "postgres://me:sec/ret@h/d",
         "postgres://me:1?cret@h/d",

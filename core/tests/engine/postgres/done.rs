@@ -162,3 +162,16 @@ fn a_job_that_ends_in_the_pause_is_noted() {
     assert!(stage.session().truth("SELECT opens > 0 FROM fencelock.boot"), "there was no pause");
     assert!(client.inspect("billing@monday:done").unwrap().holder.is_some());
 }
+
+#[test]
+fn a_job_is_remembered_for_the_clients_time_if_that_is_longer() {
+    let stage = office();
+    let job = |lease: &Lease| -> Result<()> {
+        stage.session().run(&format!("{}; COMMIT", bill(lease)));
+        Ok(())
+    };
+    let (client, day) = (stage.client(), Duration::from_secs(24 * 3600));
+    client.once("billing", "monday").keep(40 * day).run(job).unwrap();
+    let mark = client.inspect("billing@monday:done").unwrap().holder.unwrap();
+    assert!(mark.remaining.unwrap() > 39 * day);
+}

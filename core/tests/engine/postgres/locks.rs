@@ -173,3 +173,25 @@ fn an_idle_client_gives_its_connection_back_and_a_holder_keeps_its_own() {
     assert!(idle.force_release("a").unwrap());
     eventually("the holder is told", || !held.is_held());
 }
+
+#[test]
+fn a_wait_that_ends_without_a_holder_names_the_transaction_or_the_pause() {
+    let stage = Stage::new();
+    let (client, mut session) = (stage.client(), stage.session());
+    let lease = client.lock("a").acquire().unwrap();
+    session.run(&format!("BEGIN; SELECT fencelock.check('a', {})", lease.fence()));
+    lease.release().unwrap();
+    let wait = || client.lock("a").acquire_timeout(Duration::from_secs(1)).unwrap_err();
+    let error = wait();
+    assert!(
+        error.kind() == ErrorKind::AcquireTimeout && error.to_string().contains("transaction"),
+        "{error}"
+    );
+    // This is all that a crash leaves to be seen.
+    session.run("COMMIT; DELETE FROM fencelock.boot");
+    let error = wait();
+    assert!(
+        error.kind() == ErrorKind::Unavailable && error.to_string().contains("crash"),
+        "{error}"
+    );
+}

@@ -67,7 +67,7 @@ fn every_kind_of_password_lets_in_and_a_wrong_one_is_not_shown() {
     let (kind, text) = stage.refusal(&stage.server.url_of("none"));
     assert!(kind == ErrorKind::InvalidArgument && text.contains("\"none\""), "{text}");
     let (kind, text) = stage.refusal(&format!("{}?sslmode=require", stage.server.url()));
-    assert!(kind == ErrorKind::Denied && text.contains("does not speak TLS"), "{text}");
+    assert!(kind == ErrorKind::Unavailable && text.contains("does not speak TLS"), "{text}");
 }
 
 #[test]
@@ -120,6 +120,7 @@ fn each_sslmode_checks_what_it_checks_in_libpq() {
         (format!("sslmode=verify-ca&sslrootcert={theirs}"), "was rejected"),
         (format!("sslmode=require&sslrootcert={theirs}"), "was rejected"),
         ("sslrootcert=system".to_owned(), "was rejected"),
+        (format!("sslrootcert={ours}.missing"), "sslrootcert"),
     ] {
         let refused = by(query.clone()).unwrap_err();
         assert!(refused.to_string().contains(why), "{query}: {refused}");

@@ -1,7 +1,8 @@
 -- The calls of clients. Each is one statement in a transaction of its own. A released version only changes compatibly.
 
 -- Takes a lock, or joins its queue if there is a `client`. A `ticket` above 0 is a former place in the queue.
--- Returns `fence slot`, `busy`, `paused remaining`, `queued rank remaining ticket`, `gone`, `full`, `kind r`, `kind s` or `unready`.
+-- Returns `fence slot`, `busy`, `paused remaining`, `queued rank remaining ticket [paused]`, `gone`, `full`,
+-- `kind r`, `kind s` or `unready`.
 CREATE OR REPLACE FUNCTION fencelock.acquire(l text, t text, ttl bigint, label text, ticket bigint, client text, push boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
@@ -33,6 +34,11 @@ BEGIN
     -- A release can hand the lock on only while the mark lasts, so a waiter has it renewed ahead of time.
     opens := fencelock.opens(now, ttl, 20000);
     IF opens IS NULL THEN RETURN 'unready'; END IF;
+    -- The client notes a job that done() has noted, and may want it to be remembered for longer.
+    IF r.token = 'fl1-done------------------' AND r.until BETWEEN now AND now + ttl * 1000 THEN
+        r.until := now + ttl * 1000;
+        PERFORM fencelock.keep(ttl);
+    END IF;
     UPDATE fencelock.waiter w SET client = coalesce(client, w.client) WHERE w.token = t RETURNING w.ticket INTO place;
     x := fencelock.admit(r, was, now, ARRAY[t]);
     x := fencelock.confirm(x.r, t, ttl, now); r := x.r; answer := x.held;
@@ -67,24 +73,26 @@ BEGIN
     END IF;
     IF answer IS NULL THEN
         IF client IS NOT NULL THEN PERFORM fencelock.hear(client, push, ttl, now); END IF;
-        answer := concat_ws(' ', 'queued', coalesce(array_position(fencelock.front(r), t), 33) - 1, fencelock.remaining(r, now), place);
+        answer := concat_ws(' ', 'queued', coalesce(array_position(fencelock.front(r), t), 33) - 1, fencelock.remaining(r, now), place,
+            CASE WHEN opens > 0 THEN 'paused' END);
     END IF;
     PERFORM fencelock.save(r, was);
     RETURN answer;
 END $$;
 
 -- Says how the waiters of a client stand in the queue of one lock, and notes that they are alive.
--- Returns `unready`, or with commas between them for each: `fence slot`, `queued rank remaining ticket` or `gone`.
+-- Returns `unready`, or with commas between them for each: `fence slot`, `queued rank remaining ticket [paused]` or `gone`.
 CREATE OR REPLACE FUNCTION fencelock.poll(l text, tokens text[], ttls bigint[], client text, push boolean) RETURNS text
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
     r fencelock.lock; was fencelock.lock; now bigint; x record; w fencelock.waiter; front text[]; remaining bigint;
-    answers text[] := '{}'; longest bigint := (SELECT max(ttl) FROM unnest(ttls) ttl);
+    opens bigint; answers text[] := '{}'; longest bigint := (SELECT max(ttl) FROM unnest(ttls) ttl);
 BEGIN
     PERFORM fencelock.enter('500ms');
     r := fencelock.row(l, true); was := r; now := fencelock.clock();
-    IF fencelock.opens(now, longest, 20000) IS NULL THEN RETURN 'unready'; END IF;
+    opens := fencelock.opens(now, longest, 20000);
+    IF opens IS NULL THEN RETURN 'unready'; END IF;
     PERFORM fencelock.hear(client, push, longest, now);
     x := fencelock.admit(r, was, now, tokens); r := x.r;
     front := fencelock.front(r); remaining := fencelock.remaining(r, now);
@@ -93,7 +101,8 @@ BEGIN
         IF FOUND THEN
             -- Each connection has an id of its own, and this one hears of the grant from now on.
             IF w.client <> client THEN UPDATE fencelock.waiter q SET client = client WHERE q.token = w.token; END IF;
-            answers[i] := concat_ws(' ', 'queued', coalesce(array_position(front, w.token), 33) - 1, remaining, w.ticket);
+            answers[i] := concat_ws(' ', 'queued', coalesce(array_position(front, w.token), 33) - 1, remaining, w.ticket,
+                CASE WHEN opens > 0 THEN 'paused' END);
         ELSE
             x := fencelock.confirm(r, tokens[i], ttls[i], now); r := x.r;
             answers[i] := coalesce(x.held, 'gone');

@@ -10,8 +10,12 @@ BEGIN
         SELECT k.confirmed INTO confirmed FROM fencelock.sharer k WHERE k.name = $1 AND k.fence = $2 AND k.until > 0 FOR KEY SHARE;
     END IF;
     IF NOT FOUND THEN
-        RAISE EXCEPTION 'the lock "%" is not held under fence %', $1, $2 USING ERRCODE = 'FL001',
-            HINT = 'Another client may have it: roll back, and begin again with a new lease. The name includes the client''s prefix.';
+        RAISE EXCEPTION 'the lock "%" is not held under fence %', $1, $2 USING ERRCODE = 'FL001', HINT = CASE
+            WHEN $1 IS NULL OR $2 IS NULL THEN 'Pass the name and the fence of a lease, not null.'
+            WHEN coalesce((SELECT max(k.fence) FROM fencelock.lock k WHERE k.name = $1), 0) < $2 THEN format(
+                'The database %I knows no such lease. Check that the client locks in it, that the name begins with the client''s '
+                'prefix, and that the lock was acquired before this transaction began.', current_database())
+            ELSE 'The lease has ended, and another client may have the lock. Roll back, and begin again with a new lease.' END;
     END IF;
     -- In the pause, a later grant to another client may be forgotten. Only a lease that was renewed since is surely the last.
     PERFORM FROM fencelock.boot b WHERE b.one AND (b.opens = confirmed OR b.opens <= fencelock.clock());
