@@ -6,6 +6,7 @@ use fencelock_conformance::lease::Lease;
 use fencelock_conformance::line::Fault;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::tables::Tables;
 
 use crate::{SLACK, between, millis};
 
@@ -85,8 +86,9 @@ fn a_deleted_key_loses_the_lease(stage: &Stage) {
 
 fn a_forced_release(stage: &Stage) {
     let (holder, other) = (stage.party(0), stage.party(1));
-    // It is told long before its next renewal is due.
-    let lease = holder.acquire("x").ttl(120_000).lease();
+    // It is told long before its next renewal is due; behind a pooler, which passes no message, by that renewal.
+    let ttl = if stage.tables().is_some_and(Tables::is_pooled) { 6_000 } else { 120_000 };
+    let lease = holder.acquire("x").ttl(ttl).lease();
     let waiting = other.acquire("x").start();
     stage.await_queue("x", 1);
     // The waiter gets in before the holder knows.
