@@ -89,6 +89,8 @@ run "torture on PostgreSQL 18" env SECONDS_=120 REPORT=target/torture-postgres-1
 run "fuzzing, ten seconds a target" "$(dirname "$0")/fuzz.sh" 10
 run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --features fuzzer -- -D warnings
 run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings
+run "an idle client on PostgreSQL" cargo test --locked --workspace --test engine -- --ignored postgres::
+run "the documentation's examples on PostgreSQL" "$VENV/bin/python" scripts/check_postgres.py --all
 run "the crate without its features" cargo test --locked -p fencelock --no-default-features --lib target
 run "the engine and the command for macOS, compiled" "$(dirname "$0")/check_macos.sh"
 run "what is published, built" "$(dirname "$0")/dist.sh"

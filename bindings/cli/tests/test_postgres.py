@@ -47,9 +47,11 @@ def test_a_role_locks_when_the_advised_sql_has_run(
 
 @pytest.mark.parametrize("url", ["postgres", "pgbouncer"], indirect=True)
 def test_the_doctor_names_the_server_and_a_pooler(url: str, request: pytest.FixtureRequest) -> None:
+    psql(url, "CREATE PUBLICATION everything FOR ALL TABLES")
     done = fencelock("doctor", "--json", "--url", url)
     said = "\n".join(json.loads(line)["what"] for line in done.stdout.splitlines())
     assert done.returncode == 0
     assert "is a PostgreSQL 1" in said
     assert "fsync is off" in said
+    assert "a publication has the tables" in said
     assert ("a pooler passes no messages" in said) == ("pgbouncer" in request.node.name)

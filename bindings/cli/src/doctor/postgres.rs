@@ -47,9 +47,9 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
             "find it in pg_stat_activity, and end it",
         ),
         (
-            text("published") == "t",
+            text("published") == "true",
             "a publication has the tables of locks: a subscriber without them stops".to_owned(),
-            "publish your own schemas only: CREATE PUBLICATION … FOR TABLES IN SCHEMA …",
+            "publish your own schemas only (FOR TABLES IN SCHEMA), or install this one on each subscriber",
         ),
         (
             pause > 0,
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn each_risk_is_one_warning() {
         let fine = "push:true\nfsync:on\nautovacuum:on\nmax_connections:100\nconnections:9\n\
-            oldest_transaction_s:1\npublished:f\npause_ms:0";
+            oldest_transaction_s:1\npublished:false\npause_ms:0";
         let warned = |info: &str| {
             judge("x", &Info(info)).iter().filter(|found| found.level == Level::Warning).count()
         };
@@ -85,7 +85,7 @@ mod tests {
             ("vacuum:on", "vacuum:off"),
             (":9", ":95"),
             ("_s:1", "_s:999"),
-            ("published:f", "published:t"),
+            ("published:false", "published:true"),
             ("_ms:0", "_ms:5"),
         ] {
             assert_eq!(warned(&fine.replace(good, bad)), 1, "{bad}");

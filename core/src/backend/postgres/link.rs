@@ -73,7 +73,9 @@ impl Link {
         let (common, listens) = (self.common.clone(), self.listens);
         engine::spawn(async move {
             let queue = Queue::new(requests);
-            Task { common, listens, queue, last_failure: None, was_lost: false }.run().await;
+            Task { common, listens, queue, last_failure: None, was_lost: false, abandoned: None }
+                .run()
+                .await;
         });
         sender
     }
@@ -93,6 +95,8 @@ struct Task {
     last_failure: Option<(Error, Moment, Duration)>,
     /// Whether the last connection broke.
     was_lost: bool,
+    /// The session of the last connection, if that broke: the server may not have noticed.
+    abandoned: Option<String>,
 }
 
 impl Task {
@@ -124,6 +128,12 @@ impl Task {
         if std::mem::take(&mut self.was_lost) {
             self.suspect();
         }
+        // Nobody waits for its outcome, but a call is written only while somebody could.
+        let _ending = self.abandoned.take().map(|session| {
+            let (request, pending) = Request::new(Some(Call::end_session(session)), opened + IDLE);
+            self.queue.unsent.push_front(request);
+            pending
+        });
         let served = self.serve(&mut connection, &terms).await;
         // A server that ends each connection at once is not to be asked ever faster.
         self.last_failure.take_if(|_| Moment::now().since(opened) > PAUSES.1);
@@ -134,7 +144,7 @@ impl Task {
                 tracing::debug!("a connection has ended: {error}");
                 self.queue.fail_sent(&error);
                 self.pause(error);
-                self.was_lost = true;
+                (self.was_lost, self.abandoned) = (true, terms.session);
                 self.suspect();
             }
         }

@@ -27,10 +27,11 @@ const OLDEST: u32 = 140_000;
 const FACTS: &str = "SELECT version(), current_setting('server_version_num'), \
     current_setting('transaction_read_only'), pg_backend_pid(), EXISTS (SELECT FROM \
     pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace WHERE n.nspname = \
-    'fencelock' AND p.proname = 'version')";
+    'fencelock' AND p.proname = 'version'), (SELECT concat(pid, ' ', date_part('epoch', backend_start)) \
+    FROM pg_catalog.pg_stat_get_activity(pg_backend_pid()))";
 
 /// How a connection may be used.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Terms {
     /// The id under which its waiters queue. An old session may live on at the server and keep the
     /// advisory lock of its id, so each connection has another.
@@ -39,6 +40,8 @@ pub(super) struct Terms {
     pub(super) push: bool,
     /// Whether a pooler may give each of its transactions another session.
     pub(super) pooled: bool,
+    /// Names its session among all that the server ever had; `None` behind a pooler.
+    pub(super) session: Option<String>,
     /// The server and the connection, for `fencelock doctor`: lines of `name:value`.
     pub(super) report: String,
 }
@@ -50,6 +53,7 @@ struct Primary {
     version: String,
     /// The id of the process that has really answered.
     process: String,
+    session: String,
     has_schema: bool,
 }
 
@@ -88,6 +92,7 @@ async fn open_once(
     let pooled = primary.process != process.to_string();
     let push = listens
         && (!pooled || passes_messages(&mut connection, database, primary.number, &client).await?);
+    let session = (!pooled).then_some(primary.session);
     let pooled = pooled && !push;
     if !pooled {
         settle(&mut connection, push.then_some(&client)).await?;
@@ -96,7 +101,7 @@ async fn open_once(
         "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
         primary.version
     );
-    Ok((connection, Terms { client, push, pooled, report }))
+    Ok((connection, Terms { client, push, pooled, session, report }))
 }
 
 /// The error of a server that takes connections, and does not answer.
@@ -151,7 +156,8 @@ async fn examine(database: &Database, number: usize, deadline: Moment) -> Result
     };
     check_product(&connection.server, &product.flatten().unwrap_or_default())?;
     let facts: Vec<String> = facts?.into_iter().flatten().collect();
-    let Ok([_, version, read_only, process, has_schema]) = <[String; 5]>::try_from(facts) else {
+    let Ok([_, version, read_only, process, has_schema, session]) = <[String; 6]>::try_from(facts)
+    else {
         return Err(garbled(&connection.server));
     };
     let version: u32 = version.parse().map_err(|_| garbled(&connection.server))?;
@@ -168,6 +174,7 @@ async fn examine(database: &Database, number: usize, deadline: Moment) -> Result
             number,
             version: shown,
             process,
+            session,
             has_schema: has_schema == "t",
         });
     };
@@ -222,10 +229,11 @@ async fn passes_messages(
 
 /// Sets up a session that is ours alone. It listens if it has a client id.
 async fn settle(connection: &mut Connection, client: Option<&String>) -> Result<()> {
-    // The role's limit is meant for the program's statements. Ours limit their waits themselves.
+    // The role's limit is meant for the program's statements. Ours must not wait long for a table
+    // that an administrator has locked, or we would give up one session after another.
     connection
         .output
-        .query("SET statement_timeout = 0; SET lock_timeout = 0; SET default_transaction_isolation = 'read committed'");
+        .query("SET statement_timeout = 0; SET lock_timeout = '500ms'; SET default_transaction_isolation = 'read committed'");
     // Others try the advisory lock to see whether this session lives.
     connection.output.query(&client.map_or_else(String::new, |client| {
         format!(

@@ -15,7 +15,7 @@ use crate::base::clock::Moment;
 use crate::base::error::Error;
 
 /// So many calls are written before the first is answered. The others can still be taken back.
-const AT_ONCE: usize = 32;
+const AT_ONCE: usize = 128;
 /// The timer is due after this time at the latest.
 const TICK: Duration = Duration::from_secs(10);
 
@@ -73,6 +73,10 @@ impl Request {
         let _ = self.caller.take().map(|caller| caller.send(outcome));
     }
 
+    fn is_urgent(&self) -> bool {
+        self.call.as_ref().is_some_and(|call| call.is_urgent)
+    }
+
     fn is_wanted(&self) -> bool {
         self.caller.as_ref().is_some_and(|caller| !caller.is_closed())
     }
@@ -113,7 +117,11 @@ impl Queue {
                 match request.flatten() {
                     Some(request) => {
                         self.wake_by(request.deadline);
-                        self.unsent.push_back(request);
+                        if request.is_urgent() {
+                            self.unsent.push_front(request);
+                        } else {
+                            self.unsent.push_back(request);
+                        }
                     }
                     None => self.is_closed = true,
                 }
@@ -164,8 +172,12 @@ impl Queue {
     /// Writes as many calls as the connection may have under way.
     pub(super) fn write(&mut self, output: &mut Output, terms: &Terms) {
         // A pooler may give the next call to another session, where it could overtake.
-        let most = if terms.pooled { 1 } else { AT_ONCE };
-        while self.sent.len() < most
+        let most = |next: &Request| match (terms.pooled, next.is_urgent()) {
+            (true, _) => 1,
+            (false, false) => AT_ONCE,
+            (false, true) => 2 * AT_ONCE,
+        };
+        while self.unsent.front().is_some_and(|next| self.sent.len() < most(next))
             && let Some(mut request) = self.unsent.pop_front()
         {
             match request.call.take().filter(|_| request.is_wanted()) {
@@ -176,5 +188,27 @@ impl Queue {
                 None => request.end(Ok(Reply { rows: Vec::new(), push: terms.push })),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {
+        let (sender, arriving) = mpsc::unbounded_channel();
+        let (mut queue, mut output) = (Queue::new(arriving), Output::default());
+        let terms = Terms::default();
+        let mut pending = Vec::new();
+        for call in std::iter::repeat_n(Call::tidy(), 1000).chain([Call::use_for(1)]) {
+            let (request, outcome) = Request::new(Some(call), Moment::NEVER);
+            assert!(sender.send(Some(request)).is_ok());
+            pending.push(outcome);
+            while queue.turn(Error::closed).await {}
+            queue.write(&mut output, &terms);
+        }
+        assert_eq!(queue.sent.len(), AT_ONCE + 1);
+        assert!(String::from_utf8_lossy(&output.0).contains("fencelock.use"));
     }
 }

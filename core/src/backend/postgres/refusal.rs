@@ -27,13 +27,18 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
         "25006" => (Unavailable, PRIMARY),
         ROW_IS_LOCKED => (
             Unavailable,
-            "end the transaction that has locked a row or table of the schema fencelock \
-             (pg_stat_activity shows it)",
+            "end the transaction that has locked a row or table of the schema fencelock, or start \
+             the synchronous replica that it waits for (pg_stat_activity shows both)",
         ),
         CANCELLED => (
             Unavailable,
             "give this role a statement_timeout of 1 s or more: ALTER ROLE role SET \
              statement_timeout = '1s'",
+        ),
+        "25P03" | "25P04" => (
+            Unavailable,
+            "give this role a transaction_timeout and an idle_in_transaction_session_timeout of 1 s \
+             or more",
         ),
         "53100" => (Unavailable, "make room on the server's disk"),
         "53300" => (
@@ -57,7 +62,7 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
     };
     let read = Error::new(kind, told(server, error), advice);
     // These end the session, and may come after the commit.
-    if error.code.starts_with("57P") || error.code.starts_with("08") {
+    if ["57P", "25P", "08"].iter().any(|class| error.code.starts_with(class)) {
         read.maybe_done()
     } else {
         read

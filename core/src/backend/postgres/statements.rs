@@ -27,6 +27,10 @@ const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
 const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
 
+/// Sets for one transaction what `opening` sets for a session of our own. It returns no row.
+const LIMITS: &str = "SELECT WHERE set_config('statement_timeout', '0', true) || \
+    set_config('lock_timeout', '500ms', true) IS NULL";
+
 impl Statement {
     /// Those that are worth preparing. The others have no name.
     pub(super) const ALL: [Self; 5] = [ACQUIRE, POLL, RELEASE, CANCEL, EXTEND];
@@ -39,24 +43,38 @@ pub(super) struct Call {
     values: Vec<Option<String>>,
     /// Whether two more values follow: the connection's client id, and whether it listens.
     queues: bool,
+    /// Whether a lease may depend on it. Then it passes the calls that are not written yet.
+    pub(super) is_urgent: bool,
 }
 
 impl Call {
     fn new<const N: usize>(statement: Statement, values: [String; N]) -> Self {
-        Self { statement, values: values.map(Some).into(), queues: false }
+        Self { statement, values: values.map(Some).into(), queues: false, is_urgent: false }
     }
 
     fn rare<const N: usize>(sql: &'static str, values: [String; N]) -> Self {
         Self::new(statement("", sql), values)
     }
 
+    fn urgent(self) -> Self {
+        Self { is_urgent: true, ..self }
+    }
+
     /// Notes that locks of this TTL are in use.
     pub(super) fn use_for(ttl_ms: u64) -> Self {
-        Self::rare("SELECT fencelock.use($1)", [ttl_ms.to_string()])
+        Self::rare("SELECT fencelock.use($1)", [ttl_ms.to_string()]).urgent()
     }
 
     pub(super) fn tidy() -> Self {
         Self::rare("SELECT fencelock.tidy()", [])
+    }
+
+    /// Ends a session that we have given up. It may still wait for a replica or for us, and takes
+    /// one of the server's few connections. Its process id alone could be another's by now.
+    pub(super) fn end_session(session: String) -> Self {
+        let sql = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
+            WHERE concat(pid, ' ', date_part('epoch', backend_start)) = $1";
+        Self::rare(sql, [session]).urgent()
     }
 
     /// The page of names that follows this one.
@@ -87,7 +105,7 @@ impl Call {
             // The session is another one each time: it has neither our settings nor our statements.
             output.parse("", "SET transaction_isolation = 'read committed'");
             output.execute("", std::iter::empty());
-            output.parse("", "SELECT WHERE set_config('statement_timeout', '0', true) IS NULL");
+            output.parse("", LIMITS);
             output.execute("", std::iter::empty());
             name = "";
         }
@@ -144,7 +162,7 @@ impl Speaker {
         let names = array(claims.iter().map(|claim| self.key(&claim.name)));
         let tokens = array(claims.iter().map(|claim| text(&claim.token)));
         let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
-        Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()])
+        Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()]).urgent()
     }
 
     pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
@@ -152,7 +170,7 @@ impl Speaker {
         let (fence, ttl, slot) =
             (grant.fence.to_string(), claim.ttl_ms.to_string(), grant.slot.to_string());
         let values = [name, text(&claim.token), fence, ttl, label, slot];
-        Call::rare("SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)", values)
+        Call::rare("SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)", values).urgent()
     }
 
     pub(super) fn force_release(&self, name: &str) -> Call {

@@ -195,3 +195,13 @@ fn a_wait_that_ends_without_a_holder_names_the_transaction_or_the_pause() {
         "{error}"
     );
 }
+
+#[test]
+fn a_clock_that_was_set_back_brings_no_long_pause() {
+    let stage = Stage::new();
+    let lock = stage.client().lock("a").ttl(Duration::from_millis(500));
+    lock.acquire().unwrap().release().unwrap();
+    // So it looks when a pause has ended, and the clock is set back by 25 s.
+    stage.session().run("UPDATE fencelock.boot SET opens = fencelock.clock() + 25e6");
+    drop(lock.acquire_timeout(Duration::from_secs(10)).unwrap());
+}

@@ -97,6 +97,8 @@ fn a_waiter_keeps_its_place_when_its_old_session_lives_on_in_silence() {
     let old = listener();
     network.fall_silent();
     eventually("the waiter has moved", || listener() != old);
+    let listening = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+    eventually("the old session is ended", || session.number(listening) == 2);
     held.release().unwrap();
     assert!(first.join().unwrap() < second.join().unwrap());
 }

@@ -98,3 +98,13 @@ fn a_client_goes_on_when_a_test_suite_has_emptied_or_dropped_the_schema() {
         lease.release().unwrap();
     }
 }
+
+#[test]
+fn it_installs_in_a_database_of_any_encoding() {
+    let stage = Stage::new();
+    stage.session().run("CREATE DATABASE old ENCODING 'EUC_JP' LOCALE 'C' TEMPLATE template0");
+    let client = Client::connect(&stage.server.url_of("old")).unwrap();
+    client.lock("錠").acquire().unwrap().release().unwrap();
+    assert_eq!(client.lock("😀").try_acquire().unwrap_err().kind(), ErrorKind::InvalidArgument);
+    assert!(postgres_schema().is_ascii());
+}

@@ -9,7 +9,7 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, Error, ErrorKind};
 use fencelock_testserver::TestBouncer;
 
-use super::{LIMIT, Stage};
+use super::{LIMIT, Stage, eventually};
 
 fn assert_says(error: &Error, kind: ErrorKind, words: &str) {
     assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
@@ -140,4 +140,39 @@ fn a_short_statement_timeout_behind_a_pooler_does_not_stop_locks() {
     assert_says(&error, ErrorKind::Unavailable, "end the transaction");
     session.run("ROLLBACK");
     drop(held);
+}
+
+#[test]
+fn a_locked_table_is_named_and_costs_no_further_connection() {
+    let stage = Stage::new();
+    let bouncer = TestBouncer::start(&stage.server, "transaction");
+    let clients = [stage.client(), Client::connect(&bouncer.url()).unwrap()];
+    let mut session = stage.session();
+    session.run("BEGIN; LOCK fencelock.lock");
+    for client in clients {
+        let error = client.lock("a").acquire_timeout(Duration::from_secs(1)).unwrap_err();
+        assert_says(&error, ErrorKind::Unavailable, "locked a row or table");
+    }
+}
+
+#[test]
+fn short_leases_go_on_without_the_synchronous_replica_and_long_ones_leave_no_session_behind() {
+    let stage = Stage::new();
+    let (client, mut session) = (stage.client(), stage.session());
+    let held = client.lock("a").ttl(Duration::from_secs(30)).acquire().unwrap();
+    session.run("UPDATE fencelock.boot SET marked = 0");
+    session.run("ALTER SYSTEM SET synchronous_standby_names = 'gone'");
+    stage.server.restart();
+    eventually("the mark is renewed", || held.renew().is_ok());
+    let mut session = stage.session();
+    let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    let long = client.lock("b").ttl(Duration::from_secs(60));
+    let trying = thread::spawn(move || long.try_acquire());
+    let mut first = Vec::new();
+    eventually("a session waits for the replica", || {
+        first = session.rows(waiting);
+        !first.is_empty()
+    });
+    eventually("it is ended", || !session.rows(waiting).contains(&first[0]));
+    assert_eq!(trying.join().unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
 }

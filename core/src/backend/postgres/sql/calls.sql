@@ -9,7 +9,7 @@ RETURNS text LANGUAGE plpgsql AS $$
 DECLARE now bigint := fencelock.clock(); f bigint; ignored text;
 BEGIN
     IF length(t) = 26 THEN
-        -- This takes a free lock by one statement, which never waits.
+        -- This takes a free lock by one statement, which waits for no row.
         ignored := set_config('synchronous_commit', 'off', true);
         UPDATE fencelock.lock k SET fence = greatest(k.fence + 1, now), token = t, until = now + ttl * 1000, ttl = ttl, label = label
             WHERE k.ctid = (SELECT m.ctid FROM fencelock.lock m

@@ -41,7 +41,8 @@ CREATE OR REPLACE FUNCTION fencelock.opens(now bigint, ttl bigint, ahead bigint)
 DECLARE b fencelock.boot;
 BEGIN
     SELECT * INTO b FROM fencelock.boot WHERE one;
-    IF NOT FOUND OR b.marked NOT BETWEEN now + ahead * 1000 AND now + 90000000 OR b.longest < fencelock.pause_for(ttl) THEN
+    IF NOT FOUND OR b.marked NOT BETWEEN now + ahead * 1000 AND now + 90000000 OR b.longest < fencelock.pause_for(ttl)
+        OR b.opens > now + b.longest * 1000 THEN
         RETURN NULL;
     END IF;
     RETURN CASE WHEN b.opens > now THEN b.opens ELSE 0 END;
@@ -64,14 +65,15 @@ BEGIN
     SELECT * INTO u FROM fencelock.used WHERE one FOR UPDATE;
     now := fencelock.clock();
     IF fencelock.opens(now, ttl, 30000) IS NOT NULL THEN RETURN false; END IF;
-    PERFORM set_config('synchronous_commit', 'on', true);
+    -- A synchronous replica has to know only of a longer TTL. So locks go on while it is down.
+    PERFORM set_config('synchronous_commit', CASE WHEN fencelock.pause_for(ttl) > u.longest THEN 'on' ELSE 'local' END, true);
     u.longest := greatest(u.longest, fencelock.pause_for(ttl));
     -- A replica may have missed the last call of this function, too. After a crash the row tells whether leases can be valid.
     IF u.timeline <> line OR u.until + 60000000 >= now THEN pause := now + u.longest * 1000; END IF;
     INSERT INTO fencelock.boot AS b VALUES (true, pause, now + 60000000, u.longest, CASE line WHEN 'aurora' THEN 0 ELSE 30000 END)
         ON CONFLICT (one) DO UPDATE SET marked = excluded.marked, longest = excluded.longest, brief = excluded.brief,
-            -- A clock that was set back must not prolong the pause.
-            opens = least(b.opens, now + u.longest * 1000);
+            -- A clock that was set back must not prolong the pause, nor bring it back.
+            opens = CASE WHEN b.opens > now THEN least(b.opens, now + u.longest * 1000) ELSE 0 END;
     UPDATE fencelock.used SET until = now + 60000000, longest = u.longest, timeline = line WHERE one;
     IF NOT EXISTS (SELECT FROM fencelock.tidying WHERE one) THEN
         INSERT INTO fencelock.tidying VALUES (true, now + 3600000000, '', 0);

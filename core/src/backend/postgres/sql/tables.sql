@@ -1,4 +1,5 @@
--- Moments are µs since 1970 on the server's clock, and lengths of time are ms.
+-- Moments are microseconds since 1970 on the server's clock, and lengths of time are ms.
+-- This text is ASCII, which every encoding has.
 -- Names compare as bytes, so that no new C library breaks an index. No vacuum truncates a table, as that would lock it.
 
 -- A lock has one row. The fence is part of the key for two reasons. The newest version of the row is found first, however
