@@ -37,7 +37,7 @@ CREATE TABLE shedlock (
 );
 INSERT INTO invoice VALUES (17, false);
 INSERT INTO account VALUES (0);
-CREATE ROLE app LOGIN;
+CREATE ROLE app LOGIN CREATEDB;
 CREATE ROLE worker LOGIN;
 CREATE ROLE writer LOGIN;
 GRANT ALL ON invoice, account, shedlock TO app, writer;
@@ -160,6 +160,35 @@ def check_roles(stage: Stage) -> None:
         assert refusal(db, PAY) == "FL003"
 
 
+def check_job(stage: Stage) -> None:
+    """A run that rolls back doesn't count, and a run after the commit changes nothing."""
+    stage.owner.execute("ALTER TABLE account ADD CONSTRAINT no_fees CHECK (fees = 0)")
+    try:
+        stage.play("job.py")
+    except SystemExit as failure:
+        assert "no_fees" in str(failure), failure
+    else:
+        raise AssertionError("job.py hides the failure of its transaction")
+    stage.owner.execute("ALTER TABLE account DROP CONSTRAINT no_fees")
+    for _ in range(2):
+        stage.play("job.py")
+        assert stage.owner.execute("SELECT fees FROM account").fetchone() == (5,)
+
+
+def check_operations(stage: Stage) -> None:
+    """The query finds the transaction that keeps a lock, and the pause can be shortened."""
+    stuck = (BUILT / "stuck.sql").read_bytes()
+    with fencelock.connect(stage.url("app")) as locks, psycopg.connect(stage.url("app")) as db:
+        with locks.lock("stuck", ttl=30) as lease:
+            db.execute(CHECK, [lease.name, lease.fence])
+        assert locks.lock("stuck").try_acquire() is None
+        assert [row[0] for row in stage.owner.execute(stuck)] == [db.info.backend_pid]
+    assert not stage.owner.execute(stuck).fetchall()
+    stage.play("stuck.sql")
+    stage.play("shorten.sql")
+    assert stage.owner.execute("SELECT longest FROM fencelock.used").fetchone() == (10_000,)
+
+
 def main() -> int:
     if sys.argv[1:] not in ([], ["--all"]):
         raise SystemExit(__doc__)
@@ -172,9 +201,10 @@ def main() -> int:
         install_drivers()
     with private_server("debug", "postgres") as url, psycopg.connect(url, autocommit=True) as owner:
         stage = Stage(url, owner)
-        for name in ["install.sh", "install.sh", "guard.sql", "grants.sql", "job.py", "job.py"]:
+        for name in ["install.sh", "install.sh", "guard.sql", "grants.sql", "django_tests.py"]:
             stage.play(name)
-        assert owner.execute("SELECT fees FROM account").fetchone() == (5,)
+        check_job(stage)
+        check_operations(stage)
         check_roles(stage)
         if "BothProviders.java" in names:
             stage.play("BothProviders.java")
