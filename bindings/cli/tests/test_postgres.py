@@ -55,3 +55,14 @@ def test_the_doctor_names_the_server_and_a_pooler(url: str, request: pytest.Fixt
     assert "fsync is off" in said
     assert "a publication has the tables" in said
     assert ("a pooler passes no messages" in said) == ("pgbouncer" in request.node.name)
+
+
+def test_a_wait_behind_an_open_transaction_names_it(url: str) -> None:
+    assert fencelock("run", "a", "--url", url, "--", "true").returncode == 0
+    command = ["psql", "-XqAt", url]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as db:
+        # This is the lock that `check` takes.
+        print("BEGIN; SELECT name FROM fencelock.lock FOR KEY SHARE;", file=db.stdin, flush=True)
+        assert db.stdout.readline() == "a\n"
+        waited = fencelock("run", "a", "--url", url, "-w", "1s", "--", "true")
+    assert (waited.returncode, "transaction is still open" in waited.stderr) == (75, True)

@@ -176,7 +176,10 @@ impl Run {
             // With `-n`, a taken lock is expected, as with `flock`; for a message, cron would send
             // a mail.
             Err(Refusal::Error(error)) if error.kind() == ErrorKind::AcquireTimeout => {
-                if self.tells() || !self.nonblock {
+                if error.to_string().contains("fencelock.check") {
+                    // `show` would find no holder.
+                    say(&error.to_string());
+                } else if self.tells() || !self.nonblock {
                     say(&format!(
                         "another client holds the lock {0:?}; to see which: fencelock show {0:?}",
                         self.name
