@@ -54,6 +54,11 @@ find_missing_packages() {
         need zookeeper test -e /usr/share/java/zookeeper.jar
         need postgresql compgen -G "${FENCELOCK_POSTGRES_BIN:-/usr/lib/postgresql/*/bin}/postgres"
         need pgbouncer env PATH="$PATH:/usr/sbin" pgbouncer --version
+        # Only `make test-all` and the benchmarks use Rails' database layer.
+        if [[ "$FENCELOCK_PROFILE" == release ]]; then
+            need ruby-activerecord ruby -ractive_record -e ''
+            need ruby-pg ruby -rpg -e ''
+        fi
         need libsqlite3-dev test -e /usr/include/sqlite3.h
     fi
     # Debian splits the standard library's venv from its own python3.

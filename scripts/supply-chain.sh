@@ -8,7 +8,7 @@ set -euo pipefail
 source "$(dirname "$0")/common.sh"
 python="$TOOLS/python" bin="$TOOLS/bin"
 manifests=(Cargo.toml bench/adapters/rslock/Cargo.toml)
-node_folders=(node bench/adapters/node)
+node_folders=(node bench/adapters/node docs/examples/postgres)
 lists=(python/requirements-dev scripts/requirements-dist)
 failed=() unreached=()
 

@@ -28,7 +28,8 @@ run() {
 export FENCELOCK_LONG=1
 
 "$(dirname "$0")/servers.sh" >target/servers.txt
-run "all servers: Debian's" cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance -p fencelock-reference
+FENCELOCK_CONFORMANCE_ON=redis,file,zookeeper,sentinel,cluster run "all servers: Debian's" \
+    cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance -p fencelock-reference
 # Another server, or another way to it, is met by what moves a connection's bytes: a thread, a runtime
 # and an event loop. The languages that share these would only meet it again.
 shells=rust-blocking,rust-async,python-aio
@@ -51,7 +52,8 @@ for on in sentinel cluster; do
     FENCELOCK_CONFORMANCE_ON="$on" FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_REDIS_SERVER="$valkey" run "the conformance suite on $on: Valkey" \
         cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 done
-# Debian's PostgreSQL has played above.
+FENCELOCK_CONFORMANCE_ON=postgres run "the conformance suite on Debian's PostgreSQL" \
+    cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 postgres="$(scripts/servers.sh postgres-18)"
 postgres="$(dirname "${postgres#* }")"
 FENCELOCK_POSTGRES_BIN="$postgres" run "the engine on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock --test engine -- postgres::

@@ -147,8 +147,8 @@ pub fn is_long() -> bool {
     std::env::var_os("FENCELOCK_LONG").is_some_and(|value| value == "1")
 }
 
-/// The backends to play on, by `FENCELOCK_CONFORMANCE_ON`; all unless it is set. `none` is for whoever runs all tests of the
-/// workspace, and the scenarios afterwards.
+/// The backends to play on, by `FENCELOCK_CONFORMANCE_ON`, with commas between them; all unless it is set. `none` is for
+/// whoever runs all tests of the workspace, and the scenarios afterwards.
 fn backends() -> Vec<Backend> {
     let Ok(named) = std::env::var("FENCELOCK_CONFORMANCE_ON") else {
         // How drivers reach a server says nothing about a file.
@@ -158,14 +158,16 @@ fn backends() -> Vec<Backend> {
     if named == "none" {
         return Vec::new();
     }
-    let found: Vec<Backend> =
-        Backend::ALL.into_iter().filter(|backend| backend.name() == named).collect();
-    assert!(
-        !found.is_empty(),
-        "FENCELOCK_CONFORMANCE_ON is {named:?}, none of {:?}",
-        Backend::ALL.map(Backend::name)
-    );
-    found
+    let find = |name| {
+        let found = Backend::ALL.into_iter().find(|backend| backend.name() == name);
+        assert!(
+            found.is_some(),
+            "FENCELOCK_CONFORMANCE_ON names {name:?}, none of {:?}",
+            Backend::ALL.map(Backend::name)
+        );
+        found
+    };
+    named.split(',').filter_map(find).collect()
 }
 
 /// The languages that play, by `FENCELOCK_CONFORMANCE_WITH`; all unless it is set.

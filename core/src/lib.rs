@@ -1,4 +1,4 @@
-//! Distributed locks on Redis, Valkey and `ZooKeeper`, or on one machine without a server.
+//! Distributed locks on Redis, Valkey, PostgreSQL and `ZooKeeper`, or on one machine without a server.
 //!
 //! Each lock comes with a **fencing token**, a number that only grows, so that a database can
 //! reject a late write. Waiters are served first come, first served. A lease is renewed in the
@@ -19,6 +19,7 @@
 //! | URL | excludes |
 //! |---|---|
 //! | `redis://host:6379/0`, `rediss://…` with TLS, `redis+unix:///path` | all that use this server |
+//! | `postgres://user@host:5432/database` | all that use this database |
 //! | `zookeeper://h1,h2,h3/path` | all that use this ensemble |
 //! | `file:PATH` | all processes of this machine |
 //! | `memory:` | this process |

@@ -132,7 +132,8 @@ impl Lock {
     /// All callers of this client with the same [`ttl`](Self::ttl) share the lock, even if they
     /// don't set `linger`. If the client is killed, others wait for the `ttl`, even if none of its
     /// callers had the lock. Clients of other libraries don't queue, and hardly ever get the lock
-    /// while this client is busy. On `ZooKeeper`, `linger` has no effect.
+    /// while this client is busy. On `ZooKeeper`, `linger` has no effect. On PostgreSQL, an acquire
+    /// with it fails with `Unsupported`.
     #[must_use]
     pub fn linger(self, time: Duration) -> Self {
         self.set(|options| options.linger = Some(time))

@@ -88,8 +88,8 @@ impl ClientOptions {
     }
 
     /// The CA certificates to trust instead of the system's. Options that begin with `tls_` need a
-    /// `rediss://` or `zookeeper+tls://` URL, and are refused with others. The URL's parameter of
-    /// the same name means the same.
+    /// `rediss://`, `postgres://` or `zookeeper+tls://` URL, and are refused with others. The URL's
+    /// parameter of the same name means the same.
     pub fn tls_ca(mut self, ca: Pem) -> Self {
         self.tls.ca = Some(ca);
         self
