@@ -21,6 +21,7 @@ def url(request: pytest.FixtureRequest) -> Iterator[str]:
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as server:
+        assert server.stdout
         yield server.stdout.readline().strip()
 
 
@@ -61,6 +62,7 @@ def test_a_wait_behind_an_open_transaction_names_it(url: str) -> None:
     assert fencelock("run", "a", "--url", url, "--", "true").returncode == 0
     command = ["psql", "-XqAt", url]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as db:
+        assert db.stdout
         # This is the lock that `check` takes.
         print("BEGIN; SELECT name FROM fencelock.lock FOR KEY SHARE;", file=db.stdin, flush=True)
         assert db.stdout.readline() == "a\n"

@@ -108,6 +108,10 @@ pub enum Answer {
 
 /// What keeps a waiter from a lock. A wait that ends without the lock names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "model", target_family = "wasm")),
+    expect(dead_code, reason = "the feature `postgres` uses it")
+)]
 pub enum Obstacle {
     /// A holder's lease, which ends.
     Lease,
