@@ -15,6 +15,7 @@ pub(crate) mod postgres;
 #[path = "without_postgres.rs"]
 pub(crate) mod postgres;
 pub(crate) mod redis;
+pub(crate) mod release;
 pub(crate) mod target;
 mod types;
 pub(crate) mod withdrawal;

@@ -4,6 +4,7 @@
 pub(crate) mod poll_times;
 #[path = "redis/without_engine.rs"]
 pub(crate) mod redis;
+pub(crate) mod release;
 mod types;
 pub(crate) mod withdrawal;
 

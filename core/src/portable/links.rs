@@ -29,9 +29,9 @@ use crate::backend::redis::answers::{
 use crate::backend::redis::extension::{MOST, batches, is_doubtful};
 use crate::backend::redis::inspection::read_inspect;
 use crate::backend::redis::protocol::{Call, PushMode, Speaker};
-use crate::backend::redis::release::Tries;
 use crate::backend::redis::resp::Reply;
 use crate::backend::redis::wire::{RequestId, Times, broken};
+use crate::backend::release::Tries;
 use crate::backend::{Claim, Replicated, Scope, Signal, Turn};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -423,7 +423,7 @@ impl<P: Clone> Links<P> {
             Exchange { sent: times.sent, now, mode, jitter, connection: connection.into() };
         let answered = match &question {
             Question::Ask(Ask::Release { claim }) => {
-                let released = tries.read(answer);
+                let released = tries.read(answer.and_then(|reply| read_release(&reply)));
                 if released.is_ok() && self.topology.has_replicas() {
                     self.recent_releases.note(claim, now);
                 }

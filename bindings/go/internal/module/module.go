@@ -37923,7 +37923,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 	var v17 int64
 	var v18, v19, v20, v21, v22 int32
 	t0 := m.g0
-	v4 = t0 - i32(800)
+	v4 = t0 - i32(784)
 	m.g0 = v4
 	mem := m.memory
 	{
@@ -37979,7 +37979,7 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			v8 = i32(0)
 			t11 := int32(load32(mem, uint64(uint32(i32(0)))+209952))
 			t12 := int32(load32(mem, uint64(uint32(v6))+28))
-			m.fn1197(v4+i32(80), t11+i32(32), t12)
+			m.fn1197(v4+i32(72), t11+i32(32), t12)
 			mem = m.memory
 			t13 := int64(load64(mem, uint64(uint32(v6))+136))
 			v7 = t13
@@ -38057,1035 +38057,1043 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			goto l1
 		}
 	l5:
-		m.fn1168(v4+i32(80), v0)
+		m.fn1168(v4+i32(72), v0)
 		mem = m.memory
-		t25 := int64(load64(mem, uint64(uint32(v4))+80))
+		t25 := int64(load64(mem, uint64(uint32(v4))+72))
 		if t25 == i64(2) {
 			goto l1
 		}
-		t26 := int64(load64(mem, uint64(uint32(v4))+156))
-		store64(mem, uint64(uint32(v4))+360, uint64(t26))
-		t27 := int64(load64(mem, uint64(uint32(v4))+164))
-		store64(mem, uint64(uint32(v4))+368, uint64(t27))
-		t28 := int64(load64(mem, uint64(uint32(v4))+172))
-		store64(mem, uint64(uint32(v4))+376, uint64(t28))
-		t29 := int32(load32(mem, uint64(uint32(v4))+180))
-		store32(mem, uint64(uint32(v4))+384, uint32(t29))
-		t30 := int32(load32(mem, uint64(uint32(v4))+152))
+		t26 := int64(load64(mem, uint64(uint32(v4))+148))
+		store64(mem, uint64(uint32(v4))+344, uint64(t26))
+		t27 := int64(load64(mem, uint64(uint32(v4))+156))
+		store64(mem, uint64(uint32(v4))+352, uint64(t27))
+		t28 := int64(load64(mem, uint64(uint32(v4))+164))
+		store64(mem, uint64(uint32(v4))+360, uint64(t28))
+		t29 := int32(load32(mem, uint64(uint32(v4))+172))
+		store32(mem, uint64(uint32(v4))+368, uint32(t29))
+		t30 := int32(load32(mem, uint64(uint32(v4))+144))
 		v6 = t30
-		t31 := int64(load64(mem, uint64(uint32(v4))+200))
-		store64(mem, uint64(uint32(v4))+248, uint64(t31))
-		t32 := int64(load64(mem, uint64(uint32(v4))+192))
-		store64(mem, uint64(uint32(v4))+240, uint64(t32))
-		t33 := int64(load64(mem, uint64(uint32(v4))+184))
-		store64(mem, uint64(uint32(v4))+232, uint64(t33))
-		t34 := int64(load64(mem, uint64(uint32(v4))+208))
+		t31 := int64(load64(mem, uint64(uint32(v4))+192))
+		store64(mem, uint64(uint32(v4))+240, uint64(t31))
+		t32 := int64(load64(mem, uint64(uint32(v4))+184))
+		store64(mem, uint64(uint32(v4))+232, uint64(t32))
+		t33 := int64(load64(mem, uint64(uint32(v4))+176))
+		store64(mem, uint64(uint32(v4))+224, uint64(t33))
+		t34 := int64(load64(mem, uint64(uint32(v4))+200))
 		v0 = t34
-		t35 := int64(load64(mem, uint64(uint32(v4))+216))
+		t35 := int64(load64(mem, uint64(uint32(v4))+208))
 		v7 = t35
-		t36 := int32(load32(mem, uint64(uint32(v4))+224))
+		t36 := int32(load32(mem, uint64(uint32(v4))+216))
 		v8 = t36
-		t37 := int32(mem[uint64(uint32(v4))+229])
+		t37 := int32(mem[uint64(uint32(v4))+221])
 		v11 = t37
-		memory_copy(mem, uint32(v4+i32(256)), uint32(v4+i32(104)), uint32(i32(48)))
+		memory_copy(mem, uint32(v4+i32(248)), uint32(v4+i32(96)), uint32(i32(48)))
 		{
 			{
 				{
 					{
-						if v6 == i32(-0x7ffffff1) {
-							m.fn343(v4 + i32(292))
-							mem = m.memory
-							m.fn1104(v4 + i32(232))
-							mem = m.memory
-							goto l1
-						}
-						t38 := int32(load32(mem, uint64(uint32(i32(0)))+210316))
-						v10 = t38 + i32(1)
-						store32(mem, uint64(uint32(i32(0)))+210316, uint32(v10))
-						store32(mem, uint64(uint32(v4))+304, uint32(v6))
-						t39 := int64(load64(mem, uint64(uint32(v4))+360))
-						store64(mem, uint64(uint32(v4))+308, uint64(t39))
-						t40 := int64(load64(mem, uint64(uint32(v4))+368))
-						store64(mem, uint64(uint32(v4))+316, uint64(t40))
-						t41 := int64(load64(mem, uint64(uint32(v4))+376))
-						store64(mem, uint64(uint32(v4))+324, uint64(t41))
-						t42 := int32(load32(mem, uint64(uint32(v4))+384))
-						store32(mem, uint64(uint32(v4))+332, uint32(t42))
-						t43 := int32(load32(mem, uint64(uint32(i32(0)))+210076))
-						t44 := int32(load32(mem, uint64(uint32(i32(0)))+210080))
-						t45 := int32(load32(mem, uint64(uint32(v4))+260))
-						t46 := int32(load32(mem, uint64(uint32(v4))+256))
-						t48 := v4 + i32(72)
-						p47 := i32(0)
-						if t46 != 0 {
-							p47 = t45
-						}
-						m.fn1179(t48, t43, t44, p47)
-						mem = m.memory
 						{
-							t49 := int32(mem[uint64(uint32(v4))+232])
-							v9 = t49
-							if uint32(v9) >= uint32(i32(10)) {
-								t52 := int32(load32(mem, uint64(uint32(v2))+4))
-								v9 = t52
-								if v5 == i32(-0x7ffffffc) {
-									goto l17
+							{
+								if v6 == i32(-0x7ffffff1) {
+									m.fn343(v4 + i32(284))
+									mem = m.memory
+									m.fn1104(v4 + i32(224))
+									mem = m.memory
+									goto l1
 								}
-								store32(mem, uint64(uint32(v4))+84, uint32(v9))
-								store32(mem, uint64(uint32(v4))+80, uint32(v5))
-								t53 := int64(load64(mem, uint64(uint32(v2))+8))
-								store64(mem, uint64(uint32(v4))+88, uint64(t53))
-								t54 := int64(load64(mem, uint64(uint32(v2))+16))
-								store64(mem, uint64(uint32(v4))+96, uint64(t54))
-								m.fn395(v4 + i32(80))
+								t38 := int32(load32(mem, uint64(uint32(i32(0)))+210316))
+								v10 = t38 + i32(1)
+								store32(mem, uint64(uint32(i32(0)))+210316, uint32(v10))
+								store32(mem, uint64(uint32(v4))+296, uint32(v6))
+								t39 := int64(load64(mem, uint64(uint32(v4))+344))
+								store64(mem, uint64(uint32(v4))+300, uint64(t39))
+								t40 := int64(load64(mem, uint64(uint32(v4))+352))
+								store64(mem, uint64(uint32(v4))+308, uint64(t40))
+								t41 := int64(load64(mem, uint64(uint32(v4))+360))
+								store64(mem, uint64(uint32(v4))+316, uint64(t41))
+								t42 := int32(load32(mem, uint64(uint32(v4))+368))
+								store32(mem, uint64(uint32(v4))+324, uint32(t42))
+								t43 := int32(load32(mem, uint64(uint32(i32(0)))+210076))
+								t44 := int32(load32(mem, uint64(uint32(i32(0)))+210080))
+								t45 := int32(load32(mem, uint64(uint32(v4))+252))
+								t46 := int32(load32(mem, uint64(uint32(v4))+248))
+								t48 := v4 + i32(64)
+								p47 := i32(0)
+								if t46 != 0 {
+									p47 = t45
+								}
+								m.fn1179(t48, t43, t44, p47)
 								mem = m.memory
-								v7 = i64(3)
-								goto l18
-							}
-							v12 = float64(float64(uint32(v10&i32(0xffff))) * float64(0.618034))
-							v12 = float64(v12 - math.Trunc(v12))
-							t50 := int32(mem[uint64(uint32(v4))+76])
-							v6 = t50
-							p51 := v6
-							if v6 == i32(3) {
-								p51 = i32(2)
-							}
-							v13 = p51
-							v14 = int64(uint32(v1))
-							switch v9 + i32(-3) {
-							case 0:
 								{
-									{
-										if v5 != i32(-0x7ffffffc) {
-											goto l54
+									t49 := int32(mem[uint64(uint32(v4))+224])
+									v9 = t49
+									if uint32(v9) >= uint32(i32(10)) {
+										t52 := int32(load32(mem, uint64(uint32(v2))+4))
+										v9 = t52
+										if v5 == i32(-0x7ffffffc) {
+											goto l17
 										}
-										t168 := int32(load32(mem, uint64(uint32(v2))+4))
-										v2 = t168
-										mem[uint64(uint32(v4))+340] = byte(i32(1))
-										store32(mem, uint64(uint32(v4))+344, uint32(v2))
-										goto l55
+										store32(mem, uint64(uint32(v4))+76, uint32(v9))
+										store32(mem, uint64(uint32(v4))+72, uint32(v5))
+										t53 := int64(load64(mem, uint64(uint32(v2))+8))
+										store64(mem, uint64(uint32(v4))+80, uint64(t53))
+										t54 := int64(load64(mem, uint64(uint32(v2))+16))
+										store64(mem, uint64(uint32(v4))+88, uint64(t54))
+										m.fn395(v4 + i32(72))
+										mem = m.memory
+										v7 = i64(3)
+										goto l18
 									}
-								l54:
-									m.fn1198(v4+i32(340), v2)
-									mem = m.memory
-									m.fn395(v2)
-									mem = m.memory
-									t169 := int32(mem[uint64(uint32(v4))+340])
-									if t169&i32(1) == 0 {
+									v12 = float64(float64(uint32(v10&i32(0xffff))) * float64(0.618034))
+									v12 = float64(v12 - math.Trunc(v12))
+									t50 := int32(mem[uint64(uint32(v4))+68])
+									v6 = t50
+									p51 := v6
+									if v6 == i32(3) {
+										p51 = i32(2)
+									}
+									v13 = p51
+									v14 = int64(uint32(v1))
+									switch v9 + i32(-3) {
+									case 0:
+										{
+											{
+												if v5 != i32(-0x7ffffffc) {
+													goto l54
+												}
+												t168 := int32(load32(mem, uint64(uint32(v2))+4))
+												v9 = t168
+												mem[uint64(uint32(v4))+72] = byte(i32(1))
+												store32(mem, uint64(uint32(v4))+76, uint32(v9))
+												if v8 != 0 {
+													goto l55
+												}
+												goto l56
+											}
+										l54:
+											m.fn1198(v4+i32(72), v2)
+											mem = m.memory
+											m.fn395(v2)
+											mem = m.memory
+											t169 := int32(mem[uint64(uint32(v4))+72])
+											if t169 != i32(1) {
+												if v8 == 0 {
+													goto l56
+												}
+												t171 := int32(mem[uint64(uint32(v4))+73])
+												if t171&i32(255) != i32(2) {
+													goto l56
+												}
+												v10 = i32(0)
+												goto l58
+											}
+											if v8 == 0 {
+												goto l56
+											}
+											t170 := int32(load32(mem, uint64(uint32(v4))+76))
+											v9 = t170
+										}
+									l55:
+										mem[uint64(uint32(v9))+53] = byte(i32(1))
+										goto l17
+									case 1:
+										t172 := int32(load32(mem, uint64(uint32(v4))+236))
+										t173 := v4 + i32(332)
+										t174 := v2
+										v18 = t172
+										m.fn1199(t173, t174, v18)
+										mem = m.memory
+										t175 := int32(load32(mem, uint64(uint32(v4))+232))
+										v6 = t175
+										mem[uint64(uint32(v4))+104] = byte(v13)
+										store64(mem, uint64(uint32(v4))+96, uint64(v14))
+										store64(mem, uint64(uint32(v4))+88, math.Float64bits(v12))
+										store64(mem, uint64(uint32(v4))+80, uint64(v3))
+										store64(mem, uint64(uint32(v4))+72, uint64(v0))
+										t176 := int32(load32(mem, uint64(uint32(v4))+332))
+										v5 = t176
+										t177 := int32(load32(mem, uint64(uint32(v4))+336))
+										v19 = t177
+										t178 := int32(load32(mem, uint64(uint32(v4))+340))
+										v2 = t178
+										store32(mem, uint64(uint32(v4))+768, uint32(i32(0)))
+										store64(mem, uint64(uint32(v4))+760, uint64(i64(0x800000000)))
+										store32(mem, uint64(uint32(v4))+512, uint32(i32(0)))
+										store64(mem, uint64(uint32(v4))+504, uint64(i64(0x800000000)))
+										store64(mem, uint64(uint32(v4))+648, uint64(i64(0)))
+										t179 := v4
+										v20 = v19 + v2*i32(24)
+										store32(mem, uint64(uint32(t179))+644, uint32(v20))
+										store32(mem, uint64(uint32(v4))+640, uint32(v5))
+										store32(mem, uint64(uint32(v4))+636, uint32(v19))
+										store32(mem, uint64(uint32(v4))+632, uint32(v19))
+										store32(mem, uint64(uint32(v4))+628, uint32(v6+v18<<2))
+										store32(mem, uint64(uint32(v4))+624, uint32(v6))
+										store32(mem, uint64(uint32(v4))+380, uint32(v18))
+										store32(mem, uint64(uint32(v4))+376, uint32(v6))
+										p180 := v18
+										if uint32(v2) < uint32(v18) {
+											p180 = v2
+										}
+										v8 = p180
+										store32(mem, uint64(uint32(v4))+392, uint32(v4+i32(72)))
+										store32(mem, uint64(uint32(v4))+388, uint32(v4+i32(504)))
+										store32(mem, uint64(uint32(v4))+384, uint32(v4+i32(760)))
+										v9 = v4 + i32(680) + i32(12)
+										v21 = v4 + i32(680) + i32(8)
+										v22 = v4 + i32(624) + i32(8)
+										v2 = v19
+									l67:
 										{
 											if v8 == 0 {
-												goto l58
-											}
-											t171 := int32(mem[uint64(uint32(v4))+341])
-											if t171&i32(255) != i32(2) {
-												goto l58
-											}
-											store16(mem, uint64(uint32(v4))+340, uint16(i32(0)))
-										}
-									l58:
-										{
-											t172 := int64(load64(mem, uint64(uint32(i32(0)))+209944))
-											v0 = t172
-											if uint64(v0) < uint64(i64(2)) {
-												goto l59
-											}
-											if v0&i64(6) != i64(4) {
-												goto l57
-											}
-										}
-									l59:
-										t173 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
-										v2 = t173
-										t174 := int32(load32(mem, uint64(uint32(i32(0)))+210220))
-										v9 = t174
-										t175 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
-										v8 = t175
-										v1 = v4 + i32(88)
-									l65:
-										{
-											{
-												if uint32(v2) < uint32(i32(65536)) {
-													{
-														if v2 == 0 {
-															goto l62
-														}
-														t177 := int32(load32(mem, uint64(uint32(i32(0)))+210224))
-														t178 := v3
-														t179 := v9
-														v6 = t177
-														t181 := v6
-														p180 := v8
-														if uint32(v6) < uint32(v8) {
-															p180 = i32(0)
-														}
-														t182 := int64(load64(mem, uint64(uint32(t179+(t181-p180)<<4))))
-														v0 = t178 - t182
-														p183 := v0
-														if uint64(v0) > uint64(v3) {
-															p183 = i64(0)
-														}
-														v0 = p183
-														t184 := int64(uint64(v0) % uint64(i64(1000000000)))
-														var p186 int32
-														if t184 != i64(0) {
-															p186 = 1
-														}
-														var p187 int32
-														if uint64(v0) > uint64(i64(30999999999)) {
-															p187 = 1
-														}
-														p185 := p187
-														if uint64(v0+i64(-30000000000)) < uint64(i64(1000000000)) {
-															p185 = p186
-														}
-														if p185 != 0 {
-															goto l61
-														}
-													}
-												l62:
-													t188 := int32(load32(mem, uint64(uint32(v4))+236))
-													v5 = t188
-													t189 := int32(load32(mem, uint64(uint32(v5))))
-													t190 := v5
-													v2 = t189
-													store32(mem, uint64(uint32(t190)), uint32(v2+i32(1)))
-													if v2 <= i32(-1) {
-														goto l63
-													}
-													{
-														t191 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
-														v2 = t191
-														t192 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
-														t193 := v2
-														v6 = t192
-														if t193 != v6 {
-															goto l64
-														}
-														m.fn1083()
+												store32(mem, uint64(uint32(v4))+636, uint32(v19))
+												store32(mem, uint64(uint32(v4))+624, uint32(v6))
+												m.fn585(v22)
+												mem = m.memory
+												t204 := int32(load32(mem, uint64(uint32(v4))+504))
+												v9 = t204
+												t205 := int32(load32(mem, uint64(uint32(v4))+508))
+												v10 = t205
+												t206 := int32(load32(mem, uint64(uint32(v4))+512))
+												v1 = t206
+												t207 := int32(load32(mem, uint64(uint32(v4))+760))
+												v13 = t207
+												t208 := int32(load32(mem, uint64(uint32(v4))+764))
+												v2 = t208
+												t209 := int32(load32(mem, uint64(uint32(v4))+768))
+												t210 := v4 + i32(56)
+												v5 = t209
+												m.fn270(t210, v5, i32(4), i32(4))
+												mem = m.memory
+												store32(mem, uint64(uint32(v4))+780, uint32(i32(0)))
+												t211 := int64(load64(mem, uint64(uint32(v4))+56))
+												store64(mem, uint64(uint32(v4))+772, uint64(t211))
+												m.fn721(v4+i32(772), v5)
+												mem = m.memory
+												t212 := int32(load32(mem, uint64(uint32(v4))+776))
+												v15 = t212
+												t213 := int32(load32(mem, uint64(uint32(v4))+780))
+												v8 = t213
+												t214 := v4
+												t215 := v2
+												v6 = v5 * i32(24)
+												v16 = t215 + v6
+												store32(mem, uint64(uint32(t214))+636, uint32(v16))
+												store32(mem, uint64(uint32(v4))+632, uint32(v13))
+												store32(mem, uint64(uint32(v4))+624, uint32(v2))
+												v13 = v5 + v8
+												v5 = v15 + v8<<2
+												v8 = v4 + i32(688)
+											l69:
+												{
+													if v6 == 0 {
+														store32(mem, uint64(uint32(v4))+780, uint32(v13))
+														store32(mem, uint64(uint32(v4))+628, uint32(v16))
+														m.fn593(v4 + i32(624))
 														mem = m.memory
-														t194 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
-														v6 = t194
-														t195 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
-														v2 = t195
+														t220 := int32(load32(mem, uint64(uint32(v4))+776))
+														t221 := int64(load64(mem, uint64(uint32(v4))+80))
+														m.fn1175(v4+i32(296), t220, v13, i32(1), i32(1), t221, v7)
+														mem = m.memory
+														m.fn107(v4 + i32(772))
+														mem = m.memory
+														v2 = i32(0)
+														if v11&i32(1) == 0 {
+															goto l70
+														}
+														v2 = v1 * i32(24)
+														v6 = v10
+													l72:
+														{
+															if v2 != 0 {
+																goto l71
+															}
+															v2 = i32(1)
+															goto l70
+														l71:
+															v2 = v2 + i32(-24)
+															t222 := int64(load64(mem, uint64(uint32(v6))+8))
+															v0 = t222
+															v6 = v6 + i32(24)
+															if v0 == i64(1) {
+																goto l72
+															}
+														}
+														v2 = i32(0)
+													l70:
+														t223 := int32(mem[uint64(uint32(i32(0)))+210320])
+														mem[uint64(uint32(i32(0)))+210320] = byte(v2 | t223)
+														v7 = i64(7)
+														goto l18
 													}
-												l64:
-													store32(mem, uint64(uint32(i32(0)))+210228, uint32(v2+i32(1)))
-													t196 := int32(load32(mem, uint64(uint32(i32(0)))+210220))
-													t197 := int32(load32(mem, uint64(uint32(i32(0)))+210224))
-													v2 = t197 + v2
-													t199 := v2
-													p198 := v6
-													if uint32(v2) < uint32(v6) {
-														p198 = i32(0)
-													}
-													v2 = t196 + (t199-p198)<<4
-													store32(mem, uint64(uint32(v2))+8, uint32(v5))
-													store64(mem, uint64(uint32(v2)), uint64(v3))
-													goto l57
+													t216 := int64(load64(mem, uint64(uint32(v2))+16))
+													store64(mem, uint64(uint32(v4))+696, uint64(t216))
+													t217 := int64(load64(mem, uint64(uint32(v2))+8))
+													store64(mem, uint64(uint32(v4))+688, uint64(t217))
+													t218 := int64(load64(mem, uint64(uint32(v2))))
+													t219 := v4
+													v0 = t218
+													store64(mem, uint64(uint32(t219))+680, uint64(v0))
+													m.fn592(v8)
+													mem = m.memory
+													store32(mem, uint64(uint32(v5)), uint32(v0))
+													v5 = v5 + i32(4)
+													v6 = v6 + i32(-24)
+													v2 = v2 + i32(24)
+													goto l69
 												}
-												t176 := int32(load32(mem, uint64(uint32(i32(0)))+210224))
-												v6 = t176
+											}
+											{
+												if v2 != v20 {
+													goto l60
+												}
+												v5 = i32(-0x7ffffffb)
+												v2 = v20
 												goto l61
+											l60:
+												t181 := int32(load32(mem, uint64(uint32(v2))))
+												v5 = t181
+												t182 := int32(load32(mem, uint64(uint32(v2))+20))
+												store32(mem, uint64(uint32(v4))+600, uint32(t182))
+												t183 := int64(load64(mem, uint64(uint32(v2))+12))
+												store64(mem, uint64(uint32(v4))+592, uint64(t183))
+												t184 := int64(load64(mem, uint64(uint32(v2))+4))
+												store64(mem, uint64(uint32(v4))+584, uint64(t184))
+												v19 = v2 + i32(24)
+												v2 = v19
 											}
 										l61:
-											store32(mem, uint64(uint32(i32(0)))+210228, uint32(v2+i32(-1)))
-											v2 = v6 + i32(1)
-											t200 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
-											t201 := v2
-											v5 = t200
-											p202 := v5
-											if uint32(v2) < uint32(v5) {
-												p202 = i32(0)
+											t185 := int32(load32(mem, uint64(uint32(v4))+600))
+											store32(mem, uint64(uint32(v9))+16, uint32(t185))
+											t186 := int64(load64(mem, uint64(uint32(v4))+592))
+											store64(mem, uint64(uint32(v9))+8, uint64(t186))
+											t187 := int64(load64(mem, uint64(uint32(v4))+584))
+											store64(mem, uint64(uint32(v9)), uint64(t187))
+											store32(mem, uint64(uint32(v4))+680, uint32(v6))
+											t188 := int32(load32(mem, uint64(uint32(v6))))
+											v10 = t188
+											t189 := int32(load32(mem, uint64(uint32(v10))))
+											t190 := v10
+											v1 = t189
+											store32(mem, uint64(uint32(t190)), uint32(v1+i32(1)))
+											store32(mem, uint64(uint32(v4))+688, uint32(v5))
+											if v1 <= i32(-1) {
+												goto l62
 											}
-											store32(mem, uint64(uint32(i32(0)))+210224, uint32(t201-p202))
-											t203 := int32(load32(mem, uint64(uint32(i32(0)))+210220))
-											t204 := v4
-											v2 = t203 + v6<<4
-											t205 := int32(load32(mem, uint64(uint32(v2))+8))
-											store32(mem, uint64(uint32(t204))+88, uint32(t205))
-											t206 := int64(load64(mem, uint64(uint32(v2))))
-											store64(mem, uint64(uint32(v4))+80, uint64(t206))
-											m.fn115(v1)
-											mem = m.memory
-											t207 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
-											v2 = t207
-											goto l65
-										}
-									}
-								}
-							l55:
-								if v8 == 0 {
-									goto l57
-								}
-								t170 := int32(load32(mem, uint64(uint32(v4))+344))
-								mem[uint64(uint32(t170))+53] = byte(i32(1))
-								mem[uint64(uint32(v4))+340] = byte(i32(1))
-								goto l57
-							case 1:
-								t208 := int32(load32(mem, uint64(uint32(v4))+244))
-								t209 := v4 + i32(348)
-								t210 := v2
-								v18 = t208
-								m.fn1199(t209, t210, v18)
-								mem = m.memory
-								t211 := int32(load32(mem, uint64(uint32(v4))+240))
-								v6 = t211
-								mem[uint64(uint32(v4))+112] = byte(v13)
-								store64(mem, uint64(uint32(v4))+104, uint64(v14))
-								store64(mem, uint64(uint32(v4))+96, math.Float64bits(v12))
-								store64(mem, uint64(uint32(v4))+88, uint64(v3))
-								store64(mem, uint64(uint32(v4))+80, uint64(v0))
-								t212 := int32(load32(mem, uint64(uint32(v4))+348))
-								v5 = t212
-								t213 := int32(load32(mem, uint64(uint32(v4))+352))
-								v19 = t213
-								t214 := int32(load32(mem, uint64(uint32(v4))+356))
-								v2 = t214
-								store32(mem, uint64(uint32(v4))+784, uint32(i32(0)))
-								store64(mem, uint64(uint32(v4))+776, uint64(i64(0x800000000)))
-								store32(mem, uint64(uint32(v4))+528, uint32(i32(0)))
-								store64(mem, uint64(uint32(v4))+520, uint64(i64(0x800000000)))
-								store64(mem, uint64(uint32(v4))+664, uint64(i64(0)))
-								t215 := v4
-								v20 = v19 + v2*i32(24)
-								store32(mem, uint64(uint32(t215))+660, uint32(v20))
-								store32(mem, uint64(uint32(v4))+656, uint32(v5))
-								store32(mem, uint64(uint32(v4))+652, uint32(v19))
-								store32(mem, uint64(uint32(v4))+648, uint32(v19))
-								store32(mem, uint64(uint32(v4))+644, uint32(v6+v18<<2))
-								store32(mem, uint64(uint32(v4))+640, uint32(v6))
-								store32(mem, uint64(uint32(v4))+396, uint32(v18))
-								store32(mem, uint64(uint32(v4))+392, uint32(v6))
-								p216 := v18
-								if uint32(v2) < uint32(v18) {
-									p216 = v2
-								}
-								v8 = p216
-								store32(mem, uint64(uint32(v4))+408, uint32(v4+i32(80)))
-								store32(mem, uint64(uint32(v4))+404, uint32(v4+i32(520)))
-								store32(mem, uint64(uint32(v4))+400, uint32(v4+i32(776)))
-								v9 = v4 + i32(696) + i32(12)
-								v21 = v4 + i32(696) + i32(8)
-								v22 = v4 + i32(640) + i32(8)
-								v2 = v19
-							l73:
-								{
-									if v8 == 0 {
-										store32(mem, uint64(uint32(v4))+652, uint32(v19))
-										store32(mem, uint64(uint32(v4))+640, uint32(v6))
-										m.fn585(v22)
-										mem = m.memory
-										t240 := int32(load32(mem, uint64(uint32(v4))+520))
-										v9 = t240
-										t241 := int32(load32(mem, uint64(uint32(v4))+524))
-										v10 = t241
-										t242 := int32(load32(mem, uint64(uint32(v4))+528))
-										v1 = t242
-										t243 := int32(load32(mem, uint64(uint32(v4))+776))
-										v13 = t243
-										t244 := int32(load32(mem, uint64(uint32(v4))+780))
-										v2 = t244
-										t245 := int32(load32(mem, uint64(uint32(v4))+784))
-										t246 := v4 + i32(64)
-										v5 = t245
-										m.fn270(t246, v5, i32(4), i32(4))
-										mem = m.memory
-										store32(mem, uint64(uint32(v4))+796, uint32(i32(0)))
-										t247 := int64(load64(mem, uint64(uint32(v4))+64))
-										store64(mem, uint64(uint32(v4))+788, uint64(t247))
-										m.fn721(v4+i32(788), v5)
-										mem = m.memory
-										t248 := int32(load32(mem, uint64(uint32(v4))+792))
-										v15 = t248
-										t249 := int32(load32(mem, uint64(uint32(v4))+796))
-										v8 = t249
-										t250 := v4
-										t251 := v2
-										v6 = v5 * i32(24)
-										v16 = t251 + v6
-										store32(mem, uint64(uint32(t250))+652, uint32(v16))
-										store32(mem, uint64(uint32(v4))+648, uint32(v13))
-										store32(mem, uint64(uint32(v4))+640, uint32(v2))
-										v13 = v5 + v8
-										v5 = v15 + v8<<2
-										v8 = v4 + i32(704)
-									l75:
-										{
-											if v6 == 0 {
-												store32(mem, uint64(uint32(v4))+796, uint32(v13))
-												store32(mem, uint64(uint32(v4))+644, uint32(v16))
-												m.fn593(v4 + i32(640))
-												mem = m.memory
-												t256 := int32(load32(mem, uint64(uint32(v4))+792))
-												t257 := int64(load64(mem, uint64(uint32(v4))+88))
-												m.fn1175(v4+i32(304), t256, v13, i32(1), i32(1), t257, v7)
-												mem = m.memory
-												m.fn107(v4 + i32(788))
-												mem = m.memory
-												v2 = i32(0)
-												if v11&i32(1) == 0 {
-													goto l76
-												}
-												v2 = v1 * i32(24)
-												v6 = v10
-											l78:
+											{
 												{
-													if v2 != 0 {
-														goto l77
+													if v5 != i32(-0x7ffffffc) {
+														goto l63
 													}
-													v2 = i32(1)
-													goto l76
-												l77:
-													v2 = v2 + i32(-24)
-													t258 := int64(load64(mem, uint64(uint32(v6))+8))
-													v0 = t258
-													v6 = v6 + i32(24)
-													if v0 == i64(1) {
-														goto l78
-													}
+													t191 := int32(load32(mem, uint64(uint32(v4))+692))
+													v15 = t191
+													v0 = i64(2)
+													goto l64
 												}
-												v2 = i32(0)
-											l76:
-												t259 := int32(mem[uint64(uint32(i32(0)))+210320])
-												mem[uint64(uint32(i32(0)))+210320] = byte(v2 | t259)
-												v7 = i64(7)
-												goto l18
+											l63:
+												t192 := int32(load32(mem, uint64(uint32(v6))))
+												t193 := int64(load64(mem, uint64(uint32(t192+i32(56)))))
+												t194 := int64(load64(mem, uint64(uint32(v4))+72))
+												m.fn581(v4+i32(584), t193, t194, v21)
+												mem = m.memory
+												m.fn395(v21)
+												mem = m.memory
+												t195 := int32(load32(mem, uint64(uint32(v4))+592))
+												v15 = t195
+												t196 := int64(load64(mem, uint64(uint32(v4))+584))
+												v0 = t196
 											}
-											t252 := int64(load64(mem, uint64(uint32(v2))+16))
-											store64(mem, uint64(uint32(v4))+712, uint64(t252))
-											t253 := int64(load64(mem, uint64(uint32(v2))+8))
-											store64(mem, uint64(uint32(v4))+704, uint64(t253))
-											t254 := int64(load64(mem, uint64(uint32(v2))))
-											t255 := v4
-											v0 = t254
-											store64(mem, uint64(uint32(t255))+696, uint64(v0))
-											m.fn592(v8)
-											mem = m.memory
-											store32(mem, uint64(uint32(v5)), uint32(v0))
-											v5 = v5 + i32(4)
-											v6 = v6 + i32(-24)
-											v2 = v2 + i32(24)
-											goto l75
-										}
-									}
-									{
-										if v2 != v20 {
+										l64:
+											t197 := int32(load32(mem, uint64(uint32(v4))+596))
+											v16 = t197
+											v5 = i32(12)
+											{
+												if uint32(v18) < uint32(i32(2)) {
+													goto l65
+												}
+												t198 := m.fn584(v0, v15)
+												mem = m.memory
+												p199 := i32(12)
+												if t198 != 0 {
+													p199 = i32(8)
+												}
+												v5 = p199
+											}
+										l65:
+											{
+												t200 := int32(load32(mem, uint64(uint32(v4+i32(376)+v5))))
+												v5 = t200
+												t201 := int32(load32(mem, uint64(uint32(v5))+8))
+												v13 = t201
+												t202 := int32(load32(mem, uint64(uint32(v5))))
+												if v13 != t202 {
+													goto l66
+												}
+												m.fn493(v5)
+												mem = m.memory
+											}
+										l66:
+											v6 = v6 + i32(4)
+											t203 := int32(load32(mem, uint64(uint32(v5))+4))
+											v1 = t203 + v13*i32(24)
+											store32(mem, uint64(uint32(v1))+20, uint32(v16))
+											store32(mem, uint64(uint32(v1))+16, uint32(v15))
+											store64(mem, uint64(uint32(v1))+8, uint64(v0))
+											store32(mem, uint64(uint32(v1)), uint32(v10))
+											store32(mem, uint64(uint32(v5))+8, uint32(v13+i32(1)))
+											v8 = v8 + i32(-1)
 											goto l67
 										}
-										v5 = i32(-0x7ffffffb)
-										v2 = v20
-										goto l68
-									l67:
-										t217 := int32(load32(mem, uint64(uint32(v2))))
-										v5 = t217
-										t218 := int32(load32(mem, uint64(uint32(v2))+20))
-										store32(mem, uint64(uint32(v4))+616, uint32(t218))
-										t219 := int64(load64(mem, uint64(uint32(v2))+12))
-										store64(mem, uint64(uint32(v4))+608, uint64(t219))
-										t220 := int64(load64(mem, uint64(uint32(v2))+4))
-										store64(mem, uint64(uint32(v4))+600, uint64(t220))
-										v19 = v2 + i32(24)
-										v2 = v19
-									}
-								l68:
-									t221 := int32(load32(mem, uint64(uint32(v4))+616))
-									store32(mem, uint64(uint32(v9))+16, uint32(t221))
-									t222 := int64(load64(mem, uint64(uint32(v4))+608))
-									store64(mem, uint64(uint32(v9))+8, uint64(t222))
-									t223 := int64(load64(mem, uint64(uint32(v4))+600))
-									store64(mem, uint64(uint32(v9)), uint64(t223))
-									store32(mem, uint64(uint32(v4))+696, uint32(v6))
-									t224 := int32(load32(mem, uint64(uint32(v6))))
-									v10 = t224
-									t225 := int32(load32(mem, uint64(uint32(v10))))
-									t226 := v10
-									v1 = t225
-									store32(mem, uint64(uint32(t226)), uint32(v1+i32(1)))
-									store32(mem, uint64(uint32(v4))+704, uint32(v5))
-									if v1 <= i32(-1) {
-										goto l63
-									}
-									{
-										{
-											if v5 != i32(-0x7ffffffc) {
-												goto l69
-											}
-											t227 := int32(load32(mem, uint64(uint32(v4))+708))
-											v15 = t227
-											v0 = i64(2)
-											goto l70
-										}
-									l69:
-										t228 := int32(load32(mem, uint64(uint32(v6))))
-										t229 := int64(load64(mem, uint64(uint32(t228+i32(56)))))
-										t230 := int64(load64(mem, uint64(uint32(v4))+80))
-										m.fn581(v4+i32(600), t229, t230, v21)
-										mem = m.memory
-										m.fn395(v21)
-										mem = m.memory
-										t231 := int32(load32(mem, uint64(uint32(v4))+608))
-										v15 = t231
-										t232 := int64(load64(mem, uint64(uint32(v4))+600))
-										v0 = t232
-									}
-								l70:
-									t233 := int32(load32(mem, uint64(uint32(v4))+612))
-									v16 = t233
-									v5 = i32(12)
-									{
-										if uint32(v18) < uint32(i32(2)) {
-											goto l71
-										}
-										t234 := m.fn584(v0, v15)
-										mem = m.memory
-										p235 := i32(12)
-										if t234 != 0 {
-											p235 = i32(8)
-										}
-										v5 = p235
-									}
-								l71:
-									{
-										t236 := int32(load32(mem, uint64(uint32(v4+i32(392)+v5))))
-										v5 = t236
-										t237 := int32(load32(mem, uint64(uint32(v5))+8))
-										v13 = t237
-										t238 := int32(load32(mem, uint64(uint32(v5))))
-										if v13 != t238 {
-											goto l72
-										}
-										m.fn493(v5)
-										mem = m.memory
-									}
-								l72:
-									v6 = v6 + i32(4)
-									t239 := int32(load32(mem, uint64(uint32(v5))+4))
-									v1 = t239 + v13*i32(24)
-									store32(mem, uint64(uint32(v1))+20, uint32(v16))
-									store32(mem, uint64(uint32(v1))+16, uint32(v15))
-									store64(mem, uint64(uint32(v1))+8, uint64(v0))
-									store32(mem, uint64(uint32(v1)), uint32(v10))
-									store32(mem, uint64(uint32(v5))+8, uint32(v13+i32(1)))
-									v8 = v8 + i32(-1)
-									goto l73
-								}
-							default:
-								if v5 != i32(-0x7ffffffc) {
-									mem[uint64(uint32(v4))+424] = byte(v13)
-									store64(mem, uint64(uint32(v4))+416, uint64(v14))
-									store64(mem, uint64(uint32(v4))+408, math.Float64bits(v12))
-									store64(mem, uint64(uint32(v4))+400, uint64(v3))
-									store64(mem, uint64(uint32(v4))+392, uint64(v0))
-									v7 = i64(3)
-									{
-										switch v9 {
-										case 9:
-											m.fn1198(v4+i32(80), v2)
-											mem = m.memory
-											t166 := int32(mem[uint64(uint32(v4))+80])
-											if t166 != 0 {
-												t263 := int32(load32(mem, uint64(uint32(v4))+84))
-												v9 = t263
-												goto l29
-											}
-											t167 := int32(mem[uint64(uint32(v4))+81])
-											v15 = t167
-											v7 = i64(6)
-											goto l22
-										default:
-											goto l22
-										case 0:
-											t56 := int32(load32(mem, uint64(uint32(v4))+236))
-											v9 = t56
-											t57 := int32(load32(mem, uint64(uint32(v2))+12))
-											v6 = t57
-											t58 := int32(load32(mem, uint64(uint32(v2))+8))
-											v1 = t58
-											if v5 != i32(-0x7ffffffd) {
-												goto l26
-											}
-											switch v6 + i32(-1) {
-											default:
-												goto l26
-											case 0:
-												m.fn387(v4+i32(24), v1)
-												mem = m.memory
-												t59 := int32(load32(mem, uint64(uint32(v4))+24))
-												t60 := int32(load32(mem, uint64(uint32(v4))+28))
-												t61 := m.fn739(t59, t60, i32(150498), i32(4))
-												mem = m.memory
-												if t61 == 0 {
-													goto l26
-												}
-												t62 := m.fn413(i32(11), i32(201799), i32(40), i32(201839), i32(73))
-												mem = m.memory
-												v9 = t62
-												mem[uint64(uint32(v9))+52] = byte(i32(1))
-												goto l29
-											case 1:
-												m.fn387(v4+i32(40), v1)
-												mem = m.memory
-												t63 := int32(load32(mem, uint64(uint32(v4))+40))
-												t64 := int32(load32(mem, uint64(uint32(v4))+44))
-												t65 := m.fn739(t63, t64, i32(159414), i32(4))
-												mem = m.memory
-												if t65 == 0 {
-													goto l26
-												}
-												m.fn387(v4+i32(32), v1+i32(24))
-												mem = m.memory
-												t66 := int32(load32(mem, uint64(uint32(v4))+32))
-												t67 := int32(load32(mem, uint64(uint32(v4))+36))
-												t68 := m.fn739(t66, t67, i32(159418), i32(1))
-												mem = m.memory
-												t69 := v4
-												v6 = t68
-												p70 := i32(12)
-												if v6 != 0 {
-													p70 = i32(19)
-												}
-												store32(mem, uint64(uint32(t69))+524, uint32(p70))
-												t72 := v4
-												p71 := i32(201681)
-												if v6 != 0 {
-													p71 = i32(201640)
-												}
-												store32(mem, uint64(uint32(t72))+520, uint32(p71))
-												t74 := v4
-												p73 := i32(25)
-												if v6 != 0 {
-													p73 = i32(22)
-												}
-												store32(mem, uint64(uint32(t74))+604, uint32(p73))
-												t76 := v4
-												p75 := i32(201693)
-												if v6 != 0 {
-													p75 = i32(201659)
-												}
-												store32(mem, uint64(uint32(t76))+600, uint32(p75))
-												store32(mem, uint64(uint32(v4))+708, uint32(i32(7)))
-												store32(mem, uint64(uint32(v4))+700, uint32(i32(7)))
-												store32(mem, uint64(uint32(v4))+704, uint32(v4+i32(600)))
-												store32(mem, uint64(uint32(v4))+696, uint32(v4+i32(520)))
-												m.fn183(v4+i32(640), i32(132095), v4+i32(696))
-												mem = m.memory
-												t77 := m.fn361(v4+i32(640), i32(201718), i32(81))
-												mem = m.memory
-												v9 = t77
-												goto l29
-											}
-										case 1:
-											if v5 != i32(-0x7ffffffd) {
-												goto l30
-											}
-											t78 := int32(load32(mem, uint64(uint32(v2))+12))
-											v6 = t78
-											if v6 == 0 {
-												goto l30
-											}
-											t79 := int32(load32(mem, uint64(uint32(v4))+244))
-											v1 = t79
-											t80 := int32(load32(mem, uint64(uint32(v4))+240))
-											v8 = t80
-											t81 := int32(load32(mem, uint64(uint32(v2))+8))
-											t82 := v4 + i32(80)
-											v5 = t81
-											m.fn582(t82, v5)
-											mem = m.memory
-											t83 := int64(load64(mem, uint64(uint32(v4))+80))
-											if t83 != i64(1) {
-												goto l30
-											}
-											if v6 == i32(1) {
-												goto l30
-											}
-											t84 := int64(load64(mem, uint64(uint32(v4))+88))
-											v0 = t84
-											m.fn582(v4+i32(80), v5+i32(24))
-											mem = m.memory
-											t85 := int64(load64(mem, uint64(uint32(v4))+80))
-											if t85 != i64(1) {
-												goto l30
-											}
-											t86 := int64(load64(mem, uint64(uint32(v4))+88))
-											v3 = t86
-											store64(mem, uint64(uint32(v4))+776, uint64(v0))
-											t87 := v4
-											var p88 int32
-											if v3 != i64(0) {
-												p88 = 1
-											}
-											mem[uint64(uint32(t87))+543] = byte(p88)
-											if v6+i32(-2) != v1 {
-												goto l30
-											}
-											v15 = i32(0)
-											mem[uint64(uint32(v4))+683] = byte(i32(0))
-											store32(mem, uint64(uint32(v4))+616, uint32(i32(0)))
-											store32(mem, uint64(uint32(v4))+612, uint32(v5+v6*i32(24)))
-											store32(mem, uint64(uint32(v4))+608, uint32(v5+i32(48)))
-											store32(mem, uint64(uint32(v4))+620, uint32(v1))
-											store32(mem, uint64(uint32(v4))+600, uint32(v8))
-											store32(mem, uint64(uint32(v4))+604, uint32(v8+v1<<2))
-											store32(mem, uint64(uint32(v4))+636, uint32(v4+i32(683)))
-											store32(mem, uint64(uint32(v4))+632, uint32(v4+i32(543)))
-											store32(mem, uint64(uint32(v4))+628, uint32(v4+i32(776)))
-											store32(mem, uint64(uint32(v4))+624, uint32(v4+i32(392)))
-											m.fn708(v4+i32(696), v4+i32(600))
-											mem = m.memory
+									default:
+										if v5 != i32(-0x7ffffffc) {
+											mem[uint64(uint32(v4))+408] = byte(v13)
+											store64(mem, uint64(uint32(v4))+400, uint64(v14))
+											store64(mem, uint64(uint32(v4))+392, math.Float64bits(v12))
+											store64(mem, uint64(uint32(v4))+384, uint64(v3))
+											store64(mem, uint64(uint32(v4))+376, uint64(v0))
+											v7 = i64(3)
 											{
-												t89 := int32(mem[uint64(uint32(v4))+696])
-												if t89 == i32(4) {
-													v9 = i32(8)
-													t98 := int32(mem[uint64(uint32(v4))+683])
-													if t98 != 0 {
-														goto l36
-													}
-													v9 = i32(8)
-													v15 = i32(0)
-													v1 = i32(0)
-													goto l37
-												}
-												m.fn270(v4+i32(48), i32(4), i32(8), i32(48))
-												mem = m.memory
-												t90 := int32(load32(mem, uint64(uint32(v4))+48))
-												v6 = t90
-												t91 := int32(load32(mem, uint64(uint32(v4))+52))
-												v9 = t91
-												memory_copy(mem, uint32(v9), uint32(v4+i32(696)), uint32(i32(48)))
-												store32(mem, uint64(uint32(v4))+528, uint32(i32(1)))
-												store32(mem, uint64(uint32(v4))+524, uint32(v9))
-												store32(mem, uint64(uint32(v4))+520, uint32(v6))
-												memory_copy(mem, uint32(v4+i32(640)), uint32(v4+i32(600)), uint32(i32(40)))
-												v6 = i32(48)
-												v1 = i32(1)
-											l34:
-												{
-													m.fn708(v4+i32(80), v4+i32(640))
+												switch v9 {
+												case 9:
+													m.fn1198(v4+i32(72), v2)
 													mem = m.memory
-													t92 := int32(mem[uint64(uint32(v4))+80])
-													if t92 == i32(4) {
-														t96 := int32(load32(mem, uint64(uint32(v4))+520))
-														v15 = t96
-														t97 := int32(mem[uint64(uint32(v4))+683])
-														if t97 == 0 {
-															goto l35
-														}
-														goto l36
+													t166 := int32(mem[uint64(uint32(v4))+72])
+													if t166 != 0 {
+														t263 := int32(load32(mem, uint64(uint32(v4))+76))
+														v9 = t263
+														goto l29
 													}
-													{
-														t93 := int32(load32(mem, uint64(uint32(v4))+520))
-														if v1 != t93 {
-															goto l33
-														}
-														m.fn76(v4+i32(520), v1, i32(1), i32(8), i32(48))
-														mem = m.memory
-														t94 := int32(load32(mem, uint64(uint32(v4))+524))
-														v9 = t94
-													}
-												l33:
-													memory_copy(mem, uint32(v9+v6), uint32(v4+i32(80)), uint32(i32(48)))
-													t95 := v4
-													v1 = v1 + i32(1)
-													store32(mem, uint64(uint32(t95))+528, uint32(v1))
-													v6 = v6 + i32(48)
-													goto l34
-												}
-											}
-										l35:
-											if v15 == i32(-0x80000000) {
-												goto l30
-											}
-										l37:
-											v16 = int32(uint32(v15) >> 8)
-											goto l38
-										case 6:
-											if v5 != i32(-0x7ffffffd) {
-												m.fn582(v4+i32(80), v2)
-												mem = m.memory
-												t106 := int64(load64(mem, uint64(uint32(v4))+80))
-												if t106 != i64(1) {
-													goto l40
-												}
-												t107 := int64(load64(mem, uint64(uint32(v4))+88))
-												if !(t107 == 0) {
-													goto l40
-												}
-												v6 = i32(2)
-												goto l42
-											}
-											t99 := int32(load32(mem, uint64(uint32(v2))+12))
-											v6 = t99
-											if v6 == 0 {
-												goto l40
-											}
-											t100 := int32(load32(mem, uint64(uint32(v2))+8))
-											t101 := v4 + i32(80)
-											v5 = t100
-											m.fn644(t101, v5)
-											mem = m.memory
-											if v6 == i32(1) {
-												goto l40
-											}
-											t102 := int32(load32(mem, uint64(uint32(v4))+80))
-											if t102 == 0 {
-												goto l40
-											}
-											t103 := int32(load32(mem, uint64(uint32(v4))+92))
-											v10 = t103
-											t104 := int32(load32(mem, uint64(uint32(v4))+88))
-											v15 = t104
-											m.fn582(v4+i32(80), v5+i32(24))
-											mem = m.memory
-											t105 := int32(load32(mem, uint64(uint32(v4))+80))
-											if t105 != 0 {
-												goto l41
-											}
-											goto l40
-										case 8:
-											{
-												if v5 != i32(-0x7ffffffd) {
-													goto l43
-												}
-												t108 := int32(load32(mem, uint64(uint32(v2))+12))
-												v6 = t108
-												if v6 == 0 {
-													goto l43
-												}
-												t109 := int32(load32(mem, uint64(uint32(v4))+236))
-												v9 = t109
-												t110 := int32(load32(mem, uint64(uint32(v4))+240))
-												v10 = t110
-												t111 := int32(load32(mem, uint64(uint32(v2))+8))
-												v8 = t111
-												mem[uint64(uint32(v4))+683] = byte(i32(0))
-												store32(mem, uint64(uint32(v4))+604, uint32(v8+v6*i32(24)))
-												store32(mem, uint64(uint32(v4))+600, uint32(v8+i32(24)))
-												store32(mem, uint64(uint32(v4))+608, uint32(v4+i32(683)))
-												m.fn709(v4+i32(696), v4+i32(600))
-												mem = m.memory
-												{
-													t112 := int64(load64(mem, uint64(uint32(v4))+696))
-													if t112 == i64(2) {
-														goto l44
-													}
-													m.fn270(v4+i32(56), i32(4), i32(8), i32(80))
-													mem = m.memory
-													t113 := int32(load32(mem, uint64(uint32(v4))+56))
-													v6 = t113
-													t114 := int32(load32(mem, uint64(uint32(v4))+60))
-													v1 = t114
-													memory_copy(mem, uint32(v1), uint32(v4+i32(696)), uint32(i32(80)))
-													store32(mem, uint64(uint32(v4))+692, uint32(i32(1)))
-													store32(mem, uint64(uint32(v4))+688, uint32(v1))
-													store32(mem, uint64(uint32(v4))+684, uint32(v6))
-													t115 := int32(load32(mem, uint64(uint32(v4))+608))
-													store32(mem, uint64(uint32(v4))+648, uint32(t115))
-													t116 := int64(load64(mem, uint64(uint32(v4))+600))
-													store64(mem, uint64(uint32(v4))+640, uint64(t116))
-													v5 = i32(80)
-													v6 = i32(1)
-												l47:
-													{
-														m.fn709(v4+i32(80), v4+i32(640))
-														mem = m.memory
-														t117 := int64(load64(mem, uint64(uint32(v4))+80))
-														if t117 == i64(2) {
-															goto l45
-														}
-														{
-															t118 := int32(load32(mem, uint64(uint32(v4))+684))
-															if v6 != t118 {
-																goto l46
-															}
-															m.fn76(v4+i32(684), v6, i32(1), i32(8), i32(80))
-															mem = m.memory
-															t119 := int32(load32(mem, uint64(uint32(v4))+688))
-															v1 = t119
-														}
-													l46:
-														memory_copy(mem, uint32(v1+v5), uint32(v4+i32(80)), uint32(i32(80)))
-														t120 := v4
-														v6 = v6 + i32(1)
-														store32(mem, uint64(uint32(t120))+692, uint32(v6))
-														v5 = v5 + i32(80)
-														goto l47
-													}
-												}
-											l44:
-												store32(mem, uint64(uint32(v4))+692, uint32(i32(0)))
-												store64(mem, uint64(uint32(v4))+684, uint64(i64(0x800000000)))
-											l45:
-												{
-													t121 := int32(mem[uint64(uint32(v4))+683])
-													if t121 != i32(1) {
-														goto l48
-													}
-													m.fn1015(v4 + i32(684))
-													mem = m.memory
-													goto l43
-												}
-											l48:
-												t122 := int32(load32(mem, uint64(uint32(v4))+684))
-												v6 = t122
-												if v6 == i32(-0x80000000) {
-													goto l43
-												}
-												t123 := int64(load64(mem, uint64(uint32(v4))+688))
-												v0 = t123
-												m.fn336(v4+i32(640), v9+i32(8), v10)
-												mem = m.memory
-												store64(mem, uint64(uint32(v4))+700, uint64(v0))
-												store32(mem, uint64(uint32(v4))+696, uint32(v6))
-												m.fn644(v4+i32(80), v8)
-												mem = m.memory
-												t124 := int32(load32(mem, uint64(uint32(v4))+80))
-												if t124 != 0 {
-													t128 := int64(load64(mem, uint64(uint32(v4))+88))
-													v14 = t128
-													v7 = i64(2)
-													{
-														if uint64(v0) >= uint64(i64(0x100000000)) {
-															goto l50
-														}
-														goto l51
-													l50:
-														v5 = int32(v0)
-														if v5 == 0 {
-															goto l51
-														}
-														t129 := int32(load32(mem, uint64(uint32(v5+i32(52)))))
-														t130 := int32(load32(mem, uint64(uint32(v5+i32(56)))))
-														m.fn227(v4+i32(128), t129, t130)
-														mem = m.memory
-														t131 := int64(load64(mem, uint64(uint32(v5))))
-														v7 = t131
-														t132 := int64(load64(mem, uint64(uint32(v5))+8))
-														v0 = t132
-														t133 := int64(load64(mem, uint64(uint32(v5))+16))
-														v3 = t133
-														t134 := int64(load64(mem, uint64(uint32(v5))+32))
-														v17 = t134
-														t135 := int32(mem[uint64(uint32(v5))+74])
-														v1 = t135
-														t136 := int32(load32(mem, uint64(uint32(v5))+40))
-														v8 = t136
-														t137 := int32(load32(mem, uint64(uint32(v5))+24))
-														v6 = t137
-														t138 := int32(load32(mem, uint64(uint32(v5+i32(64)))))
-														t139 := int32(load32(mem, uint64(uint32(v5+i32(68)))))
-														m.fn227(v4+i32(140), t138, t139)
-														mem = m.memory
-														store32(mem, uint64(uint32(v4))+104, uint32(v6))
-														store32(mem, uint64(uint32(v4))+120, uint32(v8))
-														mem[uint64(uint32(v4))+154] = byte(v1)
-														t140 := int32(load16(mem, uint64(uint32(v5))+72))
-														store16(mem, uint64(uint32(v4))+152, uint16(t140))
-														store64(mem, uint64(uint32(v4))+568, uint64(v17))
-														t141 := int32(load32(mem, uint64(uint32(v4))+108))
-														store32(mem, uint64(uint32(v4))+595, uint32(t141))
-														t142 := int64(load64(mem, uint64(uint32(v4))+128))
-														store64(mem, uint64(uint32(v4))+584, uint64(t142))
-														t143 := int64(load64(mem, uint64(uint32(v4))+136))
-														store64(mem, uint64(uint32(v4))+544, uint64(t143))
-														t144 := int64(load64(mem, uint64(uint32(v4))+144))
-														store64(mem, uint64(uint32(v4))+552, uint64(t144))
-														t145 := int32(load32(mem, uint64(uint32(v4))+105))
-														store32(mem, uint64(uint32(v4))+592, uint32(t145))
-														t146 := int64(load64(mem, uint64(uint32(v4))+120))
-														store64(mem, uint64(uint32(v4))+576, uint64(t146))
-														t147 := int64(load64(mem, uint64(uint32(v4))+152))
-														store64(mem, uint64(uint32(v4))+560, uint64(t147))
-														v8 = int32(int64(uint64(v3) >> 32))
-														v10 = int32(int64(uint64(v0) >> 32))
-														v1 = int32(v3)
-														v15 = int32(v0)
-													}
-												l51:
-													t148 := int32(load32(mem, uint64(uint32(v4))+648))
-													store32(mem, uint64(uint32(v4))+528, uint32(t148))
-													t149 := int64(load64(mem, uint64(uint32(v4))+640))
-													store64(mem, uint64(uint32(v4))+520, uint64(t149))
-													t150 := int64(load64(mem, uint64(uint32(v4))+696))
-													store64(mem, uint64(uint32(v4))+776, uint64(t150))
-													t151 := int32(load32(mem, uint64(uint32(v4))+704))
-													store32(mem, uint64(uint32(v4))+784, uint32(t151))
-													t152 := int32(load32(mem, uint64(uint32(v4))+592))
-													store32(mem, uint64(uint32(v4))+512, uint32(t152))
-													t153 := int32(load32(mem, uint64(uint32(v4))+595))
-													store32(mem, uint64(uint32(v4))+515, uint32(t153))
-													t154 := int64(load64(mem, uint64(uint32(v4))+568))
-													store64(mem, uint64(uint32(v4))+488, uint64(t154))
-													t155 := int64(load64(mem, uint64(uint32(v4))+576))
-													store64(mem, uint64(uint32(v4))+496, uint64(t155))
-													t156 := int64(load64(mem, uint64(uint32(v4))+584))
-													store64(mem, uint64(uint32(v4))+504, uint64(t156))
-													t157 := int64(load64(mem, uint64(uint32(v4))+560))
-													store64(mem, uint64(uint32(v4))+480, uint64(t157))
-													t158 := int64(load64(mem, uint64(uint32(v4))+552))
-													store64(mem, uint64(uint32(v4))+472, uint64(t158))
-													t159 := int64(load64(mem, uint64(uint32(v4))+544))
-													store64(mem, uint64(uint32(v4))+464, uint64(t159))
-													t160 := int32(load32(mem, uint64(uint32(v4))+528))
-													store32(mem, uint64(uint32(v4))+456, uint32(t160))
-													t161 := int64(load64(mem, uint64(uint32(v4))+520))
-													store64(mem, uint64(uint32(v4))+448, uint64(t161))
-													t162 := int32(load32(mem, uint64(uint32(v4))+784))
-													store32(mem, uint64(uint32(v4))+440, uint32(t162))
-													t163 := int64(load64(mem, uint64(uint32(v4))+776))
-													store64(mem, uint64(uint32(v4))+432, uint64(t163))
-													v16 = int32(uint32(v15) >> 8)
+													t167 := int32(mem[uint64(uint32(v4))+73])
+													v15 = t167
+													v7 = i64(6)
 													goto l22
+												default:
+													goto l22
+												case 0:
+													t56 := int32(load32(mem, uint64(uint32(v4))+228))
+													v9 = t56
+													t57 := int32(load32(mem, uint64(uint32(v2))+12))
+													v6 = t57
+													t58 := int32(load32(mem, uint64(uint32(v2))+8))
+													v1 = t58
+													if v5 != i32(-0x7ffffffd) {
+														goto l26
+													}
+													switch v6 + i32(-1) {
+													default:
+														goto l26
+													case 0:
+														m.fn387(v4+i32(16), v1)
+														mem = m.memory
+														t59 := int32(load32(mem, uint64(uint32(v4))+16))
+														t60 := int32(load32(mem, uint64(uint32(v4))+20))
+														t61 := m.fn739(t59, t60, i32(150498), i32(4))
+														mem = m.memory
+														if t61 == 0 {
+															goto l26
+														}
+														t62 := m.fn413(i32(11), i32(201799), i32(40), i32(201839), i32(73))
+														mem = m.memory
+														v9 = t62
+														mem[uint64(uint32(v9))+52] = byte(i32(1))
+														goto l29
+													case 1:
+														m.fn387(v4+i32(32), v1)
+														mem = m.memory
+														t63 := int32(load32(mem, uint64(uint32(v4))+32))
+														t64 := int32(load32(mem, uint64(uint32(v4))+36))
+														t65 := m.fn739(t63, t64, i32(159414), i32(4))
+														mem = m.memory
+														if t65 == 0 {
+															goto l26
+														}
+														m.fn387(v4+i32(24), v1+i32(24))
+														mem = m.memory
+														t66 := int32(load32(mem, uint64(uint32(v4))+24))
+														t67 := int32(load32(mem, uint64(uint32(v4))+28))
+														t68 := m.fn739(t66, t67, i32(159418), i32(1))
+														mem = m.memory
+														t69 := v4
+														v6 = t68
+														p70 := i32(12)
+														if v6 != 0 {
+															p70 = i32(19)
+														}
+														store32(mem, uint64(uint32(t69))+508, uint32(p70))
+														t72 := v4
+														p71 := i32(201681)
+														if v6 != 0 {
+															p71 = i32(201640)
+														}
+														store32(mem, uint64(uint32(t72))+504, uint32(p71))
+														t74 := v4
+														p73 := i32(25)
+														if v6 != 0 {
+															p73 = i32(22)
+														}
+														store32(mem, uint64(uint32(t74))+588, uint32(p73))
+														t76 := v4
+														p75 := i32(201693)
+														if v6 != 0 {
+															p75 = i32(201659)
+														}
+														store32(mem, uint64(uint32(t76))+584, uint32(p75))
+														store32(mem, uint64(uint32(v4))+692, uint32(i32(7)))
+														store32(mem, uint64(uint32(v4))+684, uint32(i32(7)))
+														store32(mem, uint64(uint32(v4))+688, uint32(v4+i32(584)))
+														store32(mem, uint64(uint32(v4))+680, uint32(v4+i32(504)))
+														m.fn183(v4+i32(624), i32(132095), v4+i32(680))
+														mem = m.memory
+														t77 := m.fn361(v4+i32(624), i32(201718), i32(81))
+														mem = m.memory
+														v9 = t77
+														goto l29
+													}
+												case 1:
+													if v5 != i32(-0x7ffffffd) {
+														goto l30
+													}
+													t78 := int32(load32(mem, uint64(uint32(v2))+12))
+													v6 = t78
+													if v6 == 0 {
+														goto l30
+													}
+													t79 := int32(load32(mem, uint64(uint32(v4))+236))
+													v1 = t79
+													t80 := int32(load32(mem, uint64(uint32(v4))+232))
+													v8 = t80
+													t81 := int32(load32(mem, uint64(uint32(v2))+8))
+													t82 := v4 + i32(72)
+													v5 = t81
+													m.fn582(t82, v5)
+													mem = m.memory
+													t83 := int64(load64(mem, uint64(uint32(v4))+72))
+													if t83 != i64(1) {
+														goto l30
+													}
+													if v6 == i32(1) {
+														goto l30
+													}
+													t84 := int64(load64(mem, uint64(uint32(v4))+80))
+													v0 = t84
+													m.fn582(v4+i32(72), v5+i32(24))
+													mem = m.memory
+													t85 := int64(load64(mem, uint64(uint32(v4))+72))
+													if t85 != i64(1) {
+														goto l30
+													}
+													t86 := int64(load64(mem, uint64(uint32(v4))+80))
+													v3 = t86
+													store64(mem, uint64(uint32(v4))+760, uint64(v0))
+													t87 := v4
+													var p88 int32
+													if v3 != i64(0) {
+														p88 = 1
+													}
+													mem[uint64(uint32(t87))+527] = byte(p88)
+													if v6+i32(-2) != v1 {
+														goto l30
+													}
+													v15 = i32(0)
+													mem[uint64(uint32(v4))+667] = byte(i32(0))
+													store32(mem, uint64(uint32(v4))+600, uint32(i32(0)))
+													store32(mem, uint64(uint32(v4))+596, uint32(v5+v6*i32(24)))
+													store32(mem, uint64(uint32(v4))+592, uint32(v5+i32(48)))
+													store32(mem, uint64(uint32(v4))+604, uint32(v1))
+													store32(mem, uint64(uint32(v4))+584, uint32(v8))
+													store32(mem, uint64(uint32(v4))+588, uint32(v8+v1<<2))
+													store32(mem, uint64(uint32(v4))+620, uint32(v4+i32(667)))
+													store32(mem, uint64(uint32(v4))+616, uint32(v4+i32(527)))
+													store32(mem, uint64(uint32(v4))+612, uint32(v4+i32(760)))
+													store32(mem, uint64(uint32(v4))+608, uint32(v4+i32(376)))
+													m.fn708(v4+i32(680), v4+i32(584))
+													mem = m.memory
+													{
+														t89 := int32(mem[uint64(uint32(v4))+680])
+														if t89 == i32(4) {
+															v9 = i32(8)
+															t98 := int32(mem[uint64(uint32(v4))+667])
+															if t98 != 0 {
+																goto l36
+															}
+															v9 = i32(8)
+															v15 = i32(0)
+															v1 = i32(0)
+															goto l37
+														}
+														m.fn270(v4+i32(40), i32(4), i32(8), i32(48))
+														mem = m.memory
+														t90 := int32(load32(mem, uint64(uint32(v4))+40))
+														v6 = t90
+														t91 := int32(load32(mem, uint64(uint32(v4))+44))
+														v9 = t91
+														memory_copy(mem, uint32(v9), uint32(v4+i32(680)), uint32(i32(48)))
+														store32(mem, uint64(uint32(v4))+512, uint32(i32(1)))
+														store32(mem, uint64(uint32(v4))+508, uint32(v9))
+														store32(mem, uint64(uint32(v4))+504, uint32(v6))
+														memory_copy(mem, uint32(v4+i32(624)), uint32(v4+i32(584)), uint32(i32(40)))
+														v6 = i32(48)
+														v1 = i32(1)
+													l34:
+														{
+															m.fn708(v4+i32(72), v4+i32(624))
+															mem = m.memory
+															t92 := int32(mem[uint64(uint32(v4))+72])
+															if t92 == i32(4) {
+																t96 := int32(load32(mem, uint64(uint32(v4))+504))
+																v15 = t96
+																t97 := int32(mem[uint64(uint32(v4))+667])
+																if t97 == 0 {
+																	goto l35
+																}
+																goto l36
+															}
+															{
+																t93 := int32(load32(mem, uint64(uint32(v4))+504))
+																if v1 != t93 {
+																	goto l33
+																}
+																m.fn76(v4+i32(504), v1, i32(1), i32(8), i32(48))
+																mem = m.memory
+																t94 := int32(load32(mem, uint64(uint32(v4))+508))
+																v9 = t94
+															}
+														l33:
+															memory_copy(mem, uint32(v9+v6), uint32(v4+i32(72)), uint32(i32(48)))
+															t95 := v4
+															v1 = v1 + i32(1)
+															store32(mem, uint64(uint32(t95))+512, uint32(v1))
+															v6 = v6 + i32(48)
+															goto l34
+														}
+													}
+												l35:
+													if v15 == i32(-0x80000000) {
+														goto l30
+													}
+												l37:
+													v16 = int32(uint32(v15) >> 8)
+													goto l38
+												case 6:
+													if v5 != i32(-0x7ffffffd) {
+														m.fn582(v4+i32(72), v2)
+														mem = m.memory
+														t106 := int64(load64(mem, uint64(uint32(v4))+72))
+														if t106 != i64(1) {
+															goto l40
+														}
+														t107 := int64(load64(mem, uint64(uint32(v4))+80))
+														if !(t107 == 0) {
+															goto l40
+														}
+														v6 = i32(2)
+														goto l42
+													}
+													t99 := int32(load32(mem, uint64(uint32(v2))+12))
+													v6 = t99
+													if v6 == 0 {
+														goto l40
+													}
+													t100 := int32(load32(mem, uint64(uint32(v2))+8))
+													t101 := v4 + i32(72)
+													v5 = t100
+													m.fn644(t101, v5)
+													mem = m.memory
+													if v6 == i32(1) {
+														goto l40
+													}
+													t102 := int32(load32(mem, uint64(uint32(v4))+72))
+													if t102 == 0 {
+														goto l40
+													}
+													t103 := int32(load32(mem, uint64(uint32(v4))+84))
+													v10 = t103
+													t104 := int32(load32(mem, uint64(uint32(v4))+80))
+													v15 = t104
+													m.fn582(v4+i32(72), v5+i32(24))
+													mem = m.memory
+													t105 := int32(load32(mem, uint64(uint32(v4))+72))
+													if t105 != 0 {
+														goto l41
+													}
+													goto l40
+												case 8:
+													{
+														if v5 != i32(-0x7ffffffd) {
+															goto l43
+														}
+														t108 := int32(load32(mem, uint64(uint32(v2))+12))
+														v6 = t108
+														if v6 == 0 {
+															goto l43
+														}
+														t109 := int32(load32(mem, uint64(uint32(v4))+228))
+														v9 = t109
+														t110 := int32(load32(mem, uint64(uint32(v4))+232))
+														v10 = t110
+														t111 := int32(load32(mem, uint64(uint32(v2))+8))
+														v8 = t111
+														mem[uint64(uint32(v4))+667] = byte(i32(0))
+														store32(mem, uint64(uint32(v4))+588, uint32(v8+v6*i32(24)))
+														store32(mem, uint64(uint32(v4))+584, uint32(v8+i32(24)))
+														store32(mem, uint64(uint32(v4))+592, uint32(v4+i32(667)))
+														m.fn709(v4+i32(680), v4+i32(584))
+														mem = m.memory
+														{
+															t112 := int64(load64(mem, uint64(uint32(v4))+680))
+															if t112 == i64(2) {
+																goto l44
+															}
+															m.fn270(v4+i32(48), i32(4), i32(8), i32(80))
+															mem = m.memory
+															t113 := int32(load32(mem, uint64(uint32(v4))+48))
+															v6 = t113
+															t114 := int32(load32(mem, uint64(uint32(v4))+52))
+															v1 = t114
+															memory_copy(mem, uint32(v1), uint32(v4+i32(680)), uint32(i32(80)))
+															store32(mem, uint64(uint32(v4))+676, uint32(i32(1)))
+															store32(mem, uint64(uint32(v4))+672, uint32(v1))
+															store32(mem, uint64(uint32(v4))+668, uint32(v6))
+															t115 := int32(load32(mem, uint64(uint32(v4))+592))
+															store32(mem, uint64(uint32(v4))+632, uint32(t115))
+															t116 := int64(load64(mem, uint64(uint32(v4))+584))
+															store64(mem, uint64(uint32(v4))+624, uint64(t116))
+															v5 = i32(80)
+															v6 = i32(1)
+														l47:
+															{
+																m.fn709(v4+i32(72), v4+i32(624))
+																mem = m.memory
+																t117 := int64(load64(mem, uint64(uint32(v4))+72))
+																if t117 == i64(2) {
+																	goto l45
+																}
+																{
+																	t118 := int32(load32(mem, uint64(uint32(v4))+668))
+																	if v6 != t118 {
+																		goto l46
+																	}
+																	m.fn76(v4+i32(668), v6, i32(1), i32(8), i32(80))
+																	mem = m.memory
+																	t119 := int32(load32(mem, uint64(uint32(v4))+672))
+																	v1 = t119
+																}
+															l46:
+																memory_copy(mem, uint32(v1+v5), uint32(v4+i32(72)), uint32(i32(80)))
+																t120 := v4
+																v6 = v6 + i32(1)
+																store32(mem, uint64(uint32(t120))+676, uint32(v6))
+																v5 = v5 + i32(80)
+																goto l47
+															}
+														}
+													l44:
+														store32(mem, uint64(uint32(v4))+676, uint32(i32(0)))
+														store64(mem, uint64(uint32(v4))+668, uint64(i64(0x800000000)))
+													l45:
+														{
+															t121 := int32(mem[uint64(uint32(v4))+667])
+															if t121 != i32(1) {
+																goto l48
+															}
+															m.fn1015(v4 + i32(668))
+															mem = m.memory
+															goto l43
+														}
+													l48:
+														t122 := int32(load32(mem, uint64(uint32(v4))+668))
+														v6 = t122
+														if v6 == i32(-0x80000000) {
+															goto l43
+														}
+														t123 := int64(load64(mem, uint64(uint32(v4))+672))
+														v0 = t123
+														m.fn336(v4+i32(624), v9+i32(8), v10)
+														mem = m.memory
+														store64(mem, uint64(uint32(v4))+684, uint64(v0))
+														store32(mem, uint64(uint32(v4))+680, uint32(v6))
+														m.fn644(v4+i32(72), v8)
+														mem = m.memory
+														t124 := int32(load32(mem, uint64(uint32(v4))+72))
+														if t124 != 0 {
+															t128 := int64(load64(mem, uint64(uint32(v4))+80))
+															v14 = t128
+															v7 = i64(2)
+															{
+																if uint64(v0) >= uint64(i64(0x100000000)) {
+																	goto l50
+																}
+																goto l51
+															l50:
+																v5 = int32(v0)
+																if v5 == 0 {
+																	goto l51
+																}
+																t129 := int32(load32(mem, uint64(uint32(v5+i32(52)))))
+																t130 := int32(load32(mem, uint64(uint32(v5+i32(56)))))
+																m.fn227(v4+i32(120), t129, t130)
+																mem = m.memory
+																t131 := int64(load64(mem, uint64(uint32(v5))))
+																v7 = t131
+																t132 := int64(load64(mem, uint64(uint32(v5))+8))
+																v0 = t132
+																t133 := int64(load64(mem, uint64(uint32(v5))+16))
+																v3 = t133
+																t134 := int64(load64(mem, uint64(uint32(v5))+32))
+																v17 = t134
+																t135 := int32(mem[uint64(uint32(v5))+74])
+																v1 = t135
+																t136 := int32(load32(mem, uint64(uint32(v5))+40))
+																v8 = t136
+																t137 := int32(load32(mem, uint64(uint32(v5))+24))
+																v6 = t137
+																t138 := int32(load32(mem, uint64(uint32(v5+i32(64)))))
+																t139 := int32(load32(mem, uint64(uint32(v5+i32(68)))))
+																m.fn227(v4+i32(132), t138, t139)
+																mem = m.memory
+																store32(mem, uint64(uint32(v4))+96, uint32(v6))
+																store32(mem, uint64(uint32(v4))+112, uint32(v8))
+																mem[uint64(uint32(v4))+146] = byte(v1)
+																t140 := int32(load16(mem, uint64(uint32(v5))+72))
+																store16(mem, uint64(uint32(v4))+144, uint16(t140))
+																store64(mem, uint64(uint32(v4))+552, uint64(v17))
+																t141 := int32(load32(mem, uint64(uint32(v4))+100))
+																store32(mem, uint64(uint32(v4))+579, uint32(t141))
+																t142 := int64(load64(mem, uint64(uint32(v4))+120))
+																store64(mem, uint64(uint32(v4))+568, uint64(t142))
+																t143 := int64(load64(mem, uint64(uint32(v4))+128))
+																store64(mem, uint64(uint32(v4))+528, uint64(t143))
+																t144 := int64(load64(mem, uint64(uint32(v4))+136))
+																store64(mem, uint64(uint32(v4))+536, uint64(t144))
+																t145 := int32(load32(mem, uint64(uint32(v4))+97))
+																store32(mem, uint64(uint32(v4))+576, uint32(t145))
+																t146 := int64(load64(mem, uint64(uint32(v4))+112))
+																store64(mem, uint64(uint32(v4))+560, uint64(t146))
+																t147 := int64(load64(mem, uint64(uint32(v4))+144))
+																store64(mem, uint64(uint32(v4))+544, uint64(t147))
+																v8 = int32(int64(uint64(v3) >> 32))
+																v10 = int32(int64(uint64(v0) >> 32))
+																v1 = int32(v3)
+																v15 = int32(v0)
+															}
+														l51:
+															t148 := int32(load32(mem, uint64(uint32(v4))+632))
+															store32(mem, uint64(uint32(v4))+512, uint32(t148))
+															t149 := int64(load64(mem, uint64(uint32(v4))+624))
+															store64(mem, uint64(uint32(v4))+504, uint64(t149))
+															t150 := int64(load64(mem, uint64(uint32(v4))+680))
+															store64(mem, uint64(uint32(v4))+760, uint64(t150))
+															t151 := int32(load32(mem, uint64(uint32(v4))+688))
+															store32(mem, uint64(uint32(v4))+768, uint32(t151))
+															t152 := int32(load32(mem, uint64(uint32(v4))+576))
+															store32(mem, uint64(uint32(v4))+496, uint32(t152))
+															t153 := int32(load32(mem, uint64(uint32(v4))+579))
+															store32(mem, uint64(uint32(v4))+499, uint32(t153))
+															t154 := int64(load64(mem, uint64(uint32(v4))+552))
+															store64(mem, uint64(uint32(v4))+472, uint64(t154))
+															t155 := int64(load64(mem, uint64(uint32(v4))+560))
+															store64(mem, uint64(uint32(v4))+480, uint64(t155))
+															t156 := int64(load64(mem, uint64(uint32(v4))+568))
+															store64(mem, uint64(uint32(v4))+488, uint64(t156))
+															t157 := int64(load64(mem, uint64(uint32(v4))+544))
+															store64(mem, uint64(uint32(v4))+464, uint64(t157))
+															t158 := int64(load64(mem, uint64(uint32(v4))+536))
+															store64(mem, uint64(uint32(v4))+456, uint64(t158))
+															t159 := int64(load64(mem, uint64(uint32(v4))+528))
+															store64(mem, uint64(uint32(v4))+448, uint64(t159))
+															t160 := int32(load32(mem, uint64(uint32(v4))+512))
+															store32(mem, uint64(uint32(v4))+440, uint32(t160))
+															t161 := int64(load64(mem, uint64(uint32(v4))+504))
+															store64(mem, uint64(uint32(v4))+432, uint64(t161))
+															t162 := int32(load32(mem, uint64(uint32(v4))+768))
+															store32(mem, uint64(uint32(v4))+424, uint32(t162))
+															t163 := int64(load64(mem, uint64(uint32(v4))+760))
+															store64(mem, uint64(uint32(v4))+416, uint64(t163))
+															v16 = int32(uint32(v15) >> 8)
+															goto l22
+														}
+														m.fn1015(v4 + i32(680))
+														mem = m.memory
+														t125 := int32(load32(mem, uint64(uint32(v4))+624))
+														t126 := int32(load32(mem, uint64(uint32(v4))+628))
+														m.fn51(t125, t126)
+														mem = m.memory
+													}
+												l43:
+													t127 := m.fn393(i32(157995), i32(7))
+													mem = m.memory
+													v9 = t127
+													goto l29
 												}
-												m.fn1015(v4 + i32(696))
-												mem = m.memory
-												t125 := int32(load32(mem, uint64(uint32(v4))+640))
-												t126 := int32(load32(mem, uint64(uint32(v4))+644))
-												m.fn51(t125, t126)
-												mem = m.memory
+											l41:
+												t164 := int64(load64(mem, uint64(uint32(v4))+80))
+												var p165 int32
+												if t164 != i64(0) {
+													p165 = 1
+												}
+												v6 = p165
 											}
-										l43:
-											t127 := m.fn393(i32(157995), i32(7))
-											mem = m.memory
-											v9 = t127
-											goto l29
+										l42:
+											v16 = int32(uint32(v15) >> 8)
+											v7 = i64(9)
+											v8 = i32(0)
+											goto l22
 										}
-									l41:
-										t164 := int64(load64(mem, uint64(uint32(v4))+88))
-										var p165 int32
-										if t164 != i64(0) {
-											p165 = 1
-										}
-										v6 = p165
+										t55 := int32(load32(mem, uint64(uint32(v2))+4))
+										v9 = t55
+										goto l17
 									}
-								l42:
-									v16 = int32(uint32(v15) >> 8)
-									v7 = i64(9)
-									v8 = i32(0)
-									goto l22
 								}
-								t55 := int32(load32(mem, uint64(uint32(v2))+4))
-								v9 = t55
-								goto l17
+							}
+						l56:
+							t224 := int32(load32(mem, uint64(uint32(v4))+72))
+							v10 = t224
+							if v10&i32(255) == 0 {
+								goto l58
+							}
+							if v10&i32(1) == 0 {
+								goto l73
+							}
+							t225 := int32(load32(mem, uint64(uint32(v4))+76))
+							v9 = t225
+							goto l17
+						}
+					l58:
+						{
+							t226 := int64(load64(mem, uint64(uint32(i32(0)))+209944))
+							v0 = t226
+							if uint64(v0) < uint64(i64(2)) {
+								goto l74
+							}
+							if v0&i64(6) != i64(4) {
+								goto l73
 							}
 						}
-					}
-				l63:
-					panic("unreachable")
-				l57:
-					{
-						t260 := int32(load32(mem, uint64(uint32(v4))+340))
-						v2 = t260
-						if v2&i32(1) == 0 {
-							v9 = int32(uint32(v2)>>8) & i32(255)
-							v7 = i64(6)
-							goto l18
+					l74:
+						t227 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
+						v2 = t227
+						t228 := int32(load32(mem, uint64(uint32(i32(0)))+210220))
+						v9 = t228
+						t229 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
+						v8 = t229
+						v1 = v4 + i32(80)
+					l79:
+						{
+							{
+								if uint32(v2) < uint32(i32(65536)) {
+									{
+										if v2 == 0 {
+											goto l77
+										}
+										t231 := int32(load32(mem, uint64(uint32(i32(0)))+210224))
+										t232 := v3
+										t233 := v9
+										v6 = t231
+										t235 := v6
+										p234 := v8
+										if uint32(v6) < uint32(v8) {
+											p234 = i32(0)
+										}
+										t236 := int64(load64(mem, uint64(uint32(t233+(t235-p234)<<4))))
+										v0 = t232 - t236
+										p237 := v0
+										if uint64(v0) > uint64(v3) {
+											p237 = i64(0)
+										}
+										v0 = p237
+										t238 := int64(uint64(v0) % uint64(i64(1000000000)))
+										var p240 int32
+										if t238 != i64(0) {
+											p240 = 1
+										}
+										var p241 int32
+										if uint64(v0) > uint64(i64(30999999999)) {
+											p241 = 1
+										}
+										p239 := p241
+										if uint64(v0+i64(-30000000000)) < uint64(i64(1000000000)) {
+											p239 = p240
+										}
+										if p239 != 0 {
+											goto l76
+										}
+									}
+								l77:
+									t242 := int32(load32(mem, uint64(uint32(v4))+228))
+									v5 = t242
+									t243 := int32(load32(mem, uint64(uint32(v5))))
+									t244 := v5
+									v2 = t243
+									store32(mem, uint64(uint32(t244)), uint32(v2+i32(1)))
+									if v2 <= i32(-1) {
+										goto l62
+									}
+									{
+										t245 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
+										v2 = t245
+										t246 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
+										t247 := v2
+										v6 = t246
+										if t247 != v6 {
+											goto l78
+										}
+										m.fn1083()
+										mem = m.memory
+										t248 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
+										v6 = t248
+										t249 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
+										v2 = t249
+									}
+								l78:
+									store32(mem, uint64(uint32(i32(0)))+210228, uint32(v2+i32(1)))
+									t250 := int32(load32(mem, uint64(uint32(i32(0)))+210220))
+									t251 := int32(load32(mem, uint64(uint32(i32(0)))+210224))
+									v2 = t251 + v2
+									t253 := v2
+									p252 := v6
+									if uint32(v2) < uint32(v6) {
+										p252 = i32(0)
+									}
+									v2 = t250 + (t253-p252)<<4
+									store32(mem, uint64(uint32(v2))+8, uint32(v5))
+									store64(mem, uint64(uint32(v2)), uint64(v3))
+									goto l73
+								}
+								t230 := int32(load32(mem, uint64(uint32(i32(0)))+210224))
+								v6 = t230
+								goto l76
+							}
+						l76:
+							store32(mem, uint64(uint32(i32(0)))+210228, uint32(v2+i32(-1)))
+							v2 = v6 + i32(1)
+							t254 := int32(load32(mem, uint64(uint32(i32(0)))+210216))
+							t255 := v2
+							v5 = t254
+							p256 := v5
+							if uint32(v2) < uint32(v5) {
+								p256 = i32(0)
+							}
+							store32(mem, uint64(uint32(i32(0)))+210224, uint32(t255-p256))
+							t257 := int32(load32(mem, uint64(uint32(i32(0)))+210220))
+							t258 := v4
+							v2 = t257 + v6<<4
+							t259 := int32(load32(mem, uint64(uint32(v2))+8))
+							store32(mem, uint64(uint32(t258))+80, uint32(t259))
+							t260 := int64(load64(mem, uint64(uint32(v2))))
+							store64(mem, uint64(uint32(v4))+72, uint64(t260))
+							m.fn115(v1)
+							mem = m.memory
+							t261 := int32(load32(mem, uint64(uint32(i32(0)))+210228))
+							v2 = t261
+							goto l79
 						}
-						v7 = i64(10)
-						t261 := int32(load32(mem, uint64(uint32(v4))+344))
-						v9 = t261
-						goto l18
 					}
+				l62:
+					panic("unreachable")
+				l73:
+					v9 = int32(uint32(v10)>>8) & i32(255)
+					v7 = i64(6)
+					goto l18
 				l40:
 					v7 = i64(10)
 					t262 := m.fn393(i32(159455), i32(4))
@@ -39111,30 +39119,30 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			v10 = v9
 			goto l22
 		l26:
-			m.fn387(v4+i32(16), v2)
+			m.fn387(v4+i32(8), v2)
 			mem = m.memory
 			{
 				{
 					{
 						{
-							t265 := int32(load32(mem, uint64(uint32(v4))+16))
+							t265 := int32(load32(mem, uint64(uint32(v4))+8))
 							v8 = t265
 							if v8 == 0 {
 								goto l81
 							}
-							t266 := int32(load32(mem, uint64(uint32(v4))+20))
-							m.fn779(v4+i32(520), v8, t266)
+							t266 := int32(load32(mem, uint64(uint32(v4))+12))
+							m.fn779(v4+i32(504), v8, t266)
 							mem = m.memory
-							t267 := int32(mem[uint64(uint32(v4))+520])
+							t267 := int32(mem[uint64(uint32(v4))+504])
 							if t267 != 0 {
 								goto l82
 							}
-							store16(mem, uint64(uint32(v4))+624, uint16(i32(0)))
-							t268 := int64(load64(mem, uint64(uint32(v4))+528))
-							store64(mem, uint64(uint32(v4))+616, uint64(t268))
-							store32(mem, uint64(uint32(v4))+608, uint32(i32(1000000000)))
+							store16(mem, uint64(uint32(v4))+608, uint16(i32(0)))
+							t268 := int64(load64(mem, uint64(uint32(v4))+512))
+							store64(mem, uint64(uint32(v4))+600, uint64(t268))
+							store32(mem, uint64(uint32(v4))+592, uint32(i32(1000000000)))
 							t269 := int64(load64(mem, uint64(uint32(v9+i32(56)))))
-							m.fn649(v4+i32(80), v0, t269, v4+i32(600))
+							m.fn649(v4+i32(72), v0, t269, v4+i32(584))
 							mem = m.memory
 							goto l83
 						}
@@ -39145,15 +39153,15 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 						if v6 == 0 {
 							goto l82
 						}
-						m.fn387(v4+i32(8), v1)
+						m.fn387(v4, v1)
 						mem = m.memory
-						t270 := int32(load32(mem, uint64(uint32(v4))+8))
+						t270 := int32(load32(mem, uint64(uint32(v4))))
 						v5 = t270
 						if v5 == 0 {
 							goto l82
 						}
 						{
-							t271 := int32(load32(mem, uint64(uint32(v4))+12))
+							t271 := int32(load32(mem, uint64(uint32(v4))+4))
 							t272 := v5
 							v8 = t271
 							t273 := m.fn351(t272, v8, i32(159426), i32(4))
@@ -39174,98 +39182,98 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 							if v6 == i32(1) {
 								goto l82
 							}
-							m.fn644(v4+i32(600), v1+i32(24))
+							m.fn644(v4+i32(584), v1+i32(24))
 							mem = m.memory
-							t276 := int64(load64(mem, uint64(uint32(v4))+600))
+							t276 := int64(load64(mem, uint64(uint32(v4))+584))
 							if t276 != i64(1) {
 								goto l82
 							}
 							if uint32(v6) < uint32(i32(3)) {
 								goto l82
 							}
-							t277 := int64(load64(mem, uint64(uint32(v4))+608))
+							t277 := int64(load64(mem, uint64(uint32(v4))+592))
 							v7 = t277
-							m.fn582(v4+i32(600), v1+i32(48))
+							m.fn582(v4+i32(584), v1+i32(48))
 							mem = m.memory
-							t278 := int64(load64(mem, uint64(uint32(v4))+600))
+							t278 := int64(load64(mem, uint64(uint32(v4))+584))
 							if t278 != i64(1) {
 								goto l82
 							}
 							if v6 == i32(3) {
 								goto l82
 							}
-							t279 := int64(load64(mem, uint64(uint32(v4))+608))
+							t279 := int64(load64(mem, uint64(uint32(v4))+592))
 							v14 = t279
-							m.fn582(v4+i32(600), v1+i32(72))
+							m.fn582(v4+i32(584), v1+i32(72))
 							mem = m.memory
-							t280 := int64(load64(mem, uint64(uint32(v4))+600))
+							t280 := int64(load64(mem, uint64(uint32(v4))+584))
 							if t280 != i64(1) {
 								goto l82
 							}
-							t281 := int64(load64(mem, uint64(uint32(v4))+608))
+							t281 := int64(load64(mem, uint64(uint32(v4))+592))
 							v17 = t281
-							store64(mem, uint64(uint32(v4))+704, uint64(v14))
-							store64(mem, uint64(uint32(v4))+696, uint64(v7))
-							mem[uint64(uint32(v4))+720] = byte(v13)
-							store64(mem, uint64(uint32(v4))+712, math.Float64bits(v12))
+							store64(mem, uint64(uint32(v4))+688, uint64(v14))
+							store64(mem, uint64(uint32(v4))+680, uint64(v7))
+							mem[uint64(uint32(v4))+704] = byte(v13)
+							store64(mem, uint64(uint32(v4))+696, math.Float64bits(v12))
 							t282 := v4
 							var p283 int32
 							if v17 != i64(0) {
 								p283 = 1
 							}
-							mem[uint64(uint32(t282))+721] = byte(p283)
+							mem[uint64(uint32(t282))+705] = byte(p283)
 							if uint32(v6) < uint32(i32(5)) {
 								goto l82
 							}
-							m.fn644(v4+i32(600), v1+i32(96))
+							m.fn644(v4+i32(584), v1+i32(96))
 							mem = m.memory
-							t284 := int64(load64(mem, uint64(uint32(v4))+600))
+							t284 := int64(load64(mem, uint64(uint32(v4))+584))
 							if t284 != i64(1) {
 								goto l82
 							}
 							t285 := int64(load64(mem, uint64(uint32(v9+i32(56)))))
-							t286 := int64(load64(mem, uint64(uint32(v4))+608))
-							m.fn645(v4+i32(80), v0, v3, t285, i64(1), t286, v4+i32(696))
+							t286 := int64(load64(mem, uint64(uint32(v4))+592))
+							m.fn645(v4+i32(72), v0, v3, t285, i64(1), t286, v4+i32(680))
 							mem = m.memory
 							goto l83
 						}
 					l84:
-						m.fn643(v4+i32(600), v1, v6)
+						m.fn643(v4+i32(584), v1, v6)
 						mem = m.memory
-						t287 := int32(load32(mem, uint64(uint32(v4))+608))
+						t287 := int32(load32(mem, uint64(uint32(v4))+592))
 						v6 = t287
 						if v6 == i32(1000000001) {
 							goto l82
 						}
-						t288 := int64(load64(mem, uint64(uint32(v4))+612))
-						store64(mem, uint64(uint32(v4))+652, uint64(t288))
-						t289 := int64(load64(mem, uint64(uint32(v4))+620))
-						store64(mem, uint64(uint32(v4))+660, uint64(t289))
-						t290 := int32(load32(mem, uint64(uint32(v4))+628))
-						store32(mem, uint64(uint32(v4))+668, uint32(t290))
-						store32(mem, uint64(uint32(v4))+648, uint32(v6))
-						t291 := int64(load64(mem, uint64(uint32(v4))+600))
-						store64(mem, uint64(uint32(v4))+640, uint64(t291))
+						t288 := int64(load64(mem, uint64(uint32(v4))+596))
+						store64(mem, uint64(uint32(v4))+636, uint64(t288))
+						t289 := int64(load64(mem, uint64(uint32(v4))+604))
+						store64(mem, uint64(uint32(v4))+644, uint64(t289))
+						t290 := int32(load32(mem, uint64(uint32(v4))+612))
+						store32(mem, uint64(uint32(v4))+652, uint32(t290))
+						store32(mem, uint64(uint32(v4))+632, uint32(v6))
+						t291 := int64(load64(mem, uint64(uint32(v4))+584))
+						store64(mem, uint64(uint32(v4))+624, uint64(t291))
 						t292 := int64(load64(mem, uint64(uint32(v9+i32(56)))))
-						m.fn649(v4+i32(80), v0, t292, v4+i32(640))
+						m.fn649(v4+i32(72), v0, t292, v4+i32(624))
 						mem = m.memory
 					}
 				l83:
-					t293 := int32(mem[uint64(uint32(v4))+80])
+					t293 := int32(mem[uint64(uint32(v4))+72])
 					v15 = t293
 					if v15 == i32(4) {
 						goto l82
 					}
-					t294 := int32(load16(mem, uint64(uint32(v4))+81))
-					t295 := int32(mem[uint64(uint32(v4))+83])
+					t294 := int32(load16(mem, uint64(uint32(v4))+73))
+					t295 := int32(mem[uint64(uint32(v4))+75])
 					v16 = t294 | t295<<16
-					t296 := int32(mem[uint64(uint32(v4))+96])
+					t296 := int32(mem[uint64(uint32(v4))+88])
 					v6 = t296
-					t297 := int32(load32(mem, uint64(uint32(v4))+92))
+					t297 := int32(load32(mem, uint64(uint32(v4))+84))
 					v8 = t297
-					t298 := int32(load32(mem, uint64(uint32(v4))+88))
+					t298 := int32(load32(mem, uint64(uint32(v4))+80))
 					v1 = t298
-					t299 := int32(load32(mem, uint64(uint32(v4))+84))
+					t299 := int32(load32(mem, uint64(uint32(v4))+76))
 					v10 = t299
 					goto l86
 				}
@@ -39280,16 +39288,16 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 			v1 = int32(v3)
 			v15 = i32(1)
 		l86:
-			t301 := int32(load32(mem, uint64(uint32(v4))+100))
-			store32(mem, uint64(uint32(v4))+515, uint32(t301))
-			t302 := int32(load32(mem, uint64(uint32(v4))+97))
-			store32(mem, uint64(uint32(v4))+512, uint32(t302))
-			t303 := int64(load64(mem, uint64(uint32(v4))+104))
-			store64(mem, uint64(uint32(v4))+488, uint64(t303))
-			t304 := int64(load64(mem, uint64(uint32(v4))+112))
-			store64(mem, uint64(uint32(v4))+496, uint64(t304))
-			t305 := int64(load64(mem, uint64(uint32(v4))+120))
-			store64(mem, uint64(uint32(v4))+504, uint64(t305))
+			t301 := int32(load32(mem, uint64(uint32(v4))+92))
+			store32(mem, uint64(uint32(v4))+499, uint32(t301))
+			t302 := int32(load32(mem, uint64(uint32(v4))+89))
+			store32(mem, uint64(uint32(v4))+496, uint32(t302))
+			t303 := int64(load64(mem, uint64(uint32(v4))+96))
+			store64(mem, uint64(uint32(v4))+472, uint64(t303))
+			t304 := int64(load64(mem, uint64(uint32(v4))+104))
+			store64(mem, uint64(uint32(v4))+480, uint64(t304))
+			t305 := int64(load64(mem, uint64(uint32(v4))+112))
+			store64(mem, uint64(uint32(v4))+488, uint64(t305))
 			v7 = i64(4)
 		}
 	l22:
@@ -39304,54 +39312,54 @@ func (m *Module) fn480(v0 int64, v1, v2 int32, v3 int64) {
 	l17:
 		v7 = i64(10)
 	l18:
-		t306 := int64(load64(mem, uint64(uint32(v4))+328))
-		store64(mem, uint64(uint32(v4))+216, uint64(t306))
-		t307 := int64(load64(mem, uint64(uint32(v4))+320))
-		store64(mem, uint64(uint32(v4))+208, uint64(t307))
-		t308 := int64(load64(mem, uint64(uint32(v4))+312))
-		store64(mem, uint64(uint32(v4))+200, uint64(t308))
-		t309 := int64(load64(mem, uint64(uint32(v4))+304))
-		store64(mem, uint64(uint32(v4))+192, uint64(t309))
-		mem[uint64(uint32(v4))+104] = byte(v6)
-		store32(mem, uint64(uint32(v4))+100, uint32(v8))
-		store32(mem, uint64(uint32(v4))+96, uint32(v1))
-		store32(mem, uint64(uint32(v4))+92, uint32(v10))
-		store32(mem, uint64(uint32(v4))+88, uint32(v9))
-		store64(mem, uint64(uint32(v4))+80, uint64(v7))
-		t310 := int32(load32(mem, uint64(uint32(v4))+512))
-		store32(mem, uint64(uint32(v4))+105, uint32(t310))
-		t311 := int32(load32(mem, uint64(uint32(v4))+515))
-		store32(mem, uint64(uint32(v4))+108, uint32(t311))
-		store64(mem, uint64(uint32(v4))+160, uint64(v14))
-		t312 := int64(load64(mem, uint64(uint32(v4))+504))
-		store64(mem, uint64(uint32(v4))+128, uint64(t312))
-		t313 := int64(load64(mem, uint64(uint32(v4))+496))
-		store64(mem, uint64(uint32(v4))+120, uint64(t313))
-		t314 := int64(load64(mem, uint64(uint32(v4))+488))
-		store64(mem, uint64(uint32(v4))+112, uint64(t314))
-		t315 := int64(load64(mem, uint64(uint32(v4))+480))
-		store64(mem, uint64(uint32(v4))+152, uint64(t315))
-		t316 := int64(load64(mem, uint64(uint32(v4))+472))
-		store64(mem, uint64(uint32(v4))+144, uint64(t316))
-		t317 := int64(load64(mem, uint64(uint32(v4))+464))
-		store64(mem, uint64(uint32(v4))+136, uint64(t317))
-		t318 := int32(load32(mem, uint64(uint32(v4))+456))
-		store32(mem, uint64(uint32(v4))+176, uint32(t318))
-		t319 := int64(load64(mem, uint64(uint32(v4))+448))
-		store64(mem, uint64(uint32(v4))+168, uint64(t319))
-		t320 := int64(load64(mem, uint64(uint32(v4))+432))
-		store64(mem, uint64(uint32(v4))+180, uint64(t320))
-		t321 := int32(load32(mem, uint64(uint32(v4))+440))
-		store32(mem, uint64(uint32(v4))+188, uint32(t321))
-		m.fn1080(v4 + i32(80))
-		m.fn343(v4 + i32(292))
-		m.fn1104(v4 + i32(232))
+		t306 := int64(load64(mem, uint64(uint32(v4))+320))
+		store64(mem, uint64(uint32(v4))+208, uint64(t306))
+		t307 := int64(load64(mem, uint64(uint32(v4))+312))
+		store64(mem, uint64(uint32(v4))+200, uint64(t307))
+		t308 := int64(load64(mem, uint64(uint32(v4))+304))
+		store64(mem, uint64(uint32(v4))+192, uint64(t308))
+		t309 := int64(load64(mem, uint64(uint32(v4))+296))
+		store64(mem, uint64(uint32(v4))+184, uint64(t309))
+		mem[uint64(uint32(v4))+96] = byte(v6)
+		store32(mem, uint64(uint32(v4))+92, uint32(v8))
+		store32(mem, uint64(uint32(v4))+88, uint32(v1))
+		store32(mem, uint64(uint32(v4))+84, uint32(v10))
+		store32(mem, uint64(uint32(v4))+80, uint32(v9))
+		store64(mem, uint64(uint32(v4))+72, uint64(v7))
+		t310 := int32(load32(mem, uint64(uint32(v4))+496))
+		store32(mem, uint64(uint32(v4))+97, uint32(t310))
+		t311 := int32(load32(mem, uint64(uint32(v4))+499))
+		store32(mem, uint64(uint32(v4))+100, uint32(t311))
+		store64(mem, uint64(uint32(v4))+152, uint64(v14))
+		t312 := int64(load64(mem, uint64(uint32(v4))+488))
+		store64(mem, uint64(uint32(v4))+120, uint64(t312))
+		t313 := int64(load64(mem, uint64(uint32(v4))+480))
+		store64(mem, uint64(uint32(v4))+112, uint64(t313))
+		t314 := int64(load64(mem, uint64(uint32(v4))+472))
+		store64(mem, uint64(uint32(v4))+104, uint64(t314))
+		t315 := int64(load64(mem, uint64(uint32(v4))+464))
+		store64(mem, uint64(uint32(v4))+144, uint64(t315))
+		t316 := int64(load64(mem, uint64(uint32(v4))+456))
+		store64(mem, uint64(uint32(v4))+136, uint64(t316))
+		t317 := int64(load64(mem, uint64(uint32(v4))+448))
+		store64(mem, uint64(uint32(v4))+128, uint64(t317))
+		t318 := int32(load32(mem, uint64(uint32(v4))+440))
+		store32(mem, uint64(uint32(v4))+168, uint32(t318))
+		t319 := int64(load64(mem, uint64(uint32(v4))+432))
+		store64(mem, uint64(uint32(v4))+160, uint64(t319))
+		t320 := int64(load64(mem, uint64(uint32(v4))+416))
+		store64(mem, uint64(uint32(v4))+172, uint64(t320))
+		t321 := int32(load32(mem, uint64(uint32(v4))+424))
+		store32(mem, uint64(uint32(v4))+180, uint32(t321))
+		m.fn1080(v4 + i32(72))
+		m.fn343(v4 + i32(284))
+		m.fn1104(v4 + i32(224))
 		goto l87
 	}
 l1:
 	m.fn586(v2)
 l87:
-	m.g0 = v4 + i32(800)
+	m.g0 = v4 + i32(784)
 }
 func (m *Module) fn481(v0, v1 int32) {
 	var v2, v3, v4 int32

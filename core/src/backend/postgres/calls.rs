@@ -8,6 +8,7 @@ use super::answers::{Reply, not_understood, read_release, read_standing};
 use super::link::{Common, Link};
 use super::queue::{Failure, Outcome, Pending};
 use super::statements::{Call, Speaker};
+use crate::backend::release::Tries;
 use crate::backend::withdrawal::Withdrawal;
 use crate::backend::withdrawing::withdraw;
 use crate::backend::{Answer, Claim, Released};
@@ -17,8 +18,6 @@ use crate::base::options::MAX_TTL;
 use crate::process::under_way::{Count, Counts, UnderWay};
 use crate::process::{engine, fork};
 
-/// How often a release is sent if its answer is lost, before the caller gets the error.
-const RELEASES: u32 = 4;
 /// How long a call that nobody waits for may take.
 const UNAWAITED: Duration = Duration::from_secs(5);
 
@@ -157,27 +156,15 @@ impl Core {
     pub(super) async fn release(
         &self,
         claim: &Claim,
-        mut sent: bool,
+        sent: bool,
         deadline: Moment,
     ) -> Result<Released> {
         let fence = self.common.grants.take(&claim.token).map_or(0, |grant| grant.fence);
-        let mut tries = 1 + u32::from(sent);
+        let mut tries = Tries::new(sent);
         loop {
             let answer = self.ask(|| self.speaker.release(claim, fence), deadline).await;
-            match answer.and_then(|reply| read_release(&reply)) {
-                Ok(Released::NotHeld) if sent => return Ok(Released::Freed),
-                Ok(released) => return Ok(released),
-                Err(error) => {
-                    sent |= error.is_ambiguous();
-                    if !sent
-                        || !error.is_retryable()
-                        || tries >= RELEASES
-                        || Moment::now() >= deadline
-                    {
-                        return Err(if sent { error.maybe_done() } else { error });
-                    }
-                    tries += 1;
-                }
+            if Moment::now() >= deadline || !tries.again(&answer) {
+                return tries.read(answer.and_then(|reply| read_release(&reply)));
             }
         }
     }

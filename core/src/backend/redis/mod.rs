@@ -32,7 +32,6 @@ mod purpose;
 mod recent_releases;
 mod redis_cli;
 pub(crate) mod refusal;
-pub(crate) mod release;
 mod renewals;
 mod replicas;
 pub(crate) mod replication;
@@ -52,9 +51,9 @@ pub use self::eviction::{Eviction, eviction, evicts, is_active_active};
 use self::io::blocking::Failure;
 pub(crate) use self::io::connect::Endpoint;
 use self::io::waiting;
-use self::release::Tries;
 use self::server::{Common, Server};
 use self::topology::Topology;
+use super::release::Tries;
 use super::{
     Answer, Attempted, Backend, Boxed, Claim, Direct, Done, ENGINE, Inspection, Interrupt,
     Pipeline, Queueing, Released, Replicated, SignalSink, Turn,
@@ -410,5 +409,5 @@ fn release_directly(
     while tries.again(&answer) {
         answer = once();
     }
-    tries.read(answer)
+    tries.read(answer.and_then(|reply| answers::read_release(&reply)))
 }

@@ -8,11 +8,11 @@ use super::inspection::read_inspect;
 use super::io::event_loop::LoopConnection;
 use super::protocol::Call;
 use super::purpose::awaited;
-use super::release::Tries;
 use super::resp::Reply;
 use super::server::Server;
 use super::topology::Topology;
 use super::wire::RequestId;
+use crate::backend::release::Tries;
 use crate::backend::{Answer, Claim, ENGINE, Inspection, Pipeline, Released, Turn};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
@@ -134,7 +134,7 @@ impl Topology {
         while tries.again(&answer) {
             answer = once().await;
         }
-        tries.read(answer)
+        tries.read(answer.and_then(|reply| answers::read_release(&reply)))
     }
 
     /// Withdraws a claim by the engine's connection.

@@ -11,7 +11,6 @@ mod login;
 pub(crate) mod mark;
 pub(crate) mod protocol;
 pub(crate) mod refusal;
-pub(crate) mod release;
 pub(crate) mod replication;
 pub(crate) mod request;
 pub(crate) mod resp;

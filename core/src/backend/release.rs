@@ -1,9 +1,7 @@
 //! Says when to send a release again whose answer was lost, and what the answers mean then. It has
 //! no socket.
 
-use super::answers;
-use super::resp::Reply;
-use crate::backend::Released;
+use super::Released;
 use crate::base::error::{Error, Result};
 
 /// How often a release is sent if its answer is lost, before the caller gets the error.
@@ -23,7 +21,7 @@ impl Tries {
 
     /// Whether to send the release again after this answer, on another connection: if this answer
     /// was lost, or if an earlier one was and this try got no connection.
-    pub(crate) fn again(&mut self, answer: &Result<Reply>) -> bool {
+    pub(crate) fn again<T>(&mut self, answer: &Result<T>) -> bool {
         let lost =
             |error: &Error| error.is_ambiguous() || self.repeated > 0 && error.is_retryable();
         let again = answer.as_ref().is_err_and(lost) && self.repeated + 1 < TRIES;
@@ -37,9 +35,9 @@ impl Tries {
     /// # Errors
     ///
     /// The error of the last try. If that was not the first, it is marked as maybe done.
-    pub(crate) fn read(self, answer: Result<Reply>) -> Result<Released> {
+    pub(crate) fn read(self, answer: Result<Released>) -> Result<Released> {
         let repeated = self.repeated > 0;
-        match answer.and_then(|reply| answers::read_release(&reply)) {
+        match answer {
             Ok(Released::NotHeld) if repeated => Ok(Released::Freed),
             Err(error) if repeated => Err(error.maybe_done()),
             released => released,
@@ -51,15 +49,15 @@ impl Tries {
 mod tests {
     use super::*;
 
-    fn lost() -> Result<Reply> {
+    fn lost() -> Result<Released> {
         Err(Error::unavailable("the connection broke").maybe_done())
     }
 
     #[test]
     fn only_a_lost_answer_is_asked_for_again_three_times() {
         let mut tries = Tries::default();
-        assert!(!tries.again(&Ok(Reply::Int(0))));
-        assert!(!tries.again(&Err(Error::unavailable("nothing was sent"))));
+        assert!(!tries.again(&Ok(Released::NotHeld)));
+        assert!(!tries.again::<Released>(&Err(Error::unavailable("nothing was sent"))));
         for _ in 0..3 {
             assert!(tries.again(&lost()));
         }
@@ -68,21 +66,21 @@ mod tests {
 
     #[test]
     fn once_an_answer_was_lost_a_connection_that_breaks_at_login_is_no_end() {
-        let down = || Err(Error::unavailable("it was closed at the login"));
+        let down = || Err::<Released, _>(Error::unavailable("it was closed at the login"));
         let mut tries = Tries::default();
         assert!(tries.again(&lost()) && tries.again(&down()));
         let mut tries = Tries::new(true);
         assert!(tries.again(&down()));
-        assert_eq!(tries.read(Ok(Reply::Int(0))).unwrap(), Released::Freed);
-        assert!(!Tries::new(true).again(&Err(Error::closed())));
+        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::Freed);
+        assert!(!Tries::new(true).again::<Released>(&Err(Error::closed())));
     }
 
     #[test]
     fn not_held_means_freed_only_after_a_repetition() {
         let mut tries = Tries::default();
-        assert_eq!(tries.read(Ok(Reply::Int(0))).unwrap(), Released::NotHeld);
+        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::NotHeld);
         tries.again(&lost());
-        assert_eq!(tries.read(Ok(Reply::Int(0))).unwrap(), Released::Freed);
+        assert_eq!(tries.read(Ok(Released::NotHeld)).unwrap(), Released::Freed);
         assert!(tries.read(Err(Error::unavailable("down"))).unwrap_err().is_ambiguous());
     }
 }
