@@ -36,6 +36,60 @@ fail() {
     exit 1
 }
 
+# Runs a command silently; shows its output if it fails.
+quiet() {
+    local output
+    output="$("$@" 2>&1)" && return
+    echo "$output" >&2
+    return 1
+}
+
+as_root() {
+    if [[ "$(id -u)" == 0 ]]; then
+        "$@"
+    elif command -v sudo >/dev/null; then
+        sudo "$@"
+    else
+        fail "this needs root or sudo: $*"
+    fi
+}
+
+# Installs packages of Debian.
+debian() {
+    command -v apt-get >/dev/null || fail "please install these (Debian's names) and try again: $*"
+    say "installing Debian packages: $*" >&2
+    # Debian starts a packaged server at once, on its usual port; ours are private ones.
+    local policy=/usr/sbin/policy-rc.d wrote_policy='' status=0
+    if [[ ! -e "$policy" ]]; then
+        printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
+        as_root chmod 755 "$policy"
+        wrote_policy=yes
+    fi
+    local apt=(quiet as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300)
+    local install=("${apt[@]}" install -y --no-install-recommends "$@")
+    # The package lists may be missing or old: fetch them only if it does not go without.
+    "${install[@]}" 2>/dev/null || { "${apt[@]}" update && "${install[@]}"; } || status=1
+    [[ -z "$wrote_policy" ]] || as_root rm -f "$policy"
+    [[ "$status" == 0 ]] || fail "apt-get could not install $*"
+}
+
+# Prints the program that installs from conda-forge, and fails if there is none.
+conda_installer() { command -v micromamba || command -v mamba || command -v conda; }
+
+# Installs packages of conda-forge into a folder, unless they are there: conda_forge FOLDER [OPTION…] PACKAGE…
+# Without a program that installs from there, the script ends with 2.
+conda_forge() {
+    # The history gets its first entry when an installation is complete.
+    [[ ! -s "$1/conda-meta/history" ]] || return 0
+    local installer
+    installer="$(conda_installer)" || {
+        echo "error: micromamba is missing, which installs ${*:2}:" \
+            https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html >&2
+        exit 2
+    }
+    "$installer" create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >&2 || fail "$installer could not install ${*:2}"
+}
+
 # Go, and where the C library is installed that its tests link.
 export GO="$TOOLS/go/bin/go"
 [[ -x "$GO" ]] || GO=go

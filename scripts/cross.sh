@@ -5,15 +5,6 @@ CROSS="$CARGO_TARGET_DIR/cross"
 # The oldest glibc that the packages run on: that of RHEL 8 and Debian 10.
 GLIBC=2.28
 
-# Installs packages of conda-forge into a folder, unless they are there.
-conda_forge() {
-    [[ ! -e "$1/installed" ]] || return 0
-    command -v micromamba >/dev/null || fail "micromamba is missing; it installs ${*:2}"
-    micromamba create --yes --quiet --no-deps --prefix "$1" --channel conda-forge "${@:2}" >&2 ||
-        fail "micromamba could not install ${*:2}"
-    touch "$1/installed"
-}
-
 # Names the linker for a target.
 use_linker() { export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$1")_LINKER=$2"; }
 
@@ -36,13 +27,13 @@ build_std() {
 use_rust_for() {
     local target="$1" version=1.96 std
     [[ ! -d "$(rustc --print sysroot)/lib/rustlib/$target" ]] || return 0
-    if ! command -v micromamba >/dev/null; then
+    if ! conda_installer >/dev/null; then
         rustup target add "$target" >&2 || fail "no Rust for $target; run: rustup target add $target"
         return
     fi
     local rust="$CROSS/rust-$version-$target"
     if [[ "$target" == *-musl ]]; then std="rust-src"; else std="rust-std-$target"; fi
-    conda_forge "$rust" "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$std=$version"
+    conda_forge "$rust" --no-deps "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$std=$version"
     export PATH="$rust/bin:$PATH" RUSTC="$rust/bin/rustc"
     use_linker "$(rustc --print host-tuple)" cc
     [[ "$target" != *-musl ]] || build_std "$target" "$rust"
@@ -116,12 +107,4 @@ use_target() {
     use_zig "$target"
     [[ "$target" != *-darwin ]] || use_framework_stubs "$target"
     export CARGO_TARGET_DIR="$CROSS/build" CARGO_INCREMENTAL=0
-}
-
-# Installs packages of Debian.
-debian() {
-    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300)
-    [[ "$(id -u)" == 0 ]] || apt=(sudo "${apt[@]}")
-    say "installing Debian packages: $*" >&2
-    { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@"; } >&2 || fail "apt-get could not install $*"
 }

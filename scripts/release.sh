@@ -18,7 +18,7 @@ manifests)
     "${notices[@]}" | cmp -s - "$committed" || fail "$committed is old; run: ${notices[*]} >$committed"
     ;;
 workflow)
-    conda_forge "$CROSS/actionlint" actionlint
+    conda_forge "$CROSS/actionlint" --no-deps actionlint
     "$CROSS/actionlint/bin/actionlint" .github/workflows/*.yml
     ;;
 dry-run)

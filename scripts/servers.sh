@@ -8,11 +8,6 @@ source "$(dirname "$0")/common.sh"
 
 [[ $# != 0 ]] || set -- valkey redis-8 redis-6.2
 
-installer=
-for program in micromamba mamba conda; do
-    [[ -n "$installer" ]] || ! command -v "$program" >/dev/null || installer="$program"
-done
-
 # Root's PostgreSQL runs as nobody, who may not get as far as the target directory.
 is_hidden_from_nobody() {
     mkdir -p "$CARGO_TARGET_DIR"
@@ -24,14 +19,7 @@ for server in valkey:valkey-server=9.1.0 redis-8:redis-server=8.8.0 redis-6.2:re
     [[ " $* " == *" $name "* ]] || continue
     into="$CARGO_TARGET_DIR/servers/$package"
     [[ "$name" != postgres-* ]] || ! is_hidden_from_nobody || into="/var/cache/fencelock/servers/$package"
-    if [[ ! -d "$into/conda-meta" ]]; then
-        [[ -n "$installer" ]] || {
-            echo "micromamba is missing, which installs servers for tests: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html" >&2
-            exit 2
-        }
-        "$installer" create --yes --quiet --prefix "$into" --channel conda-forge "$package" >&2 ||
-            fail "$installer could not install $package"
-    fi
+    conda_forge "$into" "$package"
     program="${package%%=*}"
     echo "$name $into/bin/${program/postgresql/postgres}"
 done

@@ -10,18 +10,6 @@ scope="${1:-all}"
 # In half the time, and slower: good for tests. `make bench` wants what is published.
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
 
-# Runs a command silently; shows its output if it fails.
-quiet() {
-    local log
-    log="$(mktemp)"
-    if ! "$@" >"$log" 2>&1; then
-        cat "$log" >&2
-        rm -f "$log"
-        return 1
-    fi
-    rm -f "$log"
-}
-
 # --- Debian packages ---------------------------------------------------------------------------
 
 find_missing_packages() {
@@ -70,40 +58,9 @@ find_missing_packages() {
     need python3-venv "$python" -c 'import ensurepip, venv'
 }
 
-as_root() {
-    if [[ "$(id -u)" == 0 ]]; then
-        "$@"
-    elif command -v sudo >/dev/null; then
-        sudo "$@"
-    else
-        fail "this needs root or sudo: $*"
-    fi
-}
-
-apt_get() {
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 "$@"
-}
-
 install_packages() {
-    command -v apt-get >/dev/null ||
-        fail "please install these (Debian's names) and try again: ${missing[*]}"
-    say "installing Debian packages: ${missing[*]}"
-    # Debian starts a packaged server at once, on its usual port; ours are private ones.
-    local policy=/usr/sbin/policy-rc.d wrote_policy=
-    if [[ ! -e "$policy" ]]; then
-        printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
-        as_root chmod 755 "$policy"
-        wrote_policy=yes
-    fi
-    local status=0
-    # The package lists may be missing or old: fetch them only if it does not go without.
-    quiet apt_get install -y --no-install-recommends "${missing[@]}" 2>/dev/null || {
-        quiet apt_get update &&
-            quiet apt_get install -y --no-install-recommends "${missing[@]}"
-    } || status=1
-    [[ -z "$wrote_policy" ]] || as_root rm -f "$policy"
-    [[ "$status" == 0 ]] || fail "apt-get could not install ${missing[*]}"
-    # Nor is it to start at the next boot.
+    debian "${missing[@]}"
+    # No packaged server is to start at the next boot.
     local server
     for server in redis-server postgresql pgbouncer prometheus prometheus-node-exporter; do
         if [[ " ${missing[*]} " == *" $server "* ]] && command -v systemctl >/dev/null; then

@@ -65,11 +65,7 @@ if [[ "$name" == go-* ]]; then
     GOTOOLCHAIN="$release" "$GO" env GOROOT
     exit
 fi
-if [[ ! -d "$into/conda-meta" ]]; then
-    command -v micromamba >/dev/null ||
-        fail "micromamba is missing: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"
-    micromamba create --yes --quiet --prefix "$into" --channel conda-forge "$release" >&2 || fail "micromamba could not install $release"
-fi
+conda_forge "$into" "$release"
 case "$name" in
 python-*) install_python_tools >&2 ;;
 ruby-*) install_ffi >&2 ;;

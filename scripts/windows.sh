@@ -22,25 +22,11 @@ export WINEPREFIX="$WINDOWS/wine" WINEARCH=win64 WINEDEBUG="${WINEDEBUG:--all}"
 export WINEDLLOVERRIDES="mscoree,mshtml,winemenubuilder.exe,winedbg.exe="
 
 windows_install_packages() {
-    local missing=() root=()
+    local missing=()
     command -v x86_64-w64-mingw32-gcc >/dev/null || missing+=(gcc-mingw-w64-x86-64-win32)
     command -v x86_64-w64-mingw32-g++-posix >/dev/null || missing+=(g++-mingw-w64-x86-64-posix)
     command -v wine >/dev/null || missing+=(wine wine64)
-    [[ ${#missing[@]} != 0 ]] || return 0
-    say "installing Debian packages: ${missing[*]}" >&2
-    [[ "$(id -u)" == 0 ]] || root=(sudo)
-    local apt=("${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300)
-    "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >/dev/null 2>&1 ||
-        { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "${missing[@]}"; } >&2 ||
-        fail "apt-get could not install ${missing[*]}"
-}
-
-# Installs packages of conda-forge into a folder, unless they are there.
-windows_conda() {
-    [[ ! -e "$1/installed" ]] || return 0
-    command -v micromamba >/dev/null || fail "micromamba is missing; it installs Rust, Python and Node for Windows"
-    micromamba create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >&2 || fail "micromamba could not install ${*:2}"
-    touch "$1/installed"
+    [[ ${#missing[@]} == 0 ]] || debian "${missing[@]}"
 }
 
 windows_rust_env() {
@@ -53,7 +39,7 @@ windows_rust_env() {
 # conda-forge has no standard library for MinGW. It is built once from its source, and put where rustc looks for it.
 windows_install_rust() {
     local version="$windows_rust_version" lib="$windows_rust/lib/rustlib/$WINDOWS_TARGET/lib" crate="$WINDOWS/std"
-    windows_conda "$windows_rust" "rust=$version" "rust-src=$version" "rust-std-x86_64-pc-windows-msvc=$version"
+    conda_forge "$windows_rust" "rust=$version" "rust-src=$version" "rust-std-x86_64-pc-windows-msvc=$version"
     [[ ! -e "$lib/installed" ]] || return 0
     say "building Rust's standard library for Windows" >&2
     mkdir -p "$crate/src" "$lib"
@@ -133,8 +119,8 @@ windows_install_libnode() {
         x86_64-w64-mingw32-gcc -shared -x c -o "$WINDOWS/libnode/libnode.dll" - <<<'__declspec(dllexport) int nothing;'
 }
 
-windows_install_python() { windows_conda "$WINDOWS/python" --platform win-64 python=3.11; }
-windows_install_node() { windows_conda "$WINDOWS/node" --platform win-64 nodejs=20; }
+windows_install_python() { conda_forge "$WINDOWS/python" --platform win-64 python=3.11; }
+windows_install_node() { conda_forge "$WINDOWS/node" --platform win-64 nodejs=20; }
 
 # Both die without a standard input and output that wine can make a handle of: a pipe is one.
 windows_python() {
