@@ -67,12 +67,22 @@ export! {
         with_client(|client, _| client.mark_done(lease, call, moment(now)));
     }
     fn renew(lease: u32, call: u32, now: f64) { with_client(|client, _| client.renew(lease, call, moment(now))); }
+    fn renew_for(lease: u32, call: u32, ttl: f64, now: f64) {
+        with_client(|client, _| client.renew_for(lease, call, millis(ttl), moment(now)));
+    }
     fn discard(lease: u32, now: f64) { with_client(|client, _| client.discard(lease, moment(now))); }
     fn inspect(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.inspect(call, &text(&buffer[..length]), moment(now)));
     }
     fn force_release(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.force_release(call, &text(&buffer[..length]), moment(now)));
+    }
+    fn by_token(call: u32, name: usize, token: usize, ttl: f64, now: f64) {
+        with_client(|client, buffer| {
+            let (name, token) = buffer[..name + token].split_at(name);
+            let ttl = (!ttl.is_nan()).then(|| millis(ttl));
+            client.by_token(call, &text(name), &text(token), ttl, moment(now));
+        });
     }
     fn close(call: u32, grace: f64, now: f64) {
         with_client(|client, _| client.close(call, millis(grace), moment(now)));
@@ -104,6 +114,10 @@ export! {
     fn fence(lease: u32) -> f64 {
         #[expect(clippy::cast_precision_loss, reason = "fences are below 2^53")]
         with_client(|client, _| client.fence(lease) as f64)
+    }
+    fn owner_token(lease: u32) -> *const Record {
+        let token = with_client(|client, _| client.owner_token(lease));
+        with(|instance| instance.answer(Ok((kind::TOLD, token))))
     }
     fn waited(lease: u32) -> f64 { with_client(|client, _| client.waited(lease).as_secs_f64() * 1e3) }
     fn replicas(lease: u32) -> u32 { with_client(|client, _| client.replicas(lease)) }
