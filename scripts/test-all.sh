@@ -18,7 +18,7 @@ run() {
     [[ -n "$only" ]] || { echo "$name" && return; }
     [[ "$name" =~ $only ]] || return 0
     say "$name"
-    limited 3600 "$@" 2>&1 | tee >(grep -aE '^test result: |^=+ .*(passed|failed|error).* in |not guarded$|^fuzz [a-z_]+: |^NOT CHECKED|^NOT PLAYED|^torture: |^overlaps |^faults |: first lock after [0-9.]+ s$| kB to download, |^[^ ]+ (pass|fail) [0-9]+$' |
+    limited 3600 "$@" 2>&1 | tee >(grep -aE '^test result: |^=+ .*(passed|failed|error).* in |not guarded$|^fuzz [a-z_]+: |^suite [^ ]+: |^NOT CHECKED|^NOT PLAYED|^torture: |^overlaps |^faults |: first lock after [0-9.]+ s$| kB to download, |^[^ ]+ (pass|fail) [0-9]+$' |
         grep -v ' 0 passed; 0 failed' | sed "s/^/    /" >>"$summary") || failed+=("$name")
     echo "$name: $((SECONDS - started)) s" | tee -a "$summary"
 }
@@ -93,6 +93,9 @@ run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --featu
 run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings
 run "an idle client on PostgreSQL" cargo test --locked --workspace --test engine -- --ignored postgres::
 run "the documentation's examples on PostgreSQL" "$VENV/bin/python" scripts/check_postgres.py --all
+for folder in docs/examples/migrating/*/ conformance/suites/*/; do
+    [[ ! -x "$folder/run" ]] || run "migrating: $folder" "$VENV/bin/python" scripts/check_migrating.py "^${folder%/}\$"
+done
 run "the alerts and the dashboard, with Prometheus and a collector" scripts/test-monitoring.sh
 run "the crate without its features" cargo test --locked -p fencelock --no-default-features --lib target
 run "Windows, under wine" scripts/test-windows.sh

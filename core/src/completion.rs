@@ -75,7 +75,7 @@ pub fn released(lock: &str) -> Error {
 }
 
 /// Carries an operation out in the engine.
-fn begin<T: Send + 'static>(
+pub(crate) fn begin<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
     done: impl FnOnce(T) + Send + 'static,
 ) -> Result<Operation> {

@@ -135,6 +135,8 @@ mod client;
 #[doc(hidden)]
 pub mod completion;
 #[cfg(not(target_family = "wasm"))]
+mod drop_in;
+#[cfg(not(target_family = "wasm"))]
 mod election;
 #[cfg(not(target_family = "wasm"))]
 mod listing;
@@ -149,6 +151,8 @@ pub mod model;
 mod once;
 #[doc(hidden)]
 pub mod portable;
+#[cfg(all(feature = "redis", not(target_family = "wasm")))]
+mod redis_clients;
 #[cfg(not(target_family = "wasm"))]
 mod several;
 #[cfg(not(target_family = "wasm"))]
@@ -173,6 +177,8 @@ pub use base::options::LockSettings;
 pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN_TTL};
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
+#[cfg(all(feature = "redis", not(target_family = "wasm")))]
+pub use redis_clients::url_of;
 #[cfg(not(target_family = "wasm"))]
 pub use {
     backend::{Holder, Inspection, Waiter},

@@ -24,6 +24,7 @@ pub mod lock;
 pub mod log;
 pub mod measurements;
 pub mod options;
+pub mod owner_token;
 mod queue;
 pub mod shared;
 mod sync;

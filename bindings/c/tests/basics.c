@@ -246,6 +246,23 @@ static void an_abandoned_lease_is_logged_and_stays(fencelock_client *client) {
   CHECK(none == NULL);
 }
 
+static void an_abandoned_lease_is_released_by_its_token(fencelock_client *client) {
+  fencelock_lease *lease = taken(client, "passed");
+  fencelock_owner_token token;
+  int32_t was_held = 0;
+  OK(fencelock_lease_owner_token(lease, &token, &error));
+  OK(fencelock_lease_abandon_for(lease, 60000, &error));
+  CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
+  OK(fencelock_renew_by_token(client, "passed", 6, token.text, 90000, &was_held, &error));
+  CHECK(was_held == 1);
+  OK(fencelock_release_by_token(client, "passed", 6, token.text, &was_held, &error));
+  CHECK(was_held == 1);
+  OK(fencelock_release_by_token(client, "passed", 6, token.text, &was_held, &error));
+  CHECK(was_held == 0);
+  EXPECT(FENCELOCK_INVALID_ARGUMENT,
+         fencelock_release_by_token(client, "passed", 6, "theirs", &was_held, &error));
+}
+
 static void *close_within(void *client) {
   OK(fencelock_client_close_within(client, FENCELOCK_FOREVER, &error));
   return NULL;
@@ -292,6 +309,7 @@ int main(void) {
   no_callback_runs_after_free(client);
   a_token_ends_a_wait(client);
   an_abandoned_lease_is_logged_and_stays(client);
+  an_abandoned_lease_is_released_by_its_token(client);
   closing_with_grace_waits_for_the_release();
   closing_ends_everything(client);
   return 0;

@@ -29,8 +29,10 @@ static union {
   fencelock_client_options *client_options;
   fencelock_cancel *cancel;
   fencelock_outcome outcome;
+  fencelock_owner_token token;
 } out, out2;
 static fencelock_error **where;
+static const char TOKEN[] = "fl1-0000000000000000000000";
 
 static void on_lost(void *userdata, int32_t reason) { (void)userdata, (void)reason; }
 
@@ -67,6 +69,8 @@ CALL(begin_acquire, handle, "x", 1, 0, NULL, NULL, where)
 CALL(acquire_or_begin, handle, "x", 1, 0, NULL, 1, NULL, &out.outcome, where)
 CALL(inspect, handle, "x", 1, &out.inspection, where)
 CALL(force_release, handle, "x", 1, &out.number, where)
+CALL(release_by_token, handle, "x", 1, TOKEN, &out.number, where)
+CALL(renew_by_token, handle, "x", 1, TOKEN, 1000, &out.number, where)
 CALL(next_event, handle, &out.event, where)
 CALL(wait_event, handle, 0, &out.outcome, where)
 CALL(lease_fence, handle, &out.wide, where)
@@ -90,6 +94,7 @@ CALL(lease_watch, handle, NULL, where)
 CALL(lease_on_lost, handle, on_lost, NULL, where)
 CALL(lease_abandon, handle, where)
 CALL(lease_abandon_for, handle, 1000, where)
+CALL(lease_owner_token, handle, &out.token, where)
 CALL(lease_free, handle)
 CALL(event_kind, handle, &out.number, where)
 CALL(event_userdata, handle, &out.pointer, where)
@@ -175,6 +180,8 @@ static const struct export EXPORTS[] = {
     EXPORT(acquire_or_begin, CLIENT, 0),
     EXPORT(inspect, CLIENT, 0),
     EXPORT(force_release, CLIENT, 0),
+    EXPORT(release_by_token, CLIENT, 0),
+    EXPORT(renew_by_token, CLIENT, 0),
     EXPORT(next_event, CLIENT, 0),
     EXPORT(wait_event, CLIENT, 0),
     EXPORT(lease_fence, LEASE, 0),
@@ -198,6 +205,7 @@ static const struct export EXPORTS[] = {
     EXPORT(lease_on_lost, LEASE, 0),
     EXPORT(lease_abandon, LEASE, 0),
     EXPORT(lease_abandon_for, LEASE, 0),
+    EXPORT(lease_owner_token, LEASE, 0),
     EXPORT(lease_free, LEASE, 1),
     EXPORT(event_kind, EVENT, 0),
     EXPORT(event_userdata, EVENT, 0),

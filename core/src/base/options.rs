@@ -33,6 +33,21 @@ const MAX_GROUP_BYTES: usize = 64;
 /// The longest time for which a finished job is remembered.
 const MAX_KEEP: Duration = Duration::from_secs(366 * 24 * 3600);
 
+pub(crate) fn check_ttl(ttl: Duration) -> Result<()> {
+    if ttl < MIN_TTL || ttl > MAX_TTL {
+        return Err(Error::invalid(
+            format!("the TTL is {ttl:?}"),
+            "give a TTL from 50 ms to 24 h (is the unit right?)",
+        ));
+    }
+    Ok(())
+}
+
+/// A TTL as servers take it.
+pub(crate) fn whole_ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Options of a client: how it connects.
 ///
 /// ```
@@ -259,12 +274,7 @@ impl LockOptions {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        if self.ttl < MIN_TTL || self.ttl > MAX_TTL {
-            return Err(Error::invalid(
-                format!("the TTL is {:?}", self.ttl),
-                "give a TTL from 50 ms to 24 h (is the unit right?)",
-            ));
-        }
+        check_ttl(self.ttl)?;
         if self.renew && self.ttl > MAX_RENEWED_TTL {
             return Err(Error::invalid(
                 format!("the TTL is {:?}, but a renewed lease allows at most 1 h", self.ttl),
@@ -360,7 +370,7 @@ impl LockOptions {
 
     /// The TTL in whole ms, as the server takes it.
     pub(crate) fn ttl_ms(&self) -> u64 {
-        u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)
+        whole_ms(self.ttl)
     }
 }
 

@@ -89,6 +89,11 @@ impl Token {
         Some(token)
     }
 
+    /// The token's text, which is ASCII unless a server has sent it.
+    pub(crate) fn reveal(&self) -> String {
+        String::from_utf8_lossy(self.as_bytes()).into_owned()
+    }
+
     /// The token's text.
     pub fn as_bytes(&self) -> &[u8] {
         &self.text[..usize::from(self.length)]

@@ -60,7 +60,7 @@ impl Phase {
     pub(crate) fn straggler_after(self, ttl: Duration) -> Duration {
         match self {
             Self::Released => Duration::ZERO,
-            // The server may still have a lease that was lost or abandoned: let it run out first.
+            // The server may still have a lease that was lost: let it run out first.
             _ => ttl,
         }
     }

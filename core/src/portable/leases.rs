@@ -29,6 +29,11 @@ impl Client {
         self.machine.grant(lease).map_or(0, |grant| grant.fence)
     }
 
+    /// What the server knows it by, which is a secret; empty for a number that is nobody's.
+    pub fn owner_token(&self, lease: u32) -> String {
+        self.machine.token(lease).map(|token| token.reveal()).unwrap_or_default()
+    }
+
     /// Which of the lock's slots it has, 0 where there are none.
     pub fn slot(&self, lease: u32) -> u16 {
         self.machine.grant(lease).map_or(0, |grant| grant.slot)
@@ -98,6 +103,11 @@ impl Client {
     /// Renews a lease now, for its full TTL: [`Event::Done`](super::Event::Done) or [`Event::Failed`](super::Event::Failed).
     pub fn renew(&mut self, lease: u32, call: u32, now: Moment) {
         self.change(now, |machine| machine.renew(lease, call, now));
+    }
+
+    /// As [`renew`](Self::renew), for a lease without renewal in the background: this is its TTL from then on.
+    pub fn renew_for(&mut self, lease: u32, call: u32, ttl: Duration, now: Moment) {
+        self.change(now, |machine| machine.renew_for(lease, call, ttl, now));
     }
 
     /// Notes that the job of this lease is done, so that no host does it again: [`Event::Done`](super::Event::Done) or [`Event::Failed`](super::Event::Failed).

@@ -42,12 +42,13 @@ pub use crate::base::options::LockSettings;
 use self::about::About;
 use self::links::{Links, News, Question};
 use crate::backend::redis::wire::Times;
-use crate::backend::{Claim, Released, Signal};
+use crate::backend::{Claim, Signal};
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::options::{ClientOptions, check_name};
 use crate::decisions::attempt::Patience;
+use crate::decisions::by_token;
 use crate::decisions::machine::{
-    self, Answered, Ask, Machine, ONCE, Order, Purpose, Terms, Timed, Tokens, how_released, why,
+    self, Answered, Ask, Machine, ONCE, Order, Purpose, Terms, Timed, Tokens, why,
 };
 
 /// What the host has to do, or to tell its users.
@@ -80,7 +81,7 @@ pub enum Event {
     Done {
         /// The call.
         call: u32,
-        /// Whether [`Client::force_release`] has found a holder.
+        /// Whether [`Client::force_release`] or [`Client::by_token`] has found a holder.
         found: bool,
     },
     /// Somebody else has the lock, and the call does not wait.
@@ -118,22 +119,13 @@ enum For {
     /// For what decides about locks. The request may be measured.
     Machine(Purpose, Option<Timed>),
     /// That there is a connection.
-    Connect {
-        call: u32,
-    },
+    Connect { call: u32 },
     /// To see whether a server that has taken over still has one of these leases, and then to release it.
-    Leftover {
-        claims: Vec<Arc<Claim>>,
-    },
+    Leftover { claims: Vec<Arc<Claim>> },
     /// For a call about a lock's name.
-    Inspect {
-        call: u32,
-        name: String,
-    },
-    ForceRelease {
-        call: u32,
-        name: String,
-    },
+    Inspect { call: u32, name: String },
+    /// To end or renew the lease of another holder.
+    Holder { call: u32, name: String },
 }
 
 /// One client.
@@ -218,7 +210,24 @@ impl Client {
     /// Ends the lease of the present holder, and grants the lock to the next waiter.
     pub fn force_release(&mut self, call: u32, name: &str, now: Moment) {
         let ask = Ask::ForceRelease { name: name.into() };
-        self.ask_about(For::ForceRelease { call, name: name.to_owned() }, ask, call, name, now);
+        self.ask_about(For::Holder { call, name: name.to_owned() }, ask, call, name, now);
+    }
+
+    /// Renews the lease with this owner token for `ttl`, or releases it without one. Its holder has abandoned it.
+    pub fn by_token(
+        &mut self,
+        call: u32,
+        name: &str,
+        token: &str,
+        ttl: Option<Duration>,
+        now: Moment,
+    ) {
+        match by_token::request(name, token, ttl) {
+            Ok(ask) => {
+                self.ask_about(For::Holder { call, name: name.to_owned() }, ask, call, name, now)
+            }
+            Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
+        }
     }
 
     fn ask_about(&mut self, purpose: For, ask: Ask, call: u32, name: &str, now: Moment) {
@@ -423,8 +432,8 @@ impl Client {
                 Ok(Answered::Seen(seen)) => Event::Told { call, inspection: Box::new(seen) },
                 answer => Event::Failed { call, error: why(answer).at(&name) },
             },
-            For::ForceRelease { call, name } => match how_released(answer) {
-                Ok(released) => Event::Done { call, found: released != Released::NotHeld },
+            For::Holder { call, name } => match by_token::was_held(answer) {
+                Ok(found) => Event::Done { call, found },
                 Err(error) => Event::Failed { call, error: error.at(&name) },
             },
         };

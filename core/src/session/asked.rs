@@ -8,6 +8,7 @@ use super::{Known, Manner, Session, Turned};
 use crate::backend::{Answer, Backend, Claim, Released, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::options::whole_ms;
 use crate::decisions::machine::{Answered, Ask, Caller, Purpose, Timed};
 use crate::process::background::caught;
 use crate::process::engine;
@@ -209,7 +210,11 @@ impl Own {
 }
 
 /// Asks the backend.
-async fn perform(backend: &dyn Backend, ask: &Ask, deadline: Moment) -> Result<Answered> {
+pub(super) async fn perform(
+    backend: &dyn Backend,
+    ask: &Ask,
+    deadline: Moment,
+) -> Result<Answered> {
     Ok(match ask {
         Ask::Attempt { claim, queue } => {
             if *queue {
@@ -242,8 +247,8 @@ async fn perform(backend: &dyn Backend, ask: &Ask, deadline: Moment) -> Result<A
         Ask::Turn { claim } => Answered::Turn(backend.turn(claim, deadline).await?),
         Ask::LetLapse { claim, keep } => {
             if let Some(keep) = keep {
-                let ttl_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-                let kept = Claim { ttl_ms: claim.ttl_ms.max(ttl_ms), ..Claim::clone(claim) };
+                let kept =
+                    Claim { ttl_ms: claim.ttl_ms.max(whole_ms(*keep)), ..Claim::clone(claim) };
                 let answer = backend.extend(&[Arc::new(kept)], deadline).await.pop();
                 backend.let_lapse(claim, deadline).await?;
                 match answer {

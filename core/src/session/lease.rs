@@ -16,6 +16,7 @@ use crate::backend::{Claim, Granted, Interrupt, Released};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::Mutex;
+use crate::base::token::Token;
 use crate::decisions::machine::{self, Facts, Machine};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
@@ -239,6 +240,19 @@ impl Lease {
         self.check()?;
         let number = self.number;
         Ok(self.session()?.begin(&|machine, call, now| machine.renew(number, call, now)))
+    }
+
+    pub(crate) fn renewal_for(
+        &self,
+        ttl: Duration,
+    ) -> Result<impl Future<Output = Result<()>> + Send + 'static> {
+        self.check()?;
+        let number = self.number;
+        Ok(self.session()?.begin(&|machine, call, now| machine.renew_for(number, call, ttl, now)))
+    }
+
+    pub(crate) fn token(&self) -> &Token {
+        &self.claim.token
     }
 
     /// Marks the job as done, so that no host does it again for this tick. Call it before the

@@ -389,6 +389,16 @@ typedef void (*fencelock_series_callback)(void *userdata, const fencelock_series
 typedef void (*fencelock_instrument_callback)(void *userdata, const fencelock_instrument *instrument);
 
 /**
+ * The secret by which the server knows a lease. A client that has it can release the lock.
+ */
+typedef struct {
+  /**
+   * The token as ASCII, with a NUL at its end.
+   */
+  char text[32];
+} fencelock_owner_token;
+
+/**
  * The result of a call, all at once: for languages in which each call of C is slow.
  */
 typedef struct {
@@ -1487,6 +1497,47 @@ int32_t fencelock_options_set_cancel(fencelock_options *options,
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if they were freed before.
  */
 int32_t fencelock_options_free(fencelock_options *options);
+
+/**
+ * The owner token of a lease, for `fencelock_release_by_token` in another process. Abandon the
+ * lease before you pass the token on: its holder is not notified of that release. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_lease_owner_token(const fencelock_lease *lease,
+                                    fencelock_owner_token *token,
+                                    fencelock_error **error);
+
+/**
+ * Releases the lease that has this owner token, and hands the lock to the first waiter.
+ * `*was_held` is 0 if the token does not hold the lock: a later holder is never affected. `token`
+ * ends with a NUL, and `name` is as with `fencelock_acquire`. Blocks for the response timeout at
+ * most (5 s by default). Any thread.
+ *
+ * Errors: as `fencelock_inspect`. `FENCELOCK_INVALID_ARGUMENT` for another library's token,
+ * `FENCELOCK_UNSUPPORTED` on `ZooKeeper`.
+ */
+int32_t fencelock_release_by_token(fencelock_client *client,
+                                   const char *name,
+                                   size_t name_len,
+                                   const char *token,
+                                   int32_t *was_held,
+                                   fencelock_error **error);
+
+/**
+ * Keeps the lock of the lease that has this owner token taken for `ttl_ms` from now on, or longer
+ * if it was before. `ttl_ms` is 50 ms to 24 h. All else is as with `fencelock_release_by_token`.
+ * Any thread.
+ *
+ * Errors: as `fencelock_release_by_token`.
+ */
+int32_t fencelock_renew_by_token(fencelock_client *client,
+                                 const char *name,
+                                 size_t name_len,
+                                 const char *token,
+                                 uint64_t ttl_ms,
+                                 int32_t *was_held,
+                                 fencelock_error **error);
 
 /**
  * Acquires a lock on the calling thread if that takes a moment, and otherwise continues in the

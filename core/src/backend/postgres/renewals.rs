@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::answers::not_understood;
+use super::answers::{not_understood, read_inspect};
 use super::calls::{Core, longest};
 use super::link::Link;
 use super::queue::Failure;
@@ -59,8 +59,7 @@ impl Core {
         deadline: Moment,
     ) -> Result<Renewed> {
         let (sent, grants) = (Moment::now(), &self.common.grants);
-        let fence = |claim: &Arc<Claim>| grants.get(&claim.token).map_or(0, |grant| grant.fence);
-        let fences: &[u64] = &claims.iter().map(fence).collect::<Vec<_>>();
+        let fences: &[u64] = &self.fences(claims, deadline).await?;
         let extend = |skip| {
             self.lease(
                 link,
@@ -94,6 +93,20 @@ impl Core {
             renewed.push(is_held.map(|is_held| is_held.then(|| valid_until(sent, claim.ttl()))));
         }
         Ok(renewed)
+    }
+
+    /// The fences by which the server finds leases.
+    async fn fences(&self, claims: &[Arc<Claim>], deadline: Moment) -> Result<Vec<u64>> {
+        let known = |claim: &Arc<Claim>| self.common.grants.get(&claim.token);
+        if let [claim] = claims
+            && known(claim).is_none()
+        {
+            // The lease may be another client's, which is renewed by its token. The server compares both.
+            let reply = self.ask(|| self.speaker.inspect(&claim.name), deadline).await?;
+            let holders = read_inspect(&claim.name, &reply.rows)?.holders;
+            return Ok(vec![holders.first().and_then(|holder| holder.fence).unwrap_or(0)]);
+        }
+        Ok(claims.iter().map(|claim| known(claim).map_or(0, |grant| grant.fence)).collect())
     }
 
     /// Claims a lease back, unless it was released or has run out meanwhile.

@@ -14,6 +14,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 #[cfg(not(target_family = "wasm"))]
 use crate::base::options::MAX_TTL;
+use crate::base::options::{check_ttl, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::remark::Remark;
 use crate::base::token::Token;
@@ -169,6 +170,28 @@ impl Leases {
     pub(super) fn holding(&mut self, lease: u32) -> Option<(&Lock, &mut Holding, bool)> {
         let Lease { lock, holding, state, .. } = self.all.get_mut(&lease)?;
         Some((lock, &mut holding.0, state.phase == Phase::Held))
+    }
+
+    /// The owner token of a lease, or of the one that it is a part of.
+    pub(super) fn token(&self, lease: u32) -> Option<Token> {
+        self.all.get(&lease).map(|lease| lease.claim.token)
+    }
+
+    /// Gives a lease another TTL for its later renewals.
+    fn set_ttl(&mut self, lease: u32, ttl: Duration) -> Result<()> {
+        let Some(lease) = self.all.get_mut(&lease) else { return Ok(()) };
+        check_ttl(ttl).map_err(|error| error.at(&lease.claim.name))?;
+        if lease.renews {
+            let error = Error::new(
+                ErrorKind::Unsupported,
+                "a lease that is renewed in the background, or kept by ZooKeeper, can't get another TTL",
+                "turn renew off, and use Redis, PostgreSQL or a file",
+            );
+            return Err(error.at(&lease.claim.name));
+        }
+        lease.claim = Arc::new(Claim { ttl_ms: whole_ms(ttl), ..Claim::clone(&lease.claim) });
+        lease.lasts = ttl;
+        Ok(())
     }
 
     /// So many replicas had it.
@@ -346,8 +369,8 @@ impl Lease {
         if self.renews {
             return self.claim.clone();
         }
-        let left = self.state.valid_until().since(now).as_millis();
-        let ttl_ms = u64::try_from(left).unwrap_or(u64::MAX).clamp(1, self.claim.ttl_ms);
+        // After `renew_for`, more may be left than the TTL.
+        let ttl_ms = whole_ms(self.state.valid_until().since(now)).max(1);
         Arc::new(Claim { ttl_ms, ..Claim::clone(&self.claim) })
     }
 }
@@ -381,6 +404,11 @@ impl Machine {
     /// With which it was acquired.
     pub(crate) fn grant(&self, lease: u32) -> Option<Granted> {
         self.leases.grant(lease)
+    }
+
+    /// What the server knows it by.
+    pub(crate) fn token(&self, lease: u32) -> Option<Token> {
+        self.leases.token(lease)
     }
 
     /// What stays the same of a lease, for its holder.
@@ -540,6 +568,14 @@ impl Machine {
         }
     }
 
+    /// Renews a lease now for this time, which is its TTL from then on: [`Event::Done`] or [`Event::Failed`].
+    pub(crate) fn renew_for(&mut self, lease: u32, call: u32, ttl: Duration, now: Moment) {
+        match self.check(lease, now).and_then(|()| self.leases.set_ttl(lease, ttl)) {
+            Ok(()) => self.renew(lease, call, now),
+            Err(error) => self.fail(call, error),
+        }
+    }
+
     /// Nobody has this lease any more. If it was not released it is left to lapse: somebody may rely on it.
     pub(crate) fn discard(&mut self, lease: u32, now: Moment) {
         self.now = now;
@@ -570,7 +606,7 @@ impl Machine {
                 self.let_outer_lapse(part, call, keep);
             } else {
                 self.leases.schedule.stop_renewing(&claim.token);
-                self.look_for_straggler(lease);
+                // Its token is never withdrawn: the lock may be kept for longer than we know.
                 let deadline = self.answer_deadline(claim.ttl());
                 self.ask(Purpose::LetLapse { call }, Ask::LetLapse { claim, keep }, deadline);
             }

@@ -1,0 +1,94 @@
+//! Owner tokens: one process acquires a lock, and another one releases it.
+
+use std::ffi::c_char;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::boundary::{Out, c_text, guard, text};
+use crate::callbacks::refuse_inside;
+use crate::client::{Client, fencelock_client};
+use crate::error::fencelock_error;
+use crate::handle;
+use crate::lease::{Lease, fencelock_lease};
+
+/// The secret by which the server knows a lease. A client that has it can release the lock.
+#[repr(C)]
+#[expect(missing_debug_implementations, reason = "a token is never shown")]
+pub struct fencelock_owner_token {
+    /// The token as ASCII, with a NUL at its end.
+    pub text: [c_char; 32],
+}
+
+/// The owner token of a lease, for `fencelock_release_by_token` in another process. Abandon the
+/// lease before you pass the token on: its holder is not notified of that release. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_lease_owner_token(
+    lease: *const fencelock_lease,
+    token: *mut fencelock_owner_token,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    guard("fencelock_lease_owner_token", error, || {
+        let token = Out::new(token, "token")?;
+        let secret = handle::find::<Lease>(lease)?.inner.owner_token();
+        let mut text = [0; 32];
+        for (place, byte) in text[..31].iter_mut().zip(secret.bytes()) {
+            *place = c_char::from_ne_bytes([byte]);
+        }
+        token.set(fencelock_owner_token { text });
+        Ok(())
+    })
+}
+
+/// Releases the lease that has this owner token, and hands the lock to the first waiter.
+/// `*was_held` is 0 if the token does not hold the lock: a later holder is never affected. `token`
+/// ends with a NUL, and `name` is as with `fencelock_acquire`. Blocks for the response timeout at
+/// most (5 s by default). Any thread.
+///
+/// Errors: as `fencelock_inspect`. `FENCELOCK_INVALID_ARGUMENT` for another library's token,
+/// `FENCELOCK_UNSUPPORTED` on `ZooKeeper`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_release_by_token(
+    client: *mut fencelock_client,
+    name: *const c_char,
+    name_len: usize,
+    token: *const c_char,
+    was_held: *mut i32,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    guard("fencelock_release_by_token", error, || {
+        let was_held = Out::new(was_held, "was_held")?;
+        let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
+        let (name, token) = (text(name, name_len, "name")?, c_text(token, "token")?);
+        refuse_inside()?;
+        was_held.set(i32::from(client.inner.release_by_token(name, token, None)?));
+        Ok(())
+    })
+}
+
+/// Keeps the lock of the lease that has this owner token taken for `ttl_ms` from now on, or longer
+/// if it was before. `ttl_ms` is 50 ms to 24 h. All else is as with `fencelock_release_by_token`.
+/// Any thread.
+///
+/// Errors: as `fencelock_release_by_token`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_renew_by_token(
+    client: *mut fencelock_client,
+    name: *const c_char,
+    name_len: usize,
+    token: *const c_char,
+    ttl_ms: u64,
+    was_held: *mut i32,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    guard("fencelock_renew_by_token", error, || {
+        let was_held = Out::new(was_held, "was_held")?;
+        let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
+        let (name, token) = (text(name, name_len, "name")?, c_text(token, "token")?);
+        refuse_inside()?;
+        let ttl = Duration::from_millis(ttl_ms);
+        was_held.set(i32::from(client.inner.renew_by_token(name, token, ttl, None)?));
+        Ok(())
+    })
+}

@@ -1,0 +1,35 @@
+//! Requests about a lease that its holder has abandoned, from a caller that has its owner token.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::machine::{Answered, Ask, why};
+use crate::backend::{Claim, Released};
+use crate::base::error::{Error, Result};
+use crate::base::options::{DEFAULT_TTL, check_ttl, whole_ms};
+use crate::base::token::Token;
+
+/// The request that renews the lease with this token for `ttl`, or releases it without one.
+pub(crate) fn request(name: &str, token: &str, ttl: Option<Duration>) -> Result<Ask> {
+    let token = Token::parse(token.as_bytes()).ok_or_else(|| {
+        Error::invalid(
+            "the owner token is not one of fencelock's",
+            "pass the token of the lease as it is; another library's lock needs that library",
+        )
+    })?;
+    ttl.map(check_ttl).transpose()?;
+    let ttl_ms = whole_ms(ttl.unwrap_or(DEFAULT_TTL));
+    let claim = Arc::new(Claim::new(name.into(), token, ttl_ms, "".into()));
+    Ok(if ttl.is_some() { Ask::Extend { claims: vec![claim] } } else { Ask::Release { claim } })
+}
+
+/// Whether the token held the lock.
+pub(crate) fn was_held(answer: Result<Answered>) -> Result<bool> {
+    match answer {
+        Ok(Answered::Released(released)) => Ok(released != Released::NotHeld),
+        Ok(Answered::Extended(mut each)) if each.len() == 1 => {
+            each.remove(0).1.map(|until| until.is_some())
+        }
+        answer => Err(why(answer)),
+    }
+}

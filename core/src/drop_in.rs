@@ -1,0 +1,120 @@
+//! What the drop-ins for other lock libraries need: leases that are extended by hand, and leases
+//! that another process ends.
+
+use std::time::Duration;
+
+use crate::backend::Interrupt;
+use crate::base::error::Result;
+use crate::blocking::{Client, Lease};
+use crate::completion::{Operation, begin};
+use crate::process::engine;
+
+#[doc(hidden)]
+impl Lease {
+    /// The owner token, which is the value of the lock's key on Redis. It is a secret: a client
+    /// that has it can release the lock.
+    pub fn owner_token(&self) -> String {
+        self.0.token().reveal()
+    }
+
+    /// Renews the lease now for `ttl`, which is its TTL from then on. The lease never gets shorter.
+    /// After an interrupt, the renewal continues in the background.
+    ///
+    /// # Errors
+    ///
+    /// As [`renew_with`](Self::renew_with). `InvalidArgument` unless `ttl` is 50 ms to 24 h.
+    /// `Unsupported` for a lease that is renewed in the background, and on `ZooKeeper`.
+    pub fn renew_for(&self, ttl: Duration, interrupt: Option<Interrupt<'_>>) -> Result<()> {
+        engine::block_on_with(self.0.renewal_for(ttl)?, interrupt)
+    }
+
+    /// As [`renew_for`](Self::renew_for).
+    ///
+    /// # Errors
+    ///
+    /// Without calling back, `Lost` or `NotHeld` if the lease is over already.
+    pub fn begin_renew_for(
+        &self,
+        ttl: Duration,
+        done: impl FnOnce(Result<()>) + Send + 'static,
+    ) -> Result<Operation> {
+        begin(self.0.renewal_for(ttl)?, done)
+    }
+}
+
+#[doc(hidden)]
+impl Client {
+    /// Releases the lease that has this [owner token](Lease::owner_token), and grants the lock to
+    /// the first waiter. Returns false if the token does not hold the lock: a later holder is never
+    /// affected. The lease's first holder is not notified, so it has to abandon the lease first.
+    ///
+    /// # Errors
+    ///
+    /// As [`force_release`](Self::force_release), but the call may be repeated. `InvalidArgument`
+    /// for another library's token, `Unsupported` on `ZooKeeper`, `Cancelled` if `interrupt`
+    /// returned true.
+    pub fn release_by_token(
+        &self,
+        name: &str,
+        token: &str,
+        interrupt: Option<Interrupt<'_>>,
+    ) -> Result<bool> {
+        engine::block_on_with(self.by_token(name, token, None), interrupt)
+    }
+
+    /// Keeps the lock of the lease that has this owner token taken for `ttl` from now on, or longer
+    /// if it was before. Returns false if the token does not hold the lock.
+    ///
+    /// # Errors
+    ///
+    /// As [`release_by_token`](Self::release_by_token), and `InvalidArgument` unless `ttl` is 50 ms
+    /// to 24 h.
+    pub fn renew_by_token(
+        &self,
+        name: &str,
+        token: &str,
+        ttl: Duration,
+        interrupt: Option<Interrupt<'_>>,
+    ) -> Result<bool> {
+        engine::block_on_with(self.by_token(name, token, Some(ttl)), interrupt)
+    }
+
+    /// As [`release_by_token`](Self::release_by_token).
+    ///
+    /// # Errors
+    ///
+    /// As [`begin_connect`](Self::begin_connect).
+    pub fn begin_release_by_token(
+        &self,
+        name: &str,
+        token: &str,
+        done: impl FnOnce(Result<bool>) + Send + 'static,
+    ) -> Result<Operation> {
+        begin(self.by_token(name, token, None), done)
+    }
+
+    /// As [`renew_by_token`](Self::renew_by_token).
+    ///
+    /// # Errors
+    ///
+    /// As [`begin_connect`](Self::begin_connect).
+    pub fn begin_renew_by_token(
+        &self,
+        name: &str,
+        token: &str,
+        ttl: Duration,
+        done: impl FnOnce(Result<bool>) + Send + 'static,
+    ) -> Result<Operation> {
+        begin(self.by_token(name, token, Some(ttl)), done)
+    }
+
+    fn by_token(
+        &self,
+        name: &str,
+        token: &str,
+        ttl: Option<Duration>,
+    ) -> impl Future<Output = Result<bool>> + Send + 'static + use<> {
+        let (shared, name, token) = (self.0.shared.clone(), name.to_owned(), token.to_owned());
+        async move { shared.by_token(&name, &token, ttl).await }
+    }
+}

@@ -1,0 +1,133 @@
+//! Leases that are extended by hand, and leases that another client ends by their token.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::thread;
+use std::time::Duration;
+
+use fencelock::blocking::{Client, Lease};
+use fencelock::{ErrorKind, LossReason};
+use fencelock_testserver::{TestEnsemble, TestPostgres, create_dir};
+
+use crate::common::{Stage, eventually};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn expiring(client: &Client, name: &str) -> Lease {
+    client.lock(name).ttl(MINUTE).renew(false).acquire().unwrap()
+}
+
+/// How many whole minutes the server still keeps a lock, rounded up.
+fn minutes_left(client: &Client, name: &str) -> u64 {
+    client.inspect(name).unwrap().holders[0].remaining.unwrap().as_secs().div_ceil(60)
+}
+
+fn is_extended_but_never_shortened(client: &Client, other: &Client) {
+    let lease = expiring(client, "extended");
+    lease.renew_for(10 * MINUTE, None).unwrap();
+    assert!(lease.remaining() > 9 * MINUTE);
+    // An attempt cuts a lock that lasts longer than the server has recorded.
+    assert!(other.lock("extended").try_acquire().unwrap().is_none());
+    assert_eq!(minutes_left(other, "extended"), 10);
+    lease.renew_for(2 * MINUTE, None).unwrap();
+    assert!(other.lock("extended").try_acquire().unwrap().is_none());
+    assert!(lease.remaining() > 9 * MINUTE);
+    assert_eq!(minutes_left(other, "extended"), 10);
+    lease.release().unwrap();
+    assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().kind(), ErrorKind::NotHeld);
+}
+
+fn is_ended_by_its_token_alone(client: &Client, other: &Client) {
+    let lease = expiring(client, "passed");
+    let token = lease.owner_token();
+    lease.abandon();
+    assert!(other.renew_by_token("passed", &token, 5 * MINUTE, None).unwrap());
+    assert!(other.renew_by_token("passed", &token, MINUTE, None).unwrap());
+    assert_eq!(minutes_left(other, "passed"), 5);
+    let next = thread::scope(|threads| {
+        let waiter = threads.spawn(|| client.lock("passed").acquire().unwrap());
+        eventually("a waiter", || other.inspect("passed").unwrap().waiters == 1);
+        assert!(other.release_by_token("passed", &token, None).unwrap());
+        waiter.join().unwrap()
+    });
+    assert!(!other.release_by_token("passed", &token, None).unwrap());
+    assert!(!other.renew_by_token("passed", &token, MINUTE, None).unwrap());
+    next.release().unwrap();
+}
+
+fn keeps_its_rules(url: &str) {
+    let (client, other) = (Client::connect(url).unwrap(), Client::connect(url).unwrap());
+    is_extended_but_never_shortened(&client, &other);
+    is_ended_by_its_token_alone(&client, &other);
+    let slot = client.lock("slots").slots(2).renew(false).acquire().unwrap();
+    slot.renew_for(3 * MINUTE, None).unwrap();
+    assert_eq!(minutes_left(&other, "slots"), 3);
+    slot.abandon();
+    assert!(other.release_by_token("slots", &slot.owner_token(), None).unwrap());
+    assert!(other.inspect("slots").unwrap().holders.is_empty());
+}
+
+#[test]
+fn on_redis() {
+    let stage = Stage::new();
+    keeps_its_rules(&stage.url());
+}
+
+#[test]
+fn on_postgres() {
+    let server = TestPostgres::start_with(&[]);
+    keeps_its_rules(&server.url());
+}
+
+#[test]
+fn in_a_file() {
+    let folder = create_dir();
+    keeps_its_rules(&format!("file:{}/locks.db", folder.display()));
+    std::fs::remove_dir_all(folder).unwrap();
+}
+
+#[test]
+fn zookeeper_refuses() {
+    let ensemble = TestEnsemble::start(1, 2000);
+    let client = Client::connect(&ensemble.url()).unwrap();
+    let lease = client.lock("a").renew(false).acquire().unwrap();
+    assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().kind(), ErrorKind::Unsupported);
+    let refused = client.release_by_token("a", &lease.owner_token(), None).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unsupported);
+    lease.release().unwrap();
+}
+
+#[test]
+fn bad_input_changes_nothing_and_shows_no_token() {
+    let stage = Stage::new();
+    let client = Client::connect(&stage.url()).unwrap();
+    let lease = expiring(&client, "a");
+    let token = lease.owner_token();
+    assert_eq!(stage.ask::<String>("GET a"), token);
+    for ttl in [Duration::ZERO, 25 * 60 * MINUTE] {
+        assert_eq!(lease.renew_for(ttl, None).unwrap_err().kind(), ErrorKind::InvalidArgument);
+        let refused = client.renew_by_token("a", &token, ttl, None).unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::InvalidArgument);
+    }
+    let refused = client.release_by_token("a", &format!("{token}x"), None).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::InvalidArgument);
+    assert!(!format!("{refused} {refused:?}").contains(&token));
+    let renewed = client.lock("b").acquire().unwrap();
+    assert_eq!(renewed.renew_for(MINUTE, None).unwrap_err().kind(), ErrorKind::Unsupported);
+    assert_eq!(minutes_left(&client, "a"), 1);
+    stage.ask::<()>("DEL a");
+    assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().loss(), Some(LossReason::Refused));
+}
+
+/// A replica that takes over may lack the long renewal, while the holder still counts on it.
+#[test]
+fn a_confirmation_asks_for_all_that_is_left() {
+    let stage = Stage::new();
+    let client = Client::connect(&stage.url()).unwrap();
+    let lease = expiring(&client, "a");
+    lease.renew_for(10 * MINUTE, None).unwrap();
+    lease.renew_for(MINUTE, None).unwrap();
+    stage.ask::<()>("PEXPIRE a 60000");
+    stage.ask::<()>("CLIENT KILL TYPE pubsub");
+    stage.ask::<()>("CLIENT KILL TYPE normal");
+    eventually("the confirmation", || stage.ask::<u64>("TTL a") > 480);
+}
