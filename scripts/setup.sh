@@ -47,10 +47,18 @@ find_missing_packages() {
         need prometheus command -v promtool
         need prometheus-node-exporter command -v prometheus-node-exporter
         need pgbouncer env PATH="$PATH:/usr/sbin" pgbouncer --version
-        # Only `make test-all` and the benchmarks use Rails' database layer.
+        # Only `make test-all` and the benchmarks use Rails and Sidekiq.
         if [[ "$FENCELOCK_PROFILE" == release ]]; then
             need ruby-activerecord ruby -ractive_record -e ''
             need ruby-pg ruby -rpg -e ''
+            need ruby-railties ruby -rrails/version -e ''
+            need ruby-activejob ruby -ractive_job/version -e ''
+            need ruby-sidekiq ruby -rsidekiq/version -e ''
+            need ruby-redis-namespace ruby -rredis/namespace -e ''
+            need ruby-bundler command -v bundle
+            need ruby-mocha ruby -rmocha/version -e ''
+            need ruby-maxitest ruby -rmaxitest/version -e ''
+            need puma command -v puma
         fi
         need libsqlite3-dev test -e /usr/include/sqlite3.h
     fi
