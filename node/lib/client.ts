@@ -15,11 +15,12 @@ import {
     type LockOptions,
     lockParts,
     type OnceOptions,
-    refuseRedisClient,
     text,
 } from "./options.js";
 import { outcome, port } from "./port.js";
 import { Election, Locks, runOnce } from "./recipes.js";
+import { isRedisClient, type RedisClient, readRedisClient } from "./redis-clients.js";
+import { toTarget } from "./redis-target.js";
 import type { Body } from "./scope.js";
 
 /** The environment variable with the default URL. */
@@ -60,15 +61,18 @@ export interface Inspection {
  *
  * @param url A URL such as `redis://user:password@host:6379/0`, `rediss://…` for TLS, `redis+unix:///path?db=0`,
  *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path` or `file:PATH`. Default: the environment variable
- *   `FENCELOCK_URL`.
- * @param options A prefix, time limits (ms), TLS.
+ *   `FENCELOCK_URL`. A client of ioredis, iovalkey or node-redis can stand for the URL. Its address, login, TLS, database and key
+ *   prefix are read once; its connections are not used.
+ * @param options A prefix, time limits (ms), TLS. They replace those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
- * @throws {InvalidArgumentError} The URL is missing, or the URL or an option can't be used.
+ * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used.
  * @throws {UnavailableError} The server can't be reached, or its certificate is not accepted.
  * @throws {DeniedError} The server refuses the password, the user or the client certificate.
  */
-export async function connect(url?: string, options: ConnectOptions = {}): Promise<Client> {
-    const client = Client.lazy(resolveUrl(url), options);
+export async function connect(url?: string | RedisClient, options: ConnectOptions = {}): Promise<Client> {
+    const client = isRedisClient(url)
+        ? Client.lazy(...toTarget(readRedisClient(url), options))
+        : Client.lazy(resolveUrl(url), options);
     if (options.lazy !== true) {
         await client.open();
     }
@@ -78,9 +82,8 @@ export async function connect(url?: string, options: ConnectOptions = {}): Promi
 /** @internal */
 export function resolveUrl(url: string | undefined): string {
     if (typeof url === "object" && url !== null) {
-        refuseRedisClient(url);
         throw new InvalidArgumentError(
-            "the URL is an object; give a string, such as redis://localhost:6379/0, and options after it: connect(url, options)",
+            "the URL is an object; give a string, such as redis://localhost:6379/0, or a Redis client, and options after it: connect(url, options)",
         );
     }
     const chosen = url ?? (process.env[URL_VARIABLE] || undefined);
@@ -231,6 +234,12 @@ export class Client implements AsyncDisposable {
     async forceRelease(name: string): Promise<boolean> {
         text(name, "the name");
         return await outcome<boolean>(this.#native.beginForceRelease(name));
+    }
+
+    /** Renews an abandoned lease for `ttl` ms, or releases it without a time. Returns whether it was held. @internal */
+    byToken(name: string, token: string, ttl?: number): Promise<boolean> {
+        text(name, "the name");
+        return outcome<boolean>(this.#native.beginByToken(name, token, ttl));
     }
 
     /**

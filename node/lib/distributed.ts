@@ -5,7 +5,9 @@ import { AcquireCancelledError, AcquireTimeoutError, InvalidArgumentError, NotHe
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
-import { check, ms, refuseRedisClient, text } from "./options.js";
+import { check, ms, text } from "./options.js";
+import { isRedisClient, type RedisClient } from "./redis-clients.js";
+import { clientFor, clientOf } from "./shared-clients.js";
 import { beginAcquire, endOwn, knownLeases, lastStep, type Step } from "./steps.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
@@ -17,8 +19,6 @@ const DEFAULT_TTL = 4000;
 const { nextTick } = process;
 const { queueMicrotask, setImmediate } = globalThis;
 
-/** One client for each URL. It connects at the first acquire. */
-const clients = new Map<string, Client>();
 let told = false;
 
 /** Options of a {@link DistributedLock}. */
@@ -28,8 +28,8 @@ export interface DistributedLockOptions {
      * with a warning. All locks of a process with the same URL share one client.
      */
     url?: string | undefined;
-    /** The client to use instead of a URL. */
-    client?: Client | undefined;
+    /** The client to use instead of a URL: one of fencelock, or one of ioredis or node-redis, whose settings are read. */
+    client?: Client | RedisClient | undefined;
     /** How many ms a crashed holder blocks others. Default 4000, which is less than others wait. */
     ttl?: number | undefined;
     /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 8000. */
@@ -41,9 +41,10 @@ const OPTIONS = {
     ttl: ms,
     url: text,
     client(value: unknown) {
-        refuseRedisClient(value);
-        if (typeof (value as Partial<Client>)?.lock !== "function") {
-            throw new InvalidArgumentError("client is no client of fencelock; give the result of `await connect()`");
+        if (!isRedisClient(value) && typeof (value as Partial<Client>)?.lock !== "function") {
+            throw new InvalidArgumentError(
+                "client is no client of fencelock; give the result of `await connect()`, or a client of ioredis or node-redis",
+            );
         }
     },
 };
@@ -103,7 +104,7 @@ export class DistributedLock {
         }
         this.name = name;
         this.#timeout = timeout;
-        const given = client ?? (url === undefined ? undefined : clientFor(url));
+        const given = client ? clientOf(client) : url === undefined ? undefined : clientFor(url);
         // Settings are often loaded after the modules, so the first acquire reads the environment.
         this.#find = () => (given ?? clientFor(fromEnvironment())).lock(name, { ttl });
         // This refuses a wrong name or option at once.
@@ -297,15 +298,4 @@ function fromEnvironment(): string {
         );
     }
     return url || DEFAULT_URL;
-}
-
-function clientFor(url: string): Client {
-    text(url, "the URL");
-    const known = clients.get(url);
-    if (known !== undefined) {
-        return known;
-    }
-    const client = Client.lazy(url, {});
-    clients.set(url, client);
-    return client;
 }

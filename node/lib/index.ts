@@ -46,4 +46,5 @@ export type {
     TryAcquireOptions,
 } from "./options.js";
 export { Election, Locks } from "./recipes.js";
+export type { RedisClient } from "./redis-clients.js";
 export type { Body } from "./scope.js";

@@ -95,6 +95,19 @@ export class Lease implements AsyncDisposable {
         return new Lease(number, fence, waited, lock);
     }
 
+    /** The secret that the server knows the lease by; empty after a release. @internal */
+    get ownerToken(): string {
+        return this.#released ? "" : port.ownerToken(this.#number);
+    }
+
+    /** Ends the lease without a release. The lock stays taken until it expires, also after the process has ended. @internal */
+    abandon(): void {
+        if (!this.#released) {
+            this.#over();
+            port.discard(this.#number);
+        }
+    }
+
     /** Whether the job of this lease was done before. @internal */
     get isDone(): boolean {
         return port.isDone(this.#number);

@@ -16,6 +16,11 @@ export declare class Client {
   /** Releases a lock by force. The outcome says whether it was held. */
   beginForceRelease(name: string): number
   /**
+   * Renews the abandoned lease with this owner token for `ttl` ms, or releases it without a
+   * time. The outcome says whether it was held.
+   */
+  beginByToken(name: string, token: string, ttl?: number | undefined | null): number
+  /**
    * Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
    * release their leases before.
    */
@@ -72,6 +77,8 @@ export declare class Port {
   replicas(lease: number): number
   /** The holder's slot. */
   slot(lease: number): number
+  /** The owner token, which is a secret. */
+  ownerToken(lease: number): string
   /**
    * Returns the next lease that was acquired with this one: its number, its fencing token, and
    * the ms that it waited.
@@ -109,7 +116,7 @@ export declare class Port {
    * watch does not keep the loop alive.
    */
   watch(lease: number): void
-  /** Drops a collected lease without a release. The lease expires, and the log names the lock. */
+  /** Drops a lease without a release, so that it expires. The log names a renewed lease's lock. */
   discard(lease: number): void
   /** Sets the lowest severity of forwarded records: 0 for none, 1 for errors, to 5 for all. */
   static forwardLog(rank: number): void

@@ -2,6 +2,7 @@
 
 import { InvalidArgumentError } from "./error.js";
 import type { ConnectParts, LockParts } from "./native.js";
+import { isRedisClient } from "./redis-clients.js";
 
 /** Certificates or a key in PEM: a file's path, or the text. */
 export type Pem = string | Uint8Array;
@@ -182,11 +183,11 @@ function invalid(message: string): never {
     throw new InvalidArgumentError(message);
 }
 
-/** Refuses a client of a Redis library, which other lock libraries take. @internal */
-export function refuseRedisClient(value: unknown): void {
-    if (typeof (value as { sendCommand?: unknown } | null | undefined)?.sendCommand === "function") {
+/** Refuses a client of a Redis library in the place where other lock libraries take it. */
+function refuseRedisClient(value: unknown): void {
+    if (isRedisClient(value)) {
         invalid(
-            "fencelock takes no client of ioredis or redis, as it opens its own connections; give a URL, such as redis://localhost",
+            "a client of ioredis or redis is in the wrong place; write connect(redis), or new DistributedLock(name, { client: redis })",
         );
     }
 }
@@ -300,7 +301,7 @@ const WAIT_HINT =
     "give ttl (ms) for how long a lease lasts, and acquire({ timeout }) for how many ms to wait for the lock";
 
 /** @internal */
-export function connectParts(options: ConnectOptions): ConnectParts {
+export function checkConnect(options: ConnectOptions): void {
     if (typeof options === "number") {
         invalid(`connect() takes no port; ${IN_URL}`);
     }
@@ -310,6 +311,11 @@ export function connectParts(options: ConnectOptions): ConnectParts {
         keyPrefix: "give prefix",
         tls: "there are tlsCa, tlsCert, tlsKey, tlsServerName, tlsMinVersion",
     });
+}
+
+/** @internal */
+export function connectParts(options: ConnectOptions): ConnectParts {
+    checkConnect(options);
     const { tlsCa, tlsCert, tlsKey, lazy: _, ...rest } = options;
     return { ...rest, ...pems({ tlsCa, tlsCert, tlsKey }) } as ConnectParts;
 }

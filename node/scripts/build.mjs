@@ -26,7 +26,7 @@ if (only === undefined || only === "--native") {
 if (only === undefined || only === "--lib") {
     rmSync(join(here, "dist"), { recursive: true, force: true });
     run("tsc", "-p", "tsconfig.build.json");
-    for (const name of ["index.mjs", "index.d.mts", "native.d.ts"]) {
+    for (const name of ["index.mjs", "index.d.mts", "native.d.ts", "drop-ins/redlock.mjs", "drop-ins/redlock.d.mts"]) {
         copyFileSync(join(here, "lib", name), join(here, "dist", name));
     }
     copyFileSync(join(here, "..", "bindings", "wasm", "fencelock.wasm"), join(here, "dist", "fencelock.wasm"));

@@ -98,6 +98,19 @@ impl Client {
         })
     }
 
+    /// Renews the abandoned lease with this owner token for `ttl` ms, or releases it without a
+    /// time. The outcome says whether it was held.
+    #[napi(catch_unwind)]
+    pub fn begin_by_token(&self, name: String, token: String, ttl: Option<f64>) -> u32 {
+        self.port.begin(|number, _| {
+            let done = self.port.outcomes().forced(number);
+            match ttl {
+                Some(ttl) => self.inner.begin_renew_by_token(&name, &token, millis(ttl), done),
+                None => self.inner.begin_release_by_token(&name, &token, done),
+            }
+        })
+    }
+
     /// Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
     /// release their leases before.
     #[napi(catch_unwind)]

@@ -34,6 +34,12 @@ impl Port {
         self.lease(lease, |lease| lease.slot().into()).unwrap_or(0)
     }
 
+    /// The owner token, which is a secret.
+    #[napi(catch_unwind)]
+    pub fn owner_token(&self, lease: u32) -> String {
+        self.lease(lease, blocking::Lease::owner_token).unwrap_or_default()
+    }
+
     /// Returns the next lease that was acquired with this one: its number, its fencing token, and
     /// the ms that it waited.
     #[napi(catch_unwind)]
@@ -127,7 +133,7 @@ impl Port {
         self.lease(lease, |lease| lease.watch_loss(move |reason| lost(Some(reason))));
     }
 
-    /// Drops a collected lease without a release. The lease expires, and the log names the lock.
+    /// Drops a lease without a release, so that it expires. The log names a renewed lease's lock.
     #[napi(catch_unwind)]
     pub fn discard(&self, lease: u32) {
         if let Some(lease) = self.take(lease) {

@@ -102,7 +102,7 @@ test("what connect() can't use is refused", async () => {
     await assert.rejects(connect({ url: server.url } as Any), refusal(/connect\(url, options\)/));
     const redis = { sendCommand: () => undefined };
     await assert.rejects(connect(redis as Any), refusal(/ioredis/, /redis:\/\//));
-    assert.throws(() => new DistributedLock("a", redis as Any), refusal(/ioredis/, /redis:\/\//));
+    assert.throws(() => new DistributedLock("a", redis as Any), refusal(/ioredis/, /\{ client: redis \}/));
     assert.throws(() => new DistributedLock("a", server.url as Any), refusal(/\{ url \}/));
     assert.throws(() => new DistributedLock("a", client as Any), refusal(/\{ client \}/));
     await assert.rejects(connect("localhost", 6379 as Any), refusal(/redis:\/\//));

@@ -3,6 +3,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, createServer, connect as dial } from "node:net";
+import { join } from "node:path";
 import { after, before } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -49,14 +50,14 @@ export interface Server {
     stop(): Promise<void>;
 }
 
-export async function startServer(): Promise<Server> {
+export async function startServer(...options: string[]): Promise<Server> {
     const free = createServer().listen(0, "127.0.0.1");
     await once(free, "listening");
     const { port } = free.address() as AddressInfo;
     free.close();
     await once(free, "close");
     const program = process.env.FENCELOCK_REDIS_SERVER ?? "redis-server";
-    const server = spawn(program, ["--port", `${port}`, "--bind", "127.0.0.1", "--save", ""], {
+    const server = spawn(program, ["--port", `${port}`, "--bind", "127.0.0.1", "--save", "", ...options], {
         stdio: "ignore",
     });
     const stop = async () => {
@@ -73,6 +74,22 @@ export async function startServer(): Promise<Server> {
         );
     await eventually(answers, "the server's first answer");
     return { url: `redis://127.0.0.1:${port}/0`, port, process: server, ask: (command) => ask(port, command), stop };
+}
+
+/** Runs a function with the ports of Sentinels or of a cluster, which the conformance suite's program starts. */
+export async function withServers(
+    kind: "sentinel" | "cluster",
+    use: (ports: number[]) => Promise<void>,
+): Promise<void> {
+    const program = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "debug/fencelock-testserver");
+    const child = spawn(program, [kind], { stdio: ["pipe", "pipe", "inherit"] });
+    try {
+        const [url] = await once(child.stdout, "data");
+        await use([...String(url).matchAll(/127\.0\.0\.1:(\d+)/g)].map(([, port]) => Number(port)));
+    } finally {
+        child.stdin.end();
+        await once(child, "exit");
+    }
 }
 
 /** The server of a test file that has called `serve`. */

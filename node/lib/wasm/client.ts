@@ -74,6 +74,15 @@ export class Client implements Native.Client {
         );
     }
 
+    beginByToken(name: string, token: string, ttl?: number | null): number {
+        const { session, port } = this;
+        const { instance } = session.runner;
+        return port.begin({ session, answers: true }, (calls, number, now) => {
+            const nameLength = Buffer.byteLength(name);
+            calls.by_token(number, nameLength, instance.putText(name + token) - nameLength, ttl ?? Number.NaN, now);
+        });
+    }
+
     beginClose(grace: number): number {
         return this.port.close(this.#session, grace);
     }

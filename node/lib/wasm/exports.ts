@@ -47,6 +47,7 @@ export interface Exports {
     discard(lease: number, now: number): void;
     inspect(call: number, length: number, now: number): void;
     force_release(call: number, length: number, now: number): void;
+    by_token(call: number, name: number, token: number, ttl: number, now: number): void;
     close(call: number, grace: number, now: number): void;
     log(rank: number): void;
     danger(): number;
@@ -59,6 +60,7 @@ export interface Exports {
     check(lease: number, now: number): number;
     lost(lease: number, now: number): number;
     fence(lease: number): number;
+    owner_token(lease: number): number;
     waited(lease: number): number;
     slot(lease: number): number;
     replicas(lease: number): number;

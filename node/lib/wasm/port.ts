@@ -268,6 +268,11 @@ export class Port implements Native.Port, Listener {
         return this.#look(lease, (calls, held) => calls.slot(held), 0);
     }
 
+    ownerToken(lease: number): string {
+        const instance = this.#leases.get(lease)?.session.runner.instance;
+        return this.#look(lease, (calls, held) => instance?.recordText(calls.owner_token(held)) ?? "", "");
+    }
+
     isDone(lease: number): boolean {
         return this.#look(lease, (calls, held) => calls.is_done(held) === 1, false);
     }

@@ -1,0 +1,4 @@
+import required from "./redlock.js";
+
+export * from "./redlock.js";
+export default required.default;

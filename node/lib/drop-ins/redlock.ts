@@ -1,0 +1,362 @@
+/**
+ * A drop-in for the packages `redlock` 5 (the default export) and `@sesamecare-oss/redlock` (the export `Redlock`). It uses the same
+ * keys, so old and new processes exclude each other. All times are in ms.
+ */
+
+import { EventEmitter } from "node:events";
+import type { Client } from "../client.js";
+import { AcquireTimeoutError, type FencelockError, InvalidArgumentError } from "../error.js";
+import type { Lease } from "../lease.js";
+import type { LockOptions } from "../options.js";
+import { isRedisClient, readRedisClient } from "../redis-clients.js";
+import { clientOf } from "../shared-clients.js";
+import { type AnyClient, byTokens, expiring, onlyClient, releaseAll, renewed, tokensOf } from "./common.js";
+import {
+    acquireAll,
+    attemptsOf,
+    DEFAULTS,
+    expirationOf,
+    isFailure,
+    namesOf,
+    quitClient,
+    refuseScripts,
+    withNumbers,
+} from "./resources.js";
+
+/** How to wait for a lock, and how long to trust it. */
+export interface Settings {
+    /** The share of the duration by which `expiration` is early. Default 0.01. */
+    readonly driftFactor?: number;
+    /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
+    readonly retryCount?: number;
+    /** Default 200. */
+    readonly retryDelay?: number;
+    /** It has no effect, as waiters don't poll. */
+    readonly retryJitter?: number;
+    /** It has no effect, as `using` renews at each third of the duration. */
+    readonly automaticExtensionThreshold?: number;
+    /** The database, for the constructor of the export `Redlock`. Default 0. */
+    readonly db?: number;
+}
+
+/** The server's answer to one attempt. */
+export type ClientExecutionResult =
+    | { client: AnyClient; vote: "for"; value: number }
+    | { client: AnyClient; vote: "against"; error: Error };
+
+/** The votes of one attempt. The only client has the only vote. */
+export interface ExecutionStats {
+    readonly membershipSize: number;
+    readonly quorumSize: number;
+    readonly votesFor: Set<AnyClient>;
+    readonly votesAgainst: Map<AnyClient, Error>;
+}
+
+/** The result of a release. */
+export interface ExecutionResult {
+    attempts: ReadonlyArray<Promise<ExecutionStats>>;
+    /** When the call began, by `Date.now()`. */
+    start: number;
+}
+
+/** A signal that aborts when the lock of a `using` is lost. `error` then says why. */
+export type RedlockAbortSignal = AbortSignal & { error?: Error };
+
+/** The second argument of a routine. */
+export interface RedlockUsingContext {
+    /** The lock, with its fencing token and its current expiration. */
+    readonly lock: Lock;
+    /** It stays 0, as the engine renews in the background. */
+    readonly extensions: number;
+}
+
+/** A function that runs while the lock is held. */
+export type Routine<T> = (signal: RedlockAbortSignal, context: RedlockUsingContext) => Promise<T>;
+
+/** Another holder has a resource. It is emitted as `error`, and is a vote in the attempts of an {@link ExecutionError}. */
+export class ResourceLockedError extends Error {
+    override readonly name = "ResourceLockedError";
+}
+
+/** An acquire, an extension or a release has failed. `cause` says why. */
+export class ExecutionError extends Error {
+    override readonly name = "ExecutionError";
+
+    constructor(
+        message: string,
+        readonly attempts: ReadonlyArray<Promise<ExecutionStats>>,
+        options?: { cause?: unknown },
+    ) {
+        super(message, options);
+    }
+}
+
+/** Resources that are held until `expiration`. Another process can make the same lock of `resources` and `value`. */
+export class Lock {
+    /** The fencing token of each resource; empty for a lock that a program has made itself. */
+    fences: Readonly<Record<string, number>> = {};
+
+    constructor(
+        readonly redlock: Redlock5,
+        readonly resources: string[],
+        /** The value of the resource's key. Several resources have one each, joined by commas. */
+        readonly value: string,
+        readonly attempts: ReadonlyArray<Promise<ExecutionStats>>,
+        /** The end of the lock by `Date.now()`; 0 after a release or an extension. */
+        public expiration: number,
+        readonly settings?: Settings,
+    ) {}
+
+    /** The fencing token of the first resource. */
+    get fence(): number | undefined {
+        return this.fences[this.resources[0] as string];
+    }
+
+    /** As {@link Redlock5.release}. */
+    release(): Promise<ExecutionResult> {
+        return this.redlock.release(this);
+    }
+
+    /** As {@link Redlock5.extend}. */
+    extend(duration: number): Promise<Lock> {
+        return this.redlock.extend(this, duration, this.settings);
+    }
+}
+
+/** Programs compare these texts, so they are those of redlock. */
+const NO_QUORUM = "The operation was unable to achieve a quorum during its retry window.";
+const EXPIRED = "Cannot extend an already-expired lock.";
+
+/** The longest list of attempts, as `retryCount` has no limit. */
+const MOST_ATTEMPTS = 1000;
+
+function checkDuration(duration: number): void {
+    if (Math.floor(duration) !== duration) {
+        throw new InvalidArgumentError("Duration must be an integer value in milliseconds.");
+    }
+}
+
+function notApplied(applied: number, all: number, cause?: unknown): ResourceLockedError {
+    const message = `The operation was applied to: ${applied} of the ${all} requested resources.`;
+    return new ResourceLockedError(message, cause === undefined ? undefined : { cause });
+}
+
+/** The locks of one server, in the database of the client. It emits `error` for each call that fails. */
+class Redlock5 extends EventEmitter {
+    readonly clients: Set<AnyClient>;
+    readonly settings: Required<Settings>;
+    readonly #given: AnyClient;
+    /** The database that replaces that of the client. @internal */
+    protected database: number | undefined;
+
+    /**
+     * @param clients One client of ioredis, node-redis or fencelock.
+     * @param scripts Custom scripts, which are refused.
+     * @throws {InvalidArgumentError} There is not exactly one client, or its settings can't be read.
+     */
+    constructor(clients: Iterable<AnyClient>, settings: Settings = {}, scripts: Record<string, never> = {}) {
+        super();
+        // Without a listener, an emitted error would be thrown.
+        this.on("error", () => undefined);
+        this.clients = new Set(clients);
+        if (this.clients.size === 0) {
+            throw new InvalidArgumentError("Redlock must be instantiated with at least one redis client.");
+        }
+        refuseScripts(...Object.values(scripts));
+        if (settings.db !== undefined && !(this instanceof Redlock)) {
+            throw new InvalidArgumentError(
+                'redlock has no setting db; write import { Redlock } from "fencelock/redlock"',
+            );
+        }
+        this.#given = onlyClient([...this.clients]);
+        this.settings = withNumbers({ ...DEFAULTS, automaticExtensionThreshold: 500, db: 0 }, settings);
+        clientOf(this.#given);
+    }
+
+    get #client(): Client {
+        return clientOf(this.#given, this.database);
+    }
+
+    /** Closes the client that the constructor got. */
+    async quit(): Promise<void> {
+        await quitClient(this.#given);
+    }
+
+    /**
+     * Acquires all resources for `duration`, 24 h at most. The lock is not renewed, and outlasts this process.
+     *
+     * @throws {ExecutionError} A resource was still taken at the end of the wait, or the server failed.
+     * @throws {InvalidArgumentError} A name or the duration can't be used.
+     */
+    async acquire(resources: string[], duration: number, settings?: Settings): Promise<Lock> {
+        checkDuration(duration);
+        const leases = await this.#acquire(resources, expiring(this.#client, duration), settings);
+        const lock = this.#lockOf(leases, resources, duration, settings);
+        for (const lease of leases) {
+            lease.abandon();
+        }
+        return lock;
+    }
+
+    async #acquire(resources: string[], options: LockOptions, settings: Settings | undefined): Promise<Lease[]> {
+        const timing = this.#timing(settings);
+        try {
+            return await acquireAll(this.#client, namesOf(resources), options, timing);
+        } catch (error) {
+            const vote = error instanceof AcquireTimeoutError ? notApplied(0, resources.length, error) : error;
+            throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
+        }
+    }
+
+    #timing(settings: Settings | undefined): Required<Settings> {
+        return settings ? withNumbers(this.settings, settings) : this.settings;
+    }
+
+    #lockOf(leases: Lease[], resources: string[], duration: number, settings: Settings | undefined): Lock {
+        const expiration = expirationOf(duration, this.#timing(settings), leases);
+        const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
+        lock.fences = Object.fromEntries(leases.map(({ name, fence }) => [name, fence]));
+        return lock;
+    }
+
+    #attempts(against?: Error, count = 1): Promise<ExecutionStats>[] {
+        const votesFor = new Set(against ? [] : [this.#given]);
+        const votesAgainst = new Map(against ? [[this.#given, against]] : []);
+        const stats = Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst });
+        return new Array(Math.min(Math.floor(count), MOST_ATTEMPTS)).fill(stats);
+    }
+
+    #failure(vote: Error, attempts = 1): ExecutionError {
+        this.emit("error", vote);
+        return new ExecutionError(NO_QUORUM, this.#attempts(vote, attempts), { cause: vote });
+    }
+
+    /** Throws unless a request was applied to all of its locks. */
+    async #confirm(request: Promise<number>, all: number): Promise<void> {
+        let applied: number;
+        try {
+            applied = await request;
+        } catch (error) {
+            throw isFailure(error) ? this.#failure(error) : error;
+        }
+        if (applied < all) {
+            throw this.#failure(notApplied(applied, all));
+        }
+    }
+
+    /**
+     * Releases a lock. The first waiter gets it at once.
+     *
+     * @throws {ExecutionError} The lock had expired or was released before, or the server failed.
+     * @throws {InvalidArgumentError} Another library has acquired the lock.
+     */
+    async release(lock: Lock, _settings?: Settings): Promise<ExecutionResult> {
+        const [start, names] = [Date.now(), namesOf(lock.resources)];
+        lock.expiration = 0;
+        await this.#confirm(byTokens(this.#client, names, lock.value), names.length);
+        return { attempts: this.#attempts(), start };
+    }
+
+    /**
+     * Keeps a lock for `duration` from now on, or longer if it was before.
+     *
+     * @returns The lock that replaces the given one.
+     * @throws The errors of {@link release}.
+     */
+    async extend(existing: Lock, duration: number, settings?: Settings): Promise<Lock> {
+        checkDuration(duration);
+        if (existing.expiration < Date.now()) {
+            throw new ExecutionError(EXPIRED, []);
+        }
+        const { resources, value } = existing;
+        const [expiration, names] = [expirationOf(duration, this.#timing(settings)), namesOf(resources)];
+        await this.#confirm(byTokens(this.#client, names, value, duration), names.length);
+        existing.expiration = 0;
+        const lock = new Lock(this, resources, value, this.#attempts(), expiration, settings);
+        lock.fences = existing.fences ?? {};
+        return lock;
+    }
+
+    /**
+     * Acquires all resources, runs a routine, and releases them. The lock is renewed, also while the event loop is blocked.
+     *
+     * @param duration How long a crashed holder blocks others.
+     * @returns The routine's result.
+     * @throws {ExecutionError} As {@link acquire}, and after the routine if the lock was lost.
+     * @throws The routine's error.
+     */
+    using<T>(resources: string[], duration: number, settings: Settings, routine?: Routine<T>): Promise<T>;
+    /** Does the same with the settings of the constructor. */
+    using<T>(resources: string[], duration: number, routine: Routine<T>): Promise<T>;
+    async using<T>(
+        resources: string[],
+        duration: number,
+        third: Settings | Routine<T>,
+        fourth?: Routine<T>,
+    ): Promise<T> {
+        checkDuration(duration);
+        const [settings, routine] = typeof third === "function" ? [undefined, third] : [third, fourth];
+        if (typeof routine !== "function") {
+            throw new InvalidArgumentError(
+                "using() has no routine; give it last: using(resources, duration, async (signal) => …)",
+            );
+        }
+        const leases = await this.#acquire(resources, renewed(duration), settings);
+        const lockNow = () => this.#lockOf(leases, resources, duration, settings);
+        const context = {
+            get lock() {
+                return lockNow();
+            },
+            extensions: 0,
+        };
+        let result: T;
+        try {
+            result = await routine(this.#signalOf(leases), context);
+        } catch (error) {
+            // The routine's error says more than that of the release, which is still emitted.
+            await this.#confirm(releaseAll(leases), leases.length).catch(() => undefined);
+            throw error;
+        }
+        await this.#confirm(releaseAll(leases), leases.length);
+        return result;
+    }
+
+    #signalOf(leases: Lease[]): RedlockAbortSignal {
+        const controller = new AbortController();
+        const signal: RedlockAbortSignal = controller.signal;
+        const lost = (cause: FencelockError) => {
+            if (!signal.aborted) {
+                signal.error = new ExecutionError(EXPIRED, [], { cause });
+                controller.abort();
+                this.emit("error", cause);
+            }
+        };
+        for (const lease of leases) {
+            lease.onLost(lost);
+        }
+        return signal;
+    }
+}
+
+/** The same for `@sesamecare-oss/redlock`, whose setting `db` names the database. */
+export class Redlock extends Redlock5 {
+    /** @throws {InvalidArgumentError} As the default export, and if the database is not clear. */
+    constructor(clients: Iterable<AnyClient>, settings: Settings = {}) {
+        super(clients, settings);
+        const [client] = this.clients;
+        const { db } = settings;
+        if (db !== undefined && !(isRedisClient(client) && Number.isInteger(db) && db >= 0 && db <= 15)) {
+            throw new InvalidArgumentError("db needs a number from 0 to 15 and a Redis client; otherwise leave it out");
+        }
+        const own = isRedisClient(client) ? Number(readRedisClient(client).db ?? 0) : 0;
+        if (db === undefined && own !== 0) {
+            throw new InvalidArgumentError(
+                `the client uses database ${own}, but @sesamecare-oss/redlock locks in database 0 since version 1.3; ` +
+                    `give the setting db: 0, or db: ${own} if your old locks are there`,
+            );
+        }
+        this.database = isRedisClient(client) ? (db ?? 0) : undefined;
+    }
+}
+
+export default Redlock5;

@@ -1,0 +1,254 @@
+// `connect` with the client of another library. Each test reads the lock's key by that client, so both use one server and database.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { type AddressInfo, createServer, connect as dial } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, type TestContext, test } from "node:test";
+import { createSecureContext } from "node:tls";
+import { type ConnectOptions, connect, DistributedLock, InvalidArgumentError, type RedisClient } from "fencelock";
+import { Cluster, Redis } from "ioredis";
+import { Valkey } from "iovalkey";
+import { createClient, createClientPool, createCluster, createSentinel } from "redis";
+import { ask, LONG, PACKAGE, type Server, startServer, withServers } from "./server.mjs";
+
+const HOST = "127.0.0.1";
+const PASSWORD = "p@ss:/?#%&=+ä,'x";
+const folder = mkdtempSync(join(tmpdir(), "fencelock-clients-"));
+const socket = join(folder, "a socket#1");
+let server: Server;
+let port: number;
+
+before(async () => {
+    server = await startServer("--unixsocket", socket);
+    port = server.port;
+    assert.equal(await server.ask(`ACL SETUSER "us:er" on ">${PASSWORD}" ~* &* +@all`), "+OK");
+});
+
+after(async () => {
+    await server.stop();
+    rmSync(folder, { recursive: true });
+});
+
+type Theirs = RedisClient & { get(key: string): Promise<unknown> };
+
+/** Checks that the client sees the lock that was acquired with its settings, and closes the client. */
+async function sees(redis: Theirs, options?: ConnectOptions, check?: () => Promise<void>): Promise<void> {
+    const { destroy, disconnect } = redis as Partial<Record<"destroy" | "disconnect", () => unknown>>;
+    try {
+        await using client = await connect(redis, options);
+        await using _ = await client.lock("seen").acquire();
+        assert.match(String(await redis.get("seen")), /^fl1-/);
+        await check?.();
+    } finally {
+        await (destroy ?? disconnect)?.call(redis);
+    }
+}
+
+const isAt = (key: string) => async () => assert.equal(await server.ask(`EXISTS ${key}`), ":1");
+
+test("ioredis and iovalkey: address, database, prefix, socket", async () => {
+    await sees(new Redis(port, HOST));
+    await sees(new Redis(`redis://${HOST}:${port}/3`));
+    await sees(new Valkey({ host: HOST, port, db: 4, keyPrefix: "a&b:" }));
+    await sees(new Redis({ host: HOST, port, keyPrefix: "shop:" }), { prefix: undefined }, isAt("shop:seen"));
+    await sees(new Redis({ path: socket, db: 2 }));
+});
+
+test("ioredis: the database of select()", async () => {
+    const redis = new Redis({ host: HOST, port, db: 1 });
+    await redis.select(5);
+    await sees(redis);
+});
+
+test("node-redis: address, database, prefix, socket", async () => {
+    await sees(await createClient({ url: `redis://${HOST}:${port}/3` }).connect());
+    await sees(await createClient({ socket: { host: HOST, port }, database: 4, keyPrefix: "shop:" }).connect());
+    await sees(await createClient({ socket: { path: socket, tls: false }, database: 2 }).connect());
+});
+
+test("a login with odd characters is used, and not shown", async () => {
+    const login = { username: "us:er", password: PASSWORD };
+    const url = `redis://us%3Aer:${encodeURIComponent(PASSWORD)}@${HOST}:${port}`;
+    const clients = [new Redis({ host: HOST, port, ...login }), await createClient({ url }).connect()] as const;
+    const monitor = new Redis(port, HOST);
+    try {
+        for (const redis of clients) {
+            const count = async () => String(await monitor.client("LIST")).split("user=us:er").length;
+            await redis.get("a");
+            const before = await count();
+            await using client = await connect(redis);
+            assert.ok((await count()) > before);
+            assert.equal(client.server, `redis://${HOST}:${port}/0`);
+        }
+    } finally {
+        monitor.disconnect();
+        clients[0].disconnect();
+        clients[1].destroy();
+    }
+});
+
+test("options beside the client win, and are checked", async () => {
+    const redis = new Redis({ host: HOST, port, keyPrefix: "theirs:", lazyConnect: true });
+    await using client = await connect(redis, { prefix: "ours:" });
+    await client.lock("a").using(isAt("ours:a"));
+    await assert.rejects(connect(redis, 5 as never), InvalidArgumentError);
+    assert.equal(redis.status, "wait");
+});
+
+test("DistributedLock shares one client for Redis clients with the same settings", async () => {
+    const [a, b, c] = ["", "", "other:"].map((keyPrefix) => {
+        const client = new Redis({ host: HOST, port, keyPrefix, lazyConnect: true });
+        return new DistributedLock("shared", { client });
+    }) as [DistributedLock, DistributedLock, DistributedLock];
+    const clientOf = async (lock: DistributedLock, key: string) => {
+        await lock.acquire();
+        await isAt(key)();
+        const client = lock.lease?.lock.client;
+        await lock.release();
+        return client;
+    };
+    const first = await clientOf(a, "shared");
+    assert.ok(first);
+    assert.equal(await clientOf(b, "shared"), first);
+    assert.notEqual(await clientOf(c, "other:shared"), first);
+});
+
+test("settings that can't be read are refused", async () => {
+    const own = { host: HOST, port, password: PASSWORD, lazyConnect: true };
+    const sentinels = { ...own, sentinels: [{ host: HOST, port }], name: "locks" };
+    const cluster = (options: object) => new Cluster([port], { lazyConnect: true, ...options });
+    const credentials = async () => ({ password: PASSWORD });
+    const refused: [RedisClient, RegExp][] = [
+        [new Redis({ ...own, Connector: class {} as never }), /Connector/],
+        [new Redis({ ...own, host: "a,b" }), /host/],
+        [new Redis({ ...own, tls: { rejectUnauthorized: false } }), /dangerAcceptInvalidCerts/],
+        [new Redis({ ...own, tls: { secureContext: createSecureContext() } }), /tlsCa/],
+        [new Redis({ ...own, tls: { checkServerIdentity: () => undefined } }), /tlsServerName/],
+        [new Redis({ ...own, tls: { pfx: "x" } }), /tlsKey/],
+        [new Redis({ ...sentinels, role: "slave" }), /replicas/],
+        [new Redis({ ...sentinels, natMap: () => null }), /natMap/],
+        [new Redis({ ...sentinels, sentinelTLS: {} }), /TLS for its Sentinels/],
+        [cluster({ useSRVRecords: true }), /SRV/],
+        [cluster({ dnsLookup: () => undefined }), /dnsLookup/],
+        [
+            createClient({ url: server.url, credentialsProvider: { type: "async-credentials-provider", credentials } }),
+            /credentialsProvider/,
+        ],
+        [createClientPool({ url: server.url }), /pool/],
+    ];
+    for (const [redis, why] of refused) {
+        await assert.rejects(connect(redis, { lazy: true }), (error: Error) => {
+            assert.ok(error instanceof InvalidArgumentError);
+            assert.match(error.message, why);
+            return !error.message.includes(PASSWORD);
+        });
+    }
+});
+
+test("the first nodes of a cluster, in each form", async () => {
+    const nodes = [port, `${HOST}:${port + 1}`, `redis://[::1]:${port + 2}`, { port: port + 3 }];
+    const redis = new Cluster(nodes, { lazyConnect: true, dnsLookup: (name, found) => found(null, name) });
+    await using client = await connect(redis, { lazy: true });
+    const hosts = `${HOST}:${port},${HOST}:${port + 1},[::1]:${port + 2},${HOST}:${port + 3}`;
+    assert.equal(client.server, `redis+cluster://${hosts}/0`);
+});
+
+/** Starts a server that passes its connections on to a port, and counts the locks that it sees. */
+async function forwarder(t: TestContext, to: number): Promise<{ host: string; port: number; locks: number }> {
+    const listener = createServer((near) => {
+        const far = dial(to, HOST);
+        near.on("data", (data) => {
+            made.locks += Number(data.includes("fl1-"));
+        });
+        for (const [one, other] of [
+            [near, far],
+            [far, near],
+        ] as const) {
+            one.pipe(other);
+            one.on("error", () => other.destroy()).unref();
+        }
+    }).listen(0, HOST);
+    t.after(() => void listener.close());
+    await once(listener, "listening");
+    const made = { host: HOST, port: (listener.address() as AddressInfo).port, locks: 0 };
+    return made;
+}
+
+const CERTIFICATES = `import sys, trustme
+ca = trustme.CA()
+ca.cert_pem.write_to_path(sys.argv[1] + "/ca")
+for name in ("locks.test", "client"):
+    made = ca.issue_cert(name)
+    made.cert_chain_pems[0].write_to_path(f"{sys.argv[1]}/{name}.cert")
+    made.private_key_pem.write_to_path(f"{sys.argv[1]}/{name}.key")`;
+
+if (LONG) {
+    test("TLS with a CA and a client certificate", async (t) => {
+        execFileSync(join(process.env.VENV ?? join(PACKAGE, "../.venv"), "bin/python"), ["-c", CERTIFICATES, folder]);
+        const free = createServer().listen(0, HOST);
+        await once(free, "listening");
+        const address = { host: HOST, port: (free.address() as AddressInfo).port };
+        await once(free.close(), "close");
+        const files = { cert: "locks.test.cert", key: "locks.test.key", "ca-cert": "ca" };
+        const options = Object.entries(files).flatMap(([name, file]) => [`--tls-${name}-file`, join(folder, file)]);
+        const secured = await startServer("--tls-port", `${address.port}`, ...options);
+        t.after(secured.stop);
+        const read = (name: string) => readFileSync(join(folder, name));
+        const own = { cert: read("client.cert"), key: String(read("client.key")) };
+        const tls = { ...own, ca: [read("ca")], servername: "locks.test" };
+        await sees(new Redis({ ...address, tls }));
+        await sees(await createClient({ socket: { ...address, ...tls, tls: true } }).connect());
+        await sees(new Redis({ ...address, tls: { ...own, rejectUnauthorized: false } }), {
+            dangerAcceptInvalidCerts: true,
+        });
+        const stranger = new Redis({ ...address, tls: { ...own, servername: "locks.test" }, lazyConnect: true });
+        await assert.rejects(connect(stranger), { name: "UnavailableError" });
+    });
+
+    test("Sentinels, also with mapped addresses", (t) =>
+        withServers("sentinel", async (ports) => {
+            const sentinels = ports.map((port) => ({ host: HOST, port }));
+            const asked = new Redis(ports[0] as number, HOST);
+            const [said] = (await asked.call("SENTINEL", "MASTERS").finally(() => asked.disconnect())) as string[][];
+            const [name, primary] = [said?.[1] as string, Number(said?.[5])];
+            await sees(new Redis({ sentinels, name, db: 2, keyPrefix: "a:" }));
+            const nodeClientOptions = { database: 3 };
+            await sees(
+                await createSentinel({
+                    name,
+                    sentinelRootNodes: sentinels,
+                    nodeClientOptions,
+                    keyPrefix: "b:",
+                }).connect(),
+            );
+            const way = await forwarder(t, primary);
+            await sees(new Redis({ sentinels, name, natMap: { [`${HOST}:${primary}`]: way } }));
+            assert.ok(way.locks > 0);
+            assert.equal(await ask(primary, "ACL SETUSER app on >sesame ~* &* +@all"), "+OK");
+            await sees(new Redis({ sentinels, name, username: "app", password: "sesame" }));
+        }));
+
+    test("a cluster, also with mapped addresses", (t) =>
+        withServers("cluster", async (ports) => {
+            const redis = new Cluster(ports, { keyPrefix: "a:" });
+            await once(redis, "ready");
+            const all = redis.nodes().map((node) => node.options.port as number);
+            await sees(redis);
+            const rootNodes = ports.map((port) => ({ url: `redis://${HOST}:${port}` }));
+            await sees(await createCluster({ rootNodes, keyPrefix: "b:" }).connect());
+            const ways = await Promise.all(all.map((port) => forwarder(t, port)));
+            const map = Object.fromEntries(ways.map((way, at) => [`${HOST}:${all[at]}`, way]));
+            const first = ways.map(({ host, port }) => ({ host, port }));
+            const seen = () => ways.reduce((sum, way) => sum + way.locks, 0);
+            await sees(new Cluster(first, { natMap: map }));
+            const before = seen();
+            await sees(
+                await createCluster({ rootNodes: first.map((socket) => ({ socket })), nodeAddressMap: map }).connect(),
+            );
+            assert.ok(before > 0 && seen() > before);
+        }));
+}

@@ -1,0 +1,169 @@
+// The drop-in for redis-semaphore, beside the real library.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { setImmediate as turn } from "node:timers/promises";
+import { setLog } from "fencelock";
+import { LostLockError, MultiSemaphore, Mutex, RedlockMutex, Semaphore, TimeoutError } from "fencelock/redis-semaphore";
+import { Redis } from "ioredis";
+import * as old from "redis-semaphore";
+import { client, eventually, LIMIT, run, serve, server } from "./server.mjs";
+
+const ONCE = { acquireAttemptsLimit: 1, lockTimeout: LIMIT };
+const PATIENT = { acquireTimeout: LIMIT, lockTimeout: LIMIT };
+
+serve();
+let redis: Redis;
+
+before(async () => {
+    await eventually(() => server, "the server's start");
+    redis = new Redis(server.url);
+    setLog(() => undefined);
+});
+
+after(() => redis.disconnect());
+
+const holders = async (key: string) => (await client.inspect(key)).holders.length;
+
+test("old and new mutexes exclude each other", async () => {
+    const [theirs, ours] = [new old.Mutex(redis, "a", ONCE), new Mutex(redis, "a", ONCE)];
+    await theirs.acquire();
+    await assert.rejects(
+        ours.acquire(),
+        (error) => error instanceof TimeoutError && /mutex mutex:a/.test(error.message),
+    );
+    await theirs.release();
+    await ours.acquire();
+    assert.deepEqual([ours.isAcquired, await theirs.tryAcquire()], [true, false]);
+    assert.equal(await redis.get("mutex:a"), ours.identifier);
+    assert.equal(ours.fence, (await client.inspect("mutex:a")).holder?.fence);
+    await ours[Symbol.asyncDispose]();
+    assert.deepEqual([ours.isAcquired, await redis.exists("mutex:a")], [false, 0]);
+    await ours.release();
+});
+
+test("old and new semaphores never have holders together", async () => {
+    const theirs = () => new old.Semaphore(redis, "b", 5, ONCE);
+    const first = theirs();
+    await first.acquire();
+    await assert.rejects(new Semaphore(redis, "b", 5, PATIENT).acquire(), /WRONGTYPE/);
+    await assert.rejects(new MultiSemaphore(redis, "b", 5, 2, PATIENT).acquire(), /WRONGTYPE/);
+    assert.deepEqual(await redis.zrange("semaphore:b", "0", "-1"), [first.identifier]);
+    await first.release();
+    for (const _ of ["one holder", "two holders"]) {
+        await new Semaphore(redis, "b", 5, ONCE).acquire();
+        await assert.rejects(theirs().acquire(), /WRONGTYPE/);
+    }
+});
+
+test("a semaphore has no more holders than its limit, also with several permits", async () => {
+    let [used, most] = [0, 0];
+    const work = async (permits: number) => {
+        await using semaphore = new MultiSemaphore(redis, "c", 4, permits, PATIENT);
+        await semaphore.acquire();
+        used += permits;
+        most = Math.max(most, used);
+        await redis.ping();
+        used -= permits;
+    };
+    await Promise.all([3, 3, 1, 2, 4, 2, 1, 3, 2, 3].map(work));
+    assert.equal(most, 4);
+    await using two = new MultiSemaphore(redis, "c", 4, 2, ONCE);
+    await two.acquire();
+    assert.equal(await new MultiSemaphore(redis, "c", 4, 3, ONCE).tryAcquire(), false);
+    assert.equal(await holders("semaphore:c"), 2);
+});
+
+test("tasks may share a mutex, and a signal ends a wait", async () => {
+    const mutex = new Mutex(redis, "d", { ...PATIENT, identifier: "billing" });
+    await mutex.acquire();
+    assert.deepEqual([mutex.identifier, (await client.inspect("mutex:d")).holder?.label], ["billing", "billing"]);
+    await assert.rejects(mutex.acquire(AbortSignal.timeout(5)), { name: "TimeoutError", message: /aborted/ });
+    await Promise.all([mutex.acquire(), mutex.release()]);
+    assert.ok(mutex.isAcquired);
+    await mutex.release();
+    assert.equal(await holders("mutex:d"), 0);
+});
+
+test("a loss calls onLockLost once", async () => {
+    const told: unknown[] = [];
+    const mutex = new Mutex(redis, "e", {
+        ...ONCE,
+        onLockLost(error) {
+            told.push(this, this.isAcquired, error instanceof LostLockError);
+        },
+    });
+    await mutex.acquire();
+    await client.forceRelease("mutex:e");
+    await eventually(() => told.length > 0, "the call");
+    await mutex.release();
+    await turn();
+    assert.deepEqual(told, [mutex, false, true]);
+});
+
+test("a dropped mutex is renewed, a fixed expiry outlasts the process, and a loss ends the program", async () => {
+    const program = `import { connect } from "fencelock";
+        import { Mutex } from "fencelock/redis-semaphore";
+        const client = await connect();
+        await new Mutex(client, "f", { refreshInterval: 0, lockTimeout: ${LIMIT} }).acquire();
+        await new Mutex(client, "g").acquire();
+        for (let round = 0; round < 3; round++) {
+            await client.inspect("mutex:g");
+            gc();
+        }
+        await client.forceRelease("mutex:g");
+        setTimeout(() => undefined, 20_000);`;
+    const { code, errors } = await run(server.url, program, "--expose-gc");
+    assert.match(errors, /Lost mutex for key mutex:g/);
+    assert.deepEqual([code, await redis.exists("mutex:f")], [1, 1]);
+});
+
+test("after stopRefresh the lock expires, or is released", async () => {
+    const [short, long] = [new Mutex(redis, "h", { lockTimeout: 1000 }), new Semaphore(redis, "h", 2, ONCE)];
+    for (const lock of [short, long]) {
+        await lock.acquire();
+        lock.stopRefresh();
+    }
+    assert.ok(long.isAcquired);
+    await long.release();
+    assert.equal(await holders("semaphore:h"), 0);
+    await eventually(async () => (await redis.exists("mutex:h")) === 0, "the expiry");
+    assert.equal(short.isAcquired, false);
+});
+
+test("another object takes a lock over by its identifier", async () => {
+    const kinds = [
+        (options: object) => new Mutex(redis, "i", options),
+        (options: object) => new MultiSemaphore(redis, "i", 3, 2, options),
+    ];
+    for (const make of kinds) {
+        const first = make({ refreshInterval: 0, lockTimeout: LIMIT });
+        await first.acquire();
+        const external = { identifier: first.identifier, acquiredExternally: true };
+        const second = make(external);
+        await second.acquire();
+        assert.deepEqual([second.isAcquired, await make(ONCE).tryAcquire()], [true, false]);
+        await second.release();
+        assert.equal(await make(external).tryAcquire(), false);
+        assert.equal((await holders("mutex:i")) + (await holders("semaphore:i")), 0);
+    }
+});
+
+test("a lock that was taken over is renewed until it is lost", async () => {
+    const first = new Mutex(redis, "j", { refreshInterval: 0, lockTimeout: LIMIT });
+    await first.acquire();
+    const lost = new Promise((onLockLost) => {
+        const options = { externallyAcquiredIdentifier: first.identifier, lockTimeout: 300, onLockLost };
+        new Mutex(redis, "j", options).acquire().then(() => redis.del("mutex:j"));
+    });
+    assert.ok((await lost) instanceof LostLockError);
+});
+
+test("what is unsafe or impossible is refused", async () => {
+    assert.throws(() => new RedlockMutex([redis, redis, redis], "k"), /not a majority/);
+    assert.throws(() => new Mutex(redis, "k", { identifier: "mine", acquiredExternally: true }), /its own locks/);
+    assert.throws(() => new Semaphore(redis, "k", 0), /"limit" is required/);
+    await assert.rejects(new Semaphore(redis, "k", 2000).acquire(), { name: "InvalidArgumentError" });
+    await using one = new RedlockMutex([redis], "k");
+    assert.ok(await one.tryAcquire());
+});
