@@ -17,6 +17,7 @@ mapfile -t shell_files < <(git ls-files '*.sh' .ci/run)
 # python/ has settings of its own; these are the programs outside it.
 biome=(node/node_modules/.bin/biome check --config-path=scripts/biome.json)
 biome_files=(docs/site.css docs/site.js node/lib node/scripts node/test bindings/cli/npm conformance/drivers bench/adapters/node)
+biome_files+=(docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} conformance/suites/redlock4)
 # rslock's adapter is a workspace of its own.
 rslock=(--manifest-path bench/adapters/rslock/Cargo.toml)
 go_folders=(bench/adapters/go bindings/go conformance/drivers/go)

@@ -59,7 +59,7 @@ export function readRedisClient(client: RedisClient & Fields): Settings {
     if (client.isCluster === true && Array.isArray(client.startupNodes)) {
         return ioredisCluster(client);
     }
-    // A mock of ioredis has options that name a real server, but no connector.
+    // A mock may have options that name a real server, but it has no connector.
     if (client.connector !== undefined && client.options !== undefined) {
         return ioredis(client);
     }

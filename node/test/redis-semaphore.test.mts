@@ -118,6 +118,18 @@ test("a dropped mutex is renewed, a fixed expiry outlasts the process, and a los
     assert.deepEqual([code, await redis.exists("mutex:f")], [1, 1]);
 });
 
+test("the end of the process, or of a client, releases a renewed lock without an error", async () => {
+    const program = `import { connect } from "fencelock";
+        import { Mutex } from "fencelock/redis-semaphore";
+        const [closed, open] = [await connect(), await connect()];
+        await new Mutex(closed, "l").acquire();
+        await closed.close();
+        await new Mutex(open, "l", { lockTimeout: ${10 * LIMIT}, onLockLost: console.log }).acquire();`;
+    const { code, output, errors } = await run(server.url, program);
+    assert.deepEqual([code, output, errors], [0, "", ""]);
+    await eventually(async () => (await redis.exists("mutex:l")) === 0, "the release");
+});
+
 test("after stopRefresh the lock expires, or is released", async () => {
     const [short, long] = [new Mutex(redis, "h", { lockTimeout: 1000 }), new Semaphore(redis, "h", 2, ONCE)];
     for (const lock of [short, long]) {

@@ -7,7 +7,7 @@
 
 import { randomUUID } from "node:crypto";
 import type { Client } from "../client.js";
-import { AcquireTimeoutError, InvalidArgumentError } from "../error.js";
+import { AcquireTimeoutError, InvalidArgumentError, LockLostError } from "../error.js";
 import type { Lease } from "../lease.js";
 import type { AcquireOptions, LockOptions as Terms } from "../options.js";
 import { clientOf } from "../shared-clients.js";
@@ -53,7 +53,7 @@ export interface LockOptions extends TimeoutOptions {
     acquiredExternally?: true | undefined;
     /** The same as `identifier` with `acquiredExternally`. */
     externallyAcquiredIdentifier?: string | undefined;
-    /** By default, the error of a loss becomes an unhandled rejection. */
+    /** By default, the error of a loss becomes an unhandled rejection, unless the program has closed the client. */
     onLockLost?: LockLostCallback | undefined;
 }
 
@@ -279,7 +279,11 @@ export class Mutex implements AsyncDisposable {
         releaseAll(holding.leases).catch(() => undefined);
         const error = new LostLockError(`Lost ${this.kind} for key ${this.key}`, { cause });
         const { onLockLost } = this.#options;
-        Promise.resolve().then(() => (onLockLost ? onLockLost.call(this, error) : Promise.reject(error)));
+        if (onLockLost) {
+            Promise.resolve().then(() => onLockLost.call(this, error));
+        } else if (!(cause instanceof LockLostError && cause.reason === "closed")) {
+            Promise.reject(error);
+        }
     }
 
     /** Returns whether the object still had it. */

@@ -408,6 +408,10 @@ export class Port implements Native.Port, Listener {
     }
 
     end(): void {
+        // As with the native module, the program hears nothing of the leases that its exit ends.
+        for (const held of this.#leases.values()) {
+            held.watched = false;
+        }
         const others = [...this.#sessions].filter((session) => !session.finish());
         if (others.length > 0) {
             platform().guard?.end(others);
