@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import sys
 import threading
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import NoReturn
 
 import pytest
@@ -259,14 +257,3 @@ def test_at_exit_what_is_held_is_given_back(
     ended.expect("ready")
     assert ended.end() == (0, "")
     eventually(lambda: not raw.exists(name) and not waiters(raw, name), "the end")
-
-
-def test_trio_is_told_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As trio runs a coroutine: without an event loop of asyncio."""
-    trio = SimpleNamespace(lowlevel=SimpleNamespace(in_trio_run=lambda: True))
-    monkeypatch.setitem(sys.modules, "trio", trio)
-    with pytest.raises(fencelock.UnsupportedError, match=r"trio\.to_thread"):
-        fencelock.aio.connect("memory:").send(None)
-    monkeypatch.setattr(trio.lowlevel, "in_trio_run", lambda: False)
-    with pytest.raises(RuntimeError, match="no running event loop"):
-        fencelock.aio.connect("memory:").send(None)

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
 from types import FrameType
-from typing import TYPE_CHECKING, Generic, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
 from fencelock import _ending, _green
@@ -37,7 +37,7 @@ Entry: TypeAlias = "tuple[FrameType | None, Held, Origin | None]"
 Key: TypeAlias = tuple[str, str, str]
 """A lock's server, prefix and name: the same for all objects of one lock."""
 Place: TypeAlias = "tuple[int, ref[object] | None, ref[object] | None]"
-"""A thread's number, its asyncio task and its greenlet. None of them is ever used again."""
+"""A thread's number, its task and its greenlet. None of them is ever used again."""
 
 
 class Origin:
@@ -132,7 +132,7 @@ def _owner(frame: FrameType | None) -> object:
 
 _CONTEXTLIB = vars(contextlib)
 _PASSING_ON = {"__enter__", "__exit__", "__aenter__", "__aexit__"}
-_RUNNING_OTHERS = {"anyio", "asgiref", "asyncio", "concurrent", "threading"}
+_RUNNING_OTHERS = {"anyio", "asgiref", "asyncio", "concurrent", "threading", "trio"}
 """Packages that run functions of other code on threads."""
 
 
@@ -162,7 +162,7 @@ innermost = _inside.get
 """Returns the innermost scope of the caller's context, which may have ended; None without one."""
 
 in_tasks: dict[Key, tuple[Place, ref[LeaseBase]]] = {}
-"""The scopes of asyncio tasks. None of them ends while a call blocks the thread of their loop."""
+"""The scopes of tasks. None of them ends while a call blocks the thread of their loop."""
 
 
 def begin_scope(lease: LeaseBase, place: Place) -> None:
@@ -269,10 +269,12 @@ def _waits_for_its_end(lease: LeaseBase | None) -> bool:
 
 
 def here(task: object = None) -> Place:
-    """Returns the caller's place. Pass the asyncio task if it is known, as the search is slow."""
+    """Returns the caller's place. Pass the task if it is known, as the search is slow."""
     modules = sys.modules
-    if task is None and "asyncio" in modules and in_event_loop():
+    if task is None and "asyncio" in modules and _in_asyncio():
         task = modules["asyncio"].current_task()
+    if task is None and "trio" in modules:
+        task = trio_task()
     greenlet = _green.greenlet() if "greenlet" in modules else None
     return (
         this_thread.number,
@@ -282,7 +284,18 @@ def here(task: object = None) -> Place:
 
 
 def in_event_loop() -> bool:
-    """Whether an event loop of asyncio runs the caller."""
+    """Whether an event loop of asyncio or trio runs the caller."""
+    return _in_asyncio() or trio_task() is not None
+
+
+def trio_task() -> object:
+    """Returns the task of trio that runs the caller; None outside trio, which is not imported."""
+    trio: Any = getattr(sys.modules.get("trio"), "lowlevel", None)
+    in_task = getattr(trio, "in_trio_task", None)
+    return trio.current_task() if in_task is not None and in_task() else None
+
+
+def _in_asyncio() -> bool:
     # This does not import asyncio into programs that don't use it.
     running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
     return running_loop is not None and running_loop() is not None

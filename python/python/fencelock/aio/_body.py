@@ -25,11 +25,14 @@ class Body:
         self._cancelled = False
         self._waiting: Waiting | None = None
         if task is not None and lease is not None:
-            port = here(task.get_loop())
-            # This does not keep the port itself, which must end with its loop.
-            self._waiting, self._number = port.waiting, next(port.numbers)
-            self._waiting[self._number] = self
-            lease.watch_loss(port.native, self._number)
+            self._watch(task.get_loop(), lease)
+
+    def _watch(self, loop: asyncio.AbstractEventLoop, lease: _native.Lease) -> None:
+        port = here(loop)
+        # This does not keep the port itself, which must end with its loop.
+        self._waiting, self._number = port.waiting, next(port.numbers)
+        self._waiting[self._number] = self
+        lease.watch_loss(port.native, self._number)
 
     def done(self) -> bool:
         """Never true: a body that ends removes itself."""

@@ -1,4 +1,4 @@
-"""The delivery of outcomes to an asyncio event loop.
+"""The delivery of outcomes to an event loop: that of asyncio, or trio as `_trio` presents it.
 
 Only the loop's reader refers to the port, so both end with the loop. Leases that were granted but
 not delivered are then released.
@@ -10,11 +10,12 @@ import asyncio
 import contextvars
 import sys
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeAlias
+from typing import Any, ParamSpec, TypeAlias, cast
 from weakref import ref
 
 from fencelock import _events, _forks, _native
 from fencelock._outcomes import Awaited, Begin, Outcomes
+from fencelock._scopes import trio_task
 from fencelock.aio import _proactor
 from fencelock.errors import FencelockError, UnsupportedError
 
@@ -29,38 +30,68 @@ class Unswerving(asyncio.Future[Any]):
     The engine limits how long that takes.
     """
 
+    number: int | None = None
+    """The number of its operation."""
+    refused = False
+    """Whether it has refused a cancel."""
+    successor: Unswerving | None = None
+    """The future that gets the outcome instead, after a cancel by anyio."""
+
     def cancel(self, msg: object = None) -> bool:
-        """Refuses, so that the task remembers the cancel."""
-        return False
+        """Refuses, so that the task remembers the cancel.
+
+        anyio would repeat its cancel in each turn of the loop. So the task wakes up for that one,
+        and waits again behind anyio's shield.
+        """
+        by_anyio = "cancel scope" in str(msg) and "anyio" in sys.modules
+        port = _find(self.get_loop())
+        if not by_anyio or port is None or self.number is None or self.done():
+            self.refused = True
+            return False
+        port.waiting[self.number] = self.successor = Unswerving(loop=self.get_loop())
+        return super().cancel(msg)
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
     """Returns the running event loop.
 
     Raises:
-        UnsupportedError: The caller runs in trio.
         RuntimeError: No event loop is running.
     """
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
-        trio = sys.modules.get("trio")
-        if trio is None or not trio.lowlevel.in_trio_run():
+        if trio_task() is None:
             raise
-        raise UnsupportedError(
-            "fencelock.aio needs asyncio, and this is trio; make a client by fencelock.connect(), "
-            "and write `await trio.to_thread.run_sync(lock.acquire)`"
-        ) from None
+    from fencelock.aio import _trio
+
+    return cast("asyncio.AbstractEventLoop", _trio.loop())
+
+
+def current_task() -> object:
+    """Returns the running task of asyncio or trio.
+
+    Raises:
+        RuntimeError: No event loop is running.
+    """
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        task = trio_task()
+        if task is None:
+            raise
+        return task
 
 
 class Port(Outcomes[Awaited]):
     """One event loop's queue."""
 
-    __slots__ = ("loop",)
+    __slots__ = ("loop", "unswerving")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__()
         self.loop = ref(loop)
+        self.unswerving: type[Unswerving] = getattr(loop, "unswerving", Unswerving)
         try:
             loop.add_reader(self.native.fileno(), self.deliver)
         except NotImplementedError:
@@ -155,22 +186,48 @@ async def outcome(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:  #
 async def unswerving(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> None:
     """Runs an operation to its end, even if the task is cancelled.
 
+    A cancelled scope of trio or anyio takes effect at the task's next wait.
+
     Raises:
         asyncio.CancelledError: The task was cancelled meanwhile. The operation is still done.
     """
     loop = running_loop()
-    port, future = here(loop), Unswerving(loop=loop)
-    number = next(port.numbers)
+    port = here(loop)
+    future = port.unswerving(loop=loop)
+    future.number = number = next(port.numbers)
     begin(port.native, number, *args, **kwargs)
     port.expect(number, future)
     del port
     try:
         await future
     except asyncio.CancelledError as cancelled:
-        failure = future.exception() if future.done() else None
-        if failure is not None:
-            cancelled.add_note(f"fencelock: {failure}")
-        raise
+        if future.successor is None:
+            _note_failure(cancelled, future)
+            raise
+    else:
+        return
+    await _behind_shield(future, future.successor)
+
+
+async def _behind_shield(first: Unswerving, successor: Unswerving) -> None:
+    """Waits for an outcome in a scope that anyio has cancelled."""
+    with sys.modules["anyio"].CancelScope(shield=True):
+        try:
+            try:
+                await successor
+            finally:
+                # asyncio has merged another cancel with that of anyio, and won't repeat it.
+                if first.refused:
+                    raise asyncio.CancelledError from None
+        except asyncio.CancelledError as cancelled:
+            _note_failure(cancelled, successor)
+            raise
+
+
+def _note_failure(cancelled: asyncio.CancelledError, future: Future) -> None:
+    failure = future.exception() if future.done() else None
+    if failure is not None:
+        cancelled.add_note(f"fencelock: {failure}")
 
 
 def leave_at_once(lease: _native.Lease) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
@@ -12,7 +11,7 @@ from fencelock import _events, _hints, _options
 from fencelock._scopes import begin_scope, end_scope, here
 from fencelock._shared import LeaseBase
 from fencelock.aio._body import Body
-from fencelock.aio._port import leave_at_once, outcome, unswerving, watch
+from fencelock.aio._port import current_task, leave_at_once, outcome, unswerving, watch
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
 from fencelock.lease import note_loss
 
@@ -117,9 +116,15 @@ class Lease(LeaseBase):
 
         watch(self._native, told)
 
-    def _begin_body(self, task: asyncio.Task[Any] | None) -> None:
+    def _begin_body(self, task: Any) -> None:  # noqa: ANN401 -- of asyncio or of trio
         """Begins the body of an `async with`, in the running task."""
-        self._bodies.append(Body(task, self._native if self._cancels else None))
+        watched = self._native if self._cancels else None
+        if task is None or hasattr(task, "get_loop"):
+            self._bodies.append(Body(task, watched))
+        else:
+            from fencelock.aio._trio import ScopedBody
+
+            self._bodies.append(ScopedBody(watched))
 
     if not TYPE_CHECKING:  # A checker knows what is missing.
         __enter__ = _hints.is_asynchronous("fencelock.aio.Lease")
@@ -132,7 +137,7 @@ class Lease(LeaseBase):
             NotHeldError: The lease was released.
         """
         self._native.check()
-        task = asyncio.current_task()
+        task = current_task()
         begin_scope(self, here(task))
         self._begin_body(task)
         return self
@@ -151,7 +156,13 @@ class Lease(LeaseBase):
         Raises:
             LockLostError: The lease was lost, and nothing else ended the body.
         """
-        by_loss = self._bodies.pop().end(exc)
+        try:
+            by_loss = self._bodies.pop().end(exc)
+        except BaseException as other:
+            # A scope of trio has replaced the body's exception, and the lease must still end.
+            self._bodies.append(Body(None, None))
+            await self.__aexit__(type(other), other, other.__traceback__)
+            raise
         end_scope(self)
         if not self._lock._confirm_release and leave_at_once(self._native):
             return

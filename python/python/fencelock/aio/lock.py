@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import inspect
 import sys
@@ -16,7 +15,7 @@ from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, time_t
 from fencelock._scopes import Origin, Place, begin_scope, here, innermost, refuse_inner, statement
 from fencelock._shared import ClientBase, LockBase, OnLost
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import outcome, running_loop
+from fencelock.aio._port import current_task, outcome
 from fencelock.aio.lease import Lease
 from fencelock.errors import InvalidArgumentError, WouldDeadlockError
 
@@ -196,7 +195,7 @@ class Lock(LockBase[Lease]):
             FencelockError: As `acquire`.
         """
         # The frame is looked up now, as a coroutine that has ended does not know its caller.
-        frame, task = statement(sys._getframe().f_back), asyncio.current_task(running_loop())
+        frame, task = statement(sys._getframe().f_back), current_task()
         place = here(task)
         lease = self._take_at_once(place) or await self._acquire(None, place)
         lease._begin_body(task)

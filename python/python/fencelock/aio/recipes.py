@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import sys
 from collections.abc import Callable, Iterable
@@ -12,9 +11,9 @@ from typing import TYPE_CHECKING, Self
 
 from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, callback, time_to_wait
-from fencelock._scopes import Entries, Origin, Place, here, statement
+from fencelock._scopes import Entries, Origin, Place, begin_scope, here, statement
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import outcome
+from fencelock.aio._port import current_task, outcome
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.errors import LockLostError
@@ -57,8 +56,13 @@ class Leases(tuple[Lease, ...]):
             LockLostError: A lease was lost.
             NotHeldError: A lease was released.
         """
+        # No body begins before all are checked, as only `__aexit__` ends a scope of trio.
         for lease in self:
-            await lease.__aenter__()
+            lease.check()
+        task = current_task()
+        for lease in self:
+            begin_scope(lease, here(task))
+            lease._begin_body(task)
         return self
 
     async def __aexit__(
@@ -147,7 +151,7 @@ class Locks(LocksBase[Lock]):
         Raises:
             FencelockError: As `acquire`.
         """
-        frame, task = statement(sys._getframe().f_back), asyncio.current_task()
+        frame, task = statement(sys._getframe().f_back), current_task()
         leases = await self._acquire(None, here(task))
         for lease in leases:
             lease._begin_body(task)
