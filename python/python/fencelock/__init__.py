@@ -21,6 +21,8 @@ the resource, and have the resource reject smaller ones.
 
 The logger `fencelock` gets warnings of lost leases, failed renewals and long holds. Passwords and
 owner tokens are never logged.
+
+This word keeps pytest from warning if the package is imported before it: PYTEST_DONT_REWRITE.
 """
 
 import importlib
@@ -94,10 +96,12 @@ if TYPE_CHECKING:
     from fencelock import aio as aio
     from fencelock import measurements as measurements
     from fencelock import otel as otel
+    from fencelock import redis as redis
+    from fencelock import valkey as valkey
 else:
 
     def __getattr__(name: str) -> object:
-        """Imports these modules, and asyncio or OpenTelemetry with them, at their first use."""
-        if name not in ("aio", "measurements", "otel"):
+        """Imports these modules, and the libraries that they need, at their first use."""
+        if name not in ("aio", "measurements", "otel", "redis", "valkey"):
             raise AttributeError(f"module 'fencelock' has no attribute {name!r}")
         return importlib.import_module(f"fencelock.{name}")
