@@ -28,13 +28,16 @@ export interface DistributedLockOptions {
      * with a warning. All locks of a process with the same URL share one client.
      */
     url?: string | undefined;
-    /** The client to use instead of a URL: one of fencelock, or one of ioredis or node-redis, whose settings are read. */
-    client?: Client | RedisClient | undefined;
+    /** The client to use instead of a URL. */
+    client?: Client | undefined;
     /** How many ms a crashed holder blocks others. Default 4000, which is less than others wait. */
     ttl?: number | undefined;
     /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 8000. */
     timeout?: number | undefined;
 }
+
+/** The same options with a client of ioredis, iovalkey or node-redis, whose settings are read as by `connect`. */
+type WithRedisClient = Omit<DistributedLockOptions, "client"> & { client?: Client | RedisClient | undefined };
 
 const OPTIONS = {
     timeout: ms,
@@ -84,12 +87,15 @@ export class DistributedLock {
     /** Whether functions have released locks that they acquired themselves. From then on, no other function may do it for them. */
     #owned = false;
 
+    /** Describes a lock on the server of a Redis client. */
+    constructor(name: string, options: WithRedisClient);
     /**
      * Describes the lock. Nothing is sent.
      *
      * @throws {InvalidArgumentError} The name or an option can't be used, or both `url` and `client` are given.
      */
-    constructor(name: string, options: DistributedLockOptions = {}) {
+    constructor(name: string, options?: DistributedLockOptions);
+    constructor(name: string, options: WithRedisClient = {}) {
         text(name, "the name");
         const lock = `lock ${JSON.stringify(name)}`;
         if (typeof options === "string" || options instanceof Client) {
