@@ -14,8 +14,13 @@ VERSIONS = {
     "bindings/jvm/pom.xml": "<version>",
     "bindings/jvm/fencelock/pom.xml": "<version>",
     "bindings/jvm/shedlock/pom.xml": "<version>",
+    "bindings/jvm/spring-integration/pom.xml": "<version>",
+    "bindings/jvm/spring-boot-starter/pom.xml": "<version>",
     "bindings/ruby/lib/fencelock/version.rb": 'VERSION = "',
     "bindings/go/otelfencelock/go.mod": "/bindings/go v",
+    "bindings/go/goredisfencelock/go.mod": "/bindings/go v",
+    "bindings/go/gocronfencelock/go.mod": r"/bindings/go(?:/\w+)? v",
+    "bindings/go/redsync/go.mod": r"/bindings/go(?:/\w+)? v",
     "CHANGELOG.md": "## ",
 }
 
@@ -27,7 +32,9 @@ def read(name: str) -> str:
 def faults(tag: str | None) -> Iterator[str]:
     for name, before in VERSIONS.items():
         found = re.search(rf"{before}([\w.-]+)", read(name))
-        if not found or found[1] != VERSION:
+        # A Go module may require several of ours.
+        every = re.findall(rf"{before}([\w.-]+)", read(name)) if name.endswith("go.mod") else []
+        if not found or {found[1], *every} != {VERSION}:
             yield f"{name} does not have the version {VERSION} of Cargo.toml"
     if tag and tag != f"v{VERSION}":
         yield f"the tag is {tag}, but the version is {VERSION}"

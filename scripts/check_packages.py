@@ -113,7 +113,8 @@ def package_faults(name: str, files: Files) -> Iterator[str]:
 
 def bundle_faults(files: Files, complete: bool) -> Iterator[str]:
     """Faults of the bundle for Maven Central: central.sonatype.org/publish/requirements."""
-    for artifact in ("fencelock-parent", "fencelock", "fencelock-shedlock"):
+    for module in ("-parent", "", "-shedlock", "-spring-integration", "-spring-boot-starter"):
+        artifact = f"fencelock{module}"
         base = f"io/github/fencelock/{artifact}/{VERSION}/{artifact}-{VERSION}"
         jars = [] if artifact == "fencelock-parent" else [".jar", "-sources.jar", "-javadoc.jar"]
         for end in (

@@ -24,6 +24,7 @@ CODE = [
     *("core/src/*.rs", "bindings/*/src/*.rs", "node/src/*.rs", "python/src/*.rs"),
     *("include/fencelock.hpp", "python/python/*.py*", "node/lib/*.ts", "bindings/go/*.go"),
     *("bindings/jvm/*/src/main/*.kt", "bindings/jvm/examples/*", "bindings/ruby/*.rb"),
+    "bindings/jvm/*/src/main/*.java",
 ]
 # Tests, and the files that uniffi generates.
 OTHERS = re.compile(r"(?:^|[/_])tests?[/.]|fencelock_calls\.")

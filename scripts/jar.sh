@@ -17,7 +17,8 @@ trap 'gpgconf --kill gpg-agent; rm -rf "$work"' EXIT
 # A copy is built, so that nothing of an earlier build gets in.
 git ls-files -z bindings/jvm | xargs -0 cp --parents -t "$work"
 jvm="$work/bindings/jvm" resources=src/main/resources
-for module in fencelock shedlock; do install -D -m 644 -t "$jvm/$module/$resources/META-INF" LICENSE-*; done
+modules=(fencelock shedlock spring-integration spring-boot-starter)
+for module in "${modules[@]}"; do install -D -m 644 -t "$jvm/$module/$resources/META-INF" LICENSE-*; done
 cp -R "$dist/native/." "$jvm/fencelock/$resources"
 python3 scripts/notices.py fencelock-uniffi {x86_64,aarch64}-{unknown-linux-{gnu,musl},apple-darwin} \
     >"$jvm/fencelock/$resources/META-INF/NOTICE-THIRD-PARTY.txt"
@@ -28,8 +29,9 @@ mvn --batch-mode --file "$jvm" --activate-profiles release -Dexec.skip -Dmaven.t
 
 group="$work/bundle/io/github/fencelock"
 install -D -m 644 "$jvm/pom.xml" "$group/fencelock-parent/$version/fencelock-parent-$version.pom"
-for module in fencelock:fencelock shedlock:fencelock-shedlock; do
-    from="$jvm/${module%:*}" name="${module#*:}"
+for module in "${modules[@]}"; do
+    from="$jvm/$module" name=fencelock
+    [[ "$module" == fencelock ]] || name+="-$module"
     install -D -m 644 "$from/pom.xml" "$group/$name/$version/$name-$version.pom"
     cp "$from/target/$name-$version"{,-sources,-javadoc}.jar "$group/$name/$version"
 done

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- `mvn install` here builds fencelock for Java and Kotlin, its native library with cargo, and the
-     provider for ShedLock. -->
+     packages for ShedLock and Spring. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0" child.project.url.inherit.append.path="false">
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.github.fencelock</groupId>
@@ -36,6 +36,8 @@
   <modules>
     <module>fencelock</module>
     <module>shedlock</module>
+    <module>spring-integration</module>
+    <module>spring-boot-starter</module>
   </modules>
 
   <properties>
@@ -45,6 +47,7 @@
     <kotlin.version>1.9.25</kotlin.version>
     <coroutines.version>1.8.1</coroutines.version>
     <kotlin.compiler.jvmTarget>17</kotlin.compiler.jvmTarget>
+    <integration.version>7.2.0</integration.version>
     <junit.version>5.14.2</junit.version>
     <!-- How cargo builds the native library: `release`, or `dev`, which is quicker to build. -->
     <native.profile>release</native.profile>
@@ -72,6 +75,7 @@
           <jvmTarget>17</jvmTarget>
           <args>
             <arg>-Xjdk-release=17</arg>
+            <arg>-Werror</arg>
           </args>
         </configuration>
         <executions>
@@ -100,6 +104,15 @@
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.16.0</version>
+        <configuration>
+          <!-- Spring binds properties by the names of parameters. -->
+          <parameters>true</parameters>
+          <compilerArgs>
+            <!-- Three of these are about libraries, and a lease in a `try` need not be used. -->
+            <arg>-Xlint:all,-processing,-classfile,-path,-try</arg>
+            <arg>-Werror</arg>
+          </compilerArgs>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-clean-plugin</artifactId>

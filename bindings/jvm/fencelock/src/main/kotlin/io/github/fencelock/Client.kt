@@ -4,10 +4,6 @@ import io.github.fencelock.generated.HolderDetails
 import java.lang.ref.Cleaner
 import java.time.Duration
 import java.util.Optional
-import kotlinx.coroutines.DelicateCoroutinesApi
-import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.GlobalScope
-import kotlinx.coroutines.future.future
 import kotlinx.coroutines.runBlocking
 import kotlin.time.Duration as KotlinDuration
 import io.github.fencelock.generated.close as closeClient
@@ -29,11 +25,8 @@ public object Fencelock {
      * @throws DeniedException if the server refuses the password
      */
     @JvmSynthetic
-    public suspend fun connect(url: String? = null, options: ClientOptions = ClientOptions()): Client {
-        checkPlatform()
-        startLog
-        return Client(calling { connectClient(url, options.settings) })
-    }
+    public suspend fun connect(url: String? = null, options: ClientOptions = ClientOptions()): Client =
+        Client(open(url, options), namesZooKeeper(url))
 
     /** Connects as [connect], and blocks the thread: 5 s at most by default. An interrupt ends the call. */
     @JvmStatic
@@ -42,14 +35,63 @@ public object Fencelock {
     @Throws(InterruptedException::class)
     public fun connectBlocking(url: String? = null, options: ClientOptions = ClientOptions()): Client =
         runBlocking { connect(url, options) }
+
+    /**
+     * Connects to the server of another library's client, by connections of its own. It takes over the address, the
+     * login, TLS, Sentinels, the nodes of a cluster, the database and a prefix of keys. The options win.
+     *
+     * - Lettuce: `RedisURI`, `RedisClient`, `RedisClusterClient`
+     * - Jedis: a pool, or a `UnifiedJedis` such as `RedisClient`, `JedisPooled` or `JedisCluster`
+     * - Redisson: `RedissonClient`, `Config`
+     * - Spring Data: `RedisConnectionFactory`, `StringRedisTemplate`
+     *
+     * @throws InvalidArgumentException for another object, or for a setting that can't be read, such as a callback for
+     * the password. The other errors are those of a URL
+     */
+    @JvmSynthetic
+    public suspend fun connect(redis: Any?, options: ClientOptions = ClientOptions()): Client =
+        targetOf(redis, options).let { (url, completed) -> connect(url, completed) }
+
+    /** Connects to the server of another library's client as [connect], and blocks the thread. */
+    @JvmStatic
+    @JvmOverloads
+    @JvmName("connect")
+    @Throws(InterruptedException::class)
+    public fun connectBlocking(redis: Any?, options: ClientOptions = ClientOptions()): Client =
+        runBlocking { connect(redis, options) }
+
+    /**
+     * Returns the process's one client for the server of another library's client, or for a URL. Call it as often as
+     * you like. The client connects at its first use, and lasts as long as the process: closing it does nothing. A
+     * [Client] is returned as it is.
+     *
+     * @throws InvalidArgumentException as [connect]
+     */
+    @JvmStatic
+    @JvmOverloads
+    public fun shared(redis: Any?, options: ClientOptions = ClientOptions()): Client = sharedClient(redis, options)
 }
+
+/** Connects, and returns the client's handle. */
+internal suspend fun open(url: String?, options: ClientOptions): Long {
+    checkPlatform()
+    startLog
+    return calling { connectClient(url, options.settings) }
+}
+
+internal fun namesZooKeeper(url: String?): Boolean =
+    (url ?: System.getenv("FENCELOCK_URL")).orEmpty().substringBefore("://").contains("zookeeper", ignoreCase = true)
 
 /**
  * The connection to one server, or to a group of them, and the source of locks. Make one for the whole program, which
  * all threads can use, and close it at the end.
  */
-public open class Client internal constructor(internal val handle: Long) : AutoCloseable {
+public open class Client internal constructor(
+    internal val handle: Long,
+    internal val isOnZooKeeper: Boolean = false,
+) : AutoCloseable {
     internal val events = Events(handle)
+    internal val holds = Holds()
 
     init {
         events.start()
@@ -149,12 +191,8 @@ public open class Client internal constructor(internal val handle: Long) : AutoC
      * Closes the client, and lets running work finish first. During the grace, no new lock is acquired, and leases are
      * renewed until their holders release them. The remaining leases are then released.
      */
-    @OptIn(DelicateCoroutinesApi::class)
-    public fun close(grace: Duration) {
-        // This is not runBlocking, which does nothing on an interrupted thread.
-        GlobalScope.future(Dispatchers.IO) {
-            calling { closeClient(handle, grace.toMillis()) }
-        }.join()
+    public open fun close(grace: Duration) {
+        uninterruptibly { calling { closeClient(handle, grace.toMillis()) } }
     }
 }
 

@@ -153,6 +153,10 @@ public class Lease internal constructor(
         return Lease(client, name, next[0], fence[0], mayHaveWaited = true)
     }
 
+    /** The secret by which the server knows this lease, with a NUL at its end. */
+    internal fun ownerToken(): ByteArray =
+        ByteArray(32).also { ask { handle, error -> Native.fencelock_lease_owner_token(handle, it, error) } }
+
     /** Records that the job of this lease is done. */
     internal fun markDone() = blocking { ask { handle, error -> Native.fencelock_lease_mark_done(handle, error) } }
 

@@ -18,16 +18,19 @@ import kotlinx.coroutines.suspendCancellableCoroutine
 import kotlinx.coroutines.withContext
 import kotlin.time.Duration as KotlinDuration
 
+/** The engine's default of the option `ttl`. */
+private val USUAL_TTL: Duration = Duration.ofSeconds(10)
+
 /**
  * A lock's name and options. Each option returns a new object. Keep one, and acquire it as often as needed.
  *
- * Locks are not reentrant: a thread that holds the lock already waits for itself.
+ * Locks are not reentrant: a thread that holds the lock already waits for itself. [reentrant] makes one that is.
  *
  * In Kotlin, [acquire], [tryAcquire] and [withLock] suspend, and functions that end in `Blocking` block. In Java, the
  * blocking ones have the names without `Blocking`, and there is [acquireAsync].
  */
 public class Lock private constructor(
-    private val client: Client,
+    internal val client: Client,
     /** The lock's name, without the client's prefix. */
     public val name: String,
     private val options: LockOptions,
@@ -107,6 +110,24 @@ public class Lock private constructor(
      * groups apart. Default `default`.
      */
     public fun group(group: String): Lock = with { copy(group = group) }
+
+    /**
+     * Makes a `java.util.concurrent.locks.Lock` with this name and these options, which its thread may lock again.
+     *
+     * @param holds The table in which threads find their locks. Default: the client's.
+     */
+    @JvmOverloads
+    public fun reentrant(holds: Holds = client.holds): ThreadLock = ThreadLock(this, holds)
+
+    /** Makes a `ReadWriteLock` with this name and these options, whose threads may lock again. */
+    public fun reentrantReadWrite(): ThreadReadWriteLock = ThreadReadWriteLock(this)
+
+    internal val sharing: Sharing get() = Sharing(options.shared, options.slots)
+
+    internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: USUAL_TTL
+
+    /** The time after which a lease ends; null if it is renewed. */
+    internal val expiry: Duration? get() = ttl.takeUnless { options.renew }
 
     /** Joins this lock with others. Its lease has theirs ([Lease.next]). */
     internal fun together(others: List<Lock>): Lock = Lock(client, name, options) { kept ->
@@ -233,7 +254,10 @@ public class Lock private constructor(
 
     override fun toString(): String = "Lock($name)"
 
-    private fun awaitBlocking(timeout: Long): Lease {
+    /** Waits in the queue despite interrupts. The thread stays interrupted. */
+    internal fun awaitUninterruptibly(timeout: Long): Lease = lease(begin(timeout, mayBlock()))
+
+    internal fun awaitBlocking(timeout: Long): Lease {
         if (Thread.interrupted()) throw InterruptedException()
         val begun = begin(timeout, mayBlock())
         try {
@@ -328,7 +352,7 @@ internal fun wholeMillis(time: Duration): Long =
     if (time.seconds > Long.MAX_VALUE / 2000) Long.MAX_VALUE else time.toMillis()
 
 /** Rounds up to ms, so that a short time does not become zero. */
-private fun millis(time: Duration): Long = when {
+internal fun millis(time: Duration): Long = when {
     time.isNegative -> 0
     // Some programs pass such a time to wait without limit.
     time.seconds > Long.MAX_VALUE / 2000 -> FOREVER

@@ -10,6 +10,10 @@ import java.lang.invoke.MethodHandles
 import java.lang.invoke.MethodType
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.CompletionException
+import kotlinx.coroutines.DelicateCoroutinesApi
+import kotlinx.coroutines.GlobalScope
+import kotlinx.coroutines.asCoroutineDispatcher
+import kotlinx.coroutines.future.future
 
 /** The native library's name in the jar. JNA has one folder for glibc and musl, so their libraries differ in name. */
 private val library = if (usesMusl()) "fencelock_uniffi_musl" else "fencelock_uniffi"
@@ -70,6 +74,17 @@ internal object Native {
 
     external fun fencelock_lease_abandon_for(lease: Long, keep: Long, error: LongArray): Int
 
+    external fun fencelock_lease_owner_token(lease: Long, token: ByteArray, error: LongArray): Int
+
+    external fun fencelock_release_by_token(
+        client: Long, name: ByteArray, nameLength: Long, token: ByteArray, wasHeld: IntArray, error: LongArray,
+    ): Int
+
+    external fun fencelock_renew_by_token(
+        client: Long, name: ByteArray, nameLength: Long, token: ByteArray, ttl: Long, wasHeld: IntArray,
+        error: LongArray,
+    ): Int
+
     external fun fencelock_lease_free(lease: Long): Int
 
     external fun fencelock_cancel_fire(cancel: Long, error: LongArray?): Int
@@ -118,6 +133,15 @@ internal fun <T> blocking(call: () -> T): T {
         throw failed.cause ?: failed
     }
 }
+
+/** Waits for a suspending call, also on an interrupted thread, on which `runBlocking` does nothing. */
+@OptIn(DelicateCoroutinesApi::class)
+internal fun <T> uninterruptibly(call: suspend () -> T): T =
+    try {
+        GlobalScope.future(callbacks.asCoroutineDispatcher()) { call() }.join()
+    } catch (failed: CompletionException) {
+        throw failed.cause ?: failed
+    }
 
 internal fun interface LogCallback : Callback {
     fun log(userdata: Pointer?, record: Pointer)

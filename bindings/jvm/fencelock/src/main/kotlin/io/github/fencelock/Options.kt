@@ -1,6 +1,7 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.ClientSettings
+import java.security.KeyStore
 import java.time.Duration
 
 /**
@@ -33,6 +34,19 @@ public class ClientOptions private constructor(internal val settings: ClientSett
 
     /** The client certificate with its chain, and its key: texts in PEM. */
     public fun tlsCert(cert: String, key: String): ClientOptions = with { copy(tlsCert = cert, tlsKey = key) }
+
+    /** The CA certificates to trust, as [tlsCa], from a loaded trust store. */
+    public fun tlsTrustStore(store: KeyStore): ClientOptions = tlsCa(trustedPem(store))
+
+    /**
+     * The client certificate, as [tlsCert], from a loaded key store.
+     *
+     * @param password The password of the key; null for none.
+     * @param alias The key's name. Default: the store's only key.
+     */
+    @JvmOverloads
+    public fun tlsKeyStore(store: KeyStore, password: CharArray?, alias: String? = null): ClientOptions =
+        keyPems(store, password, alias).let { (cert, key) -> tlsCert(cert, key) }
 
     /** The name that the server's certificate must be for. Default: the URL's host. */
     public fun tlsServerName(name: String): ClientOptions = with { copy(tlsServerName = name) }

@@ -1,6 +1,7 @@
 package io.github.fencelock.shedlock
 
 import io.github.fencelock.Client
+import io.github.fencelock.Fencelock
 import io.github.fencelock.FencelockException
 import io.github.fencelock.Lease
 import java.nio.ByteBuffer
@@ -8,7 +9,9 @@ import java.nio.CharBuffer
 import java.time.Duration
 import java.time.Instant
 import java.util.Optional
+import java.util.concurrent.ConcurrentHashMap
 import java.util.concurrent.Executors
+import java.util.concurrent.RejectedExecutionException
 import java.util.concurrent.ScheduledFuture
 import java.util.concurrent.TimeUnit.MILLISECONDS
 import net.javacrumbs.shedlock.core.AbstractSimpleLock
@@ -47,13 +50,35 @@ private const val LONGEST_GROUP = 64
  * job's own lock, which ShedLock's provider for Redis checks.
  *
  * A job's lock is measured in a group with the job's name, and all second locks in the group `lockAtLeastFor`.
- *
- * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default 1 min.
  */
-public class FencelockLockProvider @JvmOverloads constructor(
+public class FencelockLockProvider private constructor(
+    private val prefix: String,
+    private val ttl: Duration,
     private val client: Client,
-    private val ttl: Duration = USUAL_TTL,
 ) : ExtensibleLockProvider, AutoCloseable {
+    /**
+     * Makes a provider whose locks have the jobs' names.
+     *
+     * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default 1 min.
+     */
+    @JvmOverloads
+    public constructor(client: Client, ttl: Duration = USUAL_TTL) : this("", ttl, client)
+
+    /**
+     * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
+     * default. Hosts with either provider exclude each other.
+     *
+     * @param redis What [Fencelock.shared] takes, such as a `RedisConnectionFactory`, a `JedisPool` or a [Client].
+     * @param ttl As in the other constructor.
+     */
+    @JvmOverloads
+    public constructor(
+        redis: Any,
+        environment: String = "default",
+        keyPrefix: String = "job-lock",
+        ttl: Duration = USUAL_TTL,
+    ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis))
+
     init {
         require(ttl in SHORTEST_TTL..LONGEST_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
     }
@@ -61,6 +86,9 @@ public class FencelockLockProvider @JvmOverloads constructor(
     private val timer = Executors.newSingleThreadScheduledExecutor { work ->
         Thread(work, "fencelock-shedlock").apply { isDaemon = true }
     }
+
+    /** The leases of finished jobs that wait for `lockAtLeastUntil`. */
+    private val kept = ConcurrentHashMap.newKeySet<Lease>()
 
     private val log = System.getLogger("io.github.fencelock")
 
@@ -77,7 +105,7 @@ public class FencelockLockProvider @JvmOverloads constructor(
 
     private fun take(configuration: LockConfiguration): Lease? {
         val ttl = minOf(ttl, maxOf(SHORTEST_TTL, configuration.lockAtMostFor))
-        val lock = client.lock(configuration.name).group(groupOf(configuration.name)).ttl(ttl)
+        val lock = client.lock(prefix + configuration.name).group(groupOf(configuration.name)).ttl(ttl)
         val lease = lock.tryAcquireBlocking().orElse(null) ?: return null
         val isFree = try {
             guard(configuration)
@@ -102,7 +130,7 @@ public class FencelockLockProvider @JvmOverloads constructor(
         return guard.tryAcquireBlocking().map { if (isToStay) it.abandon() else it.close() }.isPresent
     }
 
-    private fun guardOf(configuration: LockConfiguration) = "${configuration.name}:lockAtLeastFor"
+    private fun guardOf(configuration: LockConfiguration) = "$prefix${configuration.name}:lockAtLeastFor"
 
     /** Returns the whole characters of a job's name that fit into a group. */
     private fun groupOf(name: String): String {
@@ -114,8 +142,24 @@ public class FencelockLockProvider @JvmOverloads constructor(
     /** The time from now, by ShedLock's clock, which tests can set. */
     private fun untilNow(time: Instant): Duration = Duration.between(ClockProvider.now(), time)
 
+    /** Stops the timer. The locks of finished jobs stay taken for `lockAtLeastFor`, and at most for the `ttl` more. */
     override fun close() {
         timer.shutdownNow()
+        kept.forEach(::leaveTaken)
+    }
+
+    private fun leaveTaken(lease: Lease) {
+        if (kept.remove(lease)) logging { lease.abandon(SHORTEST_TTL) }
+    }
+
+    private fun keepUntil(time: Instant, lease: Lease) {
+        kept += lease
+        try {
+            timer.schedule({ if (kept.remove(lease)) release(lease) }, untilNow(time).toMillis(), MILLISECONDS)
+        } catch (_: RejectedExecutionException) {
+            // The job has ended after the provider was closed.
+            leaveTaken(lease)
+        }
     }
 
     private fun release(lease: Lease) = logging { lease.close() }
@@ -144,7 +188,7 @@ public class FencelockLockProvider @JvmOverloads constructor(
             when {
                 least <= Duration.ZERO -> release(lease)
                 // The lock can't stay taken for less time than the lease lasts.
-                least <= lease.remaining -> releaseAt(earliest, lease)
+                least <= lease.remaining -> keepUntil(earliest, lease)
                 else -> logging { lease.abandon(least) }
             }
         }

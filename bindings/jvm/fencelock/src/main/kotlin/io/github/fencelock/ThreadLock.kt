@@ -1,0 +1,180 @@
+package io.github.fencelock
+
+import java.time.Duration
+import java.util.concurrent.TimeUnit
+import java.util.concurrent.atomic.AtomicLong
+import java.util.concurrent.locks.Condition
+import java.util.concurrent.locks.ReadWriteLock
+
+/** Each release writes this, and each acquire reads it: Java's memory model does not know that a server orders them. */
+private val releases = AtomicLong()
+
+/**
+ * A `java.util.concurrent.locks.Lock` for all processes, made by [Lock.reentrant]. It belongs to the thread that has
+ * locked it. This thread may lock it again, by any object with the same client and name, and has to unlock it as often.
+ *
+ * It is fair: [tryLock] does not overtake waiters. Each function that locks throws the errors of
+ * [Lock.acquireBlocking], such as [UnavailableException].
+ *
+ * A lock can be lost. [isHeldByCurrentThread] is then false, [unlock] throws, and locking acquires it anew.
+ *
+ * The functions with a `leaseTime` are those of Redisson's `RLock`. The lock is then not renewed, and stays taken until
+ * it is unlocked or expires, also if the process ends. A `leaseTime` is 24 h at most, and is rounded up to 50 ms. Zero
+ * or less means none. ZooKeeper refuses one with an [UnsupportedException].
+ */
+public class ThreadLock internal constructor(
+    private val lock: Lock,
+    private val holds: Holds,
+) : java.util.concurrent.locks.Lock {
+    private val client = lock.client
+    private val sharing = lock.sharing
+
+    /** The lock's name, without the client's prefix. */
+    public val name: String get() = lock.name
+
+    /** This thread's hold, even if the lock was lost; null if the thread has not locked. */
+    public val hold: Hold? get() = own
+
+    private val own: OwnHold? get() = holds.find(client, name)?.takeIf { sharing in it.counts }
+
+    /**
+     * The fencing token, which stays the same when the thread locks again.
+     *
+     * @throws IllegalMonitorStateException if this thread has not locked
+     */
+    public val fence: Long get() = (own ?: throw notOwner()).fence
+
+    /** How often this thread has locked without unlocking; 0 if the lock was lost. */
+    public val holdCount: Int get() = own?.takeIf { it.isHeld }?.counts?.get(sharing) ?: 0
+
+    /** Whether this thread holds the lock at this moment. It needs no round trip. */
+    public val isHeldByCurrentThread: Boolean get() = holdCount > 0
+
+    /** Whether any client holds a lock of this name, as a reader or a writer. It asks the server. */
+    public val isLocked: Boolean get() = uninterruptibly { client.inspect(name) }.holders.isNotEmpty()
+
+    /** Waits for the lock without limit. After an interrupt, the thread keeps its place and stays interrupted. */
+    override fun lock(): Unit = lock(0, TimeUnit.SECONDS)
+
+    /** Locks as [lock], for a fixed time. */
+    public fun lock(leaseTime: Long, unit: TimeUnit) {
+        enter(FOREVER, expiry(leaseTime, unit), isInterruptible = false)
+    }
+
+    /** Waits for the lock without limit. An interrupt ends the wait, and leaves the queue. */
+    @Throws(InterruptedException::class)
+    override fun lockInterruptibly(): Unit = lockInterruptibly(0, TimeUnit.SECONDS)
+
+    /** Locks as [lockInterruptibly], for a fixed time. */
+    @Throws(InterruptedException::class)
+    public fun lockInterruptibly(leaseTime: Long, unit: TimeUnit) {
+        enter(FOREVER, expiry(leaseTime, unit), isInterruptible = true)
+    }
+
+    /** Makes one attempt, even if the thread is interrupted. */
+    override fun tryLock(): Boolean = enter(0, null, isInterruptible = false)
+
+    /** Waits for the lock up to this time. Zero or less makes one attempt. */
+    @Throws(InterruptedException::class)
+    override fun tryLock(time: Long, unit: TimeUnit): Boolean = tryLock(time, 0, unit)
+
+    /** Waits for the lock up to `waitTime`, and holds it for a fixed time. */
+    @Throws(InterruptedException::class)
+    public fun tryLock(waitTime: Long, leaseTime: Long, unit: TimeUnit): Boolean =
+        enter(millis(Duration.ofNanos(unit.toNanos(waitTime))), expiry(leaseTime, unit), isInterruptible = true)
+
+    /**
+     * Undoes one `lock`, and releases the lock at the last one. A release that the server did not confirm is only
+     * logged.
+     *
+     * @throws IllegalMonitorStateException if this thread has not locked, or has lost the lock. After a loss, the cause
+     * is a [LockLostException]
+     */
+    override fun unlock() {
+        val hold = own ?: throw notOwner()
+        hold.counts.compute(sharing) { _, count -> count?.minus(1)?.takeIf { it > 0 } }
+        try {
+            if (hold.counts.isNotEmpty()) return hold.check()
+            holds.remove(client, name)
+            releases.incrementAndGet()
+            hold.release()
+        } catch (lost: LockLostException) {
+            throw IllegalMonitorStateException(lost.message).apply { initCause(lost) }
+        }
+    }
+
+    /** Takes the lock away from its holders, as [Client.forceRelease]. Returns whether it was held. */
+    public fun forceUnlock(): Boolean = uninterruptibly { client.forceRelease(name) }
+
+    /** Always throws an [UnsupportedOperationException], as a signal would not reach other processes. */
+    override fun newCondition(): Condition =
+        throw UnsupportedOperationException("a distributed lock has no conditions; wait on a queue or a topic instead")
+
+    override fun toString(): String = "ThreadLock($name)"
+
+    private fun notOwner() = IllegalMonitorStateException("this thread does not hold the lock $name")
+
+    private fun expiry(leaseTime: Long, unit: TimeUnit): Duration? =
+        if (leaseTime > 0) Duration.ofNanos(unit.toNanos(leaseTime)) else null
+
+    private fun enter(timeout: Long, leaseTime: Duration?, isInterruptible: Boolean): Boolean {
+        if (isInterruptible && Thread.interrupted()) throw InterruptedException()
+        val expiry = leaseTime ?: lock.expiry
+        val held = holds.find(client, name)
+        if (held != null && held.isHeld && !permits(held)) {
+            if (timeout != FOREVER) return false
+            val advice = "as a reader or in a slot, and would wait for itself; unlock that first"
+            throw WouldDeadlockException("this thread holds the lock $name $advice").also { it.lock = name }
+        }
+        val hold = held?.takeIf { staysHeld(it, expiry) } ?: acquire(timeout, expiry, isInterruptible) ?: return false
+        hold.counts.merge(sharing, 1, Math::addExact)
+        return true
+    }
+
+    /** Whether a thread with this hold may enter: it has entered in the same way before, or is the writer. */
+    private fun permits(hold: OwnHold) = sharing in hold.counts || hold.counts.keys.any { it.isAlone }
+
+    /** Starts a fixed time anew, as Redisson and Spring do when a thread locks again. A lost hold is forgotten. */
+    private fun staysHeld(hold: OwnHold, expiry: Duration?): Boolean =
+        try {
+            if (hold is ExpiringHold) hold.renew(expiry ?: lock.ttl) else hold.check()
+            true
+        } catch (ended: FencelockException) {
+            if (ended !is LockLostException && ended !is NotHeldException) throw ended
+            holds.remove(client, name)
+            hold.discard()
+            false
+        }
+
+    private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): OwnHold? {
+        if (expiry != null && client.isOnZooKeeper) {
+            throw UnsupportedException("ZooKeeper has no locks that expire at a fixed time; use the option maxHold")
+        }
+        val wanted = if (expiry == null) lock else lock.renew(false).ttl(maxOf(expiry, SHORTEST_TTL))
+        val lease = try {
+            if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)
+        } catch (_: AcquireTimeoutException) {
+            return null
+        }
+        releases.get()
+        val hold = if (expiry == null) RenewedHold(lease) else ExpiringHold(client, lease)
+        holds.add(client, name, hold)
+        return hold
+    }
+}
+
+/**
+ * A `ReadWriteLock` for all processes, made by [Lock.reentrantReadWrite]. Both locks are [ThreadLock]s.
+ *
+ * The writer may also take the read lock, and then unlock the write lock. It keeps other readers out until it has
+ * unlocked both. A reader can't take the write lock: `tryLock` returns false at once, and `lock` throws a
+ * [WouldDeadlockException].
+ */
+public class ThreadReadWriteLock internal constructor(lock: Lock) : ReadWriteLock {
+    private val reading = lock.shared(true).reentrant()
+    private val writing = lock.shared(false).reentrant()
+
+    override fun readLock(): ThreadLock = reading
+
+    override fun writeLock(): ThreadLock = writing
+}

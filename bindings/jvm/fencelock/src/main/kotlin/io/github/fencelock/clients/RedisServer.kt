@@ -1,0 +1,133 @@
+package io.github.fencelock.clients
+
+import io.github.fencelock.ClientOptions
+import io.github.fencelock.utf8
+import java.io.File
+import java.io.IOException
+import java.io.InputStream
+import java.net.URLEncoder
+import java.security.GeneralSecurityException
+import java.security.KeyStore
+
+/** A user and a password. An empty text counts as none. */
+internal class Login(user: String?, password: String?) {
+    val password = password?.ifEmpty { null }
+    val user = user?.ifEmpty { null }
+}
+
+internal const val CALLBACK = "a client that gets its password from a callback"
+internal const val PASSWORD_ADVICE = "pass a URL, with password_file if the password changes"
+internal const val MAPPER = "a client that maps addresses"
+internal const val MAPPER_ADVICE = "pass a URL with the parameter announced"
+
+/** A key store or trust store that is not read yet, as options may replace it. */
+internal class Store(private val type: String?, val password: CharArray?, private val open: () -> InputStream) {
+    fun load(): KeyStore =
+        try {
+            val store = KeyStore.getInstance(type ?: KeyStore.getDefaultType())
+            open().use { store.load(it, password?.takeIf(CharArray::isNotEmpty)) }
+            store
+        } catch (failed: IOException) {
+            unreadable(failed)
+        } catch (failed: GeneralSecurityException) {
+            unreadable(failed)
+        }
+
+    private fun unreadable(cause: Exception): Nothing =
+        refuse("a client whose key store can't be read (${cause.message})", "give the options tlsCa and tlsCert")
+}
+
+/** Returns a store that a system property names, which Java's clients use by default. */
+private fun storeOfJvm(property: String): Store? {
+    val path = System.getProperty(property)?.takeIf { it.isNotEmpty() && it != "NONE" } ?: return null
+    val password = System.getProperty("${property}Password")?.toCharArray()
+    return Store(System.getProperty("${property}Type"), password) { File(path).inputStream() }
+}
+
+/** How a client uses TLS. */
+internal class Tls(
+    val checksCertificate: Boolean = true,
+    val checksName: Boolean = true,
+    /** Whether the client has certificates in an object that does not show them, such as a socket factory. */
+    val isOpaque: Boolean = false,
+    val trust: Store? = null,
+    val keys: Store? = null,
+) {
+    /** Adds the client's certificates to options that have none. */
+    fun complete(options: ClientOptions): ClientOptions {
+        val given = options.settings
+        if (!given.dangerAcceptInvalidCerts) {
+            if (!checksCertificate) {
+                refuse("a client that accepts any certificate", "let it check, or give dangerAcceptInvalidCerts")
+            }
+            if (!checksName && given.tlsServerName == null) {
+                refuse("a client that accepts any server's name", "give tlsServerName or dangerAcceptInvalidCerts")
+            }
+            if (isOpaque && given.tlsCa == null && given.tlsCert == null) {
+                refuse("a client with a ready TLS context", "give its certificates as the options tlsCa and tlsCert")
+            }
+        }
+        var completed = options
+        if (given.tlsCa == null && !given.dangerAcceptInvalidCerts) {
+            (trust ?: storeOfJvm("javax.net.ssl.trustStore"))?.let { completed = completed.tlsTrustStore(it.load()) }
+        }
+        if (given.tlsCert == null) {
+            val store = keys ?: storeOfJvm("javax.net.ssl.keyStore")
+            store?.let { completed = completed.tlsKeyStore(it.load(), it.password) }
+        }
+        return completed
+    }
+}
+
+/** The Sentinels' name for the primary, and their own login. */
+internal class Sentinels(val master: String, val login: Login)
+
+/** What another library's client says about its server. */
+internal class RedisServer(
+    /** The servers, the Sentinels or the nodes of a cluster, each as [hostAndPort] writes it. */
+    val hosts: List<String>,
+    val database: Int,
+    val login: Login,
+    val tls: Tls?,
+    val sentinels: Sentinels? = null,
+    /** The path of a Unix socket, which replaces the hosts. */
+    val socket: String? = null,
+    /** Returns the text before each key. It is only called without the option `prefix`, as it may refuse. */
+    val prefix: () -> String? = { null },
+) {
+    fun url(): String {
+        val hasLogin = login.user != null || login.password != null
+        val before = if (hasLogin) "${escaped(login.user.orEmpty())}:${escaped(login.password.orEmpty())}@" else ""
+        if (socket != null) {
+            val path = File(socket).absolutePath.split("/").joinToString("/", transform = ::escaped)
+            return "redis+unix://$before$path?db=$database"
+        }
+        if (hosts.isEmpty()) refuse("a client without an address")
+        // Some libraries keep hosts in sets, and a shared client is found by its URL.
+        val base = "${if (tls == null) "redis" else "rediss"}://$before${hosts.sorted().joinToString(",")}/$database"
+        if (sentinels == null) return base
+        val parameters = listOf(
+            "master" to sentinels.master,
+            "sentinel_username" to sentinels.login.user.takeIf { sentinels.login.password != null },
+            "sentinel_password" to sentinels.login.password,
+        )
+        return parameters.mapNotNull { (name, value) -> value?.let { "$name=${escaped(it)}" } }.joinToString("&", "$base?")
+    }
+
+    /** Adds what the client has to the options, which win. */
+    fun complete(options: ClientOptions): ClientOptions {
+        val prefixed = if (options.settings.prefix == null) prefix()?.let(options::prefix) ?: options else options
+        return tls?.complete(prefixed) ?: prefixed
+    }
+}
+
+internal fun hostAndPort(host: String, port: Int): String =
+    if (':' in host && !host.startsWith("[")) "[$host]:$port" else "$host:$port"
+
+/** Reads an object with `getHost` and `getPort`, which all these libraries have. */
+internal fun addressOf(node: Any): String = hostAndPort(node.get("getHost"), node.get("getPort"))
+
+private fun escaped(text: String): String {
+    utf8(text, "a setting of the client")
+    return URLEncoder.encode(text, Charsets.UTF_8).replace("+", "%20")
+}

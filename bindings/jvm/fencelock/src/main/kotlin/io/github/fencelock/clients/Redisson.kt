@@ -1,0 +1,87 @@
+package io.github.fencelock.clients
+
+import java.net.URL
+import java.net.URLDecoder
+
+private val CLIENTS = listOf("RedissonClient", "RedissonReactiveClient", "RedissonRxClient")
+private val ADDRESS = Regex("(?:redis|valkey)(?<kind>s|\\+uds)?://(?:(?<login>[^/]*)@)?(?<place>.+)")
+
+/** Reads a `RedissonClient` or a `Config`. Spring's connections use keys as they are, and so need no prefix. */
+internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer? {
+    val config = when {
+        redis.isA("org.redisson.config.Config") -> redis
+        CLIENTS.any { redis.isA("org.redisson.api.$it") } -> redis.get<Any>("getConfig")
+        else -> return null
+    }
+    val (mode, addresses) = modeOf(config)
+    val settings = Settings(config, mode)
+    if (!settings.isUsual("getCredentialsResolver")) refuse(CALLBACK, PASSWORD_ADVICE)
+    if (!settings.isUsual("getNatMapper")) refuse(MAPPER, MAPPER_ADVICE)
+    val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("Redisson with an unknown address") }
+    val first = parts.firstOrNull() ?: refuse("a client without an address")
+    val places = parts.map { it["place"]?.value.orEmpty() }
+    val login = first["login"]?.value?.let(::loginOf) ?: Login(settings.text("getUsername"), settings.text("getPassword"))
+    return RedisServer(
+        hosts = places.map { it.substringBefore("/") }.map { hostAndPort(it.substringBeforeLast(":"), portOf(it)) },
+        database = mode.callIfThere("getDatabase") as Int? ?: 0,
+        login = login,
+        tls = if (first["kind"]?.value == "s") settings.tls() else null,
+        sentinels = sentinelsOf(mode, login),
+        socket = places[0].takeIf { first["kind"]?.value == "+uds" },
+        prefix = { if (withPrefix) settings.prefix() else null },
+    )
+}
+
+/** Returns the settings of the mode that is in use, and its addresses. */
+private fun modeOf(config: Any): Pair<Any, List<*>> {
+    config.call("getSingleServerConfig")?.let { return it to listOfNotNull(it.call("getAddress")) }
+    config.call("getMasterSlaveServersConfig")?.let { return it to listOfNotNull(it.call("getMasterAddress")) }
+    config.call("getSentinelServersConfig")?.let { return it to it.get<List<*>>("getSentinelAddresses") }
+    config.call("getClusterServersConfig")?.let { return it to it.get<List<*>>("getNodeAddresses") }
+    refuse("Redisson with replicated servers, or without servers", "pass the URL of the primary, or of its Sentinels")
+}
+
+/** Returns the port of an address; 0 for a Unix socket. */
+private fun portOf(place: String): Int = place.substringAfterLast(":").toIntOrNull() ?: 0
+
+private fun loginOf(text: String): Login {
+    val parts = text.split(":", limit = 2).map { URLDecoder.decode(it, Charsets.UTF_8) }
+    return if (parts.size == 1) Login(null, parts[0]) else Login(parts[0], parts[1])
+}
+
+private fun sentinelsOf(mode: Any, login: Login): Sentinels? {
+    if (!mode.isA("org.redisson.config.SentinelServersConfig")) return null
+    // Redisson tries the servers' password if the Sentinels have none of their own.
+    val password = mode.call("getSentinelPassword") as String? ?: login.password
+    return Sentinels(mode.get("getMasterName"), Login(mode.call("getSentinelUsername") as String?, password))
+}
+
+/** The settings that Redisson 3 has in the mode, and Redisson 4 also in the `Config`, which wins. */
+private class Settings(private val config: Any, private val mode: Any) {
+    private fun all(getter: String) = listOfNotNull(config.callIfThere(getter), mode.callIfThere(getter))
+
+    private fun unusual(getter: String) = all(getter).firstOrNull { !isDefault(it.javaClass) }
+
+    private fun isDefault(type: Class<*>) = type.name.startsWith("org.redisson.") && type.simpleName.startsWith("Default")
+
+    fun isUsual(getter: String) = unusual(getter) == null
+
+    fun text(getter: String) = all(getter).firstOrNull() as String?
+
+    fun prefix(): String? {
+        val mapper = unusual("getNameMapper") ?: return null
+        if (!mapper.isA("org.redisson.config.PrefixNameMapper")) refuse("a client that maps keys", "give the option prefix")
+        return mapper.call("getPrefix") as String?
+    }
+
+    fun tls(): Tls {
+        val modes = all("getSslVerificationMode").map(Any::toString)
+        val checksName = if (modes.isEmpty()) mode.get("isSslEnableEndpointIdentification") else modes.all { it == "STRICT" }
+        val isOpaque = (all("getSslTrustManagerFactory") + all("getSslKeyManagerFactory")).isNotEmpty()
+        return Tls("NONE" !in modes, checksName, isOpaque, store("getSslTruststore"), store("getSslKeystore"))
+    }
+
+    private fun store(getter: String) = (all(getter).firstOrNull() as URL?)?.let {
+        Store(text("getSslKeystoreType"), text("${getter}Password")?.toCharArray(), it::openStream)
+    }
+}

@@ -1,0 +1,61 @@
+package io.github.fencelock.clients
+
+private const val SPRING = "org.springframework.data.redis"
+
+/** Reads a `RedisConnectionFactory` of Lettuce, Jedis or Redisson, or a `RedisTemplate` with keys that are texts. */
+internal fun springServer(redis: Any): RedisServer? = when {
+    redis.isA("$SPRING.core.RedisTemplate") -> {
+        if (redis.call("getKeySerializer")?.javaClass?.name != "$SPRING.serializer.StringRedisSerializer") {
+            refuse("a RedisTemplate with another serializer of keys", "pass its connection factory, and the option prefix")
+        }
+        springServer(redis.get("getConnectionFactory"))
+    }
+    redis.isA("$SPRING.connection.lettuce.LettuceConnectionFactory") -> serverOf(redis, tlsOfLettuce(redis))
+    redis.isA("$SPRING.connection.jedis.JedisConnectionFactory") -> serverOf(redis, tlsOfJedis(redis))
+    redis.isA("org.redisson.spring.data.connection.RedissonConnectionFactory") ->
+        redissonServer(redis.field("redisson") ?: redis.part<Any>("config"), withPrefix = false)
+    else -> null
+}
+
+private fun tlsOfLettuce(factory: Any): Tls? {
+    val client = factory.get<Any>("getClientConfiguration")
+    if (client.optional("getRedisCredentialsProviderFactory") != null) refuse(CALLBACK, PASSWORD_ADVICE)
+    checkLettuceResources(client.optional("getClientResources"))
+    // The public methods of such a factory say localhost. A proxy has no fields, and is refused here too.
+    factory.part<Any>("standaloneConfig")
+    if (factory.field("configuration")?.isA("$SPRING.connection.RedisStaticMasterReplicaConfiguration") == true) {
+        refuse("a list of a primary and its replicas", "pass the URL of the primary, or of its Sentinels")
+    }
+    return if (client.get("isUseSsl")) lettuceTls(client, client.optional("getClientOptions")) else null
+}
+
+private fun tlsOfJedis(factory: Any): Tls? {
+    val client = factory.get<Any>("getClientConfiguration")
+    if (listOf("getCustomizer", "getClientCustomizer").any { client.optional(it) != null }) {
+        refuse("a JedisConnectionFactory with a customizer, which may change the database")
+    }
+    return if (client.get("isUseSsl")) Tls(isOpaque = client.optional("getSslSocketFactory") != null) else null
+}
+
+private fun serverOf(factory: Any, tls: Tls?): RedisServer {
+    val sentinel = factory.call("getSentinelConfiguration")
+    val cluster = factory.call("getClusterConfiguration")
+    val socket = factory.callIfThere("getSocketConfiguration")
+    val config = sentinel ?: cluster ?: socket ?: factory.get<Any>("getStandaloneConfiguration")
+    val nodes = sentinel?.get<Set<*>>("getSentinels") ?: cluster?.get<Set<*>>("getClusterNodes")
+    val hosts = nodes?.filterNotNull()?.map(::addressOf)
+    return RedisServer(
+        hosts = hosts ?: listOf(hostAndPort(factory.get("getHostName"), factory.get("getPort"))),
+        database = if (cluster == null) factory.get("getDatabase") else 0,
+        login = loginOf(config, "get"),
+        tls = tls.takeIf { socket == null },
+        sentinels = sentinel?.let { Sentinels(it.get<Any>("getMaster").get("getName"), loginOf(it, "getSentinel")) },
+        socket = socket?.get<String>("getSocket"),
+    )
+}
+
+/** Reads a login. Spring sends no user without a password. */
+private fun loginOf(config: Any, getter: String): Login {
+    val password = config.get<Any>("${getter}Password").optional("toOptional") as CharArray? ?: return Login(null, null)
+    return Login(config.call("${getter}Username") as String?, String(password))
+}

@@ -1,0 +1,45 @@
+package io.github.fencelock.spring.boot;
+
+import io.github.fencelock.Client;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Import;
+import org.springframework.core.env.Environment;
+
+/**
+ * fencelock's beans for Spring Boot 3 and 4. A bean of the service replaces the one of its type.
+ * {@code fencelock.enabled=false} turns all of them off.
+ */
+@AutoConfiguration
+@ConditionalOnProperty(name = "fencelock.enabled", matchIfMissing = true)
+@EnableConfigurationProperties(FencelockProperties.class)
+@Import({
+  LockBeans.ForShedLock.class,
+  LockBeans.ForIntegration6.class,
+  LockBeans.ForIntegration7.class,
+  MonitoringBeans.HealthOfBoot3.class,
+  MonitoringBeans.HealthOfBoot4.class,
+  MonitoringBeans.Metrics.class,
+  MonitoringBeans.Tracing.class
+})
+public class FencelockAutoConfiguration {
+  FencelockAutoConfiguration() {}
+
+  @Bean(ManagedClient.BEAN)
+  @ConditionalOnMissingBean(Client.class)
+  ManagedClient fencelockManagedClient(
+      FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment)
+      throws InterruptedException {
+    return new ManagedClient(properties, beans, environment);
+  }
+
+  @Bean(destroyMethod = "") // Spring would close it without a grace.
+  @ConditionalOnMissingBean
+  Client fencelockClient(ManagedClient managed) {
+    return managed.client;
+  }
+}

@@ -1,0 +1,105 @@
+package io.github.fencelock.spring.boot;
+
+import io.github.fencelock.Client;
+import io.github.fencelock.ClientOptions;
+import io.github.fencelock.Fencelock;
+import java.security.KeyStore;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.Executor;
+import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.ssl.SslBundle;
+import org.springframework.boot.ssl.SslBundles;
+import org.springframework.core.env.Environment;
+import org.springframework.scheduling.TaskScheduler;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.StringUtils;
+
+/** Makes the {@link Client} bean, and closes it after everything that may hold a lock. */
+final class ManagedClient implements DisposableBean, SmartInitializingSingleton {
+  static final String BEAN = "fencelockManagedClient";
+
+  /** The kinds of beans that name a server, the preferred one first. */
+  private static final List<String> REDIS_TYPES = List.of(
+      "org.springframework.data.redis.connection.RedisConnectionFactory", "org.redisson.api.RedissonClient");
+
+  final Client client;
+  private final Duration grace;
+  private final ConfigurableListableBeanFactory beans;
+
+  ManagedClient(FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment)
+      throws InterruptedException {
+    this.grace = properties.shutdownGrace();
+    this.beans = beans;
+    boolean hasUrl = StringUtils.hasText(properties.url());
+    String bundle = properties.tls().bundle();
+    if (bundle == null && !hasUrl && environment.getProperty("spring.data.redis.ssl.enabled", Boolean.class, true)) {
+      bundle = environment.getProperty("spring.data.redis.ssl.bundle");
+    }
+    ClientOptions options = optionsOf(properties);
+    if (StringUtils.hasText(bundle)) {
+      options = withBundle(options, beans.getBean(SslBundles.class).getBundle(bundle));
+    }
+    this.client = Fencelock.connect(hasUrl ? properties.url() : redisBean(beans), options);
+  }
+
+  /** Has Spring stop executors before the client, as their tasks may use it without being beans. */
+  @Override
+  public void afterSingletonsInstantiated() {
+    for (Class<?> type : List.of(Executor.class, TaskScheduler.class)) {
+      for (String name : beans.getBeanNamesForType(type, false, false)) {
+        beans.registerDependentBean(BEAN, name);
+      }
+    }
+  }
+
+  @Override
+  public void destroy() {
+    client.close(grace);
+  }
+
+  private static Object redisBean(ConfigurableListableBeanFactory beans) {
+    ClassLoader loader = beans.getBeanClassLoader();
+    for (String type : REDIS_TYPES) {
+      if (ClassUtils.isPresent(type, loader)) {
+        Object bean = beans.getBeanProvider(ClassUtils.resolveClassName(type, loader)).getIfAvailable();
+        if (bean != null) {
+          return bean;
+        }
+      }
+    }
+    throw new IllegalStateException(
+        "fencelock has no server; set fencelock.url or FENCELOCK_URL, or add spring-boot-starter-data-redis");
+  }
+
+  private static ClientOptions optionsOf(FencelockProperties properties) {
+    ClientOptions options = properties.lazy() ? new ClientOptions().lazy() : new ClientOptions();
+    if (properties.prefix() != null) {
+      options = options.prefix(properties.prefix());
+    }
+    if (properties.connectTimeout() != null) {
+      options = options.connectTimeout(properties.connectTimeout());
+    }
+    if (properties.responseTimeout() != null) {
+      options = options.responseTimeout(properties.responseTimeout());
+    }
+    if (properties.tls().serverName() != null) {
+      options = options.tlsServerName(properties.tls().serverName());
+    }
+    return properties.tls().dangerAcceptInvalidCerts() ? options.dangerAcceptInvalidCerts() : options;
+  }
+
+  private static ClientOptions withBundle(ClientOptions options, SslBundle bundle) {
+    KeyStore trust = bundle.getStores().getTrustStore();
+    KeyStore keys = bundle.getStores().getKeyStore();
+    ClientOptions trusting = trust == null ? options : options.tlsTrustStore(trust);
+    if (keys == null) {
+      return trusting;
+    }
+    String password = bundle.getKey().getPassword();
+    password = password == null ? bundle.getStores().getKeyStorePassword() : password;
+    return trusting.tlsKeyStore(keys, password == null ? null : password.toCharArray(), bundle.getKey().getAlias());
+  }
+}
