@@ -10,5 +10,8 @@ unset NODE_EXTRA_CA_CERTS
 test() { "${FENCELOCK_NODE:-node}" --test --test-reporter=spec "$@"; }
 status=0
 test build/test/*.test.mjs || status=1
-FENCELOCK_MODULE=wasm test build/test/{deadlock,diagnostics,distributed,error,lock,lost,measurements,options,otel,redis-clients,redis-semaphore,redlock,steps}.test.mjs || status=1
+FENCELOCK_MODULE=wasm test build/test/{deadlock,diagnostics,distributed,error,lock,lost,measurements,options,otel,steps}.test.mjs || status=1
+if [[ "${FENCELOCK_LONG:-}" == 1 ]]; then
+    FENCELOCK_MODULE=wasm test build/test/{redis-clients,redis-semaphore,redlock}.test.mjs || status=1
+fi
 exit "$status"
