@@ -189,7 +189,7 @@ def celery(command: list[str], folder: Path) -> None:
         with running(command, folder, FENCELOCK_URL=url) as program:
             with client.lock("customer-17", ttl=60):
                 subprocess.run(send, cwd=folder, env=environment, check=True)
-                eventually(lambda: program.printed("Retry in 1s"), "the task's second try")
+                eventually(lambda: program.printed("Retry in 1.0s"), "the task's second try")
             eventually(lambda: program.printed("sending under fence"), "the task")
             program.stop()
         assert client.inspect("customer-17").holders == ()

@@ -1,0 +1,50 @@
+"""Tests that pass only after the change."""
+
+import unittest
+
+import celery_once
+import celery_singleton
+import fencelock
+from fencelock.celery import LockedTask
+from tasks import URL, app, r, report, send_invoice
+from test_tasks import LIMIT, eventually
+
+
+class WithFencelock(unittest.TestCase):
+    def test_a_task_does_not_run_twice_after_the_key_is_gone(self) -> None:
+        client = self.enterContext(fencelock.connect(URL))
+        keys = send_invoice.generate_lock(send_invoice.name, [1]), report.get_key([1])
+        names = "invoice-1", "report-1"
+        for task, key, name in zip((send_invoice, report), keys, names, strict=True):
+            first, lock = task.delay(1), task.lock_for([1], {}).name
+            self.assertTrue(r.blpop([f"begun:{name}"], LIMIT))
+            r.delete(key)
+            second = task.delay(1, urgent=True)
+            eventually(lambda: client.inspect(lock).waiters)  # noqa: B023
+            self.assertEqual(r.llen(f"begun:{name}"), 0)
+            r.rpush(f"end:{name}", 1, 1)
+            self.assertEqual([first.get(LIMIT), second.get(LIMIT)], [name, name])
+
+    def test_the_old_classes_have_the_same_keys(self) -> None:
+        def old(base: type, task: LockedTask, **options: object) -> LockedTask:
+            run = staticmethod(task.run)
+            made = type("Old", (base,), {"name": task.name, "run": run, **options})()
+            made.bind(app)
+            return made  # type: ignore[no-any-return]
+
+        singleton = old(celery_singleton.Singleton, send_invoice, unique_on=["customer"])
+        once = old(celery_once.QueueOnce, report, once={"keys": ["day"]})
+        for day, one, other in ((2, singleton, send_invoice), (3, send_invoice, singleton)):
+            first = one.delay(day)
+            self.assertEqual(other.delay(day).id, first.id)
+            r.rpush(f"end:invoice-{day}", 1)
+            first.get(LIMIT)
+        for day, one, other in ((2, once, report), (3, report, once)):
+            first = one.delay(day)
+            self.assertRaises(celery_once.AlreadyQueued, other.delay, day)
+            r.rpush(f"end:report-{day}", 1)
+            first.get(LIMIT)
+        with fencelock.connect(URL) as client:
+            for task, by in ((send_invoice, "customer"), (report, "day")):
+                locked = old(LockedTask, task, unique_on=by, lock_client=client)
+                self.assertEqual(locked.lock_for([4], {}).name, task.lock_for([4], {}).name)

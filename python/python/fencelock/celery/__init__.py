@@ -1,0 +1,202 @@
+"""Celery tasks that run one at a time: `@app.task(base=LockedTask)`.
+
+`fencelock.celery.singleton` and `fencelock.celery.once` add this lock to the classes of
+celery-singleton and celery-once.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import inspect
+from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
+from typing import Literal, NoReturn, TypeAlias
+
+import celery
+from celery.exceptions import Retry
+from kombu.utils import json
+
+from fencelock import _events, _native, _servers
+from fencelock._options import Duration, seconds, time_to_wait
+from fencelock._redis_clients import NO_TLS
+from fencelock.client import Client
+from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError, UnavailableError
+from fencelock.lease import Lease
+from fencelock.lock import Lock
+
+__all__ = ["LockedTask"]
+
+WhenLocked: TypeAlias = Literal["skip", "retry", "wait"]
+
+_leases: ContextVar[tuple[tuple[LockedTask, Lease], ...]] = ContextVar("fencelock", default=())
+"""The caller's running tasks, the innermost first. All threads of a worker share a task object."""
+
+
+class LockedTask(celery.Task):  # type: ignore[misc]
+    """A task that holds a lock while it runs. Give its attributes to `@app.task`.
+
+    The lock is not held while the task is queued. A direct call and an eager task hold it, too.
+    A lost lease does not change the task's result: call `self.lease.check()`, or use its fence.
+
+    Attributes:
+        unique_on: The names of the arguments that tell locks apart; `[]` for one lock. Default:
+            all arguments.
+        lock_name: A name with arguments, such as `"customer-{customer}"`, which other tasks and
+            programs can share. Default: the task's name, and a hash of the arguments.
+        when_locked: What a task does if the lock is taken. With `"skip"`, it returns None. With
+            `"retry"`, it is queued again, without counting against `max_retries`. With `"wait"`,
+            it blocks its worker. Default `"skip"`.
+        lock_countdown: The seconds before a retry. Default 1.
+        lock_timeout: The longest wait in seconds. Then the task fails with `AcquireTimeoutError`.
+            Default: no limit.
+        lock_ttl: How many seconds a killed worker blocks others. Default 10.
+        lock_client: The client to use. Default: the process's client for `FENCELOCK_URL`.
+    """
+
+    unique_on: str | Sequence[str] | None = None
+    lock_name: str | None = None
+    when_locked: WhenLocked = "skip"
+    lock_countdown: Duration = 1
+    lock_timeout: Duration | None = None
+    lock_ttl: Duration = _native.DEFAULT_TTL
+    lock_client: Client | None = None
+
+    _refused_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")
+
+    def __init__(self, *args: object, **kwargs: object) -> None:
+        """Checks the options. Celery calls this once for each task.
+
+        Raises:
+            InvalidArgumentError: An option can't be used.
+        """
+        super().__init__(*args, **kwargs)
+        self._parameters = inspect.signature(self.run)
+        seconds(self.lock_countdown, "lock_countdown")
+        seconds(self.lock_ttl, "lock_ttl")
+        time_to_wait(self.lock_timeout)
+        if self.when_locked not in ("skip", "retry", "wait"):
+            self._refuse(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
+        if self.lock_client is not None and not isinstance(self.lock_client, Client):
+            self._refuse("give as lock_client what fencelock.connect(lazy=True) returns")
+        if unknown := set(self._chosen() or ()) - self._parameters.parameters.keys():
+            self._refuse(f"it has no parameter {min(unknown)!r}; correct unique_on")
+        for option in self._refused_options:
+            if getattr(self, option, None) is not None:
+                self._refuse(f"{option} is about queued tasks; use unique_on and when_locked")
+
+    def _refuse(self, why: str) -> NoReturn:
+        raise InvalidArgumentError(f"task {self.name}: {why}")
+
+    def _chosen(self) -> Sequence[str] | None:
+        """Returns the names of the arguments that tell locks apart; None for all."""
+        return [self.unique_on] if isinstance(self.unique_on, str) else self.unique_on
+
+    def _default_client(self) -> Client:
+        return _servers.shared(Client, _servers.resolve(None, NO_TLS))
+
+    @property
+    def lease(self) -> Lease:
+        """The lease of the running task, for its `fence` and `check()`.
+
+        Raises:
+            NotHeldError: The caller is not inside this task.
+        """
+        for task, lease in _leases.get():
+            if task is self:
+                return lease
+        raise _NotRunningError(f"task {self.name}: it has a lease only while it runs")
+
+    def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
+        """Describes the lock of a call. A subclass can return another one, such as a semaphore.
+
+        Raises:
+            InvalidArgumentError: The arguments give no name, or no server is set.
+        """
+        bound = self._parameters.bind(*args, **kwargs)
+        bound.apply_defaults()
+        client = self.lock_client or self._default_client()
+        label = str(self.request.id or "").encode()[:128].decode(errors="ignore")
+        return client.lock(self._name_of(bound.arguments), ttl=self.lock_ttl, label=label)
+
+    def _name_of(self, arguments: Mapping[str, object]) -> str:
+        if self.lock_name is not None:
+            try:
+                return self.lock_name.format_map(arguments)
+            except KeyError as error:
+                self._refuse(f"it has no parameter {error}; correct lock_name")
+        chosen = self._chosen()
+        if chosen is not None:
+            arguments = {name: arguments[name] for name in chosen}
+        if not arguments:
+            return str(self.name)
+        try:
+            text = json.dumps(arguments, sort_keys=True)  # type: ignore[no-untyped-call]
+        except TypeError as error:
+            self._refuse(f"its arguments give no lock name ({error}); set unique_on or lock_name")
+        # Arguments can be long or secret, and a name appears in logs.
+        return f"{self.name}:{hashlib.sha256(text.encode()).hexdigest()[:32]}"
+
+    def __call__(self, *args: object, **kwargs: object) -> object:
+        """Runs the task under its lock.
+
+        Raises:
+            FencelockError: As `Lock.acquire`. With `when_locked="retry"`, an outage is retried.
+        """
+        lease = self._acquire(self.lock_for(args, kwargs))
+        if lease is None:
+            return None
+        outer, finished = _leases.set(((self, lease), *_leases.get())), False
+        try:
+            with lease:
+                result = super().__call__(*args, **kwargs)
+                finished = True
+        except LockLostError:
+            # The work is done, and a failure could make somebody repeat it. The log has the loss.
+            if not finished:
+                raise
+        finally:
+            _leases.reset(outer)
+        return result
+
+    def _acquire(self, lock: Lock) -> Lease | None:
+        """Returns the lease, or None to skip the task."""
+        # A task that calls itself still sees the worker's request.
+        nested = any(task is self for task, _ in _leases.get())
+        has_queue = not (self.request.called_directly or self.request.is_eager or nested)
+        if self.when_locked == "wait" or (self.when_locked == "retry" and not has_queue):
+            return lock.acquire(self.lock_timeout)
+        try:
+            lease = lock.try_acquire()
+        except UnavailableError as error:
+            if self.when_locked == "retry":
+                self._queue_again(error)
+            raise
+        if lease is not None:
+            return lease
+        if self.when_locked == "retry" or (has_queue and not self._is_duplicate(lock)):
+            self._queue_again(None)
+        _events.logger.info(
+            "task %s is skipped, as its lock is taken", self.name, extra=_events.about(lock.name)
+        )
+        return None
+
+    def _is_duplicate(self, lock: Lock) -> bool:
+        """Whether another task holds the lock.
+
+        A retry can arrive before its first run has released the lock. A task that is delivered
+        again finds the lease of its killed worker. To skip these would lose their work.
+        """
+        assert isinstance(lock._client, Client)
+        holders = lock._client.inspect(lock.name).holders
+        return any(not lock.label or holder.label != lock.label for holder in holders)
+
+    def _queue_again(self, error: Exception | None) -> NoReturn:
+        """Does what `retry` does, and leaves `request.retries` to the task's own failures."""
+        countdown = seconds(self.lock_countdown, "lock_countdown")
+        again = self.signature_from_request(countdown=countdown, retries=self.request.retries)
+        again.apply_async()
+        raise Retry(exc=error, when=countdown, sig=again)
+
+
+class _NotRunningError(NotHeldError, AttributeError):
+    """It is an `AttributeError`, too, as mocks and debuggers read all attributes of a task."""

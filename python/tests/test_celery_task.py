@@ -1,0 +1,146 @@
+"""`LockedTask`. The example in docs/examples/migrating has a worker with several processes."""
+
+from __future__ import annotations
+
+import socket
+import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import fencelock
+from conftest import LIMIT, eventually
+
+if sys.platform == "win32":
+    pytest.skip("Celery does not support Windows", allow_module_level=True)
+
+import celery
+from celery.app.trace import build_tracer
+
+from fencelock.celery import LockedTask
+
+pytestmark = [pytest.mark.file, pytest.mark.usefixtures("url")]
+
+
+@pytest.fixture
+def app(name: str) -> Iterator[Any]:
+    with celery.Celery(name, broker="memory://", set_as_current=False) as app:
+        app.conf.task_default_queue = name
+        yield app
+
+
+def define(app: Any, run: Any = None, **options: Any) -> Any:
+    def send(self: LockedTask, customer: object, urgent: bool = False) -> object:
+        return run(self) if run else self.lease.fence
+
+    return app.task(base=LockedTask, bind=True, shared=False, lazy=False, **options)(send)
+
+
+def deliver(task: Any, *args: object, id: str = "id-1", retries: int = 0) -> list[Any]:
+    """Runs a task as a worker does. Returns the headers of what it has queued."""
+    request = {"id": id, "retries": retries, "args": args, "kwargs": {}, "called_directly": False}
+    build_tracer(task.name, task, app=task.app)(id, args, {}, request)
+    with task.app.connection() as broker, broker.SimpleQueue(task.app.main, no_ack=True) as queue:
+        return [queue.get_nowait().headers for _ in range(queue.qsize())]
+
+
+def test_the_arguments_choose_the_lock(app: Any) -> None:
+    def name(task: Any, *args: object, **kwargs: object) -> str:
+        return str(task.lock_for(args, kwargs).name)
+
+    task = define(app)
+    assert name(task, 1) == name(task, customer=1, urgent=False) != name(task, 1, True)
+    assert name(task, {"a": 1, "b": (2,)}) == name(task, {"b": [2], "a": 1})
+    assert "secret" not in name(task, "secret" * 200)
+    with pytest.raises(fencelock.InvalidArgumentError, match="set unique_on"):
+        task(object())
+    task = define(app, name="chosen", unique_on="customer")
+    assert name(task, 1) == name(task, 1, True) != name(task, 2)
+    assert name(define(app, name="all", unique_on=[]), 1) == "all"
+    assert name(define(app, name="named", lock_name="customer-{customer}"), 1) == "customer-1"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"unique_on": ["custmer"]},
+        {"when_locked": "ignore"},
+        {"lock_countdown": -1},
+        {"lock_client": "memory:"},
+        {"lock_expiry": 60},
+        {"once": {"graceful": True}},
+    ],
+    ids=lambda options: next(iter(options)),
+)
+def test_wrong_options_fail_at_once(app: Any, options: dict[str, Any]) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=next(iter(options))):
+        define(app, **options)
+
+
+def test_a_duplicate_is_skipped(app: Any, client: fencelock.Client) -> None:
+    runs: list[int] = []
+    task = define(app, lambda task: runs.append(task.lease.fence), lock_name="a")
+    with client.lock("a", label="id-2") as before:
+        assert deliver(task, 1) == []
+        assert task.apply([1]).get() is task(1) is None
+    assert not runs
+    deliver(task, 1)
+    task.apply([1])
+    task(1)
+    assert before.fence < runs[0] < runs[1] < runs[2]
+    assert not hasattr(task, "lease")
+
+
+def test_a_task_is_no_duplicate_of_its_earlier_run(app: Any, client: fencelock.Client) -> None:
+    task = define(app, lambda task: labels.append(client.inspect("a").holders[0]), lock_name="a")
+    labels: list[fencelock.Holder] = []
+    deliver(task, 1)
+    with client.lock("a", label=labels[0].label):
+        assert [again["id"] for again in deliver(task, 1)] == ["id-1"]
+
+
+def test_a_retry_does_not_count(app: Any, client: fencelock.Client) -> None:
+    task = define(app, lock_name="a", when_locked="retry", max_retries=2)
+    with client.lock("a"):
+        (again,) = deliver(task, 1, retries=2)
+    assert (again["id"], again["retries"]) == ("id-1", 2)
+    assert again["eta"]
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        down = f"redis://127.0.0.1:{refusing.getsockname()[1]}"
+        task.lock_client = fencelock.connect(down, lazy=True)
+        assert len(deliver(task, 1)) == 1
+    task.lock_client.close()
+
+
+@pytest.mark.parametrize("when", ["wait", "retry"])
+def test_an_eager_task_waits(app: Any, client: fencelock.Client, when: str) -> None:
+    task = define(app, lock_name="a", when_locked=when)
+    with ThreadPoolExecutor() as pool, client.lock("a") as before:
+        result = pool.submit(task.apply, [1])
+        eventually(lambda: client.inspect("a").waiters)
+        task.lock_timeout = 0
+        assert isinstance(task.apply([1]).result, fencelock.AcquireTimeoutError)
+    assert result.result().get() > before.fence
+
+
+def test_each_thread_has_its_lease(app: Any) -> None:
+    both = threading.Barrier(2, timeout=LIMIT)
+    task = define(app, lambda task: (both.wait(), task.lease.name)[1], lock_name="c{customer}")
+    with ThreadPoolExecutor(2) as pool:
+        assert list(pool.map(task, [1, 2])) == ["c1", "c2"]
+
+
+def test_a_loss_fails_the_task_only_by_a_check(app: Any, client: fencelock.Client) -> None:
+    def lose(task: Any) -> str:
+        client.force_release("a")
+        if task.request.args[0]:
+            task.lease.renew()
+        return "sent"
+
+    task = define(app, lose, lock_name="a")
+    assert task.apply([False]).get() == "sent"
+    assert isinstance(task.apply([True]).result, fencelock.LockLostError)

@@ -1,0 +1,162 @@
+"""The dependency for FastAPI. The tests are the ASGI server, to see the order of events."""
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator, MutableMapping
+from typing import Annotated, Any
+
+import anyio
+import pytest
+from fastapi import APIRouter, Depends, FastAPI
+
+import fencelock
+from conftest import LIMIT, Server
+from fencelock import aio
+from fencelock.fastapi import Lease, locked
+
+pytestmark = pytest.mark.file
+
+Invoice = Annotated[Lease, locked("invoice-{number}", timeout=0)]
+
+
+async def call(app: FastAPI, path: str, sent: Callable[[], object] = int) -> tuple[int, Any, Any]:
+    """The status, body and headers of the answer."""
+    messages: list[MutableMapping[str, Any]] = []
+
+    async def receive() -> dict[str, Any]:
+        return {"type": "http.request", "body": b""}
+
+    async def send(message: MutableMapping[str, Any]) -> None:
+        if not messages:
+            sent()
+        messages.append(message)
+
+    scope = {"type": "http", "method": "GET", "path": path, "query_string": b"", "headers": []}
+    await app(scope, receive, send)
+    return messages[0]["status"], json.loads(messages[1]["body"]), dict(messages[0]["headers"])
+
+
+def get(app: FastAPI, path: str, sent: Callable[[], object] = int) -> tuple[int, Any, Any]:
+    return asyncio.run(call(app, path, sent))
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@pytest.mark.parametrize("kind", ["async", "sync"])
+def test_one_request_at_a_time(client: fencelock.Client, kind: str, backend: str) -> None:
+    app, router = FastAPI(), APIRouter()
+
+    @router.get("/async/{number}")
+    async def one(number: int, lease: Invoice) -> int:
+        return lease.fence
+
+    @router.get("/sync/{number}")
+    def other(number: int, lease: Invoice) -> int:
+        lease.check()
+        return lease.fence
+
+    def ask(number: str) -> tuple[int, Any, Any]:
+        return anyio.run(call, app, f"/v1/{kind}/{number}", backend=backend)
+
+    app.include_router(router, prefix="/v1")
+    with client.lock("invoice-17") as before:
+        assert [ask(number)[0] for number in ("17", "017", "18")] == [409, 409, 200]
+    assert ask("17")[1] > before.fence
+    assert not client.inspect("invoice-17").holders
+    status, body, _ = ask("x")
+    assert (status, body["detail"][0]["loc"]) == (422, ["path", "number"])
+
+
+@pytest.mark.parametrize("scope", ["request", "function"])
+def test_the_moment_of_the_release(client: fencelock.Client, scope: Any) -> None:
+    app, held = FastAPI(), {}
+
+    def look(moment: str) -> None:
+        held[moment] = bool(client.inspect("a").holders)
+
+    def session(moment: str) -> Any:
+        def commit_at_the_end() -> Iterator[None]:
+            yield
+            look(moment)
+
+        return Depends(commit_at_the_end)
+
+    @app.get("/", dependencies=[session("earlier"), locked("a", scope=scope), session("later")])
+    def handler() -> None:
+        look("handler")
+
+    get(app, "/", lambda: look("response"))
+    look("end")
+    late = dict.fromkeys(["response", "earlier", "later"], scope == "request")
+    assert held == {"handler": True, "end": False} | late
+
+
+def test_a_loss_changes_the_answer_only_by_a_check(client: fencelock.Client) -> None:
+    app = FastAPI()
+
+    @app.get("/{number}")
+    async def handler(number: int, lease: Invoice) -> str:
+        client.force_release(lease.name)
+        await lease.wait_lost()
+        await asyncio.sleep(0)
+        if number:
+            lease.check()
+        return "paid"
+
+    assert get(app, "/0")[:2] == (200, "paid")
+    assert get(app, "/1")[0] == 503
+
+
+def test_failures_and_cancels_release(client: fencelock.Client) -> None:
+    app = FastAPI()
+
+    @app.get("/{number}")
+    async def handler(number: int, lease: Invoice) -> None:
+        if number:
+            raise KeyError
+        scopes[0].cancel()
+        await anyio.sleep_forever()
+
+    async def hang_up() -> None:
+        with anyio.CancelScope() as scope:
+            scopes.append(scope)
+            await call(app, "/0")
+
+    scopes: list[anyio.CancelScope] = []
+    with pytest.raises(KeyError):
+        get(app, "/1")
+    asyncio.run(hang_up())
+    assert not client.inspect("invoice-0").holders + client.inspect("invoice-1").holders
+
+
+def test_without_a_server_the_answer_is_503(own_server: Server) -> None:
+    app, client = FastAPI(), aio.connect(own_server.url, lazy=True, connect_timeout=0.1)
+    app.get("/", dependencies=[locked("a", client=client, timeout=0)])(lambda: None)
+    own_server.kill()
+    status, _, headers = get(app, "/")
+    assert (status, headers[b"retry-after"]) == (503, b"5")
+    asyncio.run(client.close())
+
+
+def test_names_and_options(client: fencelock.Client) -> None:
+    app = FastAPI()
+
+    def name(user: str) -> str:
+        return user.lower()
+
+    twice = [locked("a"), locked("a", timeout=LIMIT)]
+    app.get("/twice", dependencies=twice)(lambda: None)
+    app.get("/typo/{user}", dependencies=[locked("{usr}")])(lambda: None)
+    app.get("/{user}", dependencies=[locked(name, timeout=0, status_code=423)])(lambda: None)
+    with client.lock("ann"):
+        assert get(app, "/Ann")[0] == 423
+    assert get(app, "/" + "x" * 600)[0] == 422
+    with pytest.raises(fencelock.InvalidArgumentError, match="no path parameter 'usr'"):
+        get(app, "/typo/ann")
+    with pytest.raises(fencelock.WouldDeadlockError):
+        get(app, "/twice")
+    wrong: list[dict[str, Any]] = [{"ttl": 0}, {"timeout": -1}, {"scope": ""}, {"client": client}]
+    for options in wrong:
+        with pytest.raises(fencelock.InvalidArgumentError):
+            locked("a", **options)
+    with pytest.raises(fencelock.InvalidArgumentError):
+        locked("a-{}")
