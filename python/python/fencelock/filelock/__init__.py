@@ -1,0 +1,30 @@
+"""The interface of the package filelock, with a fair queue and fencing tokens.
+
+A holder has two locks: a lease in a `file:` store, and then the system's lock on the lock file,
+which filelock takes, too. So both packages exclude each other, as do users of different stores.
+Waiters of one store are served in turn, without polling.
+
+The store is the user's own, unless `FENCELOCK_URL` is a `file:` or `memory:` URL.
+"""
+
+from typing import TYPE_CHECKING
+
+from fencelock.filelock._base import BaseFileLock
+from fencelock.filelock._blocking import AcquireReturnProxy, FileLock
+from fencelock.filelock._waits import Timeout
+
+__all__ = ["AcquireReturnProxy", "AsyncFileLock", "BaseFileLock", "FileLock", "Timeout"]
+
+if TYPE_CHECKING:
+    from fencelock.filelock._awaiting import AsyncFileLock
+else:
+
+    def __getattr__(name: str) -> object:
+        """Imports `AsyncFileLock`, and asyncio with it, at its first use."""
+        if name != "AsyncFileLock":
+            raise AttributeError(
+                f"module 'fencelock.filelock' has no attribute {name!r}; import it from filelock"
+            )
+        from fencelock.filelock._awaiting import AsyncFileLock
+
+        return AsyncFileLock

@@ -1,0 +1,147 @@
+"""`AsyncFileLock`, for asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Executor
+from typing import Any, NoReturn, ParamSpec, Self, TypeVar, cast
+
+from fencelock.aio import Client, Lease
+from fencelock.errors import AcquireTimeoutError, FencelockError
+from fencelock.filelock import _holds
+from fencelock.filelock._base import UNSET, BaseFileLock
+from fencelock.filelock._waits import Wait
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class AsyncAcquireReturnProxy:
+    """The result of `acquire`. An `async with` releases the lock at its end."""
+
+    def __init__(self, lock: AsyncFileLock) -> None:
+        """Made by `acquire`."""
+        self.lock = lock
+
+    async def __aenter__(self) -> AsyncFileLock:
+        """Returns the lock."""
+        return self.lock
+
+    async def __aexit__(self, *_raised: object) -> None:
+        """Releases the lock."""
+        await self.lock.release()
+
+
+class AsyncFileLock(BaseFileLock):
+    """filelock's `AsyncFileLock`. `BaseFileLock` has the options.
+
+    As in filelock, tasks that share one object share its hold. To exclude each other, they need an
+    object each. `loop`, `run_in_executor` and `executor` have no effect, as a wait needs no thread.
+    """
+
+    _client_kind = Client
+
+    def __init__(
+        self,
+        lock_file: str | os.PathLike[str],
+        timeout: float = -1,
+        mode: int = UNSET,
+        thread_local: bool = False,
+        *,
+        loop: asyncio.AbstractEventLoop | None = None,
+        run_in_executor: bool = True,
+        executor: Executor | None = None,
+        **options: Any,  # noqa: ANN401 -- those of `BaseFileLock`
+    ) -> None:
+        """Describes the lock. No file is opened."""
+        super().__init__(lock_file, timeout, mode, thread_local, **options)
+        self.loop = loop
+        self.run_in_executor = run_in_executor
+        self.executor = executor
+
+    async def acquire(
+        self,
+        timeout: float | None = None,
+        poll_interval: float | None = None,
+        *,
+        blocking: bool | None = None,
+        cancel_check: Callable[[], bool] | None = None,
+    ) -> AsyncAcquireReturnProxy:
+        """Acquires the lock, as `FileLock.acquire` does. A cancelled call leaves nothing behind."""
+        wait = self._wait(timeout, poll_interval, blocking, cancel_check)
+        # Tasks of several loops may share the object, so this is not a lock of asyncio.
+        gate = self._gate(threading.Lock)
+        while not gate.acquire(blocking=False):
+            wait.check()
+            await asyncio.sleep(wait.pause())
+        try:
+            if not self._enter_again():
+                await self._take(wait)
+        finally:
+            gate.release()
+        return AsyncAcquireReturnProxy(self)
+
+    async def _take(self, wait: Wait) -> None:
+        path = self._path(wait)
+        client = cast("Client", self._client or _holds.default_client(Client))
+        lock = client.lock(_holds.lock_name(path))
+        while True:
+            try:
+                lease = await lock.acquire(wait.in_queue())
+            except AcquireTimeoutError:
+                wait.check()
+                continue
+            try:
+                while lease.is_held():
+                    if self._try_file(path, lease):
+                        return
+                    wait.check()
+                    await asyncio.sleep(wait.pause())
+            finally:
+                if not self.is_locked:
+                    await _release(lease)
+
+    async def release(self, force: bool = False) -> None:
+        """Releases the lock, as `FileLock.release` does. A cancelled call still frees it."""
+        lease = self._leave(force)
+        if lease is not None:
+            await _release(cast("Lease", lease))
+
+    async def __aenter__(self) -> Self:
+        """Acquires the lock."""
+        await self.acquire()
+        return self
+
+    async def __aexit__(self, *_raised: object) -> None:
+        """Releases the lock."""
+        await self.release()
+
+    def __enter__(self, *_raised: object) -> NoReturn:
+        """Refuses a plain `with`.
+
+        Raises:
+            NotImplementedError: Always.
+        """
+        raise NotImplementedError("an AsyncFileLock is asynchronous; write `async with`")
+
+    __exit__ = __enter__
+
+    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R]]:
+        """Decorates a coroutine function: each call holds the lock."""
+
+        @functools.wraps(function)
+        async def locked(*args: P.args, **kwargs: P.kwargs) -> R:
+            async with self:
+                return await function(*args, **kwargs)
+
+        return locked
+
+
+async def _release(lease: Lease) -> None:
+    with contextlib.suppress(FencelockError):
+        await lease.release()

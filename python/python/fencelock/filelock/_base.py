@@ -1,0 +1,333 @@
+"""The common part of `FileLock` and `AsyncFileLock`: everything except waiting."""
+
+from __future__ import annotations
+
+import inspect
+import math
+import os
+import threading
+import warnings
+from abc import ABCMeta
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+from weakref import WeakValueDictionary, finalize
+
+from fencelock import _forks
+from fencelock._scopes import here
+from fencelock._shared import ClientBase, LeaseBase
+from fencelock.errors import InvalidArgumentError, NotHeldError, WouldDeadlockError
+from fencelock.filelock import _holds, _system
+from fencelock.filelock._holds import Hold
+from fencelock.filelock._waits import Wait, flag, interval, number
+
+UNSET: Final = -1
+"""The mode that leaves a new file's permissions to the umask."""
+
+_singletons: WeakValueDictionary[tuple[type, str], BaseFileLock] = WeakValueDictionary()
+_making = threading.RLock()
+
+
+@_forks.after_fork
+def _forget() -> None:
+    global _making
+    _making = threading.RLock()
+
+
+class _Singletons(ABCMeta):
+    """Returns one object for each path, if `is_singleton` is given."""
+
+    if not TYPE_CHECKING:  # A checker reads the arguments from `__init__`.
+
+        def __call__(cls, *args: Any, **options: Any) -> Any:  # noqa: ANN401
+            if not options.get("is_singleton"):
+                return super().__call__(*args, **options)
+            given = _arguments(cls, args, options)
+            key = cls, _holds.resolve(os.fspath(args[0] if args else options["lock_file"]))
+            with _making:
+                lock = _singletons.get(key)
+                # A relative path names another file after a change of directory.
+                if lock is None or _holds.resolve(lock.lock_file) != key[1]:
+                    lock = super().__call__(*args, **options)
+                    lock._made_with, _singletons[key] = given, lock
+            if differing := [name for name in given if given[name] != lock._made_with.get(name)]:
+                raise InvalidArgumentError(
+                    f"the singleton of {key[1]!r} exists with other values of "
+                    f"{', '.join(differing)}; give the same arguments"
+                )
+            return lock
+
+
+def _arguments(kind: type, args: tuple[object, ...], options: dict[str, object]) -> dict[str, Any]:
+    """Returns all arguments of a constructor except the path, by their names."""
+    bound = inspect.signature(kind.__init__).bind(None, *args, **options)  # type: ignore[misc]
+    bound.apply_defaults()
+    given = dict(list(bound.arguments.items())[1:])
+    for name, parameter in bound.signature.parameters.items():
+        if parameter.kind is parameter.VAR_KEYWORD:
+            given |= given.pop(name)
+        elif parameter.kind is parameter.VAR_POSITIONAL:
+            given[name] = given[name][1:] if "lock_file" not in given else given[name]
+    given.pop("lock_file", None)
+    if "timeout" in given and not 0 <= number(given["timeout"], "timeout") < math.inf:
+        given["timeout"] = -1
+    return given
+
+
+class State:
+    """The part of a lock that each thread has for itself, if the lock is thread-local."""
+
+    def __init__(self, timeout: float, blocking: bool, poll_interval: float) -> None:
+        self.timeout = timeout
+        self.blocking = blocking
+        self.poll_interval = poll_interval
+        self.hold: Hold | None = None
+        self.releasing = 0
+        """The process in which a release is under way; 0 for none."""
+        # One caller at a time acquires, and the others then share its hold. A forked child makes
+        # its own mutex, as it may have inherited a locked one.
+        self.gates: dict[int, Any] = {}
+
+
+class _ThreadState(State, threading.local):
+    """The state of the calling thread."""
+
+
+class BaseFileLock(metaclass=_Singletons):
+    """A reentrant lock on a file, as in filelock. It is released when it is garbage-collected.
+
+    Args:
+        lock_file: The file's path. The file and its folders are created, and never deleted.
+        timeout: The longest wait in seconds; 0 makes one attempt. Default -1: no limit.
+        mode: The permissions of a new file. Default: as the umask says.
+        thread_local: Whether each thread acquires for itself. Otherwise threads share the hold.
+        blocking: False makes one attempt.
+        is_singleton: Whether all such calls for one path return the same object.
+        poll_interval: The seconds between looks at a holder outside the store. Default 0.05.
+        lifetime: Without effect, with a warning, as in filelock's `FileLock`.
+        context_error_policy: Only `"chain"`.
+        close_error_policy: Only `"default"` or `"suppress"`.
+        fallback_to_soft: Without effect: a file system without locks raises an `OSError`.
+        preserve_lock_file: Without effect: the file is always kept.
+        on_acquired: A function that is called with the descriptor of the locked file.
+        client: The client whose store has the queue and the fencing tokens.
+
+    Raises:
+        TypeError: An argument has a wrong type.
+        ValueError: An argument can't be used.
+    """
+
+    _client_kind: ClassVar[type[ClientBase]]
+
+    def __init__(
+        self,
+        lock_file: str | os.PathLike[str],
+        timeout: float = -1,
+        mode: int = UNSET,
+        thread_local: bool = True,
+        *,
+        blocking: bool = True,
+        is_singleton: bool = False,
+        poll_interval: float = 0.05,
+        lifetime: float | None = None,
+        context_error_policy: str = "chain",
+        close_error_policy: str = "default",
+        fallback_to_soft: bool = True,
+        preserve_lock_file: bool = False,
+        on_acquired: Callable[[int], object] | None = None,
+        client: ClientBase | None = None,
+    ) -> None:
+        """Describes the lock. No file is opened."""
+        self._holds: set[Hold] = set()
+        # Unlike `__del__`, this runs when no other thread can get the singleton any more.
+        finalize(self, _holds.free, self._holds, of_live_threads=True).atexit = False
+        if context_error_policy != "chain":
+            raise InvalidArgumentError("context_error_policy must be 'chain'; leave it out")
+        if close_error_policy not in ("default", "suppress"):
+            raise InvalidArgumentError("close_error_policy must be 'default' or 'suppress'")
+        if client is not None and not isinstance(client, self._client_kind):
+            raise InvalidArgumentError(f"client must be a {self._client_kind._title}")
+        self._lock_file = os.fspath(lock_file)
+        self._mode = _checked_mode(mode)
+        self._client = client
+        self._state = (_ThreadState if thread_local else State)(
+            number(timeout, "timeout"), flag(blocking), interval(poll_interval)
+        )
+        self.is_singleton = is_singleton
+        self.lifetime = lifetime
+        self.context_error_policy = context_error_policy
+        self.close_error_policy = close_error_policy
+        self.fallback_to_soft = fallback_to_soft
+        self.preserve_lock_file = preserve_lock_file
+        self.on_acquired = on_acquired
+
+    @property
+    def lock_file(self) -> str:
+        """The path as it was given."""
+        return self._lock_file
+
+    @property
+    def mode(self) -> int:
+        """The permissions of a new file; 0o644 if they are left to the umask."""
+        return 0o644 if self._mode is None else self._mode
+
+    @property
+    def has_explicit_mode(self) -> bool:
+        """Whether a mode was given."""
+        return self._mode is not None
+
+    def is_thread_local(self) -> bool:
+        """Whether each thread acquires for itself."""
+        return isinstance(self._state, _ThreadState)
+
+    @property
+    def timeout(self) -> float:
+        """The default of the longest wait, in seconds; negative: no limit."""
+        return self._state.timeout
+
+    @timeout.setter
+    def timeout(self, value: float | str) -> None:
+        self._state.timeout = number(float(value) if isinstance(value, str) else value, "timeout")
+
+    @property
+    def blocking(self) -> bool:
+        """Whether `acquire` waits by default."""
+        return self._state.blocking
+
+    @blocking.setter
+    def blocking(self, value: bool) -> None:
+        self._state.blocking = flag(value)
+
+    @property
+    def poll_interval(self) -> float:
+        """The seconds between looks at a holder outside the store."""
+        return self._state.poll_interval
+
+    @poll_interval.setter
+    def poll_interval(self, value: float) -> None:
+        self._state.poll_interval = interval(value)
+
+    @property
+    def lifetime(self) -> float | None:
+        """Always None: the lock ends with its process, and not by its age."""
+        return None
+
+    @lifetime.setter
+    def lifetime(self, value: float | None) -> None:
+        if value is not None:
+            interval(value, "lifetime")
+            warnings.warn("lifetime is ignored, as the lock ends with its process", stacklevel=2)
+
+    @property
+    def lock_counter(self) -> int:
+        """How often the lock was acquired and not released. In a forked child, it begins at 0."""
+        hold = self._state.hold
+        return 0 if hold is None else hold.count
+
+    @property
+    def is_locked(self) -> bool:
+        """Whether this object holds the lock; with `thread_local`, for the calling thread."""
+        return self.lock_counter > 0
+
+    @property
+    def fence(self) -> int:
+        """The fencing token, larger than that of every earlier holder in the same store.
+
+        Raises:
+            NotHeldError: The lock is not held.
+        """
+        hold = self._state.hold
+        if hold is None or not hold.count:
+            raise _NotLockedError(f"lock {self._lock_file!r}: read its fence while it is held")
+        return hold.lease.fence
+
+    def _gate(self, kind: Callable[[], object]) -> Any:  # noqa: ANN401 -- a mutex of this kind
+        return self._state.gates.setdefault(os.getpid(), kind())
+
+    def _wait(
+        self,
+        timeout: float | None,
+        poll_interval: float | None,
+        blocking: bool | None,
+        cancel_check: Callable[[], bool] | None,
+    ) -> Wait:
+        limit = self.timeout if timeout is None else number(timeout, "timeout")
+        pause = self.poll_interval if poll_interval is None else interval(poll_interval)
+        waits = self.blocking if blocking is None else flag(blocking)
+        return Wait(self._lock_file, limit if waits else 0, pause, cancel_check)
+
+    def _enter_again(self) -> bool:
+        """Counts one more acquire, if the lock is held."""
+        hold = self._state.hold
+        if hold is None or not hold.count:
+            return False
+        hold.count += 1
+        return True
+
+    def _path(self, wait: Wait) -> str:
+        """Returns the path to lock, and makes its folder.
+
+        Raises:
+            WouldDeadlockError: The caller would wait for itself, without a limit.
+        """
+        path = _holds.resolve(self._lock_file)
+        hold = _holds.held.get(path)
+        if hold is not None and wait.is_endless() and hold.place == here():
+            raise WouldDeadlockError(
+                f"Deadlock: this thread or task holds {self._lock_file!r} by another object; "
+                "use one object, or is_singleton=True",
+                lock=hold.lease.name,
+            )
+        folder = os.path.dirname(path)
+        if folder and not os.path.isdir(folder):
+            os.makedirs(folder, exist_ok=True)
+        return path
+
+    def _try_file(self, path: str, lease: LeaseBase) -> bool:
+        """Locks the file under a lease. Returns whether the lock is now held."""
+        descriptor = _system.try_lock(path, self._mode)
+        if descriptor is None:
+            return False
+        if not lease.is_held():
+            # A later lease may have had the file meanwhile, and fencing tokens must not fall.
+            _system.unlock(descriptor)
+            return False
+        hold = self._state.hold = Hold(path, lease, descriptor, here())
+        self._holds.add(hold)
+        if self.on_acquired is not None:
+            try:
+                self.on_acquired(descriptor)
+            except BaseException:
+                self._leave(force=True)
+                raise
+        return True
+
+    def _leave(self, force: bool) -> LeaseBase | None:
+        """Counts a release. The last one unlocks the file, and returns the lease to release."""
+        if force and self.is_thread_local():
+            _holds.free(self._holds, of_live_threads=False)
+        hold = self._state.hold
+        if hold is None or not hold.count:
+            return None
+        if hold.count > 1 and not force:
+            hold.count -= 1
+            return None
+        self._state.hold = None
+        self._holds.discard(hold)
+        hold.unlock()
+        return hold.lease
+
+
+class _NotLockedError(NotHeldError, AttributeError):
+    """It is an `AttributeError`, too, as mocks and debuggers read all attributes of a lock."""
+
+
+def _checked_mode(mode: int) -> int | None:
+    if isinstance(mode, bool) or not isinstance(mode, int):
+        raise TypeError(f"mode must be an int, not {type(mode).__name__}")
+    if mode == UNSET:
+        return None
+    if not 0 <= mode <= 0o777:
+        raise InvalidArgumentError(f"mode={mode:#o} must be within 0o000-0o777")
+    if mode & 0o600 != 0o600:
+        raise InvalidArgumentError(f"mode={mode:#o} must grant the owner read and write")
+    return mode

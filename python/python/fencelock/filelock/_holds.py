@@ -1,0 +1,85 @@
+"""A lock file that this process holds: by a lease, and by the system's lock."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import threading
+from typing import TypeVar
+
+from fencelock import _native, _servers
+from fencelock._redis_clients import Server
+from fencelock._scopes import Place
+from fencelock._shared import ClientBase, LeaseBase
+from fencelock.errors import FencelockError
+from fencelock.filelock import _system
+
+ClientT = TypeVar("ClientT", bound=ClientBase)
+
+held: dict[str, Hold] = {}
+"""The holds of this process, by their paths."""
+
+
+def default_client(kind: type[ClientT]) -> ClientT:
+    """Returns the client of the store. A server is not used, as a path belongs to one machine."""
+    url = os.environ.get(_native.URL_VARIABLE, "")
+    return _servers.shared(kind, Server(url if url.startswith(("file:", "memory:")) else "file:"))
+
+
+def resolve(lock_file: str) -> str:
+    """Returns one path for all spellings. A link at its end stays, and is refused later."""
+    folder, name = os.path.split(lock_file)
+    return os.path.normcase(os.path.join(os.path.realpath(folder), name)) if name else lock_file
+
+
+def lock_name(path: str) -> str:
+    """Returns the name of a path's lock: the path itself, if a name can hold it."""
+    raw = os.fsencode(path)
+    fits = len(raw) <= 400 and path.isprintable()
+    return f"filelock:{path if fits else hashlib.sha256(raw).hexdigest()}"
+
+
+class Hold:
+    """The system's lock keeps others out, also after a long pause has ended the lease."""
+
+    def __init__(self, path: str, lease: LeaseBase, descriptor: int, place: Place) -> None:
+        self.path = path
+        self.lease = lease
+        self.descriptor = descriptor
+        self.place = place
+        self.thread = threading.current_thread()
+        self.count = 1
+        held[path] = self
+
+    def unlock(self) -> None:
+        """Unlocks the file. Release the lease afterwards, so that the next waiter finds it free."""
+        self.count = 0
+        if held.get(self.path) is self:
+            del held[self.path]
+        _system.unlock(self.descriptor)
+
+
+def free(holds: set[Hold], *, of_live_threads: bool) -> None:
+    """Frees holds that their threads can't release any more."""
+    for hold in holds.copy():
+        if of_live_threads or not hold.thread.is_alive():
+            # Only one caller can remove a hold. A lost lease has done no harm.
+            with contextlib.suppress(KeyError, FencelockError):
+                holds.remove(hold)
+                if hold.count:
+                    hold.unlock()
+                    hold.lease._native.release()
+
+
+def _forget() -> None:
+    """Closes a child's copies, which would keep the files locked after the parent's death."""
+    for hold in held.values():
+        hold.count = 0
+        with contextlib.suppress(OSError):
+            os.close(hold.descriptor)
+    held.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget)

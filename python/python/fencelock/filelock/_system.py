@@ -1,0 +1,84 @@
+"""The system's lock on a file, as filelock takes it: `flock`, or the first byte on Windows."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+
+if sys.platform == "win32":
+    import msvcrt
+
+    _FLAGS = os.O_RDWR
+
+    def _lock(descriptor: int) -> None:
+        msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+
+    def _unlock(descriptor: int) -> None:
+        os.lseek(descriptor, 0, os.SEEK_SET)
+        msvcrt.locking(descriptor, msvcrt.LK_UNLCK, 1)
+
+else:
+    import fcntl
+
+    # In a shared folder, another user could plant a link to a file of ours.
+    _FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK
+
+    def _lock(descriptor: int) -> None:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def _unlock(descriptor: int) -> None:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+
+def try_lock(path: str, mode: int | None) -> int | None:
+    """Returns the descriptor of the locked file; None if another holder has it.
+
+    Raises:
+        OSError: The file can't be opened, or its file system has no locks.
+    """
+    descriptor = _open(path, mode)
+    if descriptor is None:
+        return None
+    locked = False
+    try:
+        with contextlib.suppress(BlockingIOError, PermissionError):
+            _lock(descriptor)
+            # Some holders delete the file. The lock on a deleted file excludes nobody.
+            locked = os.fstat(descriptor).st_nlink > 0
+    finally:
+        if not locked:
+            os.close(descriptor)
+    return descriptor if locked else None
+
+
+def _open(path: str, mode: int | None) -> int | None:
+    """Opens or creates the file; None if another process is in the way at this moment."""
+    try:
+        return os.open(path, _FLAGS)
+    except BlockingIOError:
+        return None
+    except FileNotFoundError:
+        pass
+    try:
+        descriptor = os.open(path, _FLAGS | os.O_CREAT | os.O_EXCL, 0o666 if mode is None else mode)
+    except FileExistsError:
+        return None
+    try:
+        if mode is not None and sys.platform != "win32":
+            # The umask has removed bits. Some file systems refuse modes.
+            with contextlib.suppress(PermissionError):
+                os.fchmod(descriptor, mode)
+    except BaseException:
+        os.close(descriptor)
+        raise
+    return descriptor
+
+
+def unlock(descriptor: int) -> None:
+    """Unlocks and closes the file. It is not deleted, as a waiter may have opened it."""
+    # Each of the two calls frees the lock, so a failure of one does no harm.
+    with contextlib.suppress(OSError):
+        _unlock(descriptor)
+    with contextlib.suppress(OSError):
+        os.close(descriptor)

@@ -1,0 +1,180 @@
+"""`fencelock.filelock`, beside the real filelock. conformance/suites has that package's tests."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import filelock
+import pytest
+
+import fencelock
+from conftest import LIMIT, Program, eventually
+from fencelock.filelock import AsyncFileLock, FileLock, _holds
+
+pytestmark = [pytest.mark.file, pytest.mark.usefixtures("url")]
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    return tmp_path / "new" / "a.lock"
+
+
+def name_of(path: Path) -> str:
+    return _holds.lock_name(_holds.resolve(str(path)))
+
+
+def fence_of(path: Path) -> int:
+    with FileLock(path, timeout=LIMIT) as lock:
+        return lock.fence
+
+
+def test_old_and_new_exclude_each_other(path: Path, client: fencelock.Client) -> None:
+    with FileLock(path), pytest.raises(filelock.Timeout):
+        filelock.FileLock(path).acquire(timeout=0)
+    with ThreadPoolExecutor() as pool, filelock.FileLock(path, timeout=0):
+        with pytest.raises(filelock.Timeout):
+            FileLock(path).acquire(timeout=0.01)
+        assert not client.inspect(name_of(path)).holders
+        waiter = pool.submit(fence_of, path)
+        eventually(lambda: client.inspect(name_of(path)).holders)
+        assert not waiter.done()
+    assert waiter.result()
+
+
+def test_waiters_are_served_in_turn(path: Path, client: fencelock.Client) -> None:
+    waiters = []
+    with ThreadPoolExecutor(3) as pool, FileLock(path):
+        for _ in range(3):
+            waiters.append(pool.submit(fence_of, path.parent / "." / path.name))
+            eventually(lambda: client.inspect(name_of(path)).waiters == len(waiters))
+    assert waiters[0].result() < waiters[1].result() < waiters[2].result()
+
+
+def test_a_lost_lease_lets_nobody_in(path: Path, client: fencelock.Client) -> None:
+    def fence_in_store() -> int | None:
+        return next((one.fence for one in client.inspect(name_of(path)).holders), None)
+
+    with ThreadPoolExecutor() as pool, FileLock(path) as lock:
+        client.force_release(name_of(path))
+        with pytest.raises(filelock.Timeout):
+            FileLock(path).acquire(blocking=False)
+        assert lock.is_locked
+        waiter = pool.submit(fence_of, path)
+        eventually(fence_in_store)
+        stale = fence_in_store()
+        client.force_release(name_of(path))
+        eventually(fence_in_store, "the waiter's second lease")
+    assert waiter.result() != stale
+
+
+def test_a_lease_that_ends_just_before_the_file_is_locked_is_not_used(
+    path: Path, client: fencelock.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    try_file, stale = FileLock._try_file, list[int]()
+
+    def lose_first(lock: FileLock, file: str, lease: fencelock.Lease) -> bool:
+        if not stale:
+            stale.append(lease.fence)
+            client.force_release(lease.name)
+            eventually(lambda: not lease.is_held())
+        return try_file(lock, file, lease)
+
+    monkeypatch.setattr(FileLock, "_try_file", lose_first)
+    assert fence_of(path) > stale[0]
+
+
+def test_it_is_reentrant_and_knows_a_deadlock(path: Path) -> None:
+    lock = FileLock(path, is_singleton=True)
+
+    @lock
+    def inner() -> int:
+        with FileLock(str(path), -1, is_singleton=True), pytest.raises(RuntimeError):
+            FileLock(path).acquire()
+        return lock.lock_counter
+
+    with lock.acquire():
+        assert inner() == 2
+    assert not lock.is_locked
+    assert not hasattr(lock, "fence")
+    with pytest.raises(ValueError, match="timeout"):
+        FileLock(path, 5, is_singleton=True)
+
+
+def test_threads_share_a_hold_only_if_asked(path: Path) -> None:
+    with ThreadPoolExecutor() as pool:
+        with FileLock(path) as lock, pytest.raises(filelock.Timeout):
+            pool.submit(lock.acquire, 0).result()
+        lock = FileLock(path, thread_local=False)
+        with lock.acquire():
+            pool.submit(lock.acquire, 0).result()
+        pool.submit(lock.release).result()
+    assert not lock.is_locked
+
+
+def test_garbage_collection_releases(tmp_path: Path) -> None:
+    path = tmp_path / ("long" * 30) if sys.platform == "win32" else tmp_path / ("long/" * 120)
+    FileLock(path / "a").acquire()
+    gc.collect(0)
+    FileLock(path / "a").acquire(blocking=False)
+
+
+def test_a_cancelled_task_leaves_nothing(path: Path, client: fencelock.Client) -> None:
+    async def main() -> None:
+        for holder in (filelock.FileLock(path), FileLock(path)):
+            lock = AsyncFileLock(path)
+            with holder:
+                waiter = asyncio.create_task(lock.acquire())
+                ours = 1 + isinstance(holder, FileLock)
+                while len((seen := client.inspect(name_of(path))).holders) + seen.waiters < ours:
+                    await asyncio.sleep(0.002)
+                waiter.cancel()
+                await asyncio.wait([waiter])
+            async with await lock.acquire(timeout=LIMIT), lock:
+                assert lock.lock_counter == 2
+
+    asyncio.run(asyncio.wait_for(main(), LIMIT))
+
+
+FORK = """
+import os, sys
+sys.modules["filelock"] = None
+from fencelock.filelock import FileLock, Timeout
+
+lock = FileLock(PATH)
+lock.acquire()
+if os.fork() == 0:
+    lock.release()
+    try:
+        lock.acquire(timeout=0)
+    except Timeout as error:
+        print(lock.is_locked, error.lock_file == PATH, flush=True)
+    sys.stdin.read()
+    os._exit(0)
+os.wait()
+"""
+
+
+@pytest.mark.unix("fork")
+def test_a_child_does_not_keep_the_lock_of_a_killed_parent(
+    path: Path, program: Callable[[str], Program]
+) -> None:
+    parent = program(f"PATH = {str(path)!r}{FORK}")
+    parent.expect("False True")
+    with pytest.raises(filelock.Timeout):
+        filelock.FileLock(path).acquire(timeout=0)
+    parent.process.kill()
+    assert fence_of(path)
+
+
+@pytest.mark.unix("links")
+def test_a_link_is_refused(tmp_path: Path) -> None:
+    os.symlink(tmp_path / "elsewhere", tmp_path / "link")
+    for _ in range(2):
+        with pytest.raises(OSError, match="symbolic link"):
+            FileLock(tmp_path / "link").acquire(timeout=0)
