@@ -49,6 +49,9 @@ go_project() {
     "$GO" get "$module/otelfencelock@$1"
     "$GO" mod tidy
     "$GO" run ./otel | grep 'under fence'
+    [[ "$1" != main ]] || "$GO" mod edit -replace "$module/goredisfencelock=$module/goredisfencelock@main"
+    "$GO" get "$module"/{redsync/...,gocronfencelock}"@$1"
+    "$GO" build "$module"/{redsync/...,gocronfencelock}
 }
 
 from_go() (
@@ -62,7 +65,7 @@ from_go() (
     go_project main
     for tag in $("$ROOT/scripts/release.sh" go-tags); do git -C "$work/fencelock.git" tag "$tag" main; done
     go_project "v$version"
-    ls "$GOMODCACHE/$module"{,/otelfencelock}"@v$version/LICENSE" >/dev/null
+    ls "$GOMODCACHE/$module"{,/otelfencelock,/goredisfencelock,/redsync,/gocronfencelock}"@v$version/LICENSE" >/dev/null
     sizes Go "$GOMODCACHE/$module@v$version" "$GOMODCACHE/cache/download/$module/@v/v$version.zip"
 )
 

@@ -20,7 +20,7 @@ biome_files=(docs/site.css docs/site.js node/lib node/scripts node/test bindings
 biome_files+=(docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} conformance/suites/redlock4)
 # rslock's adapter is a workspace of its own.
 rslock=(--manifest-path bench/adapters/rslock/Cargo.toml)
-go_folders=(bench/adapters/go bindings/go conformance/drivers/go)
+go_folders=(bench/adapters/go bindings/go conformance/drivers/go conformance/suites docs/examples/migrating)
 ruff_outside=(--config scripts/ruff.toml --extend-exclude conformance/released bench bindings/c bindings/cli conformance scripts)
 
 # The program that writes the C header. With the workspace's features it is the one that the tests build.

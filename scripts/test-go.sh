@@ -9,9 +9,13 @@ vet_go -tags fencelock_native
 (cd ../../conformance/drivers/go && vet_go -tags fencelock_native)
 "$GO" test -count=1 -vet=off -tags fencelock_native ./...
 CGO_ENABLED=0 "$GO" test -count=1 -vet=off ./...
-(cd otelfencelock && export CGO_ENABLED=0 && vet_go && "$GO" test -count=1 -vet=off .)
+# What needs another library is a module of its own.
+modules=(otelfencelock goredisfencelock redsync gocronfencelock)
+for module in "${modules[@]}"; do
+    (cd "$module" && export CGO_ENABLED=0 && vet_go && "$GO" test -count=1 -vet=off .)
+done
 if [[ "${FENCELOCK_LONG:-}" == 1 ]]; then
     "$GO" test -count=3 -race -tags fencelock_native ./...
     FENCELOCK_MODULE=wasm "$GO" test -count=3 -race -tags fencelock_native ./...
-    "$GO" test -C otelfencelock -count=1 -race -tags fencelock_native .
+    for module in "${modules[@]}"; do "$GO" test -C "$module" -count=1 -race -tags fencelock_native .; done
 fi

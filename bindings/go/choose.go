@@ -19,10 +19,13 @@ func engines() []engine.Engine {
 }
 
 // choose gives what runs a new client, and its name.
-func choose() (engine.Engine, string, error) {
+func choose(options *engine.ClientOptions) (engine.Engine, string, error) {
 	switch wanted := os.Getenv(moduleVariable); {
-	case wanted == "wasm", wanted == "" && engine.Native == nil:
+	case wanted == "wasm", wanted == "" && (engine.Native == nil || options.TLSConfig != nil):
 		return wasm.Engine, "wasm", nil
+	case wanted == "native" && options.TLSConfig != nil:
+		return nil, "", invalid(moduleVariable + " is native, but the C library can't use a tls.Config; " +
+			"leave the variable out, or pass TLSCA and TLSCert")
 	case wanted == "", wanted == "native" && engine.Native != nil:
 		return engine.Native, "native", nil
 	case wanted == "native":

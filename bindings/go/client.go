@@ -37,15 +37,18 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 	if strings.ContainsRune(url, 0) {
 		return nil, invalid("the URL has a NUL byte; give one like redis://localhost:6379/0")
 	}
-	chosen, module, err := choose()
-	if err != nil {
-		return nil, err
-	}
 	described := engine.ClientOptions{URL: url}
 	for _, option := range options {
 		if option.set != nil {
 			option.set(&described)
 		}
+	}
+	if err := applyTLSConfig(&described); err != nil {
+		return nil, err
+	}
+	chosen, module, err := choose(&described)
+	if err != nil {
+		return nil, err
 	}
 	connected, err := chosen.Connect(ctx, &described)
 	if err != nil {

@@ -102,6 +102,8 @@ type Error struct {
 	causes    []error
 	// Whether a single attempt found the lock taken.
 	isBusy bool
+	// The code by which the engine has measured an acquire; 0 if it has not. A context's deadline may change Code later.
+	measuredAs int
 }
 
 func (e *Error) Error() string { return "fencelock: " + e.Message }

@@ -19,8 +19,7 @@ import (
 type Lease struct {
 	_ noCopy
 	*holding
-	client *Client
-	name   string
+	name string
 	// The context whose values the lease's context has.
 	values context.Context
 }
@@ -28,6 +27,8 @@ type Lease struct {
 // holding is the part of a lease that its clean-up needs after the collection.
 type holding struct {
 	engine engine.Lease
+	// A client that was collected first would release the lock, on which the program may still rely.
+	client *Client
 	// Guards the fields below.
 	mutex  sync.Mutex
 	ctx    context.Context
@@ -35,8 +36,8 @@ type holding struct {
 }
 
 func newLease(ctx context.Context, client *Client, name string, granted engine.Lease) *Lease {
-	held := &holding{engine: granted}
-	lease := &Lease{holding: held, client: client, name: name, values: context.WithoutCancel(ctx)}
+	held := &holding{engine: granted, client: client}
+	lease := &Lease{holding: held, name: name, values: context.WithoutCancel(ctx)}
 	runtime.AddCleanup(lease, func(held *holding) {
 		held.engine.Forget()
 		if held.cancel != nil {

@@ -44,7 +44,7 @@ func limitOf(ctx context.Context, options []LockOption) time.Duration {
 func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption) (*Lease, bool, error) {
 	leases, err := c.acquire(ctx, 0, options, name)
 	if err != nil {
-		if ctx.Err() == nil && errors.Is(err, ErrTimeout) {
+		if ours := (*Error)(nil); errors.As(err, &ours) && ours.isBusy {
 			err = nil
 		}
 		return nil, false, err
@@ -74,16 +74,21 @@ func (c *Client) WithLock(
 	return work(held, lease)
 }
 
+// describe sets the options of a lock.
+func describe(lock *engine.Lock, options []LockOption) {
+	for _, option := range options {
+		if option.set != nil {
+			option.set(lock)
+		}
+	}
+}
+
 // acquire takes all of these locks, or none.
 func (c *Client) acquire(
 	ctx context.Context, limit time.Duration, options []LockOption, names ...string,
 ) ([]*Lease, error) {
 	var described engine.Lock
-	for _, option := range options {
-		if option.set != nil {
-			option.set(&described)
-		}
-	}
+	describe(&described, options)
 	locks := make([]engine.Lock, len(names))
 	for i, name := range names {
 		locks[i] = described
@@ -106,6 +111,7 @@ func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.L
 		err = shown(err)
 		var ours *Error
 		if errors.As(err, &ours) {
+			ours.measuredAs = ours.Code
 			ours.isBusy = limit == 0 && ours.Kind == ErrTimeout
 			if limit > 0 && limit != engine.Forever && ours.Kind == ErrWouldDeadlock {
 				// It would have waited until its time was over.

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
 // meter is a listener that adds up what it hears.
@@ -118,6 +121,28 @@ func TestMetricsAndSpansAgreeOnHowAContextEnds(t *testing.T) {
 	for outcome, count := range map[string]float64{"acquired": 1, "busy": 2, "acquire_timeout": 1, "cancelled": 1} {
 		m.await("fencelock.acquires", outcome, count)
 	}
+}
+
+func TestMetricsAndSpansAgreeOnATryThatTheServerDoesNotAnswer(t *testing.T) {
+	// The C library does not count a try that is cancelled while it withdraws its first request.
+	t.Setenv("FENCELOCK_MODULE", "wasm")
+	m, ended, redis := listen(t), outcomes(t), testredis.Start(t)
+	client, err := Connect(t.Context(), redis.URL(), ResponseTimeout(time.Minute))
+	expect(t, err, nil)
+	defer client.Close()
+	operator, err := net.Dial("tcp", redis.Address)
+	expect(t, err, nil)
+	defer operator.Close()
+	_, _ = operator.Write([]byte("CLIENT PAUSE 60000\r\n"))
+	_, err = operator.Read(make([]byte, 5))
+	expect(t, err, nil)
+
+	late, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	_, _, err = client.TryLock(late, "a", Group(t.Name()), TTL(time.Hour))
+	expect(t, err, ErrTimeout, context.DeadlineExceeded)
+	redis.Stop()
+	m.await("fencelock.acquires", strings.TrimPrefix(ended()[0], "a "), 1)
 }
 
 func TestEveryWayToAcquireIsTracedOnceAndHasItsGroup(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
 // server is a Redis for the tests, if the module runs the clients: it has no locks on files.
@@ -16,7 +18,7 @@ var server string
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
-	if _, module, err := choose(); err != nil {
+	if _, module, err := choose(&engine.ClientOptions{}); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	} else if module == "native" {

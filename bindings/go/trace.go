@@ -1,6 +1,7 @@
 package fencelock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -66,7 +67,7 @@ func (c *Client) traced(
 	case ours.isBusy:
 		end = AcquireEnd{Outcome: "busy"}
 	default:
-		end.Outcome = engine.NameOf(ours.Code)
+		end.Outcome = engine.NameOf(cmp.Or(ours.measuredAs, ours.Code))
 	}
 	for _, tell := range ends {
 		if tell != nil {

@@ -4,6 +4,7 @@ package engine
 
 import (
 	"context"
+	"crypto/tls"
 	"math"
 	"strconv"
 	"strings"
@@ -49,6 +50,9 @@ type Client interface {
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
 	Inspect(ctx context.Context, name string) (Inspection, error)
 	ForceRelease(ctx context.Context, name string) (bool, error)
+	// ByToken renews the lease that has this owner token for ttl, or releases it if that is nil. It returns whether the
+	// token held the lock.
+	ByToken(ctx context.Context, name, token string, ttl *time.Duration) (bool, error)
 	// Close lets leases go on for so long at most, releases them, and waits for that.
 	Close(grace time.Duration) error
 	// Free ends a client that nobody has any more.
@@ -77,6 +81,10 @@ type Lease interface {
 	Watch(lost func(error))
 	// Unwatch has it told no more.
 	Unwatch()
+	// OwnerToken is the secret by which the server knows a lease that is held.
+	OwnerToken() string
+	// Abandon ends the lease without a release: the lock stays taken until it expires.
+	Abandon()
 	// Forget is for a lease that nobody has any more: one that is held is left to lapse.
 	Forget()
 }
@@ -91,6 +99,8 @@ type ClientOptions struct {
 	TLSCA, TLSCert, TLSKey          *string
 	TLSServerName, TLSMinVersion    *string
 	AcceptInvalidCerts              bool
+	// Only the WebAssembly module can use it, as Go makes its connections.
+	TLSConfig *tls.Config
 }
 
 // Lock describes a lock. What is nil has its default.

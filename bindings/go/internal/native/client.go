@@ -8,6 +8,7 @@ import "C"
 import (
 	"context"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -165,6 +166,23 @@ func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
 		var failed *C.fencelock_error
 		bytes, length := text(name)
 		status := C.fencelock_force_release(c.native, bytes, length, &wasHeld, &failed)
+		return wasHeld != 0, taken(status, failed)
+	})
+}
+
+func (c *client) ByToken(ctx context.Context, name, token string, ttl *time.Duration) (bool, error) {
+	if strings.ContainsRune(token, 0) {
+		return false, &engine.Failure{Code: engine.InvalidArgument, Message: "the owner token has a NUL byte; pass it as it is"}
+	}
+	return await(ctx, func() (bool, error) {
+		var status, wasHeld C.int32_t
+		var failed *C.fencelock_error
+		bytes, length := text(name)
+		if ttl == nil {
+			status = C.fencelock_release_by_token(c.native, bytes, length, withNul(token), &wasHeld, &failed)
+		} else {
+			status = C.fencelock_renew_by_token(c.native, bytes, length, withNul(token), millis(*ttl), &wasHeld, &failed)
+		}
 		return wasHeld != 0, taken(status, failed)
 	})
 }

@@ -118,7 +118,15 @@ func (l *lease) Watch(lost func(error)) {
 
 func (l *lease) Unwatch() { l.calls.forget(l.watch) }
 
+func (l *lease) OwnerToken() string {
+	var token C.fencelock_owner_token
+	C.fencelock_lease_owner_token(l.native, &token, nil)
+	return C.GoString(&token.text[0])
+}
+
+func (l *lease) Abandon() { C.fencelock_lease_abandon(l.native, nil) }
+
 func (l *lease) Forget() {
-	C.fencelock_lease_abandon(l.native, nil)
+	l.Abandon()
 	C.fencelock_lease_free(l.native)
 }

@@ -58,6 +58,7 @@
 #pragma weak fencelock_lease_is_held
 #pragma weak fencelock_lease_mark_done
 #pragma weak fencelock_lease_next
+#pragma weak fencelock_lease_owner_token
 #pragma weak fencelock_lease_remaining_ms
 #pragma weak fencelock_lease_renew
 #pragma weak fencelock_lease_replicas
@@ -81,7 +82,9 @@
 #pragma weak fencelock_options_set_shared
 #pragma weak fencelock_options_set_slots
 #pragma weak fencelock_options_set_ttl_ms
+#pragma weak fencelock_release_by_token
 #pragma weak fencelock_release_or_begin
+#pragma weak fencelock_renew_by_token
 #pragma weak fencelock_set_log_records
 #pragma weak fencelock_take_measurements
 #pragma weak fencelock_wait_event
@@ -113,7 +116,7 @@ static inline int32_t fencelock_go_watch(fencelock_lease *lease, uintptr_t call,
 static inline int32_t fencelock_go_is_there(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_list_instruments)
+  if (!fencelock_abi_version || !fencelock_renew_by_token)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

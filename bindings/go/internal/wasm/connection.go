@@ -2,6 +2,7 @@ package wasm
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"net"
@@ -63,7 +64,7 @@ func (s *session) dial(number uint32, where []byte) *connection {
 
 func (c *connection) serve() {
 	defer c.cancel()
-	socket, err := open(c.ctx, c.to)
+	socket, err := open(c.ctx, c.to, c.session.tls)
 	if err != nil {
 		c.broken(causeOf(c.to, err), err)
 		return
@@ -172,7 +173,7 @@ func (c *connection) flush() {
 	}
 }
 
-func open(ctx context.Context, to *place) (net.Conn, error) {
+func open(ctx context.Context, to *place, given *tls.Config) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: dialTime, FallbackDelay: nextAddress, KeepAlive: keepAlive}
 	if to.Path != "" {
 		return dialer.DialContext(ctx, "unix", to.Path)
@@ -181,7 +182,7 @@ func open(ctx context.Context, to *place) (net.Conn, error) {
 	if err != nil || to.TLS == nil {
 		return socket, err
 	}
-	private, err := secured(ctx, socket, to.TLS)
+	private, err := secured(ctx, socket, to.TLS, given)
 	if err != nil {
 		_ = socket.Close()
 	}

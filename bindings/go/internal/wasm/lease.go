@@ -245,8 +245,15 @@ func (l *lease) Unwatch() {
 	delete(l.session.watched, uint32(l.number))
 }
 
+func (l *lease) OwnerToken() string {
+	s := l.session
+	return look(s, "", func(float64) string { return string(s.record(s.module.Xowner_token(l.number)).text) })
+}
+
+func (l *lease) Abandon() { l.Forget() }
+
 func (l *lease) Forget() {
-	if l.isReleased.Load() {
+	if l.isReleased.Swap(true) {
 		return
 	}
 	l.session.run(func(now float64) {

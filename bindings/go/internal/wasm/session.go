@@ -3,6 +3,7 @@ package wasm
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math"
@@ -22,6 +23,8 @@ var never = math.Inf(1)
 
 // session is one running module: a client, with its connections.
 type session struct {
+	// The program's own settings for TLS; nil if it gave none.
+	tls *tls.Config
 	// One goroutine calls the module at a time. The fields below belong to it.
 	mutex  sync.Mutex
 	module *module.Module
@@ -60,6 +63,7 @@ type told struct {
 
 func newSession(options *engine.ClientOptions) (*session, error) {
 	s := &session{
+		tls:         options.TLSConfig,
 		calls:       map[uint32]chan told{},
 		watched:     map[uint32]func(error){},
 		connections: map[uint32]*connection{},

@@ -39,12 +39,14 @@ type handshakeError struct{ error }
 
 func (e handshakeError) Unwrap() error { return e.error }
 
-func secured(ctx context.Context, socket net.Conn, settings *tlsSettings) (net.Conn, error) {
-	config := &tls.Config{
-		ServerName:         settings.ServerName,
-		MinVersion:         tls.VersionTLS12,
-		InsecureSkipVerify: settings.AcceptInvalid,
+// secured speaks TLS on a socket. The module's settings win over the program's configuration, which may be nil.
+func secured(ctx context.Context, socket net.Conn, settings *tlsSettings, given *tls.Config) (net.Conn, error) {
+	config := &tls.Config{}
+	if given != nil {
+		config = given.Clone()
 	}
+	config.ServerName, config.InsecureSkipVerify = settings.ServerName, settings.AcceptInvalid
+	config.MinVersion = tls.VersionTLS12
 	if settings.MinVersion == "1.3" {
 		config.MinVersion = tls.VersionTLS13
 	}
@@ -59,7 +61,7 @@ func secured(ctx context.Context, socket net.Conn, settings *tlsSettings) (net.C
 		if err != nil {
 			return nil, handshakeError{err}
 		}
-		config.Certificates = []tls.Certificate{own}
+		config.Certificates, config.GetClientCertificate = []tls.Certificate{own}, nil
 	}
 	private := tls.Client(socket, config)
 	if err := private.HandshakeContext(ctx); err != nil {

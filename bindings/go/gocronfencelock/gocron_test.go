@@ -1,0 +1,167 @@
+package gocronfencelock
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
+	"github.com/go-co-op/gocron/v2"
+	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
+)
+
+var must = testredis.Must
+
+func connect(t *testing.T, server *testredis.Server) *fencelock.Client {
+	client, err := fencelock.Connect(t.Context(), server.URL())
+	must(t, err)
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+func skipped(t *testing.T, err error) {
+	t.Helper()
+	if !errors.Is(err, ErrElsewhere) {
+		t.Fatalf("%v is not ErrElsewhere", err)
+	}
+}
+
+// runOnce runs a job that takes no time.
+func runOnce(t *testing.T, locker *Locker) error {
+	lock, err := locker.Lock(t.Context(), "report")
+	if err != nil {
+		return err
+	}
+	return lock.Unlock(t.Context())
+}
+
+// skips counts the runs that a scheduler leaves out.
+type skips struct{ atomic.Int32 }
+
+func (s *skips) IncrementJob(_ uuid.UUID, _ string, _ []string, status gocron.JobStatus) {
+	if status == gocron.Skip {
+		s.Add(1)
+	}
+}
+
+func (*skips) RecordJobTiming(_, _ time.Time, _ uuid.UUID, _ string, _ []string) {}
+
+func TestALateSchedulerDoesNotRepeatAShortJob(t *testing.T) {
+	t.Parallel()
+	server, skew := testredis.Start(t), WithClockSkew(time.Hour)
+	for name, share := range map[string]func(*fencelock.Client) gocron.SchedulerOption{
+		"locker": func(c *fencelock.Client) gocron.SchedulerOption {
+			return gocron.WithDistributedLocker(NewLocker(c, skew))
+		},
+		"elector": func(c *fencelock.Client) gocron.SchedulerOption {
+			return gocron.WithDistributedElector(NewElector(c, "leader", skew))
+		},
+	} {
+		var runs atomic.Int32
+		var left skips
+		// Each host has stopped before the next one's tick comes.
+		for host := range int32(3) {
+			client := connect(t, server)
+			scheduler, err := gocron.NewScheduler(share(client), gocron.WithMonitor(&left))
+			must(t, err)
+			task := gocron.NewTask(func() { runs.Add(1) })
+			_, err = scheduler.NewJob(gocron.OneTimeJob(gocron.OneTimeJobStartImmediately()), task, gocron.WithName(name))
+			must(t, err)
+			scheduler.Start()
+			testredis.Eventually(t, "the tick", func() bool { return runs.Load()+left.Load() > host })
+			must(t, errors.Join(scheduler.Shutdown(), client.Close()))
+		}
+		if runs.Load() != 1 {
+			t.Errorf("%s: %d runs", name, runs.Load())
+		}
+	}
+}
+
+func TestAnIntervalBelowTheSkewLosesNoRun(t *testing.T) {
+	t.Parallel()
+	client := connect(t, testredis.Start(t))
+	first, late := NewLocker(client, WithClockSkew(time.Hour)), NewLocker(client, WithClockSkew(time.Hour))
+	for range 3 {
+		must(t, runOnce(t, first))
+		skipped(t, runOnce(t, late))
+	}
+}
+
+func TestAnotherHostTakesOverAfterTheSkew(t *testing.T) {
+	t.Parallel()
+	client := connect(t, testredis.Start(t))
+	first, second := NewLocker(client, WithClockSkew(200*time.Millisecond)), NewLocker(client, WithClockSkew(time.Hour))
+	must(t, runOnce(t, first))
+	testredis.Eventually(t, "the second host runs the job", func() bool { return runOnce(t, second) == nil })
+	skipped(t, runOnce(t, first))
+	testredis.Eventually(t, "the token is forgotten", func() bool {
+		_, isKnown := first.starts.tokens.Load("report")
+		return !isKnown
+	})
+}
+
+// gocron-redis-lock locks by SET NX on the job's name.
+func TestAJobsNameIsItsKeyWhileItRuns(t *testing.T) {
+	t.Parallel()
+	rdb := redis.NewClient(&redis.Options{Addr: testredis.Start(t).Address, DB: 2})
+	defer rdb.Close()
+	locker, err := NewRedisLocker(rdb, WithLockOptions(fencelock.TTL(time.Hour)))
+	must(t, err)
+	must(t, rdb.SetNX(t.Context(), "report", "old", time.Hour).Err())
+	skipped(t, runOnce(t, locker))
+	must(t, rdb.Del(t.Context(), "report").Err())
+
+	lock, err := locker.Lock(t.Context(), "report")
+	must(t, err)
+	if rdb.PTTL(t.Context(), "report").Val() < 59*time.Minute || locker.Lease("report").Fence() == 0 {
+		t.Fatal("the job has no lock")
+	}
+	skipped(t, runOnce(t, locker))
+	must(t, lock.Unlock(t.Context()))
+	if rdb.Exists(t.Context(), "report").Val() != 0 || locker.Lease("report") != nil {
+		t.Fatal("the job still has its lock")
+	}
+}
+
+func TestALeaderLeadsUntilItResignsOrLosesItsLease(t *testing.T) {
+	t.Parallel()
+	server := testredis.Start(t)
+	client := connect(t, server)
+	first, second := NewElector(client, "leader", WithClockSkew(0)), NewElector(connect(t, server), "leader", WithClockSkew(0))
+	due := make(chan error)
+	for range 8 {
+		go func() { due <- first.IsLeader(t.Context()) }()
+	}
+	for range 8 {
+		must(t, <-due)
+	}
+	skipped(t, second.IsLeader(t.Context()))
+	must(t, errors.Join(second.Resign(t.Context()), first.Resign(t.Context()), second.IsLeader(t.Context())))
+
+	leads := second.Lease().Context()
+	_, err := client.ForceRelease(t.Context(), "leader")
+	must(t, errors.Join(err, first.IsLeader(t.Context())))
+	<-leads.Done()
+	skipped(t, second.IsLeader(t.Context()))
+}
+
+func TestNoJobRunsWithoutAServerOrWithAWrongSkew(t *testing.T) {
+	t.Parallel()
+	server := testredis.Start(t)
+	client, err := fencelock.Connect(t.Context(), server.URL(), fencelock.ResponseTimeout(500*time.Millisecond))
+	must(t, err)
+	defer client.Close()
+	if err := runOnce(t, NewLocker(client, WithClockSkew(-time.Second))); err == nil || !strings.Contains(err.Error(), "WithClockSkew") {
+		t.Fatal(err)
+	}
+	server.Stop()
+	for _, err := range []error{runOnce(t, NewLocker(client)), NewElector(client, "leader").IsLeader(t.Context())} {
+		if !errors.Is(err, fencelock.ErrUnavailable) {
+			t.Fatal(err)
+		}
+	}
+}

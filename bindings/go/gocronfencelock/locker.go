@@ -1,0 +1,95 @@
+// Package gocronfencelock has a Locker and an Elector for gocron v2, so that a job runs on one host of many.
+//
+//	locker, err := gocronfencelock.NewRedisLocker(rdb)
+//	if err != nil { … }
+//	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
+//
+// Make one Locker or Elector for each scheduler. Give each job a name by gocron.WithName, as the default is that of its
+// function, and may change with the program.
+package gocronfencelock
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/goredisfencelock"
+	"github.com/go-co-op/gocron/v2"
+	"github.com/redis/go-redis/v9"
+)
+
+// ErrElsewhere is the reason to skip a job that is still running, or is left to another host.
+var ErrElsewhere = errors.New("fencelock: the job is running, or is left to another host")
+
+// Locker is a [gocron.Locker]. A job's name is the name of its lock, as with gocron-redis-lock. The lease is renewed
+// until the job ends.
+type Locker struct {
+	client   *fencelock.Client
+	settings settings
+	starts   *starts
+	// The lease of each job that is running, by the job's name.
+	running sync.Map
+}
+
+var _ gocron.Locker = (*Locker)(nil)
+
+// NewLocker makes a Locker for one scheduler.
+func NewLocker(client *fencelock.Client, options ...Option) *Locker {
+	settings := settingsOf(options)
+	return &Locker{client: client, settings: settings, starts: newStarts(client, settings.skew)}
+}
+
+// NewRedisLocker is [NewLocker] on the server of a go-redis client. It connects at the first job. Errors are those of
+// [goredisfencelock.Shared].
+func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, error) {
+	client, err := goredisfencelock.Shared(from)
+	if err != nil {
+		return nil, err
+	}
+	return NewLocker(client, options...), nil
+}
+
+// Lock acquires the lock of a job, and never waits: a waiter would run the job a second time. It fails with
+// [ErrElsewhere], or as [fencelock.Client.TryLock] does. The scheduler then skips this run.
+func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	if err := l.starts.claim(ctx, job); err != nil {
+		return nil, err
+	}
+	lease, err := tryLock(ctx, l.client, job, l.settings.lock...)
+	if err != nil {
+		return nil, err
+	}
+	l.running.Store(job, lease)
+	return run{l, lease}, nil
+}
+
+// Lease returns the lease of a job while it runs here; otherwise nil. The scheduler doesn't stop a job whose lease is
+// lost, so use the lease's Context and Fence in the job.
+func (l *Locker) Lease(job string) *fencelock.Lease {
+	found, _ := l.running.Load(job)
+	lease, _ := found.(*fencelock.Lease)
+	return lease
+}
+
+// run is one run of a job.
+type run struct {
+	locker *Locker
+	lease  *fencelock.Lease
+}
+
+func (r run) Unlock(ctx context.Context) error {
+	r.locker.running.CompareAndDelete(r.lease.Name(), r.lease)
+	return r.lease.Unlock(ctx)
+}
+
+// tryLock fails with ErrElsewhere if the lock is taken.
+func tryLock(
+	ctx context.Context, client *fencelock.Client, name string, options ...fencelock.LockOption,
+) (*fencelock.Lease, error) {
+	lease, acquired, err := client.TryLock(ctx, name, options...)
+	if err == nil && !acquired {
+		return nil, ErrElsewhere
+	}
+	return lease, err
+}

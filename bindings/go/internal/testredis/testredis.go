@@ -1,0 +1,102 @@
+// Package testredis starts private Redis servers for the tests of all of fencelock's Go modules.
+package testredis
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Server is a Redis that ends with its test.
+type Server struct {
+	// Address is its host and port, and Socket the path of its Unix socket.
+	Address, Socket string
+	t               testing.TB
+	arguments       []string
+	process         *exec.Cmd
+}
+
+// FreePort returns a port of 127.0.0.1 that nothing listens on.
+func FreePort(t testing.TB) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	return strconv.Itoa(listener.Addr().(*net.TCPAddr).Port)
+}
+
+// Start starts a server with these lines of configuration. A line that begins with "sentinel" makes it a Sentinel.
+func Start(t testing.TB, lines ...string) *Server {
+	t.Helper()
+	// The folder of a test may be too long for a socket's path.
+	folder, err := os.MkdirTemp("", "fencelock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	port, file := FreePort(t), filepath.Join(folder, "redis.conf")
+	s := &Server{Address: "127.0.0.1:" + port, Socket: filepath.Join(folder, "a b+c.sock"), t: t, arguments: []string{file}}
+	t.Cleanup(func() {
+		s.Stop()
+		os.RemoveAll(folder)
+	})
+	usual := []string{"bind 127.0.0.1", "port " + port, "unixsocket " + strconv.Quote(s.Socket), "dir " + folder, `save ""`}
+	text := strings.Join(append(usual, lines...), "\n")
+	if strings.Contains(text, "\nsentinel ") {
+		s.arguments = append(s.arguments, "--sentinel")
+	}
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.Resume()
+	return s
+}
+
+// URL is that of database 0.
+func (s *Server) URL() string { return "redis://" + s.Address }
+
+// Stop kills the server, which forgets everything.
+func (s *Server) Stop() {
+	if s.process != nil {
+		_ = s.process.Process.Kill()
+		_ = s.process.Wait()
+		s.process = nil
+	}
+}
+
+// Resume starts a stopped server again, at the same address.
+func (s *Server) Resume() {
+	s.t.Helper()
+	process := exec.Command("redis-server", s.arguments...)
+	if err := process.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+	s.process = process
+	Eventually(s.t, "redis-server listens", func() bool {
+		socket, err := net.Dial("unix", s.Socket)
+		return err == nil && socket.Close() == nil
+	})
+}
+
+// Eventually waits until something is so, for 30 s at most.
+func Eventually(t testing.TB, what string, isSo func() bool) {
+	t.Helper()
+	for begun := time.Now(); !isSo(); time.Sleep(2 * time.Millisecond) {
+		if time.Since(begun) > 30*time.Second {
+			t.Fatalf("not after 30 s: %s", what)
+		}
+	}
+}
+
+// Must ends the test at an error.
+func Must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,179 @@
+package fencelock
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
+)
+
+var _ sync.Locker = (*Locker)(nil)
+
+func isTaken(t *testing.T, client *Client, name string) bool {
+	t.Helper()
+	seen, err := client.Inspect(t.Context(), name)
+	expect(t, err, nil)
+	return len(seen.Holders) > 0
+}
+
+func panicOf(call func()) (err error) {
+	defer func() { err, _ = recover().(error) }()
+	call()
+	return nil
+}
+
+// logWatch notes whether the log has had a text.
+type logWatch struct {
+	text    string
+	hasSeen atomic.Bool
+}
+
+func (w *logWatch) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), w.text) {
+		w.hasSeen.Store(true)
+	}
+	return len(line), nil
+}
+
+func watchLog(t *testing.T, text string) func() bool {
+	watch := &logWatch{text: text}
+	SetLogger(slog.New(slog.NewTextHandler(watch, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	t.Cleanup(func() { SetLogger(slog.Default()) })
+	return watch.hasSeen.Load
+}
+
+func TestLockersOfOneLockExcludeEachOther(t *testing.T) {
+	client := connect(t)
+	lockers := []*Locker{client.Locker("a"), client.Locker("a")}
+	var inside atomic.Int32
+	var all sync.WaitGroup
+	for number := range 40 {
+		all.Add(1)
+		go func() {
+			defer all.Done()
+			locker := lockers[number%2]
+			locker.Lock()
+			defer locker.Unlock()
+			if inside.Add(1) != 1 || !isTaken(t, client, "a") || !locker.Lease().Held() {
+				t.Error("not the only holder")
+			}
+			inside.Add(-1)
+		}()
+	}
+	all.Wait()
+	if isTaken(t, client, "a") || lockers[0].Lease() != nil {
+		t.Fatal("still locked")
+	}
+}
+
+func TestACondReleasesTheLockWhileItWaits(t *testing.T) {
+	client := connect(t)
+	locker := client.Locker("a")
+	cond, isReady := sync.NewCond(locker), false
+	locker.Lock()
+	first := locker.Lease().Fence()
+	go func() {
+		expect(t, locked(t, client, "a").Close(), nil)
+		locker.Lock()
+		defer locker.Unlock()
+		isReady = true
+		cond.Signal()
+	}()
+	for !isReady {
+		cond.Wait()
+	}
+	if locker.Lease().Fence() <= first || !isTaken(t, client, "a") {
+		t.Fatal("the lock was not acquired again")
+	}
+	locker.Unlock()
+}
+
+func TestReadersShareALockerAndALostLeaseIsUnlockedFirst(t *testing.T) {
+	client := connect(t)
+	readers := client.Locker("a").RLocker()
+	readers.Lock()
+	readers.Lock()
+	if _, ok, err := client.TryLock(t.Context(), "a"); ok || err != nil {
+		t.Fatal("a writer got in", err)
+	}
+	// This ends the newer lease, as a loss would.
+	expect(t, readers.leases[1].Close(), nil)
+	readers.Unlock()
+	if !isTaken(t, client, "a") {
+		t.Fatal("the remaining reader has no lease")
+	}
+	readers.Unlock()
+	if isTaken(t, client, "a") {
+		t.Fatal("still locked")
+	}
+}
+
+func TestAfterALossALockerStillExcludesItsOwnGoroutines(t *testing.T) {
+	client, hasWarned := connect(t), watchLog(t, "lost")
+	locker := client.Locker("a")
+	locker.Lock()
+	held := locker.Lease().Context()
+	_, err := client.ForceRelease(t.Context(), "a")
+	expect(t, err, nil)
+	<-held.Done()
+	expect(t, locker.Lease().Err(), ErrLost)
+	testredis.Eventually(t, "a warning", hasWarned)
+
+	var isInside atomic.Bool
+	isInside.Store(true)
+	overlaps := make(chan bool)
+	for _, next := range []*Locker{locker, locker.RLocker()} {
+		go func() {
+			next.Lock()
+			was := isInside.Load()
+			next.Unlock()
+			overlaps <- was
+		}()
+	}
+	time.Sleep(100 * time.Millisecond)
+	isInside.Store(false)
+	locker.Unlock()
+	if <-overlaps || <-overlaps {
+		t.Fatal("two goroutines were inside")
+	}
+}
+
+func TestALockerWaitsThroughAnOutage(t *testing.T) {
+	redis, hasWarned := testredis.Start(t), watchLog(t, "tries again")
+	client, err := Connect(t.Context(), redis.URL(), ResponseTimeout(300*time.Millisecond))
+	expect(t, err, nil)
+	defer client.Close()
+	locker := client.Locker("a", WaitAtMost(100*time.Millisecond))
+	locker.Lock()
+	redis.Stop()
+	locker.Unlock()
+
+	var hasReturned atomic.Bool
+	go func() {
+		locker.Lock()
+		hasReturned.Store(true)
+	}()
+	testredis.Eventually(t, "a warning", hasWarned)
+	if hasReturned.Load() {
+		t.Fatal("Lock returned without a server")
+	}
+	redis.Resume()
+	testredis.Eventually(t, "Lock returns", hasReturned.Load)
+	expect(t, locker.Lease().Err(), nil)
+	locker.Unlock()
+}
+
+func TestALockerPanicsWhereWaitingCannotHelp(t *testing.T) {
+	client := connect(t)
+	expect(t, panicOf(client.Locker("a").Unlock), ErrNotHeld)
+	expect(t, panicOf(client.Locker("a", TTL(time.Millisecond)).Lock), ErrInvalidArgument)
+	locker := client.Locker("a")
+	expect(t, client.Close(), nil)
+	// The first panic leaves nothing locked.
+	expect(t, panicOf(locker.Lock), ErrClosed)
+	expect(t, panicOf(locker.Lock), ErrClosed)
+}

@@ -1,0 +1,37 @@
+package redsync
+
+import (
+	"errors"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	original "github.com/go-redsync/redsync/v4"
+)
+
+// The errors are redsync's own, so that code which still imports redsync recognizes them.
+var (
+	// ErrFailed: the context ended the wait for the lock.
+	ErrFailed = original.ErrFailed
+	// ErrExtendFailed: the answer to Extend came too late to be of use.
+	ErrExtendFailed = original.ErrExtendFailed
+	// ErrLockAlreadyExpired: Unlock found the lock free.
+	ErrLockAlreadyExpired = original.ErrLockAlreadyExpired
+)
+
+type (
+	// ErrTaken says that the mutex doesn't hold the lock, or did not get it. Calls return a pointer to it.
+	ErrTaken = original.ErrTaken
+	// ErrNodeTaken is redsync's error for a minority of servers. No call returns it here.
+	ErrNodeTaken = original.ErrNodeTaken
+	// RedisError wraps a *fencelock.Error about the server. Calls return a pointer to it.
+	RedisError = original.RedisError
+)
+
+func taken() error { return &ErrTaken{Nodes: []int{0}} }
+
+// failed makes redsync's error of fencelock's. A wrong argument is no fault of the server.
+func failed(err error) error {
+	if errors.Is(err, fencelock.ErrInvalidArgument) {
+		return err
+	}
+	return &RedisError{Err: err}
+}

@@ -1,0 +1,287 @@
+package redsync_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/goredisfencelock"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
+	"github.com/fencelock/fencelock/bindings/go/redsync"
+	"github.com/fencelock/fencelock/bindings/go/redsync/redis/goredis/v9"
+	original "github.com/go-redsync/redsync/v4"
+	originalgoredis "github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	"github.com/redis/go-redis/v9"
+)
+
+var must = testredis.Must
+
+// stage is a server with both libraries.
+type stage struct {
+	server *testredis.Server
+	rdb    *redis.Client
+	ours   *redsync.Redsync
+	theirs *original.Redsync
+}
+
+func start(t testing.TB) stage {
+	server := testredis.Start(t)
+	rdb := redis.NewClient(&redis.Options{Addr: server.Address, DB: 1})
+	t.Cleanup(func() { rdb.Close() })
+	return stage{server, rdb, redsync.New(goredis.NewPool(rdb)), original.New(originalgoredis.NewPool(rdb))}
+}
+
+func (s stage) awaitExpiry(t *testing.T, name string) {
+	testredis.Eventually(t, "the key expires", func() bool { return s.rdb.Exists(t.Context(), name).Val() == 0 })
+}
+
+// mutex is what the two libraries have in common.
+type mutex interface {
+	Lock() error
+	LockContext(context.Context) error
+	TryLock() error
+	Unlock() (bool, error)
+	Extend() (bool, error)
+	Valid() (bool, error)
+	Value() string
+	Until() time.Time
+}
+
+// kind names an error by redsync's own types.
+func kind(err error) string {
+	var taken *original.ErrTaken
+	var failed *original.RedisError
+	switch {
+	case err == nil:
+		return "nil"
+	case errors.As(err, &taken):
+		return "taken"
+	case errors.As(err, &failed):
+		return "redis"
+	case err == original.ErrFailed:
+		return "failed"
+	case errors.Is(err, original.ErrLockAlreadyExpired):
+		return "expired"
+	}
+	return err.Error()
+}
+
+func answer(ok bool, err error) string {
+	if ok != (err == nil) {
+		return "the result and the error disagree"
+	}
+	return kind(err)
+}
+
+func same(t *testing.T, got []string, want string) {
+	t.Helper()
+	if !slices.Equal(got, strings.Fields(want)) {
+		t.Errorf("%v, not %s", got, want)
+	}
+}
+
+// libraries makes mutexes with 3 tries that are 20 ms apart.
+func (s stage) libraries() map[string]func(name string, expiry time.Duration) mutex {
+	const delay = 20 * time.Millisecond
+	return map[string]func(string, time.Duration) mutex{
+		"ours": func(name string, expiry time.Duration) mutex {
+			return s.ours.NewMutex(name, redsync.WithExpiry(expiry), redsync.WithTries(3), redsync.WithRetryDelay(delay),
+				redsync.WithTimeoutFactor(1))
+		},
+		"theirs": func(name string, expiry time.Duration) mutex {
+			return s.theirs.NewMutex(name, original.WithExpiry(expiry), original.WithTries(3), original.WithRetryDelay(delay),
+				original.WithTimeoutFactor(1))
+		},
+	}
+}
+
+func TestBothLibrariesExcludeEachOtherAndAnswerAlike(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	for one, newHolder := range s.libraries() {
+		for other, newWaiter := range s.libraries() {
+			t.Run(one+" and "+other, func(t *testing.T) {
+				holder, waiter := newHolder("a", time.Minute), newWaiter("a", time.Minute)
+				same(t, []string{answer(holder.Unlock()), answer(holder.Extend()), answer(holder.Valid())}, "expired taken taken")
+				must(t, holder.TryLock())
+				if left := time.Until(holder.Until()); holder.Value() != s.rdb.Get(t.Context(), "a").Val() ||
+					left < 40*time.Second || left > 59400*time.Millisecond {
+					t.Error("wrong Value or Until", left)
+				}
+				same(t, []string{kind(waiter.TryLock()), kind(waiter.Lock()), kind(waiter.LockContext(over))}, "taken taken failed")
+				same(t, []string{answer(waiter.Unlock()), answer(holder.Valid()), answer(holder.Extend())}, "taken nil nil")
+				same(t, []string{answer(holder.Unlock()), answer(holder.Unlock()), kind(waiter.TryLock())}, "nil expired nil")
+				same(t, []string{answer(holder.Unlock()), answer(holder.Extend()), answer(holder.Valid())}, "taken taken taken")
+				same(t, []string{answer(waiter.Unlock()), answer(waiter.Valid())}, "nil taken")
+			})
+		}
+	}
+}
+
+func TestBothLibrariesAnswerAlikeWithoutAServer(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	client, err := goredisfencelock.Connect(t.Context(), s.rdb, fencelock.ResponseTimeout(200*time.Millisecond))
+	must(t, err)
+	defer client.Close()
+	s.ours = redsync.New(redsync.NewPool(client))
+	quick := redis.NewClient(&redis.Options{Addr: s.server.Address, MaxRetries: -1, DialerRetries: 1, DialerRetryTimeout: 1})
+	defer quick.Close()
+	s.theirs = original.New(originalgoredis.NewPool(quick))
+	var held []mutex
+	for name, newMutex := range s.libraries() {
+		held = append(held, newMutex(name, time.Minute))
+		must(t, held[len(held)-1].TryLock())
+	}
+	s.server.Stop()
+	for _, m := range held {
+		got := []string{answer(m.Valid()), answer(m.Extend()), answer(m.Unlock()), kind(m.TryLock()), kind(m.Lock())}
+		same(t, got, "redis redis redis redis redis")
+	}
+}
+
+func TestAWaiterQueuesUntilTheReleaseOrItsDeadline(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	client, err := goredisfencelock.Shared(s.rdb)
+	must(t, err)
+	holder := s.ours.NewMutex("a", redsync.WithExpiry(time.Hour))
+	must(t, holder.Lock())
+	for range 10 {
+		late, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		same(t, []string{kind(s.ours.NewMutex("a").LockContext(late))}, "failed")
+		cancel()
+	}
+	calls, done := 0, make(chan error)
+	waiter := s.ours.NewMutex("a", redsync.WithTries(math.MaxInt),
+		redsync.WithRetryDelayFunc(func(int) time.Duration { calls++; return time.Hour }))
+	go func() { done <- waiter.Lock() }()
+	testredis.Eventually(t, "a waiter", func() bool {
+		seen, _ := client.Inspect(t.Context(), "a")
+		return seen.Waiters == 1
+	})
+	same(t, []string{answer(holder.Unlock()), kind(<-done), answer(waiter.Unlock())}, "nil nil nil")
+	must(t, waiter.Lock())
+	if calls != 1000 || waiter.Fence() <= holder.Fence() || holder.Fence() == 0 {
+		t.Fatal(calls, waiter.Fence(), holder.Fence())
+	}
+}
+
+// counter counts the lines of a log that name the lock "quiet".
+type counter struct{ atomic.Int32 }
+
+func (c *counter) Write(line []byte) (int, error) {
+	c.Add(int32(strings.Count(string(line), "quiet")))
+	return len(line), nil
+}
+
+func TestAMutexExpiresWithoutAWarning(t *testing.T) {
+	t.Parallel()
+	s, lines := start(t), &counter{}
+	fencelock.SetLogger(slog.New(slog.NewTextHandler(lines, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	plain := s.ours.NewMutex("quiet", redsync.WithExpiry(time.Second))
+	again := s.ours.NewMutex("quiet too", redsync.WithExpiry(time.Second), redsync.WithSetNXOnExtend(), redsync.WithTimeoutFactor(1))
+	must(t, errors.Join(again.Lock(), plain.Lock()))
+	first := again.Fence()
+	s.awaitExpiry(t, "quiet")
+	s.awaitExpiry(t, "quiet too")
+	same(t, []string{answer(plain.Extend()), answer(plain.Unlock()), answer(again.Extend())}, "taken expired nil")
+	if lines.Load() != 0 || again.Fence() <= first {
+		t.Fatal(lines.Load(), first, again.Fence())
+	}
+}
+
+func TestAValueLetsAnotherMutexExtendAndUnlock(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	for _, newHolder := range s.libraries() {
+		holder := newHolder("a", time.Minute)
+		must(t, holder.TryLock())
+		heir := s.ours.NewMutex("a", redsync.WithValue(holder.Value()), redsync.WithExpiry(time.Hour))
+		same(t, []string{answer(heir.Valid()), answer(heir.Extend()), kind(s.ours.NewMutex("a").TryLock())}, "nil nil taken")
+		if left := s.rdb.PTTL(t.Context(), "a").Val(); left < 59*time.Minute || time.Until(heir.Until()) > left {
+			t.Error(left, heir.Until())
+		}
+		same(t, []string{answer(heir.Unlock()), answer(holder.Valid()), answer(holder.Unlock())}, "nil taken expired")
+	}
+	holder := s.ours.NewMutex("a")
+	must(t, holder.Lock())
+	same(t, []string{answer(original.New(goredis.NewPool(s.rdb)).NewMutex("a", original.WithValue(holder.Value())).Unlock())}, "nil")
+}
+
+func TestAMutexOutlastsItsCollectionAndItsProcess(t *testing.T) {
+	if address := os.Getenv("CHILD_REDIS"); address != "" {
+		rs := redsync.New(goredis.NewPool(redis.NewClient(&redis.Options{Addr: address, DB: 1})))
+		must(t, rs.NewMutex("a", redsync.WithExpiry(time.Hour)).Lock())
+		runtime.GC()
+		must(t, rs.NewMutex("b", redsync.WithExpiry(time.Hour)).Lock())
+		return
+	}
+	t.Parallel()
+	s := start(t)
+	child := exec.Command(os.Args[0], "-test.run", t.Name())
+	child.Env = append(os.Environ(), "CHILD_REDIS="+s.server.Address)
+	said, err := child.CombinedOutput()
+	if err != nil || strings.Contains(string(said), "WARN") || s.rdb.Exists(t.Context(), "a", "b").Val() != 2 {
+		t.Fatal(err, string(said))
+	}
+}
+
+func TestWhatFencelockCannotDoIsRefused(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	pool := goredis.NewPool(s.rdb)
+	failover := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "locks", SentinelAddrs: []string{s.server.Address}})
+	defer failover.Close()
+	for says, m := range map[string]*redsync.Mutex{
+		"majority":         redsync.New(pool, pool, pool).NewMutex("a"),
+		"one pool":         redsync.New().NewMutex("a"),
+		"import goredis":   redsync.New(originalgoredis.NewPool(s.rdb)).NewMutex("a"),
+		"FailoverOptions":  redsync.New(goredis.NewPool(failover)).NewMutex("a"),
+		"nil":              redsync.New(redsync.NewPool(nil)).NewMutex("a"),
+		"WithGenValueFunc": s.ours.NewMutex("a", redsync.WithGenValueFunc(nil)),
+		"24 h":             s.ours.NewMutex("a", redsync.WithExpiry(25*time.Hour)),
+	} {
+		if err := m.Lock(); !errors.Is(err, fencelock.ErrInvalidArgument) || !strings.Contains(err.Error(), says) {
+			t.Errorf("%s: %v", says, err)
+		}
+		if slices.Contains([]string{answer(m.Unlock()), answer(m.Extend()), answer(m.Valid())}, "nil") {
+			t.Errorf("%s: a call succeeded", says)
+		}
+	}
+}
+
+// BenchmarkLockAndUnlock lets the libraries take turns, so that a busy machine slows both alike.
+func BenchmarkLockAndUnlock(b *testing.B) {
+	s := start(b)
+	makers := [2]func() mutex{func() mutex { return s.ours.NewMutex("a") }, func() mutex { return s.theirs.NewMutex("b") }}
+	var times [2][]float64
+	for b.Loop() {
+		for i, newMutex := range makers {
+			begun := time.Now()
+			for range 20 {
+				m := newMutex()
+				must(b, m.Lock())
+				_, err := m.Unlock()
+				must(b, err)
+			}
+			times[i] = append(times[i], time.Since(begun).Seconds()*1e6/20)
+		}
+	}
+	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
+	b.ReportMetric(median(times[0]), "µs-fencelock")
+	b.ReportMetric(median(times[1]), "µs-redsync")
+	b.ReportMetric(median(times[0])/median(times[1]), "ratio")
+}
