@@ -72,6 +72,48 @@ impl Client {
         waiting(py, |interrupt| self.inner.force_release_with(&name, interrupt))
     }
 
+    /// Releases the lease that has this owner token. Returns whether it was held.
+    #[pyo3(signature = (name, token, /))]
+    fn release_by_token(&self, py: Python<'_>, name: &str, token: &str) -> PyResult<bool> {
+        waiting(py, |interrupt| self.inner.release_by_token(name, token, interrupt))
+    }
+
+    /// Keeps the lease that has this owner token for at least `ttl` seconds. Returns whether it was
+    /// held.
+    #[pyo3(signature = (name, token, ttl, /))]
+    fn renew_by_token(&self, py: Python<'_>, name: &str, token: &str, ttl: f64) -> PyResult<bool> {
+        let ttl = seconds(py, ttl)?;
+        waiting(py, |interrupt| self.inner.renew_by_token(name, token, ttl, interrupt))
+    }
+
+    /// As `release_by_token`.
+    #[pyo3(signature = (port, number, name, token, /))]
+    fn begin_release_by_token(
+        &self,
+        py: Python<'_>,
+        port: &Port,
+        number: u64,
+        name: &str,
+        token: &str,
+    ) -> PyResult<Operation> {
+        begun(py, || self.inner.begin_release_by_token(name, token, port.outcomes.forced(number)))
+    }
+
+    /// As `renew_by_token`.
+    #[pyo3(signature = (port, number, name, token, ttl, /))]
+    fn begin_renew_by_token(
+        &self,
+        py: Python<'_>,
+        port: &Port,
+        number: u64,
+        name: &str,
+        token: &str,
+        ttl: f64,
+    ) -> PyResult<Operation> {
+        let (ttl, done) = (seconds(py, ttl)?, port.outcomes.forced(number));
+        begun(py, || self.inner.begin_renew_by_token(name, token, ttl, done))
+    }
+
     /// Connects a lazy client.
     #[pyo3(signature = (port, number, /))]
     fn begin_connect(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {

@@ -157,6 +157,16 @@ impl Lease {
         self.inner.give_back();
     }
 
+    /// The value of the lock's key on Redis. It is a secret.
+    fn owner_token(&self) -> String {
+        self.inner.owner_token()
+    }
+
+    /// Ends the lease without a release: the lock stays taken until it expires.
+    fn abandon(&self) {
+        self.inner.abandon();
+    }
+
     /// Pushes an event with this number when the lease is lost.
     #[pyo3(signature = (id, /))]
     fn watch(&self, id: u64) {

@@ -103,42 +103,13 @@ def test_several_are_explained_at_once_and_slips_are_pythons() -> None:
 GIVEN: dict[str, Callable[[Any], object]] = {
     "first": lambda other: DistributedLock(other, "a"),
     "second": lambda other: DistributedLock("a", other),
-    "client": lambda other: DistributedLock("a", client=other),
     "connect": fencelock.connect,
-    "aio": fencelock.aio.connect,
 }
 
 
-def advised_url(call: Callable[[Any], object], other: object) -> str:
-    with pytest.raises(fencelock.InvalidArgumentError) as caught:
-        call(other)
-    found = re.search(r"'(redis[^']+)'", str(caught.value))
-    assert found, caught.value
-    return found[1]
-
-
-@pytest.mark.server
-@pytest.mark.parametrize("place", GIVEN)
-def test_a_redis_client_is_answered_with_its_url(place: str, url: str) -> None:
-    with redis.Redis.from_url(url) as other:
-        assert advised_url(GIVEN[place], other) == url
-
-
-@pytest.mark.parametrize(
-    ("other", "advised"),
-    [
-        (redis.Redis(), "redis://localhost:6379/0"),
-        (redis.Redis("h", 7, 2, "secret"), "redis://:<password>@h:7/2"),
-        (redis.Redis(username="secret", password="secret", ssl=True), "rediss://<user>:<password>"),
-        (redis.Redis(unix_socket_path="/r.sock", db=1), "redis+unix:///r.sock?db=1"),
-        (redis.Redis.from_url("redis://h"), "redis://h:6379/0"),
-    ],
-    ids=["plain", "password", "tls", "socket", "url"],
-)
-def test_the_url_has_no_secrets(other: object, advised: str) -> None:
-    told = advised_url(GIVEN["second"], other)
-    assert told.startswith(advised)
-    assert "secret" not in told
+def test_redis_pys_order_of_arguments_is_corrected() -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"\(name, client=client\)"):
+        GIVEN["first"](redis.Redis(port=1))
 
 
 def test_clients_of_ours_have_a_place_of_their_own(client: fencelock.Client) -> None:

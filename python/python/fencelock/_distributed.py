@@ -9,9 +9,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
 from weakref import WeakKeyDictionary
 
-from fencelock import _events, _green, _hints, _native
+from fencelock import _events, _green, _hints, _native, _servers
 from fencelock._no_gil import NO_GIL
 from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, seconds, url_text
+from fencelock._redis_clients import RedisClient, Server, library_of
 from fencelock._scopes import Entries, Origin, Place, here, surrounding, would_deadlock
 from fencelock.client import Client
 from fencelock.errors import (
@@ -28,9 +29,6 @@ DEFAULT_TTL: Final = 4
 
 On ZooKeeper, such a lease lasts up to 2 s longer.
 """
-
-_clients: dict[str, Client] = {}
-"""One client for each URL. It connects again after a fork."""
 
 _told: list[bool] = []
 
@@ -75,14 +73,15 @@ class DistributedLock:
 
     Args:
         lock_name: The lock's name, 1 to 512 bytes in UTF-8.
-        url: The server. Default: the environment variable `FENCELOCK_URL`, otherwise
-            `redis://localhost:6379/0` with a warning. All locks of a process with the same URL
-            share one client, which connects at the first acquire.
+        url: The server, or a client of redis-py or valkey-py as in `connect`. Default: the
+            environment variable `FENCELOCK_URL`, otherwise `redis://localhost:6379/0` with a
+            warning. All locks of a process with the same URL share one client, which connects at
+            the first acquire.
         ttl: How many seconds a crashed holder blocks others. Default 4. That is less than
             `blocking_timeout`, so a killed program can restart at once.
         blocking_timeout: The longest wait of `acquire` in seconds; 0 makes one attempt. With None,
             only an outage of the server ends the wait, after 30 s. Default 8.
-        client: The client to use instead of a URL.
+        client: The client to use instead of a URL: one of fencelock, redis-py or valkey-py.
         thread_local: Whether only the thread that acquired can release. Default True.
         group: The kind of lock under which it is measured, as in `Client.lock`.
         refused: Other arguments of redis-py's Lock. The error says what to write instead.
@@ -104,17 +103,18 @@ class DistributedLock:
         lock_name: The lock's name.
     """
 
-    # Pickles of earlier releases have no group.
+    # Pickles of earlier releases have no group, and no server of a Redis client.
     _group: str = DEFAULT_GROUP
+    _server: Server | None = None
 
     def __init__(
         self,
         lock_name: str,
-        url: str | None = None,
+        url: str | RedisClient | None = None,
         *,
         ttl: Duration = DEFAULT_TTL,
         blocking_timeout: Duration | None = 8,
-        client: Client | None = None,
+        client: Client | RedisClient | None = None,
         thread_local: bool = True,
         group: str = DEFAULT_GROUP,
         **refused: Never,
@@ -127,17 +127,19 @@ class DistributedLock:
                 f"lock {lock_name!r}: both url and client are given; give one", lock=lock_name
             )
         self.lock_name = lock_name
-        self._url = None if url is None else url_text(url)
+        other = client if url is None else url
+        self._server = _servers.of_client(other) if library_of(other) else None
+        self._url = None if url is None or self._server else url_text(url)
         self._ttl = ttl
         self._group = group
         self._limit = optional_seconds(blocking_timeout, "blocking_timeout")
-        self._client = client
+        self._client = client if isinstance(client, Client) else None
         self._thread_local = thread_local
         self._begin()
 
     def _begin(self) -> None:
         """Makes the state that belongs to this process."""
-        self._used = self._client or _client(self._url)
+        self._used = self._client or _servers.shared(Client, self._server or _server(self._url))
         self._lock = self._describe()
         self._of_thread: _PerThread | _Own = _PerThread() if self._thread_local else _Own()
         self._of_greenlets: WeakKeyDictionary[object, _Own] = WeakKeyDictionary()
@@ -381,24 +383,18 @@ class DistributedLock:
 
 def _refuse_mix_up(lock_name: object, url: object, client: object) -> None:
     """Refuses wrong things in the place of a name, a URL or a client, with a hint."""
-    for given in (lock_name, url, client):
-        if (server := _hints.url_of(given)) is not None:
-            raise InvalidArgumentError(
-                f"DistributedLock takes no {type(given).__name__} client, as fencelock opens its "
-                f"own connections; write DistributedLock(name, url={server!r})"
-            )
-    if isinstance(lock_name, Client) or isinstance(url, Client):
+    if isinstance(lock_name, Client) or isinstance(url, Client) or library_of(lock_name):
         raise InvalidArgumentError("write DistributedLock(name, client=client)")
     if isinstance(url, (int, float)):
         raise InvalidArgumentError(f"the URL is {url!r}; give times by name, such as ttl={url!r}")
-    if client is not None and not isinstance(client, Client):
+    if client is not None and not isinstance(client, Client) and not library_of(client):
         raise InvalidArgumentError(
             f"client is of type {type(client).__name__}; give what fencelock.connect() returns"
         )
 
 
-def _client(url: str | None) -> Client:
-    """Returns the process's client for a URL. The first call makes it."""
+def _server(url: str | None) -> Server:
+    """Returns the server of a URL, or the default one."""
     chosen = url if url is not None else os.environ.get(_native.URL_VARIABLE)
     if not chosen:
         chosen = DEFAULT_URL
@@ -410,7 +406,4 @@ def _client(url: str | None) -> Client:
                 DEFAULT_URL,
                 _native.URL_VARIABLE,
             )
-    client = _clients.get(chosen)
-    if client is None:
-        client = _clients.setdefault(chosen, Client._open(chosen, lazy=True))
-    return client
+    return Server(chosen)

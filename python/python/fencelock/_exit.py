@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 
 from fencelock import _events, _workers, client
+from fencelock._drop_in import holdings
 
 
 @atexit.register
@@ -12,7 +13,8 @@ def _leave() -> None:
     try:
         client.finish_all()
     finally:
-        # This releases all leases and ends all waits. The remaining callbacks run after it.
+        holdings.leave_to_expire()
+        # This releases all other leases, and ends all waits. Remaining callbacks run after it.
         client.close_all()
         _events.stop()
 

@@ -158,23 +158,3 @@ def refuse(call: str, lock: object, given: Mapping[str, object], known: Mapping[
             f"lock {lock!r}: {call} takes no {refused}",
             lock=lock if isinstance(lock, str) else None,
         )
-
-
-def url_of(client: object) -> str | None:
-    """Returns the URL of a redis-py client, without its secrets; None for other objects."""
-    kind = type(client)
-    if kind.__module__.partition(".")[0] not in ("redis", "valkey"):
-        return None
-    pool = getattr(client, "connection_pool", None)
-    options = getattr(pool, "connection_kwargs", {})
-    connection = getattr(pool, "connection_class", type(None)).__name__
-    secret = "<user>:<password>@" if options.get("username") else ":<password>@"
-    login = secret if options.get("password") else ""
-    database = options.get("db") or 0
-    if "path" in options:
-        return f"redis+unix://{login}{options['path']}?db={database}"
-    if "host" not in options:
-        # A cluster, or a server that Sentinel finds.
-        return "redis://HOST:6379/0"
-    scheme = "rediss" if "SSL" in connection else "redis"
-    return f"{scheme}://{login}{options['host']}:{options.get('port', 6379)}/{database}"

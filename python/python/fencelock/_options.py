@@ -10,7 +10,6 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Final, TypeAlias, TypeVar
 
-from fencelock._hints import url_of
 from fencelock.errors import InvalidArgumentError
 
 Duration: TypeAlias = int | float | timedelta
@@ -98,7 +97,7 @@ def time_to_wait(timeout: Duration | None) -> float | None:
         ) from None
 
 
-def text(value: str, what: str) -> str:
+def text(value: object, what: str) -> str:
     """Returns a `str`, and refuses other values."""
     if isinstance(value, str):
         return value
@@ -111,14 +110,8 @@ def text(value: str, what: str) -> str:
     raise InvalidArgumentError(f"{what} is of type {type(value).__name__}; {advice}")
 
 
-def url_text(value: str) -> str:
-    """Checks a URL. The error for a redis client has its URL."""
-    url = url_of(value)
-    if url is not None:
-        raise InvalidArgumentError(
-            f"the URL is a {type(value).__name__} client, but fencelock opens its own connections; "
-            f"give the server's URL, {url!r}"
-        )
+def url_text(value: object) -> str:
+    """Checks a URL."""
     if isinstance(value, os.PathLike):
         raise InvalidArgumentError("the URL is a path; write file: before it, as a str")
     return text(value, "the URL")

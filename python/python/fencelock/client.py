@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never
 
-from fencelock import _green, _hints, _native
+from fencelock import _green, _hints, _native, _servers
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
@@ -17,8 +17,8 @@ from fencelock._options import (
     seconds,
     text,
     tls_parts,
-    url_text,
 )
+from fencelock._redis_clients import RedisClient
 from fencelock._scopes import in_event_loop, in_signal_handler, surrounding
 from fencelock._shared import ClientBase, live
 from fencelock.errors import FencelockError
@@ -98,7 +98,7 @@ def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
 
 
 def connect(
-    url: str | None = None,
+    url: str | RedisClient | None = None,
     *,
     prefix: str | None = None,
     connect_timeout: Duration | None = None,
@@ -118,7 +118,9 @@ def connect(
             `redis+unix:///path?db=0`, `postgres://user@host/database` or
             `zookeeper://h1,h2,h3/path`. Without a server, use `file:PATH` (all processes of this
             machine), `file:` (the user's own file) or `memory:` (this process). Default: the
-            environment variable `FENCELOCK_URL`.
+            environment variable `FENCELOCK_URL`. Or a client, a pool or a cluster of redis-py or
+            valkey-py: its address, database, login and TLS options are used, but not its
+            connections. TLS options of this call win.
         prefix: A text before every lock's name in the key. Clients with different prefixes don't
             exclude each other. Default none.
         connect_timeout: How many seconds connecting may take. Default 5.
@@ -150,12 +152,14 @@ def connect(
         ...     client.inspect("orders")
         Inspection(name='orders', holders=(), waiters=0)
     """
-    url = _native.resolve_url(None if url is None else url_text(url))
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )
+    server = _servers.resolve(url, tls)
     lazy = flag(lazy, "lazy")
-    return Client._open(url, prefix, connect_timeout, response_timeout, tls, lazy=lazy)
+    return Client._open(
+        server.url, prefix, connect_timeout, response_timeout, server.tls, lazy=lazy
+    )
 
 
 class Client(ClientBase):

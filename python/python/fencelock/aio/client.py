@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
 
-from fencelock import _hints, _native
+from fencelock import _hints, _native, _servers
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
@@ -15,8 +15,8 @@ from fencelock._options import (
     seconds,
     text,
     tls_parts,
-    url_text,
 )
+from fencelock._redis_clients import RedisClient
 from fencelock._shared import ClientBase
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import outcome, unswerving
@@ -29,7 +29,7 @@ from fencelock.recipes import once_lock
 
 @overload
 def connect(
-    url: str | None = ...,
+    url: str | RedisClient | None = ...,
     *,
     prefix: str | None = ...,
     connect_timeout: Duration | None = ...,
@@ -46,7 +46,7 @@ def connect(
 
 @overload
 def connect(
-    url: str | None = ...,
+    url: str | RedisClient | None = ...,
     *,
     prefix: str | None = ...,
     connect_timeout: Duration | None = ...,
@@ -62,7 +62,7 @@ def connect(
 
 
 def connect(
-    url: str | None = None,
+    url: str | RedisClient | None = None,
     *,
     prefix: str | None = None,
     connect_timeout: Duration | None = None,
@@ -82,7 +82,9 @@ def connect(
             `redis+unix:///path?db=0`, `postgres://user@host/database` or
             `zookeeper://h1,h2,h3/path`. Without a server, use `file:PATH` (all processes of this
             machine), `file:` (the user's own file) or `memory:` (this process). Default: the
-            environment variable `FENCELOCK_URL`.
+            environment variable `FENCELOCK_URL`. Or a client, a pool or a cluster of redis-py or
+            valkey-py: its address, database, login and TLS options are used, but not its
+            connections. TLS options of this call win.
         prefix: A text before every lock's name in the key. Clients with different prefixes don't
             exclude each other. Default none.
         connect_timeout: How many seconds connecting may take. Default 5.
@@ -120,11 +122,13 @@ def connect(
         >>> asyncio.run(main())
         Inspection(name='orders', holders=(), waiters=0)
     """
-    url = _native.resolve_url(None if url is None else url_text(url))
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )
-    client = Client._open(url, prefix, connect_timeout, response_timeout, tls, lazy=True)
+    server = _servers.resolve(url, tls)
+    client = Client._open(
+        server.url, prefix, connect_timeout, response_timeout, server.tls, lazy=True
+    )
     return client if flag(lazy, "lazy") else Entering(_connected(client))
 
 

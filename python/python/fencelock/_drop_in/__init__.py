@@ -1,0 +1,1 @@
+"""The common part of `fencelock.redis` and `fencelock.valkey`. It imports neither library."""

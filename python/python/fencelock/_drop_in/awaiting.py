@@ -1,0 +1,152 @@
+"""The methods of a lock for asyncio."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Literal, Self
+
+from fencelock._drop_in import holdings
+from fencelock._drop_in.base import SHORT_WAIT, Base, our, remaining
+from fencelock.aio._port import outcome
+from fencelock.aio.client import Client
+from fencelock.aio.lease import Lease
+from fencelock.aio.lock import Lock
+from fencelock.client import Inspection
+from fencelock.errors import AcquireTimeoutError, FencelockError, UnavailableError
+
+if TYPE_CHECKING:
+    from redis.asyncio.lock import Lock as Theirs
+else:
+    Theirs = object
+
+
+class Awaiting(Base[Client], Theirs):
+    """Replaces the methods of the library's `Lock` that talk to the server."""
+
+    _kind = Client
+
+    async def acquire(
+        self,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+        *,
+        sleep: float | None = None,
+    ) -> bool:
+        """Acquires the lock, and waits in the queue if it is taken. A cancelled call leaves it.
+
+        Args:
+            blocking: False makes one attempt. Default: the lock's `blocking`.
+            blocking_timeout: The longest wait in seconds. Default: the lock's `blocking_timeout`.
+            token: It must be None. The token is in `local.token` after the call.
+            sleep: It has no effect, as the server notifies waiters.
+
+        Returns:
+            Whether the lock is held now.
+
+        Raises:
+            ConnectionError: The library's error, if the server can't be reached.
+            InvalidArgumentError: A token is given, or the name or a time can't be used.
+        """
+        ttl, renew, limit = self._plan(blocking, blocking_timeout, token)
+        try:
+            lock = self._client.lock(self._key(), ttl=ttl, renew=renew)
+            return self._keep(await _acquired(lock, limit))
+        except AcquireTimeoutError:
+            return False
+        except FencelockError as error:
+            raise self._translated(error) from error
+
+    async def __aenter__(self) -> Self:
+        """Acquires the lock, as `acquire()`.
+
+        Raises:
+            LockError: Another client still held the lock when the wait ended.
+        """
+        self._is_entering = True
+        try:
+            await super().__aenter__()  # type: ignore[no-untyped-call]
+        finally:
+            self._is_entering = False
+        return self
+
+    async def locked(self) -> bool:
+        """Whether any client holds the lock at this moment. It asks the server."""
+        return (
+            bool((await self._inspect()).holders)
+            if self._has_own_client
+            else await super().locked()
+        )
+
+    async def owned(self) -> bool:
+        """Whether `local.token` holds the lock at this moment. It asks the server."""
+        return (
+            self._is_owned(await self._inspect()) if self._has_own_client else await super().owned()
+        )
+
+    async def do_release(self, expected_token: str | bytes) -> None:
+        """Releases the lock that has this token, also one of another process.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+        """
+        token = our(expected_token)
+        if token is None:
+            await super().do_release(expected_token)  # type: ignore[arg-type]
+        elif (holding := holdings.take(token.encode())) is not None:
+            await self._call(holding.native.begin_release)
+        elif not await self._call(self._client._native.begin_release_by_token, self._key(), token):
+            raise self._not_owned("release")
+
+    async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Keeps the lock for so many seconds more, or from now on. It never gets shorter.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock, or the lock has no timeout.
+        """
+        if (token := our(self.local.token)) is None:
+            return await super().do_extend(additional_time, replace_ttl)
+        time = self._extension(additional_time)
+        if not replace_ttl:
+            time += remaining(await self._inspect())
+        return await self._renew(token, time)
+
+    async def do_reacquire(self) -> Literal[True]:
+        """Keeps the lock for at least its `timeout` from now on.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+        """
+        if (token := our(self.local.token)) is None:
+            return await super().do_reacquire()
+        return await self._renew(token, self._timeout())
+
+    async def _renew(self, token: str, time: float) -> Literal[True]:
+        begin = self._client._native.begin_renew_by_token
+        return self._extended(token, await self._call(begin, self._key(), token, self._ttl(time)))
+
+    async def _inspect(self) -> Inspection:
+        try:
+            return await self._client.inspect(self._key())
+        except FencelockError as error:
+            raise self._translated(error) from error
+
+    async def _call(self, begin: Any, *args: object) -> object:  # noqa: ANN401
+        try:
+            return await outcome(begin, *args)
+        except FencelockError as error:
+            raise self._translated(error) from error
+
+
+async def _acquired(lock: Lock, limit: float | None) -> Lease | None:
+    """Acquires. As in the library, `blocking_timeout` does not cut the first attempt short."""
+    if limit is None or limit >= SHORT_WAIT:
+        return await lock.acquire(limit)
+    until = monotonic() + limit
+    lease = await lock.try_acquire()
+    if lease is None and (left := until - monotonic()) > 0:
+        # The server has just said that the lock is taken, so a late answer means no outage.
+        with suppress(UnavailableError):
+            return await lock.acquire(left)
+    return lease

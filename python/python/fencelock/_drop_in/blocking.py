@@ -1,0 +1,150 @@
+"""The methods of a synchronous lock."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Literal, Self
+
+from fencelock import _green
+from fencelock._drop_in import holdings
+from fencelock._drop_in.base import SHORT_WAIT, Base, our, remaining
+from fencelock.client import Client, Inspection
+from fencelock.errors import AcquireTimeoutError, FencelockError, UnavailableError
+from fencelock.lease import Lease
+from fencelock.lock import Lock
+
+if TYPE_CHECKING:
+    from redis.lock import Lock as Theirs
+else:
+    Theirs = object
+
+
+class Blocking(Base[Client], Theirs):
+    """Replaces the methods of the library's `Lock` that talk to the server."""
+
+    _kind = Client
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | None = None,
+    ) -> bool:
+        """Acquires the lock, and waits in the queue if it is taken.
+
+        Args:
+            sleep: It has no effect, as the server notifies waiters.
+            blocking: False makes one attempt. Default: the lock's `blocking`.
+            blocking_timeout: The longest wait in seconds. Default: the lock's `blocking_timeout`.
+            token: It must be None. The token is in `local.token` after the call.
+
+        Returns:
+            Whether the lock is held now.
+
+        Raises:
+            ConnectionError: The library's error, if the server can't be reached.
+            InvalidArgumentError: A token is given, or the name or a time can't be used.
+        """
+        ttl, renew, limit = self._plan(blocking, blocking_timeout, token)
+        try:
+            lock = self._client.lock(self._key(), ttl=ttl, renew=renew)
+            return self._keep(_acquired(lock, limit))
+        except AcquireTimeoutError:
+            return False
+        except FencelockError as error:
+            raise self._translated(error) from error
+
+    def __enter__(self) -> Self:
+        """Acquires the lock, as `acquire()`.
+
+        Raises:
+            LockError: Another client still held the lock when the wait ended.
+        """
+        self._is_entering = True
+        try:
+            super().__enter__()
+        finally:
+            self._is_entering = False
+        return self
+
+    def locked(self) -> bool:
+        """Whether any client holds the lock at this moment. It asks the server."""
+        return bool(self._inspect().holders) if self._has_own_client else super().locked()
+
+    def owned(self) -> bool:
+        """Whether `local.token` holds the lock at this moment. It asks the server."""
+        return self._is_owned(self._inspect()) if self._has_own_client else super().owned()
+
+    def do_release(self, expected_token: str | bytes) -> None:
+        """Releases the lock that has this token, also one of another process.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+        """
+        token = our(expected_token)
+        if token is None:
+            super().do_release(expected_token)  # type: ignore[arg-type]
+        elif (holding := holdings.take(token.encode())) is not None:
+            self._call(holding.native.release, holding.native.begin_release)
+        else:
+            native = self._client._native
+            calls = native.release_by_token, native.begin_release_by_token
+            if not self._call(*calls, self._key(), token):
+                raise self._not_owned("release")
+
+    def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Keeps the lock for so many seconds more, or from now on. It never gets shorter.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock, or the lock has no timeout.
+        """
+        if (token := our(self.local.token)) is None:
+            return super().do_extend(additional_time, replace_ttl)
+        time = self._extension(additional_time)
+        if not replace_ttl:
+            time += remaining(self._inspect())
+        return self._renew(token, time)
+
+    def do_reacquire(self) -> Literal[True]:
+        """Keeps the lock for at least its `timeout` from now on.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+        """
+        if (token := our(self.local.token)) is None:
+            return super().do_reacquire()
+        return self._renew(token, self._timeout())
+
+    def _renew(self, token: str, time: float) -> Literal[True]:
+        native, arguments = self._client._native, (self._key(), token, self._ttl(time))
+        was_held = self._call(native.renew_by_token, native.begin_renew_by_token, *arguments)
+        return self._extended(token, was_held)
+
+    def _inspect(self) -> Inspection:
+        try:
+            return self._client.inspect(self._key())
+        except FencelockError as error:
+            raise self._translated(error) from error
+
+    def _call(self, run: Any, begin: Any, *args: object) -> object:  # noqa: ANN401
+        """Calls the engine, in the form that blocks only the caller."""
+        hub = _green.here()
+        try:
+            return run(*args) if hub is None else hub.run(begin, *args)
+        except FencelockError as error:
+            raise self._translated(error) from error
+
+
+def _acquired(lock: Lock, limit: float | None) -> Lease | None:
+    """Acquires. As in the library, `blocking_timeout` does not cut the first attempt short."""
+    if limit is None or limit >= SHORT_WAIT:
+        return lock.acquire(limit)
+    until = monotonic() + limit
+    lease = lock.try_acquire()
+    if lease is None and (left := until - monotonic()) > 0:
+        # The server has just said that the lock is taken, so a late answer means no outage.
+        with suppress(UnavailableError):
+            return lock.acquire(left)
+    return lease

@@ -1,0 +1,9 @@
+"""Django's `cache.lock(...)` on fencelock, by one setting.
+
+- django-redis: `"CLIENT_CLASS": "fencelock.django.redis.DefaultClient"`
+- django-valkey: `"CLIENT_CLASS": "fencelock.django.valkey.DefaultClient"`
+- Django's own cache: `"BACKEND": "fencelock.django.cache.RedisCache"`
+
+Locks use the cache's server, and the keys of the cache's own locks. For other options, set
+`"FENCELOCK_CLIENT": fencelock.connect(..., lazy=True)` beside `"BACKEND"`.
+"""

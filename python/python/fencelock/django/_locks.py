@@ -1,0 +1,27 @@
+"""Makes our lock of the one that a cache has described, so server and key stay the cache's."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, TypeVar
+
+from fencelock._drop_in.base import Base
+
+LockT = TypeVar("LockT", bound=Base[Any])
+
+SETTING: Final = "FENCELOCK_CLIENT"
+
+_OPTIONS: Final = (
+    "timeout",
+    "sleep",
+    "blocking",
+    "blocking_timeout",
+    "thread_local",
+    "raise_on_release_error",
+)
+
+
+def replaced(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
+    """Returns a lock of this class with the same client, name and options."""
+    options = {name: getattr(lock, name) for name in _OPTIONS if hasattr(lock, name)}
+    return kind(getattr(lock, kind._library), lock.name, client=settings.get(SETTING), **options)

@@ -1,0 +1,27 @@
+"""redis-py's lock on fencelock: `r.lock(name, lock_class=fencelock.redis.Lock)`."""
+
+from redis.lock import Lock as _Theirs
+
+from fencelock._drop_in.blocking import Blocking
+from fencelock.redis import asyncio as asyncio
+
+__all__ = ["Lock"]
+
+
+class Lock(Blocking, _Theirs):
+    """redis-py's `Lock` with a fair queue and a fencing token, `fence`.
+
+    Arguments, methods and errors are those of redis-py. The key is the same, so the two locks
+    exclude each other. Locks with the same server and login share one client of fencelock.
+
+    A lock with a `timeout` of up to 24 h is not renewed, and outlasts its process. A lock without
+    one is renewed until its release or the end of the process. It ends 30 s after a crash.
+
+    The keyword `client` takes a `fencelock.Client` to use instead of the shared one:
+    `lock_class=functools.partial(Lock, client=client)`.
+
+    Raises:
+        InvalidArgumentError: A setting of the redis-py client can't be read. Give `client` then.
+    """
+
+    _library = "redis"

@@ -1,0 +1,68 @@
+"""`cache.lock` of django-redis, django-valkey and Django's own cache."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from conftest import Program
+
+# Django's settings belong to a process.
+CACHES = """
+import asyncio, os, sys
+from django.conf import settings
+from django.core.cache import caches
+import fencelock
+
+url, name = os.environ["FENCELOCK_URL"], sys.argv[1]
+REDIS, VALKEY = "django_redis.cache.RedisCache", "django_valkey.cache.ValkeyCache"
+
+def cache(backend, client=None, **more):
+    options = {"CLIENT_CLASS": client} if client else {}
+    return {"BACKEND": backend, "LOCATION": url, "KEY_PREFIX": "shop", "OPTIONS": options} | more
+
+shards = [url, url.removesuffix("0") + "1"]
+memory = fencelock.connect("memory:")
+settings.configure(CACHES={
+    "old": cache(REDIS),
+    "default": cache(REDIS, "fencelock.django.redis.DefaultClient"),
+    "herd": cache(REDIS, "fencelock.django.redis.HerdClient"),
+    "valkey": cache(VALKEY, "fencelock.django.valkey.DefaultClient"),
+    "own": cache("fencelock.django.cache.RedisCache"),
+    "old shards": cache(REDIS, "django_redis.client.ShardClient", LOCATION=shards),
+    "shards": cache(REDIS, "fencelock.django.redis.ShardClient", LOCATION=shards),
+    "async": cache(
+        "django_valkey.async_cache.cache.AsyncValkeyCache",
+        "fencelock.django.valkey.AsyncDefaultClient",
+    ),
+    "memory": cache(REDIS, "fencelock.django.redis.DefaultClient", FENCELOCK_CLIENT=memory),
+    "own memory": cache("fencelock.django.cache.RedisCache", FENCELOCK_CLIENT=memory),
+})
+
+def exclude(old, new, key):
+    with caches[new].lock(key, 7, 60) as lock:
+        assert lock.fence > 0 and lock.timeout == 60, new
+        assert not caches[old].lock(key, version=7).acquire(blocking=False), new
+    with caches[old].lock(key):
+        assert not caches[new].lock(key, blocking=False).acquire(), new
+
+for new in ("default", "herd", "valkey", "own"):
+    exclude("old", new, name)
+for number in range(8):
+    exclude("old shards", "shards", f"{name}{number}")
+exclude("memory", "own memory", name)
+
+async def main():
+    async with await caches["async"].lock(name, timeout=60) as lock:
+        assert lock.fence > 0
+        assert not caches["old"].lock(name).acquire(blocking=False)
+        assert not caches["memory"].lock(name).locked()
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.server
+def test_each_cache_keeps_its_keys(program: Callable[[str], Program]) -> None:
+    assert program(CACHES).end() == (0, "")

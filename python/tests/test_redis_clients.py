@@ -1,0 +1,250 @@
+"""`connect` and `DistributedLock` with the clients of redis-py and valkey-py."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import socket
+import ssl
+import subprocess
+import sys
+import traceback
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+import redis.asyncio
+import valkey
+import valkey.asyncio
+
+import fencelock
+from conftest import LONG, Server, eventually
+from test_tls import Secured
+
+HOST = "127.0.0.1"
+ODD = "p@ss:/?#% &=+ü"
+
+CLIENTS: dict[str, Any] = {
+    "redis": redis.Redis,
+    "redis.asyncio": redis.asyncio.Redis,
+    "valkey": valkey.Valkey,
+    "valkey.asyncio": valkey.asyncio.Valkey,
+}
+every_library = pytest.mark.parametrize("library", CLIENTS)
+
+
+def locks_on(theirs: Any, raw: redis.Redis, **options: Any) -> None:
+    """Checks that a client made of theirs has its keys where `raw` has."""
+    with raw, fencelock.connect(theirs, **options) as client, client.lock("where"):
+        assert raw.exists("where")
+
+
+def free_port() -> int:
+    with socket.socket() as free:
+        free.bind((HOST, 0))
+        return int(free.getsockname()[1])
+
+
+@every_library
+def test_address_and_database_are_read(library: str, server: Server) -> None:
+    kind, pool = CLIENTS[library], sys.modules[library].ConnectionPool
+    for theirs in (
+        kind(host=HOST, port=server.port, db=3),
+        kind.from_url(f"redis://{HOST}:{server.port}?db=3&socket_timeout=1"),
+        pool(host=HOST, port=str(server.port), db="3"),
+        sys.modules[library].BlockingConnectionPool(host=HOST, port=server.port, db=3),
+    ):
+        locks_on(theirs, redis.Redis(HOST, server.port, 3))
+
+
+def test_asyncio_and_distributed_lock_take_a_client(server: Server, name: str) -> None:
+    async def main() -> None:
+        theirs = redis.asyncio.Redis(host=HOST, port=server.port, db=2)
+        async with fencelock.aio.connect(theirs, prefix="p:") as client, client.lock(name):
+            assert raw.exists(f"p:{name}")
+
+    with redis.Redis(HOST, server.port, 2) as raw:
+        asyncio.run(main())
+        first = fencelock.DistributedLock(name, raw)
+        second = fencelock.DistributedLock(name, client=raw)
+        for lock in (first, second, pickle.loads(pickle.dumps(first))):
+            assert lock._used is first._used
+            with lock:
+                assert raw.exists(name)
+
+
+def test_a_login_may_have_any_characters(own_server: Server) -> None:
+    address: dict[str, Any] = {"host": HOST, "port": own_server.port}
+    with redis.Redis(**address) as raw:
+        raw.execute_command("ACL", "SETUSER", "a@b", "on", f">{ODD}", "~*", "&*", "+@all")
+        raw.config_set("requirepass", f"other{ODD}")
+    provider = redis.UsernamePasswordCredentialProvider("a@b", ODD)
+    logins: list[dict[str, Any]] = [
+        {"username": "a@b", "password": ODD},
+        {"password": f"other{ODD}".encode()},
+        {"credential_provider": provider},
+    ]
+    for login in logins:
+        locks_on(redis.Redis(**address, **login), redis.Redis(**address, **login))
+    with pytest.raises(fencelock.DeniedError):
+        fencelock.connect(redis.Redis(**address, password=ODD))
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
+    secured = Secured(tmp_path_factory.mktemp("tls"))
+    yield secured
+    secured.server.stop()
+
+
+@pytest.mark.unix("a Unix socket")
+@every_library
+def test_a_unix_socket(library: str, secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(secured.socket.parent)
+    theirs = CLIENTS[library](unix_socket_path=secured.socket.name, db=4)
+    locks_on(theirs, redis.Redis(HOST, secured.server.port, 4))
+
+
+@every_library
+def test_tls_options_are_read(library: str, secured: Secured, tmp_path: Path) -> None:
+    def locks(given: dict[str, Any], **settings: Any) -> None:
+        theirs = CLIENTS[library](host=HOST, port=secured.port, ssl=True, **settings)
+        locks_on(theirs, redis.Redis(HOST, secured.server.port), **given)
+
+    own = {"ssl_certfile": str(secured.cert), "ssl_keyfile": str(secured.key)}
+    both = tmp_path / "both.pem"
+    both.write_bytes(secured.key.read_bytes() + secured.cert.read_bytes())
+    locks({}, ssl_ca_certs=str(secured.ca), ssl_min_version=ssl.TLSVersion.TLSv1_3, **own)
+    locks({}, ssl_ca_data=secured.ca.read_text(), ssl_certfile=str(both))
+    locks({"tls_ca": secured.ca}, ssl_ca_certs="missing.pem", **own)
+    locks({"danger_accept_invalid_certs": True}, ssl_cert_reqs="none", **own)
+    for off in ("none", None, ssl.CERT_NONE):
+        with pytest.raises(fencelock.InvalidArgumentError, match="danger_accept_invalid_certs"):
+            locks({}, ssl_cert_reqs=off, **own)
+    with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
+        locks({}, **own)
+
+
+class Sentinel(Server):
+    """A Sentinel with a password of its own."""
+
+    def __init__(self, primary: Server) -> None:
+        self.primary = primary
+        super().__init__()
+
+    def start(self) -> None:
+        file = Path(self.folder.name, "sentinel.conf")
+        lines = [f"port {self.port}", f"bind {HOST}", "requirepass s&=@"]
+        # The first group is not the one that the clients name.
+        lines += [f"sentinel monitor other {HOST} {self.port} 1"]
+        lines += [f"sentinel monitor locks {HOST} {self.primary.port} 1"]
+        file.write_text("\n".join(lines))
+        command = [self.binary, str(file), "--sentinel"]
+        self.process = subprocess.Popen(command, cwd=self.folder.name, stdout=subprocess.DEVNULL)
+        eventually(self.answers, "the Sentinel's first answer")
+
+
+@pytest.mark.unix("a Sentinel, which is not started under wine")
+def test_sentinels_are_asked_for_the_primary(request: pytest.FixtureRequest) -> None:
+    primary = Server("--requirepass", ODD)
+    request.addfinalizer(primary.stop)
+    sentinel = Sentinel(primary)
+    request.addfinalizer(sentinel.stop)
+    for library in CLIENTS:
+        manager = sys.modules[library].Sentinel(
+            [(HOST, sentinel.port)], sentinel_kwargs={"password": "s&=@"}, password=ODD
+        )
+        locks_on(manager.master_for("locks", db=5), redis.Redis(HOST, primary.port, 5, ODD))
+
+
+if LONG:  # A new cluster needs 2 s before it serves.
+
+    @pytest.mark.unix("a cluster, which is not started under wine")
+    def test_a_cluster(request: pytest.FixtureRequest) -> None:
+        options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
+        options += ["--cluster-announce-ip", HOST, "--requirepass", ODD]
+        node = Server(*options, binary="redis-server")
+        request.addfinalizer(node.stop)
+        raw: Any = redis.Redis(HOST, node.port, password=ODD)
+        raw.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        eventually(lambda: raw.cluster("info")["cluster_state"] == "ok", "the cluster")
+        kinds: list[Any] = [redis.RedisCluster, valkey.ValkeyCluster]
+        for kind, lock_class in zip(
+            kinds, (fencelock.redis.Lock, fencelock.valkey.Lock), strict=True
+        ):
+            with kind(host=HOST, port=node.port, password=ODD) as theirs:
+                locks_on(theirs, raw)
+                with theirs.lock("é", timeout=60, lock_class=lock_class) as lock:
+                    assert lock.extend(1)
+                    assert lock.owned()
+            with kind(
+                host=HOST, port=node.port, password=ODD, address_remap=lambda at: at
+            ) as theirs:
+                with pytest.raises(fencelock.InvalidArgumentError, match="announced"):
+                    fencelock.connect(theirs)
+
+        async def main(kind: Any) -> None:
+            async with kind(host=HOST, port=node.port, password=ODD) as theirs:
+                locks_on(theirs, raw)
+
+        asyncio.run(main(redis.asyncio.RedisCluster))
+        asyncio.run(main(valkey.asyncio.ValkeyCluster))
+
+
+class Tunnel(redis.Connection):
+    pass
+
+
+class Prefixed(redis.Redis):
+    def execute_command(self, *args: Any, **options: Any) -> None:
+        pass
+
+
+class Rotating(redis.CredentialProvider):
+    password = "secret"
+
+
+def sentinel(**options: Any) -> Any:
+    kind: Any = redis.Sentinel
+    return kind([(HOST, 1)], password="secret", **options)
+
+
+def plain(**options: Any) -> redis.Redis:
+    usual: dict[str, Any] = {"host": HOST, "port": 1, "password": "secret"}
+    return redis.Redis(**usual | options)
+
+
+UNREADABLE: dict[str, Callable[[], Any]] = {
+    "Tunnel": lambda: redis.ConnectionPool(Tunnel, host=HOST, port=1),
+    "Prefixed.execute_command": lambda: Prefixed(HOST, 1),
+    "credential_provider": lambda: plain(password=None, credential_provider=Rotating()),
+    "redis_connect_func": lambda: plain(redis_connect_func=print),
+    "encrypted key": lambda: plain(ssl=True, ssl_password="secret"),
+    "folder": lambda: plain(ssl=True, ssl_ca_path="cas"),
+    "OCSP": lambda: plain(ssl=True, ssl_validate_ocsp=True),
+    "from_url": lambda: plain(host=f"redis://:secret@{HOST}:1"),
+    "db=0": lambda: plain(db="0?prefix=a"),
+    "only replicas": lambda: sentinel().slave_for("locks"),
+    "master_for": sentinel,
+    "force_master_ip": lambda: sentinel(force_master_ip=HOST).master_for("locks"),
+    "TLS for both": lambda: sentinel(sentinel_kwargs={"ssl": True}).master_for("locks"),
+}
+
+
+@pytest.mark.parametrize("told", UNREADABLE)
+def test_what_cant_be_read_is_refused(told: str) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=told) as caught:
+        fencelock.connect(UNREADABLE[told](), lazy=True)
+    assert "secret" not in "".join(traceback.format_exception(caught.value))
+
+
+def test_an_ipv6_address_gets_brackets() -> None:
+    with fencelock.connect(plain(host="::1"), lazy=True) as client:
+        assert client.server == "redis://[::1]:1/0"
+
+
+def test_importing_fencelock_imports_no_client() -> None:
+    code = "import sys, fencelock.aio; assert not {'redis', 'valkey', 'django'} & {*sys.modules}"
+    subprocess.run([sys.executable, "-c", code], check=True)

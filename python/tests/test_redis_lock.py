@@ -1,0 +1,351 @@
+"""`fencelock.redis.Lock` and its twins. redis-py's own tests run in conformance/suites."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import gc
+import threading
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import redis
+import redis.asyncio
+import valkey
+import valkey.asyncio
+from redis.exceptions import LockError, LockNotOwnedError
+
+import fencelock
+from conftest import LIMIT, Program, Run, Server, eventually, waiters
+from fencelock._drop_in import base, holdings
+
+Make = Callable[..., Any]
+UNTYPED: Make = fencelock.redis.Lock
+
+
+@pytest.fixture
+def ours(raw: redis.Redis, name: str) -> Make:
+    return functools.partial(raw.lock, name, lock_class=fencelock.redis.Lock)
+
+
+def left(raw: Any, name: str) -> float:
+    return float(raw.pttl(name)) / 1000
+
+
+def test_old_and_new_locks_exclude_each_other(raw: Any, name: str, ours: Make) -> None:
+    old, new = raw.lock(name, timeout=60), ours(timeout=60)
+    assert issubclass(fencelock.redis.Lock, redis.lock.Lock)
+    with old:
+        assert not new.acquire(blocking=False)
+        assert not new.acquire(blocking_timeout=0.01)
+        assert not new.acquire(blocking_timeout=-1)
+        with pytest.raises(LockError), ours(blocking=False):
+            pass
+    with new:
+        first = new.fence
+        assert not old.acquire(blocking=False)
+        assert (new.owned(), new.locked(), raw.get(name)) == (True, True, new.local.token)
+    with new:
+        assert new.fence > first
+    with pytest.raises(LockError, match="fence"):
+        _ = new.fence
+
+
+def test_a_waiter_stands_in_the_queue(raw: Any, name: str, ours: Make) -> None:
+    waiter = ours(sleep=3600, blocking_timeout=LIMIT, thread_local=False)
+    thread = threading.Thread(target=waiter.acquire)
+    with ours():
+        thread.start()
+        eventually(lambda: waiters(raw, name) == 1)
+    thread.join()
+    waiter.release()
+
+
+def test_a_short_wait_lets_a_slow_server_answer(own_server: Server) -> None:
+    async def main() -> None:
+        theirs = redis.asyncio.Redis.from_url(own_server.url)
+        async with fencelock.redis.asyncio.Lock(theirs, "a", blocking_timeout=0.001):
+            pass
+
+    with redis.Redis.from_url(own_server.url) as raw:
+        raw.client_pause(300)
+        with fencelock.redis.Lock(raw, "a", blocking_timeout=0.001):
+            pass
+        raw.client_pause(300)
+        asyncio.run(main())
+
+
+def test_only_a_lock_without_a_timeout_is_renewed(
+    raw: Any, name: str, ours: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(base, "RENEWED_TTL", 3.0)
+    assert ours().acquire()
+    gc.collect()
+    assert raw.pexpire(name, 60_000)
+    eventually(lambda: left(raw, name) <= 3, "a renewal")
+    other = ours()
+    other.local.token = raw.get(name).decode()
+    other.release()
+    assert not raw.exists(name)
+    assert other.local.token is None
+    # A timeout below 50 ms is rounded up.
+    short = ours(timeout=0.001)
+    assert short.acquire()
+    eventually(lambda: not short.locked(), "the expiry")
+    with pytest.raises(LockNotOwnedError) as caught:
+        short.release()
+    assert caught.value.lock_name == name
+
+
+THROTTLES = """
+import gc, logging, sys, time, os, redis, fencelock
+logging.basicConfig(level=logging.WARNING)
+r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+def taken(suffix, timeout):
+    lock = r.lock(sys.argv[1] + suffix, timeout=timeout, lock_class=fencelock.redis.Lock)
+    assert lock.acquire()
+    return lock
+taken("dropped", 600)
+r.lock(sys.argv[1] + "left", timeout=600, lock_class=fencelock.redis.Lock).__enter__()
+gc.collect()
+kept, renewed, expired = taken("kept", 600), taken("renewed", None), taken("expired", 0.05)
+entered = r.lock(sys.argv[1] + "entered", timeout=600, lock_class=fencelock.redis.Lock).__enter__()
+while expired.locked():
+    time.sleep(0.01)
+r.close()
+"""
+
+
+def test_a_timeout_outlasts_object_and_process(
+    program: Callable[[str], Program], raw: Any, name: str
+) -> None:
+    assert program(THROTTLES).end() == (0, "")
+    for suffix in ("dropped", "left", "kept", "entered"):
+        assert left(raw, name + suffix) > 500
+    assert not raw.exists(f"{name}renewed")
+
+
+def test_a_token_works_in_another_process(raw: Any, name: str, ours: Make) -> None:
+    first, second = ours(timeout=60), ours(timeout=600)
+    first.acquire()
+    second.local.token = first.local.token.decode()
+    # Only the token is left, as in another process.
+    del first
+    gc.collect()
+    assert second.reacquire()
+    assert second.extend(600)
+    # A waiter cuts an expiry that fencelock has not set itself.
+    assert not ours().acquire(blocking=False)
+    assert 1100 < left(raw, name) <= 1200
+    token = second.local.token
+    second.release()
+    second.local.token = token
+    with ours(timeout=60) as third:
+        for call in (second.reacquire, second.release):
+            with pytest.raises(LockNotOwnedError):
+                call()
+        assert third.owned()
+
+
+def test_a_with_releases_what_another_process_has_extended(raw: Any, name: str, ours: Make) -> None:
+    with ours(timeout=0.05) as lock:
+        # This is what an extension by another process leaves.
+        raw.set(name, lock.local.token, ex=600)
+        eventually(lambda: not lock.local.holding.native.is_held(), "the end of the lease here")
+    assert not raw.exists(name)
+
+
+def test_tokens_pass_between_old_and_new_locks(raw: Any, name: str, ours: Make) -> None:
+    old, new = raw.lock(name, timeout=60), ours(timeout=60)
+    old.acquire()
+    new.local.token = old.local.token
+    assert new.extend(600)
+    assert left(raw, name) > 600
+    new.release()
+    assert new.acquire(blocking=False)
+    old.do_release(new.local.token)
+    with pytest.raises(LockNotOwnedError):
+        new.release()
+
+
+def test_an_extension_never_shortens(raw: Any, name: str, ours: Make) -> None:
+    with ours(timeout=60) as lock:
+        fence = lock.fence
+        assert lock.extend(600, replace_ttl=True)
+        assert lock.extend(1, replace_ttl=True)
+        assert 500 < left(raw, name) <= 600
+        assert lock.fence == fence
+    assert not raw.exists(name)
+
+
+@pytest.mark.parametrize(
+    ("told", "call"),
+    [
+        ("local.token", lambda ours: ours().acquire(token="mine")),
+        ("24 h", lambda ours: ours(timeout=86401).acquire()),
+        ("positive", lambda ours: ours(timeout=-1).acquire()),
+        ("number of seconds", lambda ours: ours(timeout="5").acquire()),
+        ("fencelock.Client", lambda _: UNTYPED(redis.Redis(port=1), "a", client=1)),
+        ("use fencelock.valkey", lambda _: fencelock.redis.Lock(valkey.Valkey(port=1), "a")),
+        (
+            "client=client",
+            lambda _: fencelock.redis.Lock(
+                redis.Redis(port=1, ssl=True, ssl_cert_reqs="none"), "a"
+            ),
+        ),
+    ],
+)
+def test_a_refusal_is_no_lock_error(told: str, call: Callable[[Make], object], ours: Make) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=told) as caught:
+        call(ours)
+    assert not isinstance(caught.value, LockError)
+
+
+def test_names_are_encoded_as_by_redis_py(raw: Any, url: str) -> None:
+    for name in (b"bytes", "größe", "größe".encode(), memoryview(b"view"), 17):
+        with raw.lock(name, lock_class=fencelock.redis.Lock):
+            assert raw.exists(name)
+    for lock in (
+        fencelock.redis.Lock(raw, b"\xff"),
+        fencelock.redis.Lock(redis.Redis.from_url(url, encoding="latin-1"), "größe"),
+    ):
+        with pytest.raises(fencelock.InvalidArgumentError, match="UTF-8"):
+            lock.acquire()
+
+
+def test_errors_of_the_server_are_redis_pys(own_server: Server) -> None:
+    raw: Any = redis.Redis.from_url(own_server.url)
+    raw.execute_command("ACL", "SETUSER", "few", "on", ">a", "~other*", "&*", "+@all")
+    raw.hset("hash", "a", 1)
+    failures: list[tuple[dict[str, Any], str, type[Exception]]] = [
+        ({"username": "few", "password": "b"}, "a", redis.AuthenticationError),
+        ({"username": "few", "password": "a"}, "a", redis.exceptions.NoPermissionError),
+        ({}, "hash", redis.ResponseError),
+    ]
+    for login, name, error in failures:
+        with pytest.raises(error):
+            fencelock.redis.Lock(redis.Redis.from_url(own_server.url, **login), name).acquire()
+    lock = fencelock.redis.Lock(raw, "a", timeout=60, blocking=False)
+    lock.acquire()
+    raw.close()
+    own_server.kill()
+    for call in (lock.acquire, lock.reacquire):
+        with pytest.raises(redis.ConnectionError) as caught:
+            call()
+        assert isinstance(caught.value.__cause__, fencelock.UnavailableError)
+
+
+def test_locks_share_a_client_and_leave_nothing(url: str, raw: Any, ours: Make) -> None:
+    assert fencelock.redis.Lock(redis.Redis.from_url(url), "a")._client is ours()._client
+    known = len(holdings._known), len(holdings._renewed)
+    for timeout in (None, 60):
+        with ours(timeout=timeout):
+            pass
+    ours(timeout=60).acquire()
+    assert (len(holdings._known), len(holdings._renewed)) <= known
+
+
+def test_a_client_of_fencelock_needs_no_redis(tmp_path: Any, name: str) -> None:
+    for url in ("memory:", f"file:{tmp_path}/locks.db"):
+        with fencelock.connect(url) as client:
+            kind = functools.partial(fencelock.redis.Lock, client=client)
+            first, second = (redis.Redis(port=1).lock(name, 60, lock_class=kind) for _ in "12")
+            first.acquire()
+            assert (first.owned(), second.owned(), second.locked()) == (True, False, True)
+            assert first.extend(600)
+            second.local.token = first.local.token
+            del first
+            assert second.owned()
+            second.release()
+            assert not second.locked()
+
+
+FORK = """
+import os, sys, redis, fencelock
+r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+for timeout in (60, None):
+    lock = r.lock(sys.argv[1], timeout=timeout, lock_class=fencelock.redis.Lock)
+    lock.__enter__()
+    for releases in (True,) if timeout else (False, True):
+        r.connection_pool.disconnect()
+        if os.fork() == 0:
+            if releases:
+                lock.release()
+                os._exit(0)
+            sys.exit()
+        assert os.wait()[1] == 0
+        assert lock.locked() != releases
+r.close()
+"""
+
+
+@pytest.mark.server
+@pytest.mark.unix("fork")
+def test_a_child_releases_only_when_told(program: Callable[[str], Program]) -> None:
+    assert program(FORK).end() == (0, "")
+
+
+GREENLETS = """
+from gevent import monkey
+monkey.patch_all()
+import os, sys, gevent, redis, fencelock
+r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+fences = []
+def work(timeout):
+    with r.lock(sys.argv[1], timeout=timeout, lock_class=fencelock.redis.Lock) as lock:
+        gevent.sleep(0.01)
+        assert timeout is None or lock.extend(1)
+        fences.append(lock.fence)
+gevent.joinall([gevent.spawn(work, time) for time in (60, None, 60)], raise_error=True)
+assert len(fences) == 3 and fences == sorted(fences)
+with r.lock(sys.argv[1], timeout=60, lock_class=fencelock.redis.Lock) as lock:
+    other = gevent.spawn(int)
+    lock.reacquire()
+    assert other.ready(), "the call has blocked the hub"
+r.close()
+"""
+
+
+@pytest.mark.server
+@pytest.mark.unix("gevent")
+def test_greenlets_take_turns(program: Callable[[str], Program]) -> None:
+    assert program(GREENLETS).end() == (0, "")
+
+
+def test_valkey_py_gets_its_own_errors(url: str, raw: Any, name: str) -> None:
+    with valkey.Valkey.from_url(url) as theirs:
+        lock = theirs.lock(name, timeout=60, lock_class=fencelock.valkey.Lock)
+        assert lock.acquire()
+        assert lock.extend(1)
+        raw.delete(name)
+        with pytest.raises(valkey.exceptions.LockNotOwnedError):
+            lock.release()
+
+
+@pytest.mark.parametrize("library", ["redis", "valkey"])
+def test_asyncio(library: str, url: str, raw: Any, name: str, run: Run) -> None:
+    module: Any = {"redis": redis, "valkey": valkey}[library]
+
+    async def main() -> None:
+        theirs = module.asyncio.from_url(url)
+        kind = getattr(fencelock, library).asyncio.Lock
+        first, second = (theirs.lock(name, timeout=60, lock_class=kind) for _ in "12")
+        async with first:
+            assert not await theirs.lock(name).acquire(blocking=False)
+            assert not await second.acquire(blocking_timeout=0.01)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(second.acquire(), 0.01)
+            assert await first.extend(600)
+            assert await first.reacquire()
+            assert left(raw, name) > 600
+            assert await first.owned()
+            waiting, fence = asyncio.create_task(second.acquire()), first.fence
+        assert await waiting
+        assert second.fence > fence
+        raw.delete(name)
+        with pytest.raises(module.exceptions.LockNotOwnedError):
+            await second.release()
+        await theirs.aclose()
+
+    run(main())
