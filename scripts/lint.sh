@@ -21,7 +21,7 @@ biome_files+=(docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphor
 # rslock's adapter is a workspace of its own.
 rslock=(--manifest-path bench/adapters/rslock/Cargo.toml)
 go_folders=(bench/adapters/go bindings/go conformance/drivers/go conformance/suites docs/examples/migrating)
-ruff_outside=(--config scripts/ruff.toml --extend-exclude conformance/released bench bindings/c bindings/cli conformance scripts)
+ruff_outside=(--config scripts/ruff.toml --extend-exclude conformance/released bench bindings/c bindings/cli conformance docs/examples/migrating scripts)
 
 # The program that writes the C header. With the workspace's features it is the one that the tests build.
 header="$CARGO_TARGET_DIR/debug/fencelock-header"
@@ -83,6 +83,9 @@ check python "$bin/ruff" format --check --quiet .
 check scripts "$bin/mypy" --strict .
 check bench env MYPYPATH="../scripts:$MYPYPATH" "$bin/mypy" --strict .
 check conformance "$bin/mypy" --strict drivers
+# Django has no types, and redis-py's `lock` has none for its result.
+check . "$bin/mypy" --strict --ignore-missing-imports --allow-subclassing-any --no-warn-return-any \
+    conformance/suites/{pytest_results.py,redis-py,django-redis} docs/examples/migrating/{redis-py,redis-py-asyncio,django}
 check bindings/cli "$bin/mypy" --strict tests
 check bindings/cli env MYPYPATH=tests "$bin/mypy" --strict wine
 check python "$bin/mypy"
