@@ -80,9 +80,10 @@ def main() -> int:
         run([*java, str(examples / "jvm/examples/java/Invoice.java")], url)
         run(["ruby", f"-I{examples}/ruby/lib", str(examples / "ruby/examples/lock.rb")], url)
         run([*java, str(examples / "jvm/examples/java/Measured.java")], url)
+        run([*java, str(examples / "jvm/examples/java/Reentrant.java")], url)
         run(["ruby", f"-I{examples}/ruby/lib", str(examples / "ruby/examples/metrics.rb")], url)
         service(str(built / "service"), url)
-    print(f"7 examples in Go, Java and Ruby work; {len(names)} files are as their pages show them")
+    print(f"8 examples in Go, Java and Ruby work; {len(names)} files are as their pages show them")
     return 0
 
 
