@@ -27,7 +27,7 @@ Style/FrozenStringLiteralComment:
   Exclude: [bindings/ruby/examples/**/*]
 Style/Documentation:
   AllowedConstants: [Fencelock]
-  Exclude: [bindings/ruby/examples/**/*, bindings/ruby/test/*]
+  Exclude: [bindings/ruby/examples/**/*, bindings/ruby/test/*, docs/examples/migrating/*/test/*]
 Naming/PredicateName:
   Enabled: false
 Gemspec/RequireMFA:

@@ -36,7 +36,7 @@ if [[ "$fix" == --fix ]]; then
     cargo fmt --manifest-path bindings/uniffi/generate/Cargo.toml
     scripts/generate.sh
     "${GO%go}gofmt" -w "${go_folders[@]}"
-    rubocop --autocorrect --format quiet bindings/ruby bindings/fencelock.gemspec conformance/drivers/ruby.rb scripts/api || true
+    rubocop --autocorrect --format quiet bindings/ruby bindings/fencelock.gemspec conformance/drivers/ruby.rb scripts/api docs/examples/migrating || true
     "${biome[@]}" --write "${biome_files[@]}"
     clang-format -i "${c_files[@]}"
     "$bin/ruff" check --fix --quiet "${ruff_outside[@]}" || true
@@ -101,7 +101,7 @@ check . cargo fmt "${rslock[@]}" --check
 check . go_format
 # What needs the C library is vetted by test-go.sh.
 CGO_ENABLED=0 check bindings/go vet_go
-check . rubocop --format quiet bindings/ruby bindings/fencelock.gemspec conformance/drivers/ruby.rb scripts/api
+check . rubocop --format quiet bindings/ruby bindings/fencelock.gemspec conformance/drivers/ruby.rb scripts/api docs/examples/migrating
 # What was released stays.
 check . scripts/check_api.sh
 # These come last, as they wait while cargo builds the tests.

@@ -9,4 +9,5 @@ export FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver"
 ruby -W bindings/ruby/test/test_fencelock.rb -v
 # They have a process of their own, as they load ActiveSupport.
 ruby -W bindings/ruby/test/test_measurements.rb -v
+ruby -W bindings/ruby/test/test_redis_clients.rb -v
 scripts/check_api.sh ruby

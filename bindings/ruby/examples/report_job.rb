@@ -3,6 +3,8 @@ class ReportJob
 
   # Waits while another process writes the report. After a minute the job fails, and Sidekiq tries again later.
   def perform(month)
-    LOCKS.lock("report-#{month}").synchronize(timeout: 60) { |lease| Report.write(month, fence: lease.fence) }
+    Fencelock.client.lock("report-#{month}").synchronize(timeout: 60) do |lease|
+      Report.write(month, fence: lease.fence)
+    end
   end
 end

@@ -30,4 +30,7 @@ require_relative "fencelock/events"
 require_relative "fencelock/lease"
 require_relative "fencelock/lock"
 require_relative "fencelock/recipes"
+require_relative "fencelock/redis_clients"
 require_relative "fencelock/client"
+require_relative "fencelock/shared_clients"
+require_relative "fencelock/railtie" if defined?(Rails::Railtie)

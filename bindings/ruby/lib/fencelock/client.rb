@@ -4,6 +4,10 @@ module Fencelock
   # Connects to a server, such as redis://localhost:6379/0. Without a URL, it uses the environment variable
   # FENCELOCK_URL.
   #
+  # A client of redis-rb or redis-client can stand for the URL, as can its configuration, a `ConnectionPool`, a
+  # `Redis::Namespace` or `Sidekiq`. Its address, login, TLS, database and namespace are used, but not its connections.
+  # Options given beside it win.
+  #
   # Options, times in seconds:
   #
   # - `prefix`: a text before every lock's name. Clients with different prefixes don't exclude each other. Default none.
@@ -15,6 +19,7 @@ module Fencelock
   # Raises {InvalidArgumentError} if the URL or an option can't be used, {UnavailableError} if the server can't be
   # reached, and {DeniedError} if the server refuses the password.
   def self.connect(url = nil, connect_timeout: nil, response_timeout: nil, **options)
+    url, options = RedisClients.resolve(url, options)
     start_log unless @log_of == Process.pid
     Spans.use(:notifications, Notifications) if defined?(::ActiveSupport::Notifications)
     settings = FencelockCalls::ClientSettings.new(
@@ -22,7 +27,7 @@ module Fencelock
       response_timeout: response_timeout && millis(:response_timeout, response_timeout),
       **options
     )
-    Client.new(calling { FencelockCalls.connect(url&.to_s, settings) })
+    Client.new(calling { FencelockCalls.connect(url, settings) })
   end
 
   # A client that holds a lock. Times are in seconds. A client of another library has no `fence` and no `ttl`.

@@ -100,10 +100,13 @@ module Fencelock
   end
 
   # @api private
-  def self.invalid(reason)
-    Error.of(FencelockCalls::ErrorDetails.new(
-               code: 9, reason:, lock: nil, loss: 0, retryable: false, ambiguous: false
-             ))
+  def self.invalid(reason) = error(InvalidArgumentError, reason)
+
+  # Makes an error that this gem finds by itself.
+  # @api private
+  def self.error(kind, reason, lock = nil)
+    code = KINDS.index(kind) + 1
+    kind.new(FencelockCalls::ErrorDetails.new(code:, reason:, lock:, loss: 0, retryable: false, ambiguous: false))
   end
 
   # Makes the error for one that a function of the C library has written.

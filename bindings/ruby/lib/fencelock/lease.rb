@@ -103,6 +103,14 @@ module Fencelock
     # @api private
     def mark_done = ask(:fencelock_lease_mark_done)
 
+    # Ends the lease, and leaves the lock taken for so many seconds, even if the process ends.
+    # @api private
+    def abandon_for(seconds)
+      ask(:fencelock_lease_abandon_for, Fencelock.millis(:seconds, seconds))
+    ensure
+      give_back
+    end
+
     # @api private
     def lost(reason)
       # This thread can't be interrupted, but those of the blocks can.
@@ -139,11 +147,11 @@ module Fencelock
     # The native handle; 0 after a release, which the library refuses.
     def handle = @holding.first || 0
 
-    def ask(function)
+    def ask(function, *arguments)
       raise released_before unless @holding.first
 
       FFI::MemoryPointer.new(:uint64) do |error|
-        raise Fencelock.taken(error) unless Native.public_send(function, handle, error).zero?
+        raise Fencelock.taken(error) unless Native.public_send(function, handle, *arguments, error).zero?
       end
       nil
     end

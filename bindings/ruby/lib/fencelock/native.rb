@@ -36,6 +36,7 @@ module Fencelock
     attach_function :fencelock_release_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_leave_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_lease_renew, %i[uint64 pointer], :int32, blocking
+    attach_function :fencelock_lease_abandon_for, %i[uint64 uint64 pointer], :int32, blocking
     attach_function :fencelock_lease_mark_done, %i[uint64 pointer], :int32, blocking
 
     attach_function :fencelock_wait_event, %i[uint64 uint64 pointer pointer], :int32

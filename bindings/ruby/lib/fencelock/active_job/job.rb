@@ -1,0 +1,85 @@
+# frozen_string_literal: true
+
+require_relative "turn"
+
+module Fencelock
+  module ActiveJobLocks
+    # The methods that every job gets.
+    module Job
+      # The field of a serialized job that has its lock's name.
+      # @api private
+      NAME = "fencelock_lock"
+
+      # The methods that every class of jobs gets.
+      module ClassMethods
+        OPTIONS = %i[lock_ttl runtime_lock_ttl on_conflict on_runtime_conflict on_redis_connection_error].freeze
+        private_constant :OPTIONS
+
+        # Makes the jobs of this class unique. `strategy` is `:until_executed`, `:until_executing`, `:while_executing`,
+        # `:until_and_while_executing` or `:until_expired`.
+        #
+        # - `lock_ttl`, `runtime_lock_ttl`: the longest time in seconds that a job has its lock in the queue, and while
+        #   it runs. A scheduled job's delay is added. Default and maximum: 24 h.
+        # - `on_conflict`, `on_runtime_conflict`: `:raise` (default), `:log`, or a proc that gets the duplicate.
+        # - `on_redis_connection_error`: `:raise` (default), or a proc that gets the job, `resource:` and `error:`.
+        def unique(strategy, options = {})
+          options.assert_valid_keys(*OPTIONS)
+          options.values_at(:on_conflict, :on_runtime_conflict).each { ActiveJobLocks.checked(_1, :log, :raise) }
+          ActiveJobLocks.checked(options[:on_redis_connection_error], :raise)
+          options.values_at(:lock_ttl, :runtime_lock_ttl).each { JobLock.ttl(_1) }
+          unless JobLock::STRATEGIES.include?(strategy.to_s.to_sym)
+            raise StrategyNotFound, "Strategy '#{strategy}' is not found; give one of #{JobLock::STRATEGIES.join(", ")}"
+          end
+
+          self.lock_strategy_name = strategy.to_sym
+          self.lock_options = options
+        end
+
+        # Frees the locks of the job with these arguments.
+        def unlock!(*arguments) = ActiveJobLocks.unlock!(job_class_name: name, arguments:)
+      end
+
+      # @api private
+      def self.install(base)
+        base.extend(ClassMethods)
+        base.prepend(self)
+        base.class_attribute(:lock_strategy_name, :lock_options, instance_writer: false)
+        base.before_enqueue { throw :abort if unique_job? && !unique_turn.admit }
+        base.around_enqueue { |_, enqueue| unique_job? ? unique_turn.enqueuing(&enqueue) : enqueue.call }
+        base.around_perform { |_, perform| unique_job? ? unique_turn.performing(&perform) : perform.call }
+      end
+
+      # The arguments that make two jobs equal. Override it to leave some out.
+      def lock_key_arguments = arguments
+
+      # The name of the job's lock. Override it for a name of your own.
+      def lock_key = ActiveJobLocks.lock_key(self.class.name, lock_key_arguments)
+
+      # The name of the second lock of `:until_and_while_executing`.
+      def runtime_lock_key = "#{ActiveJobLocks.lock_key(self.class.name, lock_key_arguments)}:runtime"
+
+      # @api private
+      def serialize = @unique_turn&.name ? super.merge(NAME => @unique_turn.name) : super
+
+      # @api private
+      def deserialize(data)
+        super.tap { @unique_turn = Turn.new(self, name: data[NAME], dequeued: true) if unique_job? }
+      end
+
+      # The lock lasts through `retry_on` and `discard_on`, which run after the callbacks.
+      # @api private
+      def perform_now
+        failed = true
+        super.tap { failed = false }
+      ensure
+        @unique_turn&.finish(failed:)
+      end
+
+      private
+
+      def unique_job? = lock_strategy_name && ActiveJobLocks.enabled?
+
+      def unique_turn = @unique_turn ||= Turn.new(self)
+    end
+  end
+end

@@ -1,0 +1,78 @@
+# frozen_string_literal: true
+
+module Fencelock
+  # Writes a text as a part of a URL.
+  # @api private
+  def self.escape(text) = text.to_s.b.gsub(/[^A-Za-z0-9._~-]/n) { |byte| format("%%%02X", byte.ord) }
+
+  module RedisClients
+    # The server of another library's client, and the way to log in there.
+    # @api private
+    class Address
+      # A URL takes no more hosts. The others are found through these.
+      MOST_HOSTS = 100
+
+      # The `ssl_params`; false or nil without TLS.
+      attr_reader :tls
+      # The namespaces, in the order in which they stand before a key.
+      attr_reader :namespaces
+
+      # `login` is a user and a password.
+      def initialize(login, database, tls)
+        @user, @password = checked(login)
+        @tls = tls
+        @parameters = {db: database.to_i}
+        @namespaces = []
+      end
+
+      # Sets the path of a Unix socket, or else the pairs of host and port.
+      def at(path, hosts)
+        @path = path
+        @hosts = hosts
+        self
+      end
+
+      # Says that the hosts are Sentinels, with these logins.
+      def behind_sentinels(name, role, logins)
+        RedisClients.refuse("uses only replicas", "give a client with role: :master") if role && role.to_s != "master"
+        logins = logins.filter_map { |login| checked(login) }.uniq
+        RedisClients.refuse("has different passwords for its Sentinels") if logins.size > 1
+        user, password = logins.first
+        @parameters.update(master: name, sentinel_username: user, sentinel_password: password)
+        self
+      end
+
+      def url
+        login = "#{Fencelock.escape(@user)}:#{Fencelock.escape(@password)}@" if @password
+        query = @parameters.compact.map { |name, value| "#{name}=#{Fencelock.escape(value)}" }.join("&")
+        return "#{@tls ? "rediss" : "redis"}://#{login}#{hosts}?#{query}" unless @path
+
+        RedisClients.refuse("has TLS on a Unix socket") if @tls
+        "unix://#{login}#{File.expand_path(@path).split("/").map { Fencelock.escape(_1) }.join("/")}?#{query}"
+      end
+
+      # The default would show the password.
+      def inspect = "#<Fencelock::RedisClients::Address>"
+
+      private
+
+      # Returns nil without a password, as the other library then doesn't log in.
+      def checked(login)
+        if login.any? { |part| part.respond_to?(:call) }
+          RedisClients.refuse("computes its login", "give a URL, with password_file for a password that changes")
+        end
+        user, password = login.map(&:to_s)
+        [(user unless ["", "default"].include?(user)), password] unless password.empty?
+      end
+
+      # The order is fixed, so that equal clients have equal URLs.
+      def hosts
+        written = @hosts.map do |host, port|
+          host = host.to_s.delete("[]")
+          "#{host.include?(":") ? "[#{host}]" : host}:#{port}"
+        end
+        written.uniq.sort.first(MOST_HOSTS).join(",")
+      end
+    end
+  end
+end

@@ -1,0 +1,57 @@
+# frozen_string_literal: true
+
+module Fencelock
+  module RedisClients
+    # Makes client options of the `ssl_params` of another library's client.
+    # @api private
+    module Tls
+      # These decide whom the client trusts, in a form that can't be read.
+      OPAQUE = %i[ca_path cert_store verify_callback].freeze
+      # OpenSSL's names and number for TLS 1.3.
+      NEWEST = %w[TLS1_3 TLSv1_3 772].freeze
+
+      class << self
+        # Reads only what the `given` options leave open.
+        def options(params, given)
+          params = params.transform_keys(&:to_sym).compact
+          options = given[:danger_accept_invalid_certs] ? {} : trust(params, given)
+          options.update(identity(params)) unless given.key?(:tls_cert)
+          options[:tls_min_version] = "1.3" if NEWEST.include?(params[:min_version].to_s)
+          options
+        rescue SystemCallError => e
+          RedisClients.refuse("names a file for TLS that can't be read: #{e.message}", "correct its ssl_params")
+        end
+
+        private
+
+        def trust(params, given)
+          if params[:verify_mode]&.zero? || params[:verify_hostname] == false
+            RedisClients.refuse("doesn't check the server's certificate",
+                                "check it there, or give danger_accept_invalid_certs: true")
+          end
+          return {} if given.key?(:tls_ca)
+
+          opaque = OPAQUE.find { |name| params.key?(name) }
+          RedisClients.refuse("has a #{opaque}, which can't be read", "give the CAs in PEM as tls_ca") if opaque
+          params[:ca_file] ? {tls_ca: File.read(params[:ca_file])} : {}
+        end
+
+        def identity(params)
+          chain = [params[:cert], *params[:extra_chain_cert]].compact
+          {tls_cert: (chain.map { pem(_1) }.join("\n") if chain.any?), tls_key: params[:key]&.then { pem(_1) }}.compact
+        end
+
+        # Takes an object of OpenSSL, a text in PEM, or a path.
+        def pem(value)
+          return value.private_to_pem if value.respond_to?(:private_to_pem)
+          return value.to_pem if value.respond_to?(:to_pem)
+          return value if value.to_s.include?("-----BEGIN")
+          return File.read(value) if !value.to_s.include?("\0") && File.file?(value)
+
+          # The message leaves the value out, as it may be a key.
+          RedisClients.refuse("has a cert or key that is neither PEM nor a file", "give tls_cert and tls_key in PEM")
+        end
+      end
+    end
+  end
+end

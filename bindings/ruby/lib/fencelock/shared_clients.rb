@@ -1,0 +1,50 @@
+# frozen_string_literal: true
+
+module Fencelock
+  # One lazy client for each address, login and set of options. Forked processes go on using them.
+  # @api private
+  module SharedClients
+    @mutex = Mutex.new
+    @clients = {}
+
+    # `target` is a {Client}, or what {Fencelock.connect} takes.
+    def self.for(target, **options)
+      return target if Client === target # rubocop:disable Style/CaseEquality -- a pool's wrapper has no `is_a?`
+
+      url, options = RedisClients.resolve(target, {lazy: true, **options})
+      @mutex.synchronize { @clients[[url, options]] ||= Fencelock.connect(url, **options) }
+    end
+  end
+  private_constant :SharedClients
+
+  class << self
+    # The client of the whole program, for all threads and forked processes. It connects at the first use of a lock.
+    #
+    # Its URL is Rails' `config.fencelock.url`, or else the environment variable FENCELOCK_URL, or else REDIS_URL.
+    # Without any, Rails' tests use `memory:`, and other programs get an {InvalidArgumentError}.
+    def client
+      @client ||= begin
+        options = @settings&.call || {}
+        SharedClients.for(options[:url] || default_url(options[:fallback]), **options.except(:url, :fallback))
+      end
+    end
+
+    # Sets {client} to a {Client}, or to what {connect} takes. Nil restores the default.
+    def client=(target)
+      @client = target && SharedClients.for(target)
+    end
+
+    # Has {client} ask the block for its URL, a `fallback` for it, and its options.
+    # @api private
+    def client_settings(&settings)
+      @settings = settings
+    end
+
+    private
+
+    def default_url(fallback)
+      ENV.values_at("FENCELOCK_URL", "REDIS_URL").find { |url| url && !url.empty? } || fallback ||
+        raise(invalid("there is no URL for locks; set FENCELOCK_URL or REDIS_URL, or config.fencelock.url in Rails"))
+    end
+  end
+end

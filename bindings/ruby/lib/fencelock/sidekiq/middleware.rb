@@ -1,0 +1,121 @@
+# frozen_string_literal: true
+
+module Fencelock
+  module SidekiqLocks
+    # Sidekiq's middleware for unique jobs. To require "fencelock/sidekiq" adds both parts.
+    module Middleware
+      # What both sides do with a duplicate.
+      # @api private
+      module Duplicates
+        private
+
+        def drop(job, action)
+          case action
+          when :raise then raise Conflict, "#{job} is a duplicate of a job that is queued or running"
+          when :log then ::Sidekiq.logger.info("skipping #{job}: a duplicate is queued or running")
+          when :reject then ::Sidekiq::DeadSet.new.kill(::Sidekiq.dump_json(job.item), notify_failure: false)
+          end
+          nil
+        end
+
+        def reschedule(job, pool, fields = {})
+          item = job.item.merge(fields, "at" => Time.now.to_f + job.reschedule_in)
+          (::Sidekiq::VERSION.to_i >= 7 ? ::Sidekiq::Client.new(pool:) : ::Sidekiq::Client.new(pool)).push(item)
+          nil
+        end
+      end
+      private_constant :Duplicates
+
+      # Takes the lock when a job is enqueued. `perform_async` returns nil for a duplicate.
+      class Client
+        include Duplicates
+
+        # Lets a duplicate into the schedule. It asks for the lock when it is due.
+        POSTPONED = "fencelock_postponed"
+        # How many seconds lie between two attempts during a `lock_timeout`.
+        PAUSE = 0.1
+        private_constant :POSTPONED, :PAUSE
+
+        # @api private
+        def call(job_class, item, _queue, pool, &)
+          job = Job.of(item, job_class)
+          return yield if job.nil? || item.delete(POSTPONED)
+
+          job.check unless job.accepted?
+          lock = job.lock(pool)
+          if job.accepted?
+            lock.requeue(job.delay)
+          elsif !admit(job, lock)
+            action = job.on_conflict(:client)
+            return action == :reschedule ? reschedule(job, pool, POSTPONED => true) : drop(job, action)
+          end
+          pass_on(job, lock, &)
+        end
+
+        private
+
+        def admit(job, lock)
+          deadline = now + (job.timeout || Float::INFINITY)
+          until lock.enqueue(job.delay)
+            if now >= deadline
+              return job.on_conflict(:client) == :replace && delete_queued(job) && lock.enqueue(job.delay)
+            end
+
+            # A waiter in the lock's queue would get the lock while a worker replaces its lease.
+            sleep PAUSE
+          end
+          true
+        end
+
+        # The deletion frees the lock. A job that runs is not found.
+        def delete_queued(job)
+          places = [::Sidekiq::ScheduledSet.new, ::Sidekiq::RetrySet.new].map { |set| set.scan(job.name[-32..]) }
+          places << ::Sidekiq::Queue.new(job.item["queue"])
+          places.lazy.flat_map(&:lazy).find { |entry| entry.item[Job::NAME] == job.name }&.delete
+        end
+
+        def pass_on(job, lock)
+          job.item.update(Job::NAME => job.name, "lock_ttl" => job.ttl)
+          passed = yield
+        ensure
+          # Later middleware has stopped the job.
+          lock.dequeue unless passed || job.strategy == :while_executing
+        end
+
+        def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+      end
+
+      # Holds the lock while a job runs. A job that fails keeps its lock for the retry, until it dies.
+      class Server
+        include Duplicates
+
+        # @api private
+        def call(instance, item, _queue, &)
+          job = Job.of(item, instance.class) or return yield
+          # `perform_inline` comes here without a queue, and no retry follows.
+          again = item.key?("enqueued_at")
+          lock = job.lock(::Sidekiq.redis_pool)
+          begin
+            ran = lock.run("#{job.name}:run", timeout: job.timeout, slots: job.slots, &)
+            action = job.on_conflict(:server) unless ran
+            action == :reschedule ? reschedule(job, ::Sidekiq.redis_pool) : drop(job, action)
+            again = action == :reschedule
+          ensure
+            lock.finish(again:)
+          end
+          after_unlock(instance) if ran && job.strategy != :until_expired
+          ran
+        end
+
+        private
+
+        def after_unlock(instance)
+          [instance, instance.class].find { |receiver| receiver.respond_to?(:after_unlock) }&.after_unlock
+        rescue StandardError => e
+          # An error would have a finished job run again.
+          ::Sidekiq.logger.warn("after_unlock of #{instance.class} failed: #{e.inspect}")
+        end
+      end
+    end
+  end
+end

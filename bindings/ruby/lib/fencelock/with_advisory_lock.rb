@@ -1,0 +1,45 @@
+# frozen_string_literal: true
+
+require "active_support"
+require_relative "../fencelock"
+require_relative "with_advisory_lock/database"
+require_relative "with_advisory_lock/holds"
+require_relative "with_advisory_lock/model"
+
+module Fencelock
+  # The calls of the gem with_advisory_lock, on every model of ActiveRecord 6.1 and later.
+  #
+  #   Invoice.with_advisory_lock("invoice-17", timeout_seconds: 5) { |lease| pay(lease.fence) }
+  #
+  # A model on PostgreSQL has its locks in its own database. Other models use {Fencelock.client}.
+  #
+  # While that gem is in the Gemfile too, each call takes its lock and then fencelock's. So a process with both gems
+  # excludes processes with either of them.
+  module AdvisoryLocks
+    # The outcome of `with_advisory_lock_result`. `result` is the block's.
+    Result = Struct.new(:lock_was_acquired, :result) do
+      def lock_was_acquired? = lock_was_acquired
+    end
+
+    # `with_advisory_lock!` did not get its lock in time.
+    class FailedToAcquireLock < StandardError
+      def initialize(lock_name) = super("Failed to acquire lock #{lock_name}")
+    end
+
+    class << self
+      # Keeps the locks of all models with a {Client}, or with what {Fencelock.connect} takes. Nil restores the default.
+      def client=(target)
+        @client = target && SharedClients.for(target)
+      end
+
+      # @api private
+      def client_for(model) = @client || Database.client(model.connection_db_config) || Fencelock.client
+    end
+  end
+end
+
+require "with_advisory_lock" if Gem.loaded_specs.key?("with_advisory_lock")
+# The name under which programs know the error and the result.
+WithAdvisoryLock = Fencelock::AdvisoryLocks unless defined?(WithAdvisoryLock)
+
+ActiveSupport.on_load(:active_record) { Fencelock::AdvisoryLocks::Model.install(self) }

@@ -1,0 +1,26 @@
+# frozen_string_literal: true
+
+module Fencelock
+  module AdvisoryLocks
+    # Makes a client of an entry in database.yml.
+    # @api private
+    module Database
+      # These settings decide where and how libpq connects. The engine refuses those that it can't follow.
+      PASSED = %i[
+        host hostaddr port dbname user password passfile service options channel_binding
+        sslmode sslrootcert sslcert sslkey sslpassword sslcrl ssl_min_protocol_version
+      ].freeze
+
+      # Returns nil for another database than PostgreSQL.
+      def self.client(config)
+        return unless config.adapter.to_s.include?("postg")
+
+        given = config.configuration_hash
+        settings = given.merge({dbname: given[:database], user: given[:username]}.compact).slice(*PASSED)
+        query = settings.filter_map { |name, value| "#{name}=#{Fencelock.escape(value)}" unless value.to_s.empty? }
+        SharedClients.for("postgres:///?#{query.join("&")}")
+      end
+    end
+    private_constant :Database
+  end
+end

@@ -1,0 +1,53 @@
+# frozen_string_literal: true
+
+# The jobs of test_sidekiq.rb, and the file that its Sidekiq processes load.
+$LOAD_PATH.unshift(File.expand_path("../lib", __dir__))
+require "logger"
+require "active_job"
+require "redis"
+require "fencelock/sidekiq"
+require "fencelock/active_job"
+require "active_job/queue_adapters/sidekiq_adapter"
+
+ActiveJob::Base.queue_adapter = :sidekiq
+ActiveJob::Base.logger = Logger.new(nil)
+# Rails' own hook would give ActiveJob these options.
+ActiveJob::Base.include(Sidekiq::Worker::Options)
+# Sidekiq 6.4 makes calls that redis-rb 4.8 warns of.
+Redis.silence_deprecations = true
+Sidekiq.logger.level = Logger::ERROR
+
+# A job that reports its start with its fencing token, and then does what the test says.
+module Steered
+  def perform(key, *)
+    redis = Redis.new(url: ENV.fetch("REDIS_URL"))
+    redis.rpush("started:#{key}", Fencelock.job_lease&.fence.to_i)
+    raise IOError, "failed" if redis.blpop("order:#{key}", timeout: 120).last == "fail"
+  end
+end
+
+{
+  Executed: {lock: :until_executed},
+  Fragile: {lock: :until_executed, retry: false},
+  Executing: {lock: :until_executing},
+  Expired: {lock: :until_expired, lock_ttl: 600, retry: false},
+  Alone: {lock: :while_executing, on_conflict: :reject},
+  Both: {lock: :until_and_while_executing, on_conflict: {client: :log, server: :reschedule}, schedule_in: 600},
+  Chosen: {lock: :until_executed, lock_args_method: ->(arguments) { [arguments.first] }, lock_ttl: ->(_) { 90 }}
+}.each do |name, options|
+  job = Object.const_set(name, Class.new.include(Sidekiq::Worker, Steered))
+  job.sidekiq_options(options)
+  # Only the tests begin a retry.
+  job.sidekiq_retry_in { 600 }
+end
+
+class Wrapped < ActiveJob::Base
+  include Steered
+  sidekiq_options lock: :until_executed
+  retry_on IOError, wait: 600
+end
+
+class Active < ActiveJob::Base
+  include Steered
+  unique :until_executed, on_conflict: :log
+end

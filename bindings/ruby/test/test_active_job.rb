@@ -1,0 +1,156 @@
+# frozen_string_literal: true
+
+require_relative "servers"
+require "redis"
+require "fencelock/active_job"
+
+ActiveJob::Base.queue_adapter = :test
+ActiveJob::Base.logger = Logger.new(nil)
+ActiveJob::Uniqueness.configure { |config| config.redlock_servers = [Servers.url] }
+
+# Unique jobs in ActiveJob's test queue. test_sidekiq.rb has them in other processes.
+class TestActiveJob < Minitest::Test
+  include Servers
+
+  def setup
+    redis.flushall
+    queue.clear
+  end
+
+  def redis = @redis ||= Redis.new(url: Servers.url)
+
+  def queue = ActiveJob::Base.queue_adapter.enqueued_jobs
+
+  def job(strategy, **options, &work)
+    Object.send(:remove_const, :ReportJob) if defined?(ReportJob)
+    Object.const_set(:ReportJob, Class.new(ActiveJob::Base))
+    ReportJob.unique(strategy, on_conflict: :log, **options)
+    ReportJob.define_method(:perform) { |*| work&.call }
+    ReportJob
+  end
+
+  def work_off = ActiveJob::Base.execute(queue.shift.select { |key, _| key.is_a?(String) })
+
+  # activejob-uniqueness has this key for the argument 17.
+  def key = "activejob_uniqueness:report_job:#{Digest::MD5.hexdigest("[17]")}"
+
+  def test_until_executed
+    job(:until_executed, lock_ttl: 3.hours) do
+      refute ReportJob.perform_later(17)
+      assert_predicate Fencelock.job_lease, :held?
+    end
+    assert ReportJob.perform_later(17)
+    assert_in_delta 10_800, redis.ttl(key), 90
+    refute ReportJob.perform_later(17)
+    work_off
+    assert_nil Fencelock.job_lease
+    assert ReportJob.perform_later(17)
+    assert ReportJob.perform_later(18)
+  end
+
+  def test_other_strategies
+    job(:until_executing) { assert ReportJob.perform_later(17) }.perform_later(17)
+    work_off
+    job(:until_expired).perform_later(18)
+    queue.shift && work_off
+    refute ReportJob.perform_later(18)
+  end
+
+  def test_no_second_run
+    {while_executing: key, until_and_while_executing: "#{key}:runtime"}.each do |strategy, running|
+      job(strategy, on_runtime_conflict: :raise) do
+        assert redis.get(running)
+        assert ReportJob.perform_later(17)
+        assert_raises(ActiveJob::Uniqueness::JobNotUnique) { work_off }
+      end.perform_later(17)
+      work_off
+      assert_empty redis.keys("activejob*")
+    end
+  end
+
+  def test_retry_on_keeps_the_lock_until_the_last_attempt
+    job(:until_executed) { raise IOError }.retry_on(IOError, attempts: 2)
+    ReportJob.perform_later(17)
+    work_off
+    assert_equal 1, queue.size
+    refute ReportJob.perform_later(17)
+    assert_raises(IOError) { work_off }
+    assert ReportJob.perform_later(17)
+  end
+
+  def test_an_inline_retry
+    runs = 0
+    job(:until_and_while_executing) { raise IOError if (runs += 1) == 1 }.rescue_from(IOError) { retry_job }
+    ReportJob.queue_adapter = :inline
+    ReportJob.perform_later(17)
+    assert_equal [2, []], [runs, redis.keys("activejob*")]
+  end
+
+  def test_a_job_whose_arguments_are_gone_frees_its_lock
+    job(:until_executed).discard_on(ActiveJob::DeserializationError)
+    ReportJob.perform_later(17)
+    queue.first["arguments"] = [{"_aj_globalid" => "gid://shop/Gone/1"}]
+    work_off
+    assert_nil redis.get(key)
+  end
+
+  def test_a_job_that_is_not_enqueued_frees_its_lock
+    [proc { throw :abort }, proc { raise IOError }].each do |obstacle|
+      job(:until_executed).before_enqueue(&obstacle)
+      begin
+        refute ReportJob.perform_later(17)
+      rescue IOError
+        assert_empty queue
+      end
+      assert_nil redis.get(key)
+    end
+  end
+
+  def test_perform_now_leaves_the_lock_of_a_queued_job
+    job(:until_executed).perform_later(17)
+    ReportJob.perform_now(17)
+    refute ReportJob.perform_later(17)
+    ReportJob.unlock!(17)
+    assert ReportJob.perform_later(17)
+  end
+
+  def test_a_job_of_activejob_uniqueness_frees_the_lock_of_that_gem
+    job(:until_executed).perform_later(17)
+    redis.set(key, "a-token-of-redlock", px: 600_000)
+    refute ReportJob.perform_later(17)
+    queue << queue.first.except("fencelock_lock")
+    work_off
+    assert_equal "a-token-of-redlock", redis.get(key)
+    work_off
+    assert_nil redis.get(key)
+  end
+
+  def test_actions_on_a_conflict
+    job(:until_executed, on_conflict: nil).perform_later(17)
+    assert_raises(ActiveJob::Uniqueness::JobNotUnique) { ReportJob.perform_later(17) }
+    seen = []
+    refute job(:until_executed, on_conflict: ->(duplicate) { seen << duplicate.arguments }).perform_later(17)
+    assert_equal [[17]], seen
+  end
+
+  def test_a_server_that_is_down
+    ActiveJob::Uniqueness.config.redlock_servers = [Servers::NOWHERE]
+    assert_raises(Fencelock::UnavailableError) { Timeout.timeout(20) { job(:until_executed).perform_later(17) } }
+    seen = []
+    job(:until_executed, on_redis_connection_error: ->(_, resource:, **) { seen << resource }).perform_later(17)
+    ActiveJob::Uniqueness.test_mode!
+    ReportJob.perform_later(17)
+    assert_equal [[key], 1], [seen, queue.size]
+  ensure
+    ActiveJob::Uniqueness.reset_manager!
+    ActiveJob::Uniqueness.config.redlock_servers = [Servers.url]
+  end
+
+  def test_wrong_options_are_refused
+    assert_raises(ActiveJob::Uniqueness::StrategyNotFound) { job(:never) }
+    assert_raises(ActiveJob::Uniqueness::InvalidOnConflictAction) { job(:until_executed, on_conflict: :shrug) }
+    assert_raises(Fencelock::InvalidArgumentError) { job(:until_executed, lock_ttl: 2.days) }
+    assert_raises(Fencelock::InvalidArgumentError) { ActiveJob::Uniqueness.unlock! }
+    assert_raises(Fencelock::InvalidArgumentError) { ActiveJob::Uniqueness.config.redlock_servers = %w[a b c] }
+  end
+end

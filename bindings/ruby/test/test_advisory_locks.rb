@@ -1,0 +1,110 @@
+# frozen_string_literal: true
+
+require_relative "servers"
+require "active_record"
+require "fencelock/with_advisory_lock"
+
+ActiveRecord::Base.establish_connection(Servers.url("postgres"))
+ActiveRecord::Base.connection.create_table(:invoices)
+Fencelock.logger = nil
+
+class Invoice < ActiveRecord::Base; end
+
+# The calls of with_advisory_lock on a real PostgreSQL.
+class TestAdvisoryLocks < Minitest::Test
+  include Servers
+
+  def locks = @locks ||= Fencelock.connect(Servers.url("postgres"))
+
+  def teardown = locks.close
+
+  def taken?(lock = name) = locks.inspect_lock(lock).holders.any?
+
+  def sql(statement) = Invoice.connection.execute(statement)
+
+  def test_the_lock_is_in_the_database_of_the_model
+    result = Invoice.new.with_advisory_lock(name) do |lease|
+      sql("SELECT fencelock.check('#{name}', #{lease.fence})")
+      assert(elsewhere { Invoice.advisory_lock_exists?(name) })
+      assert_equal(false, elsewhere { Invoice.with_advisory_lock(name, 0.05) { flunk } })
+      elsewhere { assert_raises(WithAdvisoryLock::FailedToAcquireLock) { Invoice.with_advisory_lock!(name, 0) } }
+      17
+    end
+    assert_equal [17, false], [result, taken?]
+    assert_predicate Invoice.with_advisory_lock_result(name, &-> { false }), :lock_was_acquired?
+  end
+
+  def test_nested_blocks_and_the_prefix
+    ENV["WITH_ADVISORY_LOCK_PREFIX"] = "shop-"
+    Invoice.with_advisory_lock("a") do
+      Invoice.with_advisory_lock("b") do
+        Invoice.with_advisory_lock("a", shared: true) { assert_equal %w[shop-a shop-b], Invoice.current_advisory_locks }
+      end
+      assert_equal [true, false, "shop-a"], [taken?("shop-a"), taken?("shop-b"), Invoice.current_advisory_lock]
+    end
+    assert_nil Invoice.current_advisory_lock
+  ensure
+    ENV.delete("WITH_ADVISORY_LOCK_PREFIX")
+  end
+
+  def test_shared_locks
+    Invoice.with_advisory_lock(name, shared: true) do
+      assert(elsewhere { Invoice.with_advisory_lock(name, shared: true, timeout_seconds: 0) { true } })
+      refute(elsewhere { Invoice.with_advisory_lock(name, timeout_seconds: 0) { true } })
+      assert_raises(Fencelock::WouldDeadlockError) { Invoice.with_advisory_lock(name) { flunk } }
+      assert_predicate self, :taken?
+    end
+    refute_predicate self, :taken?
+  end
+
+  def test_a_transaction_keeps_its_lock_until_it_ends
+    [nil, ActiveRecord::Rollback].each do |ending|
+      Invoice.transaction do
+        Invoice.transaction(requires_new: true) { Invoice.with_advisory_lock(name, transaction: true) { nil } }
+        assert Invoice.with_advisory_lock(name, 0) { true }
+        assert_predicate self, :taken?
+        raise ending if ending
+      end
+      refute_predicate self, :taken?
+    end
+    assert_raises(ArgumentError) { Invoice.with_advisory_lock(name, transaction: true) { flunk } }
+  end
+
+  def test_a_transaction_whose_connection_breaks_frees_its_lock
+    assert_raises(ActiveRecord::ActiveRecordError) do
+      Invoice.transaction do
+        Invoice.with_advisory_lock(name, transaction: true) { sql("SELECT pg_terminate_backend(pg_backend_pid())") }
+      end
+    end
+    refute_predicate self, :taken?
+  ensure
+    Invoice.connection_pool.disconnect!
+  end
+
+  def test_a_lost_lease_is_an_error_and_rolls_its_transaction_back
+    assert_raises(Fencelock::LockLostError) { Invoice.with_advisory_lock(name) { locks.force_release(name) } }
+    assert_raises(Fencelock::LockLostError) do
+      Invoice.transaction do
+        Invoice.with_advisory_lock(name, transaction: true) do |lease|
+          Invoice.create! && locks.force_release(name)
+          eventually { !lease.held? }
+        end
+      end
+    end
+    assert_equal 0, Invoice.count
+  end
+
+  def test_an_error_releases_and_a_long_name_works
+    assert_raises(IOError) { Invoice.with_advisory_lock("é" * 600) { raise IOError } }
+    refute Invoice.advisory_lock_exists?("é" * 600)
+  end
+
+  def test_another_client
+    Fencelock::AdvisoryLocks.client = "memory:"
+    Invoice.with_advisory_lock(name) { refute_predicate self, :taken? }
+    Fencelock::AdvisoryLocks.client = Servers::NOWHERE
+    assert_raises(ActiveRecord::ConnectionNotEstablished) { Invoice.with_advisory_lock(name, 0) { flunk } }
+  ensure
+    Fencelock::AdvisoryLocks.client = nil
+  end
+end

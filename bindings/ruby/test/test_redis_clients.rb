@@ -1,0 +1,154 @@
+# frozen_string_literal: true
+
+require_relative "servers"
+require_relative "certificates"
+require "fencelock"
+require "redis"
+require "redis/distributed"
+
+# Fencelock.connect with the clients of other libraries. Each test looks for the lock's key through that client.
+class TestRedisClients < Minitest::Test
+  PASSWORD = "p@ss:/w%41rd ?#+ü"
+  IS_OLD = Redis::VERSION.to_i < 5
+
+  def url = Servers.url
+
+  def port = URI(url).port
+
+  def assert_same_server(redis, target = redis, key: name, **options)
+    client = Fencelock.connect(target, **options)
+    client.lock(name).synchronize { assert_match(/\Afl1-/, redis.get(key)) }
+    assert_nil redis.get(key)
+  ensure
+    client&.close
+  end
+
+  def assert_refused(pattern, target)
+    error = assert_raises(Fencelock::InvalidArgumentError) { Fencelock.connect(target) }
+    assert_match pattern, error.message
+    refute_includes error.message, "secret"
+  end
+
+  def test_address_and_database
+    assert_same_server Redis.new(url:)
+    assert_same_server Redis.new(host: "127.0.0.1", port:, db: 3)
+  end
+
+  def test_a_user_with_an_odd_password
+    Redis.new(url:).call("ACL", "SETUSER", "an:n@", "on", ">#{PASSWORD}", "~*", "&*", "+@all")
+    assert_same_server Redis.new(url:, username: "an:n@", password: PASSWORD)
+    assert_raises(Fencelock::DeniedError) { Fencelock.connect(Redis.new(url:, username: "an:n@", password: "no")) }
+  end
+
+  def test_a_unix_socket
+    assert_same_server Redis.new(path: Redis.new(url:).call("CONFIG", "GET", "unixsocket").to_a.flatten.last, db: 2)
+  end
+
+  def test_options_beside_the_client_win
+    assert_same_server Redis.new(url:), key: "shop:#{name}", prefix: "shop:"
+  end
+
+  def tls
+    files = Certificates.new(Servers.folder)
+    tls_port = TCPServer.open("127.0.0.1", 0) { |socket| socket.addr[1] }
+    Redis.new(url:).call("CONFIG", "SET", "tls-ca-cert-file", files.ca_file)
+    {"tls-cert-file" => files.cert_file, "tls-key-file" => files.key_file, "tls-port" => tls_port}.each do |setting|
+      Redis.new(url:).call("CONFIG", "SET", *setting)
+    end
+    cert = OpenSSL::X509::Certificate.new(File.read(files.cert_file))
+    ["rediss://127.0.0.1:#{tls_port}/1", files, {cert:, key: OpenSSL::PKey.read(File.read(files.key_file))}]
+  end
+
+  def test_tls_with_an_own_ca_and_a_client_certificate
+    url, files, identity = tls
+    redis = Redis.new(url:, ssl_params: {ca_file: files.ca_file, **identity})
+    assert_same_server redis
+    paths = {ca_file: files.ca_file, cert: files.cert_file, key: files.key_file}
+    assert_same_server redis, Redis.new(url:, ssl_params: paths)
+    assert_raises(Fencelock::UnavailableError) { Fencelock.connect(Redis.new(url:, ssl_params: identity)) }
+
+    careless = Redis.new(url:, ssl_params: {verify_mode: OpenSSL::SSL::VERIFY_NONE, **identity})
+    assert_refused(/danger_accept_invalid_certs/, careless)
+    assert_same_server careless, danger_accept_invalid_certs: true
+
+    with_store = Redis.new(url:, ssl_params: {cert_store: OpenSSL::X509::Store.new, **identity})
+    assert_refused(/cert_store.*tls_ca/, with_store)
+    assert_same_server redis, with_store, tls_ca: File.read(files.ca_file)
+  end
+
+  def test_what_cannot_be_read_is_refused
+    sentinels = [{host: "127.0.0.1", port: 1}]
+    assert_refused(/several servers/, Redis::Distributed.new([url]))
+    assert_refused(/computes its login/, Redis.new(url:, password: ->(_) { "secret" }))
+    assert_refused(/only replicas/, Redis.new(url: "redis://main", sentinels:, role: :slave))
+    assert_refused(/hash is no URL/, {url:, password: "secret"})
+    assert_refused(/can't be read/, Redis.new(url: "rediss://127.0.0.1:1", ssl_params: {ca_file: "/nonexistent"}))
+    assert_refused(/neither PEM/, Redis.new(url: "rediss://127.0.0.1:1", ssl_params: {key: "secret"}))
+  end
+
+  def test_the_client_of_the_program
+    assert_match(/REDIS_URL/, assert_raises(Fencelock::InvalidArgumentError) { Fencelock.client }.message)
+    ENV["REDIS_URL"] = Servers::NOWHERE
+    assert_same Fencelock.client, Fencelock.client
+    assert_raises(Fencelock::UnavailableError) { Fencelock.client.lock(name).try_acquire }
+    Fencelock.client = Redis.new(url:)
+    first = Fencelock.client
+    Fencelock.client = Redis.new(url:)
+    assert_same first, Fencelock.client
+  ensure
+    ENV.delete("REDIS_URL")
+    Fencelock.client = nil
+  end
+
+  # These need more gems, or servers that take seconds to start.
+  if ENV["FENCELOCK_LONG"]
+    require "connection_pool"
+    require "redis/namespace"
+    require "redis-clustering" unless IS_OLD
+
+    def hosts(url) = url.scan(/127\.0\.0\.1:(\d+)/).map { |(port)| {host: "127.0.0.1", port: port.to_i} }
+
+    def test_pools_and_namespaces
+      redis = Redis.new(url:, db: 4)
+      pool = ConnectionPool.new { Redis.new(url:, db: 4) }
+      assert_same_server redis, pool
+      assert_same_server redis, ConnectionPool::Wrapper.new(pool:)
+      inner = Redis::Namespace.new(:shop, redis:)
+      assert_same_server redis, inner, key: "shop:#{name}"
+      assert_same_server redis, ConnectionPool.new { Redis::Namespace.new("eu", redis: inner) }, key: "shop:eu:#{name}"
+      assert_same_server redis, inner, prefix: ""
+      assert_refused(/namespace.*prefix/, Redis::Namespace.new(-> { "tenant" }, redis:))
+    end
+
+    def test_sentinels
+      sentinels = hosts(Servers.url("sentinel"))
+      primary = Redis.new(**sentinels.first).call("SENTINEL", "MASTERS").first.each_slice(2).to_h["name"] if IS_OLD
+      primary ||= RedisClient.new(**sentinels.first).call("SENTINEL", "MASTERS").first["name"]
+      assert_same_server Redis.new(url: "redis://#{primary}", sentinels:, db: 5)
+      sentinels.each do |sentinel|
+        Redis.new(**sentinel).call("ACL", "SETUSER", "watcher", "on", ">#{PASSWORD}", "&*", "+@all")
+      end
+      login = {username: "watcher", password: PASSWORD}
+      assert_same_server Redis.new(url: "redis://#{primary}", sentinels: sentinels.map { _1.merge(login) })
+      wrong = Redis.new(url: "redis://#{primary}", sentinels: sentinels.map { _1.merge(login, password: "no") })
+      assert_raises(Fencelock::DeniedError) { Fencelock.connect(wrong) }
+    end
+
+    def test_a_cluster
+      nodes = hosts(Servers.url("cluster")).first(2)
+      redis = IS_OLD ? Redis.new(cluster: nodes) : Redis::Cluster.new(nodes:)
+      assert_same_server redis
+      return if IS_OLD
+
+      assert_same_server redis, RedisClient.cluster(nodes:).new_client
+      assert_refused(/fixed_hostname/, RedisClient.cluster(nodes:, fixed_hostname: "127.0.0.1"))
+    end
+
+    unless IS_OLD
+      def test_redis_client
+        config = RedisClient.config(url:, db: 6)
+        [config, config.new_client, config.new_pool].each { assert_same_server Redis.new(url:, db: 6), _1 }
+      end
+    end
+  end
+end

@@ -1,0 +1,225 @@
+# frozen_string_literal: true
+
+require_relative "servers"
+ENV["REDIS_URL"] = Servers.url
+require_relative "sidekiq_jobs"
+
+# Unique jobs, enqueued here and run by real Sidekiq processes.
+class TestSidekiq < Minitest::Test
+  include Servers
+
+  # The time for a stop is longer than a fetch takes: Sidekiq can lose the job that it returns to the queue otherwise.
+  def self.start_worker(queue)
+    spawn(RbConfig.ruby, "-rlogger", "-e", 'require "sidekiq/cli"; Sidekiq::CLI.instance.tap(&:parse).run', "--",
+          "-r", "#{__dir__}/sidekiq_jobs.rb", "-q", queue, "-c", "3", "-t", "4", out: File::NULL)
+  end
+
+  def self.stop_worker(pid, signal = "KILL") = Process.kill(signal, pid) && Process.wait(pid)
+
+  start_worker("default").then { |pid| Minitest.after_run { stop_worker(pid) } }
+
+  def redis = @redis ||= Redis.new(url: Servers.url)
+
+  def locks = @locks ||= Fencelock.connect(Sidekiq)
+
+  def teardown = locks.close
+
+  # Returns the fencing token of the job that has begun.
+  def started = redis.blpop("started:#{name}", timeout: 90).last.to_i
+
+  def order(what) = redis.rpush("order:#{name}", what)
+
+  def entries(set) = set.select { |entry| entry.value.include?(%("#{name}")) }
+
+  def await(set) = eventually { entries(set).any? }.then { entries(set).first }
+
+  # A job in a queue that no worker reads.
+  def parked(job = Executed, **options) = job.set(queue: name, **options)
+
+  def holder(entry) = locks.inspect_lock(entry.item["fencelock_lock"]).holders.first
+
+  # Tries a duplicate that would never run, and deletes it.
+  def free?(job) = job.perform_in(600, name)&.then { |jid| Sidekiq::ScheduledSet.new.find_job(jid).delete }
+
+  def test_until_executed_lasts_from_the_enqueue_to_the_end
+    assert Executed.perform_async(name)
+    refute free?(Executed)
+    assert_predicate started, :positive?
+    refute free?(Executed)
+    assert parked.perform_async(name), "another queue is another job"
+    order "end"
+    eventually { free?(Executed) }
+  end
+
+  def test_no_duplicate_slips_in_while_a_worker_takes_the_lock_over
+    30.times do
+      eventually { Executed.perform_async(name) }
+      refute Executed.perform_async(name) until redis.lpop("started:#{name}")
+      order "end"
+    end
+  end
+
+  def test_one_of_many_processes_enqueues
+    children = Array.new(4) { fork { exit!(Array.new(20) { parked.perform_async(name, _1) }.compact.size) } }
+    assert_equal(20, children.sum { |child| Process.wait2(child).last.exitstatus })
+  end
+
+  def test_a_retry_keeps_the_lock_and_a_death_frees_it
+    Executed.perform_async(name)
+    started && order("fail")
+    failed = await(Sidekiq::RetrySet.new)
+    assert_operator holder(failed).remaining, :>, 86_000
+    refute free?(Executed)
+    failed.retry
+    started && order("fail")
+    await(Sidekiq::RetrySet.new).kill
+    assert free?(Executed)
+
+    Fragile.perform_async(name)
+    started && order("fail")
+    eventually { free?(Fragile) }
+  end
+
+  def test_a_job_that_ends_leaves_the_lock_of_a_newer_one
+    Executed.perform_in(600, name)
+    older = await(Sidekiq::ScheduledSet.new)
+    locks.force_release(older.item["fencelock_lock"])
+    newer = Executed.perform_in(700, name)
+    older.add_to_queue
+    assert_equal 0, started
+    order "fail"
+    await(Sidekiq::RetrySet.new).retry
+    started && order("end")
+    # The worker has three threads, so they are all past the older job once they all run another.
+    3.times { Alone.perform_async(name, _1) }.times { started }.times { order "end" }
+    assert_equal "queued job #{newer}", holder(older).label
+  end
+
+  def test_a_crashed_worker_frees_the_lock_within_seconds
+    worker = self.class.start_worker(name)
+    parked.perform_async(name)
+    started
+    refute parked.perform_async(name)
+    self.class.stop_worker(worker)
+    eventually { parked.perform_async(name) }
+  end
+
+  def test_a_worker_that_stops_leaves_the_lock_with_the_job
+    worker = self.class.start_worker(name)
+    jid = parked.perform_async(name)
+    started
+    self.class.stop_worker(worker, "TERM")
+    assert_equal "queued job #{jid}", holder(await(Sidekiq::Queue.new(name))).label
+  end
+
+  def test_a_scheduled_job_has_its_lock_until_its_time_and_its_ttl
+    Chosen.perform_in(600, name, 1)
+    refute Chosen.perform_async(name, 2)
+    scheduled = await(Sidekiq::ScheduledSet.new)
+    assert_in_delta 660, holder(scheduled).remaining, 31
+    scheduled.add_to_queue
+    started && order("end")
+    eventually { free?(Chosen) }
+    assert_raises(Fencelock::InvalidArgumentError) { Chosen.perform_in(90_000, name) }
+  end
+
+  def test_until_executing_and_until_expired
+    Executing.perform_async(name)
+    started
+    assert free?(Executing)
+    order "end"
+    Expired.perform_async(name)
+    started && order("end")
+    Expired.perform_async(name, 2) && started && order("end")
+    refute free?(Expired)
+  end
+
+  def test_while_executing_refuses_a_second_run
+    2.times { assert Alone.perform_async(name) }
+    assert_predicate started, :positive?
+    await(Sidekiq::DeadSet.new)
+    order "end"
+    assert_equal 0, redis.llen("started:#{name}")
+  end
+
+  def test_while_executing_waits_for_its_own_earlier_run
+    parked(Alone).perform_async(name)
+    item = await(Sidekiq::Queue.new(name)).item
+    running = "#{item["fencelock_lock"]}:run"
+    earlier = locks.lock(running, label: "running job #{item["jid"]}").acquire
+    redis.lpush("queue:default", JSON.generate(item))
+    eventually { locks.inspect_lock(running).waiters == 1 }
+    earlier.release
+    started && order("end")
+  end
+
+  def test_until_and_while_executing
+    Both.perform_async(name)
+    started
+    assert Both.perform_async(name)
+    second = await(Sidekiq::ScheduledSet.new)
+    refute Both.perform_async(name)
+    order "end"
+    eventually { locks.inspect_lock("#{second.item["fencelock_lock"]}:run").holders.empty? }
+    second.add_to_queue
+    started && order("end")
+  end
+
+  def test_actions_on_a_conflict
+    parked.perform_async(name)
+    assert_raises(SidekiqUniqueJobs::Conflict) { parked(on_conflict: "raise").perform_async(name) }
+    assert_nil parked(on_conflict: "reject").perform_async(name)
+    assert_equal 1, entries(Sidekiq::DeadSet.new).size
+    newer = parked(on_conflict: "replace").perform_async(name)
+    assert_equal [newer], Sidekiq::Queue.new(name).map(&:jid)
+
+    assert_nil parked(on_conflict: "reschedule", schedule_in: 600).perform_async(name)
+    await(Sidekiq::ScheduledSet.new).add_to_queue
+    assert_equal 1, Sidekiq::Queue.new(name).size
+    Sidekiq::Queue.new(name).clear
+    await(Sidekiq::ScheduledSet.new).add_to_queue
+    assert_equal 1, Sidekiq::Queue.new(name).size
+  end
+
+  def test_a_duplicate_waits_for_its_lock_timeout
+    parked(lock_ttl: 0.5).perform_async(name)
+    assert parked(lock_timeout: 60).perform_async(name)
+  end
+
+  def test_wrong_options_are_refused
+    [{lock: "never"}, {on_conflict: "shrug"}, {lock_ttl: 90_000}, {lock_ttl: "soon"}, {lock_limit: 2},
+     {lock_args_method: "missing"}].each do |options|
+      error = assert_raises(Fencelock::InvalidArgumentError) { parked(**options).perform_async(name) }
+      assert_match(/#{options.keys.first}|missing/, error.message)
+    end
+  end
+
+  def test_a_server_that_is_down_raises_the_error_of_sidekiq
+    SidekiqUniqueJobs.client = Servers::NOWHERE
+    library = Sidekiq::VERSION.to_i >= 7 ? RedisClient : Redis
+    assert_raises(library::CannotConnectError) { parked.perform_async(name) }
+  ensure
+    SidekiqUniqueJobs.client = nil
+  end
+
+  def test_the_options_of_sidekiq_in_an_active_job
+    2.times { Wrapped.perform_later(name) }
+    started && order("fail")
+    again = await(Sidekiq::ScheduledSet.new)
+    Wrapped.perform_later(name)
+    assert_match(/\Aqueued/, holder(again).label)
+    again.add_to_queue
+    started && order("end")
+    eventually { holder(again).nil? }
+    assert_equal 0, redis.llen("started:#{name}")
+  end
+
+  def test_a_unique_active_job_keeps_its_lock_through_a_retry_of_sidekiq
+    assert Active.perform_later(name)
+    started && order("fail")
+    failed = await(Sidekiq::RetrySet.new)
+    refute Active.perform_later(name)
+    failed.kill
+    assert Active.set(queue: name).perform_later(name)
+  end
+end
