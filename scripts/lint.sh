@@ -86,6 +86,8 @@ check conformance "$bin/mypy" --strict drivers
 # Django has no types, and redis-py's `lock` has none for its result.
 check . "$bin/mypy" --strict --ignore-missing-imports --allow-subclassing-any --no-warn-return-any \
     conformance/suites/{pytest_results.py,redis-py,django-redis} docs/examples/migrating/{redis-py,redis-py-asyncio,django}
+check . "$bin/mypy" --strict --ignore-missing-imports conformance/suites/filelock \
+    docs/examples/migrating/{celery,fastapi,filelock,pytest,trio}
 check bindings/cli "$bin/mypy" --strict tests
 check bindings/cli env MYPYPATH=tests "$bin/mypy" --strict wine
 check python "$bin/mypy"

@@ -45,8 +45,7 @@ class _Singletons(ABCMeta):
             key = cls, _holds.resolve(os.fspath(args[0] if args else options["lock_file"]))
             with _making:
                 lock = _singletons.get(key)
-                # A relative path names another file after a change of directory.
-                if lock is None or _holds.resolve(lock.lock_file) != key[1]:
+                if lock is None or not lock._is_for(key[1]):
                     lock = super().__call__(*args, **options)
                     lock._made_with, _singletons[key] = given, lock
             if differing := [name for name in given if given[name] != lock._made_with.get(name)]:
@@ -240,6 +239,11 @@ class BaseFileLock(metaclass=_Singletons):
             raise _NotLockedError(f"lock {self._lock_file!r}: read its fence while it is held")
         return hold.lease.fence
 
+    def _is_for(self, path: str) -> bool:
+        """Whether this is the lock of a path. A relative one changes with the directory."""
+        held = any(hold.path == path for hold in self._holds.copy())
+        return held or _holds.resolve(self._lock_file) == path
+
     def _gate(self, kind: Callable[[], object]) -> Any:  # noqa: ANN401 -- a mutex of this kind
         return self._state.gates.setdefault(os.getpid(), kind())
 
@@ -311,9 +315,9 @@ class BaseFileLock(metaclass=_Singletons):
         if hold.count > 1 and not force:
             hold.count -= 1
             return None
+        hold.unlock()
         self._state.hold = None
         self._holds.discard(hold)
-        hold.unlock()
         return hold.lease
 
 

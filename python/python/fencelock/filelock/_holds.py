@@ -57,7 +57,12 @@ class Hold:
         self.count = 0
         if held.get(self.path) is self:
             del held[self.path]
-        _system.unlock(self.descriptor)
+        try:
+            _system.unlock(self.descriptor)
+        except BaseException:
+            # After Ctrl-C, the caller does not get to release the lease.
+            self.lease._native.give_back()
+            raise
 
 
 def free(holds: set[Hold], *, of_live_threads: bool) -> None:

@@ -79,6 +79,7 @@ def unlock(descriptor: int) -> None:
     """Unlocks and closes the file. It is not deleted, as a waiter may have opened it."""
     # Each of the two calls frees the lock, so a failure of one does no harm.
     with contextlib.suppress(OSError):
-        _unlock(descriptor)
-    with contextlib.suppress(OSError):
-        os.close(descriptor)
+        try:
+            _unlock(descriptor)
+        finally:
+            os.close(descriptor)
