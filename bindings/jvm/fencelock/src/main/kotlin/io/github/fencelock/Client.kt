@@ -80,7 +80,7 @@ internal suspend fun open(url: String?, options: ClientOptions): Long {
 }
 
 internal fun namesZooKeeper(url: String?): Boolean =
-    (url ?: System.getenv("FENCELOCK_URL")).orEmpty().substringBefore("://").contains("zookeeper", ignoreCase = true)
+    (url ?: System.getenv("FENCELOCK_URL")).orEmpty().substringBefore(":").contains("zookeeper", ignoreCase = true)
 
 /**
  * The connection to one server, or to a group of them, and the source of locks. Make one for the whole program, which

@@ -72,6 +72,8 @@ internal class RenewedHold(override val lease: Lease) : OwnHold() {
  */
 internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHold() {
     private val name = granted.name
+    private val nameBytes = utf8(name, "the name")
+    private val nameLength = nameBytes.size.toLong()
     private val token = granted.ownerToken()
     private val end = AtomicLong(System.nanoTime() + granted.remaining.toNanos())
 
@@ -99,11 +101,11 @@ internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHol
     override fun renew(time: Duration) {
         check()
         val (begun, ttl) = System.nanoTime() to maxOf(time, SHORTEST_TTL)
-        isRefused = !byToken { bytes, held, error ->
-            Native.fencelock_renew_by_token(client.handle, bytes, bytes.size.toLong(), token, wholeMillis(ttl), held, error)
+        isRefused = !byToken { held, error ->
+            Native.fencelock_renew_by_token(client.handle, nameBytes, nameLength, token, wholeMillis(ttl), held, error)
         }
         if (isRefused) throw loss()
-        // The engine also takes off 1 % and 2 ms, as the server's clock may be faster.
+        // The server's clock may be faster than this one.
         val next = begun + ttl.minus(ttl.dividedBy(100)).minusMillis(2).toNanos()
         end.updateAndGet { if (next - it > 0) next else it }
     }
@@ -112,8 +114,8 @@ internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHol
         val wasHeld = isHeld
         isReleased = true
         val isConfirmed = try {
-            byToken { bytes, held, error ->
-                Native.fencelock_release_by_token(client.handle, bytes, bytes.size.toLong(), token, held, error)
+            byToken { held, error ->
+                Native.fencelock_release_by_token(client.handle, nameBytes, nameLength, token, held, error)
             }
         } catch (failed: FencelockException) {
             if (failed !is UnavailableException && failed !is ClosedException) throw failed
@@ -130,9 +132,9 @@ internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHol
     }
 
     /** Makes a call with the owner token, and returns whether the token held the lock. */
-    private fun byToken(call: (ByteArray, IntArray, LongArray) -> Int): Boolean = blocking {
+    private fun byToken(call: (IntArray, LongArray) -> Int): Boolean = blocking {
         val (held, error) = IntArray(1) to LongArray(1)
-        ensure(call(utf8(name, "the name"), held, error), error)
+        ensure(call(held, error), error)
         held[0] != 0
     }
 }

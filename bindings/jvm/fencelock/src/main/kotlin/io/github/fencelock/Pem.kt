@@ -5,10 +5,13 @@ import java.security.KeyStore
 import java.security.cert.Certificate
 import java.util.Base64
 
-private fun pem(label: String, bytes: ByteArray): String =
-    "-----BEGIN $label-----\n${Base64.getMimeEncoder(64, "\n".toByteArray()).encodeToString(bytes)}\n-----END $label-----\n"
+private val LINES = Base64.getMimeEncoder(64, "\n".toByteArray())
 
-private fun pem(certificates: List<Certificate>): String = certificates.joinToString("") { pem("CERTIFICATE", it.encoded) }
+private fun pem(label: String, bytes: ByteArray): String =
+    "-----BEGIN $label-----\n${LINES.encodeToString(bytes)}\n-----END $label-----\n"
+
+private fun pem(certificates: List<Certificate>): String =
+    certificates.joinToString("") { pem("CERTIFICATE", it.encoded) }
 
 private fun <T> reading(read: () -> T): T =
     try {

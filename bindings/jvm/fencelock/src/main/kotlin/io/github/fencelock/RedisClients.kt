@@ -17,8 +17,8 @@ import java.util.concurrent.ConcurrentHashMap
 internal fun targetOf(redis: Any?, options: ClientOptions): Pair<String, ClientOptions> {
     if (redis is String) return redis to options
     val server = redis?.let(::serverOf) ?: throw InvalidArgumentException(
-        "fencelock can't connect by ${redis?.javaClass?.name}; pass a URL, a client of Lettuce, Jedis or Redisson, or " +
-            "Spring's RedisConnectionFactory",
+        "fencelock can't connect by ${redis?.javaClass?.name}; pass a URL, a client of Lettuce, Jedis or Redisson, " +
+            "or Spring's RedisConnectionFactory",
     )
     return server.url() to server.complete(options)
 }

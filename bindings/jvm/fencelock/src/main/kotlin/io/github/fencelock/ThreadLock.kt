@@ -103,6 +103,12 @@ public class ThreadLock internal constructor(
         }
     }
 
+    /** Asks the server how long the lock lasts without renewal, in ms: -2 if it is free, -1 if it has no end. */
+    public fun remainTimeToLive(): Long {
+        val times = uninterruptibly { client.inspect(name) }.holders.map { it.remaining.orElse(null) ?: return -1 }
+        return times.maxOrNull()?.toMillis() ?: -2
+    }
+
     /** Takes the lock away from its holders, as [Client.forceRelease]. Returns whether it was held. */
     public fun forceUnlock(): Boolean = uninterruptibly { client.forceRelease(name) }
 

@@ -14,7 +14,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.Collections;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
@@ -173,15 +172,14 @@ class ThreadLockTest {
   void aLeaseTimeStartsAnewAndOutlivesTheClient() throws Exception {
     lock.lock(1, MINUTES);
     lock.unlock();
-    assertFalse(lock.isLocked());
+    assertEquals(-2, lock.remainTimeToLive());
     lock.lock(1, MINUTES);
     lock.lock(10, MINUTES);
     assertThrows(InvalidArgumentException.class, () -> lock.lock(2, DAYS));
     assertEquals(2, lock.getHoldCount());
     client.close();
     client = Fencelock.connect(url);
-    Duration left = client.inspect("a").getHolders().get(0).getRemaining().orElseThrow();
-    assertTrue(left.compareTo(Duration.ofMinutes(5)) > 0);
+    assertTrue(client.lock("a").reentrant().remainTimeToLive() > MINUTES.toMillis(5));
   }
 
   @Test

@@ -37,6 +37,13 @@ class KotlinTest {
     }
 
     @Test
+    fun `a text that may be null is still a URL beside the overload for other clients`() = runBlocking<Unit> {
+        val (missing: String?, other: Any) = null to "memory:"
+        Fencelock.connect(missing).close()
+        Fencelock.connect(other).close()
+    }
+
+    @Test
     fun `coroutines take turns in the order they came`() = runBlocking {
         val order = ConcurrentLinkedQueue<Int>()
         client.lock("a", ttl = 10.seconds).withLock {

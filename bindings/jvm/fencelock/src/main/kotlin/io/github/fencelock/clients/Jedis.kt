@@ -5,7 +5,7 @@ import java.util.function.Supplier
 
 private const val JEDIS = "redis.clients.jedis"
 
-/** Reads a pool, or a `UnifiedJedis` such as `RedisClient`, `JedisPooled` or `JedisCluster`. Jedis shows little in public. */
+/** Reads a pool or a `UnifiedJedis`. Most of their settings are only in private fields. */
 internal fun jedisServer(redis: Any): RedisServer? = when {
     redis.isA("$JEDIS.UnifiedJedis") -> providersServer(redis.part("provider")) { prefixOf(redis) }
     redis.isA("$JEDIS.JedisSentinelPool") -> sentinelPoolsServer(redis)
@@ -26,7 +26,7 @@ private fun providersServer(provider: Any, prefix: () -> String?): RedisServer =
         val sentinels = Sentinels(provider.part("masterName"), loginOf(provider.part("sentinelClientConfig")))
         serverOf(nodes, provider.part("masterClientConfig"), sentinels, prefix)
     }
-    else -> refuse("Jedis with a ${provider.javaClass.name}", "pass the URL of one server, its Sentinels or its cluster")
+    else -> refuse("Jedis with a ${provider.javaClass.name}", "pass the URL of one server, Sentinels or a cluster")
 }
 
 private fun sentinelPoolsServer(pool: Any): RedisServer {
@@ -43,8 +43,8 @@ private fun poolsServer(pool: Any, prefix: () -> String?): RedisServer {
         factory.hasField("jedisSocketFactory") -> factory.part<Any>("jedisSocketFactory")
         else -> factory.part<Any>("connectionBuilder").part<Any>("socketFactory")
     }
-    if (sockets.javaClass.name != "$JEDIS.DefaultJedisSocketFactory") refuse("a client with a socket factory of its own")
-    if (sockets.field("hostAndPortMapper") != null) refuse(MAPPER, MAPPER_ADVICE)
+    if (sockets.javaClass.name != "$JEDIS.DefaultJedisSocketFactory") refuse("a client with its own socket factory")
+    if (sockets.field("hostAndPortMapper") != null) refuseAddressMapper()
     val config = factory.part<Any>("clientConfig")
     // A socket factory that was given to the pool may have other settings than the pool.
     val sslOptions = if (sockets.hasField("sslOptions")) sockets.field("sslOptions") else null
@@ -54,7 +54,7 @@ private fun poolsServer(pool: Any, prefix: () -> String?): RedisServer {
 }
 
 private fun serverOf(hosts: List<String>, config: Any, sentinels: Sentinels?, prefix: () -> String?): RedisServer {
-    if (config.call("getHostAndPortMapper") != null) refuse(MAPPER, MAPPER_ADVICE)
+    if (config.call("getHostAndPortMapper") != null) refuseAddressMapper()
     val tls = tlsOf(config.get("isSsl"), config.call("getSslSocketFactory"), config.callIfThere("getSslOptions"))
     return RedisServer(hosts, config.get("getDatabase"), loginOf(config), tls, sentinels, prefix = prefix)
 }
@@ -62,7 +62,7 @@ private fun serverOf(hosts: List<String>, config: Any, sentinels: Sentinels?, pr
 private fun loginOf(config: Any): Login {
     val provider = config.callIfThere("getCredentialsProvider") as Supplier<*>?
     val isFixed = provider == null || provider.javaClass.name == "$JEDIS.DefaultRedisCredentialsProvider"
-    if (!isFixed || config.callIfThere("getAuthXManager") != null) refuse(CALLBACK, PASSWORD_ADVICE)
+    if (!isFixed || config.callIfThere("getAuthXManager") != null) refuseCallback()
     return Login(config.call("getUser") as String?, config.call("getPassword") as String?)
 }
 
@@ -79,6 +79,6 @@ private fun tlsOf(isOn: Boolean, socketFactory: Any?, options: Any?): Tls? {
 private fun prefixOf(jedis: Any): String? {
     val commands = jedis.part<Any>("commandObjects")
     val mapper = commands.takeIf { it.hasField("keyPreProcessor") }?.field("keyPreProcessor") ?: return null
-    if (!mapper.isA("$JEDIS.util.PrefixedKeyArgumentPreProcessor")) refuse("a client that maps keys", "give the option prefix")
+    if (!mapper.isA("$JEDIS.util.PrefixedKeyArgumentPreProcessor")) refuseKeyMapper()
     return mapper.part<String>("prefixString")
 }

@@ -35,19 +35,20 @@ private fun loginOf(uri: Any): Login {
     // Lettuce 7 keeps the password of a URI in a lambda of its own.
     val name = provider.javaClass.name
     if (name != "$LETTUCE.StaticCredentialsProvider" && !name.startsWith("$LETTUCE.RedisURI$")) {
-        refuse(CALLBACK, PASSWORD_ADVICE)
+        refuseCallback()
     }
     val credentials = provider.get<Any>("resolveCredentials").get<Any>("block")
-    return Login(credentials.call("getUsername") as String?, (credentials.call("getPassword") as CharArray?)?.let(::String))
+    val password = credentials.call("getPassword") as CharArray?
+    return Login(credentials.call("getUsername") as String?, password?.let(::String))
 }
 
 /** Refuses `ClientResources` that lead to other addresses. */
 internal fun checkLettuceResources(resources: Any?) {
     val resolver = resources?.call("socketAddressResolver") ?: return
-    if (resolver.javaClass.name != "$LETTUCE.resource.SocketAddressResolver") refuse(MAPPER, MAPPER_ADVICE)
+    if (resolver.javaClass.name != "$LETTUCE.resource.SocketAddressResolver") refuseAddressMapper()
 }
 
-/** Reads TLS from Lettuce's `ClientOptions`, and from a `RedisURI` or Spring's settings, which have the same methods. */
+/** Reads TLS from Lettuce's `ClientOptions`, and from a `RedisURI` or Spring's settings with its methods. */
 internal fun lettuceTls(settings: Any, clientOptions: Any?): Tls {
     if (settings.get("isStartTls")) refuse("a client that uses StartTLS", "pass a URL with a port for TLS")
     val mode = settings.callIfThere("getVerifyMode")?.toString() ?: if (settings.get("isVerifyPeer")) "FULL" else "NONE"

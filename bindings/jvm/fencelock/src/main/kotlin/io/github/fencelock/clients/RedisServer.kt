@@ -15,10 +15,13 @@ internal class Login(user: String?, password: String?) {
     val user = user?.ifEmpty { null }
 }
 
-internal const val CALLBACK = "a client that gets its password from a callback"
-internal const val PASSWORD_ADVICE = "pass a URL, with password_file if the password changes"
-internal const val MAPPER = "a client that maps addresses"
-internal const val MAPPER_ADVICE = "pass a URL with the parameter announced"
+internal fun refuseCallback(): Nothing =
+    refuse("a client that gets its password from a callback", "pass a URL, with password_file if the password changes")
+
+internal fun refuseAddressMapper(): Nothing =
+    refuse("a client that maps addresses", "pass a URL with the parameter announced")
+
+internal fun refuseKeyMapper(): Nothing = refuse("a client that maps keys", "give the option prefix")
 
 /** A key store or trust store that is not read yet, as options may replace it. */
 internal class Store(private val type: String?, val password: CharArray?, private val open: () -> InputStream) {
@@ -111,7 +114,8 @@ internal class RedisServer(
             "sentinel_username" to sentinels.login.user.takeIf { sentinels.login.password != null },
             "sentinel_password" to sentinels.login.password,
         )
-        return parameters.mapNotNull { (name, value) -> value?.let { "$name=${escaped(it)}" } }.joinToString("&", "$base?")
+        val pairs = parameters.mapNotNull { (name, value) -> value?.let { "$name=${escaped(it)}" } }
+        return pairs.joinToString("&", prefix = "$base?")
     }
 
     /** Adds what the client has to the options, which win. */

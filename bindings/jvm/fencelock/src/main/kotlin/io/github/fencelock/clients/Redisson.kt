@@ -15,18 +15,19 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
     }
     val (mode, addresses) = modeOf(config)
     val settings = Settings(config, mode)
-    if (!settings.isUsual("getCredentialsResolver")) refuse(CALLBACK, PASSWORD_ADVICE)
-    if (!settings.isUsual("getNatMapper")) refuse(MAPPER, MAPPER_ADVICE)
-    val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("Redisson with an unknown address") }
+    if (!settings.isUsual("getCredentialsResolver")) refuseCallback()
+    if (!settings.isUsual("getNatMapper")) refuseAddressMapper()
+    val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("an unknown kind of address") }
     val first = parts.firstOrNull() ?: refuse("a client without an address")
     val places = parts.map { it["place"]?.value.orEmpty() }
-    val login = first["login"]?.value?.let(::loginOf) ?: Login(settings.text("getUsername"), settings.text("getPassword"))
+    val login = first["login"]?.value?.let(::loginOf)
+        ?: Login(settings.text("getUsername"), settings.text("getPassword"))
     return RedisServer(
         hosts = places.map { it.substringBefore("/") }.map { hostAndPort(it.substringBeforeLast(":"), portOf(it)) },
         database = mode.callIfThere("getDatabase") as Int? ?: 0,
         login = login,
         tls = if (first["kind"]?.value == "s") settings.tls() else null,
-        sentinels = sentinelsOf(mode, login),
+        sentinels = sentinelsOf(mode),
         socket = places[0].takeIf { first["kind"]?.value == "+uds" },
         prefix = { if (withPrefix) settings.prefix() else null },
     )
@@ -49,10 +50,10 @@ private fun loginOf(text: String): Login {
     return if (parts.size == 1) Login(null, parts[0]) else Login(parts[0], parts[1])
 }
 
-private fun sentinelsOf(mode: Any, login: Login): Sentinels? {
+private fun sentinelsOf(mode: Any): Sentinels? {
     if (!mode.isA("org.redisson.config.SentinelServersConfig")) return null
-    // Redisson tries the servers' password if the Sentinels have none of their own.
-    val password = mode.call("getSentinelPassword") as String? ?: login.password
+    // Redisson would also try the servers' password, but a Sentinel without a password refuses any.
+    val password = mode.call("getSentinelPassword") as String?
     return Sentinels(mode.get("getMasterName"), Login(mode.call("getSentinelUsername") as String?, password))
 }
 
@@ -62,7 +63,8 @@ private class Settings(private val config: Any, private val mode: Any) {
 
     private fun unusual(getter: String) = all(getter).firstOrNull { !isDefault(it.javaClass) }
 
-    private fun isDefault(type: Class<*>) = type.name.startsWith("org.redisson.") && type.simpleName.startsWith("Default")
+    private fun isDefault(type: Class<*>) =
+        type.name.startsWith("org.redisson.") && type.simpleName.startsWith("Default")
 
     fun isUsual(getter: String) = unusual(getter) == null
 
@@ -70,13 +72,14 @@ private class Settings(private val config: Any, private val mode: Any) {
 
     fun prefix(): String? {
         val mapper = unusual("getNameMapper") ?: return null
-        if (!mapper.isA("org.redisson.config.PrefixNameMapper")) refuse("a client that maps keys", "give the option prefix")
+        if (!mapper.isA("org.redisson.config.PrefixNameMapper")) refuseKeyMapper()
         return mapper.call("getPrefix") as String?
     }
 
     fun tls(): Tls {
         val modes = all("getSslVerificationMode").map(Any::toString)
-        val checksName = if (modes.isEmpty()) mode.get("isSslEnableEndpointIdentification") else modes.all { it == "STRICT" }
+        val checksName =
+            if (modes.isEmpty()) mode.get("isSslEnableEndpointIdentification") else modes.all { it == "STRICT" }
         val isOpaque = (all("getSslTrustManagerFactory") + all("getSslKeyManagerFactory")).isNotEmpty()
         return Tls("NONE" !in modes, checksName, isOpaque, store("getSslTruststore"), store("getSslKeystore"))
     }

@@ -6,7 +6,7 @@ private const val SPRING = "org.springframework.data.redis"
 internal fun springServer(redis: Any): RedisServer? = when {
     redis.isA("$SPRING.core.RedisTemplate") -> {
         if (redis.call("getKeySerializer")?.javaClass?.name != "$SPRING.serializer.StringRedisSerializer") {
-            refuse("a RedisTemplate with another serializer of keys", "pass its connection factory, and the option prefix")
+            refuse("a RedisTemplate with another serializer of keys", "pass its factory, and the option prefix")
         }
         springServer(redis.get("getConnectionFactory"))
     }
@@ -19,7 +19,7 @@ internal fun springServer(redis: Any): RedisServer? = when {
 
 private fun tlsOfLettuce(factory: Any): Tls? {
     val client = factory.get<Any>("getClientConfiguration")
-    if (client.optional("getRedisCredentialsProviderFactory") != null) refuse(CALLBACK, PASSWORD_ADVICE)
+    if (client.optional("getRedisCredentialsProviderFactory") != null) refuseCallback()
     checkLettuceResources(client.optional("getClientResources"))
     // The public methods of such a factory say localhost. A proxy has no fields, and is refused here too.
     factory.part<Any>("standaloneConfig")

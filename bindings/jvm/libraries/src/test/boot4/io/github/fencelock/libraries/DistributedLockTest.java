@@ -1,0 +1,26 @@
+package io.github.fencelock.libraries;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.nio.file.Path;
+import java.time.Duration;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.integration.support.locks.DistributedLock;
+
+/** What Spring Integration 7 has added: a time for each call. */
+class DistributedLockTest {
+  @Test
+  void eachCallHasItsOwnExpiry(@TempDir Path folder) throws Exception {
+    try (Redis redis = new Redis(folder)) {
+      var registry = Version.registry("redis://" + redis.address(), Duration.ofMinutes(1));
+      DistributedLock lock = registry.obtain("a");
+      lock.lock(Duration.ofMinutes(10));
+      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(400L, 600L);
+      assertThat(lock.tryLock(Duration.ZERO, Duration.ofMinutes(20))).isTrue();
+      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1000L, 1200L);
+      registry.renewLock("a", Duration.ofMinutes(30));
+      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1600L, 1800L);
+    }
+  }
+}

@@ -1,0 +1,80 @@
+package io.github.fencelock.libraries;
+
+import static org.awaitility.Awaitility.await;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+
+/** A private server on a free port. Its Unix socket lets tests see its keys, whatever the port wants. */
+final class Redis implements AutoCloseable {
+  static final String HOST = "127.0.0.1";
+  static final String USER = "app";
+  static final String PASSWORD = "p@ss:/?#%+&= ä";
+  static final Duration PATIENCE = Duration.ofMinutes(2);
+
+  final int port = freePort();
+  final Path socket;
+  private final Process process;
+
+  /** Starts a server with these lines of configuration, in which PORT is its port. */
+  Redis(Path parent, String... lines) throws IOException {
+    Path folder = Files.createTempDirectory(parent, "r");
+    socket = folder.resolve("s");
+    String settings = String.join("\n", lines).replace("PORT", "" + port);
+    String usual = "bind %s\nport %d\nunixsocket %s\ndir %s\n".formatted(HOST, port, socket, folder);
+    Path file = Files.writeString(folder.resolve("conf"), usual + settings + "\n");
+    List<String> command = new ArrayList<>(List.of("redis-server", file.toString()));
+    if (settings.contains("sentinel monitor")) {
+      command.add("--sentinel");
+    }
+    process = new ProcessBuilder(command).redirectOutput(folder.resolve("log").toFile()).start();
+    await().atMost(PATIENCE).until(() -> ask("ping").matches("(?s)PONG|NOAUTH.*"));
+  }
+
+  /** Adds the user of the tests, and lets nobody else use keys without a password. */
+  Redis withUser() {
+    run("sh", "-c", "printf '>p@ss:/?#%%+&= \\303\\244' | redis-cli -s \"$0\" -x acl setuser app on '~*' '&*' +@all", "" + socket);
+    ask("acl", "setuser", "default", "resetkeys");
+    ask("acl", "setuser", "default", "%R~*");
+    return this;
+  }
+
+  String address() {
+    return HOST + ":" + port;
+  }
+
+  String ask(String... words) {
+    List<String> command = new ArrayList<>(List.of("redis-cli", "-s", socket.toString()));
+    command.addAll(List.of(words));
+    return run(command.toArray(String[]::new));
+  }
+
+  static String run(String... command) {
+    try {
+      Process program = new ProcessBuilder(command).redirectErrorStream(true).start();
+      return new String(program.getInputStream().readAllBytes()).strip();
+    } catch (IOException failed) {
+      throw new UncheckedIOException(failed);
+    }
+  }
+
+  static int freePort() {
+    try (ServerSocket listener = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+      return listener.getLocalPort();
+    } catch (IOException failed) {
+      throw new UncheckedIOException(failed);
+    }
+  }
+
+  @Override
+  public void close() {
+    process.destroyForcibly().onExit().join();
+  }
+}

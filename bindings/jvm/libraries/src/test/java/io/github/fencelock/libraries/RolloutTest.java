@@ -1,0 +1,221 @@
+package io.github.fencelock.libraries;
+
+import static java.util.concurrent.TimeUnit.MINUTES;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+
+import io.github.fencelock.Client;
+import io.github.fencelock.Fencelock;
+import io.github.fencelock.FencelockException;
+import io.github.fencelock.ThreadLock;
+import io.github.fencelock.ThreadReadWriteLock;
+import io.github.fencelock.shedlock.FencelockLockProvider;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ConcurrentModificationException;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.Lock;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.provider.redis.spring.RedisLockProvider;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import org.redisson.Redisson;
+import org.redisson.api.RedissonClient;
+import org.redisson.config.Config;
+import org.springframework.dao.CannotAcquireLockException;
+import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.integration.leader.Context;
+import org.springframework.integration.leader.DefaultCandidate;
+import org.springframework.integration.redis.util.RedisLockRegistry;
+import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
+import org.springframework.scheduling.concurrent.SimpleAsyncTaskScheduler;
+
+/** The drop-ins beside the libraries that they replace, on one server. */
+@Timeout(300)
+class RolloutTest {
+  private Redis redis;
+  private LettuceConnectionFactory factory;
+
+  @BeforeEach
+  void start(@TempDir Path folder) throws Exception {
+    redis = new Redis(folder);
+    factory = new LettuceConnectionFactory(Redis.HOST, redis.port);
+    factory.start();
+  }
+
+  @AfterEach
+  void stop() {
+    factory.destroy();
+    redis.close();
+  }
+
+  private long secondsOf(String key) {
+    return Long.parseLong(redis.ask("ttl", key));
+  }
+
+  private static void excludes(Lock first, Lock second) {
+    first.lock();
+    assertThat(second.tryLock()).isFalse();
+    first.unlock();
+    assertThat(second.tryLock()).isTrue();
+    second.unlock();
+  }
+
+  @Test
+  void registriesExcludeEachOther() {
+    RedisLockRegistry old = new RedisLockRegistry(factory, "shop");
+    for (var ours : List.of(Version.registry(factory), Version.registry(factory, Duration.ofMinutes(5)))) {
+      excludes(old.obtain("a"), ours.obtain("a"));
+      excludes(ours.obtain("a"), old.obtain("a"));
+      excludes(ours.obtain("a"), Version.registry(factory).obtain("a"));
+    }
+    old.destroy();
+  }
+
+  @Test
+  void aRegistryThrowsWhatSpringsDoes() throws Exception {
+    var registry = Version.registry(factory, Duration.ofMinutes(5));
+    assertThatThrownBy(() -> registry.obtain(17)).isInstanceOf(IllegalArgumentException.class);
+    assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(IllegalStateException.class);
+    assertThatThrownBy(() -> registry.renewLock("a")).isInstanceOf(IllegalStateException.class);
+    long fence = registry.executeLocked("a", () -> registry.getFence("a"));
+    registry.obtain("a").lock();
+    assertThat(registry.getFence("a")).isGreaterThan(fence);
+    redis.ask("del", "shop:a");
+    assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(ConcurrentModificationException.class);
+    redis.close();
+    assertThatThrownBy(registry.obtain("a")::tryLock).isInstanceOf(CannotAcquireLockException.class);
+  }
+
+  @Test
+  void anyThreadRenewsALockThatExpires() {
+    var registry = Version.registry(factory, Duration.ofMinutes(5));
+    registry.obtain("a").lock();
+    redis.ask("expire", "shop:a", "100");
+    CompletableFuture.runAsync(() -> registry.renewLock("a")).join();
+    assertThat(secondsOf("shop:a")).isGreaterThan(100);
+  }
+
+  @Test
+  void aLockExpiresUnlessThereIsAScheduler() {
+    var renewing = Version.registry(factory, Duration.ofSeconds(4));
+    renewing.setRenewalTaskScheduler(new SimpleAsyncTaskScheduler());
+    renewing.obtain("renewed").lock();
+    Version.registry(factory, Duration.ofSeconds(5)).obtain("expiring").lock();
+    await().atMost(Redis.PATIENCE).until(() -> secondsOf("shop:expiring") == -2);
+    renewing.obtain("renewed").unlock();
+  }
+
+  @Test
+  void aLeaderLearnsOfItsLossAndAnotherFollows() throws Exception {
+    for (var registry : List.of(Version.registry(factory), Version.registry(factory, Duration.ofMinutes(5)))) {
+      BlockingQueue<String> events = new LinkedBlockingQueue<>();
+      LockRegistryLeaderInitiator ours = new LockRegistryLeaderInitiator(registry, new DefaultCandidate("ours", "role") {
+        @Override
+        public void onGranted(Context context) {
+          events.add("granted");
+        }
+
+        @Override
+        public void onRevoked(Context context) {
+          events.add("revoked");
+        }
+      });
+      var old = new LockRegistryLeaderInitiator(new RedisLockRegistry(factory, "shop"), new DefaultCandidate("old", "role"));
+      ours.start();
+      assertThat(events.take()).isEqualTo("granted");
+      Fencelock.shared(factory).forceRelease("shop:role");
+      assertThat(List.of(events.take(), events.take())).containsExactly("revoked", "granted");
+      old.start();
+      assertThat(new RedisLockRegistry(factory, "shop").obtain("role").tryLock()).isFalse();
+      ours.stop();
+      await().atMost(Redis.PATIENCE).until(() -> old.getContext().isLeader());
+      old.stop();
+      redis.ask("del", "shop:role");
+    }
+  }
+
+  private static LockConfiguration job(String name, Duration atLeast) {
+    return new LockConfiguration(Instant.now(), name, Duration.ofMinutes(30), atLeast);
+  }
+
+  private static void excludes(LockProvider first, LockProvider second, String name) {
+    SimpleLock running = first.lock(job(name, Duration.ZERO)).orElseThrow();
+    assertThat(second.lock(job(name, Duration.ZERO))).isEmpty();
+    running.unlock();
+    second.lock(job(name, Duration.ofMinutes(10))).orElseThrow().unlock();
+    assertThat(first.lock(job(name, Duration.ZERO))).isEmpty();
+  }
+
+  @Test
+  void providersExcludeEachOtherAlsoForLockAtLeastFor() {
+    try (var ours = new FencelockLockProvider(factory); var staged = new FencelockLockProvider(factory, "test", "jobs")) {
+      excludes(new RedisLockProvider(factory), ours, "a");
+      assertThat(secondsOf("job-lock:default:a")).isBetween(400L, 600L);
+      excludes(ours, new RedisLockProvider(factory), "b");
+      excludes(new RedisLockProvider(factory, "test", "jobs"), staged, "a");
+    }
+  }
+
+  @Test
+  void aShortLockAtLeastForOutlivesTheService() throws Exception {
+    try (Client client = Fencelock.connect(factory)) {
+      var ours = new FencelockLockProvider(client, "default", "job-lock", Duration.ofMinutes(10));
+      ours.lock(job("finished", Duration.ofMinutes(3))).orElseThrow().unlock();
+      SimpleLock running = ours.lock(job("running", Duration.ofMinutes(3))).orElseThrow();
+      ours.close();
+      running.unlock();
+    }
+    assertThat(new RedisLockProvider(factory).lock(job("finished", Duration.ZERO))).isEmpty();
+    assertThat(new RedisLockProvider(factory).lock(job("running", Duration.ZERO))).isEmpty();
+  }
+
+  @Test
+  void aRunningJobOutlastsAnOutageOfMoreThanTenSeconds() {
+    try (var ours = new FencelockLockProvider(factory)) {
+      SimpleLock running = ours.lock(job("a", Duration.ZERO)).orElseThrow();
+      redis.ask("client", "pause", "15000", "all");
+      assertThat(new RedisLockProvider(factory).lock(job("a", Duration.ZERO))).isEmpty();
+      assertThat(running.extend(Duration.ofMinutes(30), Duration.ZERO)).isPresent();
+    }
+  }
+
+  @Test
+  void redissonAndFencelockNeverHoldOneKeyTogether() {
+    Config config = new Config();
+    config.useSingleServer().setAddress("redis://" + redis.address()).setTimeout(60_000);
+    RedissonClient redisson = Redisson.create(config);
+    try {
+      ThreadLock ours = Fencelock.shared(redisson).lock("a").reentrant();
+      ours.lock();
+      assertThatThrownBy(redisson.getLock("a")::tryLock).hasMessageContaining("WRONGTYPE");
+      ours.unlock();
+      redisson.getLock("a").lock();
+      assertThatThrownBy(ours::tryLock).isInstanceOf(FencelockException.class);
+    } finally {
+      redisson.shutdown();
+    }
+  }
+
+  @Test
+  void aReaderWithALeaseTimeIsRenewedAndReleased() {
+    ThreadReadWriteLock both = Fencelock.shared(factory).lock("a").reentrantReadWrite();
+    both.readLock().lock(1, MINUTES);
+    both.readLock().lock(10, MINUTES);
+    assertThat(secondsOf("a")).isGreaterThan(400);
+    both.readLock().unlock();
+    both.readLock().unlock();
+    assertThat(both.writeLock().tryLock()).isTrue();
+    both.writeLock().unlock();
+  }
+}

@@ -1,0 +1,188 @@
+package io.github.fencelock.libraries;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+
+import io.github.fencelock.Client;
+import io.github.fencelock.ClosedException;
+import io.github.fencelock.Fencelock;
+import io.github.fencelock.Lease;
+import io.github.fencelock.micrometer.FencelockTracing;
+import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
+import io.github.fencelock.spring.integration.AbstractFencelockLockRegistry;
+import io.micrometer.core.instrument.MeterRegistry;
+import io.micrometer.tracing.Tracer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Future;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockProvider;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.test.context.FilteredClassLoader;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
+import org.springframework.core.io.ClassPathResource;
+import org.springframework.integration.support.locks.DefaultLockRegistry;
+import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
+
+/** The starter in a service with all of Boot's configurations, and alone. */
+@Timeout(300)
+class StarterTest {
+  @EnableAutoConfiguration
+  static class Service {}
+
+  @TempDir Path folder;
+  private Redis redis;
+  private ApplicationContextRunner service;
+  private final ApplicationContextRunner alone =
+      new ApplicationContextRunner().withConfiguration(AutoConfigurations.of(FencelockAutoConfiguration.class));
+
+  @BeforeEach
+  void start() throws Exception {
+    redis = new Redis(folder);
+    service = new ApplicationContextRunner().withUserConfiguration(Service.class).withPropertyValues(
+        "spring.data.redis.host=" + Redis.HOST, "spring.data.redis.port=" + redis.port, "spring.data.redis.database=2",
+        "fencelock.shutdown-grace=0s");
+  }
+
+  @AfterEach
+  void stop() {
+    redis.close();
+  }
+
+  @Test
+  void allBeansUseTheServerOfSpringData() {
+    service.withPropertyValues("fencelock.prefix=eu:", "fencelock.lock-registry.key=shop").run(context -> {
+      context.getBean(LockRegistry.class).obtain("a").lock();
+      var job = new LockConfiguration(Instant.now(), "report", Duration.ofMinutes(5), Duration.ZERO);
+      assertThat(context.getBean(LockProvider.class).lock(job)).isPresent();
+      assertThat(redis.ask("-n", "2", "exists", "eu:shop:a", "eu:job-lock:default:report")).isEqualTo("2");
+      MeterRegistry meters = context.getBean(MeterRegistry.class);
+      await().atMost(Redis.PATIENCE).until(() -> meters.find("fencelock.acquires").counter() != null);
+      assertThat(Version.health(context)).isEqualTo("UP");
+      redis.close();
+      assertThat(Version.health(context)).isEqualTo("DOWN");
+    });
+  }
+
+  @Test
+  void theEnvironmentVariableWins() {
+    var variables = new SystemEnvironmentPropertySource(
+        "test-systemEnvironment", Map.of("FENCELOCK_URL", "redis://" + redis.address() + "/7"));
+    service.withInitializer(context -> context.getEnvironment().getPropertySources().addLast(variables)).run(context -> {
+      context.getBean(LockRegistry.class).obtain("a").lock();
+      assertThat(redis.ask("-n", "7", "exists", "locks:a")).isEqualTo("1");
+    });
+  }
+
+  @Test
+  void theSslBundleOfSpringDataIsUsedWithEitherClient() throws Exception {
+    Certificates files = Certificates.make(folder);
+    String bundle = "spring.ssl.bundle.pem.redis.";
+    try (Redis secure = files.server(folder)) {
+      for (String library : new String[] {"lettuce", "jedis"}) {
+        service.withPropertyValues(
+            "spring.data.redis.port=" + secure.port, "spring.data.redis.client-type=" + library,
+            "spring.data.redis.ssl.bundle=redis", bundle + "truststore.certificate=file:" + files.ca(),
+            bundle + "keystore.certificate=file:" + files.cert(), bundle + "keystore.private-key=file:" + files.key()
+        ).run(context -> assertThat(Version.health(context)).isEqualTo("UP"));
+      }
+    }
+  }
+
+  @Test
+  void beansOfTheServiceWin() {
+    alone.withBean(Client.class, () -> Fencelock.shared("memory:")).withBean(DefaultLockRegistry.class)
+        .withBean(LockProvider.class, () -> job -> Optional.empty())
+        .withPropertyValues("management.health.fencelock.enabled=false")
+        .run(context -> assertThat(context).hasSingleBean(Client.class).hasSingleBean(LockProvider.class)
+            .doesNotHaveBean(AbstractFencelockLockRegistry.class).doesNotHaveBean("fencelockHealthIndicator"));
+    alone.withPropertyValues("fencelock.enabled=false").run(context -> assertThat(context).doesNotHaveBean(Client.class));
+  }
+
+  @Test
+  void spansNeedATracer() {
+    var traced = alone.withPropertyValues("fencelock.url=memory:");
+    traced.run(context -> assertThat(context.getBeanProvider(FencelockTracing.class).getIfAvailable()).isNull());
+    traced.withBean(Tracer.class, () -> Tracer.NOOP)
+        .run(context -> assertThat(context.getBeanProvider(FencelockTracing.class).getIfAvailable()).isNotNull());
+  }
+
+  @Test
+  void librariesThatAreMissingGetNoBeans() {
+    var without = new FilteredClassLoader("net.javacrumbs", "org.springframework.integration", "io.micrometer",
+        "org.springframework.boot.actuate", "org.springframework.boot.health");
+    alone.withClassLoader(without).withPropertyValues("fencelock.url=memory:").run(context ->
+        assertThat(context.getBeanDefinitionNames()).filteredOn(name -> name.matches("fencelock\\w+"))
+            .containsExactlyInAnyOrder("fencelockClient", "fencelockManagedClient"));
+  }
+
+  @Test
+  void aServiceNeedsAnAddressButNoServerToStart() {
+    alone.run(context -> assertThat(context).getFailure().hasMessageContaining("set fencelock.url"));
+    redis.close();
+    var down = alone.withPropertyValues("fencelock.url=redis://" + redis.address());
+    down.run(context -> assertThat(context).hasNotFailed());
+    down.withPropertyValues("fencelock.lazy=false").run(context -> assertThat(context).hasFailed());
+  }
+
+  @Test
+  void executorsEndBeforeTheClient() {
+    CountDownLatch stopping = new CountDownLatch(1);
+    ThreadPoolTaskExecutor executor = new ThreadPoolTaskExecutor() {
+      @Override
+      public void shutdown() {
+        stopping.countDown();
+        super.shutdown();
+      }
+    };
+    executor.setWaitForTasksToCompleteOnShutdown(true);
+    executor.setAwaitTerminationSeconds(120);
+    alone.withBean(ThreadPoolTaskExecutor.class, () -> executor).withPropertyValues("fencelock.url=memory:").run(context -> {
+      Client client = context.getBean(Client.class);
+      Future<Void> late = executor.submit(() -> {
+        stopping.await();
+        client.lock("a").acquire().close();
+        return null;
+      });
+      context.close();
+      late.get();
+      assertThatThrownBy(() -> client.lock("a").acquire()).isInstanceOf(ClosedException.class);
+    });
+  }
+
+  @Test
+  void otherWorkGetsTheGrace() {
+    alone.withPropertyValues("fencelock.url=memory:", "fencelock.shutdown-grace=5m").run(context -> {
+      Client client = context.getBean(Client.class);
+      Lease lease = client.lock("a").acquire();
+      Thread stopping = new Thread(context::close);
+      stopping.start();
+      await().atMost(Redis.PATIENCE).untilAsserted(() ->
+          assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
+      lease.close();
+      stopping.join();
+    });
+  }
+
+  @Test
+  void editorsFindTheProperties() throws Exception {
+    var jar = FencelockAutoConfiguration.class.getProtectionDomain().getCodeSource().getLocation();
+    try (var loader = new java.net.URLClassLoader(new java.net.URL[] {jar}, null)) {
+      byte[] text = new ClassPathResource("META-INF/spring-configuration-metadata.json", loader).getContentAsByteArray();
+      assertThat(new String(text)).contains("fencelock.lock-registry.expire-after", "Default 5 s.", "fencelock.enabled");
+    }
+  }
+}
