@@ -170,6 +170,30 @@ def test_greenlets_are_threads_for_everything_else(
     client.lock(name).acquire(timeout=0).release()
 
 
+ENDLESS_CALLBACK = """
+begun = threading.Event()
+
+def endless(lease):
+    begun.set()
+    time.sleep(600)
+
+lease = fencelock.connect().lock(name, ttl=600, on_lost=endless).acquire()
+fencelock.connect().force_release(name)
+try:
+    lease.renew()
+except fencelock.LockLostError:
+    begun.wait()
+print("done")
+"""
+
+
+@pytest.mark.server
+def test_exit_is_silent_beside_a_callback_that_never_ends(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(EVENTLET + COMMON + ENDLESS_CALLBACK).end() == (0, "done\n")
+
+
 REAL_THREADS = """
 client = in_real_thread(fencelock.connect)
 lost = queue.SimpleQueue()

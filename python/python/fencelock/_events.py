@@ -78,7 +78,7 @@ def stop() -> None:
         function()
     _native.stop_events()
     if _thread is not None and _thread is not threading.current_thread():
-        _thread.join(1)
+        _green.join(_thread, 1)
 
 
 def watch(lease: Lease, number: int) -> None:

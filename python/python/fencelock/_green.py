@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
 from typing import Any, ParamSpec
@@ -253,6 +254,14 @@ def start_daemon(run: Callable[[], object], name: str) -> threading.Thread | Non
     # Free-threaded Python would give the thread the caller's context, such as that of a request.
     Context().run(thread.start)
     return thread
+
+
+def join(thread: threading.Thread, seconds: float) -> None:
+    """Waits for the end of a thread of `start_daemon`, for so many seconds at most."""
+    # From Python 3.13 on, eventlet's `join` raises when the time is over.
+    eventlet = sys.modules.get("eventlet.timeout")
+    with suppress() if eventlet is None else suppress(eventlet.Timeout):
+        thread.join(seconds)
 
 
 def sleep_in_background(seconds: float) -> None:
