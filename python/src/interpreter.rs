@@ -6,7 +6,7 @@ use std::ffi::c_ulong;
 use std::sync::{Arc, Weak};
 
 use pyo3::exceptions::PyImportError;
-use pyo3::{PyResult, ffi};
+use pyo3::{Bound, PyAny, PyResult, Python, ffi};
 
 /// Refuses every interpreter except the main one, in the words of Python, which refuses isolated
 /// ones itself. `PyO3` keeps types and strings of one interpreter, which no other may use.
@@ -19,6 +19,12 @@ pub(crate) fn check() -> PyResult<()> {
     Err(PyImportError::new_err(
         "module fencelock._native does not support loading in subinterpreters",
     ))
+}
+
+/// The frame of the Python code that has called native code.
+pub(crate) fn calling_frame(py: Python<'_>) -> Option<Bound<'_, PyAny>> {
+    // SAFETY: we are attached, and the result is a borrowed frame or null.
+    unsafe { Bound::from_borrowed_ptr_or_opt(py, ffi::PyEval_GetFrame().cast()) }
 }
 
 /// A thread that may have ended. Its number is no proof, as the system soon uses it again.

@@ -2,12 +2,14 @@
 //! between any two steps of Python code. If that happens in `__exit__` before the release, Python
 //! code would never release the lock. Native code can't be interrupted there.
 
-#![expect(unsafe_code, reason = "PyO3 has no safe interface for the calling frame")]
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyList, PyTuple};
-use pyo3::{ffi, intern};
 
+use crate::entering::may_skip_exit;
+use crate::interpreter::calling_frame;
 use crate::lease::Lease;
 
 /// Decorates an `__exit__`. If it raises, the leases that the `with` statement still holds are
@@ -45,7 +47,11 @@ impl Leaving {
         if instance.is_none() {
             return Ok(slf.clone().into_any());
         }
-        let method = LeavingMethod { leaving: slf.clone().unbind(), of: instance.clone().unbind() };
+        let method = LeavingMethod {
+            leaving: slf.clone().unbind(),
+            of: instance.clone().unbind(),
+            is_owed: AtomicBool::new(may_skip_exit(instance)?),
+        };
         Ok(Bound::new(slf.py(), method)?.into_any())
     }
 
@@ -76,6 +82,8 @@ impl Leaving {
 pub(crate) struct LeavingMethod {
     leaving: Py<Leaving>,
     of: Py<PyAny>,
+    /// Whether a `with` statement has yet to call this, and may drop it instead.
+    is_owed: AtomicBool,
 }
 
 #[pymethods]
@@ -92,7 +100,23 @@ impl LeavingMethod {
         exc: &Bound<'py, PyAny>,
         traceback: &Bound<'py, PyAny>,
     ) -> PyResult<Bound<'py, PyAny>> {
+        self.is_owed.store(false, Ordering::Relaxed);
         self.leaving.get().__call__(self.of.bind(exc.py()), exc_type, exc, traceback)
+    }
+}
+
+impl Drop for LeavingMethod {
+    fn drop(&mut self) {
+        if *self.is_owed.get_mut() {
+            Python::attach(|py| {
+                let Some(under_way) = PyErr::take(py) else { return };
+                // Errors of fencelock come from `__enter__` itself.
+                if !under_way.value(py).hasattr(intern!(py, "ambiguous")).unwrap_or(false) {
+                    let _ = give_back(self.of.bind(py));
+                }
+                under_way.restore(py);
+            });
+        }
     }
 }
 
@@ -114,12 +138,11 @@ pub(crate) fn give_back(instance: &Bound<'_, PyAny>) -> PyResult<()> {
         return native(instance);
     };
     let inside = entries.getattr(intern!(py, "inside"))?.cast_into::<PyList>()?;
-    // SAFETY: we are attached; it is only compared, and may be null.
-    let frame = unsafe { ffi::PyEval_GetFrame() }.cast::<ffi::PyObject>();
+    let Some(frame) = calling_frame(py) else { return Ok(()) };
     // This is a copy, as other threads may remove their entries meanwhile.
     for entry in inside.to_tuple() {
         let entry = entry.cast_into::<PyTuple>()?;
-        if entry.get_borrowed_item(0)?.as_ptr() == frame {
+        if entry.get_borrowed_item(0)?.is(&frame) {
             inside.call_method1(intern!(py, "remove"), (&entry,))?;
             let held = entry.get_item(1)?;
             // The entry of a `DistributedLock` has more than the lease.

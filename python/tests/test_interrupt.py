@@ -318,11 +318,19 @@ def test_signal_at_any_moment_of_a_scope_leaves_no_lock(
     program: Callable[[str], Program], scope: str
 ) -> None:
     """Also between the two steps of `with lock.acquire()`."""
-    if sys.version_info[:2] == (3, 14) and scope.endswith(".acquire()"):
-        pytest.xfail("Python 3.14 runs signal handlers between a native `__enter__` and its block")
     looping = program(SCOPES.format(scope=scope))
     looping.expect("done")
     assert looping.end() == (0, "")
+
+
+def test_only_a_with_statement_releases_by_its_exit(client: fencelock.Client, name: str) -> None:
+    """On Python 3.14, a statement that drops its `__exit__` without a call releases the lease."""
+    lock = client.lock(name)
+    with lock as lease:
+        assert hasattr(lease, "__exit__")
+        with pytest.raises(fencelock.WouldDeadlockError), lock:
+            pass
+        assert lease.is_held()
 
 
 LATENCY = """
