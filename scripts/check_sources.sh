@@ -23,7 +23,7 @@ port="$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0)); p
 "${FENCELOCK_REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port "$port" --save '' >redis.log &
 trap 'kill "$redis"; chmod -R u+w "$work"; rm -rf "$work"' EXIT
 redis="$!" redis_url="redis://127.0.0.1:$port"
-until grep -q 'Ready to accept' redis.log; do
+until grep -qs 'Ready to accept' redis.log; do
     kill -0 "$redis" || fail "Redis has not started"
     sleep 0.1
 done

@@ -25,9 +25,9 @@ play() {
 install_package() {
     local packages
     packages="$("$home/bin/python" -c 'import sysconfig; print(sysconfig.get_path("platlib"))')"
-    rm -rf "$packages"/fencelock{,-*.dist-info}
+    rm -rf "${packages:?}"/*fencelock*
     if [[ "$name" != *t ]]; then
-        cp -r "$VENV"/lib/python3*/site-packages/fencelock{,-*.dist-info} "$packages"
+        cp -r "$VENV"/lib/python3*/site-packages/*fencelock* "$packages"
         return
     fi
     # In the usual folder, each of the two Pythons would have PyO3 built anew.

@@ -26,7 +26,8 @@ into="$CARGO_TARGET_DIR/versions/$name"
 
 # Each of these packages has a module for its own Python. Constraints give the versions of .venv.
 install_python_tools() {
-    local tools=(pytest redis uvloop eventlet celery django fastapi filelock gunicorn trio trustme mypy opentelemetry-{sdk,instrumentation})
+    local tools=(pytest redis valkey uvloop eventlet celery django{,-redis,-valkey} fastapi filelock gunicorn trio trustme mypy
+        opentelemetry-{sdk,instrumentation})
     # gevent has no build for free-threaded Python.
     [[ "$name" == *t ]] || tools+=(gevent)
     cmp -s python/requirements-dev.lock "$into/.tools-stamp" && return

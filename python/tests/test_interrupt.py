@@ -323,6 +323,28 @@ def test_signal_at_any_moment_of_a_scope_leaves_no_lock(
     assert looping.end() == (0, "")
 
 
+AFTER_ENTER = """
+import _thread, signal, sys, time
+import fencelock
+
+# The signal is due at the last step of `__enter__`. Python would handle it at once after a call.
+fencelock.lease.begin_scope = lambda *_: [*map(_thread.interrupt_main, [signal.SIGINT])]
+lease = fencelock.connect().lock(sys.argv[1], ttl=600).acquire()
+try:
+    with lease:
+        time.sleep(0)
+except KeyboardInterrupt:
+    fencelock.connect().lock(sys.argv[1]).acquire(timeout=10).release()
+    print("done")
+"""
+
+
+def test_signal_between_enter_and_its_block_leaves_no_lock(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(AFTER_ENTER).end() == (0, "done\n")
+
+
 def test_only_a_with_statement_releases_by_its_exit(client: fencelock.Client, name: str) -> None:
     """On Python 3.14, a statement that drops its `__exit__` without a call releases the lease."""
     lock = client.lock(name)
