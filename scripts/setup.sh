@@ -56,8 +56,6 @@ find_missing_packages() {
             need ruby-sidekiq ruby -rsidekiq/version -e ''
             need ruby-redis-namespace ruby -rredis/namespace -e ''
             need ruby-bundler command -v bundle
-            need ruby-mocha ruby -rmocha/version -e ''
-            need ruby-maxitest ruby -rmaxitest/version -e ''
             need puma command -v puma
         fi
         need libsqlite3-dev test -e /usr/include/sqlite3.h

@@ -11,6 +11,6 @@ newer="$(scripts/ruby-gems.sh)"
 for test in redis_clients railtie sidekiq active_job advisory_locks; do
     ruby "bindings/ruby/test/test_$test.rb"
 done
-for test in redis_clients sidekiq advisory_rollout; do
+for test in redis_clients sidekiq active_job advisory_rollout; do
     GEM_PATH="$newer" ruby "bindings/ruby/test/test_$test.rb"
 done

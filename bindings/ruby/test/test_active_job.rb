@@ -135,7 +135,8 @@ class TestActiveJob < Minitest::Test
 
   def test_a_server_that_is_down
     ActiveJob::Uniqueness.config.redlock_servers = [Servers::NOWHERE]
-    assert_raises(Fencelock::UnavailableError) { Timeout.timeout(20) { job(:until_executed).perform_later(17) } }
+    expected = defined?(RedisClient) ? RedisClient::CannotConnectError : Fencelock::UnavailableError
+    assert_raises(expected) { Timeout.timeout(20) { job(:until_executed).perform_later(17) } }
     seen = []
     job(:until_executed, on_redis_connection_error: ->(_, resource:, **) { seen << resource }).perform_later(17)
     ActiveJob::Uniqueness.test_mode!

@@ -186,6 +186,11 @@ class TestSidekiq < Minitest::Test
     assert parked(lock_timeout: 60).perform_async(name)
   end
 
+  def test_the_test_modes_of_sidekiq_need_no_server
+    program = 'require "sidekiq/testing"; exit Array.new(2) { Executed.perform_async(1) }.all?'
+    assert system({"REDIS_URL" => Servers::NOWHERE}, RbConfig.ruby, "-r#{__dir__}/sidekiq_jobs.rb", "-e", program)
+  end
+
   def test_wrong_options_are_refused
     [{lock: "never"}, {on_conflict: "shrug"}, {lock_ttl: 90_000}, {lock_ttl: "soon"}, {lock_limit: 2},
      {lock_args_method: "missing"}].each do |options|

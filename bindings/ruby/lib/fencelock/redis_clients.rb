@@ -13,6 +13,8 @@ module Fencelock
     class << self
       # Returns the URL and the options for a URL or a client. The `given` options win.
       def resolve(target, given)
+        return [target, given] if one?(target, "String")
+
         address = read(target) or return [target&.to_s, given]
         options = address.tls ? Tls.options(address.tls, given) : {}
         options[:prefix] = prefix(address.namespaces) unless given.key?(:prefix) || address.namespaces.empty?
