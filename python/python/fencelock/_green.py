@@ -260,7 +260,8 @@ def join(thread: threading.Thread, seconds: float) -> None:
     """Waits for the end of a thread of `start_daemon`, for so many seconds at most."""
     # From Python 3.13 on, eventlet's `join` raises when the time is over.
     eventlet = sys.modules.get("eventlet.timeout")
-    with suppress() if eventlet is None else suppress(eventlet.Timeout):
+    errors = [] if eventlet is None else [eventlet.Timeout]
+    with suppress(*errors):
         thread.join(seconds)
 
 
