@@ -2,10 +2,10 @@
 # shellcheck shell=bash
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 
-# Runs the project's tests, and counts the fence keys that they have left in a database.
+# Runs the project's tests, and counts the fence keys that they have left in this database.
 test_project() {
     mvn --batch-mode --quiet -DargLine="$MAVEN_OPTS" -DfailIfNoTests test
-    fences="$(redis-cli -p "$REDIS_PORT" -n "${1:-0}" --scan --pattern '*:fl:f' | wc -l)"
+    fences="$(redis-cli -p "$REDIS_PORT" -n "$1" --scan --pattern '*:fl:f' | wc -l)"
     echo "fence keys: $fences"
 }
 
