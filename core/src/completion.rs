@@ -33,6 +33,13 @@ use crate::session::lease::Watch;
 #[derive(Debug)]
 pub struct Operation(#[expect(dead_code, reason = "it is only dropped")] Native<Doing>);
 
+impl Operation {
+    /// An operation that goes on when this is dropped.
+    pub(crate) fn unstoppable() -> Self {
+        Doing::Nobody.into()
+    }
+}
+
 /// What came of an operation whose first step the calling thread has made itself.
 #[derive(Debug)]
 pub enum Started<T> {

@@ -8,6 +8,8 @@ use crate::base::error::Result;
 use crate::blocking::{Client, Lease};
 use crate::completion::{Operation, begin};
 use crate::process::engine;
+use crate::process::event_loop::EventLoop;
+use crate::session::by_token::ByToken;
 
 #[doc(hidden)]
 impl Lease {
@@ -46,7 +48,7 @@ impl Lease {
 impl Client {
     /// Releases the lease that has this [owner token](Lease::owner_token), and grants the lock to
     /// the first waiter. Returns false if the token does not hold the lock: a later holder is never
-    /// affected. The lease's first holder is not notified, so it has to abandon the lease first.
+    /// affected. A holder in another client is not notified, so it has to abandon the lease first.
     ///
     /// # Errors
     ///
@@ -59,7 +61,7 @@ impl Client {
         token: &str,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<bool> {
-        engine::block_on_with(self.by_token(name, token, None), interrupt)
+        ByToken::new(&self.0.shared, name, token, None)?.block(interrupt)
     }
 
     /// Keeps the lock of the lease that has this owner token taken for `ttl` from now on, or longer
@@ -76,45 +78,24 @@ impl Client {
         ttl: Duration,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<bool> {
-        engine::block_on_with(self.by_token(name, token, Some(ttl)), interrupt)
+        ByToken::new(&self.0.shared, name, token, Some(ttl))?.block(interrupt)
     }
 
-    /// As [`release_by_token`](Self::release_by_token).
+    /// As [`renew_by_token`](Self::renew_by_token), or without a `ttl` as
+    /// [`release_by_token`](Self::release_by_token). The request can't be cancelled.
     ///
     /// # Errors
     ///
-    /// As [`begin_connect`](Self::begin_connect).
-    pub fn begin_release_by_token(
+    /// Without calling back: `InvalidArgument`, `Unsupported` and `Closed`.
+    pub fn begin_by_token(
         &self,
-        name: &str,
-        token: &str,
-        done: impl FnOnce(Result<bool>) + Send + 'static,
-    ) -> Result<Operation> {
-        begin(self.by_token(name, token, None), done)
-    }
-
-    /// As [`renew_by_token`](Self::renew_by_token).
-    ///
-    /// # Errors
-    ///
-    /// As [`begin_connect`](Self::begin_connect).
-    pub fn begin_renew_by_token(
-        &self,
-        name: &str,
-        token: &str,
-        ttl: Duration,
-        done: impl FnOnce(Result<bool>) + Send + 'static,
-    ) -> Result<Operation> {
-        begin(self.by_token(name, token, Some(ttl)), done)
-    }
-
-    fn by_token(
-        &self,
+        event_loop: &EventLoop,
         name: &str,
         token: &str,
         ttl: Option<Duration>,
-    ) -> impl Future<Output = Result<bool>> + Send + 'static + use<> {
-        let (shared, name, token) = (self.0.shared.clone(), name.to_owned(), token.to_owned());
-        async move { shared.by_token(&name, &token, ttl).await }
+        done: impl FnOnce(Result<bool>) + Send + 'static,
+    ) -> Result<Operation> {
+        ByToken::new(&self.0.shared, name, token, ttl)?.begin(event_loop, done);
+        Ok(Operation::unstoppable())
     }
 }

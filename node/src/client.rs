@@ -102,12 +102,9 @@ impl Client {
     /// time. The outcome says whether it was held.
     #[napi(catch_unwind)]
     pub fn begin_by_token(&self, name: String, token: String, ttl: Option<f64>) -> u32 {
-        self.port.begin(|number, _| {
+        self.port.begin(|number, event_loop| {
             let done = self.port.outcomes().forced(number);
-            match ttl {
-                Some(ttl) => self.inner.begin_renew_by_token(&name, &token, millis(ttl), done),
-                None => self.inner.begin_release_by_token(&name, &token, done),
-            }
+            self.inner.begin_by_token(event_loop, &name, &token, ttl.map(millis), done)
         })
     }
 

@@ -96,7 +96,8 @@ impl Client {
         name: &str,
         token: &str,
     ) -> PyResult<Operation> {
-        begun(py, || self.inner.begin_release_by_token(name, token, port.outcomes.forced(number)))
+        let done = port.outcomes.forced(number);
+        begun(py, || self.inner.begin_by_token(port.event_loop(), name, token, None, done))
     }
 
     /// As `renew_by_token`.
@@ -111,7 +112,7 @@ impl Client {
         ttl: f64,
     ) -> PyResult<Operation> {
         let (ttl, done) = (seconds(py, ttl)?, port.outcomes.forced(number));
-        begun(py, || self.inner.begin_renew_by_token(name, token, ttl, done))
+        begun(py, || self.inner.begin_by_token(port.event_loop(), name, token, Some(ttl), done))
     }
 
     /// Connects a lazy client.

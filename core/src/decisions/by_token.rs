@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::machine::{Answered, Ask, why};
-use crate::backend::{Claim, Released};
-use crate::base::error::{Error, Result};
+use crate::backend::{Claim, Released, Signal};
+use crate::base::error::{Error, LossReason, Result};
 use crate::base::options::{DEFAULT_TTL, check_ttl, whole_ms};
 use crate::base::token::Token;
 
@@ -21,6 +21,12 @@ pub(crate) fn request(name: &str, token: &str, ttl: Option<Duration>) -> Result<
     let ttl_ms = whole_ms(ttl.unwrap_or(DEFAULT_TTL));
     let claim = Arc::new(Claim::new(name.into(), token, ttl_ms, "".into()));
     Ok(if ttl.is_some() { Ask::Extend { claims: vec![claim] } } else { Ask::Release { claim } })
+}
+
+/// What a client tells itself before it sends the request: it may have the lease, held or abandoned.
+pub(crate) fn announcement(ask: &Ask) -> Option<Signal> {
+    let Ask::Release { claim } = ask else { return None };
+    Some(Signal::Ended { token: claim.token, reason: LossReason::Refused })
 }
 
 /// Whether the token held the lock.

@@ -224,7 +224,10 @@ impl Client {
     ) {
         match by_token::request(name, token, ttl) {
             Ok(ask) => {
-                self.ask_about(For::Holder { call, name: name.to_owned() }, ask, call, name, now)
+                if let Some(signal) = by_token::announcement(&ask) {
+                    self.machine.signalled(signal, &self.links, now);
+                }
+                self.ask_about(For::Holder { call, name: name.to_owned() }, ask, call, name, now);
             }
             Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
         }

@@ -5,6 +5,7 @@
 //! and its release ([`Own`]), as a hop to the engine would cost more than all else; the engine does the rest.
 
 mod asked;
+pub(crate) mod by_token;
 pub(crate) mod calls;
 mod description;
 #[cfg(test)]

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use super::{Session, asked};
+use super::Session;
 use crate::backend::Inspection;
 use crate::backend::target::Target;
 use crate::base::clock::Moment;
-use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::{token, url};
-use crate::decisions::by_token;
 use crate::process::fork::{self, Native};
 use crate::process::{engine, exit};
 
@@ -101,30 +100,6 @@ impl Shared {
         engine::run(async move { session.backend.force_release(&owned, deadline).await })
             .await?
             .map_err(|error| error.at(name))
-    }
-
-    /// Renews the lease with this owner token for `ttl`, or releases it without one; whether it was held.
-    pub(crate) async fn by_token(
-        &self,
-        name: &str,
-        token: &str,
-        ttl: Option<Duration>,
-    ) -> Result<bool> {
-        check_name(self.prefix(), name)?;
-        if matches!(self.target, Target::ZooKeeper(_)) {
-            let error = Error::new(
-                ErrorKind::Unsupported,
-                "a lease on ZooKeeper belongs to its session, so its token is of no use to another",
-                "release it where it was acquired, or use Redis, PostgreSQL or a file",
-            );
-            return Err(error.at(name));
-        }
-        let ask = by_token::request(name, token, ttl).map_err(|error| error.at(name))?;
-        let session = self.session()?;
-        let deadline = Moment::now() + session.response_timeout;
-        let answer =
-            engine::run(async move { asked::perform(&*session.backend, &ask, deadline).await });
-        by_token::was_held(answer.await?).map_err(|error| error.at(name))
     }
 
     /// Closes the client in the background; what comes back waits for the end.

@@ -118,6 +118,15 @@ fn bad_input_changes_nothing_and_shows_no_token() {
     assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().loss(), Some(LossReason::Refused));
 }
 
+#[test]
+fn a_holder_in_the_same_client_is_notified_of_a_release_by_its_token() {
+    let stage = Stage::new();
+    let client = Client::connect(&stage.url()).unwrap();
+    let lease = expiring(&client, "a");
+    assert!(client.release_by_token("a", &lease.owner_token(), None).unwrap());
+    assert_eq!(lease.loss(), Some(LossReason::Refused));
+}
+
 /// A replica that takes over may lack the long renewal, while the holder still counts on it.
 #[test]
 fn a_confirmation_asks_for_all_that_is_left() {
