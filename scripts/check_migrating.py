@@ -93,8 +93,7 @@ def differences(suite: Path) -> set[str]:
 
 def documented(suite: Path) -> tuple[int, int]:
     """How many tests pass, and how many there are, by the table in the docs."""
-    link = re.escape(f"suites/{suite.name})")
-    row = re.search(rf"{link}.*\| (\d+) of (\d+) \|", DOCS.read_text())
+    row = re.search(rf"\| `{re.escape(suite.name)}` \| (\d+) of (\d+) \|", DOCS.read_text())
     if row is None:
         raise CheckError(f"{DOCS.name} has no row for this suite")
     return int(row[1]), int(row[2])

@@ -13,7 +13,7 @@ export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
 go_header=bindings/go/internal/native/fencelock.h
 # The header is as cbindgen writes it; what is released stays as it was.
 mapfile -t c_files < <(git ls-files '*.c' '*.h' '*.hpp' '*.cpp' ':!include/fencelock.h' ":!$go_header" ':!conformance/released')
-mapfile -t shell_files < <(git ls-files '*.sh' .ci/run)
+mapfile -t shell_files < <(git ls-files '*.sh' .ci/run 'docs/examples/migrating/*/run' 'conformance/suites/*/run')
 # python/ has settings of its own; these are the programs outside it.
 biome=(node/node_modules/.bin/biome check --config-path=scripts/biome.json)
 biome_files=(docs/site.css docs/site.js node/lib node/scripts node/test bindings/cli/npm conformance/drivers bench/adapters/node)
@@ -73,6 +73,7 @@ check . "$bin/python" scripts/check_architecture.py
 check . "$bin/python" scripts/check_rooms.py
 check . "$bin/python" scripts/check_rules.py --texts
 check . "$bin/python" scripts/check_words.py
+check . "$bin/python" scripts/check_migrating.py --only-docs
 check . "$bin/python" scripts/pictures.py --check
 check . shellcheck -x "${shell_files[@]}"
 check . clang-format --dry-run -Werror "${c_files[@]}"

@@ -93,6 +93,8 @@ run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --featu
 run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings
 run "an idle client on PostgreSQL" cargo test --locked --workspace --test engine -- --ignored postgres::
 run "the documentation's examples on PostgreSQL" "$VENV/bin/python" scripts/check_postgres.py --all
+run "Ruby with Rails and Sidekiq" scripts/test-ruby-drop-ins.sh
+run "the JVM packages with other libraries" scripts/test-jvm-libraries.sh
 for folder in docs/examples/migrating/*/ conformance/suites/*/; do
     [[ ! -x "$folder/run" ]] || run "migrating: $folder" "$VENV/bin/python" scripts/check_migrating.py "^${folder%/}\$"
 done
