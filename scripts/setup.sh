@@ -38,6 +38,7 @@ find_missing_packages() {
         need procps command -v pgrep
         need default-jdk-headless command -v javac
         need maven command -v mvn
+        need openssl command -v openssl
         need ruby command -v ruby
         need ruby-ffi ruby -rffi -e ''
         need ruby-activesupport ruby -ractive_support -e ''
