@@ -64,11 +64,12 @@ def changed_lines(diff: str) -> list[str]:
 
 def check_example_in_docs(example: Path) -> None:
     """Finds the changed lines in the docs, except those that add fencelock as a dependency."""
-    shown = "\n".join(re.findall(r"^```diff\n(.*?)^```", DOCS.read_text(), re.DOTALL | re.MULTILINE))
+    blocks = re.findall(r"^```diff\n(.*?)^```", DOCS.read_text(), re.DOTALL | re.MULTILINE)
+    shown = changed_lines("\n".join(blocks))
     files = re.split(r"^(?=--- )", (example / "change.diff").read_text(), flags=re.MULTILINE)
     manifest = re.compile(r"\+\+\+ \S*(requirements.txt|package.json|go.mod|pom.xml|Cargo.toml)")
     changed = [line for part in files if not manifest.search(part) for line in changed_lines(part)]
-    missing = [line for line in changed if line not in changed_lines(shown)]
+    missing = [line for line in changed if line not in shown]
     if missing or not changed:
         raise CheckError(f"{DOCS.name} lacks the lines of change.diff: {missing}")
 
