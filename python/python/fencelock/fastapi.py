@@ -69,10 +69,12 @@ def locked(
         raise InvalidArgumentError("a loss can't cancel a handler; leave on_loss out")
     # A wrong option fails now. Later, only the name can be wrong.
     (client or _shared_client("memory:")).lock("name", **options)
+    # In the annotation, Python 3.14 would check the name only later.
+    get_name = name if callable(name) else _from_path(name)
 
     async def hold(
         connection: HTTPConnection,
-        lock_name: Annotated[str, Depends(name if callable(name) else _from_path(name))],
+        lock_name: Annotated[str, Depends(get_name)],
     ) -> AsyncIterator[Lease]:
         lock = _describe(client or _shared_client(None), lock_name, options)
         async with AsyncExitStack() as own:
