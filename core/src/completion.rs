@@ -82,7 +82,7 @@ pub fn released(lock: &str) -> Error {
 }
 
 /// Carries an operation out in the engine.
-pub(crate) fn begin<T: Send + 'static>(
+fn begin<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
     done: impl FnOnce(T) + Send + 'static,
 ) -> Result<Operation> {

@@ -1,13 +1,12 @@
-//! What the drop-ins for other lock libraries need: leases that are extended by hand, and leases
-//! that another process ends.
+//! What the drop-ins for other lock libraries need: leases that any process renews and releases by
+//! their owner token.
 
 use std::time::Duration;
 
 use crate::backend::Interrupt;
 use crate::base::error::Result;
 use crate::blocking::{Client, Lease};
-use crate::completion::{Operation, begin};
-use crate::process::engine;
+use crate::completion::Operation;
 use crate::process::event_loop::EventLoop;
 use crate::session::by_token::ByToken;
 
@@ -17,30 +16,6 @@ impl Lease {
     /// that has it can release the lock.
     pub fn owner_token(&self) -> String {
         self.0.token().reveal()
-    }
-
-    /// Renews the lease now for `ttl`, which is its TTL from then on. The lease never gets shorter.
-    /// After an interrupt, the renewal continues in the background.
-    ///
-    /// # Errors
-    ///
-    /// As [`renew_with`](Self::renew_with). `InvalidArgument` unless `ttl` is 50 ms to 24 h.
-    /// `Unsupported` for a lease that is renewed in the background, and on `ZooKeeper`.
-    pub fn renew_for(&self, ttl: Duration, interrupt: Option<Interrupt<'_>>) -> Result<()> {
-        engine::block_on_with(self.0.renewal_for(ttl)?, interrupt)
-    }
-
-    /// As [`renew_for`](Self::renew_for).
-    ///
-    /// # Errors
-    ///
-    /// Without calling back, `Lost` or `NotHeld` if the lease is over already.
-    pub fn begin_renew_for(
-        &self,
-        ttl: Duration,
-        done: impl FnOnce(Result<()>) + Send + 'static,
-    ) -> Result<Operation> {
-        begin(self.0.renewal_for(ttl)?, done)
     }
 }
 
@@ -70,7 +45,7 @@ impl Client {
     /// # Errors
     ///
     /// As [`release_by_token`](Self::release_by_token), and `InvalidArgument` unless `ttl` is 50 ms
-    /// to 24 h.
+    /// to 24 h. `Unavailable` if fewer replicas know of it than the URL's `min_replicas`.
     pub fn renew_by_token(
         &self,
         name: &str,

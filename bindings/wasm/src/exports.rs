@@ -67,9 +67,6 @@ export! {
         with_client(|client, _| client.mark_done(lease, call, moment(now)));
     }
     fn renew(lease: u32, call: u32, now: f64) { with_client(|client, _| client.renew(lease, call, moment(now))); }
-    fn renew_for(lease: u32, call: u32, ttl: f64, now: f64) {
-        with_client(|client, _| client.renew_for(lease, call, millis(ttl), moment(now)));
-    }
     fn discard(lease: u32, now: f64) { with_client(|client, _| client.discard(lease, moment(now))); }
     fn inspect(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.inspect(call, &text(&buffer[..length]), moment(now)));

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use crate::backend::Replicated;
 use crate::base::clock::Moment;
-use crate::base::error::{Error, ErrorKind};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::decisions::attempt::Patience;
 use crate::decisions::waiter::OUTAGE;
 
@@ -60,6 +61,14 @@ pub(crate) fn deadline(patience: Patience, since: Moment, now: Moment, answer: D
     match patience {
         Patience::Once(_) => patience.deadline(now, now, answer.min(AT_ONCE)),
         _ => patience.deadline(since, now, answer),
+    }
+}
+
+/// Until when a renewed lease is valid; `None` if the server refused. It fails if too few replicas know of it.
+pub(crate) fn enough(replicated: Replicated, wanted: u32) -> Result<Option<Moment>> {
+    match replicated.until {
+        Some(_) if replicated.count < wanted => Err(too_few(replicated.count, wanted)),
+        until => Ok(until),
     }
 }
 

@@ -105,11 +105,6 @@ impl Client {
         self.change(now, |machine| machine.renew(lease, call, now));
     }
 
-    /// As [`renew`](Self::renew), for a lease without renewal in the background: this is its TTL from then on.
-    pub fn renew_for(&mut self, lease: u32, call: u32, ttl: Duration, now: Moment) {
-        self.change(now, |machine| machine.renew_for(lease, call, ttl, now));
-    }
-
     /// Notes that the job of this lease is done, so that no host does it again: [`Event::Done`](super::Event::Done) or [`Event::Failed`](super::Event::Failed).
     pub fn mark_done(&mut self, lease: u32, call: u32, now: Moment) {
         self.change(now, |machine| machine.mark_done(lease, call, now));

@@ -222,7 +222,7 @@ impl Client {
         ttl: Option<Duration>,
         now: Moment,
     ) {
-        match by_token::request(name, token, ttl) {
+        match by_token::request(name, token, ttl, self.about.url.min_replicas) {
             Ok(ask) => {
                 if let Some(signal) = by_token::announcement(&ask) {
                     self.machine.signalled(signal, &self.links, now);
@@ -435,10 +435,12 @@ impl Client {
                 Ok(Answered::Seen(seen)) => Event::Told { call, inspection: Box::new(seen) },
                 answer => Event::Failed { call, error: why(answer).at(&name) },
             },
-            For::Holder { call, name } => match by_token::was_held(answer) {
-                Ok(found) => Event::Done { call, found },
-                Err(error) => Event::Failed { call, error: error.at(&name) },
-            },
+            For::Holder { call, name } => {
+                match by_token::was_held(answer, self.about.url.min_replicas) {
+                    Ok(found) => Event::Done { call, found },
+                    Err(error) => Event::Failed { call, error: error.at(&name) },
+                }
+            }
         };
         self.events.push_back(event);
     }

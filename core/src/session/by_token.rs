@@ -19,6 +19,7 @@ pub(crate) struct ByToken {
     session: Arc<Session>,
     ask: Ask,
     deadline: Moment,
+    min_replicas: u32,
 }
 
 impl ByToken {
@@ -38,13 +39,13 @@ impl ByToken {
             );
             return Err(error.at(name));
         }
-        let ask = request(name, token, ttl).map_err(|error| error.at(name))?;
+        let ask = request(name, token, ttl, shared.min_replicas).map_err(|error| error.at(name))?;
         let session = shared.session()?;
         if let Some(signal) = announcement(&ask) {
             session.signalled(signal);
         }
         let deadline = Moment::now() + session.response_timeout;
-        Ok(Self { session, ask, deadline })
+        Ok(Self { session, ask, deadline, min_replicas: shared.min_replicas })
     }
 
     /// A release goes by the thread's own connection.
@@ -98,6 +99,7 @@ impl ByToken {
     }
 
     fn read(&self, answer: Result<Answered>) -> Result<bool> {
-        was_held(answer).map_err(|error| error.at(self.ask.lock().unwrap_or_default()))
+        was_held(answer, self.min_replicas)
+            .map_err(|error| error.at(self.ask.lock().unwrap_or_default()))
     }
 }

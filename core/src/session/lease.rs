@@ -242,15 +242,6 @@ impl Lease {
         Ok(self.session()?.begin(&|machine, call, now| machine.renew(number, call, now)))
     }
 
-    pub(crate) fn renewal_for(
-        &self,
-        ttl: Duration,
-    ) -> Result<impl Future<Output = Result<()>> + Send + 'static> {
-        self.check()?;
-        let number = self.number;
-        Ok(self.session()?.begin(&|machine, call, now| machine.renew_for(number, call, ttl, now)))
-    }
-
     pub(crate) fn token(&self) -> &Token {
         &self.claim.token
     }

@@ -1,4 +1,4 @@
-//! Leases that are extended by hand, and leases that another client ends by their token.
+//! Leases that any client renews and releases by their owner token.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::thread;
@@ -21,27 +21,14 @@ fn minutes_left(client: &Client, name: &str) -> u64 {
     client.inspect(name).unwrap().holders[0].remaining.unwrap().as_secs().div_ceil(60)
 }
 
-fn is_extended_but_never_shortened(client: &Client, other: &Client) {
-    let lease = expiring(client, "extended");
-    lease.renew_for(10 * MINUTE, None).unwrap();
-    assert!(lease.remaining() > 9 * MINUTE);
-    // An attempt cuts a lock that lasts longer than the server has recorded.
-    assert!(other.lock("extended").try_acquire().unwrap().is_none());
-    assert_eq!(minutes_left(other, "extended"), 10);
-    lease.renew_for(2 * MINUTE, None).unwrap();
-    assert!(other.lock("extended").try_acquire().unwrap().is_none());
-    assert!(lease.remaining() > 9 * MINUTE);
-    assert_eq!(minutes_left(other, "extended"), 10);
-    lease.release().unwrap();
-    assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().kind(), ErrorKind::NotHeld);
-}
-
 fn is_ended_by_its_token_alone(client: &Client, other: &Client) {
     let lease = expiring(client, "passed");
     let token = lease.owner_token();
     lease.abandon();
     assert!(other.renew_by_token("passed", &token, 5 * MINUTE, None).unwrap());
     assert!(other.renew_by_token("passed", &token, MINUTE, None).unwrap());
+    // An attempt cuts a lock that lasts longer than the server has recorded.
+    assert!(client.lock("passed").try_acquire().unwrap().is_none());
     assert_eq!(minutes_left(other, "passed"), 5);
     let next = thread::scope(|threads| {
         let waiter = threads.spawn(|| client.lock("passed").acquire().unwrap());
@@ -56,12 +43,11 @@ fn is_ended_by_its_token_alone(client: &Client, other: &Client) {
 
 fn keeps_its_rules(url: &str) {
     let (client, other) = (Client::connect(url).unwrap(), Client::connect(url).unwrap());
-    is_extended_but_never_shortened(&client, &other);
     is_ended_by_its_token_alone(&client, &other);
     let slot = client.lock("slots").slots(2).renew(false).acquire().unwrap();
-    slot.renew_for(3 * MINUTE, None).unwrap();
-    assert_eq!(minutes_left(&other, "slots"), 3);
     slot.abandon();
+    assert!(other.renew_by_token("slots", &slot.owner_token(), 3 * MINUTE, None).unwrap());
+    assert_eq!(minutes_left(&other, "slots"), 3);
     assert!(other.release_by_token("slots", &slot.owner_token(), None).unwrap());
     assert!(other.inspect("slots").unwrap().holders.is_empty());
 }
@@ -90,7 +76,6 @@ fn zookeeper_refuses() {
     let ensemble = TestEnsemble::start(1, 2000);
     let client = Client::connect(&ensemble.url()).unwrap();
     let lease = client.lock("a").renew(false).acquire().unwrap();
-    assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().kind(), ErrorKind::Unsupported);
     let refused = client.release_by_token("a", &lease.owner_token(), None).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
     lease.release().unwrap();
@@ -104,18 +89,13 @@ fn bad_input_changes_nothing_and_shows_no_token() {
     let token = lease.owner_token();
     assert_eq!(stage.ask::<String>("GET a"), token);
     for ttl in [Duration::ZERO, 25 * 60 * MINUTE] {
-        assert_eq!(lease.renew_for(ttl, None).unwrap_err().kind(), ErrorKind::InvalidArgument);
         let refused = client.renew_by_token("a", &token, ttl, None).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::InvalidArgument);
     }
     let refused = client.release_by_token("a", &format!("{token}x"), None).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::InvalidArgument);
     assert!(!format!("{refused} {refused:?}").contains(&token));
-    let renewed = client.lock("b").acquire().unwrap();
-    assert_eq!(renewed.renew_for(MINUTE, None).unwrap_err().kind(), ErrorKind::Unsupported);
     assert_eq!(minutes_left(&client, "a"), 1);
-    stage.ask::<()>("DEL a");
-    assert_eq!(lease.renew_for(MINUTE, None).unwrap_err().loss(), Some(LossReason::Refused));
 }
 
 #[test]
@@ -127,16 +107,18 @@ fn a_holder_in_the_same_client_is_notified_of_a_release_by_its_token() {
     assert_eq!(lease.loss(), Some(LossReason::Refused));
 }
 
-/// A replica that takes over may lack the long renewal, while the holder still counts on it.
 #[test]
-fn a_confirmation_asks_for_all_that_is_left() {
-    let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
+fn a_renewal_by_token_counts_only_when_the_replicas_know_of_it() {
+    let (primary, replica) = (Stage::new(), Stage::new());
+    replica.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
+    eventually("the replica is in step", || primary.ask::<u32>("WAIT 1 100") == 1);
+    let client = Client::connect(&format!("{}?min_replicas=1", primary.url())).unwrap();
     let lease = expiring(&client, "a");
-    lease.renew_for(10 * MINUTE, None).unwrap();
-    lease.renew_for(MINUTE, None).unwrap();
-    stage.ask::<()>("PEXPIRE a 60000");
-    stage.ask::<()>("CLIENT KILL TYPE pubsub");
-    stage.ask::<()>("CLIENT KILL TYPE normal");
-    eventually("the confirmation", || stage.ask::<u64>("TTL a") > 480);
+    lease.abandon();
+    assert!(client.renew_by_token("a", &lease.owner_token(), 5 * MINUTE, None).unwrap());
+    assert!(replica.ask::<u64>("TTL a") > 240);
+    replica.server.pause();
+    let error = client.renew_by_token("a", &lease.owner_token(), 9 * MINUTE, None).unwrap_err();
+    replica.server.resume();
+    assert!(error.to_string().contains("only 0 of 1 replicas"), "{error}");
 }

@@ -14,7 +14,6 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 #[cfg(not(target_family = "wasm"))]
 use crate::base::options::MAX_TTL;
-use crate::base::options::{check_ttl, whole_ms};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::remark::Remark;
 use crate::base::token::Token;
@@ -22,7 +21,7 @@ use crate::decisions::lease_schedule::{LeaseSchedule, LeaseTimes, RenewalOutcome
 use crate::decisions::lease_state::{LeaseEvent, LeaseState, Phase};
 use crate::decisions::marks;
 use crate::decisions::release::ReleaseOutcome;
-use crate::decisions::replica_tries::too_few;
+use crate::decisions::replica_tries::enough;
 
 /// So many leases are remembered that were ended before we had heard of their grant.
 const ENDED: usize = 64;
@@ -170,28 +169,6 @@ impl Leases {
     pub(super) fn holding(&mut self, lease: u32) -> Option<(&Lock, &mut Holding, bool)> {
         let Lease { lock, holding, state, .. } = self.all.get_mut(&lease)?;
         Some((lock, &mut holding.0, state.phase == Phase::Held))
-    }
-
-    /// The owner token of a lease, or of the one that it is a part of.
-    pub(super) fn token(&self, lease: u32) -> Option<Token> {
-        self.all.get(&lease).map(|lease| lease.claim.token)
-    }
-
-    /// Gives a lease another TTL for its later renewals.
-    fn set_ttl(&mut self, lease: u32, ttl: Duration) -> Result<()> {
-        let Some(lease) = self.all.get_mut(&lease) else { return Ok(()) };
-        check_ttl(ttl).map_err(|error| error.at(&lease.claim.name))?;
-        if lease.renews {
-            let error = Error::new(
-                ErrorKind::Unsupported,
-                "a lease that is renewed in the background, or kept by ZooKeeper, can't get another TTL",
-                "turn renew off, and use Redis, PostgreSQL or a file",
-            );
-            return Err(error.at(&lease.claim.name));
-        }
-        lease.claim = Arc::new(Claim { ttl_ms: whole_ms(ttl), ..Claim::clone(&lease.claim) });
-        lease.lasts = ttl;
-        Ok(())
     }
 
     /// So many replicas had it.
@@ -369,8 +346,8 @@ impl Lease {
         if self.renews {
             return self.claim.clone();
         }
-        // After `renew_for`, more may be left than the TTL.
-        let ttl_ms = whole_ms(self.state.valid_until().since(now)).max(1);
+        let left = self.state.valid_until().since(now).as_millis();
+        let ttl_ms = u64::try_from(left).unwrap_or(u64::MAX).clamp(1, self.claim.ttl_ms);
         Arc::new(Claim { ttl_ms, ..Claim::clone(&self.claim) })
     }
 }
@@ -408,7 +385,7 @@ impl Machine {
 
     /// What the server knows it by.
     pub(crate) fn token(&self, lease: u32) -> Option<Token> {
-        self.leases.token(lease)
+        self.leases.all.get(&lease).map(|lease| lease.claim.token)
     }
 
     /// What stays the same of a lease, for its holder.
@@ -565,14 +542,6 @@ impl Machine {
                 let error = held.err().unwrap_or_else(|| Error::not_held("the lease is over"));
                 self.fail(call, error);
             }
-        }
-    }
-
-    /// Renews a lease now for this time, which is its TTL from then on: [`Event::Done`] or [`Event::Failed`].
-    pub(crate) fn renew_for(&mut self, lease: u32, call: u32, ttl: Duration, now: Moment) {
-        match self.check(lease, now).and_then(|()| self.leases.set_ttl(lease, ttl)) {
-            Ok(()) => self.renew(lease, call, now),
-            Err(error) => self.fail(call, error),
         }
     }
 

@@ -4,7 +4,7 @@ use super::{
     Answered, Arc, Ask, Claim, ENDED, Error, ErrorKind, Event, Granted, Holding, Job, Lease,
     LeaseEvent, LeaseState, LeaseTimes, Leases, Lock, LossReason, Machine, Moment, Phase,
     PlantedBug, Purpose, ReleaseOutcome, Released, RenewalOutcome, Renewing, Result, Servers,
-    Token, VecDeque, answer_time, planted_bug, too_few,
+    Token, VecDeque, answer_time, enough, planted_bug,
 };
 use crate::base::remark::Remark;
 
@@ -161,13 +161,7 @@ impl Machine {
                 // They last no longer than so many replicas know: another server could take over, and grant a lock
                 // while its holder, which still reaches this one, goes on.
                 for (claim, answer) in each {
-                    let enough = answer.and_then(|replicated| match replicated.until {
-                        Some(_) if replicated.count < wanted => {
-                            Err(too_few(replicated.count, wanted))
-                        }
-                        until => Ok(until),
-                    });
-                    self.extended(&claim, enough, servers);
+                    self.extended(&claim, answer.and_then(|done| enough(done, wanted)), servers);
                 }
             }
             _ => {}
