@@ -259,9 +259,8 @@ function readInput() {
             return;
         }
         stream.write(buffer.subarray(0, count));
-        if (!/^\d+ exit$/m.test(buffer.toString("utf8", 0, count))) {
-            read(0, next);
-        }
+        // A line may come in pieces. By then it is handled if it is complete, and `exit` has destroyed the stream.
+        setImmediate(() => stream.destroyed || read(0, next));
     };
     read(0, next);
     return stream;
