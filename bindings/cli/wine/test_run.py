@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -58,6 +60,35 @@ def test_a_killed_guard_takes_the_family_along(stage: Stage) -> None:
     assert all(actor.has_ended() for actor in family)
     assert not show("job")["holders"]
     assert not show("job:done")["holders"]
+
+
+def guards() -> set[int]:
+    """This test's guards, by their ids on Linux."""
+    ours = f"ACTOR_PORT={os.environ['ACTOR_PORT']}\0".encode()
+    found = set()
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            is_guard = b"guard-of-a-command" in (process / "cmdline").read_bytes()
+            if is_guard and ours in (process / "environ").read_bytes():
+                found.add(int(process.name))
+    return found
+
+
+def test_a_run_without_the_lock_lets_a_slow_guard_end_by_itself(stage: Stage) -> None:
+    """A kill at its start may leave the host of a console, which keeps the run's output open."""
+    stage.fencelock("run", "job", *COMMAND)
+    stage.meet("command")
+    others = guards()
+    run = stage.fencelock("run", "job", "--", "actor", "next")
+    await_waiter("job")
+    [guard] = guards() - others
+    stop(guard)
+    # Wine makes Ctrl-C of it.
+    run.send_signal(signal.SIGINT)
+    with pytest.raises(subprocess.TimeoutExpired):
+        run.wait(2)
+    os.kill(guard, signal.SIGCONT)
+    run.wait(LIMIT)
 
 
 @on_each_store

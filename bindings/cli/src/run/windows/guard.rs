@@ -8,7 +8,7 @@ use std::os::windows::ffi::OsStrExt;
 use std::os::windows::io::AsRawHandle;
 use std::os::windows::process::CommandExt;
 use std::process::Command;
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
@@ -23,11 +23,27 @@ use super::windows::program;
 use crate::exit::{Failure, NOT_EXECUTABLE};
 use crate::signal::SIGTERM;
 
+/// How long the guard has to end by itself, before its job is closed.
+const END_TIME: Duration = Duration::from_secs(5);
+
 /// The guard reads lines: the handle to answer to, the command to run, and then for how many ms the
 /// command may go on.
 pub(super) struct Guard {
-    job: Job,
+    // They are dropped in this order: the guard's input ends, then the guard, and then its job.
     orders: PipeWriter,
+    _end: End,
+    job: Job,
+}
+
+/// Waits for the guard's end when it is dropped. A guard that is killed at its start may be making
+/// a console. The console's host would stay half made, and keep our output open for good.
+struct End(Receiver<()>);
+
+impl Drop for End {
+    fn drop(&mut self) {
+        // It ends with an error, as the sender is dropped.
+        let _ = self.0.recv_timeout(END_TIME);
+    }
 }
 
 impl Guard {
@@ -50,13 +66,15 @@ impl Guard {
             )
             .spawn()?;
         // It starts nothing before its orders, so the command is in the job from its beginning.
-        let guard = Self { job: Job::of(&child)?, orders };
+        let job = Job::of(&child)?;
+        let (lives, end) = channel();
+        let guard = Self { orders, _end: End(end), job };
         guard.tell(&its_answers.as_raw_handle().addr().to_string())?;
         protocol::report(answers, events.clone())?;
         // The pipe outlives the guard if the host of its console has inherited it.
         thread::Builder::new().spawn(move || {
             let _ = child.wait();
-            drop(child);
+            drop((child, lives));
             events.send(Event::Alone)
         })?;
         Ok(guard)
