@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
 import socket
+import ssl
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +14,7 @@ import pytest
 import trustme
 
 import fencelock
+import wine
 from conftest import Server
 
 
@@ -85,6 +89,37 @@ def test_only_danger_takes_whoever_answers(secured: Secured) -> None:
     with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
         fencelock.connect(secured.url, **own)
     works(secured.url, danger_accept_invalid_certs=True, **own)
+
+
+@contextmanager
+def trusted_by_windows(ca: Path) -> Iterator[None]:
+    """Has a CA among the user's root certificates for a while."""
+    x509, replace, commit = 1, 3, 3
+    crypt32, der = ctypes.CDLL("crypt32"), ssl.PEM_cert_to_DER_cert(ca.read_text())
+    crypt32.CertOpenSystemStoreW.restype = ctypes.c_void_p
+    store, added = ctypes.c_void_p(crypt32.CertOpenSystemStoreW(None, "ROOT")), ctypes.c_void_p()
+    assert crypt32.CertAddEncodedCertificateToStore(
+        store, x509, der, len(der), replace, ctypes.byref(added)
+    )
+    try:
+        assert crypt32.CertControlStore(store, 0, commit, None)
+        yield
+    finally:
+        crypt32.CertDeleteCertificateFromStore(added)
+        crypt32.CertCloseStore(store, 0)
+
+
+@pytest.mark.windows
+@pytest.mark.skipif(wine.PORT is None, reason="it would change what a real user trusts")
+def test_the_cas_of_windows_are_trusted(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    # These would take the place of the system's store.
+    for variable in ("SSL_CERT_FILE", "SSL_CERT_DIR"):
+        monkeypatch.delenv(variable, raising=False)
+    own: dict[str, Any] = {"tls_cert": secured.cert, "tls_key": secured.key}
+    with trusted_by_windows(secured.ca):
+        works(secured.url, **own)
+    with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
+        fencelock.connect(secured.url, **own)
 
 
 def test_a_missing_client_certificate_is_denied(secured: Secured) -> None:
