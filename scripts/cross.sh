@@ -103,7 +103,8 @@ use_target() {
     local target="$1"
     use_dist_tools
     use_rust_for "$target"
-    [[ "$(uname -s)" == Linux ]] || return 0
+    # windows.sh has prepared for MinGW.
+    [[ "$(uname -s)" == Linux && "$target" != *-windows-gnu ]] || return 0
     use_zig "$target"
     [[ "$target" != *-darwin ]] || use_framework_stubs "$target"
     export CARGO_TARGET_DIR="$CROSS/build" CARGO_INCREMENTAL=0

@@ -22,8 +22,10 @@ case "$target" in
 *-linux-gnu) policy="manylinux_${GLIBC/./_}" ;;
 *-linux-musl) policy=musllinux_1_2 ;;
 *-apple-darwin) so=dylib ;;
-*-windows-msvc) lib='' so=dll exe=.exe ;;
+*-windows-*) lib='' so=dll exe=.exe ;;
 esac
+# MinGW's build is only tried, under wine. Node looks for it under the name of what is published.
+npm_target="${target/windows-gnu/windows-msvc}"
 
 notices() { "${PYTHON:-python3}" scripts/notices.py "$1" "$target" >"$2"; }
 
@@ -52,12 +54,12 @@ dist_free-threaded() { wheel fencelock-python python --interpreter python3.14t; 
 dist_node() {
     cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$target" -p fencelock-node
     notices fencelock-node "$work/$notice"
-    npm_packages node/scripts/platform.mjs "$target" "$built/${lib}fencelock_node.$so" "$work/$notice"
+    npm_packages node/scripts/platform.mjs "$npm_target" "$built/${lib}fencelock_node.$so" "$work/$notice"
 }
 
 dist_command() {
     wheel fencelock-cli bindings/cli
-    npm_packages bindings/cli/npm/packages.mjs "$target" "$built/fencelock$exe" "$work/$notice"
+    npm_packages bindings/cli/npm/packages.mjs "$npm_target" "$built/fencelock$exe" "$work/$notice"
 }
 
 dist_c() {
@@ -71,9 +73,10 @@ dist_c() {
         cargo rustc --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$target" -p fencelock-c --lib --crate-type cdylib
         mkdir -p "$work/$name"/{lib,include}
         cp include/fencelock.h{,pp} "$work/$name/include"
-        case "$so" in
-        dylib) cp "$built/libfencelock_c.dylib" "$work/$name/lib/libfencelock.dylib" ;;
-        dll) cp "$built"/fencelock_c.dll{,.lib} "$work/$name/lib" ;;
+        case "$target" in
+        *-darwin) cp "$built/libfencelock_c.dylib" "$work/$name/lib/libfencelock.dylib" ;;
+        *-msvc) cp "$built"/fencelock_c.dll{,.lib} "$work/$name/lib" ;;
+        *-gnu) cp "$built"/{fencelock_c.dll,libfencelock_c.dll.a} "$work/$name/lib" ;;
         esac
     fi
     cp LICENSE-* "$work/$name"

@@ -114,11 +114,13 @@ test_python() {
 }
 
 test_node() {
+    local ending
     build
     install_node_package
     serve
-    windows_node node/test/windows.mjs leave
-    windows_node node/test/windows.mjs look
+    for ending in return look exit look; do
+        windows_node node/test/windows.mjs "$ending"
+    done
     windows_node node/test/windows.mjs
 }
 
@@ -128,13 +130,14 @@ selection=(
     a_wait_ends_at_its_timeout a_forced_release many_sections_never_overlap close_ends_waits exit_of_a_holder exit_of_a_waiter
     exit_right_after_a_drop holder_stopped_past_its_ttl connections_killed_while_waiting reply_to_acquire_lost
     an_unconfirmed_release_frees_the_lock unreachable_server a_killed_primary a_slot_that_moves
+    a_killed_holder_is_known_at_once a_killed_holder_at_the_head_of_many a_killed_holder_does_not_stop_a_try
+    many_processes_never_overlap
 )
 
 scenarios() { cargo test --locked -p fencelock-conformance --test scenarios -- "$@"; }
 
 test_scenarios() {
     export FENCELOCK_CONFORMANCE_WINE="$programs"
-    # The runner can't look into a store of Windows.
     export FENCELOCK_CONFORMANCE_ON="${FENCELOCK_CONFORMANCE_ON:-redis,sentinel,cluster,postgres,zookeeper}"
     [[ ${#arguments[@]} != 0 ]] || mapfile -t arguments < <(scenarios --list | sed 's/::.*//' | sort -u |
         grep -vxFf <(printf '%s\n' "${selection[@]}") | sed 's/.*/--skip=&::/')
@@ -166,7 +169,9 @@ part "the Python package" test_python
 part "the Node package" test_node
 part "clippy for the command" windows_msvc clippy --quiet --locked -p fencelock-cli -- -D warnings
 part "the command" test_command
-part "the scenarios" test_scenarios
-FENCELOCK_CONFORMANCE_VIA=tls FENCELOCK_CONFORMANCE_ON=redis part "the same by TLS" test_scenarios
+part "the scenarios on servers" test_scenarios
+FENCELOCK_CONFORMANCE_VIA=tls FENCELOCK_CONFORMANCE_ON=redis part "the scenarios by TLS" test_scenarios
+FENCELOCK_CONFORMANCE_ON=file part "the scenarios on a file" test_scenarios
+part "the packages, installed as users do" scripts/check_windows_dist.sh
 
 [[ ${#failed[@]} == 0 ]] || fail "on Windows: ${failed[*]}"

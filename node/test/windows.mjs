@@ -1,5 +1,5 @@
 // The native module on Windows, which scripts/test-windows.sh runs under wine with a server in FENCELOCK_URL.
-// With the argument `leave` it ends with a lease, and with `look` it expects that lock to be free.
+// With the argument `return` or `exit` it ends with a lease, and with `look` it expects that lock to be free.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -7,13 +7,15 @@ import { isMainThread, Worker } from "node:worker_threads";
 import { connect } from "../dist/index.mjs";
 
 const client = await connect();
-const step = isMainThread ? process.argv[2] : "leave";
-if (step === "leave") {
-    await client.lock("left", { ttl: 600_000 }).acquire({ timeout: 5000 });
+const step = isMainThread ? process.argv[2] : "exit";
+const left = await client.lock("left", { ttl: 600_000 }).acquire({ timeout: 5000 });
+if (step === "exit") {
     process.exit();
 }
-await (await client.lock("left").acquire({ timeout: 5000 })).release();
-if (step !== "look") {
+if (step !== "return") {
+    await left.release();
+}
+if (step === undefined) {
     const lock = client.lock("smoke");
     const first = await lock.acquire();
     const waiting = lock.acquire();
