@@ -209,8 +209,9 @@ def test_inside_a_timeout(run: Run, lock: Losable) -> None:
             assert not outer.expired()
             # The other way round: the deadline ends the body, and the lock is given back.
             with pytest.raises(TimeoutError):
-                async with asyncio.timeout(0.05):
+                async with asyncio.timeout(None) as deadline:
                     async with described as lease:
+                        deadline.reschedule(asyncio.get_running_loop().time())
                         await forever()
             assert not lease.is_held()
             assert not lock.raw.exists(lock.name)
