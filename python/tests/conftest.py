@@ -30,11 +30,6 @@ else:
 
     LOOPS["uvloop"] = uvloop.new_event_loop
 
-if wine.PORT is not None:
-    # redis-py would set these options, which wine lacks.
-    for option in ("TCP_KEEPCNT", "TCP_KEEPIDLE", "TCP_KEEPINTVL"):
-        vars(socket).pop(option, None)
-
 LIMIT = 30.0
 """Seconds that nothing here takes unless it hangs."""
 
