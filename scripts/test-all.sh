@@ -101,6 +101,7 @@ done
 run "the alerts and the dashboard, with Prometheus and a collector" scripts/test-monitoring.sh
 run "the crate without its features" cargo test --locked -p fencelock --no-default-features --lib target
 run "Windows, under wine" scripts/test-windows.sh
+run "Windows: the packages, installed under wine" scripts/check_windows_dist.sh
 # The steps of release.yml. Packages for other platforms are not optimised, as nothing measures them.
 export DIST="$CARGO_TARGET_DIR/release-played"
 [[ ! "release: built for glibc" =~ ${only:-^$} ]] || rm -rf "$DIST"
