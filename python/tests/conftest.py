@@ -30,8 +30,8 @@ else:
 
     LOOPS["uvloop"] = uvloop.new_event_loop
 
-LIMIT = 30.0
-"""Seconds that nothing here takes unless it hangs."""
+LIMIT = 30.0 if wine.PORT is None else 90.0
+"""Seconds that nothing here takes unless it hangs. Wine takes long to import a large library."""
 
 LONG = os.environ.get("FENCELOCK_LONG") == "1"
 """Whether repeated tests may take minutes, as in `make test-all`."""

@@ -6,7 +6,6 @@ import ctypes
 import socket
 import ssl
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -91,22 +90,15 @@ def test_only_danger_takes_whoever_answers(secured: Secured) -> None:
     works(secured.url, danger_accept_invalid_certs=True, **own)
 
 
-@contextmanager
-def trusted_by_windows(ca: Path) -> Iterator[None]:
-    """Has a CA among the user's root certificates for a while."""
+def trust_in_windows(ca: Path) -> None:
+    """Adds a CA to the user's root certificates."""
     x509, replace, commit = 1, 3, 3
     crypt32, der = ctypes.CDLL("crypt32"), ssl.PEM_cert_to_DER_cert(ca.read_text())
     crypt32.CertOpenSystemStoreW.restype = ctypes.c_void_p
-    store, added = ctypes.c_void_p(crypt32.CertOpenSystemStoreW(None, "ROOT")), ctypes.c_void_p()
-    assert crypt32.CertAddEncodedCertificateToStore(
-        store, x509, der, len(der), replace, ctypes.byref(added)
-    )
-    try:
-        assert crypt32.CertControlStore(store, 0, commit, None)
-        yield
-    finally:
-        crypt32.CertDeleteCertificateFromStore(added)
-        crypt32.CertCloseStore(store, 0)
+    store = ctypes.c_void_p(crypt32.CertOpenSystemStoreW(None, "ROOT"))
+    assert crypt32.CertAddEncodedCertificateToStore(store, x509, der, len(der), replace, None)
+    assert crypt32.CertControlStore(store, 0, commit, None)
+    assert crypt32.CertCloseStore(store, 0)
 
 
 @pytest.mark.windows
@@ -116,10 +108,10 @@ def test_the_cas_of_windows_are_trusted(secured: Secured, monkeypatch: pytest.Mo
     for variable in ("SSL_CERT_FILE", "SSL_CERT_DIR"):
         monkeypatch.delenv(variable, raising=False)
     own: dict[str, Any] = {"tls_cert": secured.cert, "tls_key": secured.key}
-    with trusted_by_windows(secured.ca):
-        works(secured.url, **own)
     with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
         fencelock.connect(secured.url, **own)
+    trust_in_windows(secured.ca)
+    works(secured.url, **own)
 
 
 def test_a_missing_client_certificate_is_denied(secured: Secured) -> None:
