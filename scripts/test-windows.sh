@@ -182,6 +182,6 @@ part "clippy for the command" windows_msvc clippy --quiet --locked -p fencelock-
 part "the command" test_command
 part "the scenarios on servers" test_scenarios "${on_servers[@]}"
 FENCELOCK_CONFORMANCE_VIA=tls FENCELOCK_CONFORMANCE_ON=redis part "the scenarios by TLS" test_scenarios "${by_tls[@]}"
-FENCELOCK_CONFORMANCE_ON=file part "the scenarios on a file" test_scenarios "${on_a_file[@]}"
+FENCELOCK_CONFORMANCE_ON='file' part "the scenarios on a file" test_scenarios "${on_a_file[@]}"
 
 [[ ${#failed[@]} == 0 ]] || fail "on Windows: ${failed[*]}"
