@@ -84,11 +84,40 @@ function load(): typeof Native {
     } catch (error) {
         failure = error;
     }
+    const copied = copiedByBundler(name);
+    if (copied !== undefined) {
+        return copied;
+    }
     throw new Error(
         `fencelock has no native module for ${name} (${String(failure).split("\n", 1)[0]}). Run \`npm install ` +
             "--include=optional fencelock` on this system, or `make build-node` in a clone; in a bundle, make fencelock external",
         { cause: failure },
     );
+}
+
+/** A package from a clone or a tarball has the module beside its files. A bundler only finds it by a name that is written out. */
+function copiedByBundler(name: string): typeof Native | undefined {
+    try {
+        switch (name) {
+            case "linux-x64-gnu":
+                return require("../fencelock.linux-x64-gnu.node"); // Make fencelock external.
+            case "linux-arm64-gnu":
+                return require("../fencelock.linux-arm64-gnu.node"); // Make fencelock external.
+            case "linux-x64-musl":
+                return require("../fencelock.linux-x64-musl.node"); // Make fencelock external.
+            case "linux-arm64-musl":
+                return require("../fencelock.linux-arm64-musl.node"); // Make fencelock external.
+            case "darwin-x64":
+                return require("../fencelock.darwin-x64.node"); // Make fencelock external.
+            case "darwin-arm64":
+                return require("../fencelock.darwin-arm64.node"); // Make fencelock external.
+            case "win32-x64-msvc":
+                return require("../fencelock.win32-x64-msvc.node"); // Make fencelock external.
+        }
+    } catch {
+        // The caller's error says what to do.
+    }
+    return undefined;
 }
 
 /** @internal */

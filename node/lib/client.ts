@@ -1,6 +1,8 @@
 /** A client: the connection to the server of one URL. */
 
-import { type Module, module, native } from "#binary";
+import { module, native } from "#binary";
+// The declarations keep this import, and older settings of TypeScript can't resolve `#binary`.
+import type { Module } from "./binary.js";
 import { InvalidArgumentError, made } from "./error.js";
 import { Lock } from "./lock.js";
 import type { HolderParts, InspectionParts, Client as Native } from "./native.js";

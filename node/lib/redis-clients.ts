@@ -54,28 +54,38 @@ export function isRedisClient(value: unknown): value is RedisClient {
     return typeof (value as Partial<RedisClient> | null | undefined)?.sendCommand === "function";
 }
 
+/** Whether a value is a real client of a known kind, and no pool or mock. @internal */
+export function isKnownRedisClient(value: unknown): value is RedisClient {
+    return isRedisClient(value) && readerOf(value) !== undefined;
+}
+
 /** @internal */
-export function readRedisClient(client: RedisClient & Fields): Settings {
+export function readRedisClient(client: RedisClient): Settings {
+    return readerOf(client)?.() ?? unreadable("is a pool, a mock, or not of ioredis, iovalkey or node-redis");
+}
+
+function readerOf(client: RedisClient & Fields): (() => Settings) | undefined {
     if (client.isCluster === true && Array.isArray(client.startupNodes)) {
-        return ioredisCluster(client);
+        return () => ioredisCluster(client);
     }
-    // A mock may have options that name a real server, but it has no connector.
-    if (client.connector !== undefined && client.options !== undefined) {
-        return ioredis(client);
+    // A mock may have options that name a real server, but it has no connector. Other mocks have a function for every name.
+    if (typeof client.connector === "object" && typeof client.options === "object") {
+        return () => ioredis(client);
     }
-    if (client.connection_options !== undefined) {
-        return nodeRedis3(client);
+    if (typeof client.connection_options === "object") {
+        return () => nodeRedis3(client);
     }
     if ("isPubSubActive" in client) {
-        return nodeRedis(client.options ?? {});
+        return () => nodeRedis(client.options ?? {});
     }
     if ("getSentinelNode" in client) {
-        return nodeRedisSentinel(optionsOfSentinel(client));
+        return () => nodeRedisSentinel(optionsOfSentinel(client));
     }
     if ("masters" in client) {
-        return nodeRedisCluster(client._options ?? unreadable("hides its cluster's settings, as node-redis 4 does"));
+        return () =>
+            nodeRedisCluster(client._options ?? unreadable("hides its cluster's settings, as node-redis 4 does"));
     }
-    return unreadable("is a pool, a mock, or not of ioredis, iovalkey or node-redis");
+    return undefined;
 }
 
 /** Returns the database of a client that shows its `select()`; otherwise `undefined`. @internal */

@@ -134,13 +134,97 @@ test("a loss aborts the signal, and using rejects after the routine", async () =
     assert.equal(await redis.exists("j"), 0);
 });
 
+test("using calls acquire and release, and the engine renews", async () => {
+    const calls: string[] = [];
+    class Traced extends Redlock {
+        override acquire(...given: Parameters<Redlock["acquire"]>) {
+            calls.push("acquire");
+            return super.acquire(...given);
+        }
+        override release(lock: Lock) {
+            calls.push("release");
+            return super.release(lock);
+        }
+    }
+    await new Traced([redis]).using(["o"], 3000, async (_, context) => {
+        const { expiration } = context.lock;
+        await eventually(() => context.lock.expiration > expiration + 500, "a renewal");
+        assert.equal(context.extensions, 0);
+    });
+    assert.deepEqual([calls, await redis.exists("o")], [["acquire", "release"], 0]);
+});
+
+test("using extends the lock of an acquire that drops the settings, and sees its loss", async () => {
+    class Prefixed extends Redlock {
+        override acquire(resources: string[], duration: number) {
+            return super.acquire([`app:${resources[0]}`], duration);
+        }
+    }
+    const prefixed = new Prefixed([redis], { automaticExtensionThreshold: 1000 });
+    let extensions = 0;
+    const using = prefixed.using(["p"], 2000, async (signal, context) => {
+        await eventually(() => context.extensions > 0 || signal.aborted, "an extension");
+        extensions = context.extensions;
+        await redis.del("app:p");
+        await aborted(signal);
+    });
+    await assert.rejects(using, ExecutionError);
+    assert.ok(extensions > 0);
+});
+
+test("using follows the stubs of a test", async (t) => {
+    const [stubbed, release] = [new Redlock([{} as never]), t.mock.fn(async () => undefined)];
+    const acquire = t.mock.method(stubbed, "acquire", () => Promise.reject(new RangeError()));
+    await assert.rejects(
+        stubbed.using(["q"], LIMIT, async () => assert.fail("the routine ran")),
+        RangeError,
+    );
+    acquire.mock.mockImplementation(async () => ({ release }) as never);
+    assert.deepEqual([await stubbed.using(["q"], LIMIT, async () => 7), release.mock.callCount()], [7, 1]);
+    // A lock whose release does nothing must not be renewed for ever.
+    const keeping = new Redlock([redis]);
+    t.mock.method(keeping, "release", release);
+    await keeping.using(["q"], 300, async () => undefined);
+    await eventually(async () => (await redis.exists("q")) === 0, "the expiry");
+});
+
+test("the jitter counts where it is above the delay", async () => {
+    const held = await redlock.acquire(["r"], LIMIT);
+    const settings = { retryCount: 4, retryDelay: 0, retryJitter: 200 };
+    const begun = performance.now();
+    const calls = [redlock.acquire(["r"], LIMIT, settings), new Redlock4([redis], settings).lock("r", LIMIT)];
+    const waits = await Promise.all(
+        calls.map((call) =>
+            call.then(
+                () => 0,
+                () => performance.now() - begun,
+            ),
+        ),
+    );
+    assert.ok(Math.min(...waits) > 190, `${waits}`);
+    await held.release();
+});
+
+test("resources may be none, or no texts", async () => {
+    assert.equal(await redlock.using([], LIMIT, async () => 7), 7);
+    await (await (await redlock.acquire([], LIMIT)).extend(LIMIT)).release();
+    await (await new Redlock4([redis]).lock([], LIMIT)).unlock();
+    const lock = await redlock.acquire([17, "17", Buffer.from("s"), { toString: () => "t" }] as never, LIMIT);
+    assert.deepEqual([await redis.exists("17", "s", "t"), typeof lock.fence], [3, "number"]);
+    await lock.release();
+    await assert.rejects(redlock.acquire([undefined as never], LIMIT), /a resource is missing/);
+});
+
 test("a server that is down gives the library's errors", async () => {
     const gone = await startServer();
     const servers = [await connect(gone.url, { connectTimeout: 2000, responseTimeout: 2000 })];
     const [five, four] = [new Redlock(servers, ONCE), new Redlock4(servers, ONCE)];
     const held = await five.acquire(["a"], LIMIT);
     await gone.stop();
-    const isOutage = (error: Error) => error instanceof ExecutionError && error.cause instanceof UnavailableError;
+    const isOutage = (error: Error) =>
+        error instanceof ExecutionError &&
+        error.cause instanceof UnavailableError &&
+        error.message.endsWith(error.cause.message);
     let told: unknown;
     four.once("clientError", (error) => {
         told = error;
@@ -171,7 +255,6 @@ test("what is unsafe or impossible is refused", async () => {
     const other = new Redis({ host: "127.0.0.1", port: server.port, lazyConnect: true });
     assert.throws(() => new Redlock([redis, other]), /not a majority/);
     assert.throws(() => new Redlock([]), /at least one/);
-    assert.throws(() => new Redlock([{} as never]), /memory:/);
     assert.throws(() => new Redlock([redis], {}, { acquireScript: String } as never), /scripts/);
     await assert.rejects(redlock.acquire(["m"], 1.5), /integer/);
     await assert.rejects(redlock.acquire(["m"], 25 * 3_600_000), InvalidArgumentError);

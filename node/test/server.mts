@@ -56,6 +56,11 @@ export async function startServer(...options: string[]): Promise<Server> {
     const { port } = free.address() as AddressInfo;
     free.close();
     await once(free, "close");
+    return startServerAt(port, ...options);
+}
+
+/** Starts a Redis on the port of one that a test has stopped. */
+export async function startServerAt(port: number, ...options: string[]): Promise<Server> {
     const program = process.env.FENCELOCK_REDIS_SERVER ?? "redis-server";
     const server = spawn(program, ["--port", `${port}`, "--bind", "127.0.0.1", "--save", "", ...options], {
         stdio: "ignore",

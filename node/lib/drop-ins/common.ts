@@ -4,36 +4,15 @@
  */
 
 import type { Client } from "../client.js";
-import { InvalidArgumentError, LockLostError, UnsupportedError } from "../error.js";
+import { LockLostError, UnsupportedError } from "../error.js";
 import type { Lease } from "../lease.js";
 import type { LockOptions } from "../options.js";
-import { isRedisClient, type RedisClient } from "../redis-clients.js";
-
-/** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
-export type AnyClient = RedisClient | Client;
 
 /** The timeout in ms of a wait without limit. Unlike no timeout, it also lasts through an outage. @internal */
 export const ENDLESS = 365 * 86_400_000;
 
 const SHORTEST_TTL = 50;
 const LONGEST_RENEWED_TTL = 3_600_000;
-
-/** Returns the only client of a list. @internal */
-export function onlyClient(clients: readonly unknown[]): AnyClient {
-    const [client] = clients;
-    if (clients.length > 1) {
-        throw new InvalidArgumentError(
-            `${clients.length} clients are given, but fencelock uses one server with replicas, not a majority of servers; ` +
-                'see "Redlock on several servers" in docs/migrating.md',
-        );
-    }
-    if (!isRedisClient(client) && typeof (client as Partial<Client> | undefined)?.forceRelease !== "function") {
-        throw new InvalidArgumentError(
-            'the client is not one of ioredis, node-redis or fencelock; in place of a mock, give `await connect("memory:")`',
-        );
-    }
-    return client as AnyClient;
-}
 
 /** Returns the options of a lock that the engine renews. Its TTL only says how long a crashed holder blocks others. @internal */
 export function renewed(ttl: number): LockOptions {

@@ -9,19 +9,10 @@ import { randomUUID } from "node:crypto";
 import type { Client } from "../client.js";
 import { AcquireTimeoutError, InvalidArgumentError, LockLostError } from "../error.js";
 import type { Lease } from "../lease.js";
-import type { AcquireOptions, LockOptions as Terms } from "../options.js";
-import { clientOf } from "../shared-clients.js";
-import {
-    type AnyClient,
-    byTokens,
-    ENDLESS,
-    expiring,
-    levelled,
-    onlyClient,
-    releaseAll,
-    renewed,
-    tokensOf,
-} from "./common.js";
+import type { LockOptions as Terms } from "../options.js";
+import { type AnyClient, lockingClient, onlyClient } from "./clients.js";
+import { byTokens, ENDLESS, expiring, levelled, releaseAll, renewed, tokensOf } from "./common.js";
+import { acquired, answered, patienceOf, released, type Waiting } from "./outages.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type RedisClient = AnyClient;
@@ -147,7 +138,6 @@ export class Mutex implements AsyncDisposable {
         demandArgument(key, "key", "string");
         this.key = `mutex:${key}`;
         this.#given = onlyClient([client]);
-        clientOf(this.#given);
         const defaults = defaultTimeoutOptions;
         const attempts = options.acquireAttemptsLimit ?? defaults.acquireAttemptsLimit;
         const pauses = (attempts - 1) * Math.max(options.retryInterval ?? defaults.retryInterval, 1);
@@ -195,7 +185,7 @@ export class Mutex implements AsyncDisposable {
      * @throws The signal's reason, and the other errors of fencelock's `Lock.acquire`, such as `UnavailableError`.
      */
     async tryAcquire(abortSignal?: AbortSignal): Promise<boolean> {
-        const client = clientOf(this.#given);
+        const client = lockingClient(this.#given);
         if (this.#external !== undefined) {
             return this.#takeOver(client, this.#external);
         }
@@ -203,7 +193,7 @@ export class Mutex implements AsyncDisposable {
         const terms = this.#renews ? renewed(this.#ttl) : expiring(client, this.#ttl);
         const label = identifier ?? identifierSuffix;
         try {
-            const waiting = { timeout: this.#timeout, signal: abortSignal };
+            const waiting = { timeout: this.#timeout, patience: patienceOf(this.#given), signal: abortSignal };
             this.#keep(client, await this.acquireLeases(client, { ...terms, label, slots: this.slots }, waiting));
             return true;
         } catch (error) {
@@ -215,8 +205,8 @@ export class Mutex implements AsyncDisposable {
     }
 
     /** Acquires one lease for each permit. @internal */
-    protected async acquireLeases(client: Client, terms: Terms, waiting: AcquireOptions): Promise<Lease[]> {
-        return [await client.lock(this.key, terms).acquire(waiting)];
+    protected async acquireLeases(client: Client, terms: Terms, waiting: Waiting): Promise<Lease[]> {
+        return [await acquired(client.lock(this.key, terms), this.key, waiting)];
     }
 
     #keep(client: Client, leases: Lease[]): void {
@@ -242,7 +232,7 @@ export class Mutex implements AsyncDisposable {
     /** The engine renews only its own leases, so a timer renews these. */
     async #takeOver(client: Client, tokens: string): Promise<boolean> {
         const holding: Holding = { client, tokens, leases: [], until: 0 };
-        if (!(await this.#renew(holding))) {
+        if (!(await answered(patienceOf(this.#given), () => this.#renew(holding)))) {
             return false;
         }
         this.#external = undefined;
@@ -318,13 +308,15 @@ export class Mutex implements AsyncDisposable {
      * @throws {UnavailableError} The server did not confirm the release.
      */
     async release(): Promise<void> {
+        const patience = patienceOf(this.#given);
+        const byToken = (client: Client, tokens: string) => answered(patience, () => this.#byTokens(client, tokens));
         const releases = [...this.#held].map((holding) => {
             this.#forget(holding);
             const { client, leases, tokens } = holding;
-            return leases.length > 0 ? releaseAll(leases) : this.#byTokens(client, tokens);
+            return leases.length > 0 ? released(client, leases, tokens, patience) : byToken(client, tokens);
         });
         if (this.#external !== undefined) {
-            releases.push(this.#byTokens(clientOf(this.#given), this.#external));
+            releases.push(byToken(lockingClient(this.#given), this.#external));
             this.#external = undefined;
         }
         await Promise.all(releases);
@@ -358,18 +350,18 @@ export class MultiSemaphore extends Semaphore {
     }
 
     /** Two callers with a part of their slots could wait for each other. So a second lock lets one caller at a time collect. @internal */
-    protected override async acquireLeases(client: Client, terms: Terms, waiting: AcquireOptions): Promise<Lease[]> {
+    protected override async acquireLeases(client: Client, terms: Terms, waiting: Waiting): Promise<Lease[]> {
         if (this.permits === 1) {
             return super.acquireLeases(client, terms, waiting);
         }
-        const end = performance.now() + (waiting.timeout ?? ENDLESS);
+        const end = performance.now() + waiting.timeout;
         const rest = () => ({ ...waiting, timeout: Math.max(end - performance.now(), 0) });
         const slot = client.lock(this.key, terms);
-        const turn = await client.lock(`${this.key}:permits`, renewed(terms.ttl ?? 0)).acquire(rest());
+        const turn = await acquired(client.lock(`${this.key}:permits`, renewed(terms.ttl ?? 0)), this.key, rest());
         let leases: Lease[] = [];
         try {
             while (leases.length < this.permits) {
-                leases.push(await slot.acquire(rest()));
+                leases.push(await acquired(slot, this.key, rest()));
                 // A slot may have expired during the wait for the next one.
                 const held = leases.filter((lease) => lease.isHeld());
                 if (held.length < leases.length && performance.now() > end) {

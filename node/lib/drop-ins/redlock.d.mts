@@ -1,4 +1,2 @@
-import required from "./redlock.js";
-
 export * from "./redlock.js";
-export default required.default;
+export { Redlock5 as default } from "./redlock.js";

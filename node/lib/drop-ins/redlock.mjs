@@ -1,5 +1,2 @@
-// The same classes as for CommonJS. Node takes all its exports for the default, and bundlers take `exports.default`.
-import { ExecutionError, Lock, Redlock, ResourceLockedError } from "./redlock.js";
-
-export { ExecutionError, Lock, Redlock, ResourceLockedError };
-export default Object.getPrototypeOf(Redlock);
+// The same classes as for CommonJS. Its default has a name, since Node and bundlers disagree on what the default of CommonJS is.
+export { ExecutionError, Lock, Redlock, Redlock5, Redlock5 as default, ResourceLockedError } from "./redlock.js";

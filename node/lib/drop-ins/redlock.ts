@@ -5,12 +5,13 @@
 
 import { EventEmitter } from "node:events";
 import type { Client } from "../client.js";
-import { AcquireTimeoutError, type FencelockError, InvalidArgumentError } from "../error.js";
+import { AcquireTimeoutError, InvalidArgumentError } from "../error.js";
 import type { Lease } from "../lease.js";
 import type { LockOptions } from "../options.js";
-import { isRedisClient, readRedisClient } from "../redis-clients.js";
-import { clientOf } from "../shared-clients.js";
-import { type AnyClient, byTokens, expiring, onlyClient, releaseAll, renewed, tokensOf } from "./common.js";
+import { isKnownRedisClient, readRedisClient } from "../redis-clients.js";
+import { type AnyClient, isOwnClient, lockingClient, onlyClient } from "./clients.js";
+import { byTokens, expiring, renewed, tokensOf } from "./common.js";
+import { answered, patienceOf, released } from "./outages.js";
 import {
     acquireAll,
     attemptsOf,
@@ -22,6 +23,7 @@ import {
     refuseScripts,
     withNumbers,
 } from "./resources.js";
+import { Keeper, renewing } from "./using.js";
 
 /** How to wait for a lock, and how long to trust it. */
 export interface Settings {
@@ -31,9 +33,9 @@ export interface Settings {
     readonly retryCount?: number;
     /** Default 200. */
     readonly retryDelay?: number;
-    /** It has no effect, as waiters don't poll. */
+    /** It lengthens the wait where it is above `retryDelay`, as no pause of redlock is negative. Default 100. */
     readonly retryJitter?: number;
-    /** It has no effect, as `using` renews at each third of the duration. */
+    /** How early `using` extends a lock that the engine doesn't renew, such as that of a test's `acquire`. Default 500. */
     readonly automaticExtensionThreshold?: number;
     /** The database, for the constructor of the export `Redlock`. Default 0. */
     readonly db?: number;
@@ -66,7 +68,7 @@ export type RedlockAbortSignal = AbortSignal & { error?: Error };
 export interface RedlockUsingContext {
     /** The lock, with its fencing token and its current expiration. */
     readonly lock: Lock;
-    /** It stays 0, as the engine renews in the background. */
+    /** It stays 0 while the engine renews in the background. */
     readonly extensions: number;
 }
 
@@ -141,8 +143,8 @@ function notApplied(applied: number, all: number, cause?: unknown): ResourceLock
     return new ResourceLockedError(message, cause === undefined ? undefined : { cause });
 }
 
-/** The locks of one server, in the database of the client. It emits `error` for each call that fails. */
-class Redlock5 extends EventEmitter {
+/** The default export: the locks of one server, in the database of the client. It emits `error` for each call that fails. */
+export class Redlock5 extends EventEmitter {
     readonly clients: Set<AnyClient>;
     readonly settings: Required<Settings>;
     readonly #given: AnyClient;
@@ -170,11 +172,10 @@ class Redlock5 extends EventEmitter {
         }
         this.#given = onlyClient([...this.clients]);
         this.settings = withNumbers({ ...DEFAULTS, automaticExtensionThreshold: 500, db: 0 }, settings);
-        clientOf(this.#given);
     }
 
     get #client(): Client {
-        return clientOf(this.#given, this.database);
+        return lockingClient(this.#given, this.database);
     }
 
     /** Closes the client that the constructor got. */
@@ -190,8 +191,15 @@ class Redlock5 extends EventEmitter {
      */
     async acquire(resources: string[], duration: number, settings?: Settings): Promise<Lock> {
         checkDuration(duration);
-        const leases = await this.#acquire(resources, expiring(this.#client, duration), settings);
+        const terms = Keeper.of(settings) ? renewed(duration) : expiring(this.#client, duration);
+        const leases = await this.#acquire(resources, terms, settings);
         const lock = this.#lockOf(leases, resources, duration, settings);
+        // A subclass may have given up this call meanwhile, and its `using` with it.
+        const keeper = Keeper.of(settings);
+        if (keeper && leases.length > 0) {
+            keeper.keep(lock.value, leases);
+            return lock;
+        }
         for (const lease of leases) {
             lease.abandon();
         }
@@ -201,7 +209,7 @@ class Redlock5 extends EventEmitter {
     async #acquire(resources: string[], options: LockOptions, settings: Settings | undefined): Promise<Lease[]> {
         const timing = this.#timing(settings);
         try {
-            return await acquireAll(this.#client, namesOf(resources), options, timing);
+            return await acquireAll(this.#client, namesOf(resources), options, timing, patienceOf(this.#given));
         } catch (error) {
             const vote = error instanceof AcquireTimeoutError ? notApplied(0, resources.length, error) : error;
             throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
@@ -228,7 +236,12 @@ class Redlock5 extends EventEmitter {
 
     #failure(vote: Error, attempts = 1): ExecutionError {
         this.emit("error", vote);
-        return new ExecutionError(NO_QUORUM, this.#attempts(vote, attempts), { cause: vote });
+        const message = vote instanceof ResourceLockedError ? NO_QUORUM : `${NO_QUORUM} The cause: ${vote.message}`;
+        return new ExecutionError(message, this.#attempts(vote, attempts), { cause: vote });
+    }
+
+    #byTokens(names: string[], value: string, duration?: number): Promise<number> {
+        return answered(patienceOf(this.#given), () => byTokens(this.#client, names, value, duration));
     }
 
     /** Throws unless a request was applied to all of its locks. */
@@ -253,7 +266,12 @@ class Redlock5 extends EventEmitter {
     async release(lock: Lock, _settings?: Settings): Promise<ExecutionResult> {
         const [start, names] = [Date.now(), namesOf(lock.resources)];
         lock.expiration = 0;
-        await this.#confirm(byTokens(this.#client, names, lock.value), names.length);
+        const leases = renewing.get(lock.value);
+        renewing.delete(lock.value);
+        const request = leases
+            ? released(this.#client, leases, lock.value, patienceOf(this.#given))
+            : this.#byTokens(names, lock.value);
+        await this.#confirm(request, names.length);
         return { attempts: this.#attempts(), start };
     }
 
@@ -270,7 +288,7 @@ class Redlock5 extends EventEmitter {
         }
         const { resources, value } = existing;
         const [expiration, names] = [expirationOf(duration, this.#timing(settings)), namesOf(resources)];
-        await this.#confirm(byTokens(this.#client, names, value, duration), names.length);
+        await this.#confirm(this.#byTokens(names, value, duration), names.length);
         existing.expiration = 0;
         const lock = new Lock(this, resources, value, this.#attempts(), expiration, settings);
         lock.fences = existing.fences ?? {};
@@ -279,6 +297,7 @@ class Redlock5 extends EventEmitter {
 
     /**
      * Acquires all resources, runs a routine, and releases them. The lock is renewed, also while the event loop is blocked.
+     * It calls {@link acquire} and the lock's `release`, so a subclass or a test can replace them.
      *
      * @param duration How long a crashed holder blocks others.
      * @returns The routine's result.
@@ -301,41 +320,58 @@ class Redlock5 extends EventEmitter {
                 "using() has no routine; give it last: using(resources, duration, async (signal) => …)",
             );
         }
-        const leases = await this.#acquire(resources, renewed(duration), settings);
-        const lockNow = () => this.#lockOf(leases, resources, duration, settings);
-        const context = {
-            get lock() {
-                return lockNow();
-            },
-            extensions: 0,
-        };
-        let result: T;
+        const controller = new AbortController();
+        const keeper = new Keeper((cause) => this.#abort(controller, cause));
+        const all = { ...this.settings, ...settings };
         try {
-            result = await routine(this.#signalOf(leases), context);
-        } catch (error) {
-            // The routine's error says more than that of the release, which is still emitted.
-            await this.#confirm(releaseAll(leases), leases.length).catch(() => undefined);
-            throw error;
+            const lock = await keeper.acquire(all, () => this.acquire(resources, duration, all));
+            const timing = this.#timing(all);
+            const context = contextOf(lock, (leases) => expirationOf(duration, timing, leases));
+            if (!renewing.has(lock?.value)) {
+                keeper.extend(context, duration, Math.min(timing.automaticExtensionThreshold, duration / 2));
+            }
+            const release = () => keeper.stop().then(() => context.lock.release());
+            let result: T;
+            try {
+                result = await routine(controller.signal, context);
+            } catch (error) {
+                // The routine's error says more than that of the release, which is still emitted.
+                await release().catch(() => undefined);
+                throw error;
+            }
+            await release();
+            return result;
+        } finally {
+            keeper.end();
         }
-        await this.#confirm(releaseAll(leases), leases.length);
-        return result;
     }
 
-    #signalOf(leases: Lease[]): RedlockAbortSignal {
-        const controller = new AbortController();
+    #abort(controller: AbortController, cause: unknown): void {
         const signal: RedlockAbortSignal = controller.signal;
-        const lost = (cause: FencelockError) => {
-            if (!signal.aborted) {
-                signal.error = new ExecutionError(EXPIRED, [], { cause });
-                controller.abort();
-                this.emit("error", cause);
-            }
-        };
-        for (const lease of leases) {
-            lease.onLost(lost);
+        if (!signal.aborted) {
+            signal.error = new ExecutionError(EXPIRED, [], { cause });
+            controller.abort();
+            this.emit("error", cause);
         }
-        return signal;
     }
+}
+
+/** Returns the context of a routine. The expiration of its lock follows the engine's renewals. */
+function contextOf(first: Lock, expiration: (leases: Lease[]) => number): { lock: Lock; extensions: number } {
+    let lock = first;
+    return {
+        get lock() {
+            const leases = renewing.get(lock?.value);
+            if (leases) {
+                lock.expiration = expiration(leases);
+            }
+            return lock;
+        },
+        set lock(next) {
+            lock = next;
+        },
+        extensions: 0,
+    };
 }
 
 /** The same for `@sesamecare-oss/redlock`, whose setting `db` names the database. */
@@ -345,17 +381,17 @@ export class Redlock extends Redlock5 {
         super(clients, settings);
         const [client] = this.clients;
         const { db } = settings;
-        if (db !== undefined && !(isRedisClient(client) && Number.isInteger(db) && db >= 0 && db <= 15)) {
+        if (db !== undefined && (isOwnClient(client) || !Number.isInteger(db) || db < 0 || db > 15)) {
             throw new InvalidArgumentError("db needs a number from 0 to 15 and a Redis client; otherwise leave it out");
         }
-        const own = isRedisClient(client) ? Number(readRedisClient(client).db ?? 0) : 0;
+        const own = isKnownRedisClient(client) ? Number(readRedisClient(client).db ?? 0) : 0;
         if (db === undefined && own !== 0) {
             throw new InvalidArgumentError(
                 `the client uses database ${own}, but @sesamecare-oss/redlock locks in database 0 since version 1.3; ` +
                     `give the setting db: 0, or db: ${own} if your old locks are there`,
             );
         }
-        this.database = isRedisClient(client) ? (db ?? 0) : undefined;
+        this.database = isKnownRedisClient(client) ? (db ?? 0) : undefined;
     }
 }
 

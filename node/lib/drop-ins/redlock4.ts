@@ -3,8 +3,9 @@
 import { EventEmitter } from "node:events";
 import type { Client } from "../client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
-import { clientOf } from "../shared-clients.js";
-import { type AnyClient, byTokens, expiring, onlyClient, tokensOf } from "./common.js";
+import { type AnyClient, lockingClient, onlyClient } from "./clients.js";
+import { byTokens, expiring, tokensOf } from "./common.js";
+import { answered, patienceOf } from "./outages.js";
 import {
     acquireAll,
     attemptsOf,
@@ -28,7 +29,7 @@ interface Options {
     retryCount?: number | undefined;
     /** Default 200. */
     retryDelay?: number | undefined;
-    /** It has no effect, as waiters don't poll. */
+    /** It lengthens the wait where it is above `retryDelay`, as no pause of redlock is negative. Default 100. */
     retryJitter?: number | undefined;
 }
 
@@ -121,11 +122,10 @@ class Redlock extends EventEmitter {
         refuseScripts(...Object.values(options ?? {}));
         Object.assign(this, withNumbers(DEFAULTS, options));
         this.#given = onlyClient(servers);
-        clientOf(this.#given);
     }
 
     get #client(): Client {
-        return clientOf(this.#given);
+        return lockingClient(this.#given);
     }
 
     /** Closes the client that the constructor got. */
@@ -151,7 +151,8 @@ class Redlock extends EventEmitter {
             retryDelay: retryDelay || this.retryDelay,
         };
         const client = this.#client;
-        const leases = await acquireAll(client, namesOf(resource), expiring(client, ttl), timing).catch((error) => {
+        const acquiring = acquireAll(client, namesOf(resource), expiring(client, ttl), timing, patienceOf(this.#given));
+        const leases = await acquiring.catch((error) => {
             const message = `Exceeded ${timing.retryCount} attempts to lock the resource "${resource}".`;
             throw this.#failure(error, message, attemptsOf(timing));
         });
@@ -210,7 +211,8 @@ class Redlock extends EventEmitter {
 
     async #change({ resource, value }: Lock, message: string, ttl?: number): Promise<void> {
         const names = namesOf(resource);
-        const applied = await byTokens(this.#client, names, value, ttl).catch((error) => {
+        const request = () => byTokens(this.#client, names, value, ttl);
+        const applied = await answered(patienceOf(this.#given), request).catch((error) => {
             throw this.#failure(error, message, 1);
         });
         if (applied < names.length) {

@@ -1,16 +1,19 @@
 /** Acquires resources with the settings of redlock, for the drop-ins of its versions 4 and 5. */
 
+import { isUtf8 } from "node:buffer";
 import type { Client } from "../client.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../error.js";
 import type { Lease } from "../lease.js";
 import type { LockOptions } from "../options.js";
 import { ENDLESS, levelled } from "./common.js";
+import { acquired } from "./outages.js";
 
 /** @internal */
 export interface Timing {
     readonly driftFactor: number;
     readonly retryCount: number;
     readonly retryDelay: number;
+    readonly retryJitter: number;
 }
 
 /** @internal */
@@ -40,7 +43,23 @@ export function isFailure(error: unknown): error is FencelockError {
 
 /** Returns the names of the locks. redlock allows a resource twice. @internal */
 export function namesOf(resources: string | readonly string[]): string[] {
-    return [...new Set([resources].flat())];
+    return [...new Set([resources].flat().map(nameOf))];
+}
+
+/** ioredis makes a text of any key, such as a number or an ID object. */
+function nameOf(resource: unknown): string {
+    if (resource === undefined || resource === null || (Buffer.isBuffer(resource) && !isUtf8(resource))) {
+        throw new InvalidArgumentError("a resource is missing or is not UTF-8; give a text or a number for each");
+    }
+    return String(resource);
+}
+
+/** Returns the mean of redlock's pauses in ms. Each is the delay plus or minus the jitter at most, but never negative. */
+function pauseOf({ retryDelay, retryJitter }: Timing): number {
+    const jitter = Math.abs(retryJitter);
+    const longest = Math.max(retryDelay + jitter, 0);
+    // A timer takes 1 ms at least.
+    return Math.max((retryDelay >= jitter ? retryDelay : longest ** 2 / (4 * jitter)) || 0, 1);
 }
 
 /** Acquires all resources, and waits in their queues for as long as redlock would retry. @internal */
@@ -49,22 +68,26 @@ export async function acquireAll(
     names: string[],
     options: LockOptions,
     timing: Timing,
+    patience: number,
 ): Promise<Lease[]> {
-    const { retryCount, retryDelay } = timing;
-    const isEndless = retryCount === -1 || retryCount === Number.POSITIVE_INFINITY;
-    const waiting = { timeout: isEndless ? ENDLESS : Math.min(Math.max(retryCount * retryDelay, 0), ENDLESS) };
+    const { retryCount } = timing;
+    const timeout = retryCount === -1 ? ENDLESS : Math.min(Math.max(retryCount * pauseOf(timing), 0), ENDLESS);
     const locks = names.map((name) => client.lock(name, options));
-    if (locks.length === 1 && locks[0]) {
-        return [await locks[0].acquire(waiting)];
+    const [first] = locks;
+    if (first === undefined) {
+        return [];
     }
-    return levelled(await client.lockAll(locks).acquire(waiting), options);
+    if (locks.length === 1) {
+        return [await acquired(first, first.name, { timeout, patience })];
+    }
+    return levelled(await acquired(client.lockAll(locks), names.join(", "), { timeout, patience }), options);
 }
 
 /** Returns how many attempts redlock would have made in the wait for these leases, or in a wait without success. @internal */
-export function attemptsOf({ retryCount, retryDelay }: Timing, leases?: readonly Lease[]): number {
-    const most = retryCount >= 0 ? retryCount : Number.POSITIVE_INFINITY;
-    const waited = leases === undefined ? ENDLESS : Math.max(...leases.map((lease) => lease.waited));
-    return 1 + Math.min(most, Math.ceil(waited / Math.max(retryDelay, 1)));
+export function attemptsOf(timing: Timing, leases?: readonly Lease[]): number {
+    const most = timing.retryCount >= 0 ? timing.retryCount : Number.POSITIVE_INFINITY;
+    const waited = leases === undefined ? ENDLESS : Math.max(0, ...leases.map((lease) => lease.waited));
+    return 1 + Math.min(most, Math.ceil(waited / pauseOf(timing)));
 }
 
 /** Returns the time by `Date.now()` until which a lock is safe that is granted from now on. @internal */
