@@ -82,6 +82,26 @@ class TestFencelock < Minitest::Test
     Process.wait(child)
   end
 
+  # Otherwise the exit would wait for ever, if it came while a message is passed on.
+  def test_ruby_can_end_the_threads_of_a_forked_process_that_log
+    told, tells = IO.pipe
+    lock.synchronize { nil }
+    child = fork do
+      Fencelock.logger.define_singleton_method(:add) do |*|
+        Thread.current.raise("meant")
+        tells.puts "deferred"
+      rescue RuntimeError
+        tells.puts "interrupted"
+      end
+      @kept = lock(ttl: 0.05, renew: false).acquire
+      sleep
+    end
+    assert_equal "interrupted\n", told.wait_readable(30) && told.gets
+  ensure
+    Process.kill("KILL", child)
+    Process.wait(child)
+  end
+
   def test_an_exception_from_outside_leaves_the_line
     lock.synchronize do
       assert_raises(Timeout::Error) { Timeout.timeout(0.05) { lock.acquire } }
@@ -166,14 +186,14 @@ class TestFencelock < Minitest::Test
   def test_a_program_that_is_told_to_end_gives_back_what_it_has
     reading, writing = IO.pipe
     pid = fork do
-      kept = lock.acquire
-      writing.puts kept.fence
+      @kept = lock(ttl: 600).acquire
+      writing.puts @kept.fence
       sleep
     end
     reading.gets
     Process.kill(:TERM, pid)
     Process.wait(pid)
-    assert lock.try_acquire&.release.nil?
+    lock.synchronize(timeout: 30) { |lease| assert_predicate lease, :held? }
   end
 
   def test_names_are_texts

@@ -38,12 +38,11 @@ module Fencelock
     def start_log
       # The library's levels have the opposite order.
       most = LEVELS.rindex { |level| level && level >= @logger.level } || 0
-      # Each call needs a new proc: only then does ffi start a thread for it in a forked process.
-      write = proc { |_, record| log(Native::LogRecord.new(record)) }
+      write = new_writer
       FFI::MemoryPointer.new(:uint64) do |error|
         raise taken(error) unless Native.fencelock_set_log_records(most, write, nil, error).zero?
       end
-      # This reference keeps the proc from being garbage-collected.
+      # This reference keeps the function from being garbage-collected.
       @write = write
       @log_of = Process.pid
     end
@@ -52,9 +51,21 @@ module Fencelock
     # @api private
     def go_on_logging
       start_log if @log_of && @log_of != Process.pid
+    rescue ThreadError
+      # The process is ending, and only releases its locks.
     end
 
     private
+
+    # Only for a new function does ffi start its thread in a forked process. That thread inherits the mask of its
+    # maker. If it deferred interrupts, as an acquire does, Ruby could wait for it for ever at the exit.
+    def new_writer
+      Thread.new do
+        Thread.handle_interrupt(Object => :immediate) do
+          FFI::Function.new(:void, %i[pointer pointer]) { |_, record| log(Native::LogRecord.new(record)) }
+        end
+      end.value
+    end
 
     def log(record)
       fields = Array.new(record[:field_count]) do |index|
