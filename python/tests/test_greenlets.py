@@ -247,7 +247,7 @@ print("done")
 
 
 @pytest.mark.server
-@pytest.mark.parametrize("gevent", [GEVENT, LIBUV], ids=["libev", "libuv"])
+@pytest.mark.parametrize("gevent", [GEVENT, LIBUV], ids=["gevent", "libuv"])
 def test_client_does_not_keep_the_hub_from_ending(
     program: Callable[[str], Program], gevent: str
 ) -> None:
@@ -298,5 +298,5 @@ print("done")
 
 
 @pytest.mark.file
-def test_hubs_of_other_threads_leave_nothing_open(program: Callable[[str], Program]) -> None:
+def test_gevent_hubs_of_other_threads_leave_nothing_open(program: Callable[[str], Program]) -> None:
     assert program(GEVENT + COMMON + HUBS).end() == (0, "done\n")
