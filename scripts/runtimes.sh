@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Installs the other runtimes for JavaScript that the Node package must work under, and what bundles programs for the last
-# one, as far as they are missing.
+# one, as far as they are missing. TypeScript 5 still has the old resolution of modules, which the types must also serve.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
 into="$CARGO_TARGET_DIR/runtimes"
-wanted="bun@1.5.0 deno@2.9.6 workerd@1.20261211.1 esbuild@0.28.2"
+wanted="bun@1.5.0 deno@2.9.6 workerd@1.20261211.1 esbuild@0.28.2 typescript@5.9.3"
 
 [[ "$(cat "$into/.stamp" 2>/dev/null)" == "$wanted" ]] && exit
 say "installing $wanted"
