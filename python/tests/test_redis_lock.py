@@ -8,6 +8,7 @@ import gc
 import threading
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 import pytest
 import redis
@@ -200,6 +201,40 @@ def test_a_refusal_is_no_lock_error(told: str, call: Callable[[Make], object], o
     with pytest.raises(fencelock.InvalidArgumentError, match=told) as caught:
         call(ours)
     assert not isinstance(caught.value, LockError)
+
+
+@pytest.mark.parametrize("spec", [None, redis.Redis])
+def test_a_mock_is_named_as_such(spec: type | None) -> None:
+    kind: Any = type("Fresh", (fencelock.redis.Lock,), {"lua_release": None})
+    with pytest.raises(fencelock.InvalidArgumentError, match="is a mock"):
+        kind(mock.MagicMock(spec=spec), "a")
+    with fencelock.connect("memory:") as client:
+        with kind(mock.MagicMock(spec=spec), "a", client=client) as lock:
+            assert lock.owned()
+    assert kind.lua_release is None
+    with pytest.raises(fencelock.InvalidArgumentError, match="is a mock"):
+        fencelock.connect(mock.MagicMock(spec=redis.Redis))
+
+
+def test_no_override_is_ignored(raw: Any, name: str) -> None:
+    lock = fencelock.redis.Lock(raw, name)
+    for target in (lock, fencelock.redis.Lock, redis.lock.Lock):
+        with mock.patch.object(target, "do_acquire", return_value=False):
+            with pytest.raises(fencelock.InvalidArgumentError, match="patch acquire instead"):
+                lock.acquire()
+    old = type("Old", (redis.lock.Lock,), {"do_release": lambda *_: None})
+    for bases, members, told in (
+        ((fencelock.redis.Lock,), {"do_acquire": lambda *_: True}, "do_acquire"),
+        ((fencelock.redis.Lock,), {"LUA_RELEASE_SCRIPT": ""}, "own scripts"),
+        ((fencelock.redis.Lock, old), {}, "make Old the first base"),
+    ):
+        with pytest.raises(fencelock.InvalidArgumentError, match=told):
+            type("Own", bases, members)(raw, name).acquire()
+    assert type("Own", (old, fencelock.redis.Lock), {})(raw, name, timeout=1).acquire()
+    awaiting = fencelock.redis.asyncio.Lock(redis.asyncio.Redis(port=1), name)
+    with mock.patch.object(awaiting, "do_acquire"):
+        with pytest.raises(fencelock.InvalidArgumentError, match="do_acquire"):
+            asyncio.run(awaiting.acquire())
 
 
 def test_names_are_encoded_as_by_redis_py(raw: Any, url: str) -> None:

@@ -63,6 +63,17 @@ def library_of(thing: object) -> str | None:
     return next((package for package in found if package in _LIBRARIES), None)
 
 
+def is_fake(client: object) -> bool:
+    """Whether a client keeps its data in fakeredis. Only its connections tell, not its class."""
+    kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
+    return isinstance(kind, type) and any(_package(base) == "fakeredis" for base in kind.__mro__)
+
+
+def is_mock(thing: object) -> bool:
+    """Whether this is a mock. With a `spec`, its `__class__` is that of the library."""
+    return any(kind.__name__ == "NonCallableMock" for kind in type(thing).__mro__)
+
+
 def _package(kind: object) -> str:
     return str(getattr(kind, "__module__", "")).partition(".")[0]
 
@@ -100,10 +111,16 @@ def source_of(client: object) -> Any:  # noqa: ANN401
     """Returns the object that has a client's settings: its pool, or the client itself.
 
     Raises:
-        InvalidArgumentError: A subclass of the client may change its keys.
+        InvalidArgumentError: The client is a mock, or of a subclass that may change its keys.
     """
+    source = getattr(client, "connection_pool", client)
+    if is_mock(client) or is_mock(source):
+        raise InvalidArgumentError(
+            "the Redis client or its pool is a mock, which names no server; in tests, connect to "
+            "memory:"
+        )
     _refuse_subclass(client)
-    return getattr(client, "connection_pool", client)
+    return source
 
 
 def _refuse_subclass(thing: object) -> None:

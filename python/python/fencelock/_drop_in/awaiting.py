@@ -7,7 +7,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 from fencelock._drop_in import holdings
-from fencelock._drop_in.base import SHORT_WAIT, Base, our, remaining
+from fencelock._drop_in.base import SHORT_WAIT, Base, remaining
 from fencelock.aio._port import outcome
 from fencelock.aio.client import Client
 from fencelock.aio.lease import Lease
@@ -47,11 +47,16 @@ class Awaiting(Base[Client], Theirs):
 
         Raises:
             ConnectionError: The library's error, if the server can't be reached.
-            InvalidArgumentError: A token is given, or the name or a time can't be used.
+            InvalidArgumentError: A token is given, `do_acquire` is replaced, or the name or a time
+                can't be used.
         """
         ttl, renew, limit = self._plan(blocking, blocking_timeout, token)
+        key = self._key()
+        if self._is_fake:
+            # Older versions of the library take no `sleep`.
+            return self._keep_fake(await super().acquire(blocking, blocking_timeout))
         try:
-            lock = self._client.lock(self._key(), ttl=ttl, renew=renew)
+            lock = self._client.lock(key, ttl=ttl, renew=renew)
             return self._keep(await _acquired(lock, limit))
         except AcquireTimeoutError:
             return False
@@ -91,7 +96,7 @@ class Awaiting(Base[Client], Theirs):
         Raises:
             LockNotOwnedError: The token does not hold the lock.
         """
-        token = our(expected_token)
+        token = self._our(expected_token)
         if token is None:
             await super().do_release(expected_token)  # type: ignore[arg-type]
         elif (holding := holdings.take(token.encode())) is not None:
@@ -105,7 +110,7 @@ class Awaiting(Base[Client], Theirs):
         Raises:
             LockNotOwnedError: The token does not hold the lock, or the lock has no timeout.
         """
-        if (token := our(self.local.token)) is None:
+        if (token := self._our(self.local.token)) is None:
             return await super().do_extend(additional_time, replace_ttl)
         time = self._extension(additional_time)
         if not replace_ttl:
@@ -118,7 +123,7 @@ class Awaiting(Base[Client], Theirs):
         Raises:
             LockNotOwnedError: The token does not hold the lock.
         """
-        if (token := our(self.local.token)) is None:
+        if (token := self._our(self.local.token)) is None:
             return await super().do_reacquire()
         return await self._renew(token, self._timeout())
 

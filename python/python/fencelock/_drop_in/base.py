@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import math
 import sys
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Literal, TypeVar
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Literal, TypeVa
 from fencelock import _servers
 from fencelock._drop_in import holdings
 from fencelock._options import shown
-from fencelock._redis_clients import library_of
+from fencelock._redis_clients import is_fake, is_mock, library_of
 from fencelock._shared import ClientBase, LeaseBase
 from fencelock.errors import FencelockError, InvalidArgumentError
 
@@ -38,6 +39,12 @@ _ERRORS: Final = {
 }
 """The libraries' errors by the kinds of ours. The other kinds become a `ResponseError`."""
 
+_REPLACED: Final = ("acquire", "do_release", "do_extend", "do_reacquire")
+"""The library's methods that ours don't call for a token of fencelock."""
+
+_fake_fences: Final = itertools.count(1)
+"""The fencing tokens on fakeredis. They are not kept there, as tests may compare its keys."""
+
 
 class Base(Generic[ClientT]):
     """Stands before the library's `Lock` in the bases of a class."""
@@ -55,20 +62,54 @@ class Base(Generic[ClientT]):
 
     def __init__(self, *args: Any, client: ClientT | None = None, **options: Any) -> None:  # noqa: ANN401
         """Takes the arguments of the library's `Lock`, and `client`. Nothing is sent."""
+        self._has_own_client = client is not None
         super().__init__(*args, **options)
         self._theirs = getattr(self, self._library)
-        self._has_own_client = client is not None
+        self._refuse_hidden_overrides()
         if client is not None and not isinstance(client, self._kind):
             raise self._refusal(
                 f"client is of type {type(client).__name__}; give a {self._kind._title}"
             )
-        self._client = client or self._shared_client()
-
-    def _shared_client(self) -> ClientT:
-        library = library_of(self._theirs)
-        if library != self._library:
+        if client is None and (library := library_of(self._theirs)) != self._library:
             advice = f"use fencelock.{library}" if library else f"give one of {self._library}-py"
             raise self._refusal(f"the client is a {type(self._theirs).__name__}; {advice}")
+        # The engine can't reach fakeredis, so the library's own lock takes the key there.
+        self._is_fake = client is None and is_fake(self._theirs)
+        if not self._is_fake:
+            self._client = client or self._shared_client()
+
+    def register_scripts(self) -> None:
+        """Registers the library's scripts, which serve the tokens of its own locks.
+
+        Raises:
+            InvalidArgumentError: The library's client is a mock, and `client` is not given.
+        """
+        # The class keeps its first scripts. Those of a mock would release nothing in later tests.
+        if not is_mock(getattr(self, self._library)):
+            super().register_scripts()  # type: ignore[misc]
+        elif not self._has_own_client:
+            raise self._refusal(
+                "the client is a mock, which names no server; use fakeredis, mock the lock, or "
+                'give the lock client=fencelock.connect("memory:")'
+            )
+
+    def _refuse_hidden_overrides(self) -> None:
+        """Refuses a subclass whose scripts or methods would have no effect."""
+        is_behind = False
+        for kind in type(self).__mro__:
+            if kind.__module__.partition(".")[0] == self._library:
+                return
+            for member in vars(kind):
+                if member.startswith("LUA_"):
+                    why = "fencelock's queue needs its own scripts; remove it"
+                elif is_behind and member in _REPLACED:
+                    why = f"fencelock's comes first; make {kind.__name__} the first base"
+                else:
+                    continue
+                raise self._refusal(f"{kind.__name__}.{member} would have no effect, as {why}")
+            is_behind = is_behind or kind is Base
+
+    def _shared_client(self) -> ClientT:
         try:
             return _servers.shared(self._kind, _servers.of_client(self._theirs))
         except InvalidArgumentError as error:
@@ -84,7 +125,10 @@ class Base(Generic[ClientT]):
         Raises:
             LockError: This process has not acquired the lock, or has released it.
         """
-        holding = holdings.find(_bytes(getattr(self.local, "token", None)))
+        token = _bytes(getattr(self.local, "token", None))
+        if self._is_fake and token == getattr(self.local, "fake_token", None):
+            return int(self.local.fake_fence)
+        holding = holdings.find(token)
         if holding is None:
             advice = "read its fence between acquire() and release(), where it was acquired"
             raise self._error("LockError", f"lock {self.name!r}: {advice}")
@@ -159,6 +203,13 @@ class Base(Generic[ClientT]):
                 "acquire() takes no token, as each lease needs a random one; read lock.local.token "
                 "after the call, and pass that on"
             )
+        # A wrapper copies `__module__`, but has the globals of its own module.
+        home = getattr(getattr(self, "do_acquire", None), "__globals__", {}).get("__name__", "")
+        if home.partition(".")[0] != self._library:
+            raise self._refusal(
+                "do_acquire is overridden or patched, but a waiter in the queue makes no attempts; "
+                "override or patch acquire instead"
+            )
         timeout = self._timeout()
         ttl = self._ttl(timeout) if timeout else RENEWED_TTL
         if not (self.blocking if blocking is None else blocking):
@@ -177,6 +228,16 @@ class Base(Generic[ClientT]):
         if not self._is_entering and not self._client._store[0].startswith("zookeeper"):
             holding.leave_to_expire()
         return True
+
+    def _keep_fake(self, is_held: bool) -> bool:
+        if is_held:
+            self.local.fake_token, self.local.fake_fence = self.local.token, next(_fake_fences)
+        return is_held
+
+    def _our(self, token: object) -> str | None:
+        """Returns a token of fencelock as text; None for one of the library's own lock."""
+        text = _bytes(token).decode(errors="replace")
+        return text if text.startswith("fl1-") and not self._is_fake else None
 
     def _extension(self, additional_time: object) -> float:
         """Checks the time of an `extend`. The library refuses it for a timeout of 0, too."""
@@ -213,9 +274,3 @@ def _bytes(token: object) -> bytes:
     if isinstance(token, str):
         return token.encode(errors="replace")
     return bytes(token) if isinstance(token, (bytes, bytearray, memoryview)) else b""
-
-
-def our(token: object) -> str | None:
-    """Returns a token of fencelock as text; None for one of the library's own lock."""
-    text = _bytes(token).decode(errors="replace")
-    return text if text.startswith("fl1-") else None

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 from fencelock import _green
 from fencelock._drop_in import holdings
-from fencelock._drop_in.base import SHORT_WAIT, Base, our, remaining
+from fencelock._drop_in.base import SHORT_WAIT, Base, remaining
 from fencelock.client import Client, Inspection
 from fencelock.errors import AcquireTimeoutError, FencelockError, UnavailableError
 from fencelock.lease import Lease
@@ -45,11 +45,15 @@ class Blocking(Base[Client], Theirs):
 
         Raises:
             ConnectionError: The library's error, if the server can't be reached.
-            InvalidArgumentError: A token is given, or the name or a time can't be used.
+            InvalidArgumentError: A token is given, `do_acquire` is replaced, or the name or a time
+                can't be used.
         """
         ttl, renew, limit = self._plan(blocking, blocking_timeout, token)
+        key = self._key()
+        if self._is_fake:
+            return self._keep_fake(super().acquire(sleep, blocking, blocking_timeout))
         try:
-            lock = self._client.lock(self._key(), ttl=ttl, renew=renew)
+            lock = self._client.lock(key, ttl=ttl, renew=renew)
             return self._keep(_acquired(lock, limit))
         except AcquireTimeoutError:
             return False
@@ -83,7 +87,7 @@ class Blocking(Base[Client], Theirs):
         Raises:
             LockNotOwnedError: The token does not hold the lock.
         """
-        token = our(expected_token)
+        token = self._our(expected_token)
         if token is None:
             super().do_release(expected_token)  # type: ignore[arg-type]
         elif (holding := holdings.take(token.encode())) is not None:
@@ -100,7 +104,7 @@ class Blocking(Base[Client], Theirs):
         Raises:
             LockNotOwnedError: The token does not hold the lock, or the lock has no timeout.
         """
-        if (token := our(self.local.token)) is None:
+        if (token := self._our(self.local.token)) is None:
             return super().do_extend(additional_time, replace_ttl)
         time = self._extension(additional_time)
         if not replace_ttl:
@@ -113,7 +117,7 @@ class Blocking(Base[Client], Theirs):
         Raises:
             LockNotOwnedError: The token does not hold the lock.
         """
-        if (token := our(self.local.token)) is None:
+        if (token := self._our(self.local.token)) is None:
             return super().do_reacquire()
         return self._renew(token, self._timeout())
 

@@ -17,6 +17,8 @@ class Lock(Blocking, _Theirs):
     A lock with a `timeout` of up to 24 h is not renewed, and outlasts its process. A lock without
     one is renewed until its release or the end of the process. It ends 30 s after a crash.
 
+    On fakeredis, valkey-py's own lock takes the key, and `fence` still grows.
+
     The keyword `client` takes a `fencelock.Client` to use instead of the shared one:
     `lock_class=functools.partial(Lock, client=client)`.
 

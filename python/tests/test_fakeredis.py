@@ -1,0 +1,86 @@
+"""The drop-ins in a project whose tests use fakeredis."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import redis
+
+import fencelock
+from conftest import Program
+
+pytest.importorskip("lupa", reason="only the main environment has fakeredis and its Lua")
+fakeredis = pytest.importorskip("fakeredis")
+
+KINDS = [("FakeRedis", "redis"), ("FakeValkey", "valkey")]
+
+
+@pytest.mark.parametrize(("fake", "library"), KINDS)
+def test_the_key_is_in_the_fake(fake: str, library: str) -> None:
+    theirs = getattr(fakeredis, fake)(server=fakeredis.FakeServer())
+    lock = theirs.lock("a", timeout=60, lock_class=getattr(fencelock, library).Lock)
+    with lock:
+        first = lock.fence
+        assert (theirs.keys(), theirs.get("a")) == ([b"a"], lock.local.token)
+        assert (lock.owned(), lock.locked(), lock.reacquire(), lock.extend(600)) == (True,) * 4
+        assert theirs.ttl("a") > 600
+        assert not lock.acquire(blocking_timeout=0.01)
+        assert lock.fence == first
+    assert not theirs.keys()
+    with pytest.raises(Exception, match="read its fence"):
+        _ = lock.fence
+    with lock:
+        assert lock.fence > first
+    # A test must not pass with what a real server's lock refuses.
+    with pytest.raises(fencelock.InvalidArgumentError, match="no token"):
+        lock.acquire(token="mine")
+
+
+@pytest.mark.parametrize(("fake", "library"), KINDS)
+def test_asyncio(fake: str, library: str) -> None:
+    async def main() -> None:
+        theirs = getattr(fakeredis, fake.replace("Fake", "FakeAsync"))(
+            server=fakeredis.FakeServer()
+        )
+        lock = theirs.lock("a", timeout=60, lock_class=getattr(fencelock, library).asyncio.Lock)
+        async with lock:
+            first = lock.fence
+            assert await theirs.get("a") == lock.local.token
+            assert await lock.extend(1)
+            assert not await lock.acquire(blocking=False, sleep=1)
+        async with lock:
+            assert lock.fence > first
+        await theirs.aclose()
+
+    asyncio.run(main())
+
+
+def test_a_real_pool_stays_real(raw: redis.Redis, name: str) -> None:
+    theirs: Any = fakeredis.FakeRedis(connection_pool=raw.connection_pool)
+    with theirs.lock(name, lock_class=fencelock.redis.Lock):
+        assert raw.exists(f"{{{name}}}:fl:f")
+
+
+DJANGO = """
+import os, fakeredis, redis
+from django.conf import settings
+from django.core.cache import caches
+
+url, fake = os.environ["FENCELOCK_URL"], {"connection_class": fakeredis.FakeRedisConnection}
+options = {"CLIENT_CLASS": "fencelock.django.redis.DefaultClient", "CONNECTION_POOL_KWARGS": fake}
+settings.configure(CACHES={
+    "default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": url, "OPTIONS": options},
+    "own": {"BACKEND": "fencelock.django.cache.RedisCache", "LOCATION": url, "OPTIONS": fake},
+})
+for cache in caches.all():
+    with cache.lock("faked") as lock, redis.Redis.from_url(url) as real:
+        assert lock.fence > 0 and cache.has_key("faked") and not real.exists(lock.name)
+"""
+
+
+@pytest.mark.server
+def test_djangos_caches(program: Callable[[str], Program]) -> None:
+    assert program(DJANGO).end() == (0, "")
