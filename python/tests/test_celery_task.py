@@ -80,6 +80,15 @@ def test_wrong_options_fail_at_once(app: Any, options: dict[str, Any]) -> None:
         define(app, **options)
 
 
+def test_a_call_says_what_it_lacks(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    for wrong in ("c{}", "c{0}", "c{customer.id}", "c{customer[0]}", "c{"):
+        with pytest.raises(fencelock.InvalidArgumentError, match="lock_name"):
+            define(app, name=wrong, lock_name=wrong)(1)
+    monkeypatch.delenv("FENCELOCK_URL")
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"task send: .* set lock_client"):
+        define(app, name="send")(1)
+
+
 def test_a_duplicate_is_skipped(app: Any, client: fencelock.Client) -> None:
     runs: list[int] = []
     task = define(app, lambda task: runs.append(task.lease.fence), lock_name="a")

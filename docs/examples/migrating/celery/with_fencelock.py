@@ -1,11 +1,18 @@
 """Tests that pass only after the change."""
 
+import os
 import unittest
+from typing import Any
+from unittest import mock
 
+import celery
 import celery_once
 import celery_singleton
+import fakeredis
 import fencelock
 from fencelock.celery import LockedTask
+from fencelock.celery.once import QueueOnce
+from fencelock.celery.singleton import Singleton
 from tasks import URL, app, r, report, send_invoice
 from test_tasks import LIMIT, eventually
 
@@ -48,3 +55,39 @@ class WithFencelock(unittest.TestCase):
             for task, by in ((send_invoice, "customer"), (report, "day")):
                 locked = old(LockedTask, task, unique_on=by, lock_client=client)
                 self.assertEqual(locked.lock_for([4], {}).name, task.lock_for([4], {}).name)
+
+
+class WithoutServer(unittest.TestCase):
+    """A project's unit tests, in which the libraries' backends are mocks."""
+
+    def setUp(self) -> None:
+        self.enterContext(mock.patch.dict(os.environ, FENCELOCK_URL=""))
+        self.backend = mock.MagicMock()
+        self.enterContext(mock.patch.object(Singleton, "singleton_backend", self.backend))
+        self.enterContext(mock.patch.object(QueueOnce, "once_backend", self.backend))
+        eager = celery.Celery(broker="memory://", set_as_current=False)
+        eager.conf.update(task_always_eager=True, ONCE={"settings": {}})
+
+        def has_lease(task: Any, customer: object, again: bool = False, log: object = print) -> Any:
+            return task(customer) if again else hasattr(task, "lease")
+
+        self.tasks = [
+            eager.task(base=base, name=base.__name__, bind=True, shared=False)(has_lease)
+            for base in (QueueOnce, Singleton)
+        ]
+
+    def test_a_direct_call_takes_no_lock(self) -> None:
+        os.environ["FENCELOCK_URL"] = "memory:"
+        self.assertEqual([task({1, 2}) for task in self.tasks], [False, False])
+
+    def test_an_eager_task_locks_only_on_a_named_server(self) -> None:
+        self.assertEqual([task.delay(1).get() for task in self.tasks], [False, False])
+        os.environ["FENCELOCK_URL"] = "memory:"
+        self.assertEqual([task.delay(1).get() for task in self.tasks], [True, True])
+        self.assertEqual([task.delay(1, True).get() for task in self.tasks], [True, True])
+
+    def test_fakeredis_and_arguments_that_are_no_json(self) -> None:
+        self.backend.redis = fakeredis.FakeRedis()
+        for task in self.tasks:
+            with task.lock_for([1], {}), task.lock_for([2], {}):
+                self.assertIsNone(task.lock_for([1], {}).try_acquire())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import os
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from typing import Literal, NoReturn, TypeAlias
@@ -92,6 +93,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         return [self.unique_on] if isinstance(self.unique_on, str) else self.unique_on
 
     def _default_client(self) -> Client:
+        if not os.environ.get(_native.URL_VARIABLE):
+            self._refuse("it has no server; set lock_client or FENCELOCK_URL, in tests to memory:")
         return _servers.shared(Client, _servers.resolve(None, NO_TLS))
 
     @property
@@ -104,7 +107,9 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         for task, lease in _leases.get():
             if task is self:
                 return lease
-        raise _NotRunningError(f"task {self.name}: it has a lease only while it runs")
+        raise _NotRunningError(
+            f"task {self.name}: it has a lease only while it runs under its lock"
+        )
 
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
         """Describes the lock of a call. A subclass can return another one, such as a semaphore.
@@ -112,18 +117,22 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         Raises:
             InvalidArgumentError: The arguments give no name, or no server is set.
         """
-        bound = self._parameters.bind(*args, **kwargs)
-        bound.apply_defaults()
+        name = self._name_of(args, kwargs)
         client = self.lock_client or self._default_client()
         label = str(self.request.id or "").encode()[:128].decode(errors="ignore")
-        return client.lock(self._name_of(bound.arguments), ttl=self.lock_ttl, label=label)
+        return client.lock(name, ttl=self.lock_ttl, label=label)
 
-    def _name_of(self, arguments: Mapping[str, object]) -> str:
+    def _name_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+        bound = self._parameters.bind(*args, **kwargs)
+        bound.apply_defaults()
+        arguments = bound.arguments
         if self.lock_name is not None:
             try:
                 return self.lock_name.format_map(arguments)
             except KeyError as error:
                 self._refuse(f"it has no parameter {error}; correct lock_name")
+            except (AttributeError, IndexError, TypeError, ValueError) as error:
+                self._refuse(f"its arguments don't fit lock_name ({error}); correct that")
         chosen = self._chosen()
         if chosen is not None:
             arguments = {name: arguments[name] for name in chosen}
@@ -131,10 +140,23 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             return str(self.name)
         try:
             text = json.dumps(arguments, sort_keys=True)  # type: ignore[no-untyped-call]
-        except TypeError as error:
-            self._refuse(f"its arguments give no lock name ({error}); set unique_on or lock_name")
+        except (TypeError, ValueError) as error:
+            text = self._text_without_json(args, kwargs, error)
         # Arguments can be long or secret, and a name appears in logs.
         return f"{self.name}:{hashlib.sha256(text.encode()).hexdigest()[:32]}"
+
+    def _text_without_json(
+        self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception
+    ) -> str:
+        """Returns the text that stands for arguments which are no JSON."""
+        self._refuse(f"its arguments give no lock name ({error}); set unique_on or lock_name")
+
+    def _takes_lock(self) -> bool:
+        return True
+
+    def _is_nested(self) -> bool:
+        """Whether the task calls itself. It then still sees the worker's request."""
+        return any(task is self for task, _ in _leases.get())
 
     def __call__(self, *args: object, **kwargs: object) -> object:
         """Runs the task under its lock.
@@ -142,6 +164,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         Raises:
             FencelockError: As `Lock.acquire`. With `when_locked="retry"`, an outage is retried.
         """
+        if not self._takes_lock():
+            return super().__call__(*args, **kwargs)
         lease = self._acquire(self.lock_for(args, kwargs))
         if lease is None:
             return None
@@ -160,9 +184,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
 
     def _acquire(self, lock: Lock) -> Lease | None:
         """Returns the lease, or None to skip the task."""
-        # A task that calls itself still sees the worker's request.
-        nested = any(task is self for task, _ in _leases.get())
-        has_queue = not (self.request.called_directly or self.request.is_eager or nested)
+        has_queue = not (self.request.called_directly or self.request.is_eager or self._is_nested())
         if self.when_locked == "wait" or (self.when_locked == "retry" and not has_queue):
             return lock.acquire(self.lock_timeout)
         try:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping, Sequence
 
 from fencelock import _native, _servers
+from fencelock._redis_clients import Server, is_fake
 from fencelock.celery import LockedTask, WhenLocked
 from fencelock.client import Client
 
@@ -23,6 +25,23 @@ class QueuedTask(LockedTask):
         if self.when_locked == "retry":
             self._refuse('a retry would count as a duplicate; set when_locked to "wait" or "skip"')
 
+    def _takes_lock(self) -> bool:
+        # The libraries take no lock in a direct call. Eager tasks are mostly tests, in which the
+        # library's backend may be a mock or a file, so they lock only on a server that is named.
+        if self.request.called_directly or self._is_nested():
+            return False
+        has_server = self.lock_client is not None or os.environ.get(_native.URL_VARIABLE)
+        return bool(has_server) or not self.request.is_eager
+
+    def _text_without_json(
+        self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception
+    ) -> str:
+        return self._library_key(args, kwargs)
+
+    def _library_key(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+        """Returns the library's key of a call."""
+        raise NotImplementedError
+
     def _is_duplicate(self, lock: object) -> bool:
         # The library would refuse to queue the task again.
         return True
@@ -37,4 +56,5 @@ class QueuedTask(LockedTask):
         redis = getattr(self._library_backend(), "redis", None)
         if redis is None:
             self._refuse("its backend is not Redis; set FENCELOCK_URL or lock_client")
-        return _servers.shared(Client, _servers.of_client(redis))
+        server = Server("memory:fakeredis") if is_fake(redis) else _servers.of_client(redis)
+        return _servers.shared(Client, server)
