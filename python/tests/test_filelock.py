@@ -47,6 +47,15 @@ def test_old_and_new_exclude_each_other(path: Path, client: fencelock.Client) ->
     assert waiter.result()
 
 
+def test_the_locks_count_as_filelocks(path: Path) -> None:
+    blocking: object = FileLock(path)
+    awaiting: object = AsyncFileLock(path)
+    assert isinstance(blocking, filelock.BaseFileLock)
+    assert isinstance(blocking, filelock.FileLock)
+    assert not isinstance(blocking, filelock.BaseAsyncFileLock)
+    assert isinstance(awaiting, filelock.BaseAsyncFileLock)
+
+
 def test_waiters_are_served_in_turn(path: Path, client: fencelock.Client) -> None:
     waiters = []
     with ThreadPoolExecutor(3) as pool, FileLock(path):

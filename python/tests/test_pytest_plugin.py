@@ -42,17 +42,22 @@ lock = client.lock("a", ttl=3600)
 FOR_ALL = """
 import pytest
 from conftest import client, lock
+from fencelock.filelock import FileLock
 
 forgotten = []
+shared = FileLock("shared.lock")
 
 @pytest.fixture(scope="module", autouse=True)
 def leader():
-    with client.lock("leader") as lease:
+    with client.lock("leader") as lease, FileLock("leader.lock") as file:
         yield lease
+        assert file.is_locked
 
 @pytest.mark.parametrize("turn", [1, 2])
 def test_each_test_finds_its_locks_free(turn, leader):
     forgotten.append(lock.acquire(timeout=0))
+    forgotten.append(FileLock("a.lock").acquire(timeout=0))
+    assert shared.acquire(timeout=0).lock.lock_counter == 1
     assert client.once("report", "today", lambda: None)
     assert not client.once("report", "today", lambda: None)
     leader.renew()

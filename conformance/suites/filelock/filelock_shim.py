@@ -41,7 +41,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     def is_for_other_class(item: pytest.Item) -> bool:
         given = getattr(getattr(item, "callspec", None), "params", {}).values()
         classes = [one for one in given if isinstance(one, type)]
-        theirs = [issubclass(one, filelock.BaseFileLock) for one in classes]
+        theirs = [filelock.BaseFileLock in one.__mro__ for one in classes]
         return bool(theirs) and all(theirs)
 
     items[:] = [item for item in items if not is_for_other_class(item)]

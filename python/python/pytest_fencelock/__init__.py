@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -109,6 +110,11 @@ def fencelock_url(pytestconfig: pytest.Config, _fencelock_operator: Client) -> I
         patch.setenv(_VARIABLE, _store(pytestconfig))
         patch.setattr(LeaseBase, "__init__", begin_and_remember)
         yield _store(pytestconfig)
+    # A `FileLock` also has the system's lock, which the store can't free.
+    if (files := sys.modules.get("fencelock.filelock._holds")) is not None:
+        for hold in files.held.copy().values():
+            if hold.lease._lock._key[1] + hold.lease.name in names:
+                hold.unlock()
     for name in sorted(names):
         _fencelock_operator.force_release(name)
         # A job of `once` holds NAME@TICK, and leaves this mark. A name has at most 512 bytes.

@@ -14,7 +14,7 @@ from typing import Any, NoReturn, ParamSpec, Self, TypeVar, cast
 from fencelock.aio import Client, Lease
 from fencelock.errors import AcquireTimeoutError, FencelockError
 from fencelock.filelock import _holds
-from fencelock.filelock._base import UNSET, BaseFileLock
+from fencelock.filelock._base import UNSET, BaseFileLock, count_as_filelocks
 from fencelock.filelock._waits import Wait
 
 P = ParamSpec("P")
@@ -140,6 +140,9 @@ class AsyncFileLock(BaseFileLock):
                 return await function(*args, **kwargs)
 
         return locked
+
+
+count_as_filelocks(AsyncFileLock)
 
 
 async def _release(lease: Lease) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import math
 import os
@@ -323,6 +324,16 @@ class BaseFileLock(metaclass=_Singletons):
 
 class _NotLockedError(NotHeldError, AttributeError):
     """It is an `AttributeError`, too, as mocks and debuggers read all attributes of a lock."""
+
+
+def count_as_filelocks(kind: type) -> None:
+    """Lets `isinstance` take a class for filelock's of the same name, and so for its bases."""
+    with contextlib.suppress(ImportError):
+        import filelock
+
+        theirs = getattr(filelock, kind.__name__, None)
+        if isinstance(theirs, ABCMeta):
+            theirs.register(kind)
 
 
 def _checked_mode(mode: int) -> int | None:

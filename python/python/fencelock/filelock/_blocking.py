@@ -13,7 +13,7 @@ from typing import Generic, Self, TypeVar, cast
 from fencelock.client import Client
 from fencelock.errors import AcquireTimeoutError, FencelockError, WouldDeadlockError
 from fencelock.filelock import _holds
-from fencelock.filelock._base import BaseFileLock
+from fencelock.filelock._base import BaseFileLock, count_as_filelocks
 from fencelock.filelock._waits import Wait
 from fencelock.lease import Lease
 
@@ -132,6 +132,9 @@ class FileLock(BaseFileLock, contextlib.ContextDecorator):
     def __exit__(self, *_raised: object) -> None:
         """Releases the lock."""
         self.release()
+
+
+count_as_filelocks(FileLock)
 
 
 def _release(lease: Lease) -> None:
