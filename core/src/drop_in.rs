@@ -27,7 +27,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`force_release`](Self::force_release), but the call may be repeated. `InvalidArgument`
+    /// As [`force_release`](Self::force_release), after repeating it for the response timeout. `InvalidArgument`
     /// for another library's token, `Unsupported` on `ZooKeeper`, `Cancelled` if `interrupt`
     /// returned true.
     pub fn release_by_token(

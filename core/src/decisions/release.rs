@@ -52,7 +52,7 @@ impl Repetition {
     }
 
     /// How long to wait before it is sent again, 20 ms to 1 s; `None` when that is enough.
-    pub(crate) fn again(&mut self, answer: &Result<Released>) -> Option<Duration> {
+    pub(crate) fn again<T>(&mut self, answer: &Result<T>) -> Option<Duration> {
         if !answer.as_ref().is_err_and(Error::is_retryable) {
             return None;
         }

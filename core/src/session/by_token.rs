@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::sleep;
+
 use super::{Session, Shared, asked};
 use crate::backend::target::Target;
 use crate::backend::{Claim, Interrupt, Released};
@@ -11,6 +13,7 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::check_name;
 use crate::decisions::by_token::{announcement, request, was_held};
 use crate::decisions::machine::{Answered, Ask};
+use crate::decisions::release::Repetition;
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
 
@@ -48,47 +51,58 @@ impl ByToken {
         Ok(Self { session, ask, deadline, min_replicas: shared.min_replicas })
     }
 
-    /// A release goes by the thread's own connection.
-    pub(crate) fn block(self, interrupt: Option<Interrupt<'_>>) -> Result<bool> {
-        match (&self.ask, self.session.backend.direct()) {
-            (Ask::Release { claim }, Some(direct)) => {
-                let mut never = || false;
-                let answer = direct.release(claim, self.deadline, interrupt.unwrap_or(&mut never));
-                self.released(claim, answer)
+    /// A release goes by the thread's own connection first.
+    pub(crate) fn block(self, mut interrupt: Option<Interrupt<'_>>) -> Result<bool> {
+        let mut repetition = Repetition::default();
+        if let (Ask::Release { claim }, Some(direct)) = (&self.ask, self.session.backend.direct()) {
+            let mut is_interrupted = || interrupt.as_mut().is_some_and(|asks| asks());
+            let answer = direct.release(claim, self.deadline, &mut is_interrupted);
+            if repetition.again(&answer).is_none() {
+                return self.released(claim, answer);
             }
-            _ => engine::block_on_with(self.by_engine(), interrupt),
         }
+        engine::block_on_with(self.by_engine(repetition), interrupt)
     }
 
-    /// A release goes by the loop's own connection, if that is open.
+    /// A release goes by the loop's own connection first, if that is open.
     pub(crate) fn begin(
         self,
         event_loop: &EventLoop,
         done: impl FnOnce(Result<bool>) + Send + 'static,
     ) {
-        let Ask::Release { claim } = self.ask.clone() else { return self.spawn(done) };
-        let session = self.session.clone();
+        let (session, mut repetition) = (self.session.clone(), Repetition::default());
+        let Ask::Release { claim } = self.ask.clone() else { return self.spawn(repetition, done) };
         let Some(pipeline) = session.backend.pipeline(event_loop, &claim.name) else {
-            return self.spawn(done);
+            return self.spawn(repetition, done);
         };
         let (sent, deadline) = (claim.clone(), self.deadline);
-        let answered = move |answer: Result<Released>| match answer {
-            // Unlike a pipeline, the engine repeats a release.
-            Err(error) if error.is_ambiguous() => engine::spawn(async move {
-                let answer = self.session.backend.release(&claim, true, deadline).await;
-                done(self.released(&claim, answer));
-            }),
-            answer => done(self.released(&claim, answer)),
+        let answered = move |answer| match repetition.again(&answer) {
+            Some(_) => self.spawn(repetition, done),
+            None => done(self.released(&claim, answer)),
         };
         pipeline.release(&sent, deadline, Box::new(answered));
     }
 
-    fn spawn(self, done: impl FnOnce(Result<bool>) + Send + 'static) {
-        engine::spawn(async move { done(self.by_engine().await) });
+    fn spawn(self, repetition: Repetition, done: impl FnOnce(Result<bool>) + Send + 'static) {
+        engine::spawn(async move { done(self.by_engine(repetition).await) });
     }
 
-    async fn by_engine(self) -> Result<bool> {
-        self.read(asked::perform(&*self.session.backend, &self.ask, self.deadline).await)
+    /// Repeats the request through an outage, until the deadline: no lease is left that would do so.
+    async fn by_engine(self, mut repetition: Repetition) -> Result<bool> {
+        loop {
+            let backend = &*self.session.backend;
+            let result = match &self.ask {
+                Ask::Release { claim } => {
+                    let sent = repetition.maybe_done();
+                    self.released(claim, backend.release(claim, sent, self.deadline).await)
+                }
+                renewal => self.read(asked::perform(backend, renewal, self.deadline).await),
+            };
+            match repetition.again(&result) {
+                Some(pause) if Moment::now() + pause < self.deadline => sleep(pause).await,
+                _ => return result,
+            }
+        }
     }
 
     fn released(&self, claim: &Arc<Claim>, answer: Result<Released>) -> Result<bool> {

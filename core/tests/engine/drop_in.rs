@@ -1,12 +1,13 @@
 //! Leases that any client renews and releases by their owner token.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
-use fencelock::{ErrorKind, LossReason};
-use fencelock_testserver::{TestEnsemble, TestPostgres, create_dir};
+use fencelock::{ClientOptions, ErrorKind, LossReason};
+use fencelock_testserver::{TestEnsemble, TestPostgres, TestServer, create_dir};
 
 use crate::common::{Stage, eventually};
 
@@ -121,4 +122,32 @@ fn a_renewal_by_token_counts_only_when_the_replicas_know_of_it() {
     let error = client.renew_by_token("a", &lease.owner_token(), 9 * MINUTE, None).unwrap_err();
     replica.server.resume();
     assert!(error.to_string().contains("only 0 of 1 replicas"), "{error}");
+}
+
+#[test]
+fn a_request_by_token_outlasts_a_restart() {
+    let stage = Stage { server: TestServer::start_durable() };
+    let client = Client::connect(&stage.url()).unwrap();
+    let options = ClientOptions::new().response_timeout(MINUTE);
+    let other = Client::connect_with(&stage.url(), options).unwrap();
+    let tokens = ["a", "b"].map(|name| {
+        let lease = expiring(&client, name);
+        lease.abandon();
+        lease.owner_token()
+    });
+    stage.server.kill();
+    // The engine asks for an interrupt only while a call goes on.
+    let asked = AtomicU32::new(0);
+    let restart_later = || {
+        if asked.fetch_add(1, Ordering::Relaxed) == 3 {
+            stage.server.restart();
+        }
+        false
+    };
+    assert!(other.release_by_token("a", &tokens[0], Some(&mut &restart_later)).unwrap());
+    assert!(stage.is_clean("a"));
+    stage.server.kill();
+    asked.store(0, Ordering::Relaxed);
+    assert!(other.renew_by_token("b", &tokens[1], 5 * MINUTE, Some(&mut &restart_later)).unwrap());
+    assert_eq!(minutes_left(&other, "b"), 5);
 }
