@@ -34,6 +34,37 @@ def left(raw: Any, name: str) -> float:
     return float(raw.pttl(name)) / 1000
 
 
+def test_a_waiter_asks_for_a_short_lease_and_then_has_its_full_time(
+    raw: Any, name: str, ours: Make
+) -> None:
+    """The server also grants the lock to a waiter whose process is stopped."""
+
+    def asked_for() -> list[bytes]:
+        eventually(lambda: raw.zcard(f"{{{name}}}:fl:q") == 1)
+        entries = raw.hgetall(f"{{{name}}}:fl:w")
+        return [entry.split()[1] for token, entry in entries.items() if token.startswith(b"fl1-")]
+
+    async def in_asyncio() -> None:
+        async with redis.asyncio.Redis(**address) as client:
+            lock = client.lock(name, timeout=3600, lock_class=fencelock.redis.asyncio.Lock)
+            assert await lock.acquire()
+            waiter.local.token = lock.local.token
+
+    given = raw.connection_pool.connection_kwargs
+    address = {key: given[key] for key in ("host", "port", "db")}
+    waiter = ours(timeout=3600, thread_local=False)
+    for wait in (waiter.acquire, lambda: asyncio.run(in_asyncio())):
+        thread = threading.Thread(target=wait)
+        with ours():
+            thread.start()
+            ttls = asked_for()
+        thread.join()
+        assert ttls == [b"10000"]
+        assert left(raw, name) > 3500
+        waiter.release()
+        assert not raw.exists(name)
+
+
 def test_old_and_new_locks_exclude_each_other(raw: Any, name: str, ours: Make) -> None:
     old, new = raw.lock(name, timeout=60), ours(timeout=60)
     assert issubclass(fencelock.redis.Lock, redis.lock.Lock)

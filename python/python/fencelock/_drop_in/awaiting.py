@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
+from asyncio import CancelledError
 from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 from fencelock._drop_in import holdings
 from fencelock._drop_in.base import SHORT_WAIT, Base, remaining
-from fencelock.aio._port import outcome
+from fencelock.aio._port import outcome, unswerving
 from fencelock.aio.client import Client
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
@@ -56,12 +58,30 @@ class Awaiting(Base[Client], Theirs):
             # Older versions of the library take no `sleep`.
             return self._keep_fake(await super().acquire(blocking, blocking_timeout))
         try:
-            lock = self._client.lock(key, ttl=ttl, renew=renew)
-            return self._keep(await _acquired(lock, limit))
+            lock = queued = self._client.lock(key, ttl=ttl, renew=renew)
+            if limit != 0 and (short := self._queued_ttl(ttl, renew)) < ttl:
+                queued = self._client.lock(key, ttl=short, renew=False)
+            lease = await _acquired(lock, queued, limit)
         except AcquireTimeoutError:
             return False
         except FencelockError as error:
             raise self._translated(error) from error
+        if lease is not None and lease._lock is not lock:
+            await self._lengthen(lease, key, ttl)
+        return self._keep(lease)
+
+    async def _lengthen(self, lease: Lease, key: str, ttl: float) -> None:
+        """Gives a lease from the queue its full time. From then on, only its token counts."""
+        native, token = self._client._native, lease._native.owner_token()
+        lease._native.abandon()
+        try:
+            was_held = await self._call(native.begin_renew_by_token, key, token, ttl)
+        except CancelledError:
+            with suppress(Exception):
+                await unswerving(native.begin_release_by_token, key, token)
+            raise
+        if not was_held:
+            raise self._not_owned("keep")
 
     async def __aenter__(self) -> Self:
         """Acquires the lock, as `acquire()`.
@@ -144,14 +164,24 @@ class Awaiting(Base[Client], Theirs):
             raise self._translated(error) from error
 
 
-async def _acquired(lock: Lock, limit: float | None) -> Lease | None:
-    """Acquires. As in the library, `blocking_timeout` does not cut the first attempt short."""
-    if limit is None or limit >= SHORT_WAIT:
+async def _acquired(lock: Lock, queued: Lock, limit: float | None) -> Lease | None:
+    """Tries `lock`, and waits for `queued`. The limit does not cut the try short."""
+    is_long = limit is None or limit >= SHORT_WAIT
+    if is_long and queued is lock:
         return await lock.acquire(limit)
-    until = monotonic() + limit
-    lease = await lock.try_acquire()
-    if lease is None and (left := until - monotonic()) > 0:
+    until = monotonic() + (math.inf if limit is None else limit)
+    try:
+        lease = await lock.try_acquire()
+    except UnavailableError:
+        if not is_long or monotonic() >= until:
+            raise
+        lease = None
+    if lease is not None or (left := until - monotonic()) <= 0:
+        return lease
+    try:
+        return await queued.acquire(None if limit is None else left)
+    except UnavailableError:
+        if is_long:
+            raise
         # The server has just said that the lock is taken, so a late answer means no outage.
-        with suppress(UnavailableError):
-            return await lock.acquire(left)
-    return lease
+        return None

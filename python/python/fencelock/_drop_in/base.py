@@ -26,6 +26,9 @@ RENEWED_TTL: Final = 30.0
 SHORT_WAIT: Final = 5.0
 """The default `response_timeout`. A shorter wait may end before a slow server has answered."""
 
+QUEUED_TTL: Final = 10.0
+"""The longest TTL of a waiter. A waiter that is stopped or gone still gets the lock for so long."""
+
 SHORTEST: Final = 0.05
 LONGEST: Final = 86400.0
 
@@ -218,6 +221,13 @@ class Base(Generic[ClientT]):
         limit = math.inf if given is None else self._seconds(given, "blocking_timeout")
         return ttl, not timeout, None if limit == math.inf else max(limit, 0)
 
+    def _queued_ttl(self, ttl: float, renew: bool) -> float:
+        """Returns the TTL of a wait. After the grant, the token extends a shorter one."""
+        return ttl if renew or self._is_on_zookeeper() else min(ttl, QUEUED_TTL)
+
+    def _is_on_zookeeper(self) -> bool:
+        return self._client._store[0].startswith("zookeeper")
+
     def _keep(self, lease: LeaseBase | None) -> bool:
         if lease is None:
             return False
@@ -225,7 +235,7 @@ class Base(Generic[ClientT]):
         self.local.token = holding.token
         # Without a `with`, a program may mean the lock to expire, and the engine would report a
         # loss. A token can't release a lock on ZooKeeper, so there the lease stays.
-        if not self._is_entering and not self._client._store[0].startswith("zookeeper"):
+        if not self._is_entering and not self._is_on_zookeeper():
             holding.leave_to_expire()
         return True
 

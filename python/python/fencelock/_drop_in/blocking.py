@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -53,12 +54,32 @@ class Blocking(Base[Client], Theirs):
         if self._is_fake:
             return self._keep_fake(super().acquire(sleep, blocking, blocking_timeout))
         try:
-            lock = self._client.lock(key, ttl=ttl, renew=renew)
-            return self._keep(_acquired(lock, limit))
+            lock = queued = self._client.lock(key, ttl=ttl, renew=renew)
+            if limit != 0 and (short := self._queued_ttl(ttl, renew)) < ttl:
+                queued = self._client.lock(key, ttl=short, renew=False)
+            lease = _acquired(lock, queued, limit)
         except AcquireTimeoutError:
             return False
         except FencelockError as error:
             raise self._translated(error) from error
+        if lease is not None and lease._lock is not lock:
+            self._lengthen(lease, key, ttl)
+        return self._keep(lease)
+
+    def _lengthen(self, lease: Lease, key: str, ttl: float) -> None:
+        """Gives a lease from the queue its full time. From then on, only its token counts."""
+        native, token = self._client._native, lease._native.owner_token()
+        lease._native.abandon()
+        try:
+            was_held = self._call(
+                native.renew_by_token, native.begin_renew_by_token, key, token, ttl
+            )
+        except KeyboardInterrupt:
+            with suppress(Exception):
+                self._call(native.release_by_token, native.begin_release_by_token, key, token)
+            raise
+        if not was_held:
+            raise self._not_owned("keep")
 
     def __enter__(self) -> Self:
         """Acquires the lock, as `acquire()`.
@@ -141,14 +162,24 @@ class Blocking(Base[Client], Theirs):
             raise self._translated(error) from error
 
 
-def _acquired(lock: Lock, limit: float | None) -> Lease | None:
-    """Acquires. As in the library, `blocking_timeout` does not cut the first attempt short."""
-    if limit is None or limit >= SHORT_WAIT:
+def _acquired(lock: Lock, queued: Lock, limit: float | None) -> Lease | None:
+    """Tries `lock`, and waits for `queued`. The limit does not cut the try short."""
+    is_long = limit is None or limit >= SHORT_WAIT
+    if is_long and queued is lock:
         return lock.acquire(limit)
-    until = monotonic() + limit
-    lease = lock.try_acquire()
-    if lease is None and (left := until - monotonic()) > 0:
+    until = monotonic() + (math.inf if limit is None else limit)
+    try:
+        lease = lock.try_acquire()
+    except UnavailableError:
+        if not is_long or monotonic() >= until:
+            raise
+        lease = None
+    if lease is not None or (left := until - monotonic()) <= 0:
+        return lease
+    try:
+        return queued.acquire(None if limit is None else left)
+    except UnavailableError:
+        if is_long:
+            raise
         # The server has just said that the lock is taken, so a late answer means no outage.
-        with suppress(UnavailableError):
-            return lock.acquire(left)
-    return lease
+        return None
