@@ -309,6 +309,8 @@ def test_locks_share_a_client_and_leave_nothing(url: str, raw: Any, ours: Make) 
         with ours(timeout=timeout):
             pass
     ours(timeout=60).acquire()
+    # Without the GIL, only the collector frees what a `threading.local` has.
+    gc.collect()
     assert (len(holdings._known), len(holdings._renewed)) <= known
 
 
@@ -375,7 +377,7 @@ r.close()
 
 @pytest.mark.server
 @pytest.mark.unix("gevent")
-def test_greenlets_take_turns(program: Callable[[str], Program]) -> None:
+def test_greenlets_of_gevent_take_turns(program: Callable[[str], Program]) -> None:
     assert program(GREENLETS).end() == (0, "")
 
 
