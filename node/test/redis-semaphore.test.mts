@@ -179,3 +179,18 @@ test("what is unsafe or impossible is refused", async () => {
     await using one = new RedlockMutex([redis], "k");
     assert.ok(await one.tryAcquire());
 });
+
+test("a lock without refresh has its full time after a wait, and a failed release can be repeated", async () => {
+    const options = { acquireTimeout: LIMIT, lockTimeout: 3_600_000, refreshInterval: 0 };
+    const [holder, waiter] = [new Mutex(redis, "long", options), new Mutex(redis, "long", options)];
+    await holder.acquire();
+    const waiting = waiter.acquire();
+    await eventually(async () => (await client.inspect("mutex:long")).waiters > 0, "the wait");
+    await holder.release();
+    await waiting;
+    assert.ok(waiter.isAcquired && (await redis.ttl("mutex:long")) > 3000);
+    await redis.acl("SETUSER", "default", "-evalsha", "-eval");
+    await assert.rejects(waiter.release()).finally(() => redis.acl("SETUSER", "default", "+@all"));
+    await waiter.release();
+    assert.equal(await holders("mutex:long"), 0);
+});

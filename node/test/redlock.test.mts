@@ -273,3 +273,18 @@ test("version 4: promises and callbacks", async () => {
     await assert.rejects(lock.unlock(), Redlock4.LockError);
     await assert.rejects(lock.extend(1000), { attempts: 0 });
 });
+
+test("a waiter asks for a short lease, and then has its full duration", async () => {
+    const hour = 3_600_000;
+    const holder = await redlock.acquire(["long"], hour);
+    const waiting = redlock.acquire(["long"], hour, { retryCount: -1 });
+    await waiters("long");
+    const entries = Object.entries(await redis.hgetall("{long}:fl:w")).filter(([token]) => token.startsWith("fl1-"));
+    await holder.release();
+    const lock = await waiting;
+    const asked = entries.map(([, entry]) => entry.split(" ")[1]);
+    assert.deepEqual(asked, ["10000"]);
+    assert.ok((await redis.pttl("long")) > hour - LIMIT && lock.expiration > Date.now() + hour * 0.9);
+    await lock.release();
+    assert.equal(await redis.exists("long"), 0);
+});

@@ -13,6 +13,7 @@ import type { LockOptions as Terms } from "../options.js";
 import { type AnyClient, lockingClient, onlyClient } from "./clients.js";
 import { byTokens, ENDLESS, expiring, levelled, releaseAll, renewed, tokensOf } from "./common.js";
 import { acquired, answered, patienceOf, released, type Waiting } from "./outages.js";
+import { acquiredOne, remainingOf } from "./queued.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type RedisClient = AnyClient;
@@ -206,7 +207,7 @@ export class Mutex implements AsyncDisposable {
 
     /** Acquires one lease for each permit. @internal */
     protected async acquireLeases(client: Client, terms: Terms, waiting: Waiting): Promise<Lease[]> {
-        return [await acquired(client.lock(this.key, terms), this.key, waiting)];
+        return [await acquiredOne(client, this.key, terms, waiting)];
     }
 
     #keep(client: Client, leases: Lease[]): void {
@@ -295,7 +296,7 @@ export class Mutex implements AsyncDisposable {
         renewing.delete(holding);
         const leases = holding.leases.splice(0);
         if (leases.length > 0) {
-            holding.until = performance.now() + Math.min(...leases.map((lease) => lease.remaining()));
+            holding.until = performance.now() + Math.min(...leases.map(remainingOf));
         }
         for (const lease of leases) {
             lease.abandon();
@@ -313,7 +314,14 @@ export class Mutex implements AsyncDisposable {
         const releases = [...this.#held].map((holding) => {
             this.#forget(holding);
             const { client, leases, tokens } = holding;
-            return leases.length > 0 ? released(client, leases, tokens, patience) : byToken(client, tokens);
+            if (leases.length > 0) {
+                return released(client, leases, tokens, patience);
+            }
+            return byToken(client, tokens).catch((error) => {
+                // Nothing repeats this release in the background, so the next call has to.
+                this.#held.add({ ...holding, until: 0 });
+                throw error;
+            });
         });
         if (this.#external !== undefined) {
             releases.push(byToken(lockingClient(this.#given), this.#external));

@@ -7,6 +7,7 @@ import type { Lease } from "../lease.js";
 import type { LockOptions } from "../options.js";
 import { ENDLESS, levelled } from "./common.js";
 import { acquired } from "./outages.js";
+import { acquiredOne, remainingOf } from "./queued.js";
 
 /** @internal */
 export interface Timing {
@@ -72,14 +73,14 @@ export async function acquireAll(
 ): Promise<Lease[]> {
     const { retryCount } = timing;
     const timeout = retryCount === -1 ? ENDLESS : Math.min(Math.max(retryCount * pauseOf(timing), 0), ENDLESS);
-    const locks = names.map((name) => client.lock(name, options));
-    const [first] = locks;
+    const [first] = names;
     if (first === undefined) {
         return [];
     }
-    if (locks.length === 1) {
-        return [await acquired(first, first.name, { timeout, patience })];
+    if (names.length === 1) {
+        return [await acquiredOne(client, first, options, { timeout, patience })];
     }
+    const locks = names.map((name) => client.lock(name, options));
     return levelled(await acquired(client.lockAll(locks), names.join(", "), { timeout, patience }), options);
 }
 
@@ -93,7 +94,7 @@ export function attemptsOf(timing: Timing, leases?: readonly Lease[]): number {
 /** Returns the time by `Date.now()` until which a lock is safe that is granted from now on. @internal */
 export function expirationOf(duration: number, { driftFactor }: Timing, leases: readonly Lease[] = []): number {
     const safe = duration - Math.round(driftFactor * duration) - 2;
-    return Date.now() + Math.floor(Math.min(safe, ...leases.map((lease) => lease.remaining())));
+    return Date.now() + Math.floor(Math.min(safe, ...leases.map(remainingOf)));
 }
 
 /** Closes a client of any library. @internal */
