@@ -17,6 +17,12 @@ ActiveJob::Base.include(Sidekiq::Worker::Options)
 Redis.silence_deprecations = true
 Sidekiq.logger.level = Logger::ERROR
 
+# Some workers keep their locks on a server that a test takes away.
+if ENV["LOCKS_URL"]
+  SidekiqUniqueJobs.client = Fencelock.client = ENV.fetch("LOCKS_URL")
+  Fencelock.logger = Logger.new(ENV.fetch("LOCKS_LOG"))
+end
+
 # A job that reports its start with its fencing token, and then does what the test says.
 module Steered
   def perform(key, *)

@@ -1,5 +1,6 @@
 # frozen_string_literal: true
 
+require "socket"
 require_relative "servers"
 ENV["REDIS_URL"] = Servers.url
 require_relative "sidekiq_jobs"
@@ -9,9 +10,9 @@ class TestSidekiq < Minitest::Test
   include Servers
 
   # The time for a stop is longer than a fetch takes: Sidekiq can lose the job that it returns to the queue otherwise.
-  def self.start_worker(queue)
-    spawn(RbConfig.ruby, "-rlogger", "-e", 'require "sidekiq/cli"; Sidekiq::CLI.instance.tap(&:parse).run', "--",
-          "-r", "#{__dir__}/sidekiq_jobs.rb", "-q", queue, "-c", "3", "-t", "4", out: File::NULL)
+  def self.start_worker(queue, env = {}, threads: 3)
+    spawn(env, RbConfig.ruby, "-rlogger", "-e", 'require "sidekiq/cli"; Sidekiq::CLI.instance.tap(&:parse).run', "--",
+          "-r", "#{__dir__}/sidekiq_jobs.rb", "-q", queue, "-c", threads.to_s, "-t", "4", out: File::NULL)
   end
 
   def self.stop_worker(pid, signal = "KILL") = Process.kill(signal, pid) && Process.wait(pid)
@@ -40,6 +41,96 @@ class TestSidekiq < Minitest::Test
 
   # Tries a duplicate that would never run, and deletes it.
   def free?(job) = job.perform_in(600, name)&.then { |jid| Sidekiq::ScheduledSet.new.find_job(jid).delete }
+
+  # Starts a worker whose way to the locks is closed. Yields it once so many jobs wait, with the way's socket file.
+  def with_waiting_jobs(count)
+    socket, log = %w[sock log].map { |ending| "#{Servers.folder}/#{name.hash}.#{ending}" }
+    worker = self.class.start_worker(name, {"LOCKS_URL" => "unix://#{socket}", "LOCKS_LOG" => log}, threads: count)
+    eventually do
+      assert_empty entries(Sidekiq::RetrySet.new), "a retry can't be stored if Sidekiq's Redis is away too"
+      File.exist?(log) && File.read(log).scan(/job (\S+) waits for the server/).uniq.size == count
+    end
+    yield worker, socket
+  ensure
+    self.class.stop_worker(worker) if worker && Process.wait(worker, Process::WNOHANG).nil?
+  end
+
+  # Passes the connections of a socket file on to the server, while the block runs.
+  def relaying(socket)
+    relay = Thread.new do
+      Socket.unix_server_loop(socket) do |near|
+        far = TCPSocket.new("127.0.0.1", URI(Servers.url).port)
+        [[near, far], [far, near]].each { |ends| Thread.new { IO.copy_stream(*ends) }.report_on_exception = false }
+      end
+    end
+    yield
+  ensure
+    relay.kill.join
+  end
+
+  def test_a_fetched_job_waits_through_an_outage
+    [Executed, Executing, Alone, Both].each { |job| assert parked(job).perform_async(name) }
+    assert Active.set(queue: name).perform_later(name)
+    with_waiting_jobs(5) do |_, socket|
+      relaying(socket) do
+        assert_equal 4, Array.new(5) { started }.count(&:positive?), "all but :until_executing hold a lock"
+        5.times { order "end" }
+        eventually { Active.set(queue: "#{name}-unread").perform_later(name) }
+      end
+    end
+  end
+
+  def test_a_worker_that_stops_in_an_outage_returns_its_jobs
+    parked.perform_async(name)
+    Active.set(queue: name).perform_later(name)
+    with_waiting_jobs(2) do |worker|
+      Process.kill("TERM", worker)
+      eventually { Sidekiq::Queue.new(name).size == 2 }
+    end
+    Sidekiq::Queue.new(name).each { |entry| assert_operator holder(entry).remaining, :>, 86_000 if entry["lock"] }
+  end
+
+  def test_a_push_that_fails_frees_the_lock
+    redis.set("queue:#{name}", "no list")
+    assert_match(/WRONGTYPE/, assert_raises(StandardError) { parked.perform_async(name) }.message)
+    bulk = {"class" => Executed, "queue" => name, "args" => [[name, 1], [name, 2]]}
+    assert_raises(StandardError) { Sidekiq::Client.push_bulk(bulk.dup) }
+    redis.del("queue:#{name}")
+    assert parked.perform_async(name)
+    assert_equal 2, Sidekiq::Client.push_bulk(bulk).compact.size
+    Sidekiq::Queue.new(name).each { |entry| assert_operator holder(entry).remaining, :>, 86_000 }
+  end
+
+  def test_a_process_that_dies_before_its_push_leaves_a_short_lock
+    [-> { parked.perform_async(name) }, -> { Active.set(queue: name).perform_later(name) }].each do |enqueue|
+      before = redis.keys("*uniq*")
+      Process.wait(fork { Sidekiq::Client.define_method(:atomic_push) { |*| exit!(0) } && enqueue.call })
+      left = (redis.keys("*uniq*") - before).grep(/\A(uniquejobs|activejob)[\w:]*\h{32}\z/)
+      assert_equal([true], left.map { |key| redis.pttl(key).between?(1, 10_000) })
+    end
+  end
+
+  def test_a_job_that_ends_before_its_push_returns_leaves_no_lock
+    client = Sidekiq::Client.new
+    pool = client.redis_pool
+    finish = -> { started && order("end") && eventually { free?(Executed) } }
+    client.redis_pool = pool.dup
+    client.redis_pool.define_singleton_method(:with) { |&write| pool.with(&write).tap { finish.call } }
+    SidekiqUniqueJobs.client = locks
+    assert client.push("class" => Executed, "args" => [name])
+    assert free?(Executed)
+  ensure
+    SidekiqUniqueJobs.client = nil
+  end
+
+  def test_a_running_job_has_a_lease_of_30_seconds
+    Executed.perform_in(600, name)
+    entry = await(Sidekiq::ScheduledSet.new).tap(&:add_to_queue)
+    started
+    assert_equal 30, holder(entry).ttl
+  ensure
+    order "end"
+  end
 
   def test_until_executed_lasts_from_the_enqueue_to_the_end
     assert Executed.perform_async(name)

@@ -2,6 +2,7 @@
 
 require "zlib"
 require_relative "../fencelock"
+require_relative "job_reservation"
 
 module Fencelock
   # The {Lease} of the unique job that runs on this thread, with its fencing token. Nil outside of such a job, and if
@@ -10,8 +11,9 @@ module Fencelock
 
   # The lock of one unique job of Sidekiq or ActiveJob, from its enqueue to its end.
   #
-  # A job in the queue has no process that could renew a lease. So its lease is abandoned for the job's TTL, with the
-  # job's id as its label. The worker replaces that lease by a renewed one, which ends soon after a crash.
+  # A job in the queue has no process that could renew a lease. So its lease is abandoned, with the job's id as its
+  # label, and gets the job's TTL after the push. The worker replaces that lease by a renewed one, which ends soon
+  # after a crash.
   #
   # An owner token can't travel in the job instead, as Sidekiq repeats a failed job with its first payload.
   #
@@ -21,8 +23,12 @@ module Fencelock
     STRATEGIES = %i[until_executed until_executing until_and_while_executing until_expired while_executing].freeze
     # The longest time for which the engine keeps an abandoned lease, in seconds.
     LONGEST = 86_400
-    # The longest wait for a lock of a process that is ending or has crashed: three default TTLs.
-    PATIENCE = 30
+    # The TTL of a running job's lease. It is renewed at each third, so it survives an outage of nearly 20 s.
+    RUNNING = 30
+    # The longest wait for a lock of a process that is ending or has crashed.
+    PATIENCE = 2 * RUNNING
+    # The errors of an outage. A guard may be lost in it, or stay taken for a while.
+    OUTAGE = [UnavailableError, LockLostError, AcquireTimeoutError].freeze
     # The server remembers each lock's name for days, so jobs share this many guards.
     GUARDS = 256
 
@@ -36,9 +42,25 @@ module Fencelock
 
         raise Fencelock.invalid("lock_ttl is #{given.inspect}; give a number of seconds, at most #{LONGEST} (24 h)")
       end
+
+      # Repeats the block while it raises one of these errors. A job that has left its queue exists only in this
+      # process, and an error would drop it: its retry can't be stored during an outage. A shutdown ends the wait.
+      def outlasting(id, *errors)
+        attempts = 0
+        begin
+          yield
+        rescue *errors => e
+          Fencelock.logger.warn("job #{id} waits for the server: #{e.message}") if (attempts % 60).zero?
+          attempts += 1
+          sleep 1
+          retry
+        end
+      end
     end
 
     attr_reader :name, :id
+    # The {JobReservation} of the last {#enqueue} or {#requeue}, which the caller settles; nil if it took no lock.
+    attr_reader :reservation
 
     # `unavailable` is the class of the error that stands for {UnavailableError}.
     def initialize(client, name, id, strategy: :until_executed, ttl: LONGEST, unavailable: UnavailableError)
@@ -53,28 +75,33 @@ module Fencelock
     def lease = @exclusive || @running
 
     # Takes the lock for a new job that is due in `delay` seconds. Returns false if another job has the lock.
-    def enqueue(delay)
+    # The push may take `push` seconds.
+    def enqueue(delay, push = JobReservation::PUSH)
       return true if @strategy == :while_executing
 
       if delay >= LONGEST
         raise Fencelock.invalid("the unique job #{@name} is due in more than 24 h, and no lock lasts so long; " \
                                 "schedule a plain job that enqueues it")
       end
-      asking { guarded { keep(delay) } }
+      asking { guarded { !reserve(delay, push).nil? } }
     end
 
     # Takes the lock anew for a job that was accepted before: a retry, or a scheduled job that is due. Such a job is
     # never refused, so it goes without the lock if another job has it, or if the server can't be reached.
-    def requeue(delay)
+    def requeue(delay, push = JobReservation::PUSH)
       running = JobLock.current
-      return running.requeue(delay) if running && running != self && [running.name, running.id] == [@name, @id]
+      if running && running != self && [running.name, running.id] == [@name, @id]
+        running.requeue(delay, push)
+        return @reservation = running.reservation
+      end
       return unless ends_with_job?
 
       @settled = true
+      @reservation = nil
       logging_failure do
         guarded do |guard|
           release_running || evict(guard, "queued", "running")
-          keep(delay)
+          reserve(delay, push)
         end
       end
     end
@@ -85,22 +112,20 @@ module Fencelock
     # Runs the block as the job, and returns true. Returns false instead if another job is running under the lock
     # `exclusive` for more than `timeout` seconds. {#finish} must follow.
     #
-    # `foreign` says that another library has enqueued the job, and may hold its lock. `options` are lock options.
-    def run(exclusive, timeout: 0, foreign: false, **options)
+    # `fetched` says that a worker has taken the job from a queue: it then waits through an outage. `foreign` says that
+    # another library has enqueued the job, and may hold its lock. `options` are lock options.
+    def run(exclusive, fetched:, timeout: 0, foreign: false, **options)
       outer = JobLock.current
       @settled = false
-      if %i[while_executing until_and_while_executing].include?(@strategy)
-        @exclusive = asking { exclude(exclusive, timeout, options) } or return false
-      end
+      attempt = -> { begin_run(exclusive, timeout, foreign, options) }
+      return false unless fetched ? JobLock.outlasting(@id, *OUTAGE, &attempt) : asking(&attempt)
 
-      asking { take_over(foreign) } if ends_with_job?
       Thread.current[:fencelock_job] = self
       yield
       true
     ensure
       Thread.current[:fencelock_job] = outer
-      release(@exclusive)
-      @exclusive = nil
+      release_exclusive
     end
 
     # Ends the job's turn. `again` says that the job returns to the queue, and so keeps the lock that it has.
@@ -110,7 +135,7 @@ module Fencelock
       return release_running unless again && @running
 
       # After a loss, another worker may have finished this job already. No run would then free a new lease.
-      logging_failure { guarded { keep(0) if release_running } }
+      logging_failure { guarded { reserve(0, JobReservation::PUSH)&.confirm if release_running } }
     end
 
     private
@@ -131,13 +156,10 @@ module Fencelock
       lease&.give_back
     end
 
-    def keep(delay)
+    def reserve(delay, push)
       seconds = (@ttl + [delay, 0].max).clamp(0.05, LONGEST)
-      # The first TTL is short: the lock is soon free if the second request fails.
-      lock = @client.lock(@name, ttl: [seconds, 10].min, label: label(queued_state), group: "jobs")
-      lease = lock.try_acquire or return false
-      lease.abandon_for(seconds)
-      true
+      lock = @client.lock(@name, ttl: [seconds, push].min, renew: false, label: label(queued_state), group: "jobs")
+      @reservation = lock.try_acquire&.then { |lease| JobReservation.new(@client, lease, seconds) }
     end
 
     # Frees the lock if this job has it in one of these states.
@@ -147,6 +169,17 @@ module Fencelock
 
       guard.check
       @client.force_release(@name)
+    end
+
+    # Returns whether the job may run.
+    def begin_run(exclusive, timeout, foreign, options)
+      if %i[while_executing until_and_while_executing].include?(@strategy)
+        # The lease of an earlier attempt may not have survived the outage.
+        release_exclusive
+        @exclusive = exclude(exclusive, timeout, options) or return false
+      end
+      take_over(foreign) if ends_with_job?
+      true
     end
 
     def take_over(foreign)
@@ -159,15 +192,17 @@ module Fencelock
 
     def exclude(name, timeout, options)
       lock = running_lock(name, **options)
-      acquire_within(lock, timeout) || begin
-        # A worker that stops returns its job to the queue before it releases the lock. That job is no duplicate.
-        holders = @client.inspect_lock(name).holders
-        acquire_within(lock, holders.any? { |holder| holder.label == label("running") } ? PATIENCE : 0)
-      end
+      lease = acquire_within(lock, timeout)
+      # A worker that stops returns its job to the queue before it releases the lock. That job is no duplicate.
+      lease = acquire_within(lock, PATIENCE) if !lease && running_elsewhere?(name)
+      # A wait also runs out during an outage. Only the answer to a try shows that the job is a duplicate.
+      lease || lock.try_acquire
     end
 
+    def running_elsewhere?(name) = @client.inspect_lock(name).holders.any? { |holder| holder.label == label("running") }
+
     def running_lock(name, **options)
-      @client.lock(name, max_hold: [@ttl, 0.05].max, label: label("running"), group: "jobs", **options)
+      @client.lock(name, ttl: RUNNING, max_hold: [@ttl, 0.05].max, label: label("running"), group: "jobs", **options)
     end
 
     def acquire_within(lock, timeout)
@@ -181,6 +216,11 @@ module Fencelock
       running = @running
       @running = nil
       release(running)
+    end
+
+    def release_exclusive
+      release(@exclusive)
+      @exclusive = nil
     end
 
     def release(lease)

@@ -103,10 +103,13 @@ module Fencelock
     # @api private
     def mark_done = ask(:fencelock_lease_mark_done)
 
-    # Ends the lease, and leaves the lock taken for so many seconds, even if the process ends.
+    # Ends the lease, and leaves the lock taken until it expires, even if the process ends. Returns the owner token.
     # @api private
-    def abandon_for(seconds)
-      ask(:fencelock_lease_abandon_for, Fencelock.millis(:seconds, seconds))
+    def abandon_to_token
+      token = FFI::MemoryPointer.new(:char, 32)
+      ask(:fencelock_lease_owner_token, token)
+      ask(:fencelock_lease_abandon)
+      token.read_string
     ensure
       give_back
     end

@@ -36,8 +36,10 @@ module Fencelock
     attach_function :fencelock_release_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_leave_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_lease_renew, %i[uint64 pointer], :int32, blocking
-    attach_function :fencelock_lease_abandon_for, %i[uint64 uint64 pointer], :int32, blocking
     attach_function :fencelock_lease_mark_done, %i[uint64 pointer], :int32, blocking
+    attach_function :fencelock_release_by_token, %i[uint64 buffer_in size_t string pointer pointer], :int32, blocking
+    attach_function :fencelock_renew_by_token,
+                    %i[uint64 buffer_in size_t string uint64 pointer pointer], :int32, blocking
 
     attach_function :fencelock_wait_event, %i[uint64 uint64 pointer pointer], :int32
     attach_function :fencelock_client_fd, %i[uint64 pointer pointer], :int32
@@ -52,6 +54,7 @@ module Fencelock
     attach_function :fencelock_lease_lost_reason, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_check, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_watch, %i[uint64 uint64 pointer], :int32
+    attach_function :fencelock_lease_owner_token, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_abandon, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_free, %i[uint64], :int32
     attach_function :fencelock_cancel_fire, %i[uint64 pointer], :int32

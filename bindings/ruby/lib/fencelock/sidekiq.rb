@@ -4,6 +4,7 @@ require "sidekiq"
 require_relative "job_lock"
 require_relative "sidekiq/removals"
 require_relative "sidekiq/job"
+require_relative "sidekiq/pushes"
 require_relative "sidekiq/middleware"
 
 module Fencelock

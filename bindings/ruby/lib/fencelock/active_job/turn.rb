@@ -31,19 +31,22 @@ module Fencelock
         false
       end
 
-      # Frees the lock unless the block enqueues the job.
+      # Gives the lock its full time if the block enqueues the job, and frees it otherwise.
       def enqueuing
+        reservation = lock.reservation
+        # The block then lasts as long as the job.
+        reservation&.confirm if @job.class.queue_adapter_name == "inline"
         enqueued = yield
         enqueued = @job.successfully_enqueued? if @job.respond_to?(:successfully_enqueued?)
         free_on_rollback if enqueued
       ensure
-        lock.dequeue unless enqueued || strategy == :while_executing
+        enqueued ? reservation&.confirm : reservation&.withdraw
       end
 
       def performing(&)
         exclusive = strategy == :until_and_while_executing ? @job.runtime_lock_key : lock.name
         limit = @job.lock_options[:runtime_lock_ttl]&.then { |ttl| {max_hold: JobLock.ttl(ttl)} }
-        return if lock.run(exclusive, foreign: @foreign, **limit.to_h, &)
+        return if lock.run(exclusive, fetched: @dequeued && !in_caller?, foreign: @foreign, **limit.to_h, &)
 
         conflict(:runtime_conflict, exclusive, @job.lock_options[:on_runtime_conflict] || option(:on_conflict))
       end
@@ -57,6 +60,9 @@ module Fencelock
       private
 
       def strategy = @job.lock_strategy_name
+
+      # These adapters have no worker. Their caller gets the errors, and should not wait through an outage.
+      def in_caller? = %w[inline test].include?(@job.class.queue_adapter_name)
 
       def option(name) = @job.lock_options[name] || ActiveJobLocks.config.public_send(name)
 

@@ -58,6 +58,9 @@ module Fencelock
                     strategy:, ttl:, unavailable: library::CannotConnectError)
       end
 
+      # The base of the errors of Sidekiq's own client. A server that restarts also answers with errors for a while.
+      def redis_error = ::Sidekiq::VERSION.to_i >= 7 ? ::RedisClient::Error : ::Redis::BaseError
+
       def strategy
         strategy = ALIASES.fetch(kind, kind)
         return strategy if JobLock::STRATEGIES.include?(strategy)

@@ -44,7 +44,7 @@ module Fencelock
           job.check unless job.accepted?
           lock = job.lock(pool)
           if job.accepted?
-            lock.requeue(job.delay)
+            lock.requeue(job.delay, Pushes.seconds)
           elsif !admit(job, lock)
             action = job.on_conflict(:client)
             return action == :reschedule ? reschedule(job, pool, POSTPONED => true) : drop(job, action)
@@ -56,9 +56,10 @@ module Fencelock
 
         def admit(job, lock)
           deadline = now + (job.timeout || Float::INFINITY)
-          until lock.enqueue(job.delay)
+          until lock.enqueue(job.delay, Pushes.seconds)
             if now >= deadline
-              return job.on_conflict(:client) == :replace && delete_queued(job) && lock.enqueue(job.delay)
+              replaced = job.on_conflict(:client) == :replace && delete_queued(job)
+              return replaced && lock.enqueue(job.delay, Pushes.seconds)
             end
 
             # A waiter in the lock's queue would get the lock while a worker replaces its lease.
@@ -78,8 +79,8 @@ module Fencelock
           job.item.update(Job::NAME => job.name, "lock_ttl" => job.ttl)
           passed = yield
         ensure
-          # Later middleware has stopped the job.
-          lock.dequeue unless passed || job.strategy == :while_executing
+          # Later middleware may have stopped the job.
+          lock.reservation&.then { |reservation| passed ? Pushes.add(reservation) : reservation.withdraw }
         end
 
         def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
@@ -93,12 +94,14 @@ module Fencelock
         def call(instance, item, _queue, &)
           job = Job.of(item, instance.class) or return yield
           # `perform_inline` comes here without a queue, and no retry follows.
-          again = item.key?("enqueued_at")
+          again = fetched = item.key?("enqueued_at")
           lock = job.lock(::Sidekiq.redis_pool)
           begin
-            ran = lock.run("#{job.name}:run", timeout: job.timeout, slots: job.slots, &)
+            ran = lock.run("#{job.name}:run", fetched:, timeout: job.timeout, slots: job.slots, &)
             action = job.on_conflict(:server) unless ran
-            action == :reschedule ? reschedule(job, ::Sidekiq.redis_pool) : drop(job, action)
+            JobLock.outlasting(lock.id, *(job.redis_error if fetched)) do
+              action == :reschedule ? reschedule(job, ::Sidekiq.redis_pool) : drop(job, action)
+            end
             again = action == :reschedule
           ensure
             lock.finish(again:)
