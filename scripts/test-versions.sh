@@ -53,6 +53,8 @@ test_ruby() {
     bundle install --local --quiet
     FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver" bundle exec ruby -W bindings/ruby/test/test_fencelock.rb || status=1
     # Debian's ActiveSupport is plain Ruby, but relies on gems that it does not declare.
+    # Minitest would also load the plugin of Debian's Rails, which needs gems with C.
+    export MT_NO_PLUGINS=1
     GEM_PATH="$(ruby -e 'puts Gem.default_dir'):/usr/share/rubygems-integration/all" ruby -rlogger bindings/ruby/test/test_measurements.rb || status=1
     play ruby
 }
