@@ -95,7 +95,7 @@ test_c() {
         windows_run "$programs/$name.exe"
     done
     compile every bindings/c/tests/every.c
-    windows_run "$programs/every.exe" bindings/c/symbols.txt
+    RUST_BACKTRACE=0 windows_run "$programs/every.exe" bindings/c/symbols.txt
     compile layer bindings/c/tests/layer.cpp
     windows_run "$programs/layer.exe"
     compile ending bindings/c/tests/ending.c
@@ -114,7 +114,9 @@ test_python() {
     # Under wine, pytest fails at its end when it cleans up the folders of earlier runs.
     rm -rf "$WINDOWS/pytest"
     # trio can't start under wine, which lacks one of its calls on sockets.
-    windows_python -X utf8 -m pytest -q -p no:cacheprovider --basetemp "Z:$WINDOWS/pytest" -k 'not trio' "${arguments[@]}"
+    # A test that starts 20 programs takes minutes on a busy machine.
+    windows_python -X utf8 -m pytest -q -p no:cacheprovider --basetemp "Z:$WINDOWS/pytest" -k 'not trio' \
+        -o faulthandler_timeout=600 "${arguments[@]}"
 }
 
 test_node() {
