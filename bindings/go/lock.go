@@ -3,6 +3,7 @@ package fencelock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"time"
 
@@ -113,6 +114,11 @@ func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.L
 		if errors.As(err, &ours) {
 			ours.measuredAs = ours.Code
 			ours.isBusy = limit == 0 && ours.Kind == ErrTimeout
+			if ours.Kind == ErrCancelled && ctx.Err() == context.DeadlineExceeded {
+				// The engine only knows that the call was given up.
+				ours.Message = fmt.Sprintf("lock %q: the server did not answer before the deadline; "+
+					"check the server, or allow more time", locks[0].Name)
+			}
 			if limit > 0 && limit != engine.Forever && ours.Kind == ErrWouldDeadlock {
 				// It would have waited until its time was over.
 				ours.causes = []error{ErrTimeout, context.DeadlineExceeded}

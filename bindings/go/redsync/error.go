@@ -28,6 +28,17 @@ type (
 
 func taken() error { return &ErrTaken{Nodes: []int{0}} }
 
+func isTaken(err error) bool {
+	var found *ErrTaken
+	return errors.As(err, &found)
+}
+
+// mayPass says whether another try may get the lock after this error.
+func mayPass(err error) bool {
+	var ours *fencelock.Error
+	return isTaken(err) || err == ErrFailed || errors.As(err, &ours) && ours.Retryable
+}
+
 // failed makes redsync's error of fencelock's. A wrong argument is no fault of the server.
 func failed(err error) error {
 	if errors.Is(err, fencelock.ErrInvalidArgument) {

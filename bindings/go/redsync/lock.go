@@ -3,6 +3,7 @@ package redsync
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"time"
 
@@ -15,6 +16,11 @@ const (
 	engineDrift = 0.01
 	// mostDelays is how often a DelayFunc is called for one Lock.
 	mostDelays = 1000
+	// queuedTTL is the longest TTL of a grant to a waiter. A waiter that is stopped or cut off is granted the lock too,
+	// and must not keep it for a long expiry.
+	queuedTTL = 10 * time.Second
+	// shortestWait is the least time for which it is worth joining the queue.
+	shortestWait = 10 * time.Millisecond
 	// longestWait stands for the limit of a mutex that has endless tries.
 	longestWait = 365 * 24 * time.Hour
 )
@@ -22,8 +28,8 @@ const (
 // Lock is [Mutex.LockContext] without a context.
 func (m *Mutex) Lock() error { return m.LockContext(context.Background()) }
 
-// LockContext acquires the lock, and waits in the queue for the time of [WithTries]. It fails with *ErrTaken after that
-// time, with ErrFailed if ctx is done first, and with *RedisError without a server.
+// LockContext acquires the lock, and waits in the queue for the time of [WithTries] if it is taken. It fails with
+// *ErrTaken after that time, with ErrFailed if ctx is done first, and with *RedisError without a server.
 func (m *Mutex) LockContext(ctx context.Context) error { return m.lock(orBackground(ctx), m.tries) }
 
 // TryLock is [Mutex.TryLockContext] without a context.
@@ -42,14 +48,17 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 	case tries < 1:
 		return ErrFailed
 	}
-	// A DelayFunc may log or count, so it is only called after a try that failed.
-	if tries == 1 || m.delayFunc != nil {
-		err := m.acquire(ctx, 0)
-		if tries == 1 || err == nil || errors.Is(err, fencelock.ErrInvalidArgument) {
-			return err
+	begun := time.Now()
+	err := m.attempt(ctx, tries)
+	if tries == 1 {
+		return err
+	}
+	if mayPass(err) && ctx.Err() == nil {
+		// A DelayFunc may log or count, so it is only called after a try that failed.
+		if left := m.waitOf(tries) - time.Since(begun); left >= shortestWait {
+			err = m.queue(ctx, left, isTaken(err))
 		}
 	}
-	err := m.acquire(ctx, m.waitOf(tries))
 	// The engine's limit may end a moment before the context that it is made of.
 	if deadline, has := ctx.Deadline(); err != nil && has && time.Until(deadline) < 2*time.Millisecond {
 		<-ctx.Done()
@@ -60,44 +69,66 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 	return err
 }
 
-// acquire waits so long at most, and returns redsync's errors.
-func (m *Mutex) acquire(ctx context.Context, wait time.Duration) error {
-	lease, err := m.ask(ctx, wait)
-	if err != nil {
+// attempt acquires a free lock, and returns redsync's errors. The delays don't limit it, as they are for a lock that is
+// taken. The server has as long for its answer as it would have for so many tries of redsync.
+func (m *Mutex) attempt(ctx context.Context, tries int) error {
+	// A short expiry must not end the context before the call.
+	patience := float64(max(m.share(m.timeoutFactor), 50*time.Millisecond)) * float64(tries)
+	limited, cancel := context.WithTimeout(ctx, time.Duration(math.Min(patience, float64(longestWait))))
+	defer cancel()
+	lease, acquired, err := m.pool.Client.TryLock(limited, m.name, fencelock.TTL(m.expiry), fencelock.Renew(false))
+	switch {
+	case errors.Is(err, fencelock.ErrTimeout) && ctx.Err() == nil:
+		return failed(fmt.Errorf("%w (the deadline is that of WithTimeoutFactor)", err))
+	case err != nil:
 		return failed(err)
-	}
-	if lease == nil {
+	case !acquired:
 		return taken()
 	}
-	now, remaining := time.Now(), lease.Remaining()
-	valid := remaining - m.share(m.driftFactor-engineDrift)
-	if valid <= 0 {
-		_ = lease.Unlock(ctx)
+	return m.keep(ctx, m.hold(lease))
+}
+
+// queue waits for the lock so long at most, and returns redsync's errors.
+func (m *Mutex) queue(ctx context.Context, wait time.Duration, hasAnswered bool) error {
+	ttl := min(m.expiry, queuedTTL)
+	lease, err := m.pool.Client.Lock(ctx, m.name, fencelock.TTL(ttl), fencelock.Renew(false), fencelock.WaitAtMost(wait))
+	switch {
+	case errors.Is(err, fencelock.ErrTimeout):
+		return taken()
+	case errors.Is(err, fencelock.ErrUnavailable) && hasAnswered && ctx.Err() == nil:
+		// The wait may have been shorter than a round trip. A last try tells that from an outage.
+		return m.attempt(ctx, 1)
+	case err != nil:
+		return failed(err)
+	}
+	held := m.hold(lease)
+	if ttl < m.expiry {
+		begun := time.Now()
+		if err := m.renew(ctx, held); err != nil {
+			m.giveBack(ctx, held)
+			return err
+		}
+		held.until = m.untilFrom(begun)
+	}
+	return m.keep(ctx, held)
+}
+
+// keep makes a lock that of the mutex, unless its answer came too late to be of use.
+func (m *Mutex) keep(ctx context.Context, held *holding) error {
+	if time.Until(held.until) <= 0 {
+		m.giveBack(ctx, held)
 		return ErrFailed
 	}
-	m.latest.Store(hold(lease, remaining, now.Add(valid)))
+	m.latest.Store(held)
 	return nil
 }
 
-// ask returns no lease and no error if another client holds the lock.
-func (m *Mutex) ask(ctx context.Context, wait time.Duration) (*fencelock.Lease, error) {
-	ttl, noRenewal := fencelock.TTL(m.expiry), fencelock.Renew(false)
-	if wait == 0 {
-		// A short expiry must not end the context before the call.
-		ctx, cancel := context.WithTimeout(ctx, max(m.share(m.timeoutFactor), 50*time.Millisecond))
-		defer cancel()
-		lease, _, err := m.pool.Client.TryLock(ctx, m.name, ttl, noRenewal)
-		return lease, err
-	}
-	lease, err := m.pool.Client.Lock(ctx, m.name, ttl, noRenewal, fencelock.WaitAtMost(wait))
-	if errors.Is(err, fencelock.ErrTimeout) {
-		return nil, nil
-	}
-	return lease, err
+// giveBack releases a lock that the caller doesn't get. The caller need not wait for a server that may be down.
+func (m *Mutex) giveBack(ctx context.Context, held *holding) {
+	go func() { _, _ = m.release(context.WithoutCancel(ctx), held) }()
 }
 
-// waitOf is the sum of the delays between so many tries. A wait of a few ms would end before the server can answer, so
-// it is a single try.
+// waitOf is the sum of the delays between so many tries.
 func (m *Mutex) waitOf(tries int) time.Duration {
 	sum, delay, counted := 0.0, max(m.delay, 0), 1
 	for ; m.delayFunc != nil && counted < min(tries, mostDelays+1); counted++ {
@@ -105,8 +136,5 @@ func (m *Mutex) waitOf(tries int) time.Duration {
 		sum += float64(delay)
 	}
 	sum += float64(delay) * float64(tries-counted)
-	if sum < float64(10*time.Millisecond) {
-		return 0
-	}
 	return time.Duration(math.Min(sum, float64(longestWait)))
 }

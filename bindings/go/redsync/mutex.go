@@ -2,11 +2,9 @@ package redsync
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
-	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 	"github.com/fencelock/fencelock/bindings/go/redsync/internal/pool"
 	original "github.com/go-redsync/redsync/v4"
@@ -41,7 +39,8 @@ func (m *Mutex) Fence() uint64 { return m.holding().fence }
 func (m *Mutex) Unlock() (bool, error) { return m.UnlockContext(context.Background()) }
 
 // UnlockContext releases the lock, and returns whether the mutex held it. It fails with ErrLockAlreadyExpired if the
-// lock is free, with *ErrTaken if another client holds it, and with *RedisError without an answer.
+// lock is free, with *ErrTaken if another client holds it, and with *RedisError if an outage lasts for the client's
+// response timeout.
 func (m *Mutex) UnlockContext(ctx context.Context) (bool, error) {
 	ctx, held := orBackground(ctx), m.holding()
 	if m.pool.Err != nil {
@@ -62,13 +61,6 @@ func (m *Mutex) UnlockContext(ctx context.Context) (bool, error) {
 }
 
 func (m *Mutex) release(ctx context.Context, held *holding) (bool, error) {
-	if lease := held.takeLease(); lease != nil {
-		err := lease.Unlock(ctx)
-		if errors.Is(err, fencelock.ErrLost) {
-			return false, nil
-		}
-		return err == nil, err
-	}
 	if held.value == "" {
 		return false, nil
 	}
@@ -87,14 +79,14 @@ func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 		return false, m.pool.Err
 	}
 	err := m.renew(ctx, held)
-	if isTaken := (*ErrTaken)(nil); m.locksOnExtend && errors.As(err, &isTaken) {
+	if m.locksOnExtend && isTaken(err) {
 		err = m.lock(ctx, 1)
 		return err == nil, err
 	}
 	if err != nil {
 		return false, err
 	}
-	until := begun.Add(m.expiry - m.share(m.driftFactor))
+	until := m.untilFrom(begun)
 	if time.Until(until) <= 0 {
 		return false, ErrExtendFailed
 	}
@@ -110,10 +102,6 @@ func (m *Mutex) renew(ctx context.Context, held *holding) error {
 	if held.isForeign() {
 		_, err := m.original(held).ExtendContext(ctx)
 		return err
-	}
-	// The lease would not learn of its longer time.
-	if lease := held.takeLease(); lease != nil {
-		dropin.Abandon(lease)
 	}
 	if wasHeld, err := dropin.Renew(ctx, m.pool.Client, m.name, held.value, m.expiry); err != nil {
 		return failed(err)
@@ -158,6 +146,11 @@ func (m *Mutex) holding() *holding {
 		return latest
 	}
 	return &holding{}
+}
+
+// untilFrom is the end of a lock whose extension was sent at this time.
+func (m *Mutex) untilFrom(sent time.Time) time.Time {
+	return sent.Add(m.expiry - m.share(m.driftFactor))
 }
 
 // share is a part of the expiry.

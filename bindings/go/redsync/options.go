@@ -54,7 +54,7 @@ func WithDriftFactor(factor float64) Option {
 }
 
 // WithTimeoutFactor is the share of the expiry in which the server must answer a single try, with 0.3 s of grace.
-// Default 0.05.
+// The first try of Lock has the time of all tries. Default 0.05.
 func WithTimeoutFactor(factor float64) Option {
 	return OptionFunc(func(m *Mutex) { m.timeoutFactor = factor })
 }

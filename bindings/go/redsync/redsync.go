@@ -8,6 +8,8 @@
 package redsync
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
@@ -38,11 +40,15 @@ func New(pools ...redis.Pool) *Redsync {
 
 func refused(why string) *Redsync { return &Redsync{&pool.Pool{Err: dropin.Invalid(why)}} }
 
-// NewPool returns a pool for a fencelock client, which may have any options. Closing the client may release mutexes
-// before their expiry. On ZooKeeper, a mutex can't be extended.
+// NewPool returns a pool for a fencelock client, which may have any options. With a client of ZooKeeper, each call of a
+// mutex fails with fencelock.ErrInvalidArgument.
 func NewPool(client *fencelock.Client) redis.Pool {
 	if client == nil {
 		return refused("redsync.NewPool was given nil; pass a fencelock client").pool
+	}
+	// No request is sent for an empty token. ZooKeeper's client refuses the call before it looks at the token.
+	if _, err := dropin.Release(context.Background(), client, "-", ""); errors.Is(err, fencelock.ErrUnsupported) {
+		return refused("ZooKeeper has no locks that expire at a fixed time; use Client.Lock, or another server").pool
 	}
 	return &pool.Pool{Client: client}
 }

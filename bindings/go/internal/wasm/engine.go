@@ -118,25 +118,6 @@ func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
 	return told.detail == 1, err
 }
 
-func (c *client) ByToken(ctx context.Context, name, token string, ttl *time.Duration) (bool, error) {
-	if err := check(text{"the owner token", &token}); err != nil {
-		return false, err
-	}
-	s, err := c.of(name)
-	if err != nil {
-		return false, err
-	}
-	keep := missing
-	if ttl != nil {
-		keep = millis(*ttl)
-	}
-	told, err := s.call(ctx, func(call uint32, now float64) {
-		s.put([]byte(name + token))
-		s.module.Xby_token(int32(call), int32(len(name)), int32(len(token)), keep, now)
-	})
-	return told.detail == 1, err
-}
-
 func (c *client) Close(grace time.Duration) error {
 	s := c.session.Load()
 	if s.hasEnded() {

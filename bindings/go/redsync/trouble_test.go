@@ -1,0 +1,165 @@
+package redsync_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
+	"github.com/fencelock/fencelock/bindings/go/redsync"
+)
+
+// link is a proxy that holds back the server's answers.
+type link struct {
+	address string
+	delay   atomic.Int64
+	// A link that is cut drops all answers.
+	isCut atomic.Bool
+}
+
+func linkTo(t *testing.T, server *testredis.Server) *link {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { listener.Close() })
+	l := &link{address: listener.Addr().String()}
+	go func() {
+		for near, err := listener.Accept(); err == nil; near, err = listener.Accept() {
+			go l.serve(near, server.Address)
+		}
+	}()
+	return l
+}
+
+func (l *link) serve(near net.Conn, address string) {
+	defer near.Close()
+	far, err := net.Dial("tcp", address)
+	if err != nil {
+		return
+	}
+	go func() { _, _ = io.Copy(far, near); far.Close() }()
+	answer := make([]byte, 1<<16)
+	for length, err := far.Read(answer); err == nil; length, err = far.Read(answer) {
+		time.Sleep(time.Duration(l.delay.Load()))
+		if !l.isCut.Load() {
+			_, _ = near.Write(answer[:length])
+		}
+	}
+}
+
+func connect(t *testing.T, address string) (*fencelock.Client, *redsync.Redsync) {
+	client, err := fencelock.Connect(t.Context(), "redis://"+address+"/1")
+	must(t, err)
+	t.Cleanup(func() { client.Close() })
+	return client, redsync.New(redsync.NewPool(client))
+}
+
+func TestAShortWaitDoesNotCutASlowAnswerShort(t *testing.T) {
+	t.Parallel()
+	far := linkTo(t, start(t).server)
+	_, rs := connect(t, far.address)
+	far.delay.Store(int64(200 * time.Millisecond))
+	lock := func(wait time.Duration) string {
+		return kind(rs.NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithTries(2), redsync.WithRetryDelay(wait)).Lock())
+	}
+	// The last wait leaves less than a round trip for the queue.
+	same(t, []string{lock(20 * time.Millisecond), lock(20 * time.Millisecond), lock(250 * time.Millisecond)}, "nil taken taken")
+}
+
+func TestAWaiterGetsALongExpiryOnlyAfterItHasSeenItsGrant(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	far := linkTo(t, s.server)
+	direct, near := connect(t, s.server.Address)
+	for name, address := range map[string]string{"awake": s.server.Address, "cut off": far.address} {
+		_, rs := connect(t, address)
+		holder, done := near.NewMutex(name, redsync.WithExpiry(time.Hour)), make(chan error, 1)
+		waiter := rs.NewMutex(name, redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Minute))
+		must(t, holder.Lock())
+		go func() { done <- waiter.LockContext(t.Context()) }()
+		testredis.Eventually(t, "a waiter", func() bool {
+			seen, _ := direct.Inspect(t.Context(), name)
+			return seen.Waiters == 1
+		})
+		far.isCut.Store(name == "cut off")
+		same(t, []string{answer(holder.Unlock())}, "nil")
+		if name == "awake" {
+			must(t, <-done)
+			if left, valid := s.rdb.PTTL(t.Context(), name).Val(), time.Until(waiter.Until()); valid < 58*time.Minute || valid > left {
+				t.Error(name, left, valid)
+			}
+		} else if left := s.rdb.PTTL(t.Context(), name).Val(); left > 10*time.Second {
+			t.Error(name, left)
+		}
+		far.isCut.Store(false)
+	}
+}
+
+// The test is not parallel, as it measures the heap of the process.
+func TestAMutexThatIsNeverUnlockedLeavesLittleMemory(t *testing.T) {
+	const count = 3000
+	_, rs := connect(t, start(t).server.Address)
+	objects := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapObjects)
+	}
+	before := objects()
+	for i := range count {
+		must(t, rs.NewMutex(strconv.Itoa(i), redsync.WithExpiry(time.Hour)).Lock())
+	}
+	testredis.Eventually(t, "no object is left of each mutex", func() bool { return objects()-before < count/2 })
+	runtime.KeepAlive(rs)
+}
+
+func TestCallsOutlastARestartOfTheServer(t *testing.T) {
+	t.Parallel()
+	server := testredis.Start(t, "appendonly yes", "appendfsync always")
+	_, rs := connect(t, server.Address)
+	newMutex := func(name string) *redsync.Mutex {
+		return rs.NewMutex(name, redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Second))
+	}
+	released, extended, answers := newMutex("a"), newMutex("b"), make(chan string)
+	must(t, errors.Join(released.Lock(), extended.Lock()))
+	server.Stop()
+	go func() { answers <- answer(released.Unlock()) }()
+	go func() { answers <- answer(extended.Extend()) }()
+	go func() { answers <- kind(newMutex("c").Lock()) }()
+	time.Sleep(300 * time.Millisecond)
+	server.Resume()
+	same(t, []string{<-answers, <-answers, <-answers, kind(newMutex("a").Lock())}, "nil nil nil nil")
+}
+
+func TestASilentServerIsNotCalledACancellation(t *testing.T) {
+	t.Parallel()
+	far := linkTo(t, start(t).server)
+	_, rs := connect(t, far.address)
+	far.isCut.Store(true)
+	err := rs.NewMutex("a", redsync.WithExpiry(time.Second)).TryLock()
+	if kind(err) != "redis" || !errors.Is(err, context.DeadlineExceeded) ||
+		!strings.Contains(err.Error(), "did not answer") || !strings.Contains(err.Error(), "WithTimeoutFactor") {
+		t.Fatal(err)
+	}
+}
+
+func TestZooKeeperIsRefusedBeforeAnythingIsLocked(t *testing.T) {
+	t.Parallel()
+	client, err := fencelock.Connect(t.Context(), "zookeeper://"+start(t).server.Address+"/locks", fencelock.Lazy())
+	if errors.Is(err, fencelock.ErrUnsupported) {
+		// Without the native library, no client of ZooKeeper exists.
+		return
+	}
+	must(t, err)
+	defer client.Close()
+	if err := redsync.New(redsync.NewPool(client)).NewMutex("a").TryLock(); !errors.Is(err, fencelock.ErrInvalidArgument) {
+		t.Fatal(err)
+	}
+}
