@@ -124,6 +124,8 @@ public class Lock private constructor(
 
     internal val sharing: Sharing get() = Sharing(options.shared, options.slots)
 
+    internal val wantsReplicas: Boolean get() = options.minReplicas > 0
+
     internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: USUAL_TTL
 
     /** The time after which a lease ends; null if it is renewed. */

@@ -74,7 +74,7 @@ public class ThreadLock internal constructor(
     /** Makes one attempt, even if the thread is interrupted. */
     override fun tryLock(): Boolean = enter(0, null, isInterruptible = false)
 
-    /** Waits for the lock up to this time. Zero or less makes one attempt. */
+    /** Waits for a taken lock up to this time, which never cuts the first attempt short. Zero or less: no wait. */
     @Throws(InterruptedException::class)
     override fun tryLock(time: Long, unit: TimeUnit): Boolean = tryLock(time, 0, unit)
 
@@ -156,14 +156,8 @@ public class ThreadLock internal constructor(
         if (expiry != null && client.isOnZooKeeper) {
             throw UnsupportedException("ZooKeeper has no locks that expire at a fixed time; use the option maxHold")
         }
-        val wanted = if (expiry == null) lock else lock.renew(false).ttl(maxOf(expiry, SHORTEST_TTL))
-        val lease = try {
-            if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)
-        } catch (_: AcquireTimeoutException) {
-            return null
-        }
+        val hold = Acquisition(lock, timeout, expiry, isInterruptible).run() ?: return null
         releases.get()
-        val hold = if (expiry == null) RenewedHold(lease) else ExpiringHold(client, lease)
         holds.add(client, name, hold)
         return hold
     }

@@ -1,0 +1,133 @@
+package io.github.fencelock;
+
+import static java.util.concurrent.TimeUnit.HOURS;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.MINUTES;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.FutureTask;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** A `ThreadLock` on a private Redis, behind a proxy that holds back the answers. */
+@Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class SlowLinkTest {
+  /** No answer passes while a thread holds this monitor. */
+  private final Object gate = new Object();
+
+  private volatile long delay;
+  private InetAddress host;
+  private int port;
+  private ServerSocket proxy;
+  private Process server;
+  private Client near;
+  private Client far;
+
+  @BeforeEach
+  void connect() throws Exception {
+    host = InetAddress.getByName("127.0.0.1");
+    proxy = new ServerSocket(0, 50, host);
+    try (ServerSocket free = new ServerSocket(0, 1, host)) {
+      port = free.getLocalPort();
+    }
+    server = new ProcessBuilder("redis-server", "--bind", "127.0.0.1", "--port", "" + port, "--save", "")
+        .redirectOutput(ProcessBuilder.Redirect.DISCARD)
+        .start();
+    while (!listens()) {
+      Thread.sleep(5);
+    }
+    background(() -> {
+      while (true) {
+        serve(proxy.accept(), new Socket(host, port));
+      }
+    });
+    near = Fencelock.connect("redis://127.0.0.1:" + port);
+    far = Fencelock.connect("redis://127.0.0.1:" + proxy.getLocalPort());
+  }
+
+  @AfterEach
+  void stop() throws Exception {
+    delay = 0;
+    try {
+      far.close();
+      near.close();
+      proxy.close();
+    } finally {
+      server.destroyForcibly().waitFor();
+    }
+  }
+
+  private boolean listens() {
+    try {
+      new Socket(host, port).close();
+      return true;
+    } catch (IOException refused) {
+      return false;
+    }
+  }
+
+  private static <T> FutureTask<T> background(Callable<T> work) {
+    FutureTask<T> task = new FutureTask<>(work);
+    Thread thread = new Thread(task);
+    thread.setDaemon(true);
+    thread.start();
+    return task;
+  }
+
+  private void serve(Socket client, Socket redis) {
+    background(() -> client.getInputStream().transferTo(redis.getOutputStream()));
+    background(() -> {
+      try (client; redis) {
+        byte[] answer = new byte[65_536];
+        for (int length; (length = redis.getInputStream().read(answer)) > 0; ) {
+          Thread.sleep(delay);
+          synchronized (gate) {
+            client.getOutputStream().write(answer, 0, length);
+          }
+        }
+      }
+      return null;
+    });
+  }
+
+  @Test
+  void aShortWaitDoesNotCutASlowAnswerShort() throws Exception {
+    delay = 400;
+    assertTrue(far.lock("a").reentrant().tryLock(20, MILLISECONDS));
+    // The second wait leaves less than a round trip for the queue.
+    for (long wait : new long[] {20, 450}) {
+      assertFalse(far.lock("a").reentrant(new Holds()).tryLock(wait, MILLISECONDS));
+    }
+  }
+
+  @Test
+  void aWaiterGetsALongLeaseTimeOnlyAfterItHasSeenItsGrant() throws Exception {
+    for (Lock wanted : List.of(far.lock("alone"), far.lock("reader").shared(true), far.lock("slot").slots(1))) {
+      String name = wanted.getName();
+      ThreadLock holder = (name.equals("slot") ? near.lock(name).slots(1) : near.lock(name)).reentrant();
+      holder.lock();
+      FutureTask<Hold> waiter = background(() -> {
+        ThreadLock lock = wanted.reentrant();
+        lock.lock(1, HOURS);
+        return lock.getHold();
+      });
+      while (near.inspect(name).getWaiters() < 1) {
+        Thread.yield();
+      }
+      synchronized (gate) {
+        holder.unlock();
+        assertTrue(holder.remainTimeToLive() <= 10_000, name);
+      }
+      assertTrue(waiter.get().isHeld() && holder.remainTimeToLive() > MINUTES.toMillis(58), name);
+    }
+  }
+}
