@@ -9,7 +9,10 @@ require "uri"
 
 Cancelled = Class.new(StandardError)
 
-def now = Process.clock_gettime(Process::CLOCK_BOOTTIME, :nanosecond)
+# This is Linux's CLOCK_BOOTTIME. A Ruby that was built for an old system has no name for it.
+BOOTTIME = 7
+
+def now = Process.clock_gettime(BOOTTIME, :nanosecond)
 
 def say(line) = $stdout.syswrite("#{line}\n")
 
