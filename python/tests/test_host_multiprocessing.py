@@ -10,9 +10,11 @@ import pytest
 from conftest import Program
 
 WORKERS = """
-import concurrent.futures, multiprocessing, os, sys, threading
+import concurrent.futures, multiprocessing, os, sys, threading, warnings
 import fencelock
 
+# Python 3.15 warns of its own `__mp_main__` when a worker formats a traceback.
+warnings.filterwarnings("ignore", "Module globals is missing a __spec__.loader")
 name, method, path = sys.argv[1], {method!r}, __file__ + ".count"
 # Made anew where a process starts afresh, inherited where it is forked.
 client = fencelock.connect()

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import fencelock
+from conftest import FORK_IS_MEANT
 
 pytestmark = [pytest.mark.file, pytest.mark.unix("fork")]
 ROUNDS = 40
@@ -28,6 +29,7 @@ def take(store: Path, at: float) -> int:
     return 0
 
 
+@pytest.mark.filterwarnings(FORK_IS_MEANT)
 def test_a_store_that_others_make_at_this_moment_is_no_strange_file(tmp_path: Path) -> None:
     for number in range(ROUNDS):
         store, at = tmp_path / f"{number}.db", time.monotonic() + 0.01
