@@ -93,11 +93,11 @@ mod tests {
     #[test]
     fn a_release_is_repeated_ever_more_slowly_until_it_is_answered() {
         let mut repetition = Repetition::default();
-        let down = || Err(Error::unavailable("down"));
+        let down = || Err::<Released, _>(Error::unavailable("down"));
         let pauses: Vec<_> = (0..7).filter_map(|_| repetition.again(&down())).collect();
         let ms = [20, 40, 80, 160, 320, 640, 1000].map(Duration::from_millis);
         assert_eq!(pauses, ms);
         assert_eq!(repetition.again(&Ok(Released::NotHeld)), None);
-        assert_eq!(repetition.again(&Err(Error::closed())), None);
+        assert_eq!(repetition.again::<Released>(&Err(Error::closed())), None);
     }
 }
