@@ -238,9 +238,10 @@ fn whoever_keeps_a_client_from_connecting_is_waited_for_and_then_named() {
     let makes_it = lock(&beside);
     assert!(refused().contains("was creating"));
     drop(makes_it);
-    Client::connect(&folder.url()).unwrap();
+    // A dropped client closes in the background, and the next one would share its open store.
+    Client::connect(&folder.url()).unwrap().close();
     let _of_no_concern_now = lock(&beside);
-    Client::connect(&folder.url()).unwrap();
+    Client::connect(&folder.url()).unwrap().close();
 
     let writes = rusqlite::Connection::open(folder.file()).unwrap();
     writes.execute_batch("BEGIN IMMEDIATE").unwrap();
