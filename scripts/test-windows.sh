@@ -114,8 +114,8 @@ test_python() {
     # Under wine, pytest fails at its end when it cleans up the folders of earlier runs.
     rm -rf "$WINDOWS/pytest"
     # trio can't start under wine, which lacks one of its calls on sockets.
-    # Wine gives no errno if a file is locked, so two tests of filelock's drop-in can't tell that from a failure.
-    local wanted='not trio and not (filelock and (old_and_new_exclude or a_lost_lease_lets_nobody_in))'
+    # Wine gives no errno if a file is locked, so three tests of filelock's drop-in can't tell that from a failure.
+    local wanted='not trio and not (filelock and (old_and_new_exclude or a_lost_lease_lets_nobody_in or a_cancelled_task))'
     # A test that starts 20 programs takes minutes on a busy machine.
     windows_python -X utf8 -m pytest -q -p no:cacheprovider --basetemp "Z:$WINDOWS/pytest" -k "$wanted" \
         -o faulthandler_timeout=600 "${arguments[@]}"
