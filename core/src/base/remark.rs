@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::error::LossReason;
+use crate::base::options::whole_ms;
 
 /// A line for the log.
 #[derive(Clone, Debug)]
@@ -56,9 +57,8 @@ impl Remark {
 
     pub(crate) fn log(&self) {
         let (lock, reason) = (self.lock.as_deref(), self.reason.map(LossReason::name));
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (fence, held_ms, waited_ms) =
-            (self.fence, self.held.map(millis), self.waited.map(millis));
+            (self.fence, self.held.map(whole_ms), self.waited.map(whole_ms));
         if self.is_warning {
             tracing::warn!(lock, reason, fence, held_ms, waited_ms, "{}", self.text);
         } else {

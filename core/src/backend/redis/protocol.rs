@@ -11,7 +11,7 @@ use super::slots::tag_beside;
 use crate::backend::poll_times::window;
 use crate::backend::{Claim, ENGINE, Granted, Mode, Signal};
 use crate::base::error::LossReason;
-use crate::base::options::hash_tag;
+use crate::base::options::{hash_tag, whole_ms};
 use crate::base::token::Token;
 
 /// How a client is notified of grants.
@@ -237,7 +237,7 @@ impl Speaker {
         if queue {
             // These are one string and not four, without empty ones at the end: the server needs
             // time for each, however short.
-            let (client, window) = (self.listener(claim.heard_by), millis(window(claim.ttl())));
+            let (client, window) = (self.listener(claim.heard_by), whole_ms(window(claim.ttl())));
             let (mode, ticket) = (mode.letter(), claim.ticket);
             call.command.arg(format!("{client} {mode} {window} {ticket}"));
         } else if !claim.label.is_empty() {
@@ -256,7 +256,7 @@ impl Speaker {
         });
         let mut call = self.call(scripts::poll(), name, ALL);
         let listener = claims.first().map_or(ENGINE, |claim| claim.heard_by);
-        call.command.arg(&*self.listener(listener)).number(millis(window(longest)));
+        call.command.arg(&*self.listener(listener)).number(whole_ms(window(longest)));
         for claim in claims {
             call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         }
@@ -386,10 +386,6 @@ pub struct Message {
     pub signal: Signal,
     /// Whether the receiver has to [`admit`](Speaker::admit) others.
     pub others_may_enter: bool,
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

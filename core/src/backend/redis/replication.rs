@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::command::Command;
 use super::resp::Reply;
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::options::whole_ms;
 
 /// How many connections wait at most.
 pub(crate) const MOST: usize = 16;
@@ -18,7 +19,7 @@ pub(crate) const LATE: Duration = Duration::from_millis(200);
 pub(crate) fn wait(wanted: u32, time: Duration) -> Command {
     let mut wait = Command::new("WAIT");
     // 0 would mean no time limit.
-    let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
+    let time = whole_ms(time).max(1);
     wait.number(wanted.into()).number(time);
     wait
 }

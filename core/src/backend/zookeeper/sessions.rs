@@ -17,7 +17,7 @@ use super::together::together;
 use crate::backend::{Answer, Claim, Scope, Signal, SignalSink};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
-use crate::base::options::DEFAULT_TTL;
+use crate::base::options::{DEFAULT_TTL, whole_ms};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::token::Token;
 use crate::process::background::spawn_lasting;
@@ -146,7 +146,7 @@ impl Core {
 
     /// Any session, for requests that are not about a claim.
     pub(super) async fn any_session(&self) -> Result<Arc<Session>> {
-        let usual = u64::try_from(DEFAULT_TTL.as_millis()).unwrap_or(u64::MAX);
+        let usual = whole_ms(DEFAULT_TTL);
         let ttl_ms = {
             let sessions = open(&self.sessions);
             let living = sessions.iter().find(|session| !session.has_ended());
