@@ -22,12 +22,12 @@ from harness.measures.handoff import HandOff, Pause
 from harness.measures.keep import Keep, Load
 from harness.measures.pair import Pair
 from harness.measures.queue import OneLock
-from harness.measures.scope import Scope
+from harness.measures.scope import Scope, ScopeApart
 from harness.pipelined import pipelined
 from harness.report import environment, write
 from harness.server import Server
 
-KINDS: list[type[Measure[Any]]] = [Pair, HandOff, OneLock, InFlight, OneCrowd, Keep, Cycles, Scope]
+KINDS: list[type[Measure[Any]]] = [Pair, HandOff, OneLock, InFlight, OneCrowd, Keep, Cycles, Scope, ScopeApart]
 MEASURES = [kind.key for kind in KINDS]
 
 
@@ -54,7 +54,7 @@ def arguments() -> argparse.Namespace:
     add("--measure", type=names, default=MEASURES, help=",".join(MEASURES))
     add("--minutes", type=float, default=10, help="for all measures together, about")
     add("--rounds", type=int, default=60, help="at most, if the time is enough; at least five")
-    add("--pairs", type=int, default=500, help="M1, M10: per turn")
+    add("--pairs", type=int, default=500, help="M1, M10, M11: per turn")
     add("--handoffs", type=int, default=10, help="M2: per turn")
     pause = "M2: from waiting to the release, between so many ms"
     add("--pause", type=limits, default=(5.0, 30.0), metavar="LOW,HIGH", help=pause)
@@ -113,6 +113,7 @@ def described(
         Keep(chosen.leases, chosen.keep_s, server),
         Cycles(chosen.cycles),
         Scope(chosen.pairs),
+        ScopeApart(chosen.pairs),
     ]
     return [measure for measure in every if measure.key in chosen.measure]
 

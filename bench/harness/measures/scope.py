@@ -18,3 +18,11 @@ class Scope(Pair):
 
     def turn(self, entrant: Entrant) -> list[int]:
         return samples(entrant, "pair" if entrant.name == FLOOR else "scope", self._pairs)
+
+
+class ScopeApart(Scope):
+    """M11: the server has a core of its own, and releases the lock while the client goes on."""
+
+    key = "m11"
+    name = "such a scope, with a server on another core"
+    beside_server = False

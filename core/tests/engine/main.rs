@@ -7,6 +7,7 @@ mod proxy;
 
 mod acl;
 mod blocking;
+mod bundles;
 mod cancel;
 mod cluster;
 mod drop_in;

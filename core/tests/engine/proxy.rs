@@ -11,6 +11,8 @@ pub(crate) enum Fate {
     Pass(usize),
     /// This error answers it.
     Refuse(&'static str),
+    /// The proxy answers `CLIENT INFO` itself, with the client's true address.
+    ShowAddress,
 }
 
 /// Starts one before the servers on these ports; its own port. `decide` sees each command, and may change it.
@@ -46,6 +48,9 @@ fn serve(
         let mut words = read_command(&mut from)?;
         let answer = match decide(&mut words) {
             Fate::Refuse(error) => format!("-{error}\r\n").into_bytes(),
+            Fate::ShowAddress => {
+                format!("+id=1 addr={} db=0\r\n", to.peer_addr().ok()?).into_bytes()
+            }
             Fate::Pass(number) => {
                 let server = &mut servers[number];
                 server.get_mut().write_all(&written(&words)).ok()?;

@@ -52,6 +52,7 @@
 //! | extend_key, release_key | as extend and release, by the lock's key | `moving::a_lease_is_extended_and_given_back_by_its_key_alone` |
 //! | turn | greater fences, for the holder only; who waits | `turn::each_turn_gives_the_holder_a_greater_fence_and_tells_who_waits` |
 //! |  | answers under OOM ⚔ | `turn::without_memory_a_lock_lingers_on` |
+//! | bundles | as acquire and release | `bundles::*` |
 //! | inspect |  | `holding::inspect_tells_and_changes_nothing` |
 //! | all | foreign holders | `holding::foreign_holders_are_told_apart_and_left_alone` |
 //! |  | a wrong type at L | `faults::a_wrong_type_is_an_error_and_stays_as_it_is` |
@@ -60,6 +61,7 @@
 //! |  | what they cost the server | `cost::*` |
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod bundles;
 mod cost;
 mod faults;
 mod fence;

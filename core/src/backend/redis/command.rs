@@ -46,16 +46,23 @@ impl Command {
         self.arg(itoa::Buffer::new().format(number))
     }
 
+    /// Adds an argument as another command has packed it.
+    pub(super) fn packed_arg(&mut self, packed: &[u8]) {
+        self.count += 1;
+        self.packed.extend_from_slice(packed);
+    }
+
     /// The command's name and its arguments.
     pub(super) fn args(&self) -> impl Iterator<Item = &[u8]> {
-        let mut rest = &self.packed[..];
-        std::iter::from_fn(move || {
-            let end = rest.iter().position(|&byte| byte == b'\n')?;
-            let length: usize = std::str::from_utf8(&rest[1..end - 1]).ok()?.parse().ok()?;
-            let (arg, behind) = rest[end + 1..].split_at(length);
-            rest = &behind[2..];
-            Some(arg)
+        self.packed_args().filter_map(|packed| {
+            let line = packed.iter().position(|&byte| byte == b'\n')?;
+            packed.get(line + 1..packed.len() - 2)
         })
+    }
+
+    /// The command's name and its arguments, each with its length before it.
+    pub(super) fn packed_args(&self) -> PackedArgs<'_> {
+        PackedArgs { rest: &self.packed }
     }
 
     /// Appends the command to the bytes that are to be sent.
@@ -63,6 +70,26 @@ impl Command {
         unsent.reserve(self.packed.len() + 16);
         put_line(unsent, b'*', self.count);
         unsent.extend_from_slice(&self.packed);
+    }
+}
+
+/// Takes packed arguments apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PackedArgs<'a> {
+    rest: &'a [u8],
+}
+
+impl<'a> Iterator for PackedArgs<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let (mut length, mut digits) = (0, 0);
+        for digit in self.rest.get(1..)?.iter().take_while(|byte| byte.is_ascii_digit()) {
+            (length, digits) = (length * 10 + usize::from(digit - b'0'), digits + 1);
+        }
+        let (arg, rest) = self.rest.split_at_checked("$\r\n\r\n".len() + digits + length)?;
+        self.rest = rest;
+        Some(arg)
     }
 }
 

@@ -105,6 +105,11 @@ impl Call {
         (&self.script.plain.sha1, keys, args.collect())
     }
 
+    /// Whether this is a call of that script.
+    pub(super) fn is_of(&self, script: &Script) -> bool {
+        std::ptr::eq(self.script, script)
+    }
+
     /// Adds the token that marks the answer.
     fn of_owner(&mut self, claim: &Claim) -> &mut Command {
         self.mark = Mark::Owner(claim.token);

@@ -1,5 +1,6 @@
 //! The requests on a connection, and the receivers of their answers.
 
+use super::mark::Mark;
 use super::protocol::Call;
 use super::resp::ServerError;
 use crate::base::clock::Moment;
@@ -37,6 +38,14 @@ pub(super) struct Request<T> {
     pub(super) kind: Kind<T>,
 }
 
+/// One call that carries the requests behind it (`wire/bundles.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Bundle {
+    pub(super) mark: Mark,
+    /// How many requests it carries.
+    pub(super) size: usize,
+}
+
 /// What a request is, with the receiver of its answer if there is one.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
@@ -59,6 +68,9 @@ pub(super) enum Kind<T> {
     /// The question which permission is missing, after the server has refused a script.
     Diagnosis(ServerError, T),
     Command(T),
+    Bundle(Bundle),
+    /// The question which address the server sees, before the first bundle.
+    Address,
     /// A request whose answer nobody waits for any more.
     GivenUp,
 }
@@ -83,6 +95,11 @@ impl<T> Kind<T> {
     }
 
     pub(super) fn is_awaited(&self) -> bool {
-        !matches!(self, Self::GivenUp)
+        !matches!(self, Self::GivenUp) && !self.is_for_bundles()
+    }
+
+    /// Whether the request has no time limit of its own, as it only serves others.
+    pub(super) fn is_for_bundles(&self) -> bool {
+        matches!(self, Self::Bundle(_) | Self::Address)
     }
 }

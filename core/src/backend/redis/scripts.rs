@@ -36,13 +36,10 @@ impl Text {
 }
 
 impl Script {
-    /// Puts the shared functions in where the script asks for them: a script that can answer
-    /// before that line never pays for their definition.
-    fn splice(script: &str, mark: &str) -> Self {
-        let source = script
-            .replacen("--@quick", include_str!("lua/quick.lua"), 1)
-            .replacen("--@common", include_str!("lua/common.lua"), 1)
-            .replacen("--@shared", include_str!("lua/shared.lua"), 1);
+    /// Makes a script of its file. For a bundle, `alone` is the file of the script for one request.
+    fn splice(script: &str, alone: &str, mark: &str) -> Self {
+        let source =
+            with_shared_functions(script).replacen("--@alone", &with_shared_functions(alone), 1);
         // The script's first line is its title.
         let (title, rest) = source.split_once('\n').unwrap_or_default();
         let marked = MARKED.replace("--@title", title).replace("--@mark", mark);
@@ -56,6 +53,15 @@ impl Script {
     }
 }
 
+/// Puts the shared functions in where the script asks for them: a script that can answer before
+/// that line never pays for their definition.
+fn with_shared_functions(script: &str) -> String {
+    script
+        .replacen("--@quick", include_str!("lua/quick.lua"), 1)
+        .replacen("--@common", include_str!("lua/common.lua"), 1)
+        .replacen("--@shared", include_str!("lua/shared.lua"), 1)
+}
+
 /// The code around each script that marks its answers.
 const MARKED: &str = include_str!("lua/marked.lua");
 /// The mark of scripts that belong to one claim: the owner's token, their first argument. It is
@@ -66,7 +72,7 @@ const OWNER: &str = "ARGV[1]";
 const NUMBER: &str = "table.remove(ARGV)";
 
 macro_rules! script {
-    ($(#[$doc:meta])* $name:ident, $mark:expr) => {
+    ($(#[$doc:meta])* $name:ident, $mark:expr $(, $alone:literal)?) => {
         $(#[$doc])*
         pub(crate) fn $name() -> &'static Script {
             // Not a LazyLock: a fork while another thread makes it would leave the child waiting
@@ -74,7 +80,7 @@ macro_rules! script {
             static SCRIPT: OnceBox<Script> = OnceBox::new();
             SCRIPT.get_or_init(|| {
                 let text = include_str!(concat!("lua/", stringify!($name), ".lua"));
-                Box::new(Script::splice(text, $mark))
+                Box::new(Script::splice(text, concat!($(include_str!($alone))?), $mark))
             })
         }
     };
@@ -83,6 +89,10 @@ macro_rules! script {
 script! {
     /// Takes the lock, or a place in its queue.
     acquire, OWNER
+}
+script! {
+    /// Does the same as `acquire` for each of several locks.
+    acquire_bundle, NUMBER, "lua/acquire.lua"
 }
 script! {
     /// Does the same as `acquire` for a lock that others may hold, too.
@@ -107,6 +117,10 @@ script! {
 script! {
     /// Releases the lock, and grants it to the next waiter if there is one.
     release, OWNER
+}
+script! {
+    /// Does the same as `release` for each of several locks.
+    release_bundle, NUMBER, "lua/release.lua"
 }
 script! {
     /// Ends whatever holds the lock, and hands it on as a release does.

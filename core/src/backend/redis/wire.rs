@@ -10,10 +10,13 @@
 //!
 //! An answer belongs to the oldest outstanding request, also when nobody waits for it any more.
 
+mod bundles;
+
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::time::Duration;
 
+use self::bundles::Bundles;
 use super::command::Command;
 use super::introduction::Introduction;
 use super::mark::Mark;
@@ -67,6 +70,8 @@ pub struct Wire<T> {
     has_heard: bool,
     /// When the request was sent that was answered first. Set until [`Wire::tell_time`] is called.
     first_sent: Option<Moment>,
+    /// `None` unless the connection may send several requests as one call.
+    bundles: Option<Box<Bundles>>,
 }
 
 /// The kind of server that the connection has to lead to.
@@ -136,6 +141,7 @@ impl<T> Wire<T> {
             alive_at: times.sent,
             has_heard: false,
             first_sent: None,
+            bundles: None,
         };
         for command in login {
             let must = matches!(command.args().next(), Some(b"AUTH" | b"SELECT"));
@@ -167,6 +173,7 @@ impl<T> Wire<T> {
     }
 
     fn send_as(&mut self, id: RequestId, command: &Command, times: Times, kind: Kind<T>) {
+        self.bundle();
         command.write(&mut self.unsent);
         self.expect(Request { id, times, kind });
     }
@@ -181,7 +188,7 @@ impl<T> Wire<T> {
             call.command.number(mark);
         }
         self.ask_if_moving(&call, times);
-        call.command.write(&mut self.unsent);
+        self.put_call(&call);
         self.expect(Request { id, times, kind: Kind::Script(call, purpose) });
         id
     }
@@ -248,6 +255,7 @@ impl<T> Wire<T> {
         now: Moment,
         mut undo: impl FnMut(T) -> Option<Undo<T>>,
     ) -> bool {
+        self.bundle();
         let mut found = false;
         let mut undos = Vec::new();
         for request in &mut self.outstanding {
@@ -276,6 +284,7 @@ impl<T> Wire<T> {
 
     /// Notes that this many bytes were written.
     pub fn written(&mut self, count: usize) {
+        self.stop_gathering();
         if count == self.unsent.len() {
             self.unsent.clear();
         } else {
@@ -304,6 +313,12 @@ impl<T> Wire<T> {
                     }
                 }
                 return None;
+            }
+            if let Some(own) = self.next_of_bundle() {
+                match self.answer(own, true) {
+                    None => continue,
+                    event => return event,
+                }
             }
             if let Some(Request { kind: Kind::Script(call, _), .. }) = self.outstanding.front()
                 && let Some(own) = call.mark.next_text(&mut self.decoder)
@@ -354,6 +369,18 @@ impl<T> Wire<T> {
             return None;
         }
         match (kind, reply) {
+            (Kind::Script(call, purpose), Reply::Nil) if is_own => {
+                self.send_as(id, &call.command.clone(), times, Kind::Script(call, purpose));
+                None
+            }
+            (Kind::Bundle(bundle), reply) => {
+                self.bundle_answered(bundle, reply);
+                None
+            }
+            (Kind::Address, reply) => {
+                self.address_told(&reply);
+                None
+            }
             (Kind::Script(call, purpose), Reply::Error(error)) if error.is_unknown_script() => {
                 self.ask_if_moving(&call, times);
                 self.send_as(id, &call.with_source(), times, Kind::Script(call, purpose));
@@ -502,7 +529,8 @@ impl<T> Wire<T> {
     /// that has served before and was asked for something that may be repeated: then there is time
     /// left to ask on another connection.
     pub fn silent_at(&self) -> Moment {
-        match self.outstanding.front().map(|request| &request.kind) {
+        let mut kinds = self.outstanding.iter().map(|request| &request.kind);
+        match kinds.find(|kind| !kind.is_for_bundles()) {
             Some(Kind::Script(call, _)) if self.has_served && !call.once => {
                 self.alive_at + self.silence_limit
             }
@@ -513,6 +541,7 @@ impl<T> Wire<T> {
     /// Gives up the requests whose time is over and, if the connection is dead, all that may be
     /// repeated. Returns their receivers.
     pub fn expire(&mut self, now: Moment) -> Vec<T> {
+        self.bundle();
         if std::mem::take(&mut self.has_heard) {
             self.alive_at = now;
         }

@@ -3,8 +3,10 @@
 #![cfg_attr(windows, expect(clippy::match_same_arms, reason = "see `without_unix.rs`"))]
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+
+use socket2::SockRef;
 
 use super::blocking::is_passing;
 use super::patience::{Patience, peek};
@@ -66,6 +68,11 @@ impl Socket {
 
     pub(super) fn raw_descriptor(&self) -> io::Result<RawFd> {
         Ok(self.descriptor()?.as_raw_fd())
+    }
+
+    /// The address of this end; `None` for a Unix socket.
+    pub(super) fn own_address(&self) -> Option<SocketAddr> {
+        SockRef::from(&self.descriptor().ok()?).local_addr().ok()?.as_socket()
     }
 
     /// Has reads and writes wait, or return at once if `wakes_up` is `None`. Reads that wait return

@@ -137,6 +137,14 @@ impl LoopConnection {
     ) -> Result<Option<Arc<Self>>> {
         open.socket.set_blocking(None).map_err(broken)?;
         let descriptor = open.socket.raw_descriptor().map_err(broken)?;
+        // A call in a cluster is about one slot. A proxy that mishandles RESP3 may also close the
+        // connection at a command that it does not know.
+        if !server.is_of_cluster()
+            && server.has_messages()
+            && let Some(address) = open.socket.own_address()
+        {
+            open.wire.begin_bundling(address);
+        }
         let state = State {
             open: Some(open),
             closed: None,
@@ -268,6 +276,7 @@ impl LoopConnection {
     /// Writes as much as the socket takes now.
     fn write(&self, state: &mut State) {
         let Some(Open { socket, wire }) = &mut state.open else { return };
+        wire.bundle();
         let full = loop {
             let bytes = wire.to_write();
             if bytes.is_empty() && !socket.is_behind() {

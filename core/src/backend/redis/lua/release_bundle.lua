@@ -1,0 +1,26 @@
+-- release_bundle | KEYS L×n f×n q×n w×n of n different locks | ARGV token×n | a list of release's answers 1 and 2; nil: ask alone
+local call, keys, tokens, count = redis.call, KEYS, ARGV, #KEYS / 4
+-- These stand for one lock at a time.
+local KEYS, ARGV = {}, {}
+
+local function release()
+--@alone
+end
+
+local holders = call('MGET', unpack(keys, 1, count))
+local nobody_waits = call('EXISTS', unpack(keys, 2 * count + 1, 3 * count)) == 0
+local answers, freed = {}, {}
+for i = 1, count do
+  -- A lock that is not held here may be on another server, behind a proxy.
+  if holders[i] ~= tokens[i] then
+    answers[i] = false
+  elseif nobody_waits then
+    answers[i], freed[#freed + 1] = 1, keys[i]
+  else
+    KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1] = keys[i], keys[count + i], keys[2 * count + i], keys[3 * count + i], tokens[i]
+    local ran, answer = pcall(release)
+    answers[i] = ran and answer
+  end
+end
+if #freed > 0 then call('DEL', unpack(freed)) end
+return answers

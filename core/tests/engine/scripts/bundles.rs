@@ -1,0 +1,71 @@
+//! A bundle does with a lock what the script for one request does, whatever state the lock is in.
+
+use redis::{Cmd, Value};
+
+use super::lua::{self, Script};
+use super::stage::{Listener, Stage, TTL, wish};
+
+/// Prepares a state of the lock. The listener keeps its waiter alive.
+type State = fn(&Stage) -> Option<Listener>;
+
+fn held_by(stage: &Stage, name: &str) -> Option<Listener> {
+    stage.acquire(&wish(name)).fence();
+    None
+}
+
+const STATES: [State; 7] = [
+    |_| None,
+    |stage| held_by(stage, "a"),
+    |stage| held_by(stage, "b"),
+    |stage| held_by(stage, "a").or(Some(stage.queued(&wish("c")))),
+    |stage| held_by(stage, "b").or(Some(stage.queued(&wish("c")))),
+    |stage| {
+        let waiter = held_by(stage, "b").or(Some(stage.queued(&wish("c"))));
+        stage.send::<()>("DEL L");
+        waiter
+    },
+    |stage| {
+        stage.set_record("8000000000000000 1000 fl1-x ");
+        None
+    },
+];
+
+/// The answer and what is stored afterwards, without the times in them.
+fn outcome(state: State, command: impl Fn(&Stage) -> Cmd) -> (String, String) {
+    let stage = Stage::new();
+    let _waiter = state(&stage);
+    let answer = stage.call(&command(&stage)).unwrap();
+    let is_ahead = stage.record().is_some_and(|record| record.starts_with('8'));
+    let stored = (stage.holder(), stage.record(), is_ahead, stage.queue());
+    (without_times(&format!("{answer:?}")), without_times(&format!("{stored:?}")))
+}
+
+fn without_times(text: &str) -> String {
+    let parts = text.split_inclusive(|letter: char| !letter.is_ascii_digit());
+    parts.map(|part| if part.len() > 4 { "TIME" } else { part }).collect()
+}
+
+fn is_the_same(alone: &'static Script, bundle: &'static Script, terms: &[&str]) {
+    let command = |stage: &Stage, script| {
+        stage.command(script, 4).arg(&wish("a").token).arg(terms).to_owned()
+    };
+    for (number, state) in STATES.into_iter().enumerate() {
+        let (answer, stored) = outcome(state, |stage| command(stage, alone));
+        // A bundle has a lock asked for alone if its token does not hold it.
+        let answer = if answer == format!("{:?}", Value::Int(0)) { "nil" } else { &answer };
+        let bundled = outcome(state, |stage| command(stage, bundle));
+        assert_eq!(bundled, (format!("array([{answer}])"), stored), "state {number}");
+    }
+}
+
+#[test]
+fn a_bundle_acquires_as_acquire_does() {
+    let ttl = TTL.to_string();
+    is_the_same(lua::acquire(), lua::acquire_bundle(), &[&ttl]);
+    is_the_same(lua::acquire(), lua::acquire_bundle(), &[&ttl, "a P 10000 0", "a label"]);
+}
+
+#[test]
+fn a_bundle_releases_as_release_does() {
+    is_the_same(lua::release(), lua::release_bundle(), &[]);
+}
