@@ -45,15 +45,19 @@ fn without_times(text: &str) -> String {
     parts.map(|part| if part.len() > 4 { "TIME" } else { part }).collect()
 }
 
-fn is_the_same(alone: &'static Script, bundle: &'static Script, terms: &[&str]) {
-    let command = |stage: &Stage, script| {
-        stage.command(script, 4).arg(&wish("a").token).arg(terms).to_owned()
+fn is_the_same(alone: &'static Script, bundle: &'static Script, keys: &[usize], terms: &[&str]) {
+    let token = wish("a").token;
+    let command = |stage: &Stage, script: &Script, keys: &[usize]| {
+        let keys: Vec<_> = keys.iter().map(|&at| stage.keys()[at].clone()).collect();
+        let mut command = redis::cmd("EVAL");
+        command.arg(&script.plain.source).arg(keys.len()).arg(keys).arg(&token).arg(terms);
+        command
     };
     for (number, state) in STATES.into_iter().enumerate() {
-        let (answer, stored) = outcome(state, |stage| command(stage, alone));
+        let (answer, stored) = outcome(state, |stage| command(stage, alone, &[0, 1, 2, 3]));
         // A bundle has a lock asked for alone if its token does not hold it.
         let answer = if answer == format!("{:?}", Value::Int(0)) { "nil" } else { &answer };
-        let bundled = outcome(state, |stage| command(stage, bundle));
+        let bundled = outcome(state, |stage| command(stage, bundle, keys));
         assert_eq!(bundled, (format!("array([{answer}])"), stored), "state {number}");
     }
 }
@@ -61,11 +65,16 @@ fn is_the_same(alone: &'static Script, bundle: &'static Script, terms: &[&str]) 
 #[test]
 fn a_bundle_acquires_as_acquire_does() {
     let ttl = TTL.to_string();
-    is_the_same(lua::acquire(), lua::acquire_bundle(), &[&ttl]);
-    is_the_same(lua::acquire(), lua::acquire_bundle(), &[&ttl, "a P 10000 0", "a label"]);
+    is_the_same(lua::acquire(), lua::acquire_bundle(), &[0, 2, 1], &[&ttl]);
+    is_the_same(
+        lua::acquire(),
+        lua::acquire_bundle(),
+        &[0, 2, 1],
+        &[&ttl, "a P 10000 0", "a label"],
+    );
 }
 
 #[test]
 fn a_bundle_releases_as_release_does() {
-    is_the_same(lua::release(), lua::release_bundle(), &[]);
+    is_the_same(lua::release(), lua::release_bundle(), &[0, 2], &[]);
 }

@@ -1,14 +1,16 @@
--- release_bundle | KEYS L×n f×n q×n w×n of n different locks | ARGV token×n | a list of release's answers 1 and 2; nil: ask alone
-local call, keys, tokens, count = redis.call, KEYS, ARGV, #KEYS / 4
+-- release_bundle | KEYS L×n q×n of n different locks | ARGV token×n | a list of release's answers 1 and 2; nil: ask alone
+local call, keys, tokens, count = redis.call, KEYS, ARGV, #KEYS / 2
 -- These stand for one lock at a time.
 local KEYS, ARGV = {}, {}
 
 local function release()
+  -- A server that refuses keys which the call does not name fails here, before any change.
+  call('EXISTS', KEYS[4])
 --@alone
 end
 
 local holders = call('MGET', unpack(keys, 1, count))
-local nobody_waits = call('EXISTS', unpack(keys, 2 * count + 1, 3 * count)) == 0
+local nobody_waits = call('EXISTS', unpack(keys, count + 1)) == 0
 local answers, freed = {}, {}
 for i = 1, count do
   -- A lock that is not held here may be on another server, behind a proxy.
@@ -17,7 +19,9 @@ for i = 1, count do
   elseif nobody_waits then
     answers[i], freed[#freed + 1] = 1, keys[i]
   else
-    KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1] = keys[i], keys[count + i], keys[2 * count + i], keys[3 * count + i], tokens[i]
+    local queue = keys[count + i]
+    local side = string.sub(queue, 1, -2)
+    KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1] = keys[i], side .. 'f', queue, side .. 'w', tokens[i]
     local ran, answer = pcall(release)
     answers[i] = ran and answer
   end

@@ -63,6 +63,12 @@ pub(super) enum Allowed {
     All,
 }
 
+/// The places in [`Member::own`].
+const LOCK: usize = 0;
+const RECORD: usize = 1;
+const QUEUE: usize = 2;
+const TOKEN: usize = 4;
+
 /// An acquire or a release of an exclusive lock, in its packed arguments.
 struct Member<'a> {
     is_release: bool,
@@ -103,9 +109,11 @@ impl Bundles {
         let has_text = std::mem::replace(&mut self.has_text[usize::from(is_release)], true);
         let (name, script) =
             if has_text { ("EVALSHA", &marked.sha1) } else { ("EVAL", &marked.source) };
-        let mut command = Command::with_capacity(name, 256 * members.len());
-        command.arg(script).number(4 * members.len() as u64);
-        for place in 0..5 {
+        let mut command = Command::with_capacity(name, 160 * members.len());
+        // Each text costs the server time, so the scripts derive the keys that a free lock does not need.
+        let keys: &[usize] = if is_release { &[LOCK, QUEUE] } else { &[LOCK, QUEUE, RECORD] };
+        command.arg(script).number((keys.len() * members.len()) as u64);
+        for &place in keys.iter().chain(&[TOKEN]) {
             for member in members {
                 command.packed_arg(member.own[place]);
             }
@@ -188,8 +196,7 @@ impl<T> Wire<T> {
             Allowed::AfterAsking | Allowed::None => {}
             Allowed::Releases | Allowed::All => {
                 self.unsent.truncate(self.unsent.len() - bytes);
-                let requests = self.outstanding.drain(self.outstanding.len() - count..).collect();
-                self.put_in_bundles(requests);
+                self.put_in_bundles(self.outstanding.len() - count);
             }
         }
     }
@@ -210,10 +217,12 @@ impl<T> Wire<T> {
         self.send_as(RequestId(0), Command::new("CLIENT").arg("INFO"), times, Kind::Address);
     }
 
-    /// Sends requests anew: those that go with enough others in a bundle, the rest alone.
-    fn put_in_bundles(&mut self, requests: Vec<Request<T>>) {
+    /// Sends the requests from this place on anew: those that go with enough others in a bundle, the
+    /// rest alone.
+    fn put_in_bundles(&mut self, start: usize) {
         let Some(bundles) = self.bundles.as_deref_mut() else { return };
-        let members: Vec<_> = requests.iter().map(Member::of).collect();
+        let requests: Vec<_> = self.outstanding.range(start..).collect();
+        let members: Vec<_> = requests.iter().map(|request| Member::of(request)).collect();
         let mut left: Vec<_> = (0..requests.len()).collect();
         // Each group of requests by their places, with what stands before them if it is a bundle.
         let mut groups = Vec::new();
@@ -224,7 +233,7 @@ impl<T> Wire<T> {
             };
             let places: Vec<_> = left.extract_if(.., goes_along).collect();
             let group: Vec<_> = places.iter().filter_map(|&at| members[at].as_ref()).collect();
-            let Request { id, times, .. } = requests[first];
+            let Request { id, times, .. } = *requests[first];
             let bundle = (group.len() >= FEWEST && bundles.allows(group[0])).then(|| {
                 let mark = Mark::number(id.0, times.sent);
                 bundles.command(&group, mark).write(&mut self.unsent);
@@ -238,7 +247,19 @@ impl<T> Wire<T> {
             }
             groups.push((bundle, places));
         }
-        let mut requests: Vec<_> = requests.into_iter().map(Some).collect();
+        self.expect_in_order(start, groups);
+    }
+
+    /// Puts the outstanding requests from this place on into the order in which they are written.
+    fn expect_in_order(&mut self, start: usize, mut groups: Vec<(Option<Request<T>>, Vec<usize>)>) {
+        // As a rule all go together, and need not be moved.
+        if let [(bundle, _)] = &mut groups[..] {
+            if let Some(bundle) = bundle.take() {
+                self.outstanding.insert(start, bundle);
+            }
+            return;
+        }
+        let mut requests: Vec<_> = self.outstanding.drain(start..).map(Some).collect();
         for (bundle, places) in groups {
             self.outstanding.extend(bundle);
             self.outstanding.extend(places.into_iter().filter_map(|at| requests[at].take()));

@@ -9,14 +9,14 @@ use crate::base::error::Result;
 use crate::base::token::Token;
 
 const START: Moment = Moment::from_nanos(1_000_000_000);
-const TOKEN: &str = "fl1-AAAAAAAAAAAAAAAAAAAAAA";
+const OWNER: &str = "fl1-AAAAAAAAAAAAAAAAAAAAAA";
 
 fn times() -> Times {
     Times { sent: START, deadline: START + Duration::from_secs(5) }
 }
 
 fn claim(lock: usize, ttl_ms: u64) -> Claim {
-    let token = Token::parse(TOKEN.as_bytes()).unwrap();
+    let token = Token::parse(OWNER.as_bytes()).unwrap();
     Claim::new(format!("x{lock}").into(), token, ttl_ms, "".into())
 }
 
@@ -62,7 +62,7 @@ fn with_a_bundle() -> (Wire<usize>, u64) {
     let mut wire = busy_wire();
     let ids: Vec<_> = (0..4).map(|lock| wire.call(release(lock), times(), lock)).collect();
     assert_eq!(written(&mut wire), ["x0x1x2x3"]);
-    told(&mut wire, &format!("${}\r\n{TOKEN}\r\n", TOKEN.len()));
+    told(&mut wire, &format!("${}\r\n{OWNER}\r\n", OWNER.len()));
     (wire, Mark::number(ids[0].0, START))
 }
 
