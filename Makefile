@@ -32,6 +32,8 @@ build-node:
 gem:
 	@TARGET="$(TARGET)" scripts/dist.sh gem
 
+# An incremental build costs a fresh clone time, and saves it none.
+test: export CARGO_INCREMENTAL ?= 0
 test:
 	@scripts/build-tests.sh
 	@scripts/test.sh

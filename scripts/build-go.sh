@@ -3,7 +3,7 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
-export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 scripts/install-go.sh
 [[ ! -x "$TOOLS/go/bin/go" ]] || GO="$TOOLS/go/bin/go"
 

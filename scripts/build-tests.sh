@@ -5,8 +5,8 @@ set -euo pipefail
 source "$(dirname "$0")/common.sh"
 scripts/setup.sh rust
 
-# This build can use every core at any time, so it takes what the other steps leave.
-nice cargo test --quiet --locked --workspace --tests --no-run &
+# Every other step that calls cargo waits for this one.
+cargo test --quiet --locked --workspace --tests --no-run &
 tests="$!"
 trap 'jobs -pr | xargs --no-run-if-empty kill' EXIT
 timed "tools, installed" scripts/setup.sh lint
@@ -16,6 +16,7 @@ timed "other languages, built" scripts/setup.sh all &
 others="$!"
 status=0
 timed lint scripts/lint.sh || status=1
+timed "macOS, checked" scripts/check_macos.sh || status=1
 wait "$others" || status=1
 [[ "$status" == 0 ]] || exit 1
 wait "$tests"

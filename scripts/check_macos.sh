@@ -8,8 +8,9 @@ source "$(dirname "$0")/common.sh"
 source scripts/cross.sh
 target=aarch64-apple-darwin
 crates=(-p fencelock-cli -p fencelock-c -p fencelock-uniffi -p fencelock-python -p fencelock-node)
+# With the compiler of the tests, their macros and build scripts need not be built again.
+rustup target add "$target" >/dev/null 2>&1 || export CARGO_TARGET_DIR="$CROSS/check"
 use_rust_for "$target"
 # A check needs nothing of what is written in C, so `true` compiles it.
-CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true PYO3_NO_PYTHON=1 CARGO_INCREMENTAL=0 \
-    cargo check --quiet --locked --target "$target" --target-dir "$CROSS/check" "${crates[@]}"
+CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check --quiet --locked --target "$target" "${crates[@]}"
 say "macOS: the engine, the command and the bindings compile"

@@ -112,7 +112,7 @@ is_current() { sha256sum --check --quiet --strict "$1" >/dev/null 2>&1; }
 cargo_native() {
     cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$(rustc --print host-tuple)" "$@"
 }
-native_folder() { echo "$CARGO_TARGET_DIR/$(rustc --print host-tuple)/$FENCELOCK_PROFILE"; }
+native_folder() { echo "$CARGO_TARGET_DIR/$(rustc --print host-tuple)/${FENCELOCK_PROFILE/#dev/debug}"; }
 
 has_wasm_target() { [[ -d "$(rustc --print sysroot)/lib/rustlib/wasm32-unknown-unknown" ]]; }
 

@@ -7,8 +7,10 @@ bin="$VENV/bin"
 fix="${1:-}"
 # Scripts import the package, which need not be built for it.
 export MYPYPATH="$ROOT/python/python"
+# With one cache for all its runs, mypy reads each library once.
+export MYPY_CACHE_DIR="$CARGO_TARGET_DIR/mypy"
 # As setup.sh builds for the tests.
-export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 # Go modules have what they are built with in their own folder.
 go_header=bindings/go/internal/native/fencelock.h
 # The header is as cbindgen writes it; what is released stays as it was.
@@ -20,7 +22,7 @@ biome_files=(docs/site.css docs/site.js node/lib node/scripts node/test bindings
 biome_files+=(docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} conformance/suites/redlock4)
 # rslock's adapter is a workspace of its own.
 rslock=(--manifest-path bench/adapters/rslock/Cargo.toml)
-go_folders=(bench/adapters/go bindings/go conformance/drivers/go conformance/suites docs/examples/migrating)
+go_folders=(scripts bench/adapters/go bindings/go conformance/drivers/go conformance/suites docs/examples/migrating)
 ruff_outside=(--config scripts/ruff.toml --extend-exclude conformance/released bench bindings/c bindings/cli conformance docs/examples/migrating scripts)
 
 # The program that writes the C header. With the workspace's features it is the one that the tests build.
@@ -84,10 +86,9 @@ check python "$bin/ruff" format --check --quiet .
 check scripts "$bin/mypy" --strict .
 check bench env MYPYPATH="../scripts:$MYPYPATH" "$bin/mypy" --strict .
 check conformance "$bin/mypy" --strict drivers
-# Django has no types, and redis-py's `lock` has none for its result.
-check . "$bin/mypy" --strict --ignore-missing-imports --allow-subclassing-any --no-warn-return-any \
+check . "$bin/mypy" --config-file scripts/mypy-examples.ini \
     conformance/suites/{pytest_results.py,redis-py,django-redis} docs/examples/migrating/{redis-py,redis-py-asyncio,django}
-check . "$bin/mypy" --strict --ignore-missing-imports conformance/suites/filelock \
+check . "$bin/mypy" --config-file scripts/mypy-examples.ini conformance/suites/filelock \
     docs/examples/migrating/{celery,fastapi,filelock,pytest,trio}
 check bindings/cli "$bin/mypy" --strict tests
 check bindings/cli env MYPYPATH=tests "$bin/mypy" --strict wine

@@ -7,8 +7,9 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
 scope="${1:-all}"
-# In half the time, and slower: good for tests. `make bench` wants what is published.
-export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
+# Tests take the profile of cargo's own tests, with its assertions. `make bench` wants what is published.
+[[ "$scope" != demo ]] || FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 
 # --- Debian packages ---------------------------------------------------------------------------
 

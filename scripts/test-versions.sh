@@ -5,7 +5,7 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
 unset FENCELOCK_URL
-export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 name="${1:?name a version; scripts/versions.sh names all}"
 home="$(scripts/versions.sh "$name")"
 work="$(mktemp -d)"

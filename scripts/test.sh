@@ -6,7 +6,7 @@ source "$(dirname "$0")/common.sh"
 # Tests start servers of their own, and some want it unset.
 unset FENCELOCK_URL
 # What is built as its users do is built as setup.sh has.
-export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-quick}"
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 work="$(mktemp -d)"
 summary="$work/summary"
 mkdir "$work/failed"
@@ -50,7 +50,6 @@ searches=(every_path_and_random_walks ::control::)
         FENCELOCK_CONFORMANCE_ON=none run "${workspace[@]}" --config 'target."cfg(unix)".runner="nice -n 19"' -- "$search"
     done
     run nice -n 19 scripts/test-go-systems.sh
-    run nice -n 19 scripts/check_macos.sh
 } >"$work/computing" 2>&1 &
 computing="$!"
 

@@ -60,13 +60,15 @@ impl std::fmt::Debug for Observer {
 
 /// Looks every few ms until something is there.
 pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let give_up = Instant::now() + LIMIT;
+    let begun = Instant::now();
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(Instant::now() < give_up, "never: {what}");
-        thread::sleep(Duration::from_millis(2));
+        let waited = begun.elapsed();
+        assert!(waited < LIMIT, "never: {what}");
+        // Each look takes processor time from the scenarios beside this one.
+        thread::sleep((waited / 16).clamp(Duration::from_millis(2), Duration::from_millis(20)));
     }
 }
 
