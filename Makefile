@@ -35,7 +35,6 @@ gem:
 # An incremental build costs a fresh clone time, and saves it none.
 test: export CARGO_INCREMENTAL ?= 0
 test:
-	@scripts/build-tests.sh
 	@scripts/test.sh
 
 test-all: test

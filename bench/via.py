@@ -7,12 +7,14 @@ import subprocess
 import tempfile
 import time
 from pathlib import Path
+from socket import create_server
 
 import trustme
 from harness import pinned
 from harness.child import Child
 
 PROGRAM = Path(__file__).parent.parent / "target" / "release" / "fencelock-bench"
+ANY_PORT = ("127.0.0.1", 0)
 CORE = 0
 ROUNDS = 60
 PAIRS = 200
@@ -26,7 +28,8 @@ def main() -> None:
         authority.cert_pem.write_to_path(folder / "ca.pem")
         shown.cert_chain_pems[0].write_to_path(folder / "server.pem")
         shown.private_key_pem.write_to_path(folder / "server.key")
-        plain, tls = 26391, 26392
+        with create_server(ANY_PORT) as first, create_server(ANY_PORT) as second:
+            plain, tls = first.getsockname()[1], second.getsockname()[1]
         command = f"redis-server --bind 127.0.0.1 --port {plain} --unixsocket {folder}/socket"
         command += f" --tls-port {tls} --tls-cert-file {folder}/server.pem --tls-auth-clients no"
         command += f" --tls-key-file {folder}/server.key --tls-ca-cert-file {folder}/ca.pem"

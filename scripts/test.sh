@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Every test that is quick enough for each change. What takes longer: scripts/test-all.sh.
+# Builds, lints, and runs every test that is quick enough for each change. What takes longer: scripts/test-all.sh.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/common.sh"
@@ -37,21 +37,25 @@ play_failed_again() {
     return "$status"
 }
 
-have_go_link_anew
+scripts/setup.sh rust
 # --tests leaves out the examples in the documentation, and what no test can be in.
 workspace=(cargo test --locked --no-fail-fast --workspace --tests)
 # The model's searches, by parts of their names.
 searches=(every_path_and_random_walks ::control::)
 
-# These only compute, and no time limit is in them: they take what all other tests leave of the cores, until the end.
+# These only compute, and no time limit is in them: they take what the builds and all other tests leave of the cores, until the end.
 {
     for search in "${searches[@]}"; do
         # Cargo itself keeps its priority, since others wait for its lock.
         FENCELOCK_CONFORMANCE_ON=none run "${workspace[@]}" --config 'target."cfg(unix)".runner="nice -n 19"' -- "$search"
     done
-    run nice -n 19 scripts/test-go-systems.sh
 } >"$work/computing" 2>&1 &
 computing="$!"
+scripts/build-tests.sh
+# The build may have installed Go.
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
+have_go_link_anew
 
 # These wait more than they compute: four rows of about the same length run side by side, and are shown one after the other.
 {
@@ -63,6 +67,7 @@ python="$!"
     run "$VENV/bin/python" scripts/check_services.py
     run scripts/test-node.sh
     run scripts/test-ruby.sh
+    run scripts/test-go-systems.sh
     # Written by the build of the Node package.
     run git diff --exit-code -- node/lib/native.d.ts
 } >"$work/node" 2>&1 &

@@ -38,7 +38,8 @@ mod zookeeper;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use fencelock_conformance::{runner, wine};
+use fencelock_conformance::runner::{self, Scenario};
+use fencelock_conformance::wine;
 
 /// How late something may come that should come at once. Generous, for machines that stand still
 /// for a second; what must not happen takes far longer in every scenario.
@@ -59,12 +60,20 @@ const fn millis(ms: u64) -> Duration {
 }
 
 fn main() -> ExitCode {
-    let scenarios = [
+    let about_clients = [
         exclusion::ALL,
         waiting::ALL,
         leases::ALL,
-        scopes::ALL,
         loss::ALL,
+        bad_input::ALL,
+        foreign::ALL,
+        recipes::ALL,
+        sharing::ALL,
+        lingering::ALL,
+        listing::ALL,
+    ];
+    let in_new_processes = [
+        scopes::ALL,
         processes::ALL,
         connections::ALL,
         faults::ALL,
@@ -72,8 +81,6 @@ fn main() -> ExitCode {
         outages::ALL,
         threads::ALL,
         wire::ALL,
-        bad_input::ALL,
-        foreign::ALL,
         cost::ALL,
         system_calls::ALL,
         secrets::ALL,
@@ -81,12 +88,11 @@ fn main() -> ExitCode {
         zookeeper::ALL,
         postgres::ALL,
         servers::ALL,
-        recipes::ALL,
-        sharing::ALL,
-        lingering::ALL,
-        listing::ALL,
         measured::ALL,
     ];
+    let mut scenarios: Vec<_> =
+        about_clients.concat().into_iter().map(Scenario::with_spares).collect();
+    scenarios.extend(in_new_processes.concat());
     let languages = if wine::is_on() { wine::LANGUAGES } else { cast::LANGUAGES };
-    runner::main(&scenarios.concat(), languages)
+    runner::main(&scenarios, languages)
 }

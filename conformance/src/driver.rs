@@ -9,15 +9,12 @@ use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, prlimit,
-    set_parent_process_death_signal, waitpid,
-};
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, prlimit, waitpid};
 
 use crate::backend::Backend;
 use crate::line::{Answer, Fault, Fields, Request, Said};
@@ -27,6 +24,12 @@ pub const LIMIT: Duration = Duration::from_secs(20);
 
 /// How much of what a quiet driver said is kept: a run that lasts says more than memory holds.
 const QUIET_TRANSCRIPT: usize = 16 * 1024;
+
+/// The requests after which a driver's process is not as before, even when its client is closed.
+const LASTING: [&str; 5] = ["drop", "exit", "fork", "measure", "read_files"];
+
+/// A driver that needs longer to close its client plays no other scenario.
+const CLOSING: Duration = Duration::from_millis(500);
 
 /// A driver's language: how it is started, and what it can do.
 #[derive(Debug)]
@@ -64,6 +67,9 @@ impl Language {
 #[derive(Debug)]
 pub struct Driver {
     name: String,
+    language: &'static str,
+    /// Whether a scenario has done something to the process itself.
+    is_spent: AtomicBool,
     child: Mutex<Child>,
     stdin: Mutex<Option<ChildStdin>>,
     inbox: Arc<Inbox>,
@@ -81,6 +87,8 @@ struct Inbox {
 #[derive(Debug, Default)]
 struct State {
     answers: HashMap<u64, Answer>,
+    /// How many requests were answered in all.
+    answered: u64,
     events: Vec<(String, Fields)>,
     transcript: String,
     ended: bool,
@@ -114,6 +122,7 @@ impl Inbox {
         match Said::read(line) {
             Ok(Said::Answer(id, answer)) => {
                 state.answers.insert(id, answer);
+                state.answered += 1;
             }
             Ok(Said::Event(event, fields)) => state.events.push((event, fields)),
             // Shown in the transcript, and noticed by whoever waits for what it should have been.
@@ -159,7 +168,7 @@ impl Driver {
     }
 
     fn start_as(language: &Language, command: Command, name: &str, quiet: bool) -> Self {
-        let driver = match Self::spawn(command, name, quiet) {
+        let driver = match Self::spawn(language, command, name, quiet) {
             Ok(driver) => driver,
             Err(error) => panic!("driver {name} can't be started: {error}; {}", language.setup),
         };
@@ -178,7 +187,12 @@ impl Driver {
         driver
     }
 
-    fn spawn(mut command: Command, name: &str, quiet: bool) -> io::Result<Self> {
+    fn spawn(
+        language: &Language,
+        mut command: Command,
+        name: &str,
+        quiet: bool,
+    ) -> io::Result<Self> {
         if quiet {
             command.env("FENCELOCK_DRIVER_QUIET", "1");
         }
@@ -189,8 +203,9 @@ impl Driver {
             .env_remove("FENCELOCK_URL")
             // Node would spend a third of its start on these certificates, which no scenario uses.
             .env_remove("NODE_EXTRA_CA_CERTS");
-        die_with_us(&mut command);
-        let mut child = command.spawn()?;
+        ignore_file_limit(&mut command);
+        // A driver that is stopped would not see that its input was closed.
+        let mut child = fencelock_testserver::start_child(command).map_err(io::Error::other)?;
         let inbox = Arc::new(Inbox { quiet, ..Inbox::default() });
         if let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) {
             let said = inbox.clone();
@@ -210,6 +225,8 @@ impl Driver {
         }
         Ok(Self {
             name: name.to_owned(),
+            language: language.name,
+            is_spent: AtomicBool::new(false),
             stdin: Mutex::new(child.stdin.take()),
             child: Mutex::new(child),
             inbox,
@@ -222,10 +239,37 @@ impl Driver {
         &self.name
     }
 
+    /// The name of its language.
+    pub(crate) const fn language(&self) -> &'static str {
+        self.language
+    }
+
+    /// Closes its client. Returns whether the process is then fit for another scenario.
+    pub(crate) fn closes_cleanly(&self) -> bool {
+        if self.is_spent.load(Ordering::Relaxed) {
+            return false;
+        }
+        let last = self.send("close", &Fields::default().with("client", "c"));
+        let when_all_are_answered = |state: &mut State| {
+            state.answers.get(&last).filter(|_| state.answered == last).map(Result::is_ok)
+        };
+        self.inbox.find(CLOSING, when_all_are_answered) == Some(true)
+    }
+
+    /// The same process for another scenario, without what it has said.
+    pub(crate) fn renamed(mut self, name: &str) -> Self {
+        name.clone_into(&mut self.name);
+        let mut state = self.inbox.state();
+        *state = State { answered: state.answered, ended: state.ended, ..State::default() };
+        drop(state);
+        self
+    }
+
     /// Sends a request; gives its number. A driver that is gone shows when its answer is
     /// waited for.
     pub fn send(&self, op: &str, fields: &Fields) -> u64 {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        self.is_spent.fetch_or(LASTING.contains(&op), Ordering::Relaxed);
         let request = Request { id, op: op.to_owned(), fields: fields.clone() };
         let mut stdin = self.stdin.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stdin) = stdin.as_mut() {
@@ -356,7 +400,9 @@ impl Driver {
         None
     }
 
+    /// The process, to measure it or to do something to it.
     fn child(&self) -> MutexGuard<'_, Child> {
+        self.is_spent.store(true, Ordering::Relaxed);
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -375,16 +421,15 @@ impl Drop for Driver {
     }
 }
 
-/// A driver that is stopped would not see that its input was closed.
-#[expect(unsafe_code, reason = "the death signal can only be asked for by the child itself")]
-fn die_with_us(command: &mut Command) {
-    // SAFETY: the closure runs between fork and exec; it makes two system calls and allocates
+/// Has a file that may not grow any more give an error, and not end the process.
+#[expect(unsafe_code, reason = "only the child itself can ignore a signal")]
+fn ignore_file_limit(command: &mut Command) {
+    // SAFETY: the closure runs between fork and exec; it makes one system call and allocates
     // nothing.
     unsafe {
         command.pre_exec(|| {
-            // A file that may not grow any more is an error, and not the end.
             libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
-            Ok::<(), io::Error>(set_parent_process_death_signal(Some(Signal::KILL))?)
+            Ok(())
         });
     }
 }

@@ -32,6 +32,8 @@ pub mod proxy;
 #[cfg(unix)]
 pub mod runner;
 #[cfg(unix)]
+mod spares;
+#[cfg(unix)]
 pub mod stage;
 #[cfg(unix)]
 pub mod stall;

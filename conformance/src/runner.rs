@@ -31,18 +31,20 @@ pub struct Scenario {
     on: Option<Backend>,
     /// The backend that has nothing of the kind.
     not_on: Option<Backend>,
+    /// Whether its drivers may play other scenarios before and after it.
+    takes_spares: bool,
     play: fn(&Stage),
 }
 
 impl Scenario {
     /// A scenario for each language alone.
     pub const fn solo(name: &'static str, play: fn(&Stage)) -> Self {
-        Self { name, roles: 1, needs: "", on: None, not_on: None, play }
+        Self { name, roles: 1, needs: "", on: None, not_on: None, takes_spares: false, play }
     }
 
     /// A scenario where two parties meet, for each language with itself and with others.
     pub const fn pair(name: &'static str, play: fn(&Stage)) -> Self {
-        Self { name, roles: 2, needs: "", on: None, not_on: None, play }
+        Self { name, roles: 2, needs: "", on: None, not_on: None, takes_spares: false, play }
     }
 
     /// Only for languages whose driver can do this; it has the first role.
@@ -63,6 +65,14 @@ impl Scenario {
     #[must_use]
     pub const fn not_on(mut self, backend: Backend) -> Self {
         self.not_on = Some(backend);
+        self
+    }
+
+    /// Lets drivers play it that have played other scenarios, as it is about a client and not about its
+    /// process or its log. With `FENCELOCK_LONG=1` every driver is new all the same.
+    #[must_use]
+    pub fn with_spares(mut self) -> Self {
+        self.takes_spares = !is_long();
         self
     }
 
@@ -127,7 +137,7 @@ impl Scenario {
                 Backend::Redis => name,
                 _ => format!("{name}@{}", backend.name()),
             };
-            Trial::test(name, move || run(self.play, &cast, backend))
+            Trial::test(name, move || run(self, &cast, backend))
         };
         let mut casts = self.casts(&self.in_turn(languages, backend));
         if !is_long() && !matches!(backend, Backend::Redis | Backend::File) && !casts.is_empty() {
@@ -193,27 +203,32 @@ fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, String> {
 
 /// Plays a scenario; again if it failed while the machine stood still.
 #[expect(clippy::print_stderr, reason = "a scenario that was played again is worth a line")]
-fn run(play: fn(&Stage), cast: &[&'static Language], backend: Backend) -> Result<(), Failed> {
+fn run(scenario: Scenario, cast: &[&'static Language], backend: Backend) -> Result<(), Failed> {
     for _ in 1..TRIES {
         let begun = boot_nanos();
-        let result = once(play, cast, backend);
+        let result = once(scenario, cast, backend);
         match (&result, stall::since(begun)) {
             (Err(_), Some(took)) => eprintln!("played again: the machine stood still for {took:?}"),
             _ => return result,
         }
     }
-    once(play, cast, backend)
+    once(scenario, cast, backend)
 }
 
 /// Plays a scenario, and judges what every scenario must leave behind.
-fn once(play: fn(&Stage), cast: &[&'static Language], backend: Backend) -> Result<(), Failed> {
-    let stage = guarded(|| Stage::open(cast.to_vec(), backend))?;
+fn once(scenario: Scenario, cast: &[&'static Language], backend: Backend) -> Result<(), Failed> {
+    let mut stage = guarded(|| Stage::open(cast.to_vec(), backend))?;
+    stage.takes_spares = scenario.takes_spares;
     let played = guarded(|| {
-        play(&stage);
+        (scenario.play)(&stage);
         stage.verdict()
     });
     let result = played.and_then(|verdict| verdict);
-    result.map_err(|why| format!("{why}\n{}", stage.transcripts()).into())
+    result.map_err(|why| format!("{why}\n{}", stage.transcripts()))?;
+    if scenario.takes_spares {
+        stage.leave_spares();
+    }
+    Ok(())
 }
 
 /// Plays all scenarios that the command line asks for, as `cargo test` does.

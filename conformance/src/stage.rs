@@ -19,6 +19,7 @@ use crate::kit::open;
 use crate::line::{Fault, Fields, decode};
 use crate::nodes::Nodes;
 use crate::party::Party;
+use crate::spares;
 use crate::tables::Tables;
 
 /// Begins every owner token; no driver may show one.
@@ -46,6 +47,8 @@ pub struct Stage {
     pub history: History,
     cast: Vec<&'static Language>,
     drivers: Mutex<Vec<Arc<Driver>>>,
+    /// Whether its drivers may have played other scenarios before.
+    pub(crate) takes_spares: bool,
     secrets: Mutex<Vec<String>>,
     observer: Mutex<Option<Observer>>,
 }
@@ -161,6 +164,7 @@ impl Stage {
             history: History::default(),
             cast,
             drivers: Mutex::default(),
+            takes_spares: false,
             secrets: Mutex::new(vec![TOKEN.to_owned()]),
             observer: Mutex::default(),
         }
@@ -209,7 +213,10 @@ impl Stage {
 
     /// Starts a process of a language that is not in the cast.
     pub fn start(&self, language: &Language) -> Arc<Driver> {
-        self.enter(language, |name| Driver::start(language, name))
+        self.enter(language, |name| {
+            let spare = self.takes_spares.then(|| spares::take(language, name));
+            spare.flatten().unwrap_or_else(|| Driver::start(language, name))
+        })
     }
 
     /// Starts a process for a role under a tool that takes a command, such as strace.
@@ -350,6 +357,12 @@ impl Stage {
             }
         }
         Ok(())
+    }
+
+    /// Ends the scenario, and leaves its drivers to others.
+    pub(crate) fn leave_spares(self) {
+        let drivers = std::mem::take(&mut *open(&self.drivers));
+        drivers.into_iter().filter_map(Arc::into_inner).for_each(spares::keep);
     }
 
     /// The end of what each driver said, for people to find out what went wrong.

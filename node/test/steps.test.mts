@@ -232,7 +232,8 @@ test("a lock that nobody can release any more lapses", async () => {
         }
         console.log("free");`;
     const ran = await run(server.url, program, "--expose-gc");
-    assert.match(ran.output, /^NotHeldError\n.*discarded.*\nfree\n$/s, ran.errors);
+    // The warning of the lapsed lease may come before or after the next grant.
+    assert.match(ran.output, /^NotHeldError\n.*discarded.*\nfree\n(lease lost\n)?$/s, ran.errors);
 });
 
 test("a holder may set the next one going before it releases", async () => {

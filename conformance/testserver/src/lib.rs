@@ -35,6 +35,7 @@ use std::time::{Duration, Instant};
 use clock::Clock;
 pub use cluster::TestCluster;
 pub use postgres::{Rows, Session, SqlError, TestBouncer, TestPostgres};
+pub use process::start as start_child;
 pub use program::compile;
 pub use sentinel::TestGroup;
 pub use tls::{Authority, Issued};

@@ -67,7 +67,11 @@ pub(crate) fn spawn(
 }
 
 /// Starts a program that ends when this process does.
-pub(crate) fn start(mut command: Command) -> Result<Child, String> {
+///
+/// # Errors
+///
+/// Why the program can't be started.
+pub fn start(mut command: Command) -> Result<Child, String> {
     die_with_us(&mut command);
     let (reply, answer) = mpsc::sync_channel(1);
     STARTER.send((command, reply)).map_err(|error| error.to_string())?;

@@ -74,7 +74,7 @@ impl Command {
 }
 
 /// Takes packed arguments apart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PackedArgs<'a> {
     rest: &'a [u8],
 }

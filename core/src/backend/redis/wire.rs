@@ -369,10 +369,6 @@ impl<T> Wire<T> {
             return None;
         }
         match (kind, reply) {
-            (Kind::Script(call, purpose), Reply::Nil) if is_own => {
-                self.send_as(id, &call.command.clone(), times, Kind::Script(call, purpose));
-                None
-            }
             (Kind::Bundle(bundle), reply) => {
                 self.bundle_answered(bundle, reply);
                 None
@@ -381,21 +377,11 @@ impl<T> Wire<T> {
                 self.address_told(&reply);
                 None
             }
-            (Kind::Script(call, purpose), Reply::Error(error)) if error.is_unknown_script() => {
-                self.ask_if_moving(&call, times);
-                self.send_as(id, &call.with_source(), times, Kind::Script(call, purpose));
-                None
-            }
-            (Kind::Script(call, purpose), Reply::Error(error)) if error.is_unnamed() => {
-                self.send_as(id, &call.diagnosis(), times, Kind::Diagnosis(error, purpose));
-                None
+            (Kind::Script(call, purpose), reply) => {
+                self.script_answered(id, times, call, purpose, reply, is_own)
             }
             (Kind::Diagnosis(error, purpose), missing) => {
                 Some(Event::Answer(purpose, Err(refusal::read(&error.named(&missing)))))
-            }
-            (Kind::Script(call, purpose), reply) => {
-                let own = if is_own { Some(reply) } else { call.mark.take_off(reply) };
-                Some(Event::Answer(purpose, self.own_answer(own)))
             }
             (Kind::Command(purpose), reply) => Some(Event::Answer(purpose, reply.into_result())),
             (Kind::Watching, Reply::Error(error)) => {
@@ -430,6 +416,36 @@ impl<T> Wire<T> {
                 _,
             ) => None,
         }
+    }
+
+    /// Takes a reply as the answer to a script, unless the server has to be asked again.
+    fn script_answered(
+        &mut self,
+        id: RequestId,
+        times: Times,
+        call: Call,
+        purpose: T,
+        reply: Reply,
+        is_own: bool,
+    ) -> Option<Event<T>> {
+        match reply {
+            // Its bundle has not carried it out.
+            Reply::Nil if is_own => {
+                self.send_as(id, &call.command.clone(), times, Kind::Script(call, purpose));
+            }
+            Reply::Error(error) if error.is_unknown_script() => {
+                self.ask_if_moving(&call, times);
+                self.send_as(id, &call.with_source(), times, Kind::Script(call, purpose));
+            }
+            Reply::Error(error) if error.is_unnamed() => {
+                self.send_as(id, &call.diagnosis(), times, Kind::Diagnosis(error, purpose));
+            }
+            reply => {
+                let own = if is_own { Some(reply) } else { call.mark.take_off(reply) };
+                return Some(Event::Answer(purpose, self.own_answer(own)));
+            }
+        }
+        None
     }
 
     /// The answer to a script. `own` is `None` if the reply belongs to another request.

@@ -103,7 +103,7 @@ impl Bundles {
 
     /// The call for members that go with each other.
     fn command(&mut self, members: &[&Member<'_>], mark: u64) -> Command {
-        let Member { is_release, terms, .. } = *members[0];
+        let (is_release, terms) = (members[0].is_release, members[0].terms.clone());
         let Script { marked, .. } =
             if is_release { scripts::release_bundle() } else { scripts::acquire_bundle() };
         let has_text = std::mem::replace(&mut self.has_text[usize::from(is_release)], true);
