@@ -27,7 +27,17 @@ from harness.pipelined import pipelined
 from harness.report import environment, write
 from harness.server import Server
 
-KINDS: list[type[Measure[Any]]] = [Pair, HandOff, OneLock, InFlight, OneCrowd, Keep, Cycles, Scope, ScopeApart]
+KINDS: list[type[Measure[Any]]] = [
+    Pair,
+    HandOff,
+    OneLock,
+    InFlight,
+    OneCrowd,
+    Keep,
+    Cycles,
+    Scope,
+    ScopeApart,
+]
 MEASURES = [kind.key for kind in KINDS]
 
 
