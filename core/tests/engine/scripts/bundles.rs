@@ -31,9 +31,9 @@ const STATES: [State; 7] = [
 ];
 
 /// The answer and what is stored afterwards, without the times in them.
-fn outcome(state: State, command: impl Fn(&Stage) -> Cmd) -> (String, String) {
+fn outcome(prepare: State, command: impl Fn(&Stage) -> Cmd) -> (String, String) {
     let stage = Stage::new();
-    let _waiter = state(&stage);
+    let _waiter = prepare(&stage);
     let answer = stage.call(&command(&stage)).unwrap();
     let is_ahead = stage.record().is_some_and(|record| record.starts_with('8'));
     let stored = (stage.holder(), stage.record(), is_ahead, stage.queue());
