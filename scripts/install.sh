@@ -39,11 +39,15 @@ private_libs="$(rustc --crate-type staticlib --print native-static-libs --target
 
 # The static library: one object that shows nothing but our functions. Everything else in it
 # (Rust's standard library, what its crates bundle) would meet its like in the same program.
-ld -r --force-group-allocation -o "$work/whole.o" --whole-archive "$built/libfencelock_c.a"
-# The compiler's own representation of it would confuse tools that know another version's.
-objcopy --strip-debug --remove-section=.llvmbc --remove-section=.llvmcmd \
-    --keep-global-symbols="$source/symbols.txt" "$work/whole.o" "$work/fencelock.o"
-ar rcsD "$work/libfencelock.a" "$work/fencelock.o"
+object="$built/fencelock.o"
+if [[ "$built/libfencelock_c.a" -nt "$object" || "$source/symbols.txt" -nt "$object" || "$ROOT/scripts/install.sh" -nt "$object" ]]; then
+    ld -r --force-group-allocation -o "$work/whole.o" --whole-archive "$built/libfencelock_c.a"
+    # The compiler's own representation of it would confuse tools that know another version's.
+    objcopy --strip-debug --remove-section=.llvmbc --remove-section=.llvmcmd \
+        --keep-global-symbols="$source/symbols.txt" "$work/whole.o" "$object.$$"
+    mv "$object.$$" "$object"
+fi
+ar rcsD "$work/libfencelock.a" "$object"
 objcopy --strip-debug "$built/libfencelock_c.so" "$work/libfencelock.so"
 
 fill() {

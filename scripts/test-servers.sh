@@ -23,7 +23,7 @@ while read -r name program; do
     if [[ "$name" == postgres-* ]]; then
         FENCELOCK_POSTGRES_BIN="$(dirname "$program")" test_engine postgres::
     else
-        FENCELOCK_REDIS_SERVER="$program" test_engine replicas:: one_address:: resp2:: scripts::
+        FENCELOCK_REDIS_SERVER="$program" test_engine bundles:: replicas:: one_address:: resp2:: scripts::
     fi
 done <<<"$servers"
 exit "$status"

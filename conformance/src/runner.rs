@@ -17,7 +17,7 @@ use crate::stall;
 use crate::tables::Tables;
 
 /// How many scenarios run at a time: they wait far more than they compute.
-const AT_ONCE: usize = 10;
+const AT_ONCE: usize = 12;
 /// How often a scenario is played at most while the machine stands still again and again.
 const TRIES: usize = 3;
 

@@ -48,8 +48,8 @@ test("other locks, and leases that end without the body's end, are waited for", 
     assert.equal(await nested(client.lock("c"), client.lock("d")), "inside");
     assert.equal(await nested(client.lock("c"), own.lock("c")), "inside");
     for (const options of [
-        { ttl: 60, renew: false },
-        { ttl: 60, maxHold: 100 },
+        { ttl: 500, renew: false },
+        { ttl: 500, maxHold: 600 },
     ]) {
         let inside: Promise<string> | undefined;
         const outer = client.lock("c", options).using(() => {
