@@ -59,7 +59,7 @@ have_go_link_anew
 
 # These wait more than they compute: four rows of about the same length run side by side, and are shown one after the other.
 {
-    run "$VENV/bin/python" -m pytest python --ignore-glob='*/test_host_*'
+    run "$VENV/bin/python" -m pytest -k 'not test_host_' python
     run "$VENV/bin/python" -m pytest scripts
 } >"$work/python" 2>&1 &
 python="$!"
@@ -68,7 +68,7 @@ python="$!"
     run scripts/test-node.sh
     run scripts/test-ruby.sh
     run scripts/test-go-systems.sh
-    run "$VENV/bin/python" -m pytest python/tests/test_host_*.py
+    run "$VENV/bin/python" -m pytest -k test_host_ python
     # Written by the build of the Node package.
     run git diff --exit-code -- node/lib/native.d.ts
 } >"$work/node" 2>&1 &
