@@ -12,7 +12,7 @@ use crate::common::{Stage, eventually};
 const TTL: Duration = Duration::from_secs(3);
 
 /// Not missed by a client like this one. The rest of the line is needed by each.
-const NOT_MISSED: [&str; 9] = [
+const NOT_MISSED: [&str; 11] = [
     // For TLS, where no password is sent; always allowed, or for later, by their purpose.
     "+ping",
     "+hello",
@@ -24,6 +24,9 @@ const NOT_MISSED: [&str; 9] = [
     // Only where an acquire is repeated after its answer was lost, and where a fence is ahead.
     "+zscore",
     "+hmget",
+    // Only for bundles, which a client can do without.
+    "+client|info",
+    "+mget",
 ];
 
 fn rules(stage: &Stage) -> Vec<String> {

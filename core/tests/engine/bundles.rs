@@ -180,13 +180,16 @@ async fn are_on_their_servers(asked_for_address: fn() -> Fate, before: &[String]
     for _ in 0..10 {
         round(&client, before).await;
     }
-    let leases = acquire_all(&client, &mixed_names()).await;
-    for lease in &leases {
-        let server = &servers[usize::from(lease.name().as_bytes()[0] % 2)];
-        let is_there = redis::cmd("EXISTS").arg(lease.name()).query(&mut server.connection());
-        assert_eq!(is_there, Ok(true), "{}", lease.name());
+    // The first bundle might only meet a server that lacks its script.
+    for _ in 0..3 {
+        let leases = acquire_all(&client, &mixed_names()).await;
+        for lease in &leases {
+            let server = &servers[usize::from(lease.name().as_bytes()[0] % 2)];
+            let is_there = redis::cmd("EXISTS").arg(lease.name()).query(&mut server.connection());
+            assert_eq!(is_there, Ok(true), "{}", lease.name());
+        }
+        release_all(leases).await.into_iter().for_each(Result::unwrap);
     }
-    release_all(leases).await.into_iter().for_each(Result::unwrap);
 }
 
 /// The names of locks on both servers, in turn.

@@ -27382,7 +27382,7 @@ l2:
 			t29 := int32(load32(m.memory, uint64(uint32(v7))))
 			t30 := int32(load32(m.memory, uint64(uint32(v7+i32(4)))))
 			m.fn262(t29, t30)
-			m.fn28(v7, i32(72), i32(4))
+			m.fn28(v7, i32(80), i32(8))
 			goto l4
 		}
 		v4 = v4 + i32(-1)

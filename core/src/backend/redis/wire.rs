@@ -188,7 +188,7 @@ impl<T> Wire<T> {
             call.command.number(mark);
         }
         self.ask_if_moving(&call, times);
-        self.put_call(&call);
+        self.put_call(&call, times.sent);
         self.expect(Request { id, times, kind: Kind::Script(call, purpose) });
         id
     }
@@ -370,7 +370,7 @@ impl<T> Wire<T> {
         }
         match (kind, reply) {
             (Kind::Bundle(bundle), reply) => {
-                self.bundle_answered(bundle, reply);
+                self.bundle_answered(bundle, times.sent, reply);
                 None
             }
             (Kind::Address, reply) => {

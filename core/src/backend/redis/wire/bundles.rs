@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
@@ -21,6 +22,7 @@ use crate::backend::redis::protocol::Call;
 use crate::backend::redis::request::{Bundle, Kind, Request, RequestId};
 use crate::backend::redis::resp::Reply;
 use crate::backend::redis::scripts::{self, Script};
+use crate::base::clock::Moment;
 
 /// A smaller bundle saves the server next to nothing.
 const FEWEST: usize = 4;
@@ -28,6 +30,8 @@ const FEWEST: usize = 4;
 const MOST: usize = 64;
 /// Behind a proxy, two servers would have so many locks on one of them once in 30,000 times.
 const PROOF: usize = 16;
+/// After a bundle has failed, requests go alone for so long: the cause may pass, as a missing permission does.
+const PAUSE: Duration = Duration::from_secs(60);
 
 /// What a connection knows for its bundles.
 #[derive(Debug)]
@@ -35,6 +39,7 @@ const PROOF: usize = 16;
 pub(super) struct Bundles {
     own_address: SocketAddr,
     allowed: Allowed,
+    paused_until: Moment,
     /// The hashes of the locks of the last requests, which can still be bundled. All locks differ,
     /// so the order of these requests does not matter.
     locks: FxHashSet<u64>,
@@ -59,6 +64,8 @@ pub(super) enum Allowed {
     /// None yet: the server is asked for our address once enough requests wait.
     AfterAsking,
     None,
+    /// Releases, until one of their bundles decides about acquires.
+    ReleasesFirst,
     Releases,
     All,
 }
@@ -98,7 +105,11 @@ impl<'a> Member<'a> {
 
 impl Bundles {
     fn allows(&self, member: &Member<'_>) -> bool {
-        self.allowed == Allowed::All || self.allowed == Allowed::Releases && member.is_release
+        match self.allowed {
+            Allowed::AfterAsking | Allowed::None => false,
+            Allowed::ReleasesFirst | Allowed::Releases => member.is_release,
+            Allowed::All => true,
+        }
     }
 
     /// The call for members that go with each other.
@@ -127,19 +138,15 @@ impl Bundles {
 
     /// Notes what the answers to a bundle of releases say about the server.
     fn learn(&mut self, answers: &[Reply]) {
-        if self.allowed != Allowed::Releases {
+        if self.allowed != Allowed::ReleasesFirst {
             return;
         }
         if answers.contains(&Reply::Nil) {
-            self.refrain("it did not find a lock");
+            tracing::debug!("a connection bundles no acquires, as its server did not find a lock");
+            self.allowed = Allowed::Releases;
         } else if answers.len() >= PROOF {
             self.allowed = Allowed::All;
         }
-    }
-
-    fn refrain(&mut self, why: &str) {
-        tracing::debug!("a connection sends each request alone, as for the server {why}");
-        self.allowed = Allowed::None;
     }
 }
 
@@ -152,6 +159,7 @@ impl<T> Wire<T> {
             Box::new(Bundles {
                 own_address,
                 allowed: Allowed::AfterAsking,
+                paused_until: Moment::from_nanos(0),
                 locks: FxHashSet::default(),
                 bytes: 0,
                 has_text: [false; 2],
@@ -166,11 +174,14 @@ impl<T> Wire<T> {
     }
 
     /// Adds a call to the unsent bytes, where a bundle may replace it until they are written.
-    pub(super) fn put_call(&mut self, call: &Call) {
+    pub(super) fn put_call(&mut self, call: &Call, now: Moment) {
         // Most requests are alone, and are written at once.
         let is_busy = self.is_busy();
         let Some(bundles) = self.bundles() else { return call.command.write(&mut self.unsent) };
-        let is_member = is_busy && bundles.allowed != Allowed::None && can_be_bundled(call);
+        let is_member = is_busy
+            && bundles.allowed != Allowed::None
+            && bundles.paused_until <= now
+            && can_be_bundled(call);
         let lock = is_member.then(|| FxBuildHasher.hash_one(call.command.packed_args().nth(3)));
         if lock.is_none_or(|lock| bundles.locks.len() == MOST || bundles.locks.contains(&lock)) {
             self.bundle();
@@ -194,7 +205,7 @@ impl<T> Wire<T> {
         match allowed {
             Allowed::AfterAsking if count >= PROOF => self.ask_for_address(),
             Allowed::AfterAsking | Allowed::None => {}
-            Allowed::Releases | Allowed::All => {
+            Allowed::ReleasesFirst | Allowed::Releases | Allowed::All => {
                 self.unsent.truncate(self.unsent.len() - bytes);
                 self.put_in_bundles(self.outstanding.len() - count);
             }
@@ -273,14 +284,21 @@ impl<T> Wire<T> {
             said.split_whitespace().find_map(|field| field.strip_prefix("addr="))?.parse().ok()
         });
         if seen == Some(bundles.own_address) {
-            bundles.allowed = Allowed::Releases;
+            bundles.allowed = Allowed::ReleasesFirst;
         } else {
-            bundles.refrain("CLIENT INFO does not show this socket's address");
+            tracing::debug!(
+                "a connection sends no bundles, as CLIENT INFO does not show its address"
+            );
         }
     }
 
     /// Divides the answer to a bundle among its members, which are the next outstanding requests.
-    pub(super) fn bundle_answered(&mut self, Bundle { mark, size }: Bundle, said: Reply) {
+    pub(super) fn bundle_answered(
+        &mut self,
+        Bundle { mark, size }: Bundle,
+        sent: Moment,
+        said: Reply,
+    ) {
         let Some(bundles) = self.bundles() else { return };
         match mark.take_off(said) {
             Some(Reply::List(answers)) if answers.len() == size => {
@@ -292,7 +310,11 @@ impl<T> Wire<T> {
                 if error.is_unknown_script() {
                     bundles.has_text = [false; 2];
                 } else {
-                    bundles.refrain(&format!("a bundle failed with {}", error.code));
+                    tracing::debug!(
+                        "a connection sends no bundles for {PAUSE:?}, as one failed with {}",
+                        error.code
+                    );
+                    bundles.paused_until = sent + PAUSE;
                 }
                 bundles.answers = vec![Reply::Nil; size].into();
             }

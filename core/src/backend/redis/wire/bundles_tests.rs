@@ -1,10 +1,7 @@
-use std::time::Duration;
-
 use super::*;
 use crate::backend::Claim;
 use crate::backend::redis::protocol::{PushMode, Speaker};
 use crate::backend::redis::wire::{Event, Times, Undo};
-use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::base::token::Token;
 
@@ -114,6 +111,19 @@ fn each_member_gets_its_own_answer_or_is_sent_alone() {
     let answers = told(&mut wire, &format!("*5\r\n:1\r\n$-1\r\n:2\r\n:1\r\n$19\r\n{mark}\r\n"));
     assert_eq!(answers, [(0, Ok(Reply::Int(1))), (2, Ok(Reply::Int(2))), (3, Ok(Reply::Int(1)))]);
     assert_eq!(written(&mut wire), ["x1"]);
+}
+
+#[test]
+fn after_a_bundle_has_failed_requests_go_alone_for_a_while() {
+    let (mut wire, _) = with_a_bundle();
+    assert!(told(&mut wire, "-NOPERM no permissions\r\n").is_empty());
+    assert_eq!(written(&mut wire), ["x0", "x1", "x2", "x3"]);
+    for (sent, calls) in [(START + PAUSE / 2, 4), (START + PAUSE, 1)] {
+        for lock in 4..8 {
+            wire.call(release(lock), Times { sent, deadline: Moment::NEVER }, lock);
+        }
+        assert_eq!(written(&mut wire).len(), calls);
+    }
 }
 
 #[test]
