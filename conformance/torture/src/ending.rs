@@ -102,9 +102,9 @@ fn left(stage: &Stage) -> Vec<String> {
         return found.map(|(what, count)| format!("{count:?} {what}")).collect();
     }
     if let Some(nodes) = stage.nodes() {
-        let lines = nodes.locks().into_iter().map(|lock| (nodes.line(&lock).len(), lock));
-        let found = lines.filter(|(length, _)| *length > 0);
-        return found.map(|(length, lock)| format!("{length} in the line of {lock}")).collect();
+        let lines = nodes.locks().into_iter().map(|lock| (nodes.line(&lock), lock));
+        let found = lines.filter(|(line, _)| !line.is_empty());
+        return found.map(|(line, lock)| format!("{line:?} in the line of {lock}")).collect();
     }
     let mut left: Vec<String> = match stage.group() {
         Some(group) => group.keys(),

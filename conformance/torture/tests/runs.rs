@@ -26,8 +26,12 @@ fn config(name: &str, backend: Backend, seconds: u64) -> Config {
 #[track_caller]
 fn assert_clean(config: &Config, outcome: &Outcome) {
     let (verdict, text) = (&outcome.verdict, report::text(config, outcome));
-    let log = config.log.display();
-    assert!(verdict.violations.is_empty(), "log: {log}\n{text}");
+    if !verdict.violations.is_empty() {
+        // The next run overwrites the log.
+        let kept = config.log.with_extension(format!("{}.log", config.seed));
+        std::fs::copy(&config.log, &kept).unwrap();
+        panic!("log: {}\n{text}", kept.display());
+    }
     assert!(verdict.grants > 50 && verdict.writes > 50, "hardly anything happened:\n{text}");
     assert!(verdict.recoveries > 0, "no recovery was judged:\n{text}");
     assert_eq!((verdict.overlaps_inside, verdict.overlaps_accepted), (0, 0));

@@ -139,8 +139,11 @@ impl Contender {
 
     /// Tries to get the lock. If it is taken, the claim stays in the queue if `queue` is set,
     /// otherwise its node is deleted.
-    pub(super) async fn attempt(&self, queue: bool) -> Result<Answer> {
-        let mut node = self.node().await;
+    pub(super) async fn attempt(
+        &self,
+        mut node: MutexGuard<'_, Node>,
+        queue: bool,
+    ) -> Result<Answer> {
         let busy = || Ok(Answer::Busy { retry_at: Moment::now() });
         // We look before we make a node, as that costs no write.
         if !queue && matches!(*node, Node::NotMade) {

@@ -18,6 +18,9 @@ mod refusal;
 mod room;
 mod session;
 mod sessions;
+#[cfg(test)]
+#[cfg(unix)]
+mod sessions_tests;
 mod together;
 mod waiters;
 pub(crate) mod wire;

@@ -194,8 +194,15 @@ impl Core {
 
     /// Tries to get a lock, or joins its queue.
     pub(super) async fn attempt(&self, claim: &Arc<Claim>, queue: bool) -> Result<Answer> {
-        let contender = self.contender(claim).await?;
-        let answer = contender.attempt(queue).await;
+        let (answer, contender) = loop {
+            let contender = self.contender(claim).await?;
+            let node = contender.node().await;
+            // A withdrawal that had the node before us has forgotten this contender. Nobody would find
+            // a node that we made for it, and the lock would stay taken for as long as the session lives.
+            if self.known(&claim.token).is_some_and(|known| Arc::ptr_eq(&known, &contender)) {
+                break (contender.attempt(node, queue).await, contender.clone());
+            }
+        };
         match answer {
             Ok(Answer::Busy { .. }) => self.forget(&claim.token),
             Err(_) if contender.has_no_node() => self.forget(&claim.token),
