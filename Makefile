@@ -17,60 +17,59 @@ help:
 	@echo "make lint | fmt | bench | setup | clean"
 
 check:
-	@scripts/check.sh
+	@scripts/test/quick.sh
 
 demo:
-	@scripts/setup.sh demo
-	@.venv/bin/python scripts/demo.py
+	@FENCELOCK_PROFILE=$${FENCELOCK_PROFILE:-quick} scripts/build/python.sh
+	@.venv/bin/python demo/demo.py
 
 setup:
-	@scripts/setup.sh all
+	@scripts/build/all.sh
 
 build-node:
-	@scripts/build-node.sh
+	@scripts/build/node.sh
 
 gem:
-	@TARGET="$(TARGET)" scripts/dist.sh gem
+	@TARGET="$(TARGET)" scripts/release/dist.sh gem
 
 # An incremental build costs a fresh clone time, and saves it none.
 test: export CARGO_INCREMENTAL ?= 0
 test:
-	@scripts/test.sh
+	@scripts/test/test.sh
 
 test-all: test
-	@scripts/test-all.sh
+	@scripts/test/all.sh
 
 model:
 	@cargo run --locked -p fencelock-model
 
 torture: setup
-	@SECONDS_="$(SECONDS)" SEED="$(SEED)" BACKEND="$(BACKEND)" FAULTS="$(FAULTS)" REPORT="$(REPORT)" scripts/torture.sh
+	@SECONDS_="$(SECONDS)" SEED="$(SEED)" BACKEND="$(BACKEND)" FAULTS="$(FAULTS)" REPORT="$(REPORT)" scripts/test/torture.sh
 
 fuzz: setup
-	@scripts/fuzz.sh $(or $(SECONDS),60) $(TARGETS)
+	@scripts/test/fuzz.sh $(or $(SECONDS),60) $(TARGETS)
 
 lint:
-	@scripts/setup.sh lint
-	@scripts/lint.sh
+	@scripts/lint/lint.sh
 
 fmt:
-	@scripts/setup.sh fmt
-	@scripts/lint.sh --fix
+	@scripts/lint/lint.sh --fix
 
 bench:
-	@FENCELOCK_PROFILE=release scripts/setup.sh all
+	@scripts/setup/setup.sh all rails
+	@FENCELOCK_PROFILE=release scripts/build/all.sh
 	@.venv/bin/python bench/run.py
 
 docs:
-	@scripts/docs.sh
+	@scripts/build/site.sh
 
 install:
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" LIBDIR="$(LIBDIR)" scripts/install.sh
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install-cli.sh
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" LIBDIR="$(LIBDIR)" scripts/install/c-library.sh
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install/command.sh
 
 dist:
 	@rm -rf dist
-	@TARGET="$(TARGET)" scripts/dist.sh
+	@TARGET="$(TARGET)" scripts/release/dist.sh
 
 clean:
 	@scripts/clean.sh

@@ -41,7 +41,7 @@ PROCESSES, THREADS = 8, 8
 def build() -> None:
     cargo_build("--release", "-p", "fencelock-bench", "-p", "fencelock-testserver")
     prefix = OUT / "c"
-    install = [str(ROOT / "scripts/install.sh")]
+    install = [str(ROOT / "scripts/install/c-library.sh")]
     subprocess.run(["env", f"PREFIX={prefix}", *install], check=True, stdout=sys.stderr)
     link = f"-I{prefix}/include -L{prefix}/lib -lfencelock -Wl,-rpath,{prefix}/lib"
     sources = [str(BENCH / "adapters/lingering.c"), "-o", str(OUT / "lingering")]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What our scripts, keys and connections cost a server, without any client of ours.
 
-    bench/server_cost.py            # Debian's redis-server and those of scripts/servers.sh
+    bench/server_cost.py            # Debian's redis-server, Valkey, Redis 8 and Redis 6.2
     bench/server_cost.py --server redis-server --calls 100 --rounds 3
 
 Prints a table, and writes it with all figures to bench/out/server_cost.md and server_cost.json,
@@ -30,9 +30,11 @@ from harness.server import Server
 def servers(chosen: list[str] | None) -> list[str]:
     if chosen:
         return chosen
-    script = ROOT / "scripts/servers.sh"
-    printed = subprocess.run([script], stdout=subprocess.PIPE, text=True, check=True).stdout
-    return ["redis-server", *(line.split(" ", 1)[1] for line in printed.splitlines())]
+    programs = {"valkey": "valkey-server", "redis-8": "redis-server", "redis-6.2": "redis-server"}
+    install = [str(ROOT / "scripts/setup/tool.sh"), *programs]
+    printed = subprocess.run(install, stdout=subprocess.PIPE, text=True, check=True).stdout
+    installed = zip(printed.splitlines(), programs.values(), strict=True)
+    return ["redis-server", *(f"{folder}/bin/{program}" for folder, program in installed)]
 
 
 def table(found: dict[str, dict[str, Any]]) -> str:

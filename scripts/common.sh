@@ -1,4 +1,4 @@
-# Sourced by the other scripts: where we are, and how to say things.
+# Paths and functions that the other scripts share. They source this file.
 # shellcheck shell=bash
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
@@ -20,14 +20,6 @@ ended_by_hand=
 # Runs a command for so many seconds at most.
 limited() {
     if [[ -n "$ended_by_hand" ]]; then "${@:2}"; else timeout --kill-after=10 "$@"; fi
-}
-
-# Runs a command, and tells how long it took.
-timed() {
-    local begun="$SECONDS" status=0
-    "${@:2}" || status="$?"
-    say "$1: $((SECONDS - begun)) s"
-    return "$status"
 }
 
 say() { printf '== %s\n' "$*"; }
@@ -71,22 +63,23 @@ debian() {
     "${install[@]}" 2>/dev/null || { "${apt[@]}" update && "${install[@]}"; } || status=1
     [[ -z "$wrote_policy" ]] || as_root rm -f "$policy"
     [[ "$status" == 0 ]] || fail "apt-get could not install $*"
+    # Nor may a packaged server start at the next boot.
+    local server
+    for server in redis-server postgresql pgbouncer prometheus prometheus-node-exporter; do
+        [[ " $* " != *" $server "* ]] || as_root systemctl disable "$server" >/dev/null 2>&1 || true
+    done
 }
 
 # Prints the program that installs from conda-forge, and fails if there is none.
 conda_installer() { command -v micromamba || command -v mamba || command -v conda; }
 
 # Installs packages of conda-forge into a folder, unless they are there: conda_forge FOLDER [OPTION…] PACKAGE…
-# Without a program that installs from there, the script ends with 2.
 conda_forge() {
     # The history gets its first entry when an installation is complete.
     [[ ! -s "$1/conda-meta/history" ]] || return 0
     local installer
-    installer="$(conda_installer)" || {
-        echo "error: micromamba is missing, which installs ${*:2}:" \
-            https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html >&2
-        exit 2
-    }
+    installer="$(conda_installer)" || fail "micromamba is missing, which installs ${*:2}:" \
+        https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html
     "$installer" create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >&2 || fail "$installer could not install ${*:2}"
 }
 
@@ -95,12 +88,33 @@ export GO="$TOOLS/go/bin/go"
 [[ -x "$GO" ]] || GO=go
 export PKG_CONFIG_PATH="$CARGO_TARGET_DIR/installed/lib/pkgconfig${PKG_CONFIG_PATH:+:$PKG_CONFIG_PATH}"
 
-# Installs a version of a program from crates.io into TOOLS, unless it is there; what follows is for
-# cargo install.
-cargo_tool() {
-    local name="$1" version="$2" bin="$TOOLS/bin"
-    [[ "$("$bin/$name" "${name#cargo-}" --version 2>/dev/null || "$bin/$name" --version 2>/dev/null)" == *[\ v]"$version" ]] ||
-        cargo install --quiet --locked --root "$TOOLS" "$name@$version" "${@:3}"
+# Installs a tool if it is missing, and prints its folder.
+tool_folder() { "$ROOT/scripts/setup/tool.sh" "$1"; }
+
+# Holds an exclusive lock on a file until the calling shell exits. macOS has no flock, and sets nothing up in parallel.
+lock() {
+    exec 9>"$1"
+    ! command -v flock >/dev/null || flock 9
+}
+
+# Prints the name of a Python 3.11 or later.
+find_python() {
+    local candidate
+    for candidate in "${PYTHON:-python3}" python3.14 python3.13 python3.12 python3.11; do
+        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+            echo "$candidate"
+            return
+        fi
+    done
+    fail "no Python 3.11 or later found; install one, or name it: PYTHON=/path/to/python3 make …"
+}
+
+pip_install() { "$VENV/bin/python" -m pip --disable-pip-version-check --no-input install "$@"; }
+
+# Reports a check that can't run on this machine. In CI that is a failure.
+cannot_run() {
+    [[ -z "${CI:-}" ]] || fail "could not run: $*"
+    echo "NOT RUN: $*"
 }
 
 # Some of what is generated takes long to generate. It is committed with the hashes of its sources, which tell whether it is

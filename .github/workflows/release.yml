@@ -19,12 +19,12 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-node@v6
         with: { node-version: 24 }
-      - run: scripts/release.sh manifests ${TAG:+"$TAG"}
+      - run: scripts/release/release.sh manifests ${TAG:+"$TAG"}
         env:
           TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
-      - run: scripts/dist.sh common
+      - run: scripts/release/dist.sh common
       - run: sudo apt-get update && sudo apt-get install -y redis-server
-      - run: scripts/check_sources.sh go sdists crate
+      - run: scripts/release/test-sources.sh go sdists crate
       - uses: actions/upload-artifact@v7
         with: { name: common, path: dist }
 
@@ -64,14 +64,14 @@ jobs:
       - if: matrix.part == 'gem'
         run: gem install ffi
       - run: rustup target add "$TARGET"
-      - run: scripts/dist.sh "$PART"
+      - run: scripts/release/dist.sh "$PART"
       - uses: actions/upload-artifact@v7
         with: { name: "${{ matrix.part }}-${{ matrix.platform.target }}", path: dist }
       - uses: actions/download-artifact@v8
         with: { name: common, path: dist }
       # The job `alpine` tries the others.
       - if: ${{ !endsWith(matrix.platform.target, 'musl') }}
-        run: scripts/check_dist.sh "${PART/free-threaded/python}"
+        run: scripts/release/test-dist.sh "${PART/free-threaded/python}"
 
   alpine:
     needs: build
@@ -83,7 +83,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/download-artifact@v8
         with: { pattern: "*-musl", path: dist, merge-multiple: true }
-      - run: scripts/check_musl.sh
+      - run: scripts/release/test-musl.sh
       - run: |
           docker run --rm --volume "$PWD/dist:/dist" python:3.13-alpine sh -ec '
             pip install --no-index --find-links /dist fencelock
@@ -98,11 +98,11 @@ jobs:
         with: { pattern: "gem-*", path: dist, merge-multiple: true }
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 17 }
-      - run: scripts/jar.sh
+      - run: scripts/release/jar.sh
         env:
           MAVEN_GPG_KEY: ${{ github.event_name == 'push' && secrets.MAVEN_GPG_KEY || '' }}
           MAVEN_GPG_PASSPHRASE: ${{ github.event_name == 'push' && secrets.MAVEN_GPG_PASSPHRASE || '' }}
-      - run: scripts/check_dist.sh jar
+      - run: scripts/release/test-dist.sh jar
       - uses: actions/upload-artifact@v7
         with: { name: jar, path: dist/*.zip }
 
@@ -115,7 +115,7 @@ jobs:
         with: { path: dist, merge-multiple: true }
       - uses: actions/setup-node@v6
         with: { node-version: 24 }
-      - run: scripts/release.sh dry-run --complete
+      - run: scripts/release/release.sh dry-run --complete
 
   # Each registry has a job, so that one that failed can be run again alone. With `id-token`, this run's identity shows who
   # publishes, and no token is stored.
@@ -206,7 +206,7 @@ jobs:
     permissions: { contents: write }
     steps:
       - uses: actions/checkout@v7
-      - run: for tag in $(scripts/release.sh go-tags); do git push origin "HEAD:refs/tags/$tag"; done
+      - run: for tag in $(scripts/release/release.sh go-tags); do git push origin "HEAD:refs/tags/$tag"; done
 
   # The C library has no registry.
   github:

@@ -61,7 +61,7 @@ def _c(name: str, about: str) -> Contender:
 def _fencelock_c(about: str) -> Contender:
     prefix = OUT / "c"
     link = [f"-I{prefix}/include", f"-L{prefix}/lib", "-lfencelock", f"-Wl,-rpath,{prefix}/lib"]
-    install = f"PREFIX={shlex.quote(str(prefix))} {shlex.quote(str(ROOT / 'scripts/install.sh'))}"
+    install = f"PREFIX={shlex.quote(str(prefix))} {shlex.quote(str(ROOT / 'scripts/install/c-library.sh'))}"
     compile_it = _cc("fencelock_c", ["fencelock_c"], "-pthread", *link)
     build = ["bash", "-c", f"{install} >&2 && {shlex.join(compile_it)}"]
     return Contender("fencelock-c", about, [str(OUT / "fencelock_c")], build)
@@ -106,7 +106,7 @@ def _go(name: str, about: str) -> Contender:
     program, folder = OUT / "go-peers", BENCH / "adapters/go"
     # Ours is linked with the C library.
     installed = OUT / "c"
-    install = f"PREFIX={shlex.quote(str(installed))} scripts/install.sh >&2"
+    install = f"PREFIX={shlex.quote(str(installed))} scripts/install/c-library.sh >&2"
     flags = f"GOTOOLCHAIN=local GOFLAGS=-mod=readonly PKG_CONFIG_PATH={installed}/lib/pkgconfig"
     # Go's cache knows neither what pkg-config says nor the library: it would link the tests' build.
     flags += f" CGO_LDFLAGS=-L{installed}/lib"

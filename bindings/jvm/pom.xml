@@ -138,7 +138,7 @@
   </build>
 
   <profiles>
-    <!-- Maven Central wants the sources and the documentation beside each jar. scripts/jar.sh uses this. -->
+    <!-- Maven Central wants the sources and the documentation beside each jar. scripts/release/jar.sh uses this. -->
     <profile>
       <id>release</id>
       <build>

@@ -144,7 +144,7 @@ const fn by_module() -> [Language; 4] {
 
 /// The driver of Node in another runtime for JavaScript.
 fn runtime(name: &str, options: &[&str]) -> Command {
-    let mut command = Command::new(built("runtimes/node_modules/.bin").join(name));
+    let mut command = Command::new(built("tools/runtimes/node_modules/.bin").join(name));
     let driver = Path::new(env!("CARGO_MANIFEST_DIR")).join("drivers/node.mjs");
     command.args(options).arg(driver).arg(name);
     command
@@ -204,7 +204,7 @@ fn java(folder: &str, class: &str) -> Command {
     // Cargo's library path would have JNA load an old debug build in place of the library in the jar.
     let mut java = Command::new("env");
     java.args(["-u", "LD_LIBRARY_PATH", "java"]);
-    // `scripts/build-jvm.sh` writes it for a driver that starts often. Java does without one that is old.
+    // `scripts/build/jvm.sh` writes it for a driver that starts often. Java does without one that is old.
     let archive = built(folder).join("classes.jsa");
     if archive.exists() {
         java.arg(format!("-XX:SharedArchiveFile={}", archive.display()));

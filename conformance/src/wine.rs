@@ -1,5 +1,5 @@
 //! The drivers for Windows, which play under wine in place of all others if
-//! `FENCELOCK_CONFORMANCE_WINE` names the folder of their programs. `scripts/test-windows.sh` builds them.
+//! `FENCELOCK_CONFORMANCE_WINE` names the folder of their programs. `scripts/test/windows.sh` builds them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -52,7 +52,7 @@ const fn language(
     program: fn() -> Command,
     can: &'static [&'static str],
 ) -> Language {
-    Language { name, program, can, setup: "run scripts/test-windows.sh", turns: None }
+    Language { name, program, can, setup: "run scripts/test/windows.sh", turns: None }
 }
 
 fn wine(program: &str) -> Command {

@@ -159,7 +159,7 @@ mod several;
 mod span;
 
 // The rooms below it: `session` uses `decisions`, those `backend`, that `process`, and all of them `base`.
-// `scripts/check_rooms.py` holds this direction.
+// `scripts/lint/layers.py` holds this direction.
 #[cfg_attr(target_family = "wasm", path = "backend/without_engine.rs")]
 mod backend;
 mod base;

@@ -1,4 +1,4 @@
-//! The fuzzer: libFuzzer on the target that `FENCELOCK_FUZZ_TARGET` names. `scripts/fuzz.sh` builds
+//! The fuzzer: libFuzzer on the target that `FENCELOCK_FUZZ_TARGET` names. `scripts/test/fuzz.sh` builds
 //! it with the coverage that it needs, and starts it.
 #![cfg_attr(not(test), no_main)]
 

@@ -16,7 +16,7 @@ function run(program, ...args) {
 }
 
 if (only === undefined || only === "--native") {
-    // The declarations are committed; scripts/lint.sh tells when they are stale.
+    // The declarations are committed; scripts/lint/lint.sh tells when they are stale.
     const declarations = ["--no-js", "--dts", "lib/native.d.ts", "--no-dts-cache"];
     const profile = process.env.FENCELOCK_PROFILE ?? "release";
     // napi would look for a folder `dev`, which cargo calls `debug`.

@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 const root = fileURLToPath(new URL("../..", import.meta.url));
 export const { napi, version } = JSON.parse(readFileSync(join(root, "node/package.json"), "utf8"));
 const licenses = ["LICENSE-APACHE", "LICENSE-MIT"];
-/** The file with the licences of what is compiled into a package. scripts/notices.py writes it. */
+/** The file with the licences of what is compiled into a package. scripts/release/notices.py writes it. */
 export const NOTICE = "NOTICE-THIRD-PARTY.txt";
 
 /** `x86_64-unknown-linux-gnu` is `linux-x64-gnu` to Node. */

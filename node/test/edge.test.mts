@@ -8,7 +8,7 @@ import { after, before, test } from "node:test";
 import { type Client, connect } from "fencelock";
 import { PACKAGE, type Server, startServer } from "./server.mjs";
 
-const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "runtimes/node_modules");
+const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "tools/runtimes/node_modules");
 
 /** Takes a lock for each request, or says what is wrong with the URL that it asks for. */
 const WORKER = `import { connect, measurements } from "fencelock";

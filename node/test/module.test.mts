@@ -9,7 +9,7 @@ import { LIMIT, PACKAGE, run, serve, server } from "./server.mjs";
 serve();
 process.env.FENCELOCK_MODULE = "wasm";
 
-const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "runtimes/node_modules/.bin");
+const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "tools/runtimes/node_modules/.bin");
 
 const BEGIN = `import { createRequire } from "node:module";
     const inside = createRequire(${JSON.stringify(join(PACKAGE, "dist/wasm/"))});

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { LONG, PACKAGE } from "./server.mjs";
 
-const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "runtimes/node_modules/.bin");
+const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "tools/runtimes/node_modules/.bin");
 
 /** Each expected error shows that the import has a type. */
 const PROGRAM = `import { connect } from "fencelock";

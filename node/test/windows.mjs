@@ -1,4 +1,4 @@
-// The native module on Windows, which scripts/test-windows.sh runs under wine with a server in FENCELOCK_URL.
+// The native module on Windows, which scripts/test/windows.sh runs under wine with a server in FENCELOCK_URL.
 // With the argument `return` or `exit` it ends with a lease, and with `look` it expects that lock to be free.
 
 import assert from "node:assert/strict";

@@ -43,7 +43,7 @@ def last_built(name: str, how: str, profiles: tuple[str, ...] = ("release", "qui
 
 
 def _python_profile() -> str:
-    """scripts/setup.sh notes how it has built the package."""
+    """scripts/build/python.sh notes how it has built the package."""
     stamp = Path(VENV_PYTHON).parent.parent / ".package-stamp"
     return stamp.read_text().split()[0] if stamp.exists() else "profile unknown"
 

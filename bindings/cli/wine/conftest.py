@@ -1,4 +1,4 @@
-"""The program for Windows, under wine. scripts/test-windows.sh runs these."""
+"""The program for Windows, under wine. scripts/test/windows.sh runs these."""
 
 from __future__ import annotations
 

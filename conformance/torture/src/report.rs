@@ -1,4 +1,4 @@
-//! A run's outcome for people, and as JSON for `scripts/reliability.py`.
+//! A run's outcome for people, and as JSON for `scripts/build/torture_page.py`.
 
 use std::fmt::Write as _;
 

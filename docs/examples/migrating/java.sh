@@ -1,4 +1,4 @@
-# Sourced by the Java examples' `run`. They use the jars that scripts/build-jvm.sh has installed.
+# Sourced by the Java examples' `run`. They use the jars that scripts/build/jvm.sh has installed.
 # shellcheck shell=bash
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 

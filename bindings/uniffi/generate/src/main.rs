@@ -1,7 +1,7 @@
 //! Writes the Kotlin and Ruby that call `bindings/uniffi`, as the built library describes itself. With
 //! `--check` it only says whether they are as it would write them.
 //!
-//! `scripts/generate.sh` builds both.
+//! `scripts/build/uniffi.sh` builds both.
 
 use std::path::Path;
 use std::process::ExitCode;

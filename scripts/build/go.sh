@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Builds what the Go module is tested with: the C library, installed below target/, and the driver.
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
+scripts/setup/setup.sh go
+[[ ! -x "$TOOLS/go/bin/go" ]] || GO="$TOOLS/go/bin/go"
+
+prefix="$CARGO_TARGET_DIR/installed"
+scripts/install/c-library.sh --build
+# The header may have changed alone.
+if [[ "$(native_folder)/libfencelock_c.a" -nt "$prefix/lib/libfencelock.a" ]] ||
+    ! cmp -s include/fencelock.h "$prefix/include/fencelock.h"; then
+    PREFIX="$prefix" scripts/install/c-library.sh
+fi
+have_go_link_anew
+cd conformance/drivers/go
+"$GO" build -tags fencelock_native -o "$CARGO_TARGET_DIR/go/driver" .
+CGO_ENABLED=0 "$GO" build -o "$CARGO_TARGET_DIR/go/driver-without-cgo" .

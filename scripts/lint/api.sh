@@ -1,0 +1,80 @@
+#!/usr/bin/env bash
+# Compares what programs can use with the last release (conformance/released), and fails on a break. Additions are none.
+# Without arguments: C, Python, Node and Go, which need not be built for it.
+# api.sh jvm|ruby: what their tests have built.
+# api.sh rust: the crate; takes minutes.
+# api.sh renew NAME: makes today's the last release, called NAME, such as v0.1.0.
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+released=conformance/released
+python="$VENV/bin/python"
+# apidiff calls the `go` that it finds.
+PATH="$(dirname "$(command -v "$GO")"):$PATH"
+
+# The declarations of the Node package. Private fields would make two classes with the same members differ. The output
+# folder stays that of the build: by it the compiler finds the source of "#binary".
+declare_node() {
+    rm -rf "$1"
+    node/node_modules/.bin/tsc -p node/tsconfig.build.json --emitDeclarationOnly --removeComments \
+        --declarationDir "$1" || return
+    sed -i '/^ *#private;$/d' "$1"/*.d.ts
+}
+
+apidiff() { "$(tool_folder apidiff)/bin/apidiff" "$@"; }
+
+go_breaks() {
+    local told
+    told="$(cd bindings/go && apidiff -incompatible "$ROOT/$released/go/fencelock.export" .)"
+    [[ -z "$told" ]] || { echo "$told" && return 1; }
+}
+
+node_breaks() {
+    declare_node node/build/released || return
+    node/node_modules/.bin/tsc -p scripts/lint/api/tsconfig.json
+}
+
+rust_breaks() {
+    local release
+    release="$(cat "$released/rust")"
+    git cat-file -e "$release^{commit}" 2>/dev/null ||
+        fail "this clone lacks the last release; run: git fetch --depth 1 origin $release"
+    "$(tool_folder cargo-semver-checks)/bin/cargo-semver-checks" semver-checks -p fencelock --default-features \
+        --baseline-rev "$release" --release-type minor
+}
+
+renew() {
+    local header="$released/c/$1/include" name
+    mkdir -p "$header"
+    cp include/fencelock.h include/fencelock.hpp "$header"
+    cp bindings/c/tests/{basics.c,check.h,layer.cpp} "$released/c/$1"
+    for name in python jvm; do "$python" "scripts/lint/api/$name.py" --renew; done
+    ruby scripts/lint/api/ruby.rb --renew
+    declare_node "$released/node"
+    (cd bindings/go && apidiff -w "$ROOT/$released/go/fencelock.export" .)
+    git rev-parse HEAD >"$released/rust"
+}
+
+failed=()
+# Runs one comparison; the rest go on if it fails.
+compare() {
+    echo "-- the released $1"
+    "${@:2}" || failed+=("$1")
+}
+
+case "${1:-}" in
+renew)
+    renew "${2:?a name for the release}"
+    exit
+    ;;
+rust) compare Rust rust_breaks ;;
+jvm) compare JVM "$python" scripts/lint/api/jvm.py ;;
+ruby) compare Ruby ruby scripts/lint/api/ruby.rb ;;
+*)
+    compare C "$python" scripts/lint/api/c.py
+    compare Python "$python" scripts/lint/api/python.py
+    compare Node node_breaks
+    compare Go go_breaks
+    ;;
+esac
+[[ ${#failed[@]} == 0 ]] || fail "programs of the last release would break: ${failed[*]} ($released/README.md)"

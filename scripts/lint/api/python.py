@@ -1,0 +1,71 @@
+"""Compares the Python package with the released one by griffe, and fails on a break.
+
+With --renew it writes the released one anew: the package as it is, without what functions do.
+"""
+
+from __future__ import annotations
+
+import ast
+import shutil
+import sys
+from pathlib import Path
+
+import griffe
+
+ROOT = Path(__file__).resolve().parents[3]
+SOURCE = ROOT / "python/python"
+RELEASED = ROOT / "conformance/released/python"
+
+
+class Surface(ast.NodeTransformer):
+    """Leaves of a module what its callers see."""
+
+    def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.FunctionDef:
+        # What __init__ sets are attributes.
+        if node.name != "__init__":
+            node.body = [ast.Expr(ast.Constant(...))]
+        return node
+
+    def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AsyncFunctionDef:
+        node.body = [ast.Expr(ast.Constant(...))]
+        return node
+
+    def visit_Expr(self, node: ast.Expr) -> ast.Expr | None:
+        # Docstrings.
+        return None if isinstance(node.value, ast.Constant) else node
+
+    def visit_ClassDef(self, node: ast.ClassDef) -> ast.ClassDef:
+        self.generic_visit(node)
+        node.body = node.body or [ast.Pass()]
+        return node
+
+
+def renew() -> None:
+    shutil.rmtree(RELEASED, ignore_errors=True)
+    for file in sorted((SOURCE / "fencelock").rglob("*.py*")):
+        if file.suffix not in {".py", ".pyi"}:
+            continue
+        target = RELEASED / file.relative_to(SOURCE)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        module = Surface().visit(ast.parse(file.read_text()))
+        target.write_text(ast.unparse(ast.fix_missing_locations(module)) + "\n")
+
+
+def main() -> int:
+    if "--renew" in sys.argv:
+        renew()
+        return 0
+    old, new = (
+        griffe.load(
+            "fencelock", search_paths=[folder], allow_inspection=False, resolve_aliases=True
+        )
+        for folder in (RELEASED, SOURCE)
+    )
+    breaks = list(griffe.find_breaking_changes(old, new))
+    for found in breaks:
+        print(found.explain(griffe.ExplanationStyle.ONE_LINE))
+    return bool(breaks)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

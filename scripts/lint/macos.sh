@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Checks on Linux that the engine, the command and every binding compile for macOS. Nothing runs.
+# `make test-all` also links them: TARGET=aarch64-apple-darwin scripts/release/dist.sh
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+# shellcheck source=scripts/setup/cross.sh
+source scripts/setup/cross.sh
+target=aarch64-apple-darwin
+crates=(-p fencelock-cli -p fencelock-c -p fencelock-uniffi -p fencelock-python -p fencelock-node)
+# With the compiler of the tests, their macros and build scripts need not be built again.
+rustup target add "$target" >/dev/null 2>&1 || export CARGO_TARGET_DIR="$CROSS/check"
+use_rust_for "$target"
+# A check needs nothing of what is written in C, so `true` compiles it.
+CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check --quiet --locked --target "$target" "${crates[@]}"
+say "macOS: the engine, the command and the bindings compile"

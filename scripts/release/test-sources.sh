@@ -1,0 +1,141 @@
+#!/usr/bin/env bash
+# Installs fencelock from its sources as users do, and takes a lock: from a git URL, which is a clone of HEAD, and from the
+# source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default the unoptimised one.
+# test-sources.sh [PART…], of go npm_without_rust npm pip bundler cargo sdists crate. Without a part: all.
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+# shellcheck source=scripts/setup/cross.sh
+source scripts/setup/cross.sh
+dist="$(realpath "${DIST:-dist}")"
+# shellcheck source=scripts/release/first_lock.sh
+source scripts/release/first_lock.sh
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}" CARGO_INCREMENTAL=0
+# All share one folder and name the target, so that the dependencies are built once.
+CARGO_BUILD_TARGET="$(rustc --print host-tuple)"
+export CARGO_TARGET_DIR="$CROSS/sources" CARGO_BUILD_TARGET MATURIN_PEP517_ARGS="--profile $FENCELOCK_PROFILE"
+git init --quiet --bare --initial-branch=main fencelock.git
+git -C "$ROOT" push --quiet "$work/fencelock.git" HEAD:refs/heads/main
+url="file://$work/fencelock.git"
+
+# The WebAssembly module has no `file:`.
+port="$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0)); print(s.getsockname()[1])')"
+"${FENCELOCK_REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port "$port" --save '' >redis.log &
+trap 'kill "$redis"; chmod -R u+w "$work"; rm -rf "$work"' EXIT
+redis="$!" redis_url="redis://127.0.0.1:$port"
+until grep -qs 'Ready to accept' redis.log; do
+    kill -0 "$redis" || fail "Redis has not started"
+    sleep 0.1
+done
+
+# Runs a command that must fail with these words.
+refuses() {
+    local said
+    ! said="$("${@:2}" 2>&1)" || fail "this should have failed: ${*:2}"
+    grep -F -- "$1" <<<"$said" || fail "the error does not say \"$1\": $said"
+}
+
+# Gets the modules at a version into a new project, and runs their examples.
+go_project() {
+    mkdir -p "$work/go-$1/otel"
+    cd "$work/go-$1"
+    "$GO" mod init example.com/fresh
+    cp "$ROOT/bindings/go/examples/lock/main.go" .
+    cp "$ROOT/bindings/go/otelfencelock/example/main.go" otel
+    "$GO" get "$module@$1"
+    "$GO" run .
+    # Before a release, the version of fencelock that otelfencelock requires has no tag.
+    [[ "$1" != main ]] || "$GO" mod edit -replace "$module=$module@main"
+    "$GO" get "$module/otelfencelock@$1"
+    "$GO" mod tidy
+    "$GO" run ./otel | grep 'under fence'
+    [[ "$1" != main ]] || "$GO" mod edit -replace "$module/goredisfencelock=$module/goredisfencelock@main"
+    "$GO" get "$module"/{redsync/...,gocronfencelock}"@$1"
+    "$GO" build "$module"/{redsync/...,gocronfencelock}
+}
+
+from_go() (
+    module=github.com/fencelock/fencelock/bindings/go
+    # Go asks git alone for these modules, and git takes the clone for the repository. The other modules come from Go's cache, if
+    # they are there. Ours stay out of it, where they would pass for the released ones.
+    GOPROXY="file://$("$GO" env GOMODCACHE)/cache/download,$("$GO" env GOPROXY)"
+    export GOPROXY GOMODCACHE="$work/go-modules" GOPRIVATE=github.com/fencelock GIT_ALLOW_PROTOCOL=file GIT_CONFIG_COUNT=1
+    export GIT_CONFIG_KEY_0="url.$url.insteadOf" GIT_CONFIG_VALUE_0=https://github.com/fencelock/fencelock
+    export CGO_ENABLED=0 GOFLAGS=-trimpath FENCELOCK_URL="$redis_url"
+    go_project main
+    for tag in $("$ROOT/scripts/release/release.sh" go-tags); do git -C "$work/fencelock.git" tag "$tag" main; done
+    go_project "v$version"
+    ls "$GOMODCACHE/$module"{,/otelfencelock,/goredisfencelock,/redsync,/gocronfencelock}"@v$version/LICENSE" >/dev/null
+    sizes Go "$GOMODCACHE/$module@v$version" "$GOMODCACHE/cache/download/$module/@v/v$version.zip"
+)
+
+npm_install() {
+    npm_project "$1"
+    cd "$1"
+    npm install --no-audit --no-fund --loglevel=error "git+$url"
+}
+
+from_npm_without_rust() (
+    forbid_rust
+    npm_install npm-wasm
+    FENCELOCK_URL="$redis_url" node example.mjs
+    refuses "has no locks on files" node example.mjs
+)
+
+from_npm() (
+    npm_install npm
+    FENCELOCK_MODULE=native node example.mjs
+    node -e 'require.resolve("fencelock/otel")'
+)
+
+pip_install() {
+    rm -rf venv
+    python3 -m venv venv
+    venv/bin/python -m pip install --quiet --no-cache-dir "$@"
+    example python README.md example.py
+    venv/bin/python -W error example.py
+}
+
+from_pip() {
+    pip_install "git+$url"
+    pip_install "git+$url#subdirectory=python" "git+$url#subdirectory=bindings/cli"
+    venv/bin/fencelock run a -- true
+}
+
+from_sdists() {
+    pip_install "$dist"/fencelock{,_cli}-"$version.tar.gz"
+    venv/bin/fencelock run a -- true
+}
+
+from_bundler() (
+    "$ROOT/scripts/setup/tool.sh" ruby-bundler
+    mkdir bundler
+    cd bundler
+    # The gems that are installed serve, so that no registry is needed.
+    GEM_PATH="$(gem env path)"
+    export GEM_PATH GEM_HOME="$PWD/gems" BUNDLE_USER_HOME="$PWD/home" BUNDLE_SILENCE_ROOT_WARNING=1
+    echo "gem 'fencelock', git: '$url', branch: 'main'" >Gemfile
+    bundle install --quiet
+    bundle exec ruby "$ROOT/bindings/ruby/examples/lock.rb"
+)
+
+cargo_add() (
+    cargo new --quiet --vcs none "$1"
+    cd "$1"
+    # With these versions the dependencies are built already.
+    cp "$ROOT/Cargo.lock" .
+    printf '[profile.dev]\ndebug = false\n' >>Cargo.toml
+    cargo add --quiet fencelock "${@:2}"
+    cargo add --quiet tokio --features rt,macros
+    example rust docs/rust.md src/main.rs
+    cargo run --quiet
+)
+
+from_cargo() { cargo_add by-git --git "$url"; }
+from_crate() { tar -xzf "$dist/fencelock-$version.crate" && cargo_add by-crate --path "$work/fencelock-$version"; }
+
+[[ $# != 0 ]] || set -- go npm_without_rust npm pip bundler cargo sdists crate
+for part; do
+    declare -F "from_$part" >/dev/null || fail "there is no part $part; the top of $0 lists them"
+    first_lock "from the sources, $part" "from_$part"
+done

@@ -1,0 +1,137 @@
+#!/usr/bin/env bash
+# What takes longer than `make test` may. Everything runs, and what failed is named at the end.
+# test-all.sh REGEX: only the parts whose names match; test-all.sh '' names them all.
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+unset FENCELOCK_URL
+# From here on what is tested is what is published.
+export FENCELOCK_PROFILE=release
+summary="$(mktemp)"
+trap 'rm -f "$summary"' EXIT
+failed=() only="${1-.}"
+
+# Runs one check, and keeps its lines that sum up for the end.
+run() {
+    local name="$1" started="$SECONDS"
+    shift
+    [[ -n "$only" ]] || { echo "$name" && return; }
+    [[ "$name" =~ $only ]] || return 0
+    say "$name"
+    limited 3600 "$@" 2>&1 | tee >(grep -aE '^test result: |^=+ .*(passed|failed|error).* in |not guarded$|^fuzz [a-z_]+: |^suite [^ ]+: |^NOT CHECKED|^NOT PLAYED|^torture: |^overlaps |^faults |: first lock after [0-9.]+ s$| kB to download, |^[^ ]+ (pass|fail) [0-9]+$' |
+        grep -v ' 0 passed; 0 failed' | sed "s/^/    /" >>"$summary") || failed+=("$name")
+    echo "$name: $((SECONDS - started)) s" | tee -a "$summary"
+}
+
+[[ "$only" != . ]] || scripts/setup/setup.sh all
+# Longer counts where a scenario or a test has two.
+export FENCELOCK_LONG=1
+
+"scripts/setup/servers.sh" >target/servers.txt
+FENCELOCK_CONFORMANCE_ON=redis,file,zookeeper,sentinel,cluster run "all servers: Debian's" \
+    cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance -p fencelock-reference
+# Another server, or another way to it, is met by what moves a connection's bytes: a thread, a runtime
+# and an event loop. The languages that share these would only meet it again.
+shells=rust-blocking,rust-async,python-aio
+while read -r name program; do
+    # Its clock must stand still to the µs, and other servers go by more clocks than one.
+    [[ "$name" != redis-6.2 ]] || FENCELOCK_REDIS_SERVER="$program" run "the fake and the oracle on $name" \
+        cargo test --locked -p fencelock-reference </dev/null
+    FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_REDIS_SERVER="$program" run "all servers: $name" \
+        cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance </dev/null
+done <target/servers.txt
+for via in tls unix resp2; do
+    FENCELOCK_CONFORMANCE_VIA="$via" FENCELOCK_CONFORMANCE_WITH="$shells" run "the conformance suite by $via" \
+        cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+done
+FENCELOCK_CONFORMANCE_ON=zookeeper FENCELOCK_CONFORMANCE_ENSEMBLE=3 run "the conformance suite on three ZooKeepers" \
+    cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+# Debian's Redis has played behind Sentinels and as a cluster above.
+valkey="$(sed -n 's/^valkey //p' target/servers.txt)"
+for on in sentinel cluster; do
+    FENCELOCK_CONFORMANCE_ON="$on" FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_REDIS_SERVER="$valkey" run "the conformance suite on $on: Valkey" \
+        cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+done
+FENCELOCK_CONFORMANCE_ON=postgres run "the conformance suite on Debian's PostgreSQL" \
+    cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+postgres="$(scripts/setup/servers.sh postgres-18)"
+postgres="$(dirname "${postgres#* }")"
+FENCELOCK_POSTGRES_BIN="$postgres" run "the engine on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock --test engine -- postgres::
+FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_POSTGRES_BIN="$postgres" \
+    run "the conformance suite on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_CONFORMANCE_POOLER=transaction \
+    run "the conformance suite through PgBouncer" cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
+run "Go, long" scripts/test/go.sh
+for version in $(scripts/setup/versions.sh); do
+    run "the version $version" scripts/test/versions.sh "$version"
+done
+run "Ruby with OpenTelemetry" scripts/test/ruby-otel.sh
+run "Python, long" "$VENV/bin/python" -m pytest -q python
+run "the C library under valgrind" cargo test --locked --no-fail-fast -p fencelock-c
+"scripts/setup/nodes.sh" >target/nodes.txt
+newest=
+while read -r version program npm; do
+    FENCELOCK_NODE="$program" FENCELOCK_NPM="$program $npm" run "Node $version, long" scripts/test/node.sh </dev/null
+    newest="$version" newest_program="$program"
+done <target/nodes.txt
+[[ -z "$newest" ]] || FENCELOCK_NODE="$newest_program" run "the conformance suite with Node $newest" \
+    cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios -- node
+# Two minutes each (`make torture` takes as long as you like); where a run finds something it says what, and where its log is.
+# The reports are what scripts/build/torture_page.py publishes.
+run "torture on Debian's Redis" env SECONDS_=120 REPORT=target/torture-redis.json scripts/test/torture.sh
+run "torture on Valkey" env SECONDS_=120 REPORT=target/torture-valkey.json \
+    FENCELOCK_REDIS_SERVER="$valkey" scripts/test/torture.sh
+run "torture on a file" env SECONDS_=120 REPORT=target/torture-file.json BACKEND=file scripts/test/torture.sh
+run "torture behind Sentinels" env SECONDS_=120 REPORT=target/torture-sentinel.json BACKEND=sentinel scripts/test/torture.sh
+run "torture on a cluster" env SECONDS_=120 REPORT=target/torture-cluster.json BACKEND=cluster scripts/test/torture.sh
+run "torture on three ZooKeepers" env SECONDS_=120 REPORT=target/torture-zookeeper.json BACKEND=zookeeper scripts/test/torture.sh
+run "torture on Debian's PostgreSQL" env SECONDS_=120 REPORT=target/torture-postgres.json BACKEND=postgres scripts/test/torture.sh
+run "torture on PostgreSQL 18" env SECONDS_=120 REPORT=target/torture-postgres-18.json BACKEND=postgres \
+    FENCELOCK_POSTGRES_BIN="$postgres" scripts/test/torture.sh
+run "fuzzing, ten seconds a target" "scripts/test/fuzz.sh" 10
+run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --features fuzzer -- -D warnings
+run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings
+run "an idle client on PostgreSQL" cargo test --locked --workspace --test engine -- --ignored postgres::
+run "the documentation's examples on PostgreSQL" "$VENV/bin/python" conformance/docs/check_postgres.py --all
+run "Ruby with Rails and Sidekiq" scripts/test/ruby-drop-ins.sh
+run "the JVM packages with other libraries" scripts/test/jvm-libraries.sh
+for folder in docs/examples/migrating/*/ conformance/suites/*/; do
+    [[ ! -x "$folder/run" ]] || run "migrating: $folder" "$VENV/bin/python" conformance/docs/check_migrating.py "^${folder%/}\$"
+done
+run "the alerts and the dashboard, with Prometheus and a collector" scripts/test/monitoring.sh
+run "the crate without its features" cargo test --locked -p fencelock --no-default-features --lib target
+run "Windows, under wine" scripts/test/windows.sh
+run "Windows: the packages, installed under wine" scripts/release/test-windows-dist.sh
+# The steps of release.yml. Packages for other platforms are not optimised, as nothing measures them.
+export DIST="$CARGO_TARGET_DIR/release-played"
+[[ ! "release: built for glibc" =~ ${only:-^$} ]] || rm -rf "$DIST"
+run "release: the manifests" scripts/release/release.sh manifests
+run "release: the workflow" scripts/release/release.sh workflow
+run "release: built for glibc" scripts/release/dist.sh common python node command c gem
+for platform in "$(uname -m)-unknown-linux-musl" aarch64-apple-darwin; do
+    run "release: built for $platform" env TARGET="$platform" FENCELOCK_PROFILE=dev scripts/release/dist.sh python node command c gem
+done
+run "release: the jars" scripts/release/jar.sh
+run "release: the dry run" scripts/release/release.sh dry-run
+run "release: installed without Rust" scripts/release/test-dist.sh python node command c gem jar
+run "release: loaded by musl" scripts/release/test-musl.sh
+run "release: installed from a git URL and from the source packages" env FENCELOCK_PROFILE=dev scripts/release/test-sources.sh
+run "supply chain" "scripts/release/supply-chain.sh"
+run "each rule of the protocol taken out: its test must fail" "$VENV/bin/python" scripts/test/protocol_rules.py
+run "the peers' adapters: clippy" cargo clippy --quiet --locked \
+    --manifest-path bench/adapters/rslock/Cargo.toml -- -D warnings
+if command -v go >/dev/null; then
+    run "the peers' adapters: go vet" env GOTOOLCHAIN=local GOFLAGS=-mod=readonly go vet -C bench/adapters/go .
+fi
+run "the released Rust crate: cargo-semver-checks" scripts/lint/api.sh rust
+run "the documentation as a site" scripts/build/site.sh
+run "the demo" "$VENV/bin/python" demo/demo.py
+run "the figures, quickly: no contender may fail" "$VENV/bin/python" bench/run.py --quick
+
+say "in all:"
+cat "$summary"
+[[ ${#failed[@]} == 0 ]] || {
+    printf 'failed: %s\n' "${failed[@]}" >&2
+    exit 1
+}
+[[ "$only" != . ]] || echo "test-all: all passed"

@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# The gem with Redis clients, Rails, Sidekiq and ActiveRecord: first with the installed versions, then with newer ones.
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+export FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver" FENCELOCK_LONG=1
+[[ -x "$FENCELOCK_TESTSERVER" ]] || cargo build --locked --quiet --workspace --bin fencelock-testserver
+newer="$(tool_folder newer-gems)/gems:$(gem env gempath)"
+
+# Each file has a process of its own, as it loads a library that changes the others.
+for test in redis_clients railtie sidekiq active_job advisory_locks; do
+    ruby "bindings/ruby/test/test_$test.rb"
+done
+for test in redis_clients sidekiq active_job advisory_rollout; do
+    GEM_PATH="$newer" ruby "bindings/ruby/test/test_$test.rb"
+done

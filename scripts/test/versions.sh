@@ -1,0 +1,108 @@
+#!/usr/bin/env bash
+# Runs a package's tests and some scenarios on one version of its language. versions.sh NAME: a tool such as python-3.14.
+# shellcheck disable=SC2317 # The version's name chooses the function.
+set -euo pipefail
+# shellcheck source=scripts/common.sh
+source "$(dirname "$0")/../common.sh"
+unset FENCELOCK_URL
+export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
+name="${1:?name a version; scripts/setup/tools/languages.sh has the names}"
+home="$(tool_folder "$name")"
+[[ "$name" != jdk-* ]] || home+=/lib/jvm
+work="$(mktemp -d)"
+trap 'rm -rf "$work"' EXIT
+status=0
+
+# Plays the scenarios in which a language's runtime matters: waits, callbacks, the collector, forks and the exit.
+play() {
+    local scenarios
+    for scenarios in fences_grow a_cancelled_wait a_discarded_lease a_forced_release a_forked_child exit_of_a measured_acquires; do
+        FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$1" \
+            cargo test --quiet --locked --workspace --test scenarios -- "$scenarios" || status=1
+    done
+}
+
+# Installs the package for this Python. The module in .venv serves every Python that has a GIL.
+install_package() {
+    local packages
+    packages="$("$home/bin/python" -c 'import sysconfig; print(sysconfig.get_path("platlib"))')"
+    rm -rf "${packages:?}"/*fencelock*
+    if [[ "$name" != *t ]]; then
+        cp -r "$VENV"/lib/python3*/site-packages/*fencelock* "$packages"
+        return
+    fi
+    # In the usual folder, each of the two Pythons would have PyO3 built anew.
+    CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" "$VENV/bin/maturin" build --quiet --locked --profile quick \
+        --target "$(rustc --print host-tuple)" --manifest-path python/Cargo.toml --interpreter "$home/bin/python" \
+        --compatibility linux --out "$work"
+    "$home/bin/python" -m zipfile --extract "$work"/*.whl "$packages"
+}
+
+test_python() {
+    install_package
+    # gevent has no build for free-threaded Python, and Celery's test needs gevent too.
+    local chosen=
+    [[ "$name" != *t ]] || chosen='not gevent and not libuv and not test_host_celery'
+    "$home/bin/python" -m pytest -q -p no:cacheprovider -k "$chosen" python || status=1
+    FENCELOCK_PYTHON="$home/bin/python" play python-sync,python-aio
+}
+
+# Bundler lets a program load only the gems that are declared.
+test_ruby() {
+    export PATH="$home/bin:$PATH" GEM_HOME="$home/share/rubygems" BUNDLE_GEMFILE="$work/Gemfile"
+    printf 'gem "fencelock", path: "%s"\ngem "minitest"\n' "$ROOT/bindings/ruby" >"$BUNDLE_GEMFILE"
+    bundle install --local --quiet
+    FENCELOCK_TESTSERVER="$CARGO_TARGET_DIR/debug/fencelock-testserver" bundle exec ruby -W bindings/ruby/test/test_fencelock.rb || status=1
+    # Debian's ActiveSupport is plain Ruby, but relies on gems that it does not declare.
+    # Minitest would also load the plugin of Debian's Rails, which needs gems with C.
+    export MT_NO_PLUGINS=1
+    GEM_PATH="$(ruby -e 'puts Gem.default_dir'):/usr/share/rubygems-integration/all" ruby -rlogger bindings/ruby/test/test_measurements.rb || status=1
+    play ruby
+}
+
+# Runs the documentation's example, which must print its line and no warning.
+starts_silently() {
+    local output
+    output="$(FENCELOCK_URL=memory: "$home/bin/java" "$@" 2>&1)" && [[ "$output" =~ ^writing\ under\ fence\ [0-9]+$ ]] && return
+    printf 'java %s:\n%s\n' "$*" "$output" >&2
+    status=1
+}
+
+# Permits native code in each way that docs/java.md names.
+check_native_access() {
+    local jars="$CARGO_TARGET_DIR/jvm/lib"
+    "$home/bin/javac" -d "$work/classes" -cp "$jars/*" bindings/jvm/examples/java/Invoice.java
+    starts_silently --enable-native-access=ALL-UNNAMED -cp "$jars/*:$work/classes" Invoice
+    starts_silently --enable-native-access=com.sun.jna --module-path "$jars" --add-modules ALL-MODULE-PATH -cp "$work/classes" Invoice
+    printf 'Main-Class: Invoice\nEnable-Native-Access: ALL-UNNAMED\nClass-Path:\x20\n' >"$work/manifest"
+    printf '  %s\n' "$jars"/*.jar >>"$work/manifest"
+    "$home/bin/jar" --create --file "$work/invoice.jar" --manifest "$work/manifest" -C "$work/classes" .
+    starts_silently -jar "$work/invoice.jar"
+}
+
+test_jdk() {
+    # Maven stays on the usual Java, as Kotlin's compiler does not know the newest.
+    scripts/test/jvm.sh -Djvm="$home/bin/java" || status=1
+    check_native_access
+    # Another Java's archive of classes would make the driver print a warning among its answers.
+    PATH="$home/bin:$PATH" JDK_JAVA_OPTIONS=-Xlog:disable play jvm
+}
+
+test_go() {
+    GOTOOLCHAIN="$(head -1 "$home/VERSION")"
+    export GOTOOLCHAIN
+    # The race detector has its turn on the usual Go.
+    FENCELOCK_LONG=0 scripts/test/go.sh || status=1
+    scripts/build/go.sh
+    play go,go-wasm
+    # Other tests get the drivers of the usual Go back.
+    env -u GOTOOLCHAIN scripts/build/go.sh
+}
+
+test_rust() {
+    PATH="$home/bin:$PATH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" \
+        cargo check --locked -p fencelock -p fencelock-cli -p fencelock-c -p fencelock-python -p fencelock-node -p fencelock-uniffi
+}
+
+"test_${name%%-*}"
+exit "$status"
