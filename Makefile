@@ -1,20 +1,24 @@
-# Each target a line or two; the longer work is in scripts/.
-.PHONY: help check demo setup test test-all model torture fuzz lint fmt bench docs install dist build-node gem clean
+# Each target is a line or two; the longer work is in scripts/.
+PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby
+.PHONY: help check demo setup test test-rest $(PARTS) test-all model torture fuzz lint fmt bench docs install dist build-node gem clean
 
 help:
-	@echo "make check     the core's format, clippy and unit tests, in less than a minute"
-	@echo "make demo      eight processes share one counter file, without a server; one is killed"
-	@echo "make test      lint and tests (sets up what they need first)"
-	@echo "make test-all  make test, and the longer checks"
-	@echo "make model     ten million states of the scripts and the client's logic, and random paths"
-	@echo "make torture   random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|postgres|file|… FAULTS= REPORT="
-	@echo "make fuzz      parsers and the C interface: SECONDS=60 for each target, TARGETS=all"
-	@echo "make docs      docs/ as a site with search, in target/site"
-	@echo "make install   the C library, its headers and the program fencelock: PREFIX=/usr/local, DESTDIR=, LIBDIR="
-	@echo "make dist      what is published, into dist/: wheel, npm packages, C library, crate"
+	@echo "make check       the core's format, clippy and unit tests, in less than a minute"
+	@echo "make demo        eight processes share one counter file, without a server; one is killed"
+	@echo "make test        the core, Python, Node, C and the command, on Redis and a file: SEED= KEEP_GOING=1"
+	@echo "make test-rest   the rest of CI: lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
+	@echo "make test-all    both, and the long checks before a release"
+	@echo "make test-PART   one part alone: $(PARTS:test-%=%)"
+	@echo "make model       ten million states of the scripts and the client's logic, and random paths"
+	@echo "make torture     random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|postgres|file|… FAULTS= REPORT="
+	@echo "make fuzz        parsers and the C interface: SECONDS=60 for each target, TARGETS=all"
+	@echo "make docs        docs/ as a site with search, in target/site"
+	@echo "make install     the C library, its headers and the program fencelock: PREFIX=/usr/local, DESTDIR=, LIBDIR="
+	@echo "make dist        what is published, into dist/: wheel, npm packages, C library, crate"
 	@echo "make build-node  the Node package, for npm install ./node"
-	@echo "make gem       the Ruby gem, into dist/"
-	@echo "make lint | fmt | bench | setup | clean"
+	@echo "make gem         the Ruby gem, into dist/"
+	@echo "make setup       installs what all tests need, and builds every package"
+	@echo "make lint | fmt | bench | clean"
 
 check:
 	@scripts/test/quick.sh
@@ -33,11 +37,12 @@ gem:
 	@TARGET="$(TARGET)" scripts/release/dist.sh gem
 
 # An incremental build costs a fresh clone time, and saves it none.
-test: export CARGO_INCREMENTAL ?= 0
-test:
-	@scripts/test/test.sh
+test test-rest: export CARGO_INCREMENTAL ?= 0
+test test-rest $(PARTS):
+	@scripts/test/run.sh $(if $(SEED),--seed $(SEED)) $(if $(KEEP_GOING),--keep-going) $(if $(TALLY),--tally $(TALLY)) $@
 
-test-all: test
+test-all:
+	@.ci/run
 	@scripts/test/all.sh
 
 model:

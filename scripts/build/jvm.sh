@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds what Java and Kotlin are tested with, as far as it has changed: the packages, into the local Maven
-# repository, and the drivers. The tests themselves: scripts/test/jvm.sh.
+# repository, and the drivers.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"

@@ -82,7 +82,7 @@ check_native_access() {
 
 test_jdk() {
     # Maven stays on the usual Java, as Kotlin's compiler does not know the newest.
-    scripts/test/jvm.sh -Djvm="$home/bin/java" || status=1
+    FENCELOCK_JAVA="$home/bin/java" scripts/test/run.sh jvm jvm-shedlock || status=1
     check_native_access
     # Another Java's archive of classes would make the driver print a warning among its answers.
     PATH="$home/bin:$PATH" JDK_JAVA_OPTIONS=-Xlog:disable play jvm
@@ -92,9 +92,7 @@ test_go() {
     GOTOOLCHAIN="$(head -1 "$home/VERSION")"
     export GOTOOLCHAIN
     # The race detector has its turn on the usual Go.
-    FENCELOCK_LONG=0 scripts/test/go.sh || status=1
-    scripts/build/go.sh
-    play go,go-wasm
+    FENCELOCK_LONG=0 scripts/test/run.sh test-go || status=1
     # Other tests get the drivers of the usual Go back.
     env -u GOTOOLCHAIN scripts/build/go.sh
 }

@@ -1,0 +1,157 @@
+"""Reads the results of each test framework, and selects one of its tests for a repeat."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from xml.etree import ElementTree
+
+
+@dataclass(frozen=True)
+class Failure:
+    """A failed test, or a failure of a suite outside its tests."""
+
+    name: str
+    message: str
+    """What the failure says, without source listings: a marker in a listing means nothing."""
+    selector: tuple[str, ...] | None = None
+    """The arguments that make the suite's command run this test alone."""
+    details: str = ""
+    """A traceback or captured output."""
+
+
+@dataclass
+class Report:
+    """The results of one run of a suite."""
+
+    passed: int = 0
+    failures: list[Failure] = field(default_factory=list)
+    skipped: list[str] = field(default_factory=list)
+    """The name of each skipped test, with the reason."""
+
+
+@dataclass(frozen=True)
+class Framework:
+    """How a test framework reports."""
+
+    read: Callable[[str, Path], Report]
+    """Takes the suite's output, and the folder into which the suite may have written files."""
+    failure_status: int = 1
+    """The exit status that means "some tests failed" and nothing worse."""
+
+
+def _read_cargo(output: str, _: Path) -> Report:
+    results = re.findall(r"^test result: (\w+)\. (\d+) passed; (\d+) failed", output, re.M)
+    report = Report(passed=sum(int(passed) for _, passed, _ in results))
+    report.skipped = re.findall(r"^test (.+? +\.\.\. ignored.*)$", output, re.M)
+    sections = r"^---- (.+?)(?: stdout)? ----\n(.*?)(?=^---- .+? ----$|^failures:$)"
+    for name, text in re.findall(sections, output, re.M | re.S):
+        report.failures.append(Failure(name, text.strip(), ("--exact", name)))
+    # A test program that crashed or was killed prints no result, but cargo names it.
+    failed_programs = len(re.findall(r"^error: (?:doc)?test failed, to rerun", output, re.M))
+    is_explained = failed_programs == sum(result == "FAILED" for result, _, _ in results)
+    if not is_explained or len(report.failures) != sum(int(failed) for _, _, failed in results):
+        report.failures.append(Failure("a test program ended without a full report", output))
+    return report
+
+
+def _read_junit(folder: Path, select: Callable[[ElementTree.Element], tuple[str, ...]]) -> Report:
+    report = Report()
+    for file in sorted(folder.glob("*.xml")):
+        for case in ElementTree.parse(file).iter("testcase"):
+            name = f"{case.get('classname')}.{case.get('name')}"
+            problems = [*case.iter("failure"), *case.iter("error")]
+            skip = case.find("skipped")
+            if problems:
+                message = "\n".join(problem.get("message", "") for problem in problems)
+                details = "\n".join(part.text or "" for part in case)
+                report.failures.append(Failure(name, message, select(case), details))
+            elif skip is not None:
+                report.skipped.append(f"{name}: {skip.get('message', '')}")
+            else:
+                report.passed += 1
+    return report
+
+
+def _select_pytest(case: ElementTree.Element) -> tuple[str, ...]:
+    # The class name is the file's path with dots, followed by the classes around the test.
+    file = case.get("file", "")
+    classes = case.get("classname", "").split(".")[len(Path(file).parts) :]
+    return ("::".join([file, *classes, case.get("name", "")]),)
+
+
+def _select_surefire(case: ElementTree.Element) -> tuple[str, ...]:
+    method = re.sub(r"[(\[].*", "", case.get("name", ""))
+    return (f"-Dtest={case.get('classname')}#{method}",)
+
+
+def _read_node(_: str, folder: Path) -> Report:
+    report = Report()
+    for file in folder.glob("*.jsonl"):
+        for test in map(json.loads, file.read_text().splitlines()):
+            name = f"{Path(test['file']).name}: {test['name']}"
+            if "message" in test:
+                pattern = re.sub(r"[.*+?^${}()|[\]\\/]", r"\\\g<0>", test["name"])
+                selector = (f"--test-name-pattern=^{pattern}$", test["file"])
+                report.failures.append(Failure(name, test["message"], selector, test["details"]))
+            elif "skip" not in test:
+                report.passed += 1
+            elif test["skip"] != "test name does not match pattern":
+                report.skipped.append(f"{name}: {test['skip']}")
+    return report
+
+
+def _read_go(output: str, _: Path) -> Report:
+    """Reads the output of `go test -json`. A subtest counts as a part of its test."""
+    report = Report()
+    printed: dict[tuple[str, str], str] = {}
+    with_failures = set()
+    for line in output.splitlines():
+        if not line.startswith("{"):
+            continue
+        event = json.loads(line)
+        package = event.get("Package") or event["ImportPath"]
+        test, _, subtest = event.get("Test", "").partition("/")
+        text = printed[package, test] = printed.get((package, test), "") + event.get("Output", "")
+        if event["Action"] == "skip" and test:
+            report.skipped.append(f"{event['Test']}: {text}")
+        elif event["Action"] == "pass" and test and not subtest:
+            report.passed += 1
+        elif event["Action"] == "fail" and test and not subtest:
+            with_failures.add(package)
+            report.failures.append(Failure(test, text, (f"-run=^{test}$",)))
+        elif event["Action"] == "fail" and not test and package not in with_failures:
+            report.failures.append(Failure(package, "".join(printed.values())))
+    return report
+
+
+def _read_minitest(output: str, _: Path) -> Report:
+    report = Report()
+    sections = r"^ +\d+\) (\w+):\n(\S+#(\w+))(.*?)(?=^ +\d+\) \w+:$|^\d+ runs, )"
+    for kind, name, method, text in re.findall(sections, output, re.M | re.S):
+        if kind == "Skipped":
+            report.skipped.append(name + text.rstrip())
+        else:
+            report.failures.append(Failure(name, text.strip(), ("--name", method)))
+    totals = r"^(\d+) runs, \d+ assertions, (\d+) failures, (\d+) errors, (\d+) skips"
+    for runs, *others in re.findall(totals, output, re.M):
+        report.passed += int(runs) - sum(map(int, others))
+    return report
+
+
+def _read_script(output: str, _: Path) -> Report:
+    passed = re.findall(r"^(\d+) passed, \d+ failed$", output, re.M)
+    return Report(int(passed[-1]) if passed else 1, [], re.findall(r"^NOT RUN: (.*)", output, re.M))
+
+
+CARGO = Framework(_read_cargo, failure_status=101)
+PYTEST = Framework(lambda _, folder: _read_junit(folder, _select_pytest))
+SUREFIRE = Framework(lambda _, folder: _read_junit(folder, _select_surefire))
+NODE = Framework(_read_node)
+GO = Framework(_read_go)
+MINITEST = Framework(_read_minitest)
+SCRIPT = Framework(_read_script)
+"""A script whose exit status decides. It is one test, unless it ends with `N passed, N failed`."""
