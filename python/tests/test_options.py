@@ -63,7 +63,7 @@ def test_a_timeout_beyond_all_clocks_is_none(client: fencelock.Client, name: str
         {"min_replicas": True},
         {"label": "\ud800"},
         {"on_lost": 7},
-        {"on_lost": asyncio.sleep},
+        pytest.param({"on_lost": asyncio.sleep}, id="on_lost is a coroutine function"),
     ],
     ids=repr,
 )
