@@ -3,7 +3,7 @@
 # Without arguments: C, Python, Node and Go, which need not be built for it.
 # api.sh jvm|ruby: what their tests have built.
 # api.sh rust: the crate; takes minutes.
-# api.sh renew NAME: makes today's the last release, called NAME, such as v0.1.0.
+# api.sh renew NAME: makes today's API that of the last release. NAME is the start of its commit's hash.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -18,7 +18,7 @@ declare_node() {
     rm -rf "$1"
     node/node_modules/.bin/tsc -p node/tsconfig.build.json --emitDeclarationOnly --removeComments \
         --declarationDir "$1" || return
-    sed -i '/^ *#private;$/d' "$1"/*.d.ts
+    find "$1" -name '*.d.ts' -exec sed -i '/^ *#private;$/d' {} +
 }
 
 apidiff() { "$(tool_folder apidiff)/bin/apidiff" "$@"; }
@@ -36,7 +36,7 @@ node_breaks() {
 
 rust_breaks() {
     local release
-    release="$(cat "$released/rust")"
+    release="$(cat "$released/commit")"
     git cat-file -e "$release^{commit}" 2>/dev/null ||
         fail "this clone lacks the last release; run: git fetch --depth 1 origin $release"
     "$(tool_folder cargo-semver-checks)/bin/cargo-semver-checks" semver-checks -p fencelock --default-features \
@@ -44,15 +44,19 @@ rust_breaks() {
 }
 
 renew() {
-    local header="$released/c/$1/include" name
+    local header="$released/c/$1/include" name commit
+    commit="$(git rev-parse --verify "$1^{commit}")"
+    # A snapshot replaces that of the release before, so it must have everything that that one had.
+    for name in "" jvm ruby; do scripts/lint/api.sh "$name"; done
     mkdir -p "$header"
-    cp include/fencelock.h include/fencelock.hpp "$header"
-    cp bindings/c/tests/{basics.c,check.h,layer.cpp} "$released/c/$1"
+    for name in fencelock.h fencelock.hpp; do git show "$commit:include/$name" >"$header/$name"; done
+    for name in basics.c check.h layer.cpp; do git show "$commit:bindings/c/tests/$name" >"$released/c/$1/$name"; done
     for name in python jvm; do "$python" "scripts/lint/api/$name.py" --renew; done
     ruby scripts/lint/api/ruby.rb --renew
     declare_node "$released/node"
-    (cd bindings/go && apidiff -w "$ROOT/$released/go/fencelock.export" .)
-    git rev-parse HEAD >"$released/rust"
+    # Without -trimpath, the file would name the folder of this checkout.
+    (cd bindings/go && GOFLAGS=-trimpath apidiff -w "$ROOT/$released/go/fencelock.export" .)
+    echo "$commit" >"$released/commit"
 }
 
 failed=()

@@ -1,1 +1,1 @@
-export {};
+export type Module = "native" | "wasm";

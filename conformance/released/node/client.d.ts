@@ -1,6 +1,8 @@
+import type { Module } from "./binary.js";
 import { Lock } from "./lock.js";
 import { type CloseOptions, type ConnectOptions, type ElectionOptions, type LockOptions, type OnceOptions } from "./options.js";
 import { Election, Locks } from "./recipes.js";
+import { type RedisClient } from "./redis-clients.js";
 import type { Body } from "./scope.js";
 export declare const URL_VARIABLE = "FENCELOCK_URL";
 export interface Holder {
@@ -15,11 +17,13 @@ export interface Holder {
 export interface Inspection {
     name: string;
     holders: Holder[];
+    holder: Holder | null;
     waiters: number;
 }
-export declare function connect(url?: string, options?: ConnectOptions): Promise<Client>;
+export declare function connect(url?: string | RedisClient, options?: ConnectOptions): Promise<Client>;
 export declare class Client implements AsyncDisposable {
     readonly server: string;
+    readonly module: Module;
     private constructor();
     lock(name: string, options?: LockOptions): Lock;
     lockAll(locks: Iterable<Lock>): Locks;

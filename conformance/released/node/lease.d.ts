@@ -3,6 +3,7 @@ import type { Lock } from "./lock.js";
 export declare class Lease implements AsyncDisposable {
     readonly name: string;
     readonly fence: number;
+    readonly waited: number;
     readonly lock: Lock;
     private constructor();
     isHeld(): boolean;

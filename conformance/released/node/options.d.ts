@@ -9,16 +9,19 @@ export interface ConnectOptions {
     tlsServerName?: string | undefined;
     tlsMinVersion?: "1.2" | "1.3" | undefined;
     dangerAcceptInvalidCerts?: boolean | undefined;
+    lazy?: boolean | undefined;
 }
 export interface LockOptions {
     ttl?: number | undefined;
     renew?: boolean | undefined;
     maxHold?: number | undefined;
     label?: string | undefined;
+    group?: string | undefined;
     minReplicas?: number | undefined;
     shared?: boolean | undefined;
     slots?: number | undefined;
     linger?: number | undefined;
+    confirmRelease?: boolean | undefined;
 }
 export interface AcquireOptions {
     timeout?: number | undefined;
@@ -27,10 +30,12 @@ export interface AcquireOptions {
 export interface OnceOptions extends AcquireOptions {
     ttl?: number | undefined;
     label?: string | undefined;
+    group?: string | undefined;
     keep?: number | undefined;
 }
 export interface ElectionOptions {
     label?: string | undefined;
+    group?: string | undefined;
     ttl?: number | undefined;
 }
 export interface TryAcquireOptions {

@@ -8,7 +8,7 @@ interface Place {
     readonly row: Row;
     readonly at: number;
 }
-type State = "waiting" | "held" | "failed" | "given back" | "released";
+type State = "waiting" | "held" | "failed" | "ended" | "released";
 export declare class Step {
     readonly place: Place;
     state: State;

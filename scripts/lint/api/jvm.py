@@ -14,9 +14,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 RELEASED = ROOT / "conformance/released/jvm/signatures.txt"
-MODULES = [ROOT / "bindings/jvm" / name for name in ("fencelock", "shedlock")]
+MODULES = [ROOT / "bindings/jvm" / name for name in ("fencelock", "shedlock", "spring-integration")]
 DECLARED = re.compile(
-    r"^package (?P<package>\S+)$"
+    r"^package (?P<package>[\w.]+)"
     r"|^public [a-z ]*(?:class|interface|object) (?P<name>\w+)"
     r"(?P<inner>(?:<.*>)? (?:internal|private) constructor)?",
     re.M,
@@ -24,19 +24,20 @@ DECLARED = re.compile(
 
 
 def public_classes() -> Iterator[tuple[str, bool]]:
-    """The classes that are public in Kotlin, and whether callers can make one.
+    """The classes that are public in the sources, and whether callers can make one.
 
     In bytecode more are public.
     """
     for module in MODULES:
-        for file in sorted((module / "src/main/kotlin").rglob("*.kt")):
+        for file in sorted([*module.glob("src/main/**/*.kt"), *module.glob("src/main/**/*.java")]):
             if "generated" in file.parts or file.name == "fencelock_calls.kt":
                 continue
-            package = ""
-            for found in DECLARED.finditer(file.read_text()):
+            package, text = "", file.read_text()
+            for found in DECLARED.finditer(text):
                 package = found["package"] or package
                 if found["name"]:
-                    yield f"{package}.{found['name']}", not found["inner"]
+                    can_be_made = not found["inner"] or "public constructor(" in text
+                    yield f"{package}.{found['name']}", can_be_made
 
 
 def shown(names: list[str]) -> dict[str, list[str]]:

@@ -4,8 +4,20 @@ import type * as Released from "../../../conformance/released/node/index.js";
 import type * as Today from "../../../node/build/released/index.js";
 
 declare const today: typeof Today;
+declare const todaysOtel: typeof import("../../../node/build/released/otel.js");
+declare const todaysRedlock: typeof import("../../../node/build/released/drop-ins/redlock.js");
+declare const todaysRedlock4: typeof import("../../../node/build/released/drop-ins/redlock4.js");
+declare const todaysSemaphore: typeof import("../../../node/build/released/drop-ins/redis-semaphore.js");
+
 // Every function and class, with all that leads to and from them.
 export const released: typeof Released = today;
+
+// The package's other entry points.
+export const otel: typeof import("../../../conformance/released/node/otel.js") = todaysOtel;
+export const redlock: typeof import("../../../conformance/released/node/drop-ins/redlock.js") = todaysRedlock;
+export const redlock4: typeof import("../../../conformance/released/node/drop-ins/redlock4.js") = todaysRedlock4;
+export const semaphore: typeof import("../../../conformance/released/node/drop-ins/redis-semaphore.js") =
+    todaysSemaphore;
 
 // What is a type alone: one that programs give, and one that they get.
 declare function given<New>(): <Old extends New>(old?: Old) => void;
@@ -20,10 +32,13 @@ given<Today.ElectionOptions>()<Released.ElectionOptions>();
 given<Today.LockOptions>()<Released.LockOptions>();
 given<Today.OnceOptions>()<Released.OnceOptions>();
 given<Today.Pem>()<Released.Pem>();
+given<Today.RedisClient>()<Released.RedisClient>();
 given<Today.TryAcquireOptions>()<Released.TryAcquireOptions>();
+got<Released.AcquireMessage>()<Today.AcquireMessage>();
 got<Released.ErrorDetails>()<Today.ErrorDetails>();
 got<Released.Holder>()<Today.Holder>();
 got<Released.Inspection>()<Today.Inspection>();
 got<Released.LogLevel>()<Today.LogLevel>();
 got<Released.LogRecord>()<Today.LogRecord>();
+got<Released.LossMessage>()<Today.LossMessage>();
 got<Released.LossReason>()<Today.LossReason>();

@@ -1,11 +1,14 @@
 from __future__ import annotations
-import os
 import sys
+import threading
+import time
 from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
 from importlib import import_module
 from typing import Any, ParamSpec
 from weakref import WeakKeyDictionary, ref
-from fencelock import _native
+from fencelock import _forks, _native
 from fencelock._outcomes import Begin, Outcomes
 P = ParamSpec('P')
 
@@ -52,13 +55,15 @@ class Hub(Outcomes[Wait]):
         ...
 
 class GeventHub(Hub):
-    __slots__ = ('_busy', '_new_event', '_watcher')
+    __slots__ = ('_busy', '_counted', '_new_event', '_watcher')
 
     def __init__(self, hub: Any) -> None:
         super().__init__()
         self._new_event = import_module('gevent.event').Event
         self._busy = 0
         self._watcher = hub.loop.io(self.native.fileno(), 1, ref=False)
+        self._counted = getattr(self._watcher, '_watcher_ref', None) or self._watcher
+        self._counted.ref = False
         self._watcher.start(_deliver, ref(self))
 
     def new_wait(self) -> Wait:
@@ -86,7 +91,7 @@ class EventletHub(Hub):
             _deliver(known)
 
         def closed(_error: object=None) -> None:
-            """Nobody closes it but us."""
+            """Does nothing, as only fencelock closes the descriptor."""
         self._listener = hub.add(hub.READ, self.native.fileno(), readable, closed, closed)
 
     def new_wait(self) -> Wait:
@@ -114,9 +119,18 @@ def in_hub() -> bool:
 def greenlet() -> object:
     ...
 
-def start_new_thread() -> Callable[..., object] | None:
+def start_daemon(run: Callable[[], object], name: str) -> threading.Thread | None:
     ...
 
+def join(thread: threading.Thread, seconds: float) -> None:
+    ...
+
+def sleep_in_background(seconds: float) -> None:
+    ...
+
+def _start_new_thread() -> Callable[..., object] | None:
+    ...
+
+@_forks.after_fork
 def _after_fork() -> None:
     ...
-os.register_at_fork(after_in_child=_after_fork)

@@ -1,7 +1,7 @@
 from collections.abc import Callable
 from typing import Any, Final, Generic, Literal, ParamSpec, TypeVar, final
 from fencelock.errors import FencelockError, LossReason
-__all__ = ['DEFAULT_TTL', 'URL_VARIABLE', 'Client', 'Lease', 'Leaving', 'Lock', 'Operation', 'Port', '__version__', 'begin_next_event', 'close_all', 'error_kinds', 'forward_log', 'loss_reasons', 'make_error', 'next_event', 'resolve_url', 'stop_events', 'use_errors']
+__all__ = ['DEFAULT_TTL', 'URL_VARIABLE', 'Client', 'Entering', 'Lease', 'Leaving', 'Lock', 'Operation', 'Port', '__version__', 'begin_next_event', 'close_all', 'error_kinds', 'fork_generation', 'forward_log', 'instruments', 'keep_measurements', 'loss_reasons', 'make_error', 'next_event', 'resolve_url', 'stop_events', 'take_measurements', 'use_errors']
 _P = ParamSpec('_P')
 _R = TypeVar('_R')
 DEFAULT_TTL: Final[float]
@@ -9,6 +9,7 @@ URL_VARIABLE: Final[str]
 __version__: Final[str]
 _Tls = tuple[str | bytes | None, str | bytes | None, str | bytes | None, str | None, str | None, bool | None]
 _Event = tuple[Literal['lost'], int] | tuple[Literal['log'], int, str, list[tuple[str, str]]]
+_Kind = Literal['counter', 'level', 'histogram']
 _Holder = tuple[str, bool, int | None, float | None, float | None, str, int]
 _InspectionParts = tuple[list[_Holder], int]
 
@@ -32,6 +33,18 @@ class Client:
     def force_release(self, name: str, /) -> bool:
         ...
 
+    def release_by_token(self, name: str, token: str, /) -> bool:
+        ...
+
+    def renew_by_token(self, name: str, token: str, ttl: float, /) -> bool:
+        ...
+
+    def begin_release_by_token(self, port: Port, number: int, name: str, token: str, /) -> Operation:
+        ...
+
+    def begin_renew_by_token(self, port: Port, number: int, name: str, token: str, ttl: float, /) -> Operation:
+        ...
+
     def close(self, grace: float=0.0, /) -> None:
         ...
 
@@ -45,6 +58,22 @@ class Client:
         ...
 
     def begin_close(self, port: Port, number: int, grace: float=0.0, /) -> None:
+        ...
+
+@final
+class Entering(Generic[_P, _R]):
+
+    def __new__(cls, function: Callable[_P, _R], /) -> Entering[_P, _R]:
+        ...
+
+    @property
+    def __wrapped__(self) -> Callable[_P, _R]:
+        ...
+
+    def __get__(self, instance: object, owner: type | None=None, /) -> Callable[..., _R]:
+        ...
+
+    def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R:
         ...
 
 @final
@@ -66,7 +95,7 @@ class Leaving(Generic[_P, _R]):
 @final
 class Lock:
 
-    def __new__(cls, client: Client, name: str, ttl: float, renew: bool, max_hold: float | None, label: str, min_replicas: int, shared: bool, slots: int | None, linger: float | None, /) -> Lock:
+    def __new__(cls, client: Client, name: str, ttl: float, renew: bool, max_hold: float | None, label: str, min_replicas: int, shared: bool, slots: int | None, linger: float | None, confirm_release: bool, group: str, /) -> Lock:
         ...
 
     @property
@@ -114,6 +143,10 @@ class Lease:
         ...
 
     @property
+    def waited(self) -> float:
+        ...
+
+    @property
     def is_done(self) -> bool:
         ...
 
@@ -153,6 +186,9 @@ class Lease:
     def hand_on(self) -> bool:
         ...
 
+    def leave_at_once(self, port: Port | None, /) -> bool:
+        ...
+
     def begin_release(self, port: Port, number: int, limit: float | None=None, /) -> None:
         ...
 
@@ -163,6 +199,16 @@ class Lease:
         ...
 
     def give_back(self) -> None:
+        ...
+
+    def owner_token(self) -> str:
+        ...
+
+    def abandon(self) -> None:
+        ...
+
+    @property
+    def thread(self) -> int | None:
         ...
 
     @property
@@ -210,10 +256,19 @@ def error_kinds() -> list[tuple[int, str]]:
 def forward_log(level: int, /) -> None:
     ...
 
+def instruments() -> list[tuple[str, _Kind, str, str, list[float]]]:
+    ...
+
+def keep_measurements(is_on: bool, /) -> None:
+    ...
+
 def loss_reasons() -> list[str]:
     ...
 
 def make_error(code: int, message: str, lock: str | None, retryable: bool, ambiguous: bool, reason: str | None, /) -> FencelockError:
+    ...
+
+def fork_generation() -> int:
     ...
 
 def next_event() -> _Event | None:
@@ -223,6 +278,9 @@ def resolve_url(url: str | None, /) -> str:
     ...
 
 def stop_events() -> None:
+    ...
+
+def take_measurements() -> list[tuple[str, list[tuple[str, str]], list[float]]]:
     ...
 
 def use_errors(by_code: dict[int, type[FencelockError]], reasons: dict[str, LossReason], /) -> None:

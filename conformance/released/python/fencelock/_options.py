@@ -2,14 +2,20 @@ from __future__ import annotations
 import inspect
 import math
 import os
+import reprlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TypeAlias, TypeVar
-from fencelock._hints import url_of
+from typing import Final, TypeAlias, TypeVar
 from fencelock.errors import InvalidArgumentError
 Duration: TypeAlias = int | float | timedelta
 Pem: TypeAlias = str | os.PathLike[str] | bytes
 TlsParts: TypeAlias = tuple[str | bytes | None, str | bytes | None, str | bytes | None, str | None, str | None, bool | None]
+DEFAULT_GROUP: Final = 'default'
+_short = reprlib.Repr()
+_short.maxstring = _short.maxother = _short.maxlong = 200
+
+def shown(value: object) -> str:
+    ...
 
 def seconds(value: Duration, what: str) -> float:
     ...
@@ -29,10 +35,10 @@ def whole(value: int, what: str, least: int=0) -> int:
 def time_to_wait(timeout: Duration | None) -> float | None:
     ...
 
-def text(value: str, what: str) -> str:
+def text(value: object, what: str) -> str:
     ...
 
-def url_text(value: str) -> str:
+def url_text(value: object) -> str:
     ...
 
 def optional_text(value: str | None, what: str) -> str | None:
@@ -42,7 +48,10 @@ CallbackT = TypeVar('CallbackT', bound=Callable[..., object])
 def deferred(value: object) -> str | None:
     ...
 
-def callback(value: CallbackT, what: str, *, is_awaited: bool=False) -> CallbackT:
+def callback(value: CallbackT, what: str, *, may_be: str | None=None) -> CallbackT:
+    ...
+
+def on_lost(value: CallbackT) -> CallbackT:
     ...
 
 def optional_pem(value: Pem | None, what: str) -> str | bytes | None:

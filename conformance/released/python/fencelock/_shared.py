@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
 from weakref import WeakSet
-from fencelock import _events, _green, _hints, _native, _scopes, _workers
-from fencelock._options import Duration, TlsParts, callback, flag, optional_seconds, seconds, text, whole
+from fencelock import _events, _green, _hints, _native, _options, _scopes, _workers
+from fencelock._options import DEFAULT_GROUP, Duration, TlsParts, flag, optional_seconds, seconds, text, whole
 from fencelock._scopes import Entries, Key, Place
 from fencelock.errors import LossReason
 LeaseT = TypeVar('LeaseT', bound='LeaseBase')
@@ -14,7 +14,7 @@ _callback_numbers = itertools.count(1)
 _untold: set[LeaseBase] = set()
 live: WeakSet[ClientBase] = WeakSet()
 
-class ClientBase:
+class ClientBase(metaclass=_hints.Explained):
     __slots__ = ('__weakref__', '_grace_end', '_native', '_store')
     _title: ClassVar[str]
 
@@ -54,17 +54,18 @@ class ClientBase:
 
 @_hints.explaining(_hints.NOT_IN_LOCK)
 class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
-    __slots__ = ('__weakref__', '_client', '_entries', '_key', '_label', '_linger', '_max_hold', '_min_replicas', '_name', '_native', '_on_lost', '_patience', '_renew', '_shared', '_slots', '_ttl')
+    __slots__ = ('__weakref__', '_client', '_confirm_release', '_entries', '_group', '_key', '_label', '_linger', '_max_hold', '_min_replicas', '_name', '_native', '_on_lost', '_patience', '_renew', '_shared', '_slots', '_ttl')
     _title: ClassVar[str]
 
-    def __init__(self, client: ClientBase, name: str, *, ttl: Duration, renew: bool, max_hold: Duration | None, label: str, min_replicas: int, shared: bool, slots: int | None, linger: Duration | None, on_lost: OnLost[LeaseT] | None) -> None:
+    def __init__(self, client: ClientBase, name: str, *, ttl: Duration, renew: bool, max_hold: Duration | None, label: str, group: str=DEFAULT_GROUP, min_replicas: int, shared: bool, slots: int | None, linger: Duration | None, confirm_release: bool=True, on_lost: OnLost[LeaseT] | None) -> None:
         """Made by `Client.lock` only."""
         self._name = text(name, 'the name')
         self._ttl = seconds(ttl, 'ttl')
         self._renew = flag(renew, 'renew')
         self._max_hold = optional_seconds(max_hold, 'max_hold')
         self._label = text(label, 'the label')
-        self._on_lost = None if on_lost is None else callback(on_lost, 'on_lost')
+        self._group = text(group, 'the group')
+        self._on_lost = None if on_lost is None else _options.on_lost(on_lost)
         self._client = client
         self._entries: Entries[LeaseT] = Entries(name)
         self._key: Key = (*client._store, name)
@@ -73,7 +74,8 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         self._shared = flag(shared, 'shared')
         self._slots = None if slots is None else whole(slots, 'slots', 1)
         self._linger = optional_seconds(linger, 'linger')
-        self._native = _native.Lock(client._native, name, self._ttl, renew, self._max_hold, label, self._min_replicas, shared, self._slots, self._linger)
+        self._confirm_release = flag(confirm_release, 'confirm_release')
+        self._native = _native.Lock(client._native, name, self._ttl, renew, self._max_hold, label, self._min_replicas, shared, self._slots, self._linger, confirm_release, group)
 
     @property
     def name(self) -> str:
@@ -96,6 +98,10 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         ...
 
     @property
+    def group(self) -> str:
+        ...
+
+    @property
     def min_replicas(self) -> int:
         ...
 
@@ -109,6 +115,10 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
 
     @property
     def linger(self) -> float | None:
+        ...
+
+    @property
+    def confirm_release(self) -> bool:
         ...
 
     def _taking(self, native: _native.Lock) -> Self:
@@ -142,10 +152,7 @@ class LeaseBase(metaclass=_hints.Explained):
         """Made by `Lock.acquire` only."""
         self._native = native
         self._lock = lock
-        self._callbacks: dict[int, Callable[[Any], object]] | None = None
-
-    def _hand_on(self) -> bool:
-        ...
+        self._callbacks: dict[int, Callable[[Any], object]] = {}
 
     def _keep(self, callback: Callable[[Any], object]) -> int:
         ...
@@ -170,6 +177,10 @@ class LeaseBase(metaclass=_hints.Explained):
 
     @property
     def slot(self) -> int:
+        ...
+
+    @property
+    def waited(self) -> float:
         ...
 
     def is_held(self) -> bool:

@@ -1,11 +1,12 @@
 from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import TracebackType
-from typing import TYPE_CHECKING, Never
-from fencelock import _green, _hints, _native
-from fencelock._options import Duration, Pem, seconds, text, tls_parts, url_text
+from typing import TYPE_CHECKING, Any, Never
+from fencelock import _green, _hints, _native, _servers
+from fencelock._options import DEFAULT_GROUP, Duration, Pem, flag, seconds, text, tls_parts
+from fencelock._redis_clients import RedisClient
 from fencelock._scopes import in_event_loop, in_signal_handler, surrounding
 from fencelock._shared import ClientBase, live
 from fencelock.errors import FencelockError
@@ -21,34 +22,50 @@ class Holder:
     ttl: float | None
     remaining: float | None
     label: str
-    slot: int
+    slot: int = 0
 
-@dataclass(frozen=True, slots=True)
+    def __setstate__(self, state: list[Any]) -> None:
+        ...
+
+@dataclass(frozen=True, slots=True, init=False)
 class Inspection:
     name: str
     holders: tuple[Holder, ...]
     waiters: int
+    holder: Holder | None = field(init=False, repr=False, compare=False)
+
+    def __init__(self, name: str, holders: Iterable[Holder] | Holder | None=(), waiters: int=0, *, holder: Holder | None=None) -> None:
+        """Makes an inspection for tests, from all holders or from the only one."""
+        if isinstance(holders, Holder):
+            holders = (holders,)
+        known = tuple(holders or ()) or (() if holder is None else (holder,))
+        parts = {'name': name, 'holders': known, 'waiters': waiters}
+        for part, value in (parts | {'holder': known[0] if known else None}).items():
+            object.__setattr__(self, part, value)
+
+    def __setstate__(self, state: list[Any]) -> None:
+        ...
 
 def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
     ...
 
-def connect(url: str | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None) -> Client:
+def connect(url: str | RedisClient | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None, lazy: bool=False) -> Client:
     ...
 
 class Client(ClientBase):
     __slots__ = ()
     _title = 'fencelock.Client'
 
-    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
+    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, on_lost: Callable[[Lease], object] | None=None, **refused: Never) -> Lock:
         ...
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         ...
 
-    def election(self, name: str, *, label: str='', ttl: Duration=_native.DEFAULT_TTL, on_lost: Callable[[Lease], object] | None=None) -> Election:
+    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, on_lost: Callable[[Lease], object] | None=None) -> Election:
         ...
 
-    def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
+    def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
         ...
 
     def inspect(self, name: str) -> Inspection:

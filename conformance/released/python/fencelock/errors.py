@@ -18,7 +18,7 @@ class FencelockError(Exception):
     kind: ClassVar[str] = ''
 
     def __init__(self, message: str='', *, lock: str | None=None, retryable: bool=False, ambiguous: bool=False, reason: LossReason | None=None) -> None:
-        """Makes an error; fencelock does so, and tests may."""
+        """Makes an error, for fencelock and for tests."""
         super().__init__(message)
         self.lock = lock
         self.retryable = retryable
@@ -32,6 +32,9 @@ class AcquireTimeoutError(FencelockError, TimeoutError):
 class WouldDeadlockError(FencelockError, RuntimeError):
     code = 2
     kind = 'would_deadlock'
+
+class WouldDeadlockTimeoutError(WouldDeadlockError, AcquireTimeoutError):
+    pass
 
 class NotHeldError(FencelockError):
     code = 3

@@ -1,4 +1,5 @@
 from __future__ import annotations
+import sys
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
@@ -25,6 +26,7 @@ class Lease(LeaseBase):
     if not TYPE_CHECKING:
         __aenter__ = _hints.is_synchronous('fencelock.Lease')
 
+    @_native.Entering
     def __enter__(self) -> Lease:
         ...
 

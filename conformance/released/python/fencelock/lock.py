@@ -4,9 +4,11 @@ import sys
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
-from fencelock import _events, _green, _hints, _native
+from fencelock import _ending, _events, _green, _hints, _native
+from fencelock._no_gil import NO_GIL, parking
 from fencelock._options import Duration, deferred, optional_seconds, time_to_wait
-from fencelock._scopes import Place, begin_scope, here, refuse_inner, refuse_to_block_holder
+from fencelock._own_waits import taken, told
+from fencelock._scopes import Origin, Place, begin_scope, here, in_tasks, innermost, refuse_inner, refuse_to_block_holder
 from fencelock._shared import LockBase
 from fencelock.errors import LockLostError, WouldDeadlockError
 from fencelock.lease import Lease, leave
@@ -34,6 +36,7 @@ class Lock(LockBase[Lease]):
 
     def _try_take(self, within: float | None, place: Place | None) -> Lease | None:
         ...
+    _attempt = _try_take
 
     def _held(self, native: _native.Lease, place: Place | None) -> Lease:
         ...
@@ -49,6 +52,9 @@ class Lock(LockBase[Lease]):
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         ...
+_ending.waiting_code = Lock._take.__code__
+if NO_GIL:
+    Lock._take = parking(Lock._take)
 
 def _refuse_deferred(function: Callable[P, R]) -> None:
     ...

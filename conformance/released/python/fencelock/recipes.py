@@ -3,11 +3,13 @@ import inspect
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
+from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from fencelock import _green, _native
+from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, callback, optional_seconds, text, time_to_wait
-from fencelock._scopes import Entries, Place, here, refuse_inner
+from fencelock._scopes import Entries, Origin, Place, here, refuse_inner
 from fencelock._shared import LeaseBase, LockBase
 from fencelock.errors import InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, leave
@@ -22,7 +24,7 @@ class LocksBase(Generic[LockT]):
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
         """Made by `Client.lock_all` only."""
-        self._locks = tuple(locks)
+        self._locks = tuple(islice(locks, 101))
         for lock in self._locks:
             if not isinstance(lock, kind):
                 raise InvalidArgumentError(f"lock_all() was given {lock!r}; give locks of this client, or of another one of {kind.__module__.removesuffix('.lock')}: client.lock(name)")
@@ -31,7 +33,7 @@ class LocksBase(Generic[LockT]):
         first, *others = self._locks
         self._first = first._taking(first._native.with_others([lock._native for lock in others]))
 
-    def _refuse_inner(self) -> None:
+    def _refuse_inner(self, *, limited: bool) -> None:
         ...
 
     def __repr__(self) -> str:
@@ -49,6 +51,7 @@ class Leases(tuple[Lease, ...]):
     def _leave(self) -> None:
         ...
 
+    @_native.Entering
     def __enter__(self) -> Self:
         ...
 

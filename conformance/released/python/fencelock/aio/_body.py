@@ -10,16 +10,16 @@ class Body:
     __slots__ = ('_cancelled', '_cancelling', '_number', '_task', '_waiting')
 
     def __init__(self, task: asyncio.Task[Any] | None, lease: _native.Lease | None) -> None:
-        """Begins the body, in the running task. If a lease is given, its loss cancels that."""
+        """Begins the body in the running task. If a lease is given, its loss cancels the task."""
         self._task = task
         self._cancelling = 0 if task is None else task.cancelling()
         self._cancelled = False
         self._waiting: Waiting | None = None
         if task is not None and lease is not None:
-            port = here(task.get_loop())
-            self._waiting, self._number = (port.waiting, next(port.numbers))
-            self._waiting[self._number] = self
-            lease.watch_loss(port.native, self._number)
+            self._watch(task.get_loop(), lease)
+
+    def _watch(self, loop: asyncio.AbstractEventLoop, lease: _native.Lease) -> None:
+        ...
 
     def done(self) -> bool:
         ...

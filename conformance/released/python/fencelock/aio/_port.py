@@ -1,31 +1,45 @@
 from __future__ import annotations
 import asyncio
 import contextvars
-import os
+import sys
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeAlias
+from typing import Any, ParamSpec, TypeAlias, cast
 from weakref import ref
-from fencelock import _events, _native
+from fencelock import _events, _forks, _native
 from fencelock._outcomes import Awaited, Begin, Outcomes
+from fencelock._scopes import trio_task
+from fencelock.aio import _proactor
 from fencelock.errors import FencelockError, UnsupportedError
 P = ParamSpec('P')
 Future: TypeAlias = 'asyncio.Future[Any]'
 Waiting: TypeAlias = dict[int, Awaited]
 
 class Unswerving(asyncio.Future[Any]):
+    number: int | None = None
+    refused = False
+    successor: Unswerving | None = None
 
     def cancel(self, msg: object=None) -> bool:
         ...
 
+def running_loop() -> asyncio.AbstractEventLoop:
+    ...
+
+def current_task() -> object:
+    ...
+
 class Port(Outcomes[Awaited]):
-    __slots__ = ('loop',)
+    __slots__ = ('loop', 'unswerving')
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__()
         self.loop = ref(loop)
+        self.unswerving: type[Unswerving] = getattr(loop, 'unswerving', Unswerving)
         try:
             loop.add_reader(self.native.fileno(), self.deliver)
         except NotImplementedError:
+            if _proactor.add_reader(loop, self.native.fileno(), self.deliver):
+                return
             raise UnsupportedError(f"the event loop {type(loop).__name__} can't watch descriptors (add_reader); use asyncio's SelectorEventLoop or uvloop") from None
 
     def expect(self, number: int, future: Future) -> None:
@@ -63,6 +77,15 @@ async def outcome(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:
 
 async def unswerving(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> None:
     ...
+
+async def _behind_shield(first: Unswerving, successor: Unswerving) -> None:
+    ...
+
+def _note_failure(cancelled: asyncio.CancelledError, future: Future) -> None:
+    ...
+
+def leave_at_once(lease: _native.Lease) -> bool:
+    ...
 _ports: dict[int, ref[Port]] = {}
 
 def _find(loop: asyncio.AbstractEventLoop) -> Port | None:
@@ -70,4 +93,4 @@ def _find(loop: asyncio.AbstractEventLoop) -> Port | None:
 
 def here(loop: asyncio.AbstractEventLoop) -> Port:
     ...
-os.register_at_fork(after_in_child=_ports.clear)
+_forks.after_fork(_ports.clear)

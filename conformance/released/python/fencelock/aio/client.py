@@ -1,9 +1,10 @@
 from __future__ import annotations
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING, Never
-from fencelock import _hints, _native
-from fencelock._options import Duration, Pem, seconds, text, tls_parts, url_text
+from typing import TYPE_CHECKING, Any, Literal, Never, overload
+from fencelock import _hints, _native, _servers
+from fencelock._options import DEFAULT_GROUP, Duration, Pem, flag, seconds, text, tls_parts
+from fencelock._redis_clients import RedisClient
 from fencelock._shared import ClientBase
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import outcome, unswerving
@@ -13,7 +14,15 @@ from fencelock.aio.recipes import Election, Job, Locks, run_once
 from fencelock.client import Inspection, inspection
 from fencelock.recipes import once_lock
 
-def connect(url: str | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None) -> Entering[Client]:
+@overload
+def connect(url: str | RedisClient | None=..., *, prefix: str | None=..., connect_timeout: Duration | None=..., response_timeout: Duration | None=..., tls_ca: Pem | None=..., tls_cert: Pem | None=..., tls_key: Pem | None=..., tls_server_name: str | None=..., tls_min_version: str | None=..., danger_accept_invalid_certs: bool | None=..., lazy: Literal[False]=...) -> Entering[Client]:
+    ...
+
+@overload
+def connect(url: str | RedisClient | None=..., *, prefix: str | None=..., connect_timeout: Duration | None=..., response_timeout: Duration | None=..., tls_ca: Pem | None=..., tls_cert: Pem | None=..., tls_key: Pem | None=..., tls_server_name: str | None=..., tls_min_version: str | None=..., danger_accept_invalid_certs: bool | None=..., lazy: Literal[True]) -> Client:
+    ...
+
+def connect(url: str | RedisClient | None=None, *, prefix: str | None=None, connect_timeout: Duration | None=None, response_timeout: Duration | None=None, tls_ca: Pem | None=None, tls_cert: Pem | None=None, tls_key: Pem | None=None, tls_server_name: str | None=None, tls_min_version: str | None=None, danger_accept_invalid_certs: bool | None=None, lazy: bool=False) -> Entering[Client] | Client:
     ...
 
 async def _connected(client: Client) -> Client:
@@ -24,16 +33,16 @@ class Client(ClientBase):
     __slots__ = ()
     _title = 'fencelock.aio.Client'
 
-    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
+    def lock(self, name: str, *, ttl: Duration=_native.DEFAULT_TTL, renew: bool=True, max_hold: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, min_replicas: int=0, shared: bool=False, slots: int | None=None, linger: Duration | None=None, confirm_release: bool=True, on_lost: Callable[[Lease], object] | None=None, on_loss: OnLoss='cancel', **refused: Never) -> Lock:
         ...
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
         ...
 
-    def election(self, name: str, *, label: str='', ttl: Duration=_native.DEFAULT_TTL, on_lost: Callable[[Lease], object] | None=None) -> Election:
+    def election(self, name: str, *, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, on_lost: Callable[[Lease], object] | None=None) -> Election:
         ...
 
-    async def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
+    async def once(self, name: str, tick: str, job: Job, *, timeout: Duration | None=None, label: str='', group: str=DEFAULT_GROUP, ttl: Duration=_native.DEFAULT_TTL, keep: Duration | None=None) -> bool:
         ...
 
     async def inspect(self, name: str) -> Inspection:
@@ -49,6 +58,9 @@ class Client(ClientBase):
         ...
     if not TYPE_CHECKING:
         __enter__ = _hints.is_asynchronous('fencelock.aio.Client')
+
+    def __await__(self) -> Generator[Any, Any, Client]:
+        ...
 
     async def __aenter__(self) -> Client:
         ...

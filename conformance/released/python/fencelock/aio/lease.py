@@ -1,5 +1,4 @@
 from __future__ import annotations
-import asyncio
 from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
@@ -8,7 +7,7 @@ from fencelock import _events, _hints, _options
 from fencelock._scopes import begin_scope, end_scope, here
 from fencelock._shared import LeaseBase
 from fencelock.aio._body import Body
-from fencelock.aio._port import outcome, unswerving, watch
+from fencelock.aio._port import current_task, leave_at_once, outcome, unswerving, watch
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
 from fencelock.lease import note_loss
 if TYPE_CHECKING:
@@ -22,8 +21,8 @@ class Lease(LeaseBase):
 
     def __init__(self, native: _native.Lease, lock: Lock) -> None:
         """Made by `Lock.acquire` only."""
-        super().__init__(native, lock)
-        self._cancels = lock.on_loss == 'cancel'
+        LeaseBase.__init__(self, native, lock)
+        self._cancels = lock._on_loss == 'cancel'
         self._bodies: list[Body] = []
 
     async def renew(self) -> None:
@@ -38,7 +37,7 @@ class Lease(LeaseBase):
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         ...
 
-    def _begin_body(self, task: asyncio.Task[Any] | None) -> None:
+    def _begin_body(self, task: Any) -> None:
         ...
     if not TYPE_CHECKING:
         __enter__ = _hints.is_asynchronous('fencelock.aio.Lease')

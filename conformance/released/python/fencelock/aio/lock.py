@@ -1,5 +1,4 @@
 from __future__ import annotations
-import asyncio
 import functools
 import inspect
 import sys
@@ -7,11 +6,12 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, ParamSpec, TypeAlias, TypeVar, get_args
 from fencelock import _hints
-from fencelock._options import Duration, optional_seconds, time_to_wait
-from fencelock._scopes import Place, begin_scope, here, refuse_inner, statement
+from fencelock._no_gil import NO_GIL
+from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, time_to_wait
+from fencelock._scopes import Origin, Place, begin_scope, here, innermost, refuse_inner, statement
 from fencelock._shared import ClientBase, LockBase, OnLost
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import outcome
+from fencelock.aio._port import current_task, outcome
 from fencelock.aio.lease import Lease
 from fencelock.errors import InvalidArgumentError, WouldDeadlockError
 if TYPE_CHECKING:
@@ -24,11 +24,11 @@ class Lock(LockBase[Lease]):
     __slots__ = ('_on_loss',)
     _title = 'fencelock.aio.Lock'
 
-    def __init__(self, client: ClientBase, name: str, *, ttl: Duration, renew: bool, max_hold: Duration | None, label: str, min_replicas: int, shared: bool, slots: int | None, linger: Duration | None, on_lost: OnLost[Lease] | None, on_loss: OnLoss) -> None:
+    def __init__(self, client: ClientBase, name: str, *, ttl: Duration, renew: bool, max_hold: Duration | None, label: str, group: str=DEFAULT_GROUP, min_replicas: int, shared: bool, slots: int | None, linger: Duration | None, confirm_release: bool=True, on_lost: OnLost[Lease] | None, on_loss: OnLoss) -> None:
         """Made by `Client.lock` only."""
         if on_loss not in get_args(OnLoss):
             raise InvalidArgumentError(f'lock {name!r}: on_loss is {on_loss!r}; give "cancel" or "event"', lock=name)
-        super().__init__(client, name, ttl=ttl, renew=renew, max_hold=max_hold, label=label, min_replicas=min_replicas, shared=shared, slots=slots, linger=linger, on_lost=on_lost)
+        super().__init__(client, name, ttl=ttl, renew=renew, max_hold=max_hold, label=label, group=group, min_replicas=min_replicas, shared=shared, slots=slots, linger=linger, confirm_release=confirm_release, on_lost=on_lost)
         self._on_loss = on_loss
 
     @property
@@ -37,6 +37,7 @@ class Lock(LockBase[Lease]):
 
     def acquire(self, timeout: Duration | None=None, **refused: Never) -> Entering[Lease]:
         ...
+    _take_at_once = LockBase[Lease]._take_lingering
 
     async def _acquire(self, limit: float | None, place: Place | None) -> Lease:
         ...

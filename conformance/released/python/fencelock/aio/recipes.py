@@ -1,15 +1,15 @@
 from __future__ import annotations
-import asyncio
 import inspect
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
+from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, callback, time_to_wait
-from fencelock._scopes import Entries, Place, here, statement
+from fencelock._scopes import Entries, Origin, Place, begin_scope, here, statement
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import outcome
+from fencelock.aio._port import current_task, outcome
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
 from fencelock.errors import LockLostError

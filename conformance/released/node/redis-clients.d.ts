@@ -1,0 +1,3 @@
+export interface RedisClient {
+    sendCommand(...given: never[]): unknown;
+}

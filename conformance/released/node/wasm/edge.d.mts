@@ -1,0 +1,3 @@
+import * as native from "./index.js";
+export declare const module = "wasm";
+export { native };

@@ -1,0 +1,4 @@
+export { Client } from "./client.js";
+export { Lock } from "./lock.js";
+export { Meter } from "./measurements.js";
+export { Port } from "./port.js";

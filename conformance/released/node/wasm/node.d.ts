@@ -1,0 +1,2 @@
+import * as native from "./index.js";
+export { native };

@@ -1,0 +1,3 @@
+import type { Platform } from "./platform.js";
+export declare const system: Omit<Platform, "guard">;
+export declare function clockOfThread(): number;

@@ -1,0 +1,40 @@
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, suppress
+from string import Formatter
+from typing import Annotated, Any, Literal
+from fastapi import Depends, HTTPException
+from fastapi.exceptions import RequestValidationError
+from fastapi.requests import HTTPConnection
+from fencelock import _servers, aio
+from fencelock._options import Duration, time_to_wait
+from fencelock._redis_clients import NO_TLS
+from fencelock.aio import Lease
+from fencelock.errors import AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError, UnavailableError, UnsupportedError, WouldDeadlockError
+__all__ = ['Lease', 'locked']
+
+def locked(name: str | Callable[..., object], *, timeout: Duration | None=0.5, status_code: int=409, scope: Literal['request', 'function']='request', client: aio.Client | None=None, **options: Any) -> Any:
+    ...
+
+def _shared_client(url: str | None) -> aio.Client:
+    ...
+
+def _describe(client: aio.Client, name: str, options: dict[str, Any]) -> aio.Lock:
+    ...
+
+async def _acquire(lock: aio.Lock, limit: float | None, status_code: int) -> Lease:
+    ...
+
+def _try_again() -> HTTPException:
+    ...
+
+async def _release(lease: Lease) -> None:
+    ...
+
+def _outermost(connection: HTTPConnection) -> AsyncExitStack:
+    ...
+
+def _from_path(template: str) -> Callable[..., object]:
+    ...
+
+def _value(connection: HTTPConnection, name: str) -> object:
+    ...

@@ -1,0 +1,162 @@
+from __future__ import annotations
+import contextlib
+import inspect
+import math
+import os
+import threading
+import warnings
+from abc import ABCMeta
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+from weakref import WeakValueDictionary, finalize
+from fencelock import _forks
+from fencelock._scopes import here
+from fencelock._shared import ClientBase, LeaseBase
+from fencelock.errors import InvalidArgumentError, NotHeldError, WouldDeadlockError
+from fencelock.filelock import _holds, _system
+from fencelock.filelock._holds import Hold
+from fencelock.filelock._waits import Wait, flag, interval, number
+UNSET: Final = -1
+_singletons: WeakValueDictionary[tuple[type, str], BaseFileLock] = WeakValueDictionary()
+_making = threading.RLock()
+
+@_forks.after_fork
+def _forget() -> None:
+    ...
+
+class _Singletons(ABCMeta):
+    if not TYPE_CHECKING:
+
+        def __call__(cls, *args: Any, **options: Any) -> Any:
+            ...
+
+def _arguments(kind: type, args: tuple[object, ...], options: dict[str, object]) -> dict[str, Any]:
+    ...
+
+class State:
+
+    def __init__(self, timeout: float, blocking: bool, poll_interval: float) -> None:
+        self.timeout = timeout
+        self.blocking = blocking
+        self.poll_interval = poll_interval
+        self.hold: Hold | None = None
+        self.releasing = 0
+        'The process in which a release is under way; 0 for none.'
+        self.gates: dict[int, Any] = {}
+
+class _ThreadState(State, threading.local):
+    pass
+
+class BaseFileLock(metaclass=_Singletons):
+    _client_kind: ClassVar[type[ClientBase]]
+
+    def __init__(self, lock_file: str | os.PathLike[str], timeout: float=-1, mode: int=UNSET, thread_local: bool=True, *, blocking: bool=True, is_singleton: bool=False, poll_interval: float=0.05, lifetime: float | None=None, context_error_policy: str='chain', close_error_policy: str='default', fallback_to_soft: bool=True, preserve_lock_file: bool=False, on_acquired: Callable[[int], object] | None=None, client: ClientBase | None=None) -> None:
+        """Describes the lock. No file is opened."""
+        self._holds: set[Hold] = set()
+        finalize(self, _holds.free, self._holds, of_live_threads=True).atexit = False
+        if context_error_policy != 'chain':
+            raise InvalidArgumentError("context_error_policy must be 'chain'; leave it out")
+        if close_error_policy not in ('default', 'suppress'):
+            raise InvalidArgumentError("close_error_policy must be 'default' or 'suppress'")
+        if client is not None and (not isinstance(client, self._client_kind)):
+            raise InvalidArgumentError(f'client must be a {self._client_kind._title}')
+        self._lock_file = os.fspath(lock_file)
+        self._mode = _checked_mode(mode)
+        self._client = client
+        self._state = (_ThreadState if thread_local else State)(number(timeout, 'timeout'), flag(blocking), interval(poll_interval))
+        self.is_singleton = is_singleton
+        self.lifetime = lifetime
+        self.context_error_policy = context_error_policy
+        self.close_error_policy = close_error_policy
+        self.fallback_to_soft = fallback_to_soft
+        self.preserve_lock_file = preserve_lock_file
+        self.on_acquired = on_acquired
+
+    @property
+    def lock_file(self) -> str:
+        ...
+
+    @property
+    def mode(self) -> int:
+        ...
+
+    @property
+    def has_explicit_mode(self) -> bool:
+        ...
+
+    def is_thread_local(self) -> bool:
+        ...
+
+    @property
+    def timeout(self) -> float:
+        ...
+
+    @timeout.setter
+    def timeout(self, value: float | str) -> None:
+        ...
+
+    @property
+    def blocking(self) -> bool:
+        ...
+
+    @blocking.setter
+    def blocking(self, value: bool) -> None:
+        ...
+
+    @property
+    def poll_interval(self) -> float:
+        ...
+
+    @poll_interval.setter
+    def poll_interval(self, value: float) -> None:
+        ...
+
+    @property
+    def lifetime(self) -> float | None:
+        ...
+
+    @lifetime.setter
+    def lifetime(self, value: float | None) -> None:
+        ...
+
+    @property
+    def lock_counter(self) -> int:
+        ...
+
+    @property
+    def is_locked(self) -> bool:
+        ...
+
+    @property
+    def fence(self) -> int:
+        ...
+
+    def _is_for(self, path: str) -> bool:
+        ...
+
+    def _gate(self, kind: Callable[[], object]) -> Any:
+        ...
+
+    def _wait(self, timeout: float | None, poll_interval: float | None, blocking: bool | None, cancel_check: Callable[[], bool] | None) -> Wait:
+        ...
+
+    def _enter_again(self) -> bool:
+        ...
+
+    def _path(self, wait: Wait) -> str:
+        ...
+
+    def _try_file(self, path: str, lease: LeaseBase) -> bool:
+        ...
+
+    def _leave(self, force: bool) -> LeaseBase | None:
+        ...
+
+class _NotLockedError(NotHeldError, AttributeError):
+    pass
+
+def count_as_filelocks(kind: type) -> None:
+    ...
+
+def _checked_mode(mode: int) -> int | None:
+    ...

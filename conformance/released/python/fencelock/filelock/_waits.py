@@ -1,0 +1,52 @@
+from __future__ import annotations
+import contextlib
+import math
+import threading
+import time
+from collections.abc import Callable
+from decimal import Decimal
+from numbers import Real
+from typing import TYPE_CHECKING
+
+class Timeout(TimeoutError):
+
+    def __init__(self, lock_file: str) -> None:
+        super().__init__(f'the file lock {lock_file!r} is taken')
+        self.lock_file = lock_file
+
+    def __reduce__(self) -> tuple[object, ...]:
+        ...
+if not TYPE_CHECKING:
+    with contextlib.suppress(ImportError):
+        from filelock import Timeout
+
+def number(value: object, what: str) -> float:
+    ...
+
+def interval(value: object, what: str='poll_interval') -> float:
+    ...
+
+def flag(value: object) -> bool:
+    ...
+
+class Wait:
+
+    def __init__(self, lock_file: str, timeout: float, poll_interval: float, cancel_check: Callable[[], bool] | None) -> None:
+        if math.isnan(timeout):
+            raise ValueError('timeout must be a number of seconds, not nan')
+        self._lock_file = lock_file
+        self._end = math.inf if timeout < 0 else time.monotonic() + timeout
+        self._poll_interval = min(poll_interval, threading.TIMEOUT_MAX)
+        self._cancel_check = cancel_check
+
+    def is_endless(self) -> bool:
+        ...
+
+    def pause(self) -> float:
+        ...
+
+    def in_queue(self) -> float | None:
+        ...
+
+    def check(self) -> None:
+        ...

@@ -1,0 +1,7 @@
+from redis.lock import Lock as _Theirs
+from fencelock._drop_in.blocking import Blocking
+from fencelock.redis import asyncio as asyncio
+__all__ = ['Lock']
+
+class Lock(Blocking, _Theirs):
+    _library = 'redis'

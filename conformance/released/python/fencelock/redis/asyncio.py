@@ -1,0 +1,6 @@
+from redis.asyncio.lock import Lock as _Theirs
+from fencelock._drop_in.awaiting import Awaiting
+__all__ = ['Lock']
+
+class Lock(Awaiting, _Theirs):
+    _library = 'redis'
