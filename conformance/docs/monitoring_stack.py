@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from private_server import ROOT, TARGET
+from private_server import ROOT
+from programs import rust_program
 
 SHIPPED = ROOT / "docs/monitoring"
-PROGRAM = str(TARGET / "debug/fencelock")
 GROUPS = ["--group=orders=order-*", "--group=carts=cart-*"]
 # The shipped limits of a minute or more become this one, in seconds.
 LIMIT = 15
@@ -99,10 +99,13 @@ def configure(folder: Path, otlp: str, targets: dict[str, str]) -> None:
 @contextlib.contextmanager
 def stack(folder: Path, url: str) -> Iterator[Stack]:
     """The exporter looks at `url`, and the node exporter reads the files in `folder`."""
+    tool = [f"{ROOT}/scripts/setup/tool.sh", "collector"]
+    otelcol = subprocess.check_output(tool, text=True).strip() + "/otelcol"
+    program = rust_program("fencelock")
     prometheus, otlp, collector, node, exporter = free_addresses(5)
     configure(folder, otlp, {"fencelock": exporter, "collector": collector, "node": node})
     with (
-        running(str(TARGET / "tools/collector/otelcol"), f"--config={folder}/collector.yml"),
+        running(otelcol, f"--config={folder}/collector.yml"),
         running(
             *("prometheus-node-exporter", f"--web.listen-address={node}", "--log.level=warn"),
             *("--collector.disable-defaults", "--collector.textfile"),
@@ -113,7 +116,7 @@ def stack(folder: Path, url: str) -> Iterator[Stack]:
             *(f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/data"),
         ),
         running(
-            PROGRAM, "exporter", "--url", url, "--listen", exporter, "--top-after=3s", *GROUPS
+            program, "exporter", "--url", url, "--listen", exporter, "--top-after=3s", *GROUPS
         ) as process,
     ):
         yield Stack(prometheus, otlp, process)

@@ -1,5 +1,5 @@
 // The documentation's examples: TypeScript is compiled, strictly, and each is run as a program of its own. One behind a line with
-// a file's name is left to conformance/docs/check_services.py.
+// a file's name is left to conformance/docs/test_services.py.
 
 import assert from "node:assert/strict";
 import { execFile, spawnSync } from "node:child_process";

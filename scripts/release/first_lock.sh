@@ -10,10 +10,7 @@ unset LD_LIBRARY_PATH
 export FENCELOCK_URL=file:locks.db PIP_DISABLE_PIP_VERSION_CHECK=1
 
 # Writes the first example in a language on a page into a file.
-example() {
-    awk -v begin="\`\`\`$1" '$0 == begin { on = 1; next } on && /^```$/ { exit } on' "$ROOT/$2" >"$3"
-    [[ -s "$3" ]] || fail "$2 has no example in $1"
-}
+example() { "${PYTHON:-python3}" "$ROOT/conformance/docs/pages.py" "$2" "$1" >"$3"; }
 
 # Prints the size of files and folders, in kB.
 kilobytes() { echo $(($(find "$@" -type f -exec cat {} + | wc -c) / 1000)); }

@@ -1,5 +1,5 @@
 """Checks that what the site's pages link to is there (files, and headings in them), that they load
-nothing from elsewhere, and, where there is a chromium, that the reader's language is remembered."""
+nothing from elsewhere, and, in chromium, that the reader's language is remembered."""
 
 from __future__ import annotations
 
@@ -106,7 +106,11 @@ def main() -> int:
             if not there and (target in pages or not target.is_file()):
                 broken.add(f"{file.relative_to(site)} links to {link}, which is not there")
     browser = shutil.which("chromium")
-    if browser and not remembers_language(browser, site):
+    if not browser:
+        print("NOT RUN: the site's language tabs, as chromium is not installed")
+        if os.environ.get("CI"):
+            broken.add("CI must run every check; install chromium")
+    elif not remembers_language(browser, site):
         broken.add("the language that was chosen on one page is not shown on the next")
     print(*sorted(broken), sep="\n", end="\n" if broken else "")
     return 1 if broken or not pages else 0

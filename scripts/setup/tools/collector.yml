@@ -1,4 +1,4 @@
-# The smallest OpenTelemetry Collector that takes OTLP and serves it to Prometheus, for check_monitoring.py.
+# The smallest OpenTelemetry Collector that takes OTLP and serves it to Prometheus, for test_monitoring.py.
 dist:
   name: otelcol
   output_path: .

@@ -1,9 +1,9 @@
 """Makes trouble, and checks that each shipped alert fires and each query of the dashboard has data.
 
 Redis, Prometheus, the node exporter and the OpenTelemetry Collector are the real ones, and this
-program is the instrumented service. test-monitoring.sh installs them, and runs it.
+program is the instrumented service. scripts/test/monitoring.sh runs it.
 
-check_monitoring.py [PICTURE]: also plots the dashboard's graphs into this file.
+If FENCELOCK_DASHBOARD_PICTURE names a file, the dashboard's graphs are plotted into it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ import random
 import re
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -24,16 +23,21 @@ from pathlib import Path
 
 import fencelock
 import fencelock.otel
+import pytest
 import redis
-from monitoring_stack import PROGRAM, SHIPPED, Stack, dashboard, filled, quick_rules, running, stack
+from monitoring_stack import Stack, dashboard, filled, quick_rules, running, stack
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.resources import Resource
-from plot_dashboard import plot
-from private_server import private_server
+from pages import marked
+from programs import rust_program, server
 
-PATIENCE = 180
+pytestmark = pytest.mark.long
+
+SETUP = "monitoring/setup.py"
+CLAIMED = {SETUP}
+TIMEOUT_S = 180
 # The alerts that have been seen to fire.
 fired: set[str] = set()
 # Two forked workers, each of which loses its first lease before it has exported anything.
@@ -53,7 +57,7 @@ sys.exit(os.wait()[1] or os.wait()[1])
 
 def wait_until(missing: Callable[[], object], what: str) -> None:
     """Waits until nothing is missing. Prometheus may not listen yet."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + TIMEOUT_S
     while True:
         try:
             lack = missing()
@@ -62,8 +66,7 @@ def wait_until(missing: Callable[[], object], what: str) -> None:
         if not lack:
             print("ok:", what.strip(), flush=True)
             return
-        if time.monotonic() > end:
-            sys.exit(f"never: {what}: {lack}")
+        assert time.monotonic() < end, f"[timing] not within {TIMEOUT_S} s: {what}: {lack}"
         time.sleep(0.5)
 
 
@@ -110,12 +113,12 @@ def calm(on: Stack, client: fencelock.Client) -> None:
     wait_until(lambda: on.query("ALERTS"), "no alert is active")
 
 
-def stall(on: Stack, client: fencelock.Client, server: redis.Redis) -> None:
+def stall(on: Stack, client: fencelock.Client, admin: redis.Redis) -> None:
     """Stops the server until a renewal is late. One of these TTLs nearly runs out each time."""
     for _ in range(10):
         leases = [client.lock(f"cart-t{ttl}", ttl=ttl, group="carts").acquire() for ttl in (4, 5)]
         time.sleep(1)
-        server.client_pause(2500)
+        admin.client_pause(2500)
         time.sleep(6)
         for lease in leases:
             with contextlib.suppress(fencelock.LockLostError):
@@ -127,20 +130,16 @@ def stall(on: Stack, client: fencelock.Client, server: redis.Redis) -> None:
 
 def documented_service(on: Stack, url: str) -> None:
     """The manual's setup keeps workers apart, and a counter that begins with 1 raises its alert."""
-    page = (SHIPPED.parent / "prometheus.md").read_text()
-    (setup,) = re.findall(
-        r"<!-- check_monitoring.py runs this -->\n```python\n(.*?)```", page, re.S
-    )
     settings = {"OTEL_SERVICE_NAME": "web", "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{on.otlp}"}
     environment = os.environ | settings | {"FENCELOCK_URL": url}
-    command = [sys.executable, "-c", setup + WORKERS]
-    subprocess.run(command, env=environment, check=True, timeout=PATIENCE)
+    command = [sys.executable, "-c", marked()[SETUP] + WORKERS]
+    subprocess.run(command, env=environment, check=True, timeout=TIMEOUT_S)
     losses = 'fencelock_losses_total{job="web"} == 1'
     wait_until(lambda: len(on.query(losses)) != 2, "each worker has its own series")
     expect(on, "LeasesLost", 'job="web", fencelock_reason="max_hold"')
 
 
-def durations_without_unit(folder: Path) -> None:
+def test_dashboard_finds_durations_without_a_unit(tmp_path: Path) -> None:
     """Node's PrometheusExporter leaves `_seconds` out, and the dashboard must find that, too."""
     targets = [target for panel in dashboard()["panels"] for target in panel.get("targets", [])]
     tests = []
@@ -153,8 +152,8 @@ def durations_without_unit(folder: Path) -> None:
         found = [{"labels": "{}", "value": 1}]
         test = {"expr": f"count({query})", "eval_time": "1m", "exp_samples": found}
         tests.append({"interval": "1s", "input_series": series, "promql_expr_test": [test]})
-    (folder / "units.yml").write_text(json.dumps({"tests": tests}))
-    subprocess.run(["promtool", "test", "rules", folder / "units.yml"], check=True)
+    (tmp_path / "units.yml").write_text(json.dumps({"tests": tests}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "units.yml"], check=True)
 
 
 def empty_queries(on: Stack) -> list[str]:
@@ -168,16 +167,17 @@ def empty_queries(on: Stack) -> list[str]:
 
 def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None:
     def job(name: str, lock: str, *command: str) -> list[str]:
-        return [PROGRAM, "run", lock, f"--url={url}", f"--metrics={folder}/{name}.prom", *command]
+        options = [f"--url={url}", f"--metrics={folder}/{name}.prom"]
+        return [rust_program("fencelock"), "run", lock, *options, *command]
 
     subprocess.run(job("report", "report", "true"), check=True)
     with (
-        redis.Redis.from_url(url) as server,
+        redis.Redis.from_url(url) as admin,
         running(*job("import", "import", "sleep", "3600")),
         client.lock("order-0", group="orders"),
         running(*job("audit", "order-0", "true")),
     ):
-        server.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+        admin.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
         expect(on, "ServerMayEvict")
         expect(on, "LongWait", 'fencelock_lock="order-0", fencelock_group="orders"')
         expect(on, "AcquiresFail", 'fencelock_group="orders", fencelock_outcome="acquire_timeout"')
@@ -188,31 +188,29 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         lease = client.lock("cart-forced", group="carts").acquire()
         client.force_release(lease.name)
         expect(on, "LeasesLost", 'job="shop", fencelock_reason="refused"')
-        stall(on, client, server)
+        stall(on, client, admin)
         wait_until(lambda: empty_queries(on), "each query of the dashboard has data")
         assert on.query("node_textfile_scrape_error == 0")
 
 
-def main() -> None:
-    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as server:
-        durations_without_unit(Path(folder))
-        url = server.enter_context(private_server("debug"))
-        with stack(Path(folder), url) as on:
+def test_each_alert_fires_and_each_query_has_data(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as backend:
+        url = backend.enter_context(server())
+        with stack(tmp_path, url) as on:
             wait_until(lambda: len(on.query("up == 1")) != 3, "Prometheus scrapes all targets")
             begun = time.time()
             with service(on, url) as client:
                 calm(on, client)
-                trouble(on, client, url, Path(folder))
-                if sys.argv[1:]:
-                    plot(on, begun, Path(sys.argv[1]))
+                trouble(on, client, url, tmp_path)
+                if picture := os.environ.get("FENCELOCK_DASHBOARD_PICTURE"):
+                    # Importing matplotlib takes seconds, which each collection would pay.
+                    from plot_dashboard import plot
+
+                    plot(on, begun, Path(picture))
             documented_service(on, url)
-            server.close()
+            backend.close()
             expect(on, "ServerDown")
             assert not on.query("fencelock_server_held_locks")
             on.exporter.terminate()
             expect(on, "ExporterDown")
     assert fired == set(re.findall(r"alert: Fencelock(\w+)", quick_rules())), "an alert is untried"
-
-
-if __name__ == "__main__":
-    main()

@@ -1,0 +1,142 @@
+"""Installs the C library into a fresh prefix, and builds and runs what its users would.
+
+These tests need Rust, the C toolchain and Redis, but not the Python package.
+"""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+from pages import ROOT, marked
+from programs import PYTHON, ExitError, build, interrupt_worker, run
+
+C = ROOT / "bindings/c"
+INSTALL = ROOT / "scripts/install/c-library.sh"
+CLAIMED = {f"examples/{name}" for name in marked("examples/") if name.endswith((".c", ".cpp"))}
+# This one runs until it is stopped.
+WORKER = "examples/stopping.c"
+# Those that a page shows, and those that it only links to.
+PROGRAMS = sorted(
+    {f"examples/{file.name}" for file in C.glob("examples/*") if file.suffix in (".c", ".cpp")}
+    - {WORKER}
+)
+STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
+STANDARDS = {".c": ["-std=c11", "-D_GNU_SOURCE"], ".cpp": ["-std=c++17"]}
+COMPILERS = {"gcc": {".c": "gcc", ".cpp": "g++"}, "clang": {".c": "clang", ".cpp": "clang++"}}
+
+
+class Prefix:
+    """A folder in which the library is installed."""
+
+    def __init__(self, folder: Path) -> None:
+        build([INSTALL], env={"PREFIX": str(folder)})
+        self.folder = folder
+        self.static = folder / "lib/libfencelock.a"
+
+    def pkg_config(self, *arguments: str) -> list[str]:
+        path = {"PKG_CONFIG_PATH": str(self.folder / "lib/pkgconfig")}
+        return shlex.split(run(["pkg-config", *arguments, "fencelock"], env=path))
+
+    def compile(self, source: Path, into: Path, *link: str | Path, by: str = "gcc") -> Path:
+        flags = [*STANDARDS[source.suffix], *STRICT, *self.pkg_config("--cflags")]
+        program = into / source.stem
+        build([COMPILERS[by][source.suffix], *flags, source, "-o", program, *link])
+        return program
+
+    def run(self, url: str, *command: str | Path) -> None:
+        run(command, env={"FENCELOCK_URL": url, "LD_LIBRARY_PATH": str(self.folder / "lib")})
+
+
+@pytest.fixture(scope="session")
+def prefix(tmp_path_factory: pytest.TempPathFactory) -> Prefix:
+    return Prefix(tmp_path_factory.mktemp("prefix"))
+
+
+@pytest.fixture(scope="session")
+def other_rust_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    library = tmp_path_factory.mktemp("other") / "libother.a"
+    source = C / "tests/beside/other.rs"
+    build(["rustc", "--edition=2024", "--crate-type=staticlib", "-o", library, source])
+    return library
+
+
+@pytest.mark.parametrize("compiler", COMPILERS)
+@pytest.mark.parametrize("name", [*PROGRAMS, "tests/layer.cpp"])
+def test_program_builds_by_pkg_config(
+    name: str, compiler: str, prefix: Prefix, redis_url: str, tmp_path: Path
+) -> None:
+    program = prefix.compile(C / name, tmp_path, *prefix.pkg_config("--libs"), by=compiler)
+    prefix.run(redis_url, program)
+
+
+@pytest.mark.parametrize("compiler", COMPILERS)
+def test_examples_build_by_cmake(
+    compiler: str, prefix: Prefix, redis_url: str, tmp_path: Path
+) -> None:
+    build(
+        ["cmake", "-S", C / "examples", "-B", tmp_path, f"-DCMAKE_PREFIX_PATH={prefix.folder}"],
+        env={"CC": COMPILERS[compiler][".c"], "CXX": COMPILERS[compiler][".cpp"]},
+    )
+    build(["cmake", "--build", tmp_path, "--parallel", "2"])
+    for name in ("lock", "events", "lock_cpp", "lock_static"):
+        # No LD_LIBRARY_PATH: CMake writes the library's folder into the program.
+        run([tmp_path / name], env={"FENCELOCK_URL": redis_url})
+
+
+def find_package(version: str, prefix: Prefix, project: Path) -> None:
+    (project / "CMakeLists.txt").write_text(
+        "cmake_minimum_required(VERSION 3.16)\nproject(x C)\n"
+        f"find_package(fencelock {version} REQUIRED)\n"
+    )
+    build(["cmake", "-S", project, "-B", project, f"-DCMAKE_PREFIX_PATH={prefix.folder}"])
+
+
+def test_cmake_accepts_the_installed_version(prefix: Prefix, tmp_path: Path) -> None:
+    find_package("0.1", prefix, tmp_path)
+
+
+@pytest.mark.parametrize("version", ["0.2", "1.0"])
+def test_cmake_refuses_a_later_version(version: str, prefix: Prefix, tmp_path: Path) -> None:
+    with pytest.raises(ExitError, match=r"requested\s+version"):
+        find_package(version, prefix, tmp_path)
+
+
+def test_static_library_exports_only_our_functions(prefix: Prefix) -> None:
+    listing = run(["nm", "--extern-only", "--defined-only", "--format=just-symbols", prefix.static])
+    exported = sorted(line for line in listing.splitlines() if line and not line.endswith(":"))
+    assert exported == (C / "symbols.txt").read_text().split()
+
+
+@pytest.mark.parametrize("sqlite", ["-l:libsqlite3.a -lm", "-lsqlite3"], ids=["static", "shared"])
+@pytest.mark.parametrize("ours", ["first", "last"])
+def test_static_library_links_beside_sqlite_and_other_rust(
+    ours: str, sqlite: str, prefix: Prefix, other_rust_library: Path, redis_url: str, tmp_path: Path
+) -> None:
+    archives = [prefix.static, other_rust_library][:: 1 if ours == "first" else -1]
+    system = [*sqlite.split(), *prefix.pkg_config("--static", "--libs-only-l")[1:]]
+    program = prefix.compile(C / "tests/beside.c", tmp_path, f"-I{C}/tests", *archives, *system)
+    run([program], env={"FENCELOCK_URL": redis_url})
+
+
+def test_worker_finishes_and_releases_at_sigterm(
+    prefix: Prefix, redis_url: str, tmp_path: Path
+) -> None:
+    worker = prefix.compile(C / WORKER, tmp_path, prefix.static, "-lm", "-lpthread", "-ldl")
+    probe = Path(__file__).with_name("is_free.c")
+    is_free = prefix.compile(probe, tmp_path, *prefix.pkg_config("--libs"))
+    interrupt_worker([worker], tmp_path, redis_url)
+    prefix.run(redis_url, is_free, "send-invoices")
+
+
+def test_install_honours_destdir(tmp_path: Path) -> None:
+    places = {"PREFIX": "/opt/x", "LIBDIR": "/opt/x/lib/here", "DESTDIR": str(tmp_path)}
+    build([INSTALL], env=places)
+    for name in ("lib/here/libfencelock.so.0", "lib/here/libfencelock.a", "include/fencelock.hpp"):
+        assert (tmp_path / "opt/x" / name).exists()
+    assert str(tmp_path) not in (tmp_path / "opt/x/lib/here/pkgconfig/fencelock.pc").read_text()
+
+
+def test_ctypes_example_runs(prefix: Prefix, redis_url: str) -> None:
+    prefix.run(redis_url, *PYTHON, C / "examples/ffi.py")

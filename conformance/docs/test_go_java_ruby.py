@@ -1,0 +1,64 @@
+"""Runs the examples in Go, Java and Ruby. Each is a file, whose path is its name in the page."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import fencelock
+import pytest
+from private_server import ROOT, TARGET
+from programs import GO, JAVA, Command, Program, build, free_port, run
+
+# Programs that take a lock, print its fencing token, and exit.
+PROGRAMS = [
+    "bindings/go/examples/lock/main.go",
+    "bindings/go/otelfencelock/example/main.go",
+    "bindings/jvm/examples/java/Invoice.java",
+    "bindings/jvm/examples/java/Measured.java",
+    "bindings/jvm/examples/java/Reentrant.java",
+    "bindings/ruby/examples/lock.rb",
+    "bindings/ruby/examples/metrics.rb",
+]
+GO_SERVICE = "bindings/go/examples/service/main.go"
+CLAIMED = {*PROGRAMS, GO_SERVICE}
+
+
+def prepare(name: str, folder: Path) -> Command:
+    """Builds an example if its language needs that, and returns the command that runs it."""
+    file = ROOT / name
+    if file.suffix == ".go":
+        build([GO, "build", "-o", folder / "example", "."], file.parent)
+        return [folder / "example"]
+    if file.suffix == ".java":
+        return [*JAVA, "-cp", f"{TARGET}/jvm/lib/*", file]
+    return ["ruby", f"-I{ROOT}/bindings/ruby/lib", file]
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_example_writes_under_a_fence(name: str, redis_url: str, tmp_path: Path) -> None:
+    output = run(prepare(name, tmp_path), tmp_path, {"FENCELOCK_URL": redis_url})
+    assert "writing under fence" in output
+
+
+def test_go_service_waits_for_the_lock_and_releases_it(redis_url: str, tmp_path: Path) -> None:
+    command, port = prepare(GO_SERVICE, tmp_path), free_port()
+    address = f"http://127.0.0.1:{port}/invoices/17/pay"
+    pay = ["curl", "--silent", "--show-error", "--fail", "-X", "POST", address]
+    with (
+        fencelock.connect(redis_url) as client,
+        ThreadPoolExecutor() as pool,
+        Program(command, tmp_path, FENCELOCK_URL=redis_url, PORT=str(port)) as service,
+    ):
+        service.wait_for_port(port)
+        with client.lock("invoice-17"):
+            response = pool.submit(run, pay)
+            service.wait_for(
+                lambda: response.done() or client.inspect("invoice-17").waiters == 1,
+                "the request to queue",
+            )
+            if response.done():
+                pytest.fail(f"[broken promise] the lock is taken, but: {response.result()}")
+        assert "paid under fence" in response.result()
+        service.stop()
+        assert client.inspect("invoice-17").holders == ()

@@ -1,0 +1,45 @@
+"""Each marked example has a test, and is the same as the file that the test runs."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+import test_c
+import test_go_java_ruby
+import test_monitoring
+import test_postgres
+import test_services
+from pages import ROOT, all_examples, marked
+
+MODULES = [test_c, test_go_java_ruby, test_monitoring, test_postgres, test_services]
+# Examples that this suite only compares with their files.
+COMPARED_ONLY = {
+    # KotlinTest.kt runs it.
+    "bindings/jvm/examples/kotlin/Invoice.kt",
+    # Parts of an application in Spring or Rails, which can't run alone.
+    "bindings/jvm/examples/spring/Monitoring.java",
+    "bindings/jvm/examples/spring/Scheduling.java",
+    "bindings/ruby/examples/report_job.rb",
+}
+FILES = {
+    **{name: name for name in marked() if name.startswith("bindings/")},
+    **{name: f"bindings/c/{name}" for name in marked() if name.startswith("examples/")},
+    **{name: f"docs/examples/{name}" for name in marked() if name.endswith(".rs")},
+}
+
+
+def test_tests_claim_exactly_the_marked_examples() -> None:
+    claimed = COMPARED_ONLY.union(*(module.CLAIMED for module in MODULES))
+    assert not marked().keys() - claimed, "no test claims these examples"
+    assert not claimed - marked().keys(), "no page has these examples"
+
+
+def test_no_two_examples_have_one_name() -> None:
+    names = Counter(example.name for example in all_examples() if example.name)
+    assert [name for name, count in names.items() if count > 1] == []
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_example_is_the_same_as_its_file(name: str) -> None:
+    assert marked()[name] == (ROOT / FILES[name]).read_text()
