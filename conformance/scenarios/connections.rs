@@ -4,6 +4,7 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -36,7 +37,7 @@ fn connections_killed_while_waiting(stage: &Stage) {
     lease.release().unwrap();
     let next = waiting.lease();
     let took = between(lease.claimed_until(), next.at);
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }
@@ -116,12 +117,12 @@ fn a_server_that_restarts(stage: &Stage) {
     // A round trip of its own: it has read by then that it is in the queue. A wait that was
     // never answered may give up.
     b.inspect("x");
+    // The server forgets the holder: outside the promise.
+    stage.history.forgive("x");
     stage.server.kill();
     assert!(!waiting.is_over());
     stage.server.restart();
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
     next.release().unwrap();
-    // The server forgot the holder: outside the promise.
-    stage.history.forgive("x");
 }

@@ -12,6 +12,7 @@ use fencelock_conformance::line::{Fault, Fields};
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, long, millis};
 
@@ -52,7 +53,7 @@ fn a_killed_holder(stage: &Stage) {
     holder.kill();
     let next = waiting.lease();
     let took = between(begun, next.at);
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
     stage.nothing_left("x");
@@ -78,7 +79,7 @@ fn a_killed_chain(stage: &Stage) {
         party.kill();
     }
     let took = between(begun, boot_nanos());
-    assert!(took < 2 * SLACK, "{took:?}");
+    assert_within(took, 2 * SLACK);
     let last = stage.party(0).acquire("x").attempt().expect("everybody is dead");
     last.release().unwrap();
     stage.nothing_left("x");
@@ -107,7 +108,7 @@ fn a_child_of_a_killed_holder(stage: &Stage) {
     let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    assert!(between(begun, next.at) < SLACK);
+    assert_within(between(begun, next.at), SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }
@@ -130,7 +131,8 @@ fn a_backup(stage: &Stage) {
     let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    assert!(between(begun, next.at) < SLACK, "its end is still known at once");
+    // The holder's end is still noticed at once.
+    assert_within(between(begun, next.at), SLACK);
     next.release().unwrap();
 }
 
@@ -201,7 +203,7 @@ fn a_killed_holder_elsewhere(stage: &Stage) {
     let begun = boot_nanos();
     inside.kill();
     let next = waiting.lease();
-    assert!(between(begun, next.at) < SLACK);
+    assert_within(between(begun, next.at), SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
     theirs.release().unwrap();
@@ -286,7 +288,7 @@ fn a_full_disk(stage: &Stage) {
     assert!(fault.message().contains("; "), "what happened; what to do: {fault:?}");
     let loss = lease.lost();
     assert_eq!(loss.reason, "expired");
-    assert!(between(lease.at, loss.at) < millis(2_000) + SLACK);
+    assert_within(between(lease.at, loss.at), millis(2_000) + SLACK);
     party.driver().limit_files(u64::MAX);
     party.acquire("y").timeout(5_000).lease().release().unwrap();
     stage.party(0).acquire("x").timeout(5_000).lease().release().unwrap();

@@ -92,13 +92,13 @@ fn a_name_and_its_hash_tag_are_apart(stage: &Stage) {
 }
 
 fn prefixes_are_apart(stage: &Stage) {
+    // The two parties mean different locks by "x".
+    stage.history.ignore("x");
     let a = stage.connect(stage.driver(0), &stage.with_prefix("app:")).unwrap();
     let b = stage.party(1);
     let lease = a.acquire("x").lease();
     let other = b.acquire("x").attempt().expect("another key");
     assert!(b.acquire("app:x").attempt().is_none(), "the same key");
-    // Both claim what they call x: by right.
-    stage.history.forgive("x");
     other.release().unwrap();
     lease.release().unwrap();
     let waiting = b.acquire("app:x").start();

@@ -7,6 +7,7 @@ use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_testserver::TestServer;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, long, millis};
 
@@ -39,7 +40,7 @@ fn no_message_arrives(stage: &Stage) {
         last.release().unwrap();
         let next = waiting.lease();
         let took = between(last.claimed_until(), next.at);
-        assert!(took < millis(TTL / 3) + SLACK, "{took:?}");
+        assert_within(took, millis(TTL / 3) + SLACK);
         last = next;
     }
     last.release().unwrap();
@@ -88,7 +89,7 @@ fn the_servers_clock_steps_back(stage: &Stage) {
     holder.kill();
     let next = waiting.lease();
     let took = between(killed, next.at);
-    assert!(took < millis(TTL + TTL / 3) + SLACK, "{took:?}");
+    assert_within(took, millis(TTL + TTL / 3) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
 }
@@ -102,6 +103,7 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
     let lease = holder.acquire("x").ttl(TTL).lease();
     let waiting = waiter.acquire("x").ttl(TTL).start();
     await_queue(&server);
+    stage.history.forgive("x");
     server.set_clock(HOUR);
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
@@ -114,7 +116,6 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
     let again = waiter.acquire("x").ttl(TTL).lease();
     assert!(again.fence > next.fence, "the clock is behind the last fence");
     again.release().unwrap();
-    stage.history.forgive("x");
 }
 
 /// First come, first served, and what each costs does not grow with the queue.

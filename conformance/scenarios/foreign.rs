@@ -5,14 +5,20 @@ use fencelock_conformance::line::Fields;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::assert_within;
 
 use crate::cast::REDIS_PY;
 use crate::{SLACK, between};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("a_foreign_holder_excludes_us", a_foreign_holder_excludes_us).on(Backend::Redis),
-    Scenario::solo("we_exclude_a_foreign_client", we_exclude_a_foreign_client).on(Backend::Redis),
+    Scenario::solo("a_foreign_holder_excludes_us", a_foreign_holder_excludes_us)
+        .beside(&REDIS_PY)
+        .on(Backend::Redis),
+    Scenario::solo("we_exclude_a_foreign_client", we_exclude_a_foreign_client)
+        .beside(&REDIS_PY)
+        .on(Backend::Redis),
     Scenario::solo("sections_mixed_with_foreign_ones", sections_mixed_with_foreign_ones)
+        .beside(&REDIS_PY)
         .on(Backend::Redis),
     Scenario::solo("a_key_without_an_end_is_told_of", a_key_without_an_end_is_told_of)
         .on(Backend::Redis),
@@ -38,7 +44,7 @@ fn a_foreign_holder_excludes_us(stage: &Stage) {
     let next = waiting.lease();
     // Nobody tells us: the head of the queue looks every 100 ms.
     let took = between(lease.claimed_until(), next.at);
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }

@@ -6,6 +6,7 @@ use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -98,7 +99,7 @@ fn a_discarded_lease_lapses(stage: &Stage) {
     lease.discard();
     assert!(b.acquire("x").attempt().is_none());
     let next = b.acquire("x").lease();
-    assert!(between(begun, next.at) < millis(TTL) + SLACK);
+    assert_within(between(begun, next.at), millis(TTL) + SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }

@@ -4,6 +4,7 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -37,7 +38,7 @@ fn goes_to_who_waits(stage: &Stage) {
     let released = boot_nanos();
     let second = b.acquire("x").lease();
     let took = between(released, second.at);
-    assert!(took < millis(LINGER) + SLACK, "{took:?}");
+    assert_within(took, millis(LINGER) + SLACK);
     assert!(second.fence > first.fence);
     second.release().unwrap();
     stage.nothing_left("x");
@@ -77,7 +78,7 @@ fn a_client_with_a_line_lets_others_in(stage: &Stage) {
         }
         lease = next.lease();
         let waited = between(begun, boot_nanos());
-        assert!(waited < millis(20) + SLACK, "{waited:?}");
+        assert_within(waited, millis(20) + SLACK);
     };
     waiting.lease().release().unwrap();
     last.lease().release().unwrap();
@@ -119,7 +120,7 @@ fn a_killed_client(stage: &Stage) {
     let begun = boot_nanos();
     let next = other.acquire("x").lease();
     let took = between(begun, next.at);
-    assert!(took < millis(TTL) + SLACK, "{took:?}");
+    assert_within(took, millis(TTL) + SLACK);
     assert!(next.fence > last.fence);
     next.release().unwrap();
     stage.nothing_left("x");

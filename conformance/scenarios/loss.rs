@@ -7,6 +7,7 @@ use fencelock_conformance::line::Fault;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::tables::Tables;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -47,8 +48,8 @@ fn expiry(stage: &Stage) {
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
     let next = waiting.lease();
-    assert!(between(lease.at, next.at) < millis(TTL) + SLACK);
-    assert!(between(lease.at, lease.lost().at) < millis(TTL) + SLACK);
+    assert_within(between(lease.at, next.at), millis(TTL) + SLACK);
+    assert_within(between(lease.at, lease.lost().at), millis(TTL) + SLACK);
     assert!(next.fence > lease.fence);
     assert_lost(&lease, "expired");
     // The late release has not touched what is another's now.
@@ -67,7 +68,7 @@ fn max_hold(stage: &Stage) {
     stage.await_queue("x", 1);
     let next = waiting.lease();
     let held = between(lease.at, next.at);
-    assert!(held < millis(MOST) + SLACK, "{held:?}");
+    assert_within(held, millis(MOST) + SLACK);
     assert_lost(&lease, "max_hold");
     next.release().unwrap();
     stage.nothing_left("x");
@@ -79,7 +80,7 @@ fn a_deleted_key_loses_the_lease(stage: &Stage) {
     let begun = boot_nanos();
     stage.delete("x");
     let loss = lease.lost();
-    assert!(between(begun, loss.at) < millis(TTL / 3) + SLACK);
+    assert_within(between(begun, loss.at), millis(TTL / 3) + SLACK);
     assert_lost(&lease, "refused");
     stage.nothing_left("x");
 }
@@ -96,7 +97,8 @@ fn a_forced_release(stage: &Stage) {
     let begun = boot_nanos();
     assert_eq!(other.force_release("x"), Ok(true));
     let (loss, next) = (lease.lost(), waiting.lease());
-    assert!(between(begun, loss.at) < SLACK && between(begun, next.at) < SLACK);
+    assert_within(between(begun, loss.at), SLACK);
+    assert_within(between(begun, next.at), SLACK);
     assert!(next.fence > lease.fence);
     assert_lost(&lease, "refused");
     assert!(next.is_held());
@@ -130,7 +132,7 @@ fn holder_stopped_past_its_ttl(stage: &Stage) {
     let begun = boot_nanos();
     holder.driver().stop();
     let next = waiting.lease();
-    assert!(between(begun, next.at) < millis(TTL) + SLACK);
+    assert_within(between(begun, next.at), millis(TTL) + SLACK);
     assert!(next.fence > lease.fence);
 
     // The first thing that it does when it goes on is to look.
@@ -151,7 +153,7 @@ fn a_server_paused_too_long(stage: &Stage) {
     // The server cannot say so: it is told by the clock.
     let loss = lease.lost();
     assert_eq!(loss.reason, "expired");
-    assert!(between(lease.at, loss.at) < 2 * millis(TTL) + SLACK);
+    assert_within(between(lease.at, loss.at), 2 * millis(TTL) + SLACK);
     assert!(!lease.is_held());
     stage.server.resume();
     assert_lost(&lease, "expired");
@@ -185,8 +187,9 @@ fn a_server_that_forgot_everything(stage: &Stage) {
     // A round trip of its own: it has read by then that it is in the queue. A wait that was
     // never answered may give up.
     b.inspect("x");
+    // Outside the promise: the holder is forgotten, and the waiter gets in.
+    stage.history.forgive("x");
     stage.server.restart();
-    // Outside the promise: who holds is forgotten, and the waiter gets in.
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
     let reason = lease.lost().reason;
@@ -195,5 +198,4 @@ fn a_server_that_forgot_everything(stage: &Stage) {
     assert!(next.is_held());
     next.release().unwrap();
     stage.nothing_left("x");
-    stage.history.forgive("x");
 }

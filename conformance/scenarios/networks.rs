@@ -9,6 +9,7 @@ use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_testserver::TestServer;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -61,7 +62,8 @@ fn the_old_server_is_met_by_a_release(stage: &Stage) {
     taken.release().unwrap();
     waiting.lease().release().unwrap();
     let took = between(begun, boot_nanos());
-    assert!(took < SLACK, "it was passed over: {took:?}");
+    // A waiter that was passed over would take longer.
+    assert_within(took, SLACK);
 }
 
 /// One answer too many, and each later request would get the answer of the one before.
@@ -153,14 +155,15 @@ fn a_firewall_forgets_its_flows(stage: &Stage) {
         party.acquire(&name(number)).lease().release().unwrap();
     }
     let took = between(begun, boot_nanos());
-    assert!(took < millis(2 * ANSWER) + SLACK, "each paid: {took:?}");
+    // The calls must not wait for a timeout each.
+    assert_within(took, millis(2 * ANSWER) + SLACK);
 }
 
 fn gets_free_lock(party: &Party) {
     let begun = boot_nanos();
     party.acquire("free").ttl(300).timeout(20_000).lease().release().unwrap();
     let took = between(begun, boot_nanos());
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
 }
 
 /// 100 ms there and back.
@@ -218,6 +221,6 @@ fn a_server_that_forgot_its_leases(stage: &Stage) {
     for lease in [renewed, unrenewed] {
         assert_eq!(lease.lost().reason, "refused");
         let took = between(back, boot_nanos());
-        assert!(took < millis(TTL / 6), "{took:?}");
+        assert_within(took, millis(TTL / 6));
     }
 }

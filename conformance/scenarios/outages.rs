@@ -6,6 +6,7 @@ use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, long, millis};
 
@@ -87,7 +88,7 @@ fn a_server_stopped_for_two_ttls(stage: &Stage) {
     let next = waiting.lease();
     // At worst at its next heartbeat.
     let took = between(resumed, next.at);
-    assert!(took < millis(10_000 / 3) + SLACK, "{took:?}");
+    assert_within(took, millis(10_000 / 3) + SLACK);
     assert!(next.fence > lease.fence);
     assert!(!lease.is_held(), "it does not come back");
     next.release().unwrap();
@@ -114,7 +115,7 @@ fn memory_that_runs_out_under_a_waiter(stage: &Stage) {
     lease.release().unwrap();
     let next = waiting.lease();
     let took = between(lease.claimed_until(), next.at);
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
     next.renew().unwrap();
     next.release().unwrap();
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "0"]);

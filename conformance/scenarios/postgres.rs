@@ -8,6 +8,7 @@ use fencelock_conformance::lease::Lease;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_testserver::TestPostgres;
+use fencelock_testserver::report::assert_within;
 
 use crate::bad_input::{assert_fault, refused};
 use crate::{SLACK, between, millis};
@@ -48,7 +49,7 @@ fn a_checked_write(stage: &Stage) {
     let committed = boot_nanos();
     writer.run("COMMIT");
     let second = waiting.lease();
-    assert!(between(committed, second.at) < SLACK, "{:?}", between(committed, second.at));
+    assert_within(between(committed, second.at), SLACK);
 
     let late = format!("BEGIN; UPDATE invoice SET total = 80; {}", check(&first));
     assert_eq!(writer.query(&late).unwrap_err().code, "FL001");

@@ -5,6 +5,7 @@ use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::tables::Tables;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -28,7 +29,7 @@ fn killed_holder(stage: &Stage) {
     holder.kill();
     let next = waiting.lease();
     let took = between(begun, next.at);
-    assert!(took < millis(TTL) + SLACK, "{took:?}");
+    assert_within(took, millis(TTL) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
     stage.nothing_left("x");
@@ -60,7 +61,7 @@ fn killed_waiter(stage: &Stage) {
     let next = waiting.lease();
     // Skipped at once, neither its lease nor its heartbeat is waited for.
     let took = between(lease.claimed_until(), next.at);
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }
@@ -79,7 +80,7 @@ fn stopped_waiter(stage: &Stage) {
     lease.release().unwrap();
     let next = waiting.lease();
     let took = between(lease.claimed_until(), next.at);
-    assert!(took < millis(TTL) + SLACK, "{took:?}");
+    assert_within(took, millis(TTL) + SLACK);
     stopped.driver().resume();
     assert!(next.is_held());
     stage.await_queue("x", 1);
@@ -116,12 +117,13 @@ fn exit_of_a_holder(stage: &Stage) {
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
     let begun = boot_nanos();
-    let status = holder.exit().expect("it ends");
+    let status = holder.exit();
     assert!(status.success(), "{status}");
     let ended = between(begun, boot_nanos());
-    assert!(ended < 2 * SLACK, "{ended:?}");
+    assert_within(ended, 2 * SLACK);
     let next = waiting.lease();
-    assert!(between(begun, next.at) < 2 * SLACK, "the lock did not wait for its TTL");
+    // The lock is released at exit, long before its TTL.
+    assert_within(between(begun, next.at), 2 * SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }
@@ -131,7 +133,7 @@ fn exit_right_after_a_drop(stage: &Stage) {
         let party = stage.party(0);
         let lease = party.acquire("x").ttl(60_000).attempt().expect("the last one left nothing");
         lease.discard();
-        party.exit().expect("it ends");
+        party.exit();
         stage.nothing_left("x");
     }
 }
@@ -141,12 +143,12 @@ fn exit_of_a_waiter(stage: &Stage) {
     let lease = holder.acquire("x").lease();
     waiter.acquire("x").ttl(60_000).start();
     stage.await_queue("x", 1);
-    let status = waiter.exit().expect("it ends");
+    let status = waiter.exit();
     assert!(status.success(), "{status}");
     let waiting = holder.acquire("x").start();
     lease.release().unwrap();
     let next = waiting.lease();
-    assert!(between(lease.claimed_until(), next.at) < SLACK);
+    assert_within(between(lease.claimed_until(), next.at), SLACK);
     next.release().unwrap();
     stage.nothing_left("x");
 }

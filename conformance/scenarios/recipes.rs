@@ -5,6 +5,7 @@ use fencelock_conformance::backend::Backend;
 use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::assert_within;
 
 use crate::bad_input::assert_fault;
 use crate::{SLACK, between, millis};
@@ -124,7 +125,7 @@ fn a_killed_host_is_followed_by_another(stage: &Stage) {
     let killed = boot_nanos();
     dies.kill();
     assert!(second.working() > fence);
-    assert!(between(killed, boot_nanos()) < millis(TTL) + SLACK);
+    assert_within(between(killed, boot_nanos()), millis(TTL) + SLACK);
     second.finish();
     assert_eq!(second.ran(), Ok(true));
     // What was done stays so, also if that host dies.

@@ -5,6 +5,7 @@ use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::lease::Lease;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -111,7 +112,7 @@ fn a_killed_sharer(stage: &Stage) {
     dies.kill();
     let next = lives.acquire("x").slots(2).lease();
     assert_eq!(next.slot, lost.slot);
-    assert!(between(lost.at, next.at) < millis(TTL) + SLACK);
+    assert_within(between(lost.at, next.at), millis(TTL) + SLACK);
     assert!(kept.is_held());
     kept.release().unwrap();
     next.release().unwrap();
@@ -131,7 +132,7 @@ fn killed_readers(stage: &Stage) {
     kept.release().unwrap();
     let writer = writing.lease();
     let took = between(kept.at, writer.at);
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
     writer.release().unwrap();
     stage.nothing_left("x");
 }
@@ -149,7 +150,7 @@ fn a_killed_one_of_many(stage: &Stage) {
         let begun = boot_nanos();
         holder.kill();
         let took = between(begun, waiting.lease().at);
-        assert!(took < SLACK, "{took:?}");
+        assert_within(took, SLACK);
     }
 }
 

@@ -9,6 +9,7 @@ use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{create_dir, preload};
 
 use crate::{SLACK, between, millis};
@@ -85,7 +86,7 @@ fn is_outlived(stage: &Stage, url: &str, disturb: impl FnOnce(), calm: impl FnOn
     disturb();
     limited.fault();
     let took = between(begun, boot_nanos());
-    assert!(took < millis(1_000) + SLACK, "{took:?}");
+    assert_within(took, millis(1_000) + SLACK);
     while between(begun, boot_nanos()) < millis(TTL / 2) {
         std::thread::sleep(millis(5));
     }

@@ -5,6 +5,7 @@ use std::thread;
 use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, long, millis};
 
@@ -44,7 +45,8 @@ fn a_wait_ends_at_its_timeout(stage: &Stage) {
     let fault = waiter.acquire("x").timeout(300).fault();
     let took = between(begun, boot_nanos());
     assert_eq!(fault.kind, "acquire_timeout");
-    assert!(took >= millis(300) && took < millis(300) + SLACK, "{took:?}");
+    assert!(took >= millis(300), "{took:?}");
+    assert_within(took, millis(300) + SLACK);
     stage.await_queue("x", 0);
     lease.release().unwrap();
     stage.nothing_left("x");

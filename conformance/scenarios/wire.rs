@@ -7,6 +7,7 @@ use fencelock_conformance::party::Party;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_testserver::report::assert_within;
 
 use crate::{SLACK, between, millis};
 
@@ -145,7 +146,7 @@ fn cancel_overtaking_an_acquire(stage: &Stage) {
     eventually("the acquire has arrived", || (last_fence(stage, "overtaken") > 0).then_some(()));
     stage.await_free("overtaken");
     let took = between(begun, boot_nanos());
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
 }
 
 fn extend_crossing_a_release(stage: &Stage) {
@@ -193,7 +194,7 @@ fn late_grant_is_given_back(stage: &Stage) {
     let begun = boot_nanos();
     stage.await_free("late");
     let took = between(begun, boot_nanos());
-    assert!(took < SLACK, "{took:?}");
+    assert_within(took, SLACK);
 }
 
 fn acquire_delivered_too_late(stage: &Stage) {
@@ -212,7 +213,7 @@ fn acquire_delivered_too_late(stage: &Stage) {
     let begun = boot_nanos();
     let next = other.acquire("too-late").timeout(10_000).lease();
     let took = between(begun, next.at);
-    assert!(took < millis(TTL) + SLACK, "{took:?}");
+    assert_within(took, millis(TTL) + SLACK);
     next.release().unwrap();
     stage.await_free("too-late");
 }
@@ -237,7 +238,7 @@ fn acquire_delivered_after_its_release(stage: &Stage) {
     let begun = boot_nanos();
     let next = other.acquire("much-too-late").lease();
     let took = between(begun, next.at);
-    assert!(took < millis(1_000) + SLACK, "{took:?}");
+    assert_within(took, millis(1_000) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
     stage.nothing_left("much-too-late");

@@ -12,6 +12,7 @@ use fencelock_conformance::nodes::Nodes;
 use fencelock_conformance::party::{Party, Wish};
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_testserver::report::assert_within;
 
 use crate::bad_input::{assert_fault, refused};
 use crate::cast::{CURATOR, KAZOO};
@@ -19,14 +20,17 @@ use crate::{SLACK, between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("curator_stands_in_the_same_line", |stage| in_one_line(stage, &CURATOR, ""))
+        .beside(&CURATOR)
         .on(Backend::ZooKeeper),
     Scenario::solo("kazoo_stands_in_the_same_line", |stage| {
         in_one_line(stage, &KAZOO, "?layout=kazoo");
         kazoos_lock_sees_readers(stage);
         a_stranger_is_waited_for(stage);
     })
+    .beside(&KAZOO)
     .on(Backend::ZooKeeper),
     Scenario::solo("curators_readers_and_writers", curators_readers_and_writers)
+        .beside(&CURATOR)
         .on(Backend::ZooKeeper),
     Scenario::solo("a_client_with_many_locks", a_client_with_many_locks).on(Backend::ZooKeeper),
     Scenario::solo("a_node_without_numbers", a_node_without_numbers).on(Backend::ZooKeeper),
@@ -273,7 +277,8 @@ fn a_ttl_that_is_not_allowed(stage: &Stage) {
     let lease = party.acquire("x").ttl(1_000).unrenewed().lease();
     let loss = lease.lost();
     let took = between(lease.at, loss.at);
-    assert!(took > millis(700) && took < millis(1_000) + SLACK, "{took:?}");
+    assert!(took > millis(700), "{took:?}");
+    assert_within(took, millis(1_000) + SLACK);
     assert_eq!(loss.reason, "expired");
     party.acquire("x").timeout(15_000).lease().release().unwrap();
     assert!(own.line("x").is_empty(), "nothing is left");
@@ -295,7 +300,8 @@ fn refusals_of_an_ensemble(stage: &Stage) {
     assert_fault(&refused(stage, &url), ErrorKind::Unavailable);
     assert_fault(&party.acquire("x").timeout(1_000).fault(), ErrorKind::Unavailable);
     assert_fault(&party.acquire("x").attempt_fault(), ErrorKind::Unavailable);
-    assert!(between(begun, boot_nanos()) < millis(11_000) + SLACK, "each within its limit");
+    // Each call ends within its own timeout.
+    assert_within(between(begun, boot_nanos()), millis(11_000) + SLACK);
     own.ensemble.kill(2);
     assert_fault(&refused(stage, &url), ErrorKind::Unavailable);
     for server in 0..3 {

@@ -197,6 +197,9 @@ pub const CURATOR: Language = Language {
     turns: None,
 };
 
+/// The drivers of other libraries.
+pub(crate) const FOREIGN: [&Language; 3] = [&REDIS_PY, &KAZOO, &CURATOR];
+
 /// A class that Maven has compiled.
 fn java(folder: &str, class: &str) -> Command {
     // The libraries come first, as in the archive of their classes.
@@ -246,7 +249,7 @@ pub static LAST_RELEASE: Language = Language {
 
 /// The Python that has the last release, by `FENCELOCK_LAST_RELEASE`.
 pub(crate) fn last_release() -> Option<PathBuf> {
-    std::env::var_os("FENCELOCK_LAST_RELEASE").map(PathBuf::from)
+    std::env::var_os("FENCELOCK_LAST_RELEASE").filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 /// How to get what the drivers in Python need.

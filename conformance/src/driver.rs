@@ -14,6 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use fencelock_testserver::report::TIMING;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, prlimit, waitpid};
 
 use crate::backend::Backend;
@@ -70,6 +71,8 @@ pub struct Driver {
     language: &'static str,
     /// Whether a scenario has done something to the process itself.
     is_spent: AtomicBool,
+    /// Set when the process is killed or asked to exit, so that its end is no crash.
+    is_meant_to_end: AtomicBool,
     child: Mutex<Child>,
     stdin: Mutex<Option<ChildStdin>>,
     inbox: Arc<Inbox>,
@@ -176,7 +179,8 @@ impl Driver {
         let limit = if quiet || crate::wine::is_on() { LIMIT * 6 } else { LIMIT };
         let Some(hello) = driver.answer_within(id, limit) else {
             let said = driver.transcript();
-            panic!("driver {name} did not start; {}; it said:\n{said}", language.setup)
+            let why = driver.silence();
+            panic!("{why} driver {name} did not start; {}; it said:\n{said}", language.setup)
         };
         let said = hello.map(|fields| {
             let said = |key| fields.get(key).unwrap_or_default().to_owned();
@@ -227,6 +231,7 @@ impl Driver {
             name: name.to_owned(),
             language: language.name,
             is_spent: AtomicBool::new(false),
+            is_meant_to_end: AtomicBool::new(false),
             stdin: Mutex::new(child.stdin.take()),
             child: Mutex::new(child),
             inbox,
@@ -270,6 +275,7 @@ impl Driver {
     pub fn send(&self, op: &str, fields: &Fields) -> u64 {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         self.is_spent.fetch_or(LASTING.contains(&op), Ordering::Relaxed);
+        self.is_meant_to_end.fetch_or(op == "exit", Ordering::Relaxed);
         let request = Request { id, op: op.to_owned(), fields: fields.clone() };
         let mut stdin = self.stdin.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stdin) = stdin.as_mut() {
@@ -285,7 +291,19 @@ impl Driver {
     /// What the driver said.
     pub fn answer(&self, id: u64) -> Answer {
         let answer = self.answer_within(id, LIMIT);
-        answer.unwrap_or_else(|| panic!("driver {} gave no answer to request {id}", self.name))
+        answer.unwrap_or_else(|| {
+            panic!("{} driver {} gave no answer to request {id}", self.silence(), self.name)
+        })
+    }
+
+    /// The start of the message for a wait that failed: the timing marker, if the process still runs.
+    pub(crate) fn silence(&self) -> &'static str {
+        if self.is_gone() { "the process has ended:" } else { TIMING }
+    }
+
+    /// Whether the process has ended although nobody killed it or asked it to exit.
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.is_gone() && !self.is_meant_to_end.load(Ordering::Relaxed)
     }
 
     /// The answer to a request, if it comes within this time and before the driver ends.
@@ -346,6 +364,7 @@ impl Driver {
 
     /// Kills it (SIGKILL) and returns when it is gone.
     pub fn kill(&self) {
+        self.is_meant_to_end.store(true, Ordering::Relaxed);
         let mut child = self.child();
         // Both fail only if the process is gone, which is what we want.
         let _ = child.kill();

@@ -63,7 +63,17 @@ impl std::fmt::Display for Sharing {
 
 /// The claims of one scenario, by lock.
 #[derive(Clone, Debug, Default)]
-pub struct History(Arc<Mutex<BTreeMap<String, Vec<Claim>>>>);
+pub struct History(Arc<Mutex<Records>>);
+
+#[derive(Debug, Default)]
+struct Records {
+    claims: BTreeMap<String, Vec<Claim>>,
+    /// How many of a lock's first claims may overlap with others.
+    forgiven: BTreeMap<String, usize>,
+    ignored: Vec<String>,
+    /// When each party was killed or closed, for claims that are recorded later.
+    ends: Vec<(String, u64)>,
+}
 
 /// A claim in its history.
 #[derive(Clone, Debug)]
@@ -74,30 +84,45 @@ pub struct Entry {
 }
 
 impl History {
-    fn claims(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Claim>>> {
+    fn records(&self) -> MutexGuard<'_, Records> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes a claim.
-    pub fn note(&self, lock: &str, claim: Claim) -> Entry {
-        let mut claims = self.claims();
-        let of_lock = claims.entry(lock.to_owned()).or_default();
+    pub fn note(&self, lock: &str, mut claim: Claim) -> Entry {
+        let mut records = self.records();
+        for (party, at) in &records.ends {
+            if *party == claim.party && *at >= claim.from {
+                claim.until = claim.until.min(*at);
+            }
+        }
+        let of_lock = records.claims.entry(lock.to_owned()).or_default();
         of_lock.push(claim);
         Entry { history: self.clone(), lock: lock.to_owned(), index: of_lock.len() - 1 }
     }
 
     /// A party claims nothing from then on.
     pub fn end_all(&self, party: &str, at: u64) {
-        for claim in self.claims().values_mut().flatten() {
+        let mut records = self.records();
+        records.ends.push((party.to_owned(), at));
+        for claim in records.claims.values_mut().flatten() {
             if claim.party == party {
                 claim.until = claim.until.min(at);
             }
         }
     }
 
-    /// Forgets the claims on a lock: the scenario broke the promise's assumptions on purpose.
+    /// Lets the claims made so far on a lock overlap with others; fences must still grow. Call this
+    /// before breaking the promise's assumptions, as the history is also checked after a panic.
     pub fn forgive(&self, lock: &str) {
-        self.claims().remove(lock);
+        let mut records = self.records();
+        let count = records.claims.get(lock).map_or(0, Vec::len);
+        records.forgiven.insert(lock.to_owned(), count);
+    }
+
+    /// Leaves a name out of the check, because the parties mean different locks by it.
+    pub fn ignore(&self, lock: &str) {
+        self.records().ignored.push(lock.to_owned());
     }
 
     /// Looks for two claims that overlap, and for fences that do not grow.
@@ -106,8 +131,10 @@ impl History {
     ///
     /// A text that shows them.
     pub fn check(&self) -> Result<(), String> {
-        for (lock, claims) in self.claims().iter() {
-            let mut claims = claims.clone();
+        let records = self.records();
+        for (lock, all) in records.claims.iter().filter(|(lock, _)| !records.ignored.contains(lock))
+        {
+            let mut claims = all[records.forgiven.get(lock).copied().unwrap_or(0)..].to_vec();
             claims.sort_by_key(|claim| claim.from);
             let mut held: Vec<&Claim> = Vec::new();
             for claim in &claims {
@@ -121,8 +148,10 @@ impl History {
             }
             // Who shares a lock may hear of it later than another who was let in after it.
             let (mut last_fence, mut last_alone) = (0, 0);
+            let mut claims = all.clone();
+            claims.sort_by_key(|claim| claim.from);
             for claim in &claims {
-                let fence = claim.fence.unwrap_or(last_fence + 1);
+                let Some(fence) = claim.fence else { continue };
                 let is_alone = claim.sharing == Sharing::No;
                 if fence <= if is_alone { last_fence } else { last_alone } {
                     return Err(format!("the fence of {lock:?} fell: {claims:?}"));
@@ -139,8 +168,9 @@ impl History {
 
 impl Entry {
     fn change(&self, change: impl FnOnce(&mut Claim)) {
-        let mut claims = self.history.claims();
-        let claim = claims.get_mut(&self.lock).and_then(|of_lock| of_lock.get_mut(self.index));
+        let mut records = self.history.records();
+        let claim =
+            records.claims.get_mut(&self.lock).and_then(|of_lock| of_lock.get_mut(self.index));
         if let Some(claim) = claim {
             change(claim);
         }
@@ -148,8 +178,8 @@ impl Entry {
 
     /// The end of the claim, as it is known.
     pub fn until(&self) -> u64 {
-        let claims = self.history.claims();
-        let claim = claims.get(&self.lock).and_then(|of_lock| of_lock.get(self.index));
+        let records = self.history.records();
+        let claim = records.claims.get(&self.lock).and_then(|of_lock| of_lock.get(self.index));
         claim.map_or(0, |claim| claim.until)
     }
 
@@ -187,9 +217,8 @@ mod tests {
     fn overlaps_and_falling_fences_are_found() {
         let overlap = History::default();
         overlap.note("x", claim(1, 10, 21));
-        let second = overlap.note("x", claim(2, 20, 30));
+        overlap.note("x", claim(2, 20, 30));
         assert!(overlap.check().is_err());
-        second.end(0);
         overlap.forgive("x");
         assert_eq!(overlap.check(), Ok(()));
 
@@ -197,6 +226,32 @@ mod tests {
         falling.note("x", claim(2, 10, 20));
         falling.note("x", claim(2, 30, 40));
         assert!(falling.check().is_err());
+    }
+
+    #[test]
+    fn forgiveness_covers_neither_later_claims_nor_fences() {
+        let history = History::default();
+        let forgotten = history.note("x", claim(1, 10, 100));
+        history.forgive("x");
+        history.note("x", claim(2, 20, 40));
+        assert_eq!(history.check(), Ok(()));
+        forgotten.end(25);
+        history.note("x", claim(3, 30, 50));
+        assert!(history.check().is_err_and(|text| text.starts_with("two held")));
+
+        let falling = History::default();
+        falling.note("x", claim(2, 10, 100));
+        falling.forgive("x");
+        falling.note("x", claim(1, 20, 30));
+        assert!(falling.check().is_err_and(|text| text.contains("fell")));
+    }
+
+    #[test]
+    fn a_claim_recorded_after_its_holder_was_killed_ends_at_the_kill() {
+        let history = History::default();
+        history.end_all("a", 15);
+        assert_eq!(history.note("x", claim(1, 10, 100)).until(), 15);
+        assert_eq!(history.note("x", claim(2, 20, 100)).until(), 100);
     }
 
     #[test]

@@ -36,7 +36,8 @@ pub struct Lease {
 pub struct Releasing {
     lease: Lease,
     request: u64,
-    begun: u64,
+    /// When the claim ends: as the request is sent, unless the driver reports the exact time.
+    claim_end: u64,
 }
 
 /// A loss that was told.
@@ -137,8 +138,8 @@ impl Lease {
     }
 
     fn start_ending(&self, op: &str) -> Releasing {
-        let begun = boot_nanos();
-        Releasing { lease: self.clone(), request: self.driver.send(op, &self.fields()), begun }
+        let claim_end = boot_nanos();
+        Releasing { lease: self.clone(), request: self.driver.send(op, &self.fields()), claim_end }
     }
 
     /// Ends its scope.
@@ -161,15 +162,16 @@ impl Lease {
 
     /// Lets go of it without releasing it by hand.
     pub fn discard(&self) {
-        let begun = boot_nanos();
+        self.claim.end(boot_nanos());
         self.driver.must("drop", &self.fields());
-        self.claim.end(begun);
     }
 
     /// Waits until its loss is told.
     pub fn lost(&self) -> Loss {
         let loss = self.loss_within(LIMIT);
-        loss.unwrap_or_else(|| panic!("{}: no loss was told", self.driver.name()))
+        loss.unwrap_or_else(|| {
+            panic!("{} {}: no loss was told", self.driver.silence(), self.driver.name())
+        })
     }
 
     /// The loss, if it is told within this time.
@@ -184,6 +186,15 @@ impl Lease {
     pub fn fork(&self, wish: Wish) -> Fields {
         let fields = wish.into_fields().with("lease", &self.id);
         self.driver.must("fork", &fields)
+    }
+}
+
+impl Drop for Lease {
+    /// Records a loss that a failing scenario has not read, as the claim ended with it.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.loss_within(Duration::ZERO);
+        }
     }
 }
 
@@ -211,10 +222,17 @@ impl Releasing {
     /// # Errors
     ///
     /// What the driver said.
-    pub fn outcome(self) -> Result<(), Fault> {
+    pub fn outcome(mut self) -> Result<(), Fault> {
         let answer = self.lease.driver.answer(self.request);
         let at = answer.as_ref().ok().and_then(|fields| fields.number("at").ok());
-        self.lease.claim.end(at.unwrap_or(self.begun));
+        self.claim_end = at.unwrap_or(self.claim_end);
         answer.map(drop)
+    }
+}
+
+impl Drop for Releasing {
+    /// Ends the claim here, so that it also ends if the scenario fails before it has the response.
+    fn drop(&mut self) {
+        self.lease.claim.end(self.claim_end);
     }
 }

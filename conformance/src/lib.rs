@@ -12,6 +12,8 @@ pub mod backend;
 #[cfg(unix)]
 pub mod cast;
 #[cfg(unix)]
+mod coverage;
+#[cfg(unix)]
 pub mod driver;
 #[cfg(unix)]
 pub mod groups;
@@ -31,6 +33,10 @@ pub mod party;
 pub mod proxy;
 #[cfg(unix)]
 pub mod runner;
+#[cfg(unix)]
+mod scenario;
+#[cfg(unix)]
+mod selection;
 #[cfg(unix)]
 mod spares;
 #[cfg(unix)]

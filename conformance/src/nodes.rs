@@ -134,7 +134,7 @@ impl Nodes {
                 *session = Some(connection);
                 return answer;
             }
-            assert!(Instant::now() < give_up, "no ZooKeeper answers to {request:?}");
+            assert!(Instant::now() < give_up, "[timing] no ZooKeeper answers to {request:?}");
             thread::sleep(Duration::from_millis(20));
         }
         panic!("an ensemble without servers")

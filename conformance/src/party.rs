@@ -7,6 +7,8 @@
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use crate::driver::{Driver, LIMIT};
 use crate::history::{Claim, History, Sharing};
@@ -94,10 +96,11 @@ impl Party {
     }
 
     /// Ends the program; gives its exit status.
-    pub fn exit(&self) -> Option<ExitStatus> {
+    pub fn exit(&self) -> ExitStatus {
         self.history.end_all(self.driver.name(), boot_nanos());
         self.driver.must("exit", &Fields::default());
-        self.driver.ended(LIMIT)
+        let status = self.driver.ended(LIMIT);
+        status.unwrap_or_else(|| panic!("[timing] {} does not exit", self.driver.name()))
     }
 
     /// Closes the client.
@@ -306,7 +309,10 @@ impl Once {
     pub fn working(&self) -> u64 {
         let begun = self.party.driver.event("working", &self.id, LIMIT);
         let fence = begun.as_ref().and_then(|fields| fields.number("fence").ok());
-        fence.unwrap_or_else(|| panic!("{}: the job does not begin", self.party.driver.name()))
+        let driver = &self.party.driver;
+        fence.unwrap_or_else(|| {
+            panic!("{} {}: the job does not begin", driver.silence(), driver.name())
+        })
     }
 
     /// Whether the caller was told how it went.
@@ -415,5 +421,23 @@ impl Waiting {
     pub fn cancel(&self) {
         let fields = Fields::default().with("request", self.request);
         self.party.driver.send("cancel", &fields);
+    }
+}
+
+impl Drop for Waiting {
+    /// Records a grant that a failing scenario has not read. A waiter that was wrongly let in would
+    /// otherwise show only as a timeout, such as that of a wait for the queue to grow.
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            return;
+        }
+        let unread = self.party.driver.answer_within(self.request, Duration::ZERO);
+        let is_grant = |fields: &Fields| {
+            let has_fence = fields.get("fence").is_none() || fields.number("fence").is_ok();
+            has_fence && fields.number("at").is_ok() && fields.number("remaining").is_ok()
+        };
+        if let Some(grant) = unread.and_then(Result::ok).filter(is_grant) {
+            self.had(&grant);
+        }
     }
 }

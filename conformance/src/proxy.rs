@@ -149,7 +149,7 @@ impl Rule {
         let now = *waited.unwrap_or_else(PoisonError::into_inner).0;
         assert!(
             now == until || now == Progress::Over,
-            "the proxy saw no {:?}",
+            "[timing] the proxy saw no {:?}",
             String::from_utf8_lossy(&self.text)
         );
     }

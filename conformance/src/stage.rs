@@ -69,7 +69,7 @@ pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         let waited = begun.elapsed();
-        assert!(waited < LIMIT, "never: {what}");
+        assert!(waited < LIMIT, "[timing] never: {what}");
         // Each look takes processor time from the scenarios beside this one.
         thread::sleep((waited / 16).clamp(Duration::from_millis(2), Duration::from_millis(20)));
     }
@@ -211,8 +211,13 @@ impl Stage {
         self.start(self.cast[role])
     }
 
-    /// Starts a process of a language that is not in the cast.
+    /// Starts a process of a language in the cast, or of the scenario's foreign driver.
     pub fn start(&self, language: &Language) -> Arc<Driver> {
+        assert!(
+            self.cast.iter().any(|declared| declared.name == language.name),
+            "{} is not in the cast: declare it with `Scenario::beside`",
+            language.name
+        );
         self.enter(language, |name| {
             let spare = self.takes_spares.then(|| spares::take(language, name));
             spare.flatten().unwrap_or_else(|| Driver::start(language, name))
@@ -337,13 +342,15 @@ impl Stage {
         digits.map_or(0, |digits| digits.parse().unwrap_or_default())
     }
 
-    /// What holds after every scenario.
-    ///
-    /// # Errors
-    ///
-    /// A text that says what does not.
-    pub fn verdict(&self) -> Result<(), String> {
-        self.history.check()?;
+    /// Describes a driver that ended although the scenario neither killed it nor asked it to exit.
+    pub(crate) fn crash(&self) -> Option<String> {
+        let drivers = open(&self.drivers);
+        let crashed = drivers.iter().find(|driver| driver.has_crashed())?;
+        Some(format!("driver {} crashed", crashed.name()))
+    }
+
+    /// Describes a line in which a driver has shown a password or an owner token.
+    pub(crate) fn shown_secret(&self) -> Option<String> {
         for driver in open(&self.drivers).iter() {
             let transcript = driver.transcript();
             let lines = transcript
@@ -352,11 +359,11 @@ impl Stage {
                 .flat_map(|line| [line.to_owned(), decode(line).unwrap_or_default()]);
             for line in lines {
                 if open(&self.secrets).iter().any(|secret| line.contains(secret)) {
-                    return Err(format!("{} shows a secret: {line}", driver.name()));
+                    return Some(format!("{} shows a secret: {line}", driver.name()));
                 }
             }
         }
-        Ok(())
+        None
     }
 
     /// Ends the scenario, and leaves its drivers to others.

@@ -34,6 +34,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use fencelock_testserver::report;
 use setting::Setting;
 
 pub use clients::Clients;
@@ -82,11 +83,23 @@ impl fmt::Display for Story {
     }
 }
 
+/// Saves the path to a broken rule, and reports it at once. Not for bugs that were planted.
+///
+/// `seed` is that of the random walks; a search has none.
+pub fn report_broken_rule(setting: &str, path: &dyn fmt::Display, seed: Option<u64>) {
+    let log = report::save_log(&format!("model-{setting}"), &path.to_string());
+    let replay = seed.map_or_else(|| "no seed".to_owned(), |seed| format!("FENCELOCK_SEED={seed}"));
+    report::broken_promise(&format!("the model breaks a rule in \"{setting}\""), &replay, &log);
+}
+
 /// Looks at every setting, each to the depth at which it has `enough` states, on two threads;
 /// `tell` hears of each as it ends.
 pub fn searches(clients: Clients, enough: usize, tell: impl Fn(&Report) + Sync) -> Vec<Report> {
     in_parallel(played(clients, suite::searched()), |setting| {
         let report = clients.search(&setting, None, None, enough);
+        if report.found.is_some() {
+            report_broken_rule(&report.name, &report, None);
+        }
         tell(&report);
         report
     })
@@ -101,6 +114,9 @@ pub fn walks(
 ) -> Vec<Report> {
     in_parallel(played(clients, suite::walked()), |setting| {
         let report = clients.walk(&setting, seed, paths);
+        if report.found.is_some() {
+            report_broken_rule(&report.name, &report, Some(seed));
+        }
         tell(&report);
         report
     })

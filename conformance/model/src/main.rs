@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use fencelock_model::{Clients, Report, postgres, searches, tally, walks};
+use fencelock_model::{Clients, Report, postgres, report_broken_rule, searches, tally, walks};
+use fencelock_testserver::report::seed_or;
 
 fn say(line: &str) {
     // Nobody is there to be told that nobody reads.
@@ -13,7 +14,7 @@ fn say(line: &str) {
 fn main() -> ExitCode {
     let mut numbers = std::env::args().skip(1).filter_map(|word| word.parse::<u64>().ok());
     let enough = numbers.next().and_then(|number| usize::try_from(number).ok()).unwrap_or(400_000);
-    let seed = numbers.next().unwrap_or(1_000_000);
+    let seed = numbers.next().unwrap_or_else(|| seed_or(1_000_000));
     let paths = numbers.next().unwrap_or(20_000);
     let mut broken = false;
     for clients in Clients::ALL {
@@ -24,7 +25,10 @@ fn main() -> ExitCode {
     for setting in postgres::short().into_iter().chain(postgres::long()) {
         let report = setting.search();
         say(&report.to_string());
-        broken |= report.found.is_some();
+        if report.found.is_some() {
+            report_broken_rule("PostgreSQL", &report, None);
+            broken = true;
+        }
     }
     ExitCode::from(u8::from(broken))
 }

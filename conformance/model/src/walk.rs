@@ -36,7 +36,7 @@ pub(crate) fn walk(setting: &Arc<Setting>, seed: u64, paths: u64) -> Report {
     let mut states = HashSet::new();
     let (mut transitions, mut longest, mut found) = (0, 0, None);
     let mut walked = seed;
-    for own in seed..seed + paths {
+    for own in (0..paths).map(|path| seed.wrapping_add(path)) {
         walked = own;
         let mut dice = Dice(own);
         let mut world = World::new(setting, &mut lab);

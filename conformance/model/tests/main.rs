@@ -3,8 +3,10 @@
 use std::io::Write;
 
 use fencelock_model::{
-    Clients, Control, Report, controls, postgres, replay, searches, tally, walks,
+    Clients, Control, Report, controls, postgres, replay, report_broken_rule, searches, tally,
+    walks,
 };
+use fencelock_testserver::report::seed_or;
 use libtest_mimic::{Arguments, Failed, Trial};
 
 /// How many states each setting is searched for, at least, and with one connection for each client. `FENCELOCK_LONG=1` asks for
@@ -18,7 +20,6 @@ const CONTROL: usize = 400_000;
 const PATHS: u64 = 200;
 const PATHS_PORTABLE: u64 = 100;
 const PATHS_LONG: u64 = 300;
-const SEED: u64 = 1;
 
 fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "model: {line}");
@@ -43,7 +44,9 @@ fn everything(clients: Clients) -> Result<(), Failed> {
     };
     let mut reports = searches(clients, enough, tell);
     let states: u64 = reports.iter().map(|report| report.states).sum();
-    reports.extend(walks(clients, SEED, paths, tell));
+    let seed = seed_or(1);
+    say(&format!("FENCELOCK_SEED={seed}"));
+    reports.extend(walks(clients, seed, paths, tell));
     clean(&reports)?;
     say(&format!("{states} states in all, random walks apart"));
     if states < 25 * enough as u64 {
@@ -52,7 +55,7 @@ fn everything(clients: Clients) -> Result<(), Failed> {
     let seen = tally(&reports);
     say(&format!("{seen:?}"));
     match seen.iter().find(|(what, count)| **count == 0 && clients.show(**what)) {
-        Some((what, _)) => Err(format!("never seen: {what:?}").into()),
+        Some((what, _)) => Err(format!("never seen with FENCELOCK_SEED={seed}: {what:?}").into()),
         None => Ok(()),
     }
 }
@@ -131,12 +134,19 @@ const ONCE_BROKEN_PORTABLE: [(&str, &str, &str); 2] = [
 
 fn once_broken(clients: Clients, setting: &str, words: &str) -> Result<(), Failed> {
     let story = replay(clients, setting, words)?;
-    if story.violation.is_some() { Err(story.to_string().into()) } else { Ok(()) }
+    if story.violation.is_none() {
+        return Ok(());
+    }
+    report_broken_rule(setting, &story, None);
+    Err(story.to_string().into())
 }
 
 /// Judges a search of the Postgres model, which has to find a broken rule or must not.
 fn postgres_search(report: &postgres::Report, must_find: bool) -> Result<(), Failed> {
     say(&report.to_string());
+    if report.found.is_some() && !must_find {
+        report_broken_rule("PostgreSQL", report, None);
+    }
     if report.found.is_some() == must_find { Ok(()) } else { Err(report.to_string().into()) }
 }
 

@@ -1,8 +1,10 @@
 //! Tells the oracle and a backend the same, and compares what they answer.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
+use fencelock_testserver::report;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -216,18 +218,6 @@ pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
     vec(op, 1..100)
 }
 
-/// The seed of a test with random sequences: `FENCELOCK_SEED`, or another each time.
-///
-/// # Panics
-/// If it is no number.
-pub fn seed() -> u64 {
-    match std::env::var("FENCELOCK_SEED").as_deref().map(str::parse) {
-        Ok(Ok(seed)) => seed,
-        Ok(Err(error)) => panic!("FENCELOCK_SEED: {error}"),
-        Err(_) => std::process::id().into(),
-    }
-}
-
 /// Is it a long run (`FENCELOCK_LONG`)? Then ten times as many.
 pub fn cases(cases: u32) -> u32 {
     if std::env::var_os("FENCELOCK_LONG").is_some() { cases * 10 } else { cases }
@@ -238,7 +228,7 @@ pub fn cases(cases: u32) -> u32 {
 /// # Panics
 /// If one fails.
 pub fn check<S: Strategy>(cases: u32, values: &S, test: impl Fn(S::Value) -> Result<(), String>) {
-    let seed = seed();
+    let seed = report::seed();
     #[expect(clippy::print_stdout, reason = "a failure must be repeatable")]
     {
         println!("FENCELOCK_SEED={seed}, {cases} sequences");
@@ -247,10 +237,19 @@ pub fn check<S: Strategy>(cases: u32, values: &S, test: impl Fn(S::Value) -> Res
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
-    let run = |value| test(value).map_err(TestCaseError::fail);
+    // proptest also fails at a panic, such as that of a server that did not start in time.
+    let has_disagreed = Cell::new(false);
+    let run =
+        |value| test(value).inspect_err(|_| has_disagreed.set(true)).map_err(TestCaseError::fail);
     match TestRunner::new_with_rng(config, rng).run(values, run) {
         Ok(()) => {}
         Err(proptest::test_runner::TestError::Fail(story, _)) => {
+            if has_disagreed.get() {
+                let name = std::thread::current().name().unwrap_or("reference").to_owned();
+                let log = report::save_log(&name, story.message());
+                let summary = format!("{name}: a backend differs from the reference");
+                report::broken_promise(&summary, &format!("FENCELOCK_SEED={seed}"), &log);
+            }
             panic!("FENCELOCK_SEED={seed}:\n{story}")
         }
         Err(other) => panic!("FENCELOCK_SEED={seed}: {other}"),

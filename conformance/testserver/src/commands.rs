@@ -27,7 +27,7 @@ pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
         if let Some(found) = look() {
             return found;
         }
-        assert!(Instant::now() < give_up, "not in time: {what}");
+        assert!(Instant::now() < give_up, "[timing] not in time: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -20,6 +20,7 @@ mod postgres;
 pub mod preload;
 mod process;
 mod program;
+pub mod report;
 mod sentinel;
 mod tls;
 mod zookeeper;
@@ -347,7 +348,7 @@ fn launch(port: u16, dir: &Path, args: &[String], clock: Option<&Clock>) -> Resu
         }
         match child.try_wait() {
             Ok(None) if Instant::now() < give_up => {}
-            Ok(None) => break "gave no answer in time".to_owned(),
+            Ok(None) => break format!("gave no answer in time {}", report::TIMING),
             Ok(Some(status)) => break format!("ended with {status}"),
             Err(error) => break format!("can't be watched: {error}"),
         }

@@ -175,7 +175,11 @@ impl TestEnsemble {
         let give_up = Instant::now() + START_LIMIT;
         for (number, member) in self.members.iter().enumerate() {
             while member.runs() && !(self.role(number).is_some() && speaks_tls()) {
-                assert!(Instant::now() < give_up, "a ZooKeeper does not serve:\n{}", member.log());
+                assert!(
+                    Instant::now() < give_up,
+                    "[timing] a ZooKeeper does not serve:\n{}",
+                    member.log()
+                );
                 std::thread::sleep(Duration::from_millis(5));
             }
         }

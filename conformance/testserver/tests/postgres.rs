@@ -116,7 +116,7 @@ fn a_killed_program_leaves_no_server_and_no_files() {
     program.wait().unwrap();
     let give_up = Instant::now() + Duration::from_secs(30);
     while state(postmaster).is_some() || Path::exists(&dir) {
-        assert!(Instant::now() < give_up, "the server or its directory is still there");
+        assert!(Instant::now() < give_up, "[timing] the server or its directory is still there");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

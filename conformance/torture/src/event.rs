@@ -66,6 +66,8 @@ pub enum What {
     Stall { took: u64 },
     /// A driver did not answer.
     Hung { worker: String, op: String },
+    /// A driver crashed, or a forked child held its parent's lease.
+    Broken { what: String },
     /// Something is left when all is over that should not be.
     Left { what: String },
     /// What a driver uses, early in the run (`end` false) and when all is over.
@@ -127,6 +129,7 @@ impl What {
             }
             Self::Stall { took } => ("stall", f.with("took", took)),
             Self::Hung { worker, op } => ("hung", f.with("worker", worker).with("op", op)),
+            Self::Broken { what } => ("broken", f.with("what", what)),
             Self::Left { what } => ("left", f.with("what", what)),
             Self::Uses { driver, end, descriptors, memory_kib } => {
                 let f = f.with("driver", driver).with("end", u8::from(*end));
@@ -195,6 +198,7 @@ impl What {
             },
             "stall" => Self::Stall { took: number("took")? },
             "hung" => Self::Hung { worker: text("worker")?, op: text("op")? },
+            "broken" => Self::Broken { what: text("what")? },
             "left" => Self::Left { what: text("what")? },
             "uses" => Self::Uses {
                 driver: text("driver")?,
@@ -266,6 +270,7 @@ mod tests {
             What::Over { fault: 1, worked: true, extra: 5 },
             What::Stall { took: 4 },
             What::Hung { worker: text(), op: text() },
+            What::Broken { what: text() },
             What::Left { what: text() },
             What::Uses { driver: text(), end: true, descriptors: 1, memory_kib: 2 },
         ];

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use fencelock_conformance::backend::Backend;
+use fencelock_testserver::report::seed_or;
 use fencelock_torture::check::check;
 use fencelock_torture::kind::Kind;
 use fencelock_torture::run::{BOUNDS, Config, run};
@@ -14,7 +15,7 @@ use fencelock_torture::{log, report};
 const USAGE: &str = "\
 torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluster|postgres] [--processes N]
         [--faults KIND,KIND] [--report FILE] [--log FILE]
-    60 seconds, a random seed, redis, 2 processes of each language, every kind of fault.
+    60 seconds, FENCELOCK_SEED or a random seed, redis, 2 processes of each language, every kind of fault.
 torture --check LOG
     judges a log that was kept once more.
     FENCELOCK_REDIS_SERVER names another server than redis-server,
@@ -28,7 +29,7 @@ struct Arguments {
 
 fn read(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let mut words = words;
-    let (mut seconds, mut seed, mut processes) = (60, fastrand::u64(..1_000_000_000), 2);
+    let (mut seconds, mut seed, mut processes) = (60, seed_or(fastrand::u64(..1_000_000_000)), 2);
     let (mut backend, mut report, mut log) = (Backend::Redis, None, None);
     let mut kinds = None;
     while let Some(word) = words.next() {

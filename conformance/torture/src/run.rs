@@ -1,6 +1,7 @@
 //! A run: drivers, workers and the nemesis together, for so long.
 
 use std::fmt::Write as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock};
@@ -14,6 +15,7 @@ use fencelock_conformance::groups::Group;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::stage::Stage;
 use fencelock_conformance::stall;
+use fencelock_testserver::report::{self, TIMING};
 
 use crate::check::{Bounds, Verdict, check};
 use crate::ending;
@@ -55,6 +57,8 @@ pub struct Config {
     /// A negative control unless it is set: the fenced store does not look at fences, and writers
     /// in `PostgreSQL` do not check theirs.
     pub store_looks: bool,
+    /// Set for a run with a planted bug, whose violations are not reported as broken promises.
+    pub expects_violations: bool,
 }
 
 impl Config {
@@ -72,6 +76,7 @@ impl Config {
             log,
             credulous: false,
             store_looks: true,
+            expects_violations: false,
         }
     }
 }
@@ -102,11 +107,11 @@ impl Drop for Flag<'_> {
     }
 }
 
-/// Runs it, and judges its log.
+/// Runs the torture and judges its log. A broken promise is reported on standard error at once.
 ///
 /// # Errors
 ///
-/// A text that says why there is nothing to judge.
+/// A text that says why the run did not reach its end.
 pub fn run(config: &Config) -> Result<Outcome, String> {
     let log = Log::create(&config.log).map_err(|error| format!("no log: {error}"))?;
     let stage = match config.backend {
@@ -117,10 +122,19 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
         backend @ (Backend::Sentinel | Backend::Cluster) => Stage::open(Vec::new(), backend),
     };
     let server = version(&stage);
-    play(config, &stage, &log)?;
+    // The log of a run that ends early is judged too, so that no overlap hides behind a timeout.
+    let ended = catch_unwind(AssertUnwindSafe(|| play(config, &stage, &log)));
     log.finish().map_err(|error| format!("no log: {error}"))?;
     let events = log::read(&config.log)?;
-    Ok(Outcome { verdict: check(events, &BOUNDS), server })
+    let verdict = check(events, &BOUNDS);
+    let replay = format!("FENCELOCK_SEED={}", config.seed);
+    if let Some(broken) = verdict.broken_promise.as_ref().filter(|_| !config.expects_violations) {
+        let summary = format!("torture on {}: {broken}", config.backend.name());
+        report::broken_promise(&summary, &replay, &config.log);
+    }
+    let ended = ended.unwrap_or_else(|_| Err("the run panicked".to_owned()));
+    ended.map_err(|why| format!("{why} ({replay}; log: {})", config.log.display()))?;
+    Ok(Outcome { verdict, server })
 }
 
 fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
@@ -230,7 +244,7 @@ fn await_all(mut done: impl FnMut() -> bool, what: &str) -> Result<(), String> {
     let give_up = Instant::now() + LIMIT;
     while !done() {
         if Instant::now() > give_up {
-            return Err(format!("not all of it did {what} in time"));
+            return Err(format!("{TIMING} not all of it did {what} in time"));
         }
         thread::sleep(Duration::from_millis(10));
     }

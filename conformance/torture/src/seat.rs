@@ -106,8 +106,7 @@ impl Seat {
         let by_itself = |died: &Arc<Driver>| !open(&self.killed).contains(died.name());
         if let Some(died) = place.take().filter(by_itself) {
             let said = died.transcript();
-            let (worker, op) = (died.name().to_owned(), format!("died by itself: {said}"));
-            log.note(What::Hung { worker, op });
+            log.note(What::Broken { what: format!("{} crashed: {said}", died.name()) });
         }
         while !over.load(Ordering::Relaxed) {
             let start = self.starts.fetch_add(1, Ordering::Relaxed);

@@ -365,8 +365,8 @@ impl<'a> Worker<'a> {
         let answer = self.said(had.driver, "fork", reply)?;
         let has_it = |child: &Fields| child.get("held") != Some("0");
         if let Some(child) = answer.ok().filter(has_it) {
-            let op = format!("fork: the child has the parent's lease:{child}");
-            self.note(What::Hung { worker: self.name.clone(), op });
+            let what = format!("a forked child of {} has its parent's lease:{child}", self.name);
+            self.note(What::Broken { what });
         }
         Ok(())
     }

@@ -1,19 +1,24 @@
 //! A short run on each backend, as `make torture` does it for longer, and runs with something wrong
 //! in them, in which the checker must find it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+#![expect(clippy::print_stdout, reason = "the output of a failed test has its seed")]
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use fencelock_conformance::backend::Backend;
+use fencelock_testserver::report::{TIMING, seed};
 use fencelock_torture::kind::Kind;
 use fencelock_torture::report;
 use fencelock_torture::run::{Config, Outcome, run};
 use fencelock_torture::seat::{LANGUAGES, RECKLESS};
 
 fn config(name: &str, backend: Backend, seconds: u64) -> Config {
-    let log = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.log"));
-    let seed = u64::from(std::process::id());
+    let seed = seed();
+    println!("FENCELOCK_SEED={seed}");
+    // Each process has its own log, so that a repeat does not overwrite that of a failure.
+    let file = format!("{name}.{}.log", std::process::id());
+    let log = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(file);
     let mut config = Config::new(backend, Duration::from_secs(seconds), seed, log);
     config.processes = 1;
     // Go, Java and Ruby reach the engine as C does, and a JVM starts for a good part of so short a run.
@@ -27,19 +32,22 @@ fn config(name: &str, backend: Backend, seconds: u64) -> Config {
 fn assert_clean(config: &Config, outcome: &Outcome) {
     let (verdict, text) = (&outcome.verdict, report::text(config, outcome));
     if !verdict.violations.is_empty() {
-        // The next run overwrites the log.
-        let kept = config.log.with_extension(format!("{}.log", config.seed));
-        std::fs::copy(&config.log, &kept).unwrap();
-        panic!("log: {}\n{text}", kept.display());
+        let marker = if verdict.has_defect { "" } else { TIMING };
+        panic!("{marker} log: {}\n{text}", config.log.display());
     }
-    assert!(verdict.grants > 50 && verdict.writes > 50, "hardly anything happened:\n{text}");
-    assert!(verdict.recoveries > 0, "no recovery was judged:\n{text}");
+    assert!(
+        verdict.grants > 50 && verdict.writes > 50,
+        "{TIMING} hardly anything happened:\n{text}"
+    );
+    assert!(verdict.recoveries > 0, "{TIMING} no recovery was judged:\n{text}");
     assert_eq!((verdict.overlaps_inside, verdict.overlaps_accepted), (0, 0));
+    std::fs::remove_file(&config.log).unwrap();
 }
 
 /// The checker must find all of these. What the faults meet is chance, so it may take some runs.
 #[track_caller]
 fn assert_finds(mut config: Config, signs: &[&str]) {
+    config.expects_violations = true;
     let mut missing = signs.to_vec();
     let mut texts = String::new();
     for _ in 0..5 {
@@ -47,10 +55,12 @@ fn assert_finds(mut config: Config, signs: &[&str]) {
         let found = |sign: &str| outcome.verdict.violations.iter().any(|text| text.contains(sign));
         missing.retain(|sign| !found(sign));
         if missing.is_empty() {
+            assert!(outcome.verdict.broken_promise.is_some());
+            std::fs::remove_file(&config.log).unwrap();
             return;
         }
         texts += &report::text(&config, &outcome);
-        config.seed += 1;
+        config.seed = config.seed.wrapping_add(1);
     }
     panic!("no {missing:?} in\n{texts}");
 }
@@ -62,7 +72,11 @@ fn a_server_is_tortured() {
     let outcome = run(&config).unwrap();
     assert_clean(&config, &outcome);
     for kind in &config.plan.kinds {
-        assert!(outcome.verdict.faults.contains_key(kind.name()), "never: {}", kind.name());
+        assert!(
+            outcome.verdict.faults.contains_key(kind.name()),
+            "{TIMING} never: {}",
+            kind.name()
+        );
     }
 }
 

@@ -268,7 +268,7 @@ fn on_a_free_port(launch: impl Fn(u16) -> Result<Child, String>) -> (u16, Child)
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let give_up = Instant::now() + START_LIMIT;
     while !holds() {
-        assert!(Instant::now() < give_up, "waited in vain until {what}");
+        assert!(Instant::now() < give_up, "[timing] waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

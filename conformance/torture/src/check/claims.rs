@@ -143,7 +143,8 @@ impl Claim {
         match &event.what {
             What::Held { remaining, .. } => {
                 if *remaining > self.ttl {
-                    verdict.violation(format!("I7: told {remaining} ns are left of {self:?}"));
+                    verdict
+                        .safety_violation(format!("I7: told {remaining} ns are left of {self:?}"));
                 }
                 if self.killed {
                     self.until = self.until.max(event.at);
@@ -152,7 +153,9 @@ impl Claim {
                 if let Some((closed, _)) = self.closed {
                     let Self { lease, .. } = self;
                     let at = event.at;
-                    verdict.violation(format!("I7: {lease} was over at {closed}, held at {at}"));
+                    verdict.safety_violation(format!(
+                        "I7: {lease} was over at {closed}, held at {at}"
+                    ));
                 }
                 self.until = self.until.max(event.at.saturating_add(*remaining));
                 self.deadline = self.until;

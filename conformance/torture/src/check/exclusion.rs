@@ -22,7 +22,9 @@ pub(super) fn check(claims: &Claims, faults: &Faults, events: &[Event], verdict:
                     judge_store(&visits, lock, earlier, claim, verdict);
                 } else {
                     verdict.overlaps_inside += 1;
-                    verdict.violation(format!("I1: two held {lock}: {earlier:?} and {claim:?}"));
+                    verdict.safety_violation(format!(
+                        "I1: two held {lock}: {earlier:?} and {claim:?}"
+                    ));
                 }
             }
             open.push(claim);
@@ -57,6 +59,6 @@ fn judge_store(visits: &Visits<'_>, lock: &str, one: &Claim, other: &Claim, verd
     verdict.overlaps_refused += u64::from(refused && !accepted);
     verdict.overlaps_accepted += u64::from(accepted);
     if accepted {
-        verdict.violation(format!("I3: the fence did not refuse {older:?} after {newer:?}"));
+        verdict.safety_violation(format!("I3: the fence did not refuse {older:?} after {newer:?}"));
     }
 }

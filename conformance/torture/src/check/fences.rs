@@ -11,7 +11,7 @@ pub(super) fn check(claims: &Claims, faults: &Faults, verdict: &mut Verdict) {
         let mut known = HashSet::new();
         for claim in claims {
             if !known.insert(claim.fence) {
-                verdict.violation(format!("I2: a fence of {lock} came twice: {claim:?}"));
+                verdict.safety_violation(format!("I2: a fence of {lock} came twice: {claim:?}"));
             }
         }
         had_before_asked(lock, claims, verdict);
@@ -32,7 +32,8 @@ fn had_before_asked(lock: &str, claims: &[Claim], verdict: &mut Verdict) {
             }
         }
         if let Some(greatest) = greatest.filter(|greatest| greatest.fence > claim.fence) {
-            verdict.violation(format!("I2: the fence of {lock} fell: {greatest:?}, {claim:?}"));
+            verdict
+                .safety_violation(format!("I2: the fence of {lock} fell: {greatest:?}, {claim:?}"));
         }
     }
 }
@@ -50,7 +51,9 @@ fn held_one_after_the_other(lock: &str, claims: &[Claim], faults: &Faults, verdi
                     && !faults.explain(lock, earlier, claim)
             });
             if let Some(earlier) = wrong {
-                verdict.violation(format!("I2: the fence of {lock} fell: {earlier:?}, {claim:?}"));
+                verdict.safety_violation(format!(
+                    "I2: the fence of {lock} fell: {earlier:?}, {claim:?}"
+                ));
             }
         }
         greatest = greatest.max(claim.fence);

@@ -11,7 +11,7 @@ pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: 
     for claim in unrenewed {
         let deadline = claim.deadline;
         if claim.until > claim.from + claim.ttl {
-            verdict.violation(format!("I7: told to be held beyond its deadline: {claim:?}"));
+            verdict.safety_violation(format!("I7: told to be held beyond its deadline: {claim:?}"));
         }
         let Some((at, told)) = claim.closed else { continue };
         if at < deadline {
@@ -26,7 +26,7 @@ pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: 
             verdict.worst_telling = verdict.worst_telling.max(late);
         }
         if late > bounds.slack {
-            verdict.violation(format!("I7: told {late} ns after the deadline: {claim:?}"));
+            verdict.timing_violation(format!("I7: told {late} ns after the deadline: {claim:?}"));
         }
     }
 }

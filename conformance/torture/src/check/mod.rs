@@ -53,6 +53,10 @@ pub struct Bounds {
 pub struct Verdict {
     /// Every invariant that did not hold, in words.
     pub violations: Vec<String>,
+    /// The first violation of safety: of I1, I2, I3 or I9, a lease that outlasts its end, or a crash.
+    pub broken_promise: Option<String>,
+    /// Whether there is a violation that a slow machine can't explain.
+    pub has_defect: bool,
     /// How often a lock was asked for.
     pub asks: u64,
     /// How often it was had.
@@ -104,8 +108,20 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Notes what did not hold. Of many, the first say enough.
+    /// Records a violation of safety.
+    fn safety_violation(&mut self, text: String) {
+        self.broken_promise.get_or_insert_with(|| text.clone());
+        self.violation(text);
+    }
+
+    /// Records a violation that is neither one of safety nor a mere delay.
     fn violation(&mut self, text: String) {
+        self.has_defect = true;
+        self.timing_violation(text);
+    }
+
+    /// Records that something took too long. Of many violations, the first say enough.
+    fn timing_violation(&mut self, text: String) {
         if self.violations.len() < 100 {
             self.violations.push(text);
         }
@@ -132,6 +148,7 @@ impl Verdict {
                     let at = event.at;
                     self.violation(format!("I8: {op} of {worker} had no answer at {at}"));
                 }
+                What::Broken { what } => self.safety_violation(format!("I8: {what}")),
                 _ => {}
             }
             self.operations += u64::from(matches!(

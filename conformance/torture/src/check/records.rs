@@ -10,8 +10,9 @@ pub(super) fn check(events: &[Event], verdict: &mut Verdict) {
         verdict.checked_refused += u64::from(!committed);
         // A smaller version is no fault of the lock: a replica that takes over has missed commits.
         if *committed && version > seen {
-            verdict
-                .violation(format!("I9: somebody else wrote since the holder had read: {event}"));
+            verdict.safety_violation(format!(
+                "I9: somebody else wrote since the holder had read: {event}"
+            ));
         }
     }
 }

@@ -74,7 +74,7 @@ pub(super) fn check(events: &[Event], faults: &Faults, bounds: &Bounds, verdict:
                 at: since,
             };
             if recovery.took > recovery.bound {
-                verdict.violation(format!("I4: nobody had the lock in time: {recovery:?}"));
+                verdict.timing_violation(format!("I4: nobody had the lock in time: {recovery:?}"));
             }
             if !had {
                 // The next fault came before the time was over, or nobody asked for longer.

@@ -17,7 +17,7 @@ pub(super) fn check(events: &[Event], verdict: &mut Verdict) {
         if *accepted && fence < highest {
             let at = event.at;
             let text = format!("I3: at {at} {lock} took {fence} after {highest}");
-            verdict.violation(text);
+            verdict.safety_violation(text);
         }
         *highest = fence.max(highest).to_owned();
         verdict.refused_old += u64::from(!accepted);
@@ -26,7 +26,7 @@ pub(super) fn check(events: &[Event], verdict: &mut Verdict) {
             verdict.lost_updates += u64::from(*lost);
             if *accepted && seen != version {
                 let at = event.at;
-                verdict.violation(format!("I3: at {at} an update of {lock} was lost"));
+                verdict.safety_violation(format!("I3: at {at} an update of {lock} was lost"));
             }
         }
     }

@@ -373,6 +373,26 @@ fn i8_who_does_not_answer() {
 }
 
 #[test]
+fn violations_are_told_apart_as_broken_promises_defects_and_delays() {
+    let kind = |story: Story| {
+        let verdict = story.judged();
+        assert!(!verdict.violations.is_empty());
+        (verdict.broken_promise.is_some(), verdict.has_defect)
+    };
+    let overlap = |story: Story| story.grant(10, "a", 1).grant(40, "b", 2);
+    let left = |story: Story| story.at(1, What::Left { what: "a key".to_owned() });
+    assert_eq!(kind(overlap(Story::default())), (true, true));
+    assert_eq!(kind(Story::default().at(1, What::Broken { what: String::new() })), (true, true));
+    assert_eq!(kind(left(Story::default())), (false, true));
+    assert_eq!(kind(Story::default().ask(1, "a").grant(2, "a", 1).lost(200, "a")), (false, false));
+    // The list of violations is full before the overlap is found.
+    let crowded = (0..100).fold(Story::default(), |story, _| {
+        story.at(1, What::Hung { worker: String::new(), op: String::new() })
+    });
+    assert_eq!(kind(overlap(crowded)), (true, true));
+}
+
+#[test]
 fn i9_a_checked_transaction_that_has_lost_an_update() {
     let story = |committed, seen, version| {
         Story::default()
