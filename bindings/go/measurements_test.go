@@ -61,7 +61,7 @@ func (m *meter) await(name, outcome string, want float64) {
 		if sum == want {
 			return
 		} else if time.Since(begun) > 20*time.Second {
-			m.t.Fatalf("%s %s is %v, not %v", name, outcome, sum, want)
+			m.t.Fatalf("[timing] %s %s is %v, not %v", name, outcome, sum, want)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func TestListenersGetTakesUnaskedThoughOthersPanicOrLeave(t *testing.T) {
 	select {
 	case <-heard:
 	case <-time.After(time.Minute):
-		t.Fatal("there was no take")
+		t.Fatal("[timing] there was no take")
 	}
 }
 
@@ -263,6 +263,6 @@ func TestALossIsLoggedWithAttributes(t *testing.T) {
 			t.Fatal(fields)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("no record has the lock as an attribute")
+		t.Fatal("[timing] no record has the lock as an attribute")
 	}
 }

@@ -42,7 +42,7 @@ func run(m *testing.M) int {
 		if _, err := os.Stat(server); err == nil {
 			return m.Run()
 		} else if time.Since(begun) > 10*time.Second {
-			panic("redis-server has no socket after 10 s")
+			panic("[timing] redis-server has no socket after 10 s")
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestALingeringLockGoesToTheNextCallerAtOnce(t *testing.T) {
 		case lease := <-next:
 			expect(t, lease.Unlock(t.Context()), nil)
 		case <-time.After(2 * time.Second):
-			t.Fatal("the next caller was not woken")
+			t.Fatal("[timing] the next caller was not woken")
 		}
 	}
 }

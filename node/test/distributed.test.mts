@@ -8,7 +8,7 @@ import {
     type Lease,
     NotHeldError,
 } from "fencelock";
-import { client, run, serve, server } from "./server.mjs";
+import { assertWithin, client, run, serve, server } from "./server.mjs";
 
 serve();
 
@@ -35,7 +35,8 @@ test("by default it waits 8 s", async () => {
     const begun = performance.now();
     await assert.rejects(new DistributedLock("c", { client }).acquire(), AcquireTimeoutError);
     const took = performance.now() - begun;
-    assert.ok(took > 7900 && took < 18_000, `${took}`);
+    assert.ok(took > 7900, `${took}`);
+    assertWithin(took, 18_000);
     await holder.release();
 });
 

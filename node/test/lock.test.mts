@@ -11,7 +11,7 @@ import {
     setLog,
     UnavailableError,
 } from "fencelock";
-import { aborted, client, eventually, onAbort, serve, server, startServer } from "./server.mjs";
+import { aborted, assertWithin, client, eventually, onAbort, serve, server, startServer } from "./server.mjs";
 
 serve();
 
@@ -296,7 +296,8 @@ test("a scope waits for the server for 1 s at most, and warns", async () => {
         begun = performance.now();
     }
     const took = performance.now() - begun;
-    assert.ok(took > 900 && took < 4000, `${took}`);
+    assert.ok(took > 900, `${took}`);
+    assertWithin(took, 4000);
     assert.match(told.join(), /warn a release was not confirmed: lock "a"/);
     setLog(undefined);
     await other.close();
@@ -311,7 +312,8 @@ test("tryAcquire waits for the server's answer for as long as it is told to", as
     await assert.rejects(other.lock("a").tryAcquire({ within: 100 }), UnavailableError);
     const took = performance.now() - begun;
     // By itself it is 5 s.
-    assert.ok(took > 90 && took < 3000, `${took}`);
+    assert.ok(took > 90, `${took}`);
+    assertWithin(took, 3000);
     own.process.kill("SIGCONT");
     // Nothing is left behind.
     const lease = await other.lock("a").acquire({ timeout: 5000 });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Worker } from "node:worker_threads";
-import { client, eventually, LONG, PACKAGE, run, serve, server, startServer } from "./server.mjs";
+import { assertWithin, client, eventually, LONG, PACKAGE, run, serve, server, startServer } from "./server.mjs";
 
 serve();
 
@@ -119,7 +119,7 @@ test("the server's end does not hang the process's", async () => {
     const code = `${CONNECT} await client.lock("g").acquire(); console.log("held"); process.kill(${own.process.pid}, 9);`;
     const ran = await run(own.url, `${code} process.on("exit", () => console.log("ends"));`);
     assert.deepEqual([ran.code, ran.signal, ran.output], [0, null, "held\nends\n"]);
-    assert.ok(ran.took < 15_000, `${ran.took}`);
+    assertWithin(ran.took, 15_000);
     await own.stop();
 });
 

@@ -18,12 +18,22 @@ export const LONG = process.env.FENCELOCK_LONG === "1";
 /** The package's folder. */
 export const PACKAGE = fileURLToPath(new URL("../..", import.meta.url));
 
+/** Marks a failure that means only that something took too long; the test runner may repeat it once. */
+const TIMING = "[timing]";
+
+/** Fails as a matter of timing unless `took` is less than `limit`, both in ms. */
+export function assertWithin(took: number, limit: number): void {
+    if (!(took < limit)) {
+        throw new Error(`${TIMING} took ${took} ms, and the limit is ${limit} ms`);
+    }
+}
+
 /** Waits until a condition holds that cannot be waited for otherwise. */
 export async function eventually(condition: () => unknown, what: string): Promise<void> {
     const until = Date.now() + LIMIT;
     while (!(await condition())) {
         if (Date.now() > until) {
-            throw new Error(`${what} did not come true`);
+            throw new Error(`${TIMING} ${what} did not come true`);
         }
         await pause(5);
     }

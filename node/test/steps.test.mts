@@ -7,7 +7,7 @@ import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { AcquireCancelledError, AcquireTimeoutError, DistributedLock, NotHeldError } from "fencelock";
-import { client, eventually, run, serve, server } from "./server.mjs";
+import { assertWithin, client, eventually, run, serve, server } from "./server.mjs";
 
 serve();
 
@@ -397,7 +397,7 @@ test("a lock for each order does not slow the process down", async () => {
         await order(i);
     }
     const after = await time();
-    assert.ok(after < 10 * before, `${before} ms before, ${after} ms after`);
+    assertWithin(after, 10 * before);
 });
 
 test("after a crash of the holder the next process gets in, by the defaults", async () => {

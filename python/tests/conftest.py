@@ -36,12 +36,22 @@ LIMIT = 30.0 if wine.PORT is None else 90.0
 LONG = os.environ.get("FENCELOCK_LONG") == "1"
 """Whether repeated tests may take minutes, as in `make test-all`."""
 
+TIMING = "[timing]"
+"""Marks a failure that means only that something took too long; the test runner may repeat it once.
+
+Tests use it through helpers, because a traceback shows their source, too."""
+
+
+def assert_within(took: float, limit: float, what: str) -> None:
+    """Fails as a matter of timing unless `took` is less than `limit`, both in seconds."""
+    assert took < limit, f"{TIMING} {what} took {took:.3f} s, and the limit is {limit} s"
+
 
 def eventually(condition: Callable[[], object], what: str = "the condition") -> None:
     """Waits until a condition holds that cannot be waited for otherwise."""
     until = time.monotonic() + LIMIT
     while not condition():
-        assert time.monotonic() < until, f"{what} did not come true"
+        assert time.monotonic() < until, f"{TIMING} {what} did not come true"
         time.sleep(0.005)
 
 
@@ -172,6 +182,15 @@ def name(request: pytest.FixtureRequest) -> str:
     return re.sub(r"\W+", "_", request.node.name)
 
 
+@pytest.fixture
+def seed(monkeypatch: pytest.MonkeyPatch) -> int:
+    """The seed of a random test, shown if it fails. Its programs find it in `FENCELOCK_SEED`."""
+    seed = int(os.environ.get("FENCELOCK_SEED") or os.getpid())
+    monkeypatch.setenv("FENCELOCK_SEED", str(seed))
+    print(f"FENCELOCK_SEED={seed}")
+    return seed
+
+
 def waiters(raw: redis.Redis, name: str) -> int:
     """How many wait in a lock's queue."""
     count = raw.zcard(f"{{{name}}}:fl:q")
@@ -224,7 +243,7 @@ class Program:
         except subprocess.TimeoutExpired:
             self.process.kill()
             output, _ = self.process.communicate()
-            pytest.fail(f"the program hangs:\n{output}")
+            pytest.fail(f"{TIMING} the program hangs:\n{output}")
         return self.process.returncode, output
 
 

@@ -102,9 +102,9 @@ def await_outcome(port: _port.Port) -> None:
 
 
 def test_hundreds_of_cancels_racing_grants_end_with_the_lock_free(
-    run: Run, url: str, name: str, raw: redis.Redis
+    run: Run, url: str, name: str, raw: redis.Redis, seed: int
 ) -> None:
-    dice = random.Random(7)
+    dice = random.Random(seed)
 
     async def one(lock: fencelock.aio.Lock) -> bool:
         task = asyncio.create_task(section(lock))

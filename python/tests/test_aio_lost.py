@@ -15,7 +15,7 @@ import redis
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Run, Server
+from conftest import LIMIT, Run, Server, assert_within
 from fencelock.aio import lease as lease_module
 from fencelock.aio._body import Body
 from fencelock.aio.lock import OnLoss
@@ -345,7 +345,9 @@ def test_an_end_that_the_server_does_not_confirm_takes_a_second(
         async with client.lock(name, ttl=30):
             os.kill(own_server.process.pid, signal.SIGSTOP)
             begun = loop.time()
-        assert lease_module.RELEASE_LIMIT <= loop.time() - begun < LIMIT
+        took = loop.time() - begun
+        assert took >= lease_module.RELEASE_LIMIT
+        assert_within(took, LIMIT, "the release")
         os.kill(own_server.process.pid, signal.SIGCONT)
         await client.close()
 

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, Program, Server, eventually, waiters
+from conftest import LIMIT, Program, Server, assert_within, eventually, waiters
 
 BUSY = """
 import sys, threading
@@ -80,9 +80,9 @@ def test_exit_with_leases_waiters_and_renewal(
         assert waiters(raw, name) == 0
         with client.lock(name).acquire(timeout=5):
             pass
-    assert max(times) < 5
+    assert_within(max(times), 5, "the slowest exit")
     # Nothing waits for a thread that could leave at once.
-    assert min(times) < 0.9
+    assert_within(min(times), 0.9, "the fastest exit")
 
 
 SILENT = """
@@ -122,7 +122,7 @@ def test_exit_while_calls_are_stuck(tmp_path: Path, name: str) -> None:
             started = time.monotonic()
             code, output = stuck.end()
             assert code == 0, output
-            assert time.monotonic() - started < 5
+            assert_within(time.monotonic() - started, 5, "the exit")
         finally:
             server.stop()
 

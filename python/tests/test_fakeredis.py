@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
+import os
+import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,8 +16,11 @@ import redis
 import fencelock
 from conftest import Program
 
-pytest.importorskip("lupa", reason="only the main environment has fakeredis and its Lua")
-fakeredis = pytest.importorskip("fakeredis")
+# The environments of other Python versions lack these packages. In CI the main one must have them.
+IS_REQUIRED = os.environ.get("CI") == "true" and Path(sys.prefix).name == ".venv"
+load: Callable[[str], Any] = importlib.import_module if IS_REQUIRED else pytest.importorskip
+load("lupa")
+fakeredis = load("fakeredis")
 
 KINDS = [("FakeRedis", "redis"), ("FakeValkey", "valkey")]
 

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import Program
+from conftest import Program, assert_within
 
 pytestmark = pytest.mark.unix("fork")
 
@@ -189,7 +189,7 @@ for _ in range(5):
     assert os.waitstatus_to_exitcode(os.wait()[1]) == 0
     times.append(time.monotonic() - started)
 lease.check()
-print("at once" if min(times) < 0.9 else times, flush=True)
+print("fastest", min(times), sep="\\n", flush=True)
 client.close()
 waiter.join()
 """
@@ -198,7 +198,9 @@ waiter.join()
 def test_child_exits_without_waiting_for_threads_of_its_parent(
     program: Callable[[str], Program],
 ) -> None:
-    program(EXITING).expect("at once")
+    parent = program(EXITING)
+    parent.expect("fastest")
+    assert_within(float(parent.line()), 0.9, "the fastest exit of a child")
 
 
 PENDING = """

@@ -47,7 +47,7 @@ def together(*works):
 def until(condition):
     end = time.monotonic() + 20
     while not condition():
-        assert time.monotonic() < end
+        assert time.monotonic() < end, "[timing] the condition did not come true"
         time.sleep(0.002)
 """
 

@@ -13,7 +13,7 @@ import pytest
 import redis
 
 import fencelock
-from conftest import LIMIT, LONG, Program, Server, eventually, waiters
+from conftest import LIMIT, LONG, Program, Server, assert_within, eventually, waiters
 
 pytestmark = pytest.mark.unix("signals")
 
@@ -26,7 +26,7 @@ print("waiting", flush=True)
 try:
     {wait}
 except KeyboardInterrupt:
-    print("interrupted", flush=True)
+    print("interrupted", time.monotonic(), sep="\\n", flush=True)
     client.close()
     print("closed", flush=True)
 """
@@ -55,8 +55,8 @@ def test_ctrl_c_ends_a_wait_and_leaves_the_queue(
         sent = time.monotonic()
         waiting.process.send_signal(signal.SIGINT)
         waiting.expect("interrupted")
-        # 100 ms are promised; here two cores are shared with others.
-        assert time.monotonic() - sent < 1
+        # The program reads the clock itself, so that the way back to this process does not count.
+        assert_within(float(waiting.line()) - sent, 0.1, "the interrupt")
         eventually(lambda: waiters(raw, name) == 0, "leaving the queue")
         waiting.expect("closed")
         assert waiting.end() == (0, "")
@@ -203,8 +203,10 @@ def test_ctrl_c_ends_connecting(program: Callable[[str], Program]) -> None:
 
 
 ANY_MOMENT = """
-import random, signal, sys
+import os, random, signal, sys
 import fencelock
+
+random.seed(int(os.environ["FENCELOCK_SEED"]))
 
 class Interrupt(BaseException):
     pass
@@ -232,6 +234,7 @@ print("done", flush=True)
 """
 
 
+@pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_leaves_no_lock(program: Callable[[str], Program]) -> None:
     looping = program(ANY_MOMENT)
     looping.expect("done")
@@ -239,8 +242,10 @@ def test_signal_at_any_moment_leaves_no_lock(program: Callable[[str], Program]) 
 
 
 RECIPES = """
-import random, signal, sys, time
+import os, random, signal, sys, time
 import fencelock
+
+random.seed(int(os.environ["FENCELOCK_SEED"]))
 
 class Interrupt(BaseException):
     pass
@@ -272,6 +277,7 @@ print("done", flush=True)
 
 
 @pytest.mark.parametrize("kind", ["lock_all", "once"])
+@pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_leaves_none_of_several(
     program: Callable[[str], Program], kind: str
 ) -> None:
@@ -281,8 +287,10 @@ def test_signal_at_any_moment_leaves_none_of_several(
 
 
 SCOPES = """
-import random, signal, sys
+import os, random, signal, sys
 import fencelock
+
+random.seed(int(os.environ["FENCELOCK_SEED"]))
 
 class Interrupt(BaseException):
     pass
@@ -313,6 +321,7 @@ print("done", flush=True)
     "scope",
     ["lock", "lock.acquire()", "client.lock_all([lock, other]).acquire()", "distributed"],
 )
+@pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_of_a_scope_leaves_no_lock(
     program: Callable[[str], Program], scope: str
 ) -> None:
@@ -358,6 +367,8 @@ LATENCY = """
 import os, random, signal, statistics, sys, threading, time
 import fencelock
 
+random.seed(int(os.environ["FENCELOCK_SEED"]))
+
 name, server, rounds = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 client = fencelock.connect(response_timeout=600)
 lock, held = client.lock(name, ttl=1000), client.lock(name + "-held", ttl=1000)
@@ -400,6 +411,7 @@ leases[0].release()
 """
 
 
+@pytest.mark.usefixtures("seed")
 def test_ctrl_c_is_heard_within_100_ms(own_server: Server, name: str, tmp_path: Path) -> None:
     path = tmp_path / "latency.py"
     path.write_text(LATENCY)
@@ -414,8 +426,8 @@ def test_ctrl_c_is_heard_within_100_ms(own_server: Server, name: str, tmp_path: 
     ]
     for what, *taken in figures:
         # All of them within 100 ms, were the machine not shared with others.
-        assert statistics.median(map(int, taken)) <= 100, what
-        assert int(taken[-1]) < 2000, what
+        assert_within(statistics.median(map(float, taken)) / 1000, 0.1, f"the median {what}")
+        assert_within(float(taken[-1]) / 1000, 2, f"the slowest {what}")
 
 
 def test_a_closed_client_does_not_say_that_it_renews_again(

@@ -11,7 +11,7 @@ import pytest
 
 import fencelock
 import fencelock.aio
-from conftest import Server
+from conftest import Server, assert_within
 
 
 def test_a_lazy_client_needs_a_server_only_when_it_is_used(own_server: Server) -> None:
@@ -21,7 +21,7 @@ def test_a_lazy_client_needs_a_server_only_when_it_is_used(own_server: Server) -
     begun = time.monotonic()
     with pytest.raises(fencelock.UnavailableError):
         lock.acquire(timeout=0.5)
-    assert time.monotonic() - begun < 3
+    assert_within(time.monotonic() - begun, 3, "the failure")
     own_server.start()
     with lock.acquire(timeout=10) as lease:
         assert lease.is_held()

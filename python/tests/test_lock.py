@@ -16,7 +16,7 @@ import redis
 
 import fencelock
 import fencelock.aio
-from conftest import LIMIT, Run, Server, eventually, waiters
+from conftest import LIMIT, Run, Server, assert_within, eventually, waiters
 from fencelock._scopes import Entries
 
 
@@ -104,7 +104,7 @@ def stopped(server: Server) -> Iterator[None]:
     with pytest.raises(fencelock.UnavailableError):
         yield
     server.process.send_signal(signal.SIGCONT)
-    assert time.monotonic() - started < LIMIT / 2
+    assert_within(time.monotonic() - started, LIMIT / 2, "the wait")
 
 
 def test_with_gives_the_lease_and_releases(client: fencelock.Client, name: str) -> None:
@@ -406,7 +406,9 @@ class _Deferred:
 
 
 @pytest.mark.parametrize(
-    "function", [_coroutine, _async_generator, _generator, _Deferred(), 7], ids=repr
+    "function",
+    [_coroutine, _async_generator, _generator, _Deferred(), 7],
+    ids=["coroutine", "async generator", "generator", "deferred object", "number"],
 )
 def test_what_runs_later_is_not_decorated(
     client: fencelock.Client, name: str, function: Callable[..., object]

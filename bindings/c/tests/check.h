@@ -16,6 +16,15 @@
     }                                                                                              \
   } while (0)
 
+// That a wait with a time limit ended in time. The test runner may repeat such a failure once.
+#define IN_TIME(condition)                                                                         \
+  do {                                                                                             \
+    if (!(condition)) {                                                                            \
+      fprintf(stderr, "%s:%d: [timing] not in time: %s\n", __FILE__, __LINE__, #condition);        \
+      abort();                                                                                     \
+    }                                                                                              \
+  } while (0)
+
 // That a call has this status, and, if it failed, an error that agrees.
 #define EXPECT(status, call)                                                                       \
   do {                                                                                             \

@@ -21,7 +21,7 @@ static int readable(int wait_ms) {
 static fencelock_event *next(int32_t kind, const void *userdata) {
   fencelock_event *event = NULL;
   while (event == NULL) {
-    CHECK(readable(20000));
+    IN_TIME(readable(20000));
     OK(fencelock_next_event(client, &event, &error));
   }
   int32_t had = 0;
@@ -99,7 +99,7 @@ static void what_is_left_keeps_the_descriptor_readable(void) {
   for (int i = 0; i < MANY; i++) {
     fencelock_event *event = NULL;
     while (event == NULL) {
-      CHECK(readable(20000));
+      IN_TIME(readable(20000));
       OK(fencelock_next_event(client, &event, &error));
     }
     void *with = NULL;
@@ -123,7 +123,7 @@ static void a_cancel_races_a_grant(void) {
     OK(fencelock_options_set_cancel(options, cancel, &error));
     begin("r", FENCELOCK_FOREVER, options, options);
     if (round % 2)
-      CHECK(readable(20000));
+      IN_TIME(readable(20000));
     OK(fencelock_cancel_fire(cancel, &error));
     event = next(FENCELOCK_EVENT_ACQUIRE, options);
     int32_t status = fencelock_event_outcome(event, &lease, NULL);
@@ -243,7 +243,7 @@ static void freeing_the_client_gives_everything_up(void) {
   fencelock_lease *holder = taken(other, "e");
   begin("e", FENCELOCK_FOREVER, NULL, NULL);
   begin("f", FENCELOCK_FOREVER, NULL, NULL);
-  CHECK(readable(20000)); // granted, and not taken
+  IN_TIME(readable(20000)); // granted, and not taken
   await_waiters(other, 1);
   fencelock_lease *kept = taken(client, "g");
   CHECK(fencelock_client_free(client) == FENCELOCK_OK);

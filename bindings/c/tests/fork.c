@@ -29,7 +29,9 @@ static void in_child(fencelock_client *client, fencelock_lease *parents,
   struct pollfd watched = {.fd = descriptor, .events = POLLIN};
   fencelock_event *event = NULL;
   while (event == NULL) {
-    CHECK(poll(&watched, 1, 20000) == 1);
+    int ready = poll(&watched, 1, 20000);
+    CHECK(ready >= 0);
+    IN_TIME(ready == 1);
     OK(fencelock_next_event(client, &event, &error));
   }
   OK(fencelock_event_outcome(event, &lease, &error));

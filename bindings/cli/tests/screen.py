@@ -11,7 +11,7 @@ import time
 import unicodedata
 from collections.abc import Callable
 
-from shell import LIMIT, Terminal
+from shell import LIMIT, TIMING, Terminal
 
 # An order, a letter, or the beginning of an order whose rest has not come yet.
 PIECE = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|(\x1b[\[0-9;?]*\Z)|(.)", re.DOTALL)
@@ -51,7 +51,7 @@ class Screen:
         end = time.monotonic() + LIMIT
         while not condition():
             ready, _, _ = select.select([self.terminal.terminal], [], [], 0.1)
-            assert time.monotonic() < end, f"never; the terminal shows\n{self.text()}"
+            assert time.monotonic() < end, f"{TIMING} never; the terminal shows\n{self.text()}"
             if ready:
                 self._obey(self._decoder.decode(os.read(self.terminal.terminal, 65536)))
 

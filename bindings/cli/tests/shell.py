@@ -17,11 +17,21 @@ from pathlib import Path
 PROGRAM = os.environ["FENCELOCK_CLI"]
 LIMIT = 20.0
 
+TIMING = "[timing]"
+"""Marks a failure that means only that something took too long; the test runner may repeat it once.
+
+Tests use it through helpers, because a traceback shows their source, too."""
+
+
+def assert_within(took: float, limit: float, what: str) -> None:
+    """Fails as a matter of timing unless `took` is less than `limit`, both in seconds."""
+    assert took < limit, f"{TIMING} {what} took {took:.3f} s, and the limit is {limit} s"
+
 
 def eventually(condition: Callable[[], object], what: str) -> None:
     end = time.monotonic() + LIMIT
     while not condition():
-        assert time.monotonic() < end, f"never: {what}"
+        assert time.monotonic() < end, f"{TIMING} never: {what}"
         time.sleep(0.01)
 
 
@@ -91,6 +101,6 @@ class Terminal:
         end = time.monotonic() + LIMIT
         while text not in self.shown:
             ready, _, _ = select.select([self.terminal], [], [], end - time.monotonic())
-            assert ready, f"never: {text!r}; the terminal shows {self.shown!r}"
+            assert ready, f"{TIMING} never: {text!r}; the terminal shows {self.shown!r}"
             self.shown += os.read(self.terminal, 4096).decode(errors="replace")
         self.before, self.shown = self.shown.split(text, 1)

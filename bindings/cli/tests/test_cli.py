@@ -13,7 +13,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from shell import LIMIT, PROGRAM, Terminal, eventually, fencelock, holds, stop
+from shell import LIMIT, PROGRAM, Terminal, assert_within, eventually, fencelock, holds, stop
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -93,9 +93,12 @@ def test_a_run_that_is_killed_takes_the_command_with_it(
 
 
 def test_a_run_that_is_killed_at_any_moment_leaves_no_command(place: Path, start: Start) -> None:
+    seed = int(os.environ.get("FENCELOCK_SEED") or os.getpid())
+    print(f"FENCELOCK_SEED={seed}")
+    dice = random.Random(seed)
     for number in range(60):
         running = start("run", f"x{number}", "--", "sleep", "61.17")
-        time.sleep(random.uniform(0.002, 0.016))
+        time.sleep(dice.uniform(0.002, 0.016))
         running.kill()
     eventually(
         lambda: (
@@ -238,7 +241,8 @@ def test_a_process_that_keeps_the_file_in_use_is_named_when_the_time_is_over(pla
         done = fencelock("run", "--wait", "1s", "x", "--", "true")
         assert done.returncode == 69
         assert f"process {os.getpid()} " in done.stderr
-        assert time.monotonic() - begun < 5, "connecting alone may take that long"
+        # Connecting alone may take 5 s, if `--wait` does not bound it.
+        assert_within(time.monotonic() - begun, 5, "the run")
 
 
 def test_a_run_within_runs_that_have_all_slots_ends_with_an_error() -> None:

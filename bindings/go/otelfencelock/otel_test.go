@@ -45,7 +45,7 @@ func connect(t *testing.T) *fencelock.Client {
 			t.Cleanup(func() { _ = client.Close() })
 			return client
 		} else if time.Since(begun) > time.Minute {
-			t.Fatal(err)
+			t.Fatal("[timing] redis-server does not answer:", err)
 		}
 	}
 }

@@ -23,7 +23,7 @@ module Measured
 
   def lock(name = "a", **options) = @client.lock(name, group:, **options)
 
-  def soon(&) = Timeout.timeout(60, &)
+  def soon(&) = Timeout.timeout(60, nil, "[timing] not done after 60 s", &)
 
   def await_waiter = soon { Thread.pass until @client.inspect_lock("a").waiters == 1 }
 

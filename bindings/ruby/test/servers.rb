@@ -28,7 +28,7 @@ module Servers
   def self.folder = @folder ||= Dir.mktmpdir.tap { |folder| Minitest.after_run { FileUtils.remove_entry(folder) } }
 
   def eventually
-    Timeout.timeout(90) { sleep 0.01 until yield }
+    Timeout.timeout(90, nil, "[timing] not true after 90 s") { sleep 0.01 until yield }
   end
 
   def elsewhere(&) = Thread.new(&).value

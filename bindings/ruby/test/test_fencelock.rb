@@ -54,7 +54,7 @@ class TestFencelock < Minitest::Test
         Process.clock_gettime(Process::CLOCK_MONOTONIC) - begun >= 0.05
       end
       client.close
-      assert_operator slow, :<, 10
+      assert_operator slow, :<, 10, "[timing] too many releases took 50 ms"
     end
   end
 

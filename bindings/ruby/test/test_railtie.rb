@@ -73,7 +73,9 @@ class TestRailtie < Minitest::Test
     port = TCPServer.open("127.0.0.1", 0) { |socket| socket.addr[1] }
     command = ["puma", "--preload", "-w", "2", "-e", "production", "-b", "tcp://127.0.0.1:#{port}", rackup]
     IO.popen({"REDIS_URL" => url(4)}, command) do |puma|
-      Timeout.timeout(90) { 2.times { puma.each_line.find { |line| line.include?("booted") } } }
+      Timeout.timeout(90, nil, "[timing] Puma has not booted") do
+        2.times { puma.each_line.find { |line| line.include?("booted") } }
+      end
       fences = Hash.new { |all, pid| all[pid] = [] }
       eventually do
         answers = Array.new(8) { Thread.new { Net::HTTP.get("127.0.0.1", "/", port).split } }

@@ -113,7 +113,7 @@ pub(crate) fn is_alone(test: &str) -> bool {
 pub(crate) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(10);
     while !is() {
-        assert!(Instant::now() < end, "it did not come about: {what}");
+        assert!(Instant::now() < end, "[timing] it did not come about: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 use fencelock_testserver::TestServer;
+use fencelock_testserver::report::{TIMING, assert_within};
 
 use crate::common::{Stage, eventually};
 
@@ -42,7 +43,7 @@ fn a_callers_limit_holds_while_it_connects() {
     let took = begun.elapsed();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     // It takes 5 s by itself.
-    assert!(took < Duration::from_secs(1), "{took:?}");
+    assert_within(took, Duration::from_secs(1));
     drop(filling);
 }
 
@@ -56,7 +57,7 @@ fn who_gives_back_what_is_lost_hears_so_without_waiting_for_a_silent_server() {
     let begun = Instant::now();
     assert_eq!(lease.release().unwrap_err().loss(), Some(LossReason::Expired));
     // The server has 5 s to answer.
-    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_secs(2));
     stage.server.resume();
 }
 
@@ -214,7 +215,7 @@ fn on_lost_calls_back_once_with_the_reason() {
     let (send, receive) = mpsc::channel();
     let lease = client.lock("a").ttl(Duration::from_millis(100)).renew(false).acquire().unwrap();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(receive.recv_timeout(Duration::from_secs(5)), Ok(LossReason::Expired));
+    assert_eq!(receive.recv_timeout(Duration::from_secs(5)).expect(TIMING), LossReason::Expired);
 
     let (send, receive) = mpsc::channel();
     let lease = client.lock("b").acquire().unwrap();
@@ -293,7 +294,7 @@ fn a_stalled_server_ends_an_attempt_no_later_than_the_lease() {
     let begun = Instant::now();
     let error = lock.acquire_timeout(Duration::from_secs(1)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_secs(4));
     stage.server.resume();
     eventually("nothing is left", || stage.is_clean("a"));
 }
@@ -460,7 +461,7 @@ fn one_attempt_has_the_time_that_its_caller_gives() {
     let begun = Instant::now();
     let error = lock.try_acquire_with(Some(Duration::from_millis(100)), None).unwrap_err();
     // The client's response timeout is 5 s.
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_secs(3));
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Unavailable, Some("a")));
     stage.server.resume();
     eventually("what the attempt was granted late is given back", || stage.is_clean("a"));
@@ -488,7 +489,7 @@ fn a_threads_limit_holds_while_the_engine_stands_still() {
     let took = begun.elapsed();
     go_on.send(()).unwrap();
     assert!(errors.iter().all(|error| error.kind() == ErrorKind::Unavailable), "{errors:?}");
-    assert!(took < Duration::from_secs(10), "{took:?}");
+    assert_within(took, Duration::from_secs(10));
     held.release().unwrap();
     eventually("the wait was given up", || stage.is_clean("a"));
 }

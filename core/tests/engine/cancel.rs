@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fencelock::Client;
+use fencelock_testserver::report::TIMING;
 
 use crate::common::{Stage, eventually};
 
@@ -114,7 +115,7 @@ async fn a_dropped_acquire_is_withdrawn_behind_itself() {
             client.lock("warm").acquire().await.unwrap().release().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), opening).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), opening).await.expect(TIMING);
     stage.server.pause();
     let mut acquire = lock(&client).acquire();
     let mut nobody = Context::from_waker(Waker::noop());
@@ -166,7 +167,11 @@ async fn drops_that_race_grants_lose_nothing() {
                 let acquire = lock(&client).acquire();
                 let Ok(lease) = tokio::time::timeout(patience, acquire).await else { continue };
                 let lease = lease.unwrap();
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two at once");
+                assert_eq!(
+                    inside.fetch_add(1, Ordering::SeqCst),
+                    0,
+                    "[broken promise] two holders at once"
+                );
                 tokio::task::yield_now().await;
                 inside.fetch_sub(1, Ordering::SeqCst);
                 held += 1;

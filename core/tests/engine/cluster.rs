@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
+use fencelock_testserver::report::{TIMING, assert_within};
 use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::eventually;
@@ -120,7 +121,7 @@ fn whoever_waits_is_told_that_the_slot_has_moved() {
             lease.release().unwrap();
             waiting.join().unwrap().release().unwrap();
             // Its heartbeat would come after 10 s.
-            assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+            assert_within(begun.elapsed(), Duration::from_secs(5));
         });
     }
 }
@@ -219,7 +220,7 @@ fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
     replica.resume();
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).unwrap(), LossReason::FailedOver);
+    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::FailedOver);
     assert!(take(&client, "a").fence() > lease.fence());
 }
 

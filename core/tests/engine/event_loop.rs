@@ -65,7 +65,7 @@ impl Loop {
             if let Ok(outcome) = outcomes.try_recv() {
                 return outcome;
             }
-            assert!(Instant::now() < end, "no outcome");
+            assert!(Instant::now() < end, "[timing] no outcome");
             // What the engine calls back does not wake this loop.
             self.turn(Duration::from_millis(20));
         }

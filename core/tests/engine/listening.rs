@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
+use fencelock_testserver::report::assert_within;
 
 use crate::common::{Stage, eventually, is_own};
 
@@ -149,7 +150,11 @@ fn a_few_of_many_listen_and_all_are_served_in_order() {
                 let (lock, served, most) = (b.lock("a"), served.clone(), most.clone());
                 let thread = std::thread::spawn(move || {
                     let lease = lock.acquire().unwrap();
-                    assert_eq!(most.fetch_add(1, Ordering::SeqCst), 0, "two hold it");
+                    assert_eq!(
+                        most.fetch_add(1, Ordering::SeqCst),
+                        0,
+                        "[broken promise] two holders at once"
+                    );
                     served.lock().unwrap().push(number);
                     most.fetch_sub(1, Ordering::SeqCst);
                     lease.release().unwrap();
@@ -197,7 +202,7 @@ fn a_runtime_hears_of_its_tasks_grants_after_their_first_wait() {
         let comes = async |what: &str, is: &dyn Fn() -> bool| {
             let end = Instant::now() + Duration::from_secs(10);
             while !is() {
-                assert!(Instant::now() < end, "it did not come about: {what}");
+                assert!(Instant::now() < end, "[timing] it did not come about: {what}");
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
@@ -206,7 +211,7 @@ fn a_runtime_hears_of_its_tasks_grants_after_their_first_wait() {
             let end = Instant::now() + Duration::from_secs(10);
             let mut own = false;
             while !own {
-                assert!(Instant::now() < end, "its connection does not listen");
+                assert!(Instant::now() < end, "[timing] its connection does not listen");
                 let held = a.lock("a").acquire().await.unwrap();
                 let lock = b.lock("a");
                 let waiting = tokio::spawn(async move { lock.acquire().await });
@@ -266,5 +271,6 @@ fn the_first_to_wait_after_a_fail_over_by_hand_is_told() {
     });
     let begun = Instant::now();
     hand_over(&held, waiting);
-    assert!(begun.elapsed() < Duration::from_secs(5), "it was passed over until its heartbeat");
+    // A waiter that was passed over would get the lock only at its heartbeat.
+    assert_within(begun.elapsed(), Duration::from_secs(5));
 }

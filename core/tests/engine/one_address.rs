@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
+use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{Stage, eventually};
@@ -97,7 +98,7 @@ fn where_scripts_reach_one_slot_alone_the_head_of_the_queue_polls() {
         let begun = Instant::now();
         lease.release().unwrap();
         waiting.join().unwrap().release().unwrap();
-        assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+        assert_within(begun.elapsed(), Duration::from_secs(2));
     });
 }
 
@@ -111,7 +112,7 @@ fn a_command_that_the_server_lacks_in_scripts_is_named_at_once() {
         let error = lock.acquire().and_then(|lease| lease.renew()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Backend, "{error}");
         assert!(error.to_string().contains(named), "{error}");
-        assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+        assert_within(begun.elapsed(), Duration::from_secs(2));
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
+use fencelock_testserver::report::TIMING;
 use fencelock_testserver::{TestGroup, TestServer};
 
 use crate::common::eventually;
@@ -83,7 +84,7 @@ fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
     group.resume_replicas();
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).unwrap(), LossReason::FailedOver);
+    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::FailedOver);
     let next = take(&client, "a");
     assert!(next.fence() > lease.fence());
 }
@@ -120,7 +121,7 @@ fn a_lease_that_asks_for_replicas_lasts_only_as_long_as_they_know() {
     group.cut_replicas_off();
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
-    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).unwrap(), LossReason::Expired);
+    assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::Expired);
     // Whoever waits for replicas is ended by a close, as any other.
     let other = connect(&group.url());
     let waiting = other.clone();

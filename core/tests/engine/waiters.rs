@@ -19,7 +19,7 @@ const ROUNDING: Duration = Duration::from_millis(2);
 fn await_waiters(client: &Client, count: u64) {
     let begun = Instant::now();
     while client.inspect("a").unwrap().waiters != count {
-        assert!(begun.elapsed() < LIMIT, "never: {count} waiters");
+        assert!(begun.elapsed() < LIMIT, "[timing] never: {count} waiters");
         thread::sleep(Duration::from_millis(2));
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use fencelock::blocking::Client;
+use fencelock_testserver::report::TIMING;
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
 
 use crate::common::{eventually, is_alone};
@@ -67,5 +68,5 @@ fn a_killed_holder_is_noticed_long_before_its_ttl() {
     holder.wait().unwrap();
     client.close();
     fs::remove_dir_all(folder).unwrap();
-    granted.unwrap().unwrap();
+    granted.expect(TIMING).unwrap();
 }

@@ -88,7 +88,7 @@ func Eventually(t testing.TB, what string, isSo func() bool) {
 	t.Helper()
 	for begun := time.Now(); !isSo(); time.Sleep(2 * time.Millisecond) {
 		if time.Since(begun) > 30*time.Second {
-			t.Fatalf("not after 30 s: %s", what)
+			t.Fatalf("[timing] not after 30 s: %s", what)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestAFreedClientIsForgottenButNotItsMeasurements(t *testing.T) {
 	client.Free()
 	for begun := time.Now(); enrolled() > 0; time.Sleep(time.Millisecond) {
 		if time.Since(begun) > time.Minute {
-			t.Fatal("the session can't be collected")
+			t.Fatal("[timing] the session can't be collected")
 		}
 	}
 	if all := Engine.TakeMeasurements(); !slices.ContainsFunc(all, func(series engine.Series) bool {

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fencelock::blocking::{Client, Lease, Lock};
+use fencelock_testserver::report::TIMING;
 
 use super::eventually;
 use gate::Gate;
@@ -263,7 +264,7 @@ fn waiters_keep_their_order() {
     claim_back(&site, &[&lease]);
     site.end_pause();
     lease.release().unwrap();
-    assert_eq!([(); 3].map(|()| order.recv_timeout(TTL).unwrap()), [1, 2, 3]);
+    assert_eq!([(); 3].map(|()| order.recv_timeout(TTL).expect(TIMING)), [1, 2, 3]);
 }
 
 /// The replica hears of what `before` does, and of nothing after it.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
+use fencelock_testserver::report::assert_within;
 
 use super::{LIMIT, Stage, await_waiters, eventually};
 
@@ -25,7 +26,7 @@ fn a_waiter_is_called_long_before_it_would_ask() {
     held.release().unwrap();
     assert!(waiter.join().unwrap() > fence);
     // Its heartbeat comes after 9 s.
-    assert!(released.elapsed() < Duration::from_secs(5));
+    assert_within(released.elapsed(), Duration::from_secs(5));
 }
 
 #[test]
@@ -166,7 +167,7 @@ fn an_idle_client_gives_its_connection_back_and_a_holder_keeps_its_own() {
     idle.lock("b").acquire().unwrap().release().unwrap();
     let begun = Instant::now();
     while session.number(CONNECTIONS) == 2 {
-        assert!(begun.elapsed() < Duration::from_secs(100));
+        assert_within(begun.elapsed(), Duration::from_secs(100));
         thread::sleep(Duration::from_millis(100));
     }
     assert!(begun.elapsed() > Duration::from_secs(55));

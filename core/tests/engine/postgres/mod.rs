@@ -49,7 +49,7 @@ impl Stage {
 fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < LIMIT, "never: {what}");
+        assert!(begun.elapsed() < LIMIT, "[timing] never: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, Error, ErrorKind};
 use fencelock_testserver::TestBouncer;
+use fencelock_testserver::report::assert_within;
 
 use super::{LIMIT, Stage, eventually};
 
@@ -81,7 +82,7 @@ fn a_server_that_starts_or_is_none_is_named() {
         ErrorKind::Unavailable,
         "in time",
     );
-    assert!(begun.elapsed() < Duration::from_secs(4));
+    assert_within(begun.elapsed(), Duration::from_secs(4));
 }
 
 #[test]
