@@ -21,7 +21,9 @@ public class BothProviders {
 
   static void excludes(LockProvider holder, LockProvider other) {
     SimpleLock held = holder.lock(job()).orElseThrow();
-    if (other.lock(job()).isPresent()) throw new AssertionError("two hosts run the job");
+    if (other.lock(job()).isPresent()) {
+      throw new AssertionError("[broken promise] two hosts run the job");
+    }
     held.unlock();
   }
 

@@ -1,6 +1,6 @@
 import io.github.fencelock.Fencelock
-import kotlin.time.Duration.Companion.seconds
 import kotlinx.coroutines.runBlocking
+import kotlin.time.Duration.Companion.seconds
 
 fun main() = runBlocking {
     Fencelock.connect().use { client ->

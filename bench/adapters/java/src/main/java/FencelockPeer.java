@@ -12,144 +12,144 @@ import java.util.stream.LongStream;
 
 /** Ours, as Java's users take it. */
 final class FencelockPeer implements Peer {
-    private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
-    private static final int WARM_WAITS = 1_000;
+  private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
+  private static final int WARM_WAITS = 1_000;
 
-    private final Client client;
-    private final Map<String, Lease> held = new HashMap<>();
+  private final Client client;
+  private final Map<String, Lease> held = new HashMap<>();
 
-    FencelockPeer(String url) throws InterruptedException {
-        client = Fencelock.connect(url);
-    }
+  FencelockPeer(String url) throws InterruptedException {
+    client = Fencelock.connect(url);
+  }
 
-    @Override
-    public void close() {
-        client.close();
-    }
+  @Override
+  public void close() {
+    client.close();
+  }
 
-    @Override
-    public String features() {
-        return "name=fencelock-jvm ops=warm,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
-    }
+  @Override
+  public String features() {
+    return "name=fencelock-jvm ops=warm,pair,scope,handoff,loop,flight,cycle,crowd,trickle";
+  }
 
-    @Override
-    public void warm(String name) throws Exception {
-        String own = name + ":" + ProcessHandle.current().pid();
-        pairs(own, WARM_PAIRS);
-        scopes(own, WARM_PAIRS);
-        CompletableFuture<?> rival = CompletableFuture.runAsync(() -> {
-            try {
-                pairs(own, WARM_WAITS);
-            } catch (InterruptedException interrupted) {
-                throw new IllegalStateException(interrupted);
-            }
-        });
+  @Override
+  public void warm(String name) throws Exception {
+    String own = name + ":" + ProcessHandle.current().pid();
+    pairs(own, WARM_PAIRS);
+    scopes(own, WARM_PAIRS);
+    CompletableFuture<?> rival = CompletableFuture.runAsync(() -> {
+      try {
         pairs(own, WARM_WAITS);
-        rival.join();
-    }
+      } catch (InterruptedException interrupted) {
+        throw new IllegalStateException(interrupted);
+      }
+    });
+    pairs(own, WARM_WAITS);
+    rival.join();
+  }
 
-    @Override
-    public long[] pairs(String name, int count) throws InterruptedException {
-        Lock lock = client.lock(name);
-        long[] samples = new long[count];
-        for (int i = 0; i < count; i++) {
-            long start = System.nanoTime();
-            lock.acquire().release();
-            samples[i] = System.nanoTime() - start;
-        }
-        return samples;
+  @Override
+  public long[] pairs(String name, int count) throws InterruptedException {
+    Lock lock = client.lock(name);
+    long[] samples = new long[count];
+    for (int i = 0; i < count; i++) {
+      long start = System.nanoTime();
+      lock.acquire().release();
+      samples[i] = System.nanoTime() - start;
     }
+    return samples;
+  }
 
-    @Override
-    public long[] scopes(String name, int count) throws InterruptedException {
-        Lock lock = client.lock(name).confirmRelease(false);
-        long[] samples = new long[count];
-        for (int i = 0; i < count; i++) {
-            long start = System.nanoTime();
-            lock.acquire().close();
-            samples[i] = System.nanoTime() - start;
-        }
-        return samples;
+  @Override
+  public long[] scopes(String name, int count) throws InterruptedException {
+    Lock lock = client.lock(name).confirmRelease(false);
+    long[] samples = new long[count];
+    for (int i = 0; i < count; i++) {
+      long start = System.nanoTime();
+      lock.acquire().close();
+      samples[i] = System.nanoTime() - start;
     }
+    return samples;
+  }
 
-    @Override
-    public long cycles(String name, long count) throws InterruptedException {
-        Lock lock = client.lock(name);
-        long start = System.nanoTime();
-        for (long i = 0; i < count; i++) {
-            lock.acquire().release();
-        }
-        return System.nanoTime() - start;
+  @Override
+  public long cycles(String name, long count) throws InterruptedException {
+    Lock lock = client.lock(name);
+    long start = System.nanoTime();
+    for (long i = 0; i < count; i++) {
+      lock.acquire().release();
     }
+    return System.nanoTime() - start;
+  }
 
-    @Override
-    public long hold(String name) throws InterruptedException {
-        Lease lease = client.lock(name).acquire();
-        long acquired = System.nanoTime();
-        held.put(name, lease);
-        return acquired;
-    }
+  @Override
+  public long hold(String name) throws InterruptedException {
+    Lease lease = client.lock(name).acquire();
+    long acquired = System.nanoTime();
+    held.put(name, lease);
+    return acquired;
+  }
 
-    @Override
-    public long free(String name) {
-        Lease lease = held.remove(name);
-        long start = System.nanoTime();
-        lease.release();
-        return start;
-    }
+  @Override
+  public long free(String name) {
+    Lease lease = held.remove(name);
+    long start = System.nanoTime();
+    lease.release();
+    return start;
+  }
 
-    @Override
-    public long[] loop(String name, long until, long holdNanos) throws InterruptedException {
-        Lock lock = client.lock(name);
-        LongStream.Builder moments = LongStream.builder();
-        for (long requested = System.nanoTime(); requested < until; requested = System.nanoTime()) {
-            Lease lease = lock.acquire();
-            long acquired = System.nanoTime();
-            long end = acquired + holdNanos;
-            for (long left = holdNanos; left > 0; left = end - System.nanoTime()) {
-                LockSupport.parkNanos(left);
-            }
-            moments.add(requested).add(acquired).add(System.nanoTime());
-            lease.release();
-        }
-        return moments.build().toArray();
+  @Override
+  public long[] loop(String name, long until, long holdNanos) throws InterruptedException {
+    Lock lock = client.lock(name);
+    LongStream.Builder moments = LongStream.builder();
+    for (long requested = System.nanoTime(); requested < until; requested = System.nanoTime()) {
+      Lease lease = lock.acquire();
+      long acquired = System.nanoTime();
+      long end = acquired + holdNanos;
+      for (long left = holdNanos; left > 0; left = end - System.nanoTime()) {
+        LockSupport.parkNanos(left);
+      }
+      moments.add(requested).add(acquired).add(System.nanoTime());
+      lease.release();
     }
+    return moments.build().toArray();
+  }
 
-    @Override
-    public long[] trickle(String name, int waiters, long gapNanos, Runnable sayWaiting) {
-        Lock lock = client.lock(name);
-        long[] moments = new long[3 * waiters];
-        CompletableFuture<?>[] running = IntStream.range(0, waiters)
-                .mapToObj(i -> {
-                    LockSupport.parkNanos(gapNanos);
-                    moments[3 * i] = System.nanoTime();
-                    return lock.acquireAsync().thenCompose(lease -> {
-                        moments[3 * i + 1] = moments[3 * i + 2] = System.nanoTime();
-                        return lease.releaseAsync();
-                    });
-                })
-                .toArray(CompletableFuture<?>[]::new);
-        sayWaiting.run();
-        CompletableFuture.allOf(running).join();
-        return moments;
-    }
+  @Override
+  public long[] trickle(String name, int waiters, long gapNanos, Runnable sayWaiting) {
+    Lock lock = client.lock(name);
+    long[] moments = new long[3 * waiters];
+    CompletableFuture<?>[] running = IntStream.range(0, waiters)
+        .mapToObj(i -> {
+          LockSupport.parkNanos(gapNanos);
+          moments[3 * i] = System.nanoTime();
+          return lock.acquireAsync().thenCompose(lease -> {
+            moments[3 * i + 1] = moments[3 * i + 2] = System.nanoTime();
+            return lease.releaseAsync();
+          });
+        })
+        .toArray(CompletableFuture<?>[]::new);
+    sayWaiting.run();
+    CompletableFuture.allOf(running).join();
+    return moments;
+  }
 
-    @Override
-    public long flight(String name, int tasks, int sections) {
-        Lock[] locks =
-                IntStream.range(0, tasks).mapToObj(i -> client.lock(name + ":" + i)).toArray(Lock[]::new);
-        long start = System.nanoTime();
-        CompletableFuture<?>[] running = IntStream.range(0, tasks)
-                .mapToObj(i -> sections(locks[i], sections).toCompletableFuture())
-                .toArray(CompletableFuture<?>[]::new);
-        CompletableFuture.allOf(running).join();
-        return System.nanoTime() - start;
-    }
+  @Override
+  public long flight(String name, int tasks, int sections) {
+    Lock[] locks =
+        IntStream.range(0, tasks).mapToObj(i -> client.lock(name + ":" + i)).toArray(Lock[]::new);
+    long start = System.nanoTime();
+    CompletableFuture<?>[] running = IntStream.range(0, tasks)
+        .mapToObj(i -> sections(locks[i], sections).toCompletableFuture())
+        .toArray(CompletableFuture<?>[]::new);
+    CompletableFuture.allOf(running).join();
+    return System.nanoTime() - start;
+  }
 
-    private static CompletionStage<Void> sections(Lock lock, int count) {
-        if (count == 0) {
-            return CompletableFuture.completedFuture(null);
-        }
-        return lock.acquireAsync().thenCompose(Lease::releaseAsync).thenCompose(done -> sections(lock, count - 1));
+  private static CompletionStage<Void> sections(Lock lock, int count) {
+    if (count == 0) {
+      return CompletableFuture.completedFuture(null);
     }
+    return lock.acquireAsync().thenCompose(Lease::releaseAsync).thenCompose(done -> sections(lock, count - 1));
+  }
 }

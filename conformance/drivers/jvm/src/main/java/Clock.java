@@ -10,6 +10,7 @@ final class Clock {
 
   private Clock() {}
 
+  @SuppressWarnings("checkstyle:MethodName") // JNA finds the function of C by this name.
   private static native int clock_gettime(int clock, long[] time);
 
   static long bootNanos() {

@@ -46,17 +46,16 @@ internal class Acquisition(
     }
 
     /** Returns false if the grant has lapsed before this thread came to extend it. */
-    private fun extends(hold: OwnHold, expiry: Duration): Boolean =
-        try {
-            hold.renew(expiry)
-            true
-        } catch (_: LockLostException) {
-            false
-        } catch (failed: FencelockException) {
-            // The server may have extended the lock without an answer.
-            runCatching(hold::release)
-            throw failed
-        }
+    private fun extends(hold: OwnHold, expiry: Duration): Boolean = try {
+        hold.renew(expiry)
+        true
+    } catch (_: LockLostException) {
+        false
+    } catch (failed: FencelockException) {
+        // The server may have extended the lock without an answer.
+        runCatching(hold::release)
+        throw failed
+    }
 
     private fun ask(wait: Long, expiry: Duration?): OwnHold? {
         val wanted = if (expiry == null) lock else lock.renew(false).ttl(maxOf(expiry, SHORTEST_TTL))

@@ -1,15 +1,15 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.HolderDetails
+import kotlinx.coroutines.runBlocking
 import java.lang.ref.Cleaner
 import java.time.Duration
 import java.util.Optional
-import kotlinx.coroutines.runBlocking
-import kotlin.time.Duration as KotlinDuration
 import io.github.fencelock.generated.close as closeClient
 import io.github.fencelock.generated.connect as connectClient
 import io.github.fencelock.generated.forceRelease as forceReleaseLock
 import io.github.fencelock.generated.inspect as inspectLock
+import kotlin.time.Duration as KotlinDuration
 
 /** Frees native memory of objects that the garbage collector has found. */
 internal val cleaner: Cleaner = Cleaner.create()
@@ -86,10 +86,8 @@ internal fun namesZooKeeper(url: String?): Boolean =
  * The connection to one server, or to a group of them, and the source of locks. Make one for the whole program, which
  * all threads can use, and close it at the end.
  */
-public open class Client internal constructor(
-    internal val handle: Long,
-    internal val isOnZooKeeper: Boolean = false,
-) : AutoCloseable {
+public open class Client internal constructor(internal val handle: Long, internal val isOnZooKeeper: Boolean = false) :
+    AutoCloseable {
     internal val events = Events(handle)
     internal val holds = Holds()
 

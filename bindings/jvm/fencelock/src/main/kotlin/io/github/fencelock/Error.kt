@@ -120,22 +120,20 @@ internal fun ensure(status: Int, error: LongArray) {
 }
 
 /** Makes a call through uniffi, and converts its exceptions. */
-internal inline fun <T> calling(call: () -> T): T =
-    try {
-        call()
-    } catch (failed: CallFailed.Failed) {
-        throw failed.details.toException()
-    } catch (_: CharacterCodingException) {
-        throw notWellFormed("a text")
-    }
+internal inline fun <T> calling(call: () -> T): T = try {
+    call()
+} catch (failed: CallFailed.Failed) {
+    throw failed.details.toException()
+} catch (_: CharacterCodingException) {
+    throw notWellFormed("a text")
+}
 
 /** Converts a text for the C library. It refuses half a character, which would become the name of another lock. */
-internal fun utf8(text: String, what: String): ByteArray =
-    try {
-        text.encodeToByteArray(throwOnInvalidSequence = true)
-    } catch (_: CharacterCodingException) {
-        throw notWellFormed(what)
-    }
+internal fun utf8(text: String, what: String): ByteArray = try {
+    text.encodeToByteArray(throwOnInvalidSequence = true)
+} catch (_: CharacterCodingException) {
+    throw notWellFormed(what)
+}
 
 internal fun notWellFormed(what: String): FencelockException =
     InvalidArgumentException("$what has a lone surrogate; give a text that UTF-8 can write")

@@ -69,8 +69,11 @@ internal class Events(private val client: Long) {
             val outcome = event.read()
             // A loss without a watch is dropped.
             val call =
-                if (event.kind == EVENT_LOST) calls[event.call]
-                else calls.computeIfAbsent(event.call) { CompletableFuture() }
+                if (event.kind == EVENT_LOST) {
+                    calls[event.call]
+                } else {
+                    calls.computeIfAbsent(event.call) { CompletableFuture() }
+                }
             call?.complete(outcome)
         }
         // This loads no class, as the class loader of a replaced application may be closed by now.

@@ -1,13 +1,13 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.releasedBefore
+import kotlinx.coroutines.future.await
 import java.time.Duration
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.CopyOnWriteArrayList
 import java.util.concurrent.atomic.AtomicBoolean
 import java.util.concurrent.atomic.AtomicLong
 import java.util.function.Consumer
-import kotlinx.coroutines.future.await
 
 /**
  * A lock that is held, from its grant until it is released or lost. It is renewed in the background.
@@ -206,8 +206,11 @@ public class Lease internal constructor(
         val (done, error) = IntArray(1) to LongArray(1)
         val blocks = if (mayBlock) 1 else 0
         val status =
-            if (leaves) Native.fencelock_leave_or_begin(handle, blocks, number, done, error)
-            else Native.fencelock_release_or_begin(handle, blocks, number, done, error)
+            if (leaves) {
+                Native.fencelock_leave_or_begin(handle, blocks, number, done, error)
+            } else {
+                Native.fencelock_release_or_begin(handle, blocks, number, done, error)
+            }
         client.events.forget(holding.watch)
         if (status != 0) holding.lost = lostReasonOf(handle)
         Native.fencelock_lease_free(handle)

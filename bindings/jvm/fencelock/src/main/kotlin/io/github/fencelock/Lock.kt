@@ -2,13 +2,6 @@ package io.github.fencelock
 
 import io.github.fencelock.generated.LockOptions
 import io.github.fencelock.generated.keepOptions
-import java.lang.ref.Reference
-import java.time.Duration
-import java.util.Optional
-import java.util.concurrent.CompletableFuture
-import kotlin.coroutines.cancellation.CancellationException
-import kotlin.coroutines.resume
-import kotlin.time.toJavaDuration
 import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.cancel
 import kotlinx.coroutines.coroutineScope
@@ -16,6 +9,13 @@ import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.isActive
 import kotlinx.coroutines.suspendCancellableCoroutine
 import kotlinx.coroutines.withContext
+import java.lang.ref.Reference
+import java.time.Duration
+import java.util.Optional
+import java.util.concurrent.CompletableFuture
+import kotlin.coroutines.cancellation.CancellationException
+import kotlin.coroutines.resume
+import kotlin.time.toJavaDuration
 import kotlin.time.Duration as KotlinDuration
 
 /** The engine's default of the option `ttl`. */
@@ -137,7 +137,12 @@ public class Lock private constructor(
             val error = LongArray(1)
             val size = other.nameBytes.size.toLong()
             val status = Native.fencelock_options_add_lock(
-                kept, other.client.handle, other.nameBytes, size, other.nativeOptions, error,
+                kept,
+                other.client.handle,
+                other.nameBytes,
+                size,
+                other.nativeOptions,
+                error,
             )
             Reference.reachabilityFence(other)
             ensure(status, error)
@@ -176,12 +181,11 @@ public class Lock private constructor(
 
     /** Acquires the lock if it is free at this moment. Returns null if another client holds it or waits for it. */
     @JvmSynthetic
-    public suspend fun tryAcquire(): Lease? =
-        try {
-            acquire(KotlinDuration.ZERO)
-        } catch (_: AcquireTimeoutException) {
-            null
-        }
+    public suspend fun tryAcquire(): Lease? = try {
+        acquire(KotlinDuration.ZERO)
+    } catch (_: AcquireTimeoutException) {
+        null
+    }
 
     /**
      * Acquires the lock, runs an action, and always releases the lock. If the lease is lost, the action is cancelled,
@@ -205,7 +209,7 @@ public class Lock private constructor(
             failure = thrown
             throw thrown
         } finally {
-            val isLast = failure == null || failure is CancellationException && currentCoroutineContext().isActive
+            val isLast = failure == null || (failure is CancellationException && currentCoroutineContext().isActive)
             try {
                 withContext(NonCancellable) { lease.leave() }
             } catch (lost: LockLostException) {
@@ -241,12 +245,11 @@ public class Lock private constructor(
      */
     @JvmName("tryAcquire")
     @Throws(InterruptedException::class)
-    public fun tryAcquireBlocking(): Optional<Lease> =
-        try {
-            Optional.of(awaitBlocking(0))
-        } catch (_: AcquireTimeoutException) {
-            Optional.empty()
-        }
+    public fun tryAcquireBlocking(): Optional<Lease> = try {
+        Optional.of(awaitBlocking(0))
+    } catch (_: AcquireTimeoutException) {
+        Optional.empty()
+    }
 
     /** Acquires the lock without blocking. If the future is cancelled, it leaves the queue. */
     public fun acquireAsync(): CompletableFuture<Lease> = future(FOREVER)
@@ -356,7 +359,9 @@ internal fun wholeMillis(time: Duration): Long =
 /** Rounds up to ms, so that a short time does not become zero. */
 internal fun millis(time: Duration): Long = when {
     time.isNegative -> 0
+
     // Some programs pass such a time to wait without limit.
     time.seconds > Long.MAX_VALUE / 2000 -> FOREVER
+
     else -> time.plusNanos(999_999).toMillis()
 }

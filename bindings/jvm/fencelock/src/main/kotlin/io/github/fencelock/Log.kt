@@ -1,9 +1,9 @@
 package io.github.fencelock
 
 import com.sun.jna.Pointer
-import java.lang.System.Logger.Level
 import org.slf4j.LoggerFactory
 import org.slf4j.helpers.NOPLogger
+import java.lang.System.Logger.Level
 import org.slf4j.event.Level as Slf4jLevel
 
 private const val NAME = "io.github.fencelock"

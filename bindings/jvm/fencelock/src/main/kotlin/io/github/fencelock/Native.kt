@@ -3,6 +3,10 @@ package io.github.fencelock
 import com.sun.jna.Callback
 import com.sun.jna.Platform
 import com.sun.jna.Pointer
+import kotlinx.coroutines.DelicateCoroutinesApi
+import kotlinx.coroutines.GlobalScope
+import kotlinx.coroutines.asCoroutineDispatcher
+import kotlinx.coroutines.future.future
 import java.io.File
 import java.io.IOException
 import java.lang.invoke.MethodHandle
@@ -10,10 +14,6 @@ import java.lang.invoke.MethodHandles
 import java.lang.invoke.MethodType
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.CompletionException
-import kotlinx.coroutines.DelicateCoroutinesApi
-import kotlinx.coroutines.GlobalScope
-import kotlinx.coroutines.asCoroutineDispatcher
-import kotlinx.coroutines.future.future
 
 /** The native library's name in the jar. JNA has one folder for glibc and musl, so their libraries differ in name. */
 private val library = if (usesMusl()) "fencelock_uniffi_musl" else "fencelock_uniffi"
@@ -32,16 +32,31 @@ internal object Native {
     }
 
     external fun fencelock_acquire_or_begin(
-        client: Long, name: ByteArray, nameLength: Long, timeout: Long, options: Long, mayBlock: Int,
-        call: Long, outcome: LongArray, error: LongArray,
+        client: Long,
+        name: ByteArray,
+        nameLength: Long,
+        timeout: Long,
+        options: Long,
+        mayBlock: Int,
+        call: Long,
+        outcome: LongArray,
+        error: LongArray,
     ): Int
 
     external fun fencelock_release_or_begin(
-        lease: Long, mayBlock: Int, call: Long, done: IntArray, error: LongArray,
+        lease: Long,
+        mayBlock: Int,
+        call: Long,
+        done: IntArray,
+        error: LongArray,
     ): Int
 
     external fun fencelock_leave_or_begin(
-        lease: Long, mayBlock: Int, call: Long, done: IntArray, error: LongArray,
+        lease: Long,
+        mayBlock: Int,
+        call: Long,
+        done: IntArray,
+        error: LongArray,
     ): Int
 
     external fun fencelock_lease_replicas(lease: Long, replicas: IntArray, error: LongArray?): Int
@@ -77,11 +92,21 @@ internal object Native {
     external fun fencelock_lease_owner_token(lease: Long, token: ByteArray, error: LongArray): Int
 
     external fun fencelock_release_by_token(
-        client: Long, name: ByteArray, nameLength: Long, token: ByteArray, wasHeld: IntArray, error: LongArray,
+        client: Long,
+        name: ByteArray,
+        nameLength: Long,
+        token: ByteArray,
+        wasHeld: IntArray,
+        error: LongArray,
     ): Int
 
     external fun fencelock_renew_by_token(
-        client: Long, name: ByteArray, nameLength: Long, token: ByteArray, ttl: Long, wasHeld: IntArray,
+        client: Long,
+        name: ByteArray,
+        nameLength: Long,
+        token: ByteArray,
+        ttl: Long,
+        wasHeld: IntArray,
         error: LongArray,
     ): Int
 
@@ -94,11 +119,20 @@ internal object Native {
     external fun fencelock_error_free(error: Long): Int
 
     external fun fencelock_options_add_lock(
-        options: Long, client: Long, name: ByteArray, nameLength: Long, other: Long, error: LongArray,
+        options: Long,
+        client: Long,
+        name: ByteArray,
+        nameLength: Long,
+        other: Long,
+        error: LongArray,
     ): Int
 
     external fun fencelock_options_set_once(
-        options: Long, tick: ByteArray, tickLength: Long, keep: Long, error: LongArray,
+        options: Long,
+        tick: ByteArray,
+        tickLength: Long,
+        keep: Long,
+        error: LongArray,
     ): Int
 
     external fun fencelock_options_free(options: Long): Int
@@ -136,12 +170,11 @@ internal fun <T> blocking(call: () -> T): T {
 
 /** Waits for a suspending call, also on an interrupted thread, on which `runBlocking` does nothing. */
 @OptIn(DelicateCoroutinesApi::class)
-internal fun <T> uninterruptibly(call: suspend () -> T): T =
-    try {
-        GlobalScope.future(callbacks.asCoroutineDispatcher()) { call() }.join()
-    } catch (failed: CompletionException) {
-        throw failed.cause ?: failed
-    }
+internal fun <T> uninterruptibly(call: suspend () -> T): T = try {
+    GlobalScope.future(callbacks.asCoroutineDispatcher()) { call() }.join()
+} catch (failed: CompletionException) {
+    throw failed.cause ?: failed
+}
 
 internal fun interface LogCallback : Callback {
     fun log(userdata: Pointer?, record: Pointer)
@@ -161,9 +194,8 @@ internal fun checkPlatform() {
 private const val BUILD_ADVICE = "build the jar on such a machine: mvn install in bindings/jvm"
 
 /** Whether this system has musl, whose loader is mapped into each program. */
-private fun usesMusl(): Boolean =
-    try {
-        File("/proc/self/maps").useLines { lines -> lines.any { "/ld-musl-" in it } }
-    } catch (_: IOException) {
-        false
-    }
+private fun usesMusl(): Boolean = try {
+    File("/proc/self/maps").useLines { lines -> lines.any { "/ld-musl-" in it } }
+} catch (_: IOException) {
+    false
+}

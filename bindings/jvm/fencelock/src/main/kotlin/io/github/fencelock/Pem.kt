@@ -13,12 +13,11 @@ private fun pem(label: String, bytes: ByteArray): String =
 private fun pem(certificates: List<Certificate>): String =
     certificates.joinToString("") { pem("CERTIFICATE", it.encoded) }
 
-private fun <T> reading(read: () -> T): T =
-    try {
-        read()
-    } catch (failed: GeneralSecurityException) {
-        throw InvalidArgumentException("the key store can't be read (${failed.message}); check its password")
-    }
+private fun <T> reading(read: () -> T): T = try {
+    read()
+} catch (failed: GeneralSecurityException) {
+    throw InvalidArgumentException("the key store can't be read (${failed.message}); check its password")
+}
 
 /** Returns the certificates of a trust store in PEM. */
 internal fun trustedPem(store: KeyStore): String = reading {

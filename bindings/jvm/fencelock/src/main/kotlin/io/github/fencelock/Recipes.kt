@@ -1,10 +1,10 @@
 package io.github.fencelock
 
+import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.runInterruptible
 import java.time.Duration
 import java.util.Optional
 import kotlin.time.toJavaDuration
-import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.runInterruptible
 import kotlin.time.Duration as KotlinDuration
 
 /**
@@ -66,7 +66,9 @@ public class Locks internal constructor(private val locks: List<Lock>) {
 }
 
 /** The leases of several locks, in the order of the locks. Closing this list releases each. */
-public class Leases internal constructor(private val leases: List<Lease>) : List<Lease> by leases, AutoCloseable {
+public class Leases internal constructor(private val leases: List<Lease>) :
+    List<Lease> by leases,
+    AutoCloseable {
     /** Releases all leases that were not released before. Errors are thrown after the last release. */
     override fun close() {
         val failures = leases.mapNotNull { runCatching(it::close).exceptionOrNull() }

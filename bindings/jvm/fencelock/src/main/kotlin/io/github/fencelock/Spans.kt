@@ -60,7 +60,9 @@ internal class AcquireSpan(source: SpanSource, lock: String, group: String?, pri
 
     fun failed(failure: FencelockException) = when {
         failure is AcquireCancelledException -> cancelled()
+
         failure is AcquireTimeoutException && !waits -> end("busy") {}
+
         else -> {
             val name = errorName(failure.code)
             end(name) {
@@ -79,11 +81,10 @@ internal class AcquireSpan(source: SpanSource, lock: String, group: String?, pri
         }
     }
 
-    private inline fun <T> guarded(call: () -> T): T? =
-        try {
-            call()
-        } catch (failure: Exception) {
-            write(System.Logger.Level.WARNING, "the span of an acquire failed", cause = failure)
-            null
-        }
+    private inline fun <T> guarded(call: () -> T): T? = try {
+        call()
+    } catch (failure: Exception) {
+        write(System.Logger.Level.WARNING, "the span of an acquire failed", cause = failure)
+        null
+    }
 }

@@ -22,10 +22,8 @@ private val releases = AtomicLong()
  * it is unlocked or expires, also if the process ends. A `leaseTime` is 24 h at most, and is rounded up to 50 ms. Zero
  * or less means none. ZooKeeper refuses one with an [UnsupportedException].
  */
-public class ThreadLock internal constructor(
-    private val lock: Lock,
-    private val holds: Holds,
-) : java.util.concurrent.locks.Lock {
+public class ThreadLock internal constructor(private val lock: Lock, private val holds: Holds) :
+    java.util.concurrent.locks.Lock {
     private val client = lock.client
     private val sharing = lock.sharing
 
@@ -141,16 +139,15 @@ public class ThreadLock internal constructor(
     private fun permits(hold: OwnHold) = sharing in hold.counts || hold.counts.keys.any { it.isAlone }
 
     /** Starts a fixed time anew, as Redisson and Spring do when a thread locks again. A lost hold is forgotten. */
-    private fun staysHeld(hold: OwnHold, expiry: Duration?): Boolean =
-        try {
-            if (hold is ExpiringHold) hold.renew(expiry ?: lock.ttl) else hold.check()
-            true
-        } catch (ended: FencelockException) {
-            if (ended !is LockLostException && ended !is NotHeldException) throw ended
-            holds.remove(client, name)
-            hold.discard()
-            false
-        }
+    private fun staysHeld(hold: OwnHold, expiry: Duration?): Boolean = try {
+        if (hold is ExpiringHold) hold.renew(expiry ?: lock.ttl) else hold.check()
+        true
+    } catch (ended: FencelockException) {
+        if (ended !is LockLostException && ended !is NotHeldException) throw ended
+        holds.remove(client, name)
+        hold.discard()
+        false
+    }
 
     private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): OwnHold? {
         if (expiry != null && client.isOnZooKeeper) {

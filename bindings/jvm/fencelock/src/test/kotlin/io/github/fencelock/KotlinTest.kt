@@ -1,10 +1,5 @@
 package io.github.fencelock
 
-import java.nio.file.Path
-import java.util.concurrent.CompletableFuture
-import java.util.concurrent.ConcurrentLinkedQueue
-import kotlin.time.Duration.Companion.milliseconds
-import kotlin.time.Duration.Companion.seconds
 import kotlinx.coroutines.CoroutineStart
 import kotlinx.coroutines.awaitCancellation
 import kotlinx.coroutines.cancelAndJoin
@@ -21,6 +16,11 @@ import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.condition.EnabledForJreRange
 import org.junit.jupiter.api.condition.JRE
 import org.junit.jupiter.api.io.TempDir
+import java.nio.file.Path
+import java.util.concurrent.CompletableFuture
+import java.util.concurrent.ConcurrentLinkedQueue
+import kotlin.time.Duration.Companion.milliseconds
+import kotlin.time.Duration.Companion.seconds
 
 /** What Kotlin's users write. */
 class KotlinTest {
@@ -120,16 +120,19 @@ class KotlinTest {
     }
 
     @Test
-    @EnabledForJreRange(min = JRE.JAVA_21)
+    @EnabledForJreRange(min = JRE.JAVA_21, disabledReason = "make test-all runs this on Java 25")
     fun `a virtual thread leaves what waits for the server to others`() {
         assertTrue(mayBlock())
         val begin = Thread::class.java.getMethod("startVirtualThread", Runnable::class.java)
         val may = CompletableFuture<Boolean>()
         val where = CompletableFuture<String>()
-        begin.invoke(null, Runnable {
-            may.complete(mayBlock())
-            where.complete(blocking { Thread.currentThread().name })
-        })
+        begin.invoke(
+            null,
+            Runnable {
+                may.complete(mayBlock())
+                where.complete(blocking { Thread.currentThread().name })
+            },
+        )
         assertEquals(false, may.join())
         assertEquals("fencelock-callback", where.join())
     }

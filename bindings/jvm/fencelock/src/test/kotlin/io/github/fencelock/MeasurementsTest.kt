@@ -19,11 +19,6 @@ import io.opentelemetry.sdk.testing.exporter.InMemoryMetricReader
 import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter
 import io.opentelemetry.sdk.trace.SdkTracerProvider
 import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor
-import java.nio.file.Path
-import java.time.Duration
-import java.util.concurrent.CopyOnWriteArrayList
-import java.util.concurrent.ExecutionException
-import java.util.concurrent.LinkedBlockingQueue
 import kotlinx.coroutines.cancelAndJoin
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
@@ -37,6 +32,11 @@ import org.junit.jupiter.api.Timeout
 import org.junit.jupiter.api.assertThrows
 import org.junit.jupiter.api.io.TempDir
 import org.slf4j.LoggerFactory
+import java.nio.file.Path
+import java.time.Duration
+import java.util.concurrent.CopyOnWriteArrayList
+import java.util.concurrent.ExecutionException
+import java.util.concurrent.LinkedBlockingQueue
 
 /** Metrics, spans and the fields of the log, with the real libraries. Each test has a group of its own. */
 @Timeout(120)
@@ -151,9 +151,12 @@ class MeasurementsTest {
         val errors = listOf(null, null, "acquire_timeout", null, null, "invalid_argument")
         assertEquals(outcomes + List(3) { "acquired" }, ofSpans("fencelock.outcome"))
         assertEquals(errors, ofSpans("error.type").take(6))
-        assertEquals(ofSpans("error.type").map { it != null }, spans.finishedSpanItems.map {
-            it.status.statusCode == StatusCode.ERROR
-        })
+        assertEquals(
+            ofSpans("error.type").map { it != null },
+            spans.finishedSpanItems.map {
+                it.status.statusCode == StatusCode.ERROR
+            },
+        )
         assertEquals(listOf(first.fence, null, null, null, last.fence), ofSpans("fencelock.fence").take(5))
         assertTrue(last.waited > Duration.ZERO)
         val waits = listOf(0.0, null, null, null, last.waited.toNanos() / 1e9)

@@ -16,16 +16,19 @@ internal fun jedisServer(redis: Any): RedisServer? = when {
 
 private fun providersServer(provider: Any, prefix: () -> String?): RedisServer = when {
     provider.isA("$JEDIS.providers.PooledConnectionProvider") -> poolsServer(provider.get("getPool"), prefix)
+
     provider.isA("$JEDIS.providers.ClusterConnectionProvider") -> {
         val cache = provider.part<Any>("cache")
         val nodes = cache.part<Set<*>>("startNodes").filterNotNull()
         serverOf(nodes.map(::addressOf), cache.part("clientConfig"), null, prefix)
     }
+
     provider.isA("$JEDIS.providers.SentineledConnectionProvider") -> {
         val nodes = provider.part<Collection<*>>("sentinelListeners").filterNotNull().map { addressOf(it.part("node")) }
         val sentinels = Sentinels(provider.part("masterName"), loginOf(provider.part("sentinelClientConfig")))
         serverOf(nodes, provider.part("masterClientConfig"), sentinels, prefix)
     }
+
     else -> refuse("Jedis with a ${provider.javaClass.name}", "pass the URL of one server, Sentinels or a cluster")
 }
 

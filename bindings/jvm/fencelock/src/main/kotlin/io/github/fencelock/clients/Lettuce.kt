@@ -60,6 +60,6 @@ internal fun lettuceTls(settings: Any, clientOptions: Any?): Tls {
     }
     val (trust, keys) = store("Truststore") to store("Keystore")
     val isOpaque = isSet("sslContextBuilderCustomizer") ||
-        isSet("trustmanager") && trust == null || isSet("keymanager") && keys == null
+        (isSet("trustmanager") && trust == null) || (isSet("keymanager") && keys == null)
     return Tls(mode != "NONE", mode == "FULL", isOpaque, trust, keys)
 }

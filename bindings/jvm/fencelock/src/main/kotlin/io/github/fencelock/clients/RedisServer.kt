@@ -25,16 +25,15 @@ internal fun refuseKeyMapper(): Nothing = refuse("a client that maps keys", "giv
 
 /** A key store or trust store that is not read yet, as options may replace it. */
 internal class Store(private val type: String?, val password: CharArray?, private val open: () -> InputStream) {
-    fun load(): KeyStore =
-        try {
-            val store = KeyStore.getInstance(type ?: KeyStore.getDefaultType())
-            open().use { store.load(it, password?.takeIf(CharArray::isNotEmpty)) }
-            store
-        } catch (failed: IOException) {
-            unreadable(failed)
-        } catch (failed: GeneralSecurityException) {
-            unreadable(failed)
-        }
+    fun load(): KeyStore = try {
+        val store = KeyStore.getInstance(type ?: KeyStore.getDefaultType())
+        open().use { store.load(it, password?.takeIf(CharArray::isNotEmpty)) }
+        store
+    } catch (failed: IOException) {
+        unreadable(failed)
+    } catch (failed: GeneralSecurityException) {
+        unreadable(failed)
+    }
 
     private fun unreadable(cause: Exception): Nothing =
         refuse("a client whose key store can't be read (${cause.message})", "give the options tlsCa and tlsCert")

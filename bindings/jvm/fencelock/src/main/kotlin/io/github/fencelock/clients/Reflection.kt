@@ -17,10 +17,9 @@ private fun Class<*>.hasAncestor(test: (String) -> Boolean): Boolean =
 internal fun Any.isA(name: String): Boolean =
     javaClass.hasAncestor { if (name.endsWith(".")) it.startsWith(name) else it == name }
 
-private fun Any.method(name: String) =
-    javaClass.methods.firstOrNull { it.name == name && it.parameterCount == 0 }
-        ?: javaClass.lineage().flatMap { it.declaredMethods.asSequence() }
-            .firstOrNull { it.name == name && it.parameterCount == 0 }
+private fun Any.method(name: String) = javaClass.methods.firstOrNull { it.name == name && it.parameterCount == 0 }
+    ?: javaClass.lineage().flatMap { it.declaredMethods.asSequence() }
+        .firstOrNull { it.name == name && it.parameterCount == 0 }
 
 private fun Any.fieldNamed(name: String) =
     javaClass.lineage().flatMap { it.declaredFields.asSequence() }.firstOrNull { it.name == name }
@@ -52,16 +51,15 @@ internal fun Any.optional(name: String): Any? = (callIfThere(name) as java.util.
 
 internal fun Any.missing(name: String): Nothing = refuse("this version of ${javaClass.name}, as it can't read $name")
 
-private fun <T> Any.reading(name: String, read: () -> T): T =
-    try {
-        read()
-    } catch (failed: InvocationTargetException) {
-        // The message of the cause may have a password.
-        refuse("${javaClass.name}, as $name throws a ${failed.cause?.javaClass?.name}")
-    } catch (_: InaccessibleObjectException) {
-        refuse("${javaClass.name}, as its module hides $name", "pass a URL, or open the package by --add-opens")
-    } catch (_: IllegalAccessException) {
-        refuse("${javaClass.name}, as its module hides $name", "pass a URL, or open the package by --add-opens")
-    } catch (_: LinkageError) {
-        missing(name)
-    }
+private fun <T> Any.reading(name: String, read: () -> T): T = try {
+    read()
+} catch (failed: InvocationTargetException) {
+    // The message of the cause may have a password.
+    refuse("${javaClass.name}, as $name throws a ${failed.cause?.javaClass?.name}")
+} catch (_: InaccessibleObjectException) {
+    refuse("${javaClass.name}, as its module hides $name", "pass a URL, or open the package by --add-opens")
+} catch (_: IllegalAccessException) {
+    refuse("${javaClass.name}, as its module hides $name", "pass a URL, or open the package by --add-opens")
+} catch (_: LinkageError) {
+    missing(name)
+}

@@ -10,10 +10,14 @@ internal fun springServer(redis: Any): RedisServer? = when {
         }
         springServer(redis.get("getConnectionFactory"))
     }
+
     redis.isA("$SPRING.connection.lettuce.LettuceConnectionFactory") -> serverOf(redis, tlsOfLettuce(redis))
+
     redis.isA("$SPRING.connection.jedis.JedisConnectionFactory") -> serverOf(redis, tlsOfJedis(redis))
+
     redis.isA("org.redisson.spring.data.connection.RedissonConnectionFactory") ->
         redissonServer(redis.field("redisson") ?: redis.part<Any>("config"), withPrefix = false)
+
     else -> null
 }
 

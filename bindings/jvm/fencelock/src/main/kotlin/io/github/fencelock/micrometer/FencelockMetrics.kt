@@ -28,7 +28,9 @@ private val bound = IdentityHashMap<MeterRegistry, Meters>()
  * Times are timers, with fencelock's buckets as service level objectives. `fencelock.renewal.margin` is in percent, as
  * Micrometer rounds a value up to a whole number before it chooses the bucket.
  */
-public class FencelockMetrics : MeterBinder, AutoCloseable {
+public class FencelockMetrics :
+    MeterBinder,
+    AutoCloseable {
     /** Reports to this registry from now on. It does nothing if a binder reports there already. */
     override fun bindTo(registry: MeterRegistry) {
         synchronized(bound) { bound.getOrPut(registry) { Meters(registry, this) } }
@@ -60,17 +62,20 @@ private class Meters(val registry: MeterRegistry, val binder: FencelockMetrics) 
                 val counter = Counter.builder(name).description(description).tags(tags).register(registry)
                 DoubleConsumer(counter::increment)
             }
+
             kind == InstrumentKind.LEVEL -> {
                 val height = AtomicLong()
                 gauges += Gauge.builder(name, height::get).description(description).tags(tags).register(registry)
                 DoubleConsumer { height.set(it.toLong()) }
             }
+
             unit == "s" -> {
                 val timer = Timer.builder(name).description(description).tags(tags)
                     .serviceLevelObjectives(*buckets.map { Duration.ofNanos(nanos(it)) }.toTypedArray())
                     .register(registry)
                 DoubleConsumer { timer.record(nanos(it), NANOSECONDS) }
             }
+
             else -> {
                 val summary = DistributionSummary.builder(name).description(description).tags(tags).baseUnit("percent")
                     .serviceLevelObjectives(*buckets.map { Math.rint(it * 100) }.toDoubleArray())

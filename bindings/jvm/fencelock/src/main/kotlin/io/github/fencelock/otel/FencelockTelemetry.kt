@@ -81,11 +81,13 @@ private class Metrics(private val meter: Meter) : Subscription {
                 val counter = meter.counterBuilder(name).setUnit(unit).setDescription(description).build()
                 return { value, attributes -> counter.add(value.toLong(), attributes, Context.root()) }
             }
+
             InstrumentKind.HISTOGRAM -> {
                 val histogram = meter.histogramBuilder(name).setUnit(unit).setDescription(description)
                     .setExplicitBucketBoundariesAdvice(buckets).build()
                 return { value, attributes -> histogram.record(value, attributes, Context.root()) }
             }
+
             InstrumentKind.LEVEL -> return { value, attributes -> heights[instrument to attributes] = value.toLong() }
         }
     }

@@ -37,6 +37,7 @@ record Certificates(Path ca, Path cert, Path key, Path trustStore, Path keyStore
 
   /** Starts a server that speaks only TLS, and wants a client certificate. */
   Redis server(Path folder) throws IOException {
-    return new Redis(folder, "port 0", "tls-port PORT", "tls-ca-cert-file " + ca, "tls-cert-file " + cert, "tls-key-file " + key);
+    return new Redis(
+        folder, "port 0", "tls-port PORT", "tls-ca-cert-file " + ca, "tls-cert-file " + cert, "tls-key-file " + key);
   }
 }

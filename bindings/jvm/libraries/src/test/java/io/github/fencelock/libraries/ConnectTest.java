@@ -79,7 +79,8 @@ class ConnectTest {
     secure = files.server(folder);
     sentinel = new Redis(folder, "sentinel monitor main " + HOST + " " + plain.port + " 1",
         "sentinel monitor other " + HOST + " " + secure.port + " 1", "requirepass \"" + GUARD + "\"");
-    cluster = new Redis(folder, "cluster-enabled yes", "cluster-announce-ip " + HOST, "cluster-port " + Redis.freePort());
+    cluster = new Redis(
+        folder, "cluster-enabled yes", "cluster-announce-ip " + HOST, "cluster-port " + Redis.freePort());
     cluster.withUser().ask("cluster", "addslotsrange", "0", "16383");
     await().atMost(Redis.PATIENCE).until(() -> cluster.ask("cluster", "info").contains("state:ok"));
   }
@@ -108,7 +109,8 @@ class ConnectTest {
   }
 
   private static ClientOptions withPems() throws Exception {
-    return PATIENT.tlsCa(Files.readString(files.ca())).tlsCert(Files.readString(files.cert()), Files.readString(files.key()));
+    return PATIENT.tlsCa(Files.readString(files.ca()))
+        .tlsCert(Files.readString(files.cert()), Files.readString(files.key()));
   }
 
   private static RedisURI uri(RedisURI.Builder builder, int database) {
@@ -139,7 +141,8 @@ class ConnectTest {
   void lettuceWithTls() throws Exception {
     RedisURI uri = RedisURI.Builder.redis(HOST, secure.port).withSsl(true).build();
     reaches(uri, withPems(), secure, 0, "a");
-    SslOptions.Builder ssl = SslOptions.builder().keystore(files.keyStore().toUri().toURL(), Certificates.PASSWORD.toCharArray())
+    SslOptions.Builder ssl = SslOptions.builder()
+        .keystore(files.keyStore().toUri().toURL(), Certificates.PASSWORD.toCharArray())
         .truststore(files.trustStore().toUri().toURL(), Certificates.PASSWORD);
     try (RedisClient client = RedisClient.create(uri)) {
       client.setOptions(io.lettuce.core.ClientOptions.builder().sslOptions(ssl.build()).build());
@@ -205,7 +208,8 @@ class ConnectTest {
         .truststore(files.trustStore().toFile(), password).keystore(files.keyStore().toFile(), password).build();
     var factory = SSLContext.getDefault().getSocketFactory();
     try (JedisPool stores = new JedisPool(address, DefaultJedisClientConfig.builder().sslOptions(ssl).build());
-        JedisPool ready = new JedisPool(address, DefaultJedisClientConfig.builder().ssl(true).sslSocketFactory(factory).build())) {
+        JedisPool ready =
+            new JedisPool(address, DefaultJedisClientConfig.builder().ssl(true).sslSocketFactory(factory).build())) {
       reaches(stores, secure, 0);
       isRefused(ready, "tlsCa");
       reaches(ready, withPems(), secure, 0, "a");
@@ -220,7 +224,8 @@ class ConnectTest {
 
   @Test
   void redisson() throws Exception {
-    Config single = redisson(config -> config.useSingleServer().setAddress("redis://" + plain.address()).setDatabase(3));
+    Config single =
+        redisson(config -> config.useSingleServer().setAddress("redis://" + plain.address()).setDatabase(3));
     RedissonClient client = Redisson.create(single);
     try {
       reaches(client, plain, 3);
@@ -228,15 +233,18 @@ class ConnectTest {
     } finally {
       client.shutdown();
     }
-    reaches(redisson(config -> config.useSingleServer().setAddress("redis+uds://" + plain.socket).setDatabase(4)), plain, 4);
+    reaches(redisson(config -> config.useSingleServer().setAddress("redis+uds://" + plain.socket).setDatabase(4)),
+        plain, 4);
     reaches(redisson(config -> config.useSentinelServers().addSentinelAddress("redis://" + sentinel.address())
         .setMasterName("main").setSentinelPassword(GUARD).setDatabase(5)), plain, 5);
-    reaches(redisson(config -> config.useMasterSlaveServers().setMasterAddress("redis://" + plain.address())), plain, 0);
+    reaches(redisson(config -> config.useMasterSlaveServers().setMasterAddress("redis://" + plain.address())),
+        plain, 0);
     reaches(redisson(config -> config.useClusterServers().addNodeAddress("redis://" + cluster.address())), cluster, 0);
     Config inAddress = new Config();
     inAddress.useSingleServer().setAddress("redis://app:" + ESCAPED + "@" + plain.address());
     reaches(inAddress, plain, 0);
-    isRefused(redisson(config -> config.useReplicatedServers().addNodeAddress("redis://" + plain.address())), "primary");
+    isRefused(redisson(config -> config.useReplicatedServers().addNodeAddress("redis://" + plain.address())),
+        "primary");
     Version.mapNames(single);
     isRefused(single, "option prefix");
     reaches(single, PATIENT.prefix("shop:"), plain, 3, "shop:a");

@@ -40,7 +40,8 @@ final class Redis implements AutoCloseable {
 
   /** Adds the user of the tests, and lets nobody else use keys without a password. */
   Redis withUser() {
-    run("sh", "-c", "printf '>p@ss:/?#%%+&= \\303\\244' | redis-cli -s \"$0\" -x acl setuser app on '~*' '&*' +@all", "" + socket);
+    run("sh", "-c", "printf '>p@ss:/?#%%+&= \\303\\244' | redis-cli -s \"$0\" -x acl setuser app on '~*' '&*' +@all",
+        "" + socket);
     ask("acl", "setuser", "default", "resetkeys");
     ask("acl", "setuser", "default", "%R~*");
     return this;

@@ -120,18 +120,20 @@ class RolloutTest {
   void aLeaderLearnsOfItsLossAndAnotherFollows() throws Exception {
     for (var registry : List.of(Version.registry(factory), Version.registry(factory, Duration.ofMinutes(5)))) {
       BlockingQueue<String> events = new LinkedBlockingQueue<>();
-      LockRegistryLeaderInitiator ours = new LockRegistryLeaderInitiator(registry, new DefaultCandidate("ours", "role") {
-        @Override
-        public void onGranted(Context context) {
-          events.add("granted");
-        }
+      LockRegistryLeaderInitiator ours =
+          new LockRegistryLeaderInitiator(registry, new DefaultCandidate("ours", "role") {
+            @Override
+            public void onGranted(Context context) {
+              events.add("granted");
+            }
 
-        @Override
-        public void onRevoked(Context context) {
-          events.add("revoked");
-        }
-      });
-      var old = new LockRegistryLeaderInitiator(new RedisLockRegistry(factory, "shop"), new DefaultCandidate("old", "role"));
+            @Override
+            public void onRevoked(Context context) {
+              events.add("revoked");
+            }
+          });
+      var old = new LockRegistryLeaderInitiator(
+          new RedisLockRegistry(factory, "shop"), new DefaultCandidate("old", "role"));
       ours.start();
       assertThat(events.take()).isEqualTo("granted");
       Fencelock.shared(factory).forceRelease("shop:role");
@@ -159,7 +161,8 @@ class RolloutTest {
 
   @Test
   void providersExcludeEachOtherAlsoForLockAtLeastFor() {
-    try (var ours = new FencelockLockProvider(factory); var staged = new FencelockLockProvider(factory, "test", "jobs")) {
+    try (var ours = new FencelockLockProvider(factory);
+        var staged = new FencelockLockProvider(factory, "test", "jobs")) {
       excludes(new RedisLockProvider(factory), ours, "a");
       assertThat(secondsOf("job-lock:default:a")).isBetween(400L, 600L);
       excludes(ours, new RedisLockProvider(factory), "b");

@@ -81,10 +81,11 @@ class StarterTest {
   void theEnvironmentVariableWins() {
     var variables = new SystemEnvironmentPropertySource(
         "test-systemEnvironment", Map.of("FENCELOCK_URL", "redis://" + redis.address() + "/7"));
-    service.withInitializer(context -> context.getEnvironment().getPropertySources().addLast(variables)).run(context -> {
-      context.getBean(LockRegistry.class).obtain("a").lock();
-      assertThat(redis.ask("-n", "7", "exists", "locks:a")).isEqualTo("1");
-    });
+    service.withInitializer(context -> context.getEnvironment().getPropertySources().addLast(variables))
+        .run(context -> {
+          context.getBean(LockRegistry.class).obtain("a").lock();
+          assertThat(redis.ask("-n", "7", "exists", "locks:a")).isEqualTo("1");
+        });
   }
 
   @Test
@@ -109,7 +110,8 @@ class StarterTest {
         .withPropertyValues("management.health.fencelock.enabled=false")
         .run(context -> assertThat(context).hasSingleBean(Client.class).hasSingleBean(LockProvider.class)
             .doesNotHaveBean(AbstractFencelockLockRegistry.class).doesNotHaveBean("fencelockHealthIndicator"));
-    alone.withPropertyValues("fencelock.enabled=false").run(context -> assertThat(context).doesNotHaveBean(Client.class));
+    alone.withPropertyValues("fencelock.enabled=false")
+        .run(context -> assertThat(context).doesNotHaveBean(Client.class));
   }
 
   @Test
@@ -150,17 +152,18 @@ class StarterTest {
     };
     executor.setWaitForTasksToCompleteOnShutdown(true);
     executor.setAwaitTerminationSeconds(120);
-    alone.withBean(ThreadPoolTaskExecutor.class, () -> executor).withPropertyValues("fencelock.url=memory:").run(context -> {
-      Client client = context.getBean(Client.class);
-      Future<Void> late = executor.submit(() -> {
-        stopping.await();
-        client.lock("a").acquire().close();
-        return null;
-      });
-      context.close();
-      late.get();
-      assertThatThrownBy(() -> client.lock("a").acquire()).isInstanceOf(ClosedException.class);
-    });
+    alone.withBean(ThreadPoolTaskExecutor.class, () -> executor).withPropertyValues("fencelock.url=memory:")
+        .run(context -> {
+          Client client = context.getBean(Client.class);
+          Future<Void> late = executor.submit(() -> {
+            stopping.await();
+            client.lock("a").acquire().close();
+            return null;
+          });
+          context.close();
+          late.get();
+          assertThatThrownBy(() -> client.lock("a").acquire()).isInstanceOf(ClosedException.class);
+        });
   }
 
   @Test
@@ -181,8 +184,10 @@ class StarterTest {
   void editorsFindTheProperties() throws Exception {
     var jar = FencelockAutoConfiguration.class.getProtectionDomain().getCodeSource().getLocation();
     try (var loader = new java.net.URLClassLoader(new java.net.URL[] {jar}, null)) {
-      byte[] text = new ClassPathResource("META-INF/spring-configuration-metadata.json", loader).getContentAsByteArray();
-      assertThat(new String(text)).contains("fencelock.lock-registry.expire-after", "Default 5 s.", "fencelock.enabled");
+      byte[] text =
+          new ClassPathResource("META-INF/spring-configuration-metadata.json", loader).getContentAsByteArray();
+      assertThat(new String(text))
+          .contains("fencelock.lock-registry.expire-after", "Default 5 s.", "fencelock.enabled");
     }
   }
 }

@@ -4,6 +4,11 @@ import io.github.fencelock.Client
 import io.github.fencelock.Fencelock
 import io.github.fencelock.FencelockException
 import io.github.fencelock.Lease
+import net.javacrumbs.shedlock.core.AbstractSimpleLock
+import net.javacrumbs.shedlock.core.ClockProvider
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider
+import net.javacrumbs.shedlock.core.LockConfiguration
+import net.javacrumbs.shedlock.core.SimpleLock
 import java.nio.ByteBuffer
 import java.nio.CharBuffer
 import java.time.Duration
@@ -14,11 +19,6 @@ import java.util.concurrent.Executors
 import java.util.concurrent.RejectedExecutionException
 import java.util.concurrent.ScheduledFuture
 import java.util.concurrent.TimeUnit.MILLISECONDS
-import net.javacrumbs.shedlock.core.AbstractSimpleLock
-import net.javacrumbs.shedlock.core.ClockProvider
-import net.javacrumbs.shedlock.core.ExtensibleLockProvider
-import net.javacrumbs.shedlock.core.LockConfiguration
-import net.javacrumbs.shedlock.core.SimpleLock
 
 /** The longest time that a dead host blocks a job, however long `lockAtMostFor` is. */
 private val USUAL_TTL: Duration = Duration.ofMinutes(1)
@@ -55,7 +55,8 @@ public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration,
     private val client: Client,
-) : ExtensibleLockProvider, AutoCloseable {
+) : ExtensibleLockProvider,
+    AutoCloseable {
     /**
      * Makes a provider whose locks have the jobs' names.
      *
@@ -175,10 +176,8 @@ public class FencelockLockProvider private constructor(
     private fun releaseAt(time: Instant, lease: Lease): ScheduledFuture<*> =
         timer.schedule({ release(lease) }, untilNow(time).toMillis(), MILLISECONDS)
 
-    private inner class Held(
-        configuration: LockConfiguration,
-        private val lease: Lease,
-    ) : AbstractSimpleLock(configuration) {
+    private inner class Held(configuration: LockConfiguration, private val lease: Lease) :
+        AbstractSimpleLock(configuration) {
         private val latest = releaseAt(configuration.lockAtMostUntil, lease)
 
         override fun doUnlock() {
@@ -187,8 +186,10 @@ public class FencelockLockProvider private constructor(
             val least = untilNow(earliest)
             when {
                 least <= Duration.ZERO -> release(lease)
+
                 // The lock can't stay taken for less time than the lease lasts.
                 least <= lease.remaining -> keepUntil(earliest, lease)
+
                 else -> logging { lease.abandon(least) }
             }
         }

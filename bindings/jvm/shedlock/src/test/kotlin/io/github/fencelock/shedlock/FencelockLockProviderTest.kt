@@ -3,11 +3,6 @@ package io.github.fencelock.shedlock
 import io.github.fencelock.Fencelock
 import io.github.fencelock.Measurements
 import io.github.fencelock.Series
-import java.nio.file.Path
-import java.time.Clock
-import java.time.Duration
-import java.time.Instant
-import java.time.ZoneOffset
 import net.javacrumbs.shedlock.core.ClockProvider
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider
 import net.javacrumbs.shedlock.core.LockConfiguration
@@ -18,6 +13,11 @@ import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.assertThrows
 import org.junit.jupiter.api.io.TempDir
+import java.nio.file.Path
+import java.time.Clock
+import java.time.Duration
+import java.time.Instant
+import java.time.ZoneOffset
 
 /** ShedLock's own tests for providers, and what this one does besides. */
 class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest() {
@@ -94,7 +94,8 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     @Test
     fun `a host may be without the server for a minute, or for as long as the provider says`() {
         fun ttlBy(provider: FencelockLockProvider): Duration = provider.use {
-            val held = it.lock(LockConfiguration(Instant.now(), "long", Duration.ofMinutes(10), Duration.ZERO)).orElseThrow()
+            val held = it.lock(LockConfiguration(Instant.now(), "long", Duration.ofMinutes(10), Duration.ZERO))
+                .orElseThrow()
             client.inspectBlocking("long").holders.single().ttl.orElseThrow().also { held.unlock() }
         }
         assertEquals(Duration.ofMinutes(1), ttlBy(FencelockLockProvider(client)))
