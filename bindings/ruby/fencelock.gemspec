@@ -12,7 +12,7 @@ Gem::Specification.new do |spec|
   spec.homepage = "https://github.com/fencelock/fencelock"
   spec.required_ruby_version = ">= 3.1"
   spec.metadata = {"source_code_uri" => spec.homepage, "rubygems_mfa_required" => "true"}
-  spec.files = Dir["lib/**/*.{rb,so,dylib}", "README.md", "LICENSE-*", "NOTICE-*", base: __dir__]
+  spec.files = Dir["lib/**/*.{rb,so,dylib}", "sig/**/*.{rbs,yaml}", "README.md", "LICENSE-*", "NOTICE-*", base: __dir__]
   # `make gem` names the platform of the native library that it has built. From a git URL, Bundler builds the library.
   if (platform = ENV.fetch("FENCELOCK_GEM_PLATFORM", nil))
     spec.platform = platform

@@ -82,11 +82,13 @@ module Fencelock
     protected
 
     # Sets more options in the C library, by the options' handle.
+    # @api private
     def complete
       yield @options, Native.results.error
       self
     end
 
+    # @api private
     def add_to(options, error)
       status = Native.fencelock_options_add_lock(options, @client.handle, @name, @name.bytesize, @options, error)
       raise Fencelock.taken(error) unless status.zero?

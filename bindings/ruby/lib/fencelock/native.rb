@@ -23,6 +23,7 @@ module Fencelock
 
   # The C library's functions that acquire and release, as a call through uniffi takes longer than the server does.
   # include/fencelock.h documents them. Its pointers to handles are numbers here.
+  # @api private
   module Native
     extend FFI::Library
     ffi_lib LIBRARY
