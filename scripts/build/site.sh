@@ -5,10 +5,7 @@ set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 book="$CARGO_TARGET_DIR/book" pages="$CARGO_TARGET_DIR/book/pages"
 
-for page in docs/*.md; do
-    [[ "$page" == docs/SUMMARY.md ]] || grep -qF "](${page#docs/})" docs/SUMMARY.md ||
-        fail "$page is not in docs/SUMMARY.md, which orders the pages of the site"
-done
+files="$("${PYTHON:-python3}" scripts/lint/links.py --site)"
 
 say "building the site (the first time mdBook as well, which takes some minutes)"
 mdbook="$(tool_folder mdbook)/bin/mdbook"
@@ -17,8 +14,7 @@ mdbook="$(tool_folder mdbook)/bin/mdbook"
 # in which every file lies where it does here; and docs/SUMMARY.md, with its links seen from the top.
 rm -rf "$book"
 mkdir -p "$pages"
-git ls-files -z --cached --others --exclude-standard -- '*.md' '*.png' '*.svg' include bindings/c/examples docs/monitoring |
-    xargs -0 cp --parents --target-directory="$pages"
+xargs --delimiter='\n' cp --parents --target-directory="$pages" <<<"$files"
 sed 's|](|](docs/|; s|](docs/\.\./|](|' docs/SUMMARY.md >"$pages/SUMMARY.md"
 cp docs/book.toml docs/site.* "$book/"
 rm -rf "$CARGO_TARGET_DIR/site"

@@ -1,0 +1,57 @@
+"""The link check finds each kind of broken link, and nothing else."""
+
+from __future__ import annotations
+
+import pytest
+from links import SUMMARY, faults
+
+OTHER = "# `try_acquire` & [more](a.md)\n## Twice\n## Twice\n```sh\n# comment\n```\n"
+ADDRESS = "https://github.com/fencelock/fencelock/blob/main"
+
+
+def faults_with(text: str, page: str = "docs/a.md") -> list[str]:
+    pages = {SUMMARY: "[A](a.md) [B](b.md)", "docs/a.md": "", "docs/b.md": OTHER, "c/README.md": ""}
+    pages[page] = text
+    return list(faults(pages, {*pages, "c/main.c"}))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[x](b.md#try_acquire--more) [x](b.md#twice-1) [x](../c/main.c)",
+        "# Here\n[x](#here)",
+        "[x](https://example.org/none.md) `[x](none.md)`\n```\n[x](none.md)\n```",
+        f"[x]({ADDRESS}/c/README.md)",
+    ],
+)
+def test_good_links_pass(text: str) -> None:
+    assert faults_with(text) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("[`x`](none.md)", "no such file"),
+        ("![x](none.png)", "no such file"),
+        ('<img src="none.png">', "no such file"),
+        ("[x]: none.md", "no such file"),
+        (f"[x]({ADDRESS}/none.md)", "no such file"),
+        ("[x](#none)", "no such heading"),
+        ("[x](b.md#comment)", "no such heading"),
+        ("[x](b.md#twice-2)", "no such heading"),
+        ("[x](../c/README.md)", "the site lacks this page"),
+        ("[x](../c)", "the site has no folders"),
+    ],
+)
+def test_broken_link_is_reported_with_its_line(text: str, reason: str) -> None:
+    (fault,) = faults_with(f"```\ncode\n```\n\n{text}")
+    assert fault.startswith("docs/a.md:5: ")
+    assert reason in fault
+
+
+def test_page_outside_the_site_may_link_to_any_page_or_folder() -> None:
+    assert faults_with("[x](../c/README.md) [x](../c)", "d/README.md") == []
+
+
+def test_page_in_docs_must_be_in_the_summary() -> None:
+    assert faults_with("", "docs/new.md") == [f"docs/new.md: this page is not in {SUMMARY}"]
