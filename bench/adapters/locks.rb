@@ -22,7 +22,7 @@ class Bare
 
   def initialize(url)
     require "redis"
-    @redis = Redis.new(url: url)
+    @redis = Redis.new(url:)
     @release = @redis.script(:load, RELEASE)
   end
 

@@ -61,7 +61,7 @@ def _c(name: str, about: str) -> Contender:
 def _fencelock_c(about: str) -> Contender:
     prefix = OUT / "c"
     link = [f"-I{prefix}/include", f"-L{prefix}/lib", "-lfencelock", f"-Wl,-rpath,{prefix}/lib"]
-    install = f"PREFIX={shlex.quote(str(prefix))} {shlex.quote(str(ROOT / 'scripts/install/c-library.sh'))}"
+    install = shlex.join(["env", f"PREFIX={prefix}", f"{ROOT}/scripts/install/c-library.sh"])
     compile_it = _cc("fencelock_c", ["fencelock_c"], "-pthread", *link)
     build = ["bash", "-c", f"{install} >&2 && {shlex.join(compile_it)}"]
     return Contender("fencelock-c", about, [str(OUT / "fencelock_c")], build)

@@ -1,131 +1,201 @@
 #!/usr/bin/env bash
-# Checks form and types of every language here; with --fix, puts right what can be. `setup.sh lint` brings the tools.
+# Checks format, types and links. Prints only what fails, and then the number of checks.
+#   lint.sh [PART…]          checks these parts, or all, and installs only their tools
+#   lint.sh --fix [PART…]    formats, applies the linters' own fixes, and generates what is stale
+# shellcheck disable=SC2317 # The part's name selects the function.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
+# `generated` comes after the formatters, whose changes make generated files stale.
+all_parts=(docs shell workflows c python node go go-systems jvm ruby api rust macos generated)
 bin="$VENV/bin"
-fix="${1:-}"
-# Scripts import the package, which need not be built for it.
-export MYPYPATH="$ROOT/python/python"
-# With one cache for all its runs, mypy reads each library once.
-export MYPY_CACHE_DIR="$CARGO_TARGET_DIR/mypy"
-# As setup.sh builds for the tests.
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
-# Go modules have what they are built with in their own folder.
+passed=0 failed=0
+
+# Runs a command, and shows its output if it fails. A run goes on after a failure, so that it shows all there is.
+attempt() {
+    local output command="$*"
+    output="$("$@" 2>&1 </dev/null)" && return
+    command="${command//$ROOT\//}"
+    printf 'FAILED %s: %s\n%s\n\n' "$part" "${command:0:160}" "$output"
+    failed=$((failed + 1))
+    return 1
+}
+check() { ! attempt "$@" || passed=$((passed + 1)); }
+inside() (cd "$1" && "${@:2}")
+
+# Runs a command with the files that match git's pathspecs, committed or not: with_files COMMAND… -- PATHSPEC…
+# What is released stays as it was.
+with_files() {
+    local command=() files=() file
+    while [[ "$1" != -- ]]; do command+=("$1") && shift; done
+    while IFS= read -r file; do
+        [[ ! -f "$file" ]] || files+=("$file")
+    done < <(git ls-files --cached --others --exclude-standard "$@" ':!conformance/released')
+    [[ ${#files[@]} != 0 ]] || fail "no file matches ${*:2}"
+    "${command[@]}" "${files[@]}"
+}
+
+lint_docs() {
+    check "$bin/python" scripts/lint/links.py
+    check "$bin/python" scripts/lint/architecture.py
+    check "$bin/python" scripts/lint/words.py
+    check "$bin/python" scripts/test/protocol_rules.py --texts
+    check "$bin/python" -m pytest -q -m 'not long' conformance/docs/test_migrating.py
+}
+
+lint_shell() {
+    check with_files shellcheck -x -- '*.sh' .ci/run 'docs/examples/migrating/*/run' 'conformance/suites/*/run'
+}
+
+lint_workflows() { check "$(tool_folder actionlint)/bin/actionlint"; }
+
+header=include/fencelock.h
+# A Go module must have all that it is built from in its own folder.
 go_header=bindings/go/internal/native/fencelock.h
-# The header is as cbindgen writes it; what is released stays as it was.
-mapfile -t c_files < <(git ls-files '*.c' '*.h' '*.hpp' '*.cpp' ':!include/fencelock.h' ":!$go_header" ':!conformance/released')
-mapfile -t shell_files < <(git ls-files '*.sh' .ci/run 'docs/examples/migrating/*/run' 'conformance/suites/*/run')
-# python/ has settings of its own; these are the programs outside it.
-biome=(node/node_modules/.bin/biome check --config-path=scripts/lint/biome.json)
-biome_files=(docs/site.css docs/site.js node/lib node/scripts node/test bindings/cli/npm conformance/drivers bench/adapters/node)
-biome_files+=(docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} conformance/suites/redlock4)
-# rslock's adapter is a workspace of its own.
-rslock=(--manifest-path bench/adapters/rslock/Cargo.toml)
-go_folders=(scripts bench/adapters/go bindings/go conformance/drivers/go conformance/suites docs/examples/migrating)
-ruff_outside=(--config scripts/lint/ruff.toml --extend-exclude conformance/released bench bindings/c bindings/cli conformance docs/examples/migrating scripts)
+clang_format() { with_files clang-format "$@" -- '*.c' '*.h' '*.hpp' '*.cpp' ":!$header" ":!$go_header"; }
+lint_c() { check clang_format --dry-run -Werror; }
+fix_c() { check clang_format -i; }
 
-scripts/setup/setup.sh lint
-# The build of Node's native module writes its declarations, which the TypeScript may already rely on.
-[[ "$fix" != --fix ]] || (cd node && is_current sources.sha256) || scripts/build/node.sh
-scripts/build/node.sh lib
-
-# The program that writes the C header. With the workspace's features it is the one that the tests build.
-header="$CARGO_TARGET_DIR/debug/fencelock-header"
-build_header=(cargo build --quiet --locked --workspace --bin fencelock-header)
-
-if [[ "$fix" == --fix ]]; then
-    "${build_header[@]}"
-    "$header"
-    cp include/fencelock.h "$go_header"
-    cargo fmt --all
-    cargo fmt "${rslock[@]}"
-    cargo fmt --manifest-path bindings/uniffi/generate/Cargo.toml
-    scripts/build/uniffi.sh
-    "${GO%go}gofmt" -w "${go_folders[@]}"
-    rubocop --autocorrect --format quiet bindings/ruby bindings/fencelock.gemspec conformance/drivers/ruby.rb scripts/lint/api docs/examples/migrating || true
-    "${biome[@]}" --write "${biome_files[@]}"
-    clang-format -i "${c_files[@]}"
-    "$bin/ruff" check --fix --quiet "${ruff_outside[@]}" || true
-    "$bin/ruff" format "${ruff_outside[@]}"
-    (cd python && { "$bin/ruff" check --fix --quiet . || true; } && "$bin/ruff" format .)
-    scripts/build/wasm.sh --fix
-    exit
-fi
-
-failed=()
-# Runs one check in a folder; the rest go on if it fails, so that one run shows all there is.
-check() {
-    local folder="$1"
-    shift
-    echo "-- ${*##*/}"
-    (cd "$folder" && "$@") || failed+=("$* (in $folder)")
+# python/ has settings of its own. The files in docs/examples/postgres are only whole with their page's example.
+ruff_elsewhere() { with_files "$bin/ruff" "$@" --quiet --config scripts/lint/ruff.toml -- '*.py' ':!python' ':!docs/examples/postgres'; }
+# Programs import the package from its sources, so that it need not be built. With one cache, mypy reads each library once.
+mypy() { MYPYPATH="$ROOT/python/python:$ROOT/scripts:${IMPORTS:-}" "$bin/mypy" --cache-dir "$CARGO_TARGET_DIR/mypy" "$@"; }
+lint_python() {
+    local folder
+    check ruff_elsewhere check
+    check ruff_elsewhere format --check
+    check inside python "$bin/ruff" check --quiet .
+    check inside python "$bin/ruff" format --check --quiet .
+    check inside python mypy
+    # These folders are no packages, and some of their modules have the same names.
+    for folder in $(with_files dirname -- 'scripts/*.py' 'demo/*.py' 'conformance/docs/*.py' | sort -u); do
+        check mypy --strict "$folder"/*.py
+    done
+    check inside bench mypy --strict .
+    check inside conformance mypy --strict drivers
+    check inside bindings/cli mypy --strict tests
+    IMPORTS=tests check inside bindings/cli mypy --strict wine
+    check mypy --config-file scripts/lint/mypy-examples.ini \
+        conformance/suites/{pytest_results.py,redis-py,django-redis} docs/examples/migrating/{redis-py,redis-py-asyncio,django}
+    check mypy --config-file scripts/lint/mypy-examples.ini \
+        conformance/suites/filelock docs/examples/migrating/{celery,fastapi,filelock,pytest,trio}
+}
+fix_python() {
+    check ruff_elsewhere check --fix-only
+    check ruff_elsewhere format
+    check inside python "$bin/ruff" check --fix-only --quiet .
+    check inside python "$bin/ruff" format --quiet .
 }
 
-# The engine's side of the Node package, which its build writes.
-declarations() {
-    is_current sources.sha256 || {
-        echo "node/lib/native.d.ts is older than node/src; run make fmt, or build the package"
-        false
-    }
+biome() {
+    node/node_modules/.bin/biome check --config-path=scripts/lint/biome.json "$@" \
+        docs/site.{css,js} node/{lib,scripts,test} bindings/cli/npm conformance/{drivers,suites/redlock4} bench/adapters/node \
+        docs/examples/migrating/{ioredis,node-redis,redlock,redis-semaphore} scripts/test
+}
+lint_node() {
+    attempt scripts/build/node.sh lib || return 0
+    check biome
+    check inside node node_modules/.bin/tsc --noEmit -p tsconfig.build.json
+    check inside node node_modules/.bin/tsc --noEmit -p tsconfig.json
+}
+fix_node() {
+    # The build of the native module writes its declarations, which the TypeScript may already rely on.
+    inside node is_current sources.sha256 || check scripts/build/node.sh
+    attempt scripts/build/node.sh lib || return 0
+    check biome --write
 }
 
-go_format() {
-    local unformatted
-    unformatted="$("${GO%go}gofmt" -l "${go_folders[@]}")"
-    [[ -z "$unformatted" ]] || { echo "not as gofmt writes it: $unformatted" && false; }
+gofmt() { with_files "$("$GO" env GOROOT)/bin/gofmt" "$@" -- '*.go' ':!bindings/go/internal/module' ':!docs/examples/postgres'; }
+is_go_formatted() {
+    local differences
+    differences="$(gofmt -d)" && [[ -z "$differences" ]] && return
+    echo "$differences"
+    return 1
+}
+lint_go() {
+    check is_go_formatted
+    # The tests of Go vet what needs the C library.
+    CGO_ENABLED=0 check inside bindings/go vet_go
+}
+fix_go() { check gofmt -w; }
+lint_go_systems() { check scripts/lint/go-systems.sh; }
+
+# Runs a tool from Maven Central: jvm_tool NAME CLASS ARGUMENT…. It ends before HotSpot's second compiler pays off.
+jvm_tool() { java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$(tool_folder "$1")/lib/*" "${@:2}"; }
+ktlint() { with_files jvm_tool ktlint com.pinterest.ktlint.Main --relative "$@" -- '*.kt' ':!*/generated/*'; }
+checkstyle() { with_files jvm_tool checkstyle com.puppycrawl.tools.checkstyle.Main -c scripts/lint/checkstyle.xml -- '*.java'; }
+lint_jvm() {
+    check ktlint
+    check checkstyle
+}
+fix_jvm() { check ktlint --format; }
+
+run_rubocop() { with_files rubocop --force-exclusion --format quiet "$@" -- '*.rb' '*.gemspec' '*/Gemfile' ':!docs/examples/postgres'; }
+lint_ruby() {
+    check run_rubocop
+    check scripts/lint/ruby-types.sh
+}
+fix_ruby() { check run_rubocop --autocorrect; }
+
+lint_api() {
+    attempt scripts/build/node.sh lib || return 0
+    check scripts/lint/api.sh
 }
 
-check . "$bin/python" scripts/lint/architecture.py
-check . "$bin/python" scripts/lint/layers.py
-check . "$bin/python" scripts/test/protocol_rules.py --texts
-check . "$bin/python" scripts/lint/words.py
-check . "$bin/python" conformance/docs/check_migrating.py --only-docs
-check . "$bin/python" scripts/build/pictures.py --check
-check . shellcheck -x "${shell_files[@]}"
-check . clang-format --dry-run -Werror "${c_files[@]}"
-check . "$bin/ruff" check --quiet "${ruff_outside[@]}"
-check . "$bin/ruff" format --check --quiet "${ruff_outside[@]}"
-check python "$bin/ruff" check --quiet .
-check python "$bin/ruff" format --check --quiet .
-check scripts "$bin/mypy" --strict .
-check bench env MYPYPATH="../scripts:$MYPYPATH" "$bin/mypy" --strict .
-check conformance "$bin/mypy" --strict drivers
-check . "$bin/mypy" --config-file scripts/lint/mypy-examples.ini \
-    conformance/suites/{pytest_results.py,redis-py,django-redis} docs/examples/migrating/{redis-py,redis-py-asyncio,django}
-check . "$bin/mypy" --config-file scripts/lint/mypy-examples.ini conformance/suites/filelock \
-    docs/examples/migrating/{celery,fastapi,filelock,pytest,trio}
-check bindings/cli "$bin/mypy" --strict tests
-check bindings/cli env MYPYPATH=tests "$bin/mypy" --strict wine
-check python "$bin/mypy"
-check . cmp include/fencelock.h "$go_header"
-check . scripts/build/wasm.sh --check
-check . scripts/build/uniffi.sh --check
-check . "${biome[@]}" "${biome_files[@]}"
-check node node_modules/.bin/tsc --noEmit -p tsconfig.build.json
-check node node_modules/.bin/tsc --noEmit -p tsconfig.json
-check node declarations
-check . cargo fmt --all --check
-check . cargo fmt "${rslock[@]}" --check
-check . go_format
-# What needs the C library is vetted by test-go.sh.
-CGO_ENABLED=0 check bindings/go vet_go
-check . rubocop --format quiet bindings/ruby bindings/fencelock.gemspec conformance/drivers/ruby.rb scripts/lint/api docs/examples/migrating
-# What was released stays.
-check . scripts/lint/api.sh
-# These come last, as they wait while cargo builds the tests.
-check . "${build_header[@]}"
-check . "$header" --check
-check . cargo clippy --locked --workspace --all-targets -- -D warnings
-check . cargo clippy --locked -p fencelock --no-default-features --lib --test without_features -- -D warnings
-if has_wasm_target; then
-    check . cargo clippy --locked -p fencelock-wasm --target wasm32-unknown-unknown -- -D warnings
-else
-    echo "NOT CHECKED: fencelock-wasm, as Rust for wasm32-unknown-unknown is missing"
-fi
-
-[[ ${#failed[@]} == 0 ]] || {
-    printf 'lint failed: %s\n' "${failed[@]}" >&2
-    exit 1
+# These crates are workspaces of their own.
+manifests=(Cargo.toml bench/adapters/rslock/Cargo.toml bindings/uniffi/generate/Cargo.toml)
+cargo_fmt() {
+    local manifest
+    for manifest in "${manifests[@]}"; do check cargo fmt --all --manifest-path "$manifest" "$@"; done
 }
-say "lint: all clean"
+clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
+lint_rust() {
+    check "$(find_python)" scripts/lint/layers.py
+    cargo_fmt --check
+    check clippy --workspace --all-targets
+    check clippy -p fencelock --no-default-features --lib --test without_features
+    check clippy -p fencelock-wasm --target wasm32-unknown-unknown
+}
+fix_rust() { cargo_fmt; }
+lint_macos() { check scripts/lint/macos.sh; }
+
+# With the workspace's features, this is the program that the tests build.
+write_header() { cargo build --quiet --locked --workspace --bin fencelock-header && "$CARGO_TARGET_DIR/debug/fencelock-header" "$@"; }
+are_node_declarations_current() {
+    inside node is_current sources.sha256 || fail "node/lib/native.d.ts is older than node/src; run make fmt, or build the package"
+}
+lint_generated() {
+    check write_header --check
+    check cmp "$header" "$go_header"
+    check are_node_declarations_current
+    check scripts/build/uniffi.sh --check
+    check scripts/build/wasm.sh --check
+    check "$bin/python" scripts/build/pictures.py --check
+}
+fix_generated() {
+    check write_header
+    check cp "$header" "$go_header"
+    inside node is_current sources.sha256 || check scripts/build/node.sh
+    check scripts/build/uniffi.sh
+    check scripts/build/wasm.sh --fix
+}
+
+action=lint
+[[ "${1:-}" != --fix ]] || { action=fix && shift; }
+[[ $# != 0 ]] || set -- "${all_parts[@]}"
+for part in "$@"; do
+    [[ " ${all_parts[*]} " == *" $part "* ]] || fail "there is no part $part; the parts are: ${all_parts[*]}"
+done
+for part in "$@"; do
+    name="${part//-/_}"
+    # Some parts have nothing to fix.
+    declare -F "${action}_$name" >/dev/null || continue
+    attempt scripts/setup/setup.sh "lint_$name" || continue
+    # The setup may have installed Go.
+    # shellcheck source=scripts/common.sh
+    source scripts/common.sh
+    "${action}_$name"
+done
+echo "$passed passed, $failed failed"
+[[ "$failed" == 0 ]]

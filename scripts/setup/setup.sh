@@ -59,15 +59,41 @@ set_up_rails() {
     install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
 }
 
-set_up_lint() {
+# The tools of each part of scripts/lint/lint.sh.
+set_up_lint_docs() { set_up_pytest; }
+set_up_lint_shell() { install shellcheck; }
+set_up_lint_workflows() { install actionlint shellcheck; }
+set_up_lint_c() { install clang-format; }
+set_up_lint_python() { set_up_pytest; }
+set_up_lint_node() { install nodejs npm; }
+set_up_lint_go() { set_up_go; }
+set_up_lint_go_systems() { set_up_go; }
+set_up_lint_jvm() { install default-jdk-headless maven ktlint checkstyle; }
+set_up_lint_macos() { set_up_rust; }
+
+# Ruby's signatures are checked while the gem runs.
+set_up_lint_ruby() {
+    set_up_rust
+    set_up_ruby
+    install rubocop
+}
+
+set_up_lint_api() {
+    set_up_pytest
+    set_up_go
+    install gcc nodejs npm
+}
+
+set_up_lint_rust() {
     set_up_rust
     cargo fmt --version >/dev/null 2>&1 || fail "no rustfmt; run: rustup component add rustfmt"
     cargo clippy --version >/dev/null 2>&1 || fail "no clippy; run: rustup component add clippy"
     has_wasm_target || rustup target add wasm32-unknown-unknown
-    install clang-format shellcheck rubocop nodejs npm
+}
+
+set_up_lint_generated() {
+    set_up_rust
     set_up_pytest
-    set_up_go
-    set_up_jvm
 }
 
 set_up_all() {

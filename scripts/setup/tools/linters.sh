@@ -1,0 +1,21 @@
+# Linters from Maven Central. Sourced by tool.sh.
+# shellcheck shell=bash disable=SC2154 # tool.sh sets `into`.
+
+# Copies an artifact and what it needs at run time into `$into/lib`: from_maven GROUP ARTIFACT VERSION
+from_maven() {
+    cat >"$into/pom.xml" <<END
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>tool</groupId><artifactId>tool</artifactId><version>0</version>
+  <dependencies>
+    <dependency><groupId>$1</groupId><artifactId>$2</artifactId><version>$3</version></dependency>
+  </dependencies>
+</project>
+END
+    mvn --batch-mode --quiet --file "$into/pom.xml" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory=lib
+}
+
+# The last Checkstyle that runs on Java 17.
+tool checkstyle from_maven com.puppycrawl.tools checkstyle 12.3.1
+tool ktlint from_maven com.pinterest.ktlint ktlint-cli 1.8.0
