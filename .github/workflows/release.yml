@@ -1,5 +1,5 @@
 # Builds each package on each platform, tries it there, and publishes when a tag v* is pushed. Started by hand, it is a dry run.
-# NOTE: this has not run on GitHub yet; `make test-all` plays its scripts on Linux. CONTRIBUTING.md says what each registry
+# NOTE: this has not run on GitHub yet; `make test-all` runs its scripts on Linux. CONTRIBUTING.md says what each registry
 # has to know first.
 name: release
 on:
@@ -13,6 +13,9 @@ defaults:
     shell: bash
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
   common:
     runs-on: ubuntu-24.04
     steps:
@@ -121,7 +124,7 @@ jobs:
   # publishes, and no token is stored.
   pypi:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { id-token: write }
@@ -134,7 +137,7 @@ jobs:
 
   npm:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { id-token: write }
@@ -154,7 +157,7 @@ jobs:
 
   rubygems:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { id-token: write }
@@ -171,7 +174,7 @@ jobs:
 
   crates-io:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: read, id-token: write }
@@ -186,7 +189,7 @@ jobs:
   # Maven Central takes a token. It validates the bundle, and a maintainer then publishes it in the portal.
   maven-central:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     steps:
@@ -200,7 +203,7 @@ jobs:
 
   go:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: write }
@@ -211,7 +214,7 @@ jobs:
   # The C library has no registry.
   github:
     if: github.event_name == 'push'
-    needs: dry-run
+    needs: [ci, dry-run]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: write }
