@@ -22,6 +22,7 @@ mod one_address;
 mod postgres;
 mod redis_clients;
 mod released;
+mod released_stores;
 mod replicas;
 mod resp2;
 mod scripts;

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use fencelock::measurements::{self, Instrument, Measurement};
 use fencelock::{
     Acquire, AcquireAll, Client, ClientOptions, Election, Error, ErrorKind, Holder, Inspection,
-    Lease, Lock, Locks, LossReason, Once, Pem, Result, TlsVersion, TryAcquire, blocking,
+    Lease, Lock, Locks, LossReason, Once, Pem, Result, TlsVersion, TryAcquire, Waiter, blocking,
 };
 
 /// Has the compiler compare functions with their released types.
@@ -145,6 +146,34 @@ released! {
     fencelock::resolve_url: fn(Option<&str>) -> Result<String>;
 }
 
+released! {
+    Lock::group: fn(Lock, Text) -> Lock;
+    Lock::confirm_release: fn(Lock, bool) -> Lock;
+    Lease::waited: fn(&Lease) -> Duration;
+    blocking::Client::waiters: fn(&blocking::Client, &str) -> Result<Vec<Waiter>>;
+    blocking::Lock::group: fn(blocking::Lock, Text) -> blocking::Lock;
+    blocking::Lock::confirm_release: fn(blocking::Lock, bool) -> blocking::Lock;
+    blocking::Lease::waited: fn(&blocking::Lease) -> Duration;
+    blocking::Lease::leave: fn(&blocking::Lease) -> Result<()>;
+    blocking::Lease::abandon_for: fn(&blocking::Lease, Duration) -> Result<()>;
+    measurements::subscribe: fn(fn(&Measurement));
+    Measurement::instrument: fn(&Measurement) -> Instrument;
+    Measurement::value: fn(&Measurement) -> f64;
+    Instrument::name: fn(Instrument) -> Text;
+    Instrument::description: fn(Instrument) -> Text;
+    Instrument::unit: fn(Instrument) -> Text;
+    Instrument::kind: fn(Instrument) -> measurements::Kind;
+}
+
+#[cfg(feature = "metrics")]
+released! { measurements::report_to_metrics: fn(); }
+#[cfg(feature = "postgres")]
+released! { fencelock::postgres_schema: fn() -> String; }
+#[cfg(feature = "redis")]
+released! { fencelock::url_of: fn(&redis::Client) -> Result<String>; }
+
+const _: fn(Waiter) -> (String, String, Option<Duration>) =
+    |waiter| (waiter.id, waiter.label, waiter.waited);
 const _: [Duration; 3] = [fencelock::MIN_TTL, fencelock::MAX_TTL, fencelock::DEFAULT_TTL];
 const _: (usize, Text) = (fencelock::MAX_NAME_BYTES, fencelock::URL_VARIABLE);
 
@@ -172,6 +201,9 @@ async fn async_functions_give_what_they_gave() {
     let worked: Result<u64> = lock.with(async |lease: &Lease| Ok(lease.fence())).await;
     let waited: Result<u64> = lock.acquire().with(async |lease: &Lease| Ok(lease.fence())).await;
     assert!(worked.unwrap() < waited.unwrap());
+    let _: () = lock.acquire().await.unwrap().leave().await.unwrap();
+    let kept: Lease = client.lock("d").acquire().await.unwrap();
+    let _: () = kept.abandon_for(Duration::from_secs(1)).await.unwrap();
     let both = client.lock_all([client.lock("b"), client.lock("c")]);
     let leases: Vec<Lease> = both.acquire().await.unwrap();
     let taken: Option<Vec<Lease>> = both.try_acquire().await.unwrap();
