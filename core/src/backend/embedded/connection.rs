@@ -105,7 +105,12 @@ impl StoreConnection {
         file_locks::install();
         warn_of_old_sqlite();
         let counted = Counted::new();
-        let connection = Connection::open_with_flags_and_vfs(path, flags, file_locks::VFS)?;
+        #[allow(
+            unused_mut,
+            clippy::allow_attributes,
+            reason = "`busy_handler` takes `&mut self` only in newer versions of rusqlite"
+        )]
+        let mut connection = Connection::open_with_flags_and_vfs(path, flags, file_locks::VFS)?;
         connection.busy_handler(Some(wait_for_others))?;
         Ok(Self { connection, _counted: Some(counted) })
     }

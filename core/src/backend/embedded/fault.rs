@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use rusqlite::ErrorCode;
-use rusqlite::ffi::SQLITE_IOERR_SHMSIZE;
+use rusqlite::ffi::{self, SQLITE_IOERR_SHMSIZE};
 
 use super::blocking_process::BlockingProcess;
 use crate::base::error::{Error, ErrorKind};
@@ -84,9 +84,9 @@ fn sql(error: &rusqlite::Error, store: &str) -> Error {
         || unavailable("the disk is full", "free some space; held leases end at their TTL");
     match error.sqlite_error_code() {
         Some(ErrorCode::DiskFull) => disk_full(),
-        // The index could not grow.
+        // The index could not grow. The extended code's own type depends on rusqlite's version.
         Some(ErrorCode::SystemIoFailure)
-            if error.sqlite_error().is_some_and(|it| it.extended_code == SQLITE_IOERR_SHMSIZE) =>
+            if error.sqlite_error() == Some(&ffi::Error::new(SQLITE_IOERR_SHMSIZE)) =>
         {
             disk_full()
         }
@@ -166,8 +166,6 @@ pub(super) fn io(what: &str, path: &Path, error: &io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use rusqlite::ffi;
-
     use super::*;
 
     #[test]
