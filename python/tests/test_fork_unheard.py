@@ -13,10 +13,10 @@ pytestmark = pytest.mark.unix("fork")
 # What uWSGI does by default: a fork in C, which runs none of Python's hooks.
 FORK = "ctypes.PyDLL(None).fork()"
 # What a daemon does that stays in its process.
-CLOSE = "os.closerange(3, 1000) or time.sleep(0.02) or 0"
+CLOSE = "await_idle_threads() or os.closerange(3, 1000) or time.sleep(0.02) or 0"
 
 TOLD = """
-import asyncio, ctypes, logging, os, queue, sys, time
+import asyncio, ctypes, logging, os, pathlib, queue, sys, time
 import fencelock, fencelock.aio
 
 lost, logged = queue.SimpleQueue(), queue.SimpleQueue()
@@ -24,6 +24,17 @@ lost, logged = queue.SimpleQueue(), queue.SimpleQueue()
 class Told(logging.Handler):
     def emit(self, record):
         logged.put(record.getMessage())
+
+def await_idle_threads():
+    # A thread on its way into a system call can't notice that its descriptor is being closed.
+    def statuses():
+        tasks = pathlib.Path("/proc/self/task").iterdir()
+        return [(task / "status").read_text() for task in tasks if task.name != str(os.getpid())]
+
+    before, now = None, statuses()
+    while now != before or any("S (sleeping)" not in status for status in now):
+        time.sleep(0.001)
+        before, now = now, statuses()
 
 logging.getLogger("fencelock").addHandler(Told())
 name = sys.argv[1]
