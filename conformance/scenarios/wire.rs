@@ -131,6 +131,9 @@ fn reply_to_renewal_lost(stage: &Stage) {
 
 fn cancel_overtaking_an_acquire(stage: &Stage) {
     let (proxy, party) = behind(stage);
+    // Go retries on another connection after 0.3 s without a response. The foreign key keeps that
+    // retry from being granted before the cancel takes effect.
+    stage.redis::<()>(&["SET", "overtaken", "foreign", "PX", "600000"]);
     let held = proxy.hold("overtaken");
     let waiting = party.acquire("overtaken").ttl(60_000).cancellable().start();
     held.caught();
@@ -141,6 +144,9 @@ fn cancel_overtaking_an_acquire(stage: &Stage) {
     if stage.can(0, "apart") {
         party.inspect("other");
     }
+    stage.await_queue("overtaken", 0);
+    stage.redis::<()>(&["DEL", "overtaken"]);
+    assert_eq!(last_fence(stage, "overtaken"), 0, "nothing was granted yet");
     held.let_go();
     // Granted when it arrived, and given back by the cancel that came behind it.
     eventually("the acquire has arrived", || (last_fence(stage, "overtaken") > 0).then_some(()));
