@@ -15,17 +15,25 @@ pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: 
             let settled = begin + bounds.heartbeat + bounds.slack;
             let within = |claim: &&&Claim| claim.asked > settled && claim.from < end;
             let granted: Vec<&Claim> = by_fence.iter().filter(within).copied().collect();
-            judge(lock, &granted, bounds.apart, verdict);
+            judge(lock, &granted, bounds, verdict);
         }
     }
 }
 
-fn judge(lock: &str, granted: &[&Claim], apart: u64, verdict: &mut Verdict) {
+fn judge(lock: &str, granted: &[&Claim], bounds: &Bounds, verdict: &mut Verdict) {
+    let apart = bounds.apart;
     let mut latest: Option<&Claim> = None;
     for claim in granted {
         let passed = latest.filter(|before| before.asked > claim.asked + apart && claim.waited);
         if let Some(before) = passed {
-            verdict.violation(format!("I6: {lock}: {before:?} was served before {claim:?}"));
+            let text = format!("I6: {lock}: {before:?} was served before {claim:?}");
+            // The log says when a request was sent, not when it joined the queue. Within the slack,
+            // the earlier request may only have been slow to get there.
+            if before.asked > claim.asked + apart + bounds.slack {
+                verdict.violation(text);
+            } else {
+                verdict.timing_violation(text);
+            }
         }
         if latest.is_none_or(|latest| latest.asked < claim.asked) {
             latest = Some(claim);

@@ -336,6 +336,9 @@ fn i6_who_came_later_is_served_first() {
         story.grant(153, "a", 3).end(154, "a")
     };
     assert!(unfair(130).wrong().starts_with("I6"));
+    assert!(!unfair(130).judged().has_defect, "A may have been slow to join the queue");
+    let long_after = two_wait().ask(171, "b").grant(172, "b", 2).end(173, "b");
+    assert!(long_after.grant(174, "a", 3).end(175, "a").judged().has_defect);
     // Nobody knows who joined first of those who came at about the same time.
     unfair(119).fine();
     // A fault may have cost A its place.
