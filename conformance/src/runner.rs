@@ -29,7 +29,7 @@ pub fn is_long() -> bool {
 }
 
 /// The backends to play on, by `FENCELOCK_CONFORMANCE_ON`, with commas between them; all unless it is set. `none` is for
-/// whoever runs all tests of the workspace, and the scenarios afterwards.
+/// a script that runs all tests of the workspace, and the scenarios afterwards.
 fn backends() -> Vec<Backend> {
     let Ok(named) = std::env::var("FENCELOCK_CONFORMANCE_ON") else {
         // How drivers reach a server says nothing about a file.

@@ -70,7 +70,7 @@ impl Scenario {
     }
 
     /// Allows drivers that have run other scenarios, as this one is about a client and not about its
-    /// process or its log. With `FENCELOCK_LONG=1` every driver is new all the same.
+    /// process or its log. With `FENCELOCK_LONG=1` every driver is still new.
     #[must_use]
     pub fn with_spares(mut self) -> Self {
         self.takes_spares = !is_long();
