@@ -222,10 +222,13 @@ fn lock(path: &Path) -> fs::File {
     file
 }
 
-/// Any process may stand still in the middle of something, and keep a new client out. One test, because
-/// a process opens one store at a time.
+/// Any process may stand still in the middle of something, and keep a new client out. A process opens
+/// one store at a time, so this test and those beside it would use up each other's timeouts.
 #[test]
 fn whoever_keeps_a_client_from_connecting_is_waited_for_and_then_named() {
+    if !is_alone("embedded::whoever_keeps_a_client_from_connecting_is_waited_for_and_then_named") {
+        return;
+    }
     let folder = Folder::new();
     let refused = || {
         let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(1));

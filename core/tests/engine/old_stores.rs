@@ -15,6 +15,8 @@ use fencelock::ErrorKind;
 use fencelock::blocking::Client;
 use rusqlite::Connection;
 
+use crate::common::is_alone;
+
 const STORES: [(i64, &[u8]); 2] =
     [(1, include_bytes!("stores/format-1.db")), (3, include_bytes!("stores/format-3.db"))];
 /// Ahead of the clock: if a fence was forgotten, the next one is smaller.
@@ -51,7 +53,8 @@ impl OldStore {
         connection.query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap()
     }
 
-    /// Opening it fails as long as this process is in it.
+    /// Opening it fails as long as this process is in it. Callers run alone, because a process opens
+    /// one store at a time, and the wait would use up the timeouts of other tests.
     fn assert_in_use_by(&self, process: &str) {
         let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(2));
         let refused = Client::connect_with(&self.url(), options).unwrap_err();
@@ -108,6 +111,9 @@ fn an_old_store_opens_with_its_fences_and_its_leases() {
 
 #[test]
 fn an_old_program_is_waited_for_and_named() {
+    if !is_alone("old_stores::an_old_program_is_waited_for_and_named") {
+        return;
+    }
     let store = OldStore::new("program", STORES[0].1);
     let dir = store.0.join("locks.db.d");
     fs::DirBuilder::new().mode(0o700).create(&dir).unwrap();
@@ -128,6 +134,11 @@ fn an_old_program_is_waited_for_and_named() {
 
 #[test]
 fn whoever_has_an_old_store_open_is_waited_for_even_if_its_files_beside_it_are_gone() {
+    if !is_alone(
+        "old_stores::whoever_has_an_old_store_open_is_waited_for_even_if_its_files_beside_it_are_gone",
+    ) {
+        return;
+    }
     let store = OldStore::new("open", STORES[0].1);
     let mut other = Command::new("sleep")
         .arg("60")
@@ -145,7 +156,9 @@ fn whoever_has_an_old_store_open_is_waited_for_even_if_its_files_beside_it_are_g
 fn many_may_convert_a_store_at_once() {
     const URL: &str = "FENCELOCK_OLD_STORE";
     if let Ok(url) = std::env::var(URL) {
-        let client = Client::connect(&url).unwrap();
+        // The others wait for the conversion, which can outlast the default on a busy machine.
+        let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(60));
+        let client = Client::connect_with(&url, options).unwrap();
         return client.lock("lock-9").acquire().unwrap().release().unwrap();
     }
     let store = OldStore::new("many", STORES[0].1);
@@ -155,10 +168,11 @@ fn many_may_convert_a_store_at_once() {
         program
             .args(["old_stores::many_may_convert_a_store_at_once", "--exact"])
             .env(URL, store.url());
-        program.stdout(Stdio::null()).spawn().unwrap()
+        program.stdout(Stdio::piped()).spawn().unwrap()
     };
-    for mut program in (0..8).map(|_| start()).collect::<Vec<_>>() {
-        assert!(program.wait().unwrap().success());
+    for program in (0..8).map(|_| start()).collect::<Vec<_>>() {
+        let output = program.wait_with_output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
     assert_eq!(store.format(), 3);
     assert!(store.fences()["lock-9"] >= fence + 8);
