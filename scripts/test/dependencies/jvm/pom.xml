@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A service with the starter. Spring Boot chooses the versions of Kotlin, Micrometer, OpenTelemetry, SLF4J and Spring
-     Integration, also where our packages name others. -->
+<!-- A service with the starter. Spring Boot chooses the versions of Kotlin, Micrometer, SLF4J and Spring Integration,
+     also where our packages name others. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.example</groupId>
@@ -10,11 +10,19 @@
   <properties>
     <!-- The oldest versions that docs/java.md allows. `versions:update-properties` makes them the newest. -->
     <boot.version>3.2.0</boot.version>
+    <otel.version>1.32.0</otel.version>
     <shedlock.version>5.0.0</shedlock.version>
   </properties>
 
   <dependencyManagement>
     <dependencies>
+      <dependency>
+        <groupId>io.opentelemetry</groupId>
+        <artifactId>opentelemetry-bom</artifactId>
+        <version>${otel.version}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
       <dependency>
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-dependencies</artifactId>

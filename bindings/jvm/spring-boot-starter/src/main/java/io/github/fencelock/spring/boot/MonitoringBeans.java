@@ -53,8 +53,9 @@ final class MonitoringBeans {
     @Bean
     @ConditionalOnMissingBean(name = INDICATOR)
     org.springframework.boot.actuate.health.HealthIndicator fencelockHealthIndicator(Client client) {
+      // The parameter of `Health.down(failure)` has another type in early versions of Boot 3.
       return () -> failureOf(client)
-          .map(org.springframework.boot.actuate.health.Health::down)
+          .map(failure -> org.springframework.boot.actuate.health.Health.down().withException(failure))
           .orElseGet(org.springframework.boot.actuate.health.Health::up)
           .build();
     }
