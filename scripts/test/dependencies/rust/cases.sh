@@ -8,7 +8,9 @@ use_crate() {
     export CARGO_TARGET_DIR="$CARGO_TARGET_DIR/dependencies/$1" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
     # `cargo check` links nothing, so the C code of SQLite and ring need not be compiled.
     [[ "$1" != check ]] || export CC=true AR=true
-    python3 "$here/project.py" write "${@:2}"
+    python3 "$here/project.py" write "$2"
+    # A pin would not do: versions of rusqlite that share their libsqlite3-sys can be in one program.
+    [[ -z "${3:-}" ]] || cargo update --quiet rusqlite --precise "$3"
     cp "$here/main.rs" .
     cargo "$1" --quiet
     python3 "$here/project.py" verify "${@:2}"

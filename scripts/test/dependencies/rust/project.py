@@ -1,6 +1,6 @@
 """Makes a project that depends on the crate, in the current folder.
 
-write oldest|newest [RUSQLITE]     writes Cargo.toml
+write oldest|newest                writes Cargo.toml
 verify oldest|newest [RUSQLITE]    fails unless cargo chose the versions asked for, and prints some
 rusqlite                           prints each minor version of rusqlite that the crate allows
 
@@ -59,7 +59,7 @@ def verify(pins: dict[str, str]) -> None:
     used = next(node["dependencies"] for node in found["resolve"]["nodes"] if node["id"] == crate)
     versions = {one["name"]: one["version"] for one in found["packages"] if one["id"] in used}
     for name, pin in pins.items():
-        if not f"{versions[name]}.".startswith(f"{pin}."):
+        if versions[name] != pin:
             raise SystemExit(f"error: the crate got {name} {versions[name]}, not {pin}")
     print(", ".join(f"{name} {versions[name]}" for name in ("rusqlite", "rustls", "tokio")))
 
@@ -76,7 +76,7 @@ def main(action: str, end: str = "", rusqlite: str = "") -> None:
         verify(pins)
     else:
         first, beyond = map(int, re.findall(r"0\.(\d+)", ranges["rusqlite"]))
-        print(*(f"0.{minor}" for minor in range(first, beyond)))
+        print(*(f"0.{minor}.0" for minor in range(first, beyond)))
 
 
 if __name__ == "__main__":
