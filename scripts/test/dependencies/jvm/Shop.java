@@ -30,8 +30,10 @@ public class Shop {
     InMemorySpanExporter spans = InMemorySpanExporter.create();
     SdkTracerProvider tracers = SdkTracerProvider.builder().addSpanProcessor(SimpleSpanProcessor.create(spans)).build();
     try (var context = new AnnotationConfigApplicationContext()) {
-      context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("shop", Map.of("fencelock.url", "memory:")));
-      context.registerBean(Tracer.class, () -> new OtelTracer(tracers.get("shop"), new OtelCurrentTraceContext(), event -> {}));
+      context.getEnvironment().getPropertySources()
+          .addFirst(new MapPropertySource("shop", Map.of("fencelock.url", "memory:")));
+      context.registerBean(Tracer.class,
+          () -> new OtelTracer(tracers.get("shop"), new OtelCurrentTraceContext(), event -> {}));
       context.register(FencelockAutoConfiguration.class);
       context.refresh();
       Client client = context.getBean(Client.class);
@@ -62,9 +64,11 @@ public class Shop {
       InMemoryMetricReader reader = InMemoryMetricReader.create();
       FencelockTelemetry.install(SdkMeterProvider.builder().registerMetricReader(reader).build(), tracers);
       takeLock(client);
-      check(reader.collectAllMetrics().stream().anyMatch(metric -> metric.getName().equals("fencelock.acquire.duration")),
+      check(reader.collectAllMetrics().stream()
+              .anyMatch(metric -> metric.getName().equals("fencelock.acquire.duration")),
           "OpenTelemetry has no metrics");
-      check(spans.getFinishedSpanItems().stream().anyMatch(span -> span.getInstrumentationScopeInfo().getName().equals("fencelock")),
+      check(spans.getFinishedSpanItems().stream()
+              .anyMatch(span -> span.getInstrumentationScopeInfo().getName().equals("fencelock")),
           "OpenTelemetry has no span");
     }
   }
