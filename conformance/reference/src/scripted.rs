@@ -124,7 +124,7 @@ impl<S: Server> Scripted<S> {
         let all = KEYS.to_vec();
         let keys = match name {
             "extend" => all[..2].to_vec(),
-            "extend_shared" => vec![KEYS[0], KEYS[1], KEYS[4]],
+            "extend_shared" => vec![KEYS[0], KEYS[1], KEYS[4], KEYS[5]],
             "acquire" | "release" => all[..4].to_vec(),
             _ => all,
         };

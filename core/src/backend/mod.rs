@@ -76,6 +76,12 @@ pub(crate) trait Backend: std::fmt::Debug + Send + Sync {
     /// attempt.
     fn listening(&self, lock: &str) -> bool;
 
+    /// Whether a holder that gets this lock now would be notified of a forced release or a restart.
+    /// If not, the first renewal of its lease has to bring that about.
+    fn reports_losses(&self, _lock: &str) -> bool {
+        true
+    }
+
     /// The listener that a claim may name ([`Claim::heard_by`]) if its caller is a task of the
     /// runtime that this is called on.
     fn listener(&self, _lock: &str) -> u32 {

@@ -19,6 +19,8 @@ const BATCH: Duration = Duration::from_millis(5);
 const GOES_ALONG: u32 = 40;
 /// How long we wait for an answer at least, however short the TTL.
 const SHORTEST_ANSWER: Duration = Duration::from_millis(50);
+/// The delay of [`LeaseSchedule::confirm_soon`]. A lease that is released sooner costs no request.
+const SOON: Duration = Duration::from_millis(200);
 /// If a lease is renewed for this long, one warning is logged: its holder may hang.
 const LONG_HOLD: Duration = Duration::from_secs(600);
 
@@ -189,6 +191,13 @@ impl<H> LeaseSchedule<H> {
         for token in tokens {
             self.update(&token, |entry| entry.renew_at = entry.renew_at.min(now));
         }
+    }
+
+    /// Brings the first renewal of a lease forward; true if it is due before the timer would wake. A
+    /// lease that is not renewed is only confirmed.
+    pub(crate) fn confirm_soon(&mut self, token: &Token, now: Moment) -> bool {
+        self.update(token, |entry| entry.renew_at = entry.renew_at.min(now + SOON));
+        now + SOON < self.asleep_until
     }
 
     /// The lease with this token, unless it is over.

@@ -111,7 +111,7 @@ impl Client {
             self.links.own.hear && terms.patience.waits() && self.links.servers.is_open(line)
         });
         let arrives = self.links.servers.is_open(0);
-        Terms { hearing: Hearing { arrives, by: line.unwrap_or(0) }, ..terms }
+        Terms { hearing: Hearing { arrives, by: line.unwrap_or(0), ..terms.hearing }, ..terms }
     }
 
     /// Notes whether what is asked next for this is a caller's own request.

@@ -88,8 +88,11 @@ impl Call {
         let Terms { patience, since, .. } = terms;
         if patience.waits() {
             let by = listener(&*session.backend);
-            terms.hearing = Hearing { arrives: session.backend.listening(name), by };
+            terms.hearing =
+                Hearing { arrives: session.backend.listening(name), by, ..terms.hearing };
         }
+        let reports_losses = |name| session.backend.reports_losses(name);
+        terms.hearing.reports_losses = description.lock.names().all(reports_losses);
         let tokens = Tokens::draw();
         let mut state = session.state();
         state.machine.set_tokens(tokens);

@@ -3,6 +3,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod either;
 mod proxy;
 
 mod acl;
@@ -13,6 +14,7 @@ mod cluster;
 mod drop_in;
 mod embedded;
 mod event_loop;
+mod holders;
 mod idioms;
 mod listening;
 mod lock;

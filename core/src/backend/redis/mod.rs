@@ -113,13 +113,14 @@ impl Backend for RedisBackend {
         if !server.is_listening() && self.topology.cluster().is_some() {
             // We connect to a server of a cluster now at the latest, so that its holders are
             // notified of a forced release.
-            engine::spawn(async move {
-                let deadline = Moment::now() + server.connect_timeout;
-                drop(server.engine_connection(deadline).await);
-            });
+            listen_in_background(server);
             return false;
         }
         server.is_listening()
+    }
+
+    fn reports_losses(&self, lock: &str) -> bool {
+        self.server(lock).is_some_and(|server| server.is_listening())
     }
 
     fn listen<'a>(&'a self, lock: Option<&'a str>, deadline: Moment) -> Boxed<'a, Result<()>> {
@@ -222,6 +223,9 @@ impl Backend for RedisBackend {
         wanted: u32,
         deadline: Moment,
     ) -> Boxed<'a, Vec<Result<Replicated>>> {
+        // These renewals have connections of their own, which get no messages about losses.
+        let servers = claims.iter().filter_map(|claim| self.server(&claim.name));
+        servers.filter(|server| !server.is_listening()).for_each(listen_in_background);
         Box::pin(self.topology.replicate(claims, wanted, deadline))
     }
 
@@ -349,6 +353,14 @@ impl RedisBackend {
         let elsewhere = |error: &Error| self.topology.note_failure(error, Some(asked)).is_some();
         answer.as_ref().is_err_and(elsewhere)
     }
+}
+
+/// Opens the engine's connection to a server. If that fails, the next request that needs it says why.
+fn listen_in_background(server: Arc<Server>) {
+    engine::spawn(async move {
+        let deadline = Moment::now() + server.connect_timeout;
+        drop(server.engine_connection(deadline).await);
+    });
 }
 
 /// Tries to get the lock on a connection that the calling thread has for itself meanwhile.

@@ -297,7 +297,7 @@ impl Speaker {
 
     /// Renews a lease of a lock that others may hold, too.
     fn extend_shared(&self, claim: &Claim) -> Call {
-        let mut call = self.call(scripts::extend_shared(), &claim.name, "fh");
+        let mut call = self.call(scripts::extend_shared(), &claim.name, "fhi");
         call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         call
     }

@@ -27,11 +27,20 @@ pub(crate) struct Hearing {
     pub(crate) arrives: bool,
     /// As [`Claim::heard_by`].
     pub(crate) by: u32,
+    /// Whether the holder would be notified of a loss. A lazy client is not before its first renewal.
+    pub(crate) reports_losses: bool,
+}
+
+impl Hearing {
+    /// The hearing of a further attempt for the same call, which the engine makes.
+    pub(super) fn of_engine(self) -> Self {
+        Self { reports_losses: self.reports_losses, ..Self::default() }
+    }
 }
 
 impl Default for Hearing {
     fn default() -> Self {
-        Self { arrives: true, by: 0 }
+        Self { arrives: true, by: 0, reports_losses: true }
     }
 }
 
@@ -50,6 +59,8 @@ pub(super) struct Attempt {
     request: Option<u64>,
     /// The listener that it has named.
     listener: u32,
+    /// As [`Hearing::reports_losses`].
+    reports_losses: bool,
     /// Whether that is the second one with this token. The first may still be on its way, too.
     repeated: bool,
     /// Of a single attempt: the leases of its lock whose release was unconfirmed when it began.
@@ -87,6 +98,7 @@ impl Machine {
             waiter,
             request: None,
             listener: hearing.by,
+            reports_losses: hearing.reports_losses,
             repeated: false,
             behind,
         };
@@ -135,6 +147,9 @@ impl Machine {
         match attempt.patience.decide(answer, attempt.repeated) {
             Decision::Granted { grant, valid_until, straggler } => {
                 let lease = self.keep(&attempt.lock, claim.clone(), grant, valid_until, straggler);
+                if !attempt.reports_losses {
+                    self.confirm_soon(&claim.token);
+                }
                 // The lease is known before the token is forgotten here: a late message about the grant must find it.
                 if let Some(waiter) = attempt.waiter {
                     self.waits.table.end_with_lease(waiter, || ());
@@ -168,10 +183,18 @@ impl Machine {
     /// Makes a single attempt again that was held back. Its answer is the last.
     pub(super) fn try_again(&mut self, caller: Caller) {
         self.stop_holding_back(caller);
-        let Some(Attempt { lock, patience, since, .. }) = self.attempts.remove(&caller) else {
+        let Some(Attempt { lock, patience, since, reports_losses, .. }) =
+            self.attempts.remove(&caller)
+        else {
             return;
         };
-        self.begin(caller, &lock, patience, since, Hearing::default());
+        self.begin(
+            caller,
+            &lock,
+            patience,
+            since,
+            Hearing { reports_losses, ..Hearing::default() },
+        );
         if let Some(attempt) = self.attempts.get_mut(&caller) {
             attempt.behind.clear();
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::attempts::{Caller, Hearing};
+use super::attempts::Caller;
 use super::leases::Part;
 use super::numbered::{Names, Numbered};
 use super::wishes::{ONCE, Stage};
@@ -397,9 +397,10 @@ impl Machine {
     fn ask_for_outer(&mut self, number: u32, once: bool) {
         let first = self.lingering.all.get(&number).and_then(|lock| lock.table.first().copied());
         let first = first.and_then(|first| self.wishes.get(&Caller::Call(first)));
-        let Some(lock) = first.map(|wish| Arc::new(wish.lock.outer())) else { return };
+        let Some(wish) = first else { return };
+        let (lock, hearing) = (Arc::new(wish.lock.outer()), wish.hearing.of_engine());
         let patience = if once { ONCE } else { Patience::Forever };
-        self.begin(Caller::Outer(number), &lock, patience, self.now, Hearing::default());
+        self.begin(Caller::Outer(number), &lock, patience, self.now, hearing);
     }
 
     /// The server has granted the lock to the client, or not.

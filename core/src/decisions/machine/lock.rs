@@ -34,6 +34,12 @@ impl Lock {
         1 + self.others.len()
     }
 
+    /// The names of all that are taken together.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&*self.name).chain(self.others.iter().map(|other| &*other.name))
+    }
+
     /// The number of the one that is taken next, after so many.
     pub(super) fn number_after(&self, taken: usize) -> usize {
         self.order.get(taken).copied().unwrap_or(0)

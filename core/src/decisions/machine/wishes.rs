@@ -46,7 +46,7 @@ pub(super) struct Wish {
     pub(super) patience: Patience,
     pub(super) since: Moment,
     tries: bool,
-    hearing: Hearing,
+    pub(super) hearing: Hearing,
     /// The lease of the job whose end is to be noted; 0 if it is about none.
     job: u32,
     /// The leases of those locks that it has already, in the order in which they were taken.
@@ -173,7 +173,8 @@ impl Machine {
         if wish.taken.len() < wish.lock.count() {
             wish.stage = Stage::Wanted;
             let (lock, patience, since) = (wish.present(), wish.patience, wish.since);
-            let hearing = std::mem::take(&mut wish.hearing);
+            let hearing = wish.hearing;
+            wish.hearing = hearing.of_engine();
             return self.begin(caller, &lock, patience, since, hearing);
         }
         let (taken, lock) = (std::mem::take(&mut wish.taken), wish.lock.clone());

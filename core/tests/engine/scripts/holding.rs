@@ -156,9 +156,9 @@ fn an_extension_always_writes() {
         cmd
     };
     let extend_shared = |wish: &Wish, ttl| {
-        let [lock, fence, .., holders, _] = stage.keys();
+        let [lock, fence, .., holders, details] = stage.keys();
         let mut cmd = redis::cmd("EVAL");
-        cmd.arg(&lua::extend_shared().plain.source).arg(3).arg(lock).arg(fence).arg(holders);
+        cmd.arg(&lua::extend_shared().plain.source).arg(4).arg(&[lock, fence, holders, details]);
         cmd.arg(&wish.token).arg(ttl);
         cmd
     };

@@ -1,6 +1,6 @@
--- extend_shared | KEYS L f h | ARGV token ttl | 1 · 0 not held
+-- extend_shared | KEYS L f h i | ARGV token ttl | 1 · 0 not held
 local call = redis.call
-local L, F, H, token, ttl = KEYS[1], KEYS[2], KEYS[3], ARGV[1], tonumber(ARGV[2])
+local L, F, H, I, token, ttl = KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1], tonumber(ARGV[2])
 local holder, score = call('GET', L), nil
 local time = call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -31,6 +31,8 @@ if remaining < ttl then
   if score then call('PEXPIRE', H, ttl + 1000) end
   remaining = ttl
 end
+-- Also if L lasts long enough: an older client may have prolonged it without the holders' labels and fences.
+if score then call('PEXPIRE', I, remaining + 1000) end
 -- Written even if it changes nothing: WAIT counts only what its own connection wrote.
 call('PEXPIRE', L, remaining)
 if call('PTTL', F) < 86400000 then call('PEXPIRE', F, 604800000) end

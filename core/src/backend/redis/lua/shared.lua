@@ -131,11 +131,10 @@ local function enter(token, ttl, label, holder)
   call('ZREM', H, 'free' .. slot)
   put(token, now + ttl, slot)
   call('HSET', I, token, fence .. ' ' .. ttl .. ' ' .. label)
-  if call('PTTL', L) < ttl then
-    last_for(ttl)
-    -- The last holder may have left in room(), and L with it.
-    call('SET', L, mark, 'PX', ttl)
-  end
+  local remaining = call('PTTL', L)
+  last_for(math.max(remaining, ttl))
+  -- The last holder may have left in room(), and L with it.
+  if remaining < ttl then call('SET', L, mark, 'PX', ttl) end
   return fence, slot
 end
 
@@ -214,7 +213,9 @@ local function confirm(token, ttl, label)
   if not score or math.floor(score / SLOTS) < now then return nil end
   remove({token})
   ttl = tonumber(ttl)
-  local fence = string.match(call('HGET', I, token) or '', '^%d+')
+  -- A poll does not know the label, so the one of the grant stays.
+  local fence, granted_label = string.match(call('HGET', I, token) or '', '^(%d+) %d+ (.*)')
+  if label == '' then label = granted_label or '' end
   if not fence or fence == '0' then
     local refusal
     fence, refusal = mint()
@@ -227,9 +228,8 @@ local function confirm(token, ttl, label)
   end
   if math.floor(score / SLOTS) < now + ttl then put(token, now + ttl, score % SLOTS) end
   call('HSET', I, token, fence .. ' ' .. ttl .. ' ' .. label)
-  if call('PTTL', L) < ttl then
-    last_for(ttl)
-    call('PEXPIRE', L, ttl)
-  end
+  local remaining = call('PTTL', L)
+  last_for(math.max(remaining, ttl))
+  if remaining < ttl then call('PEXPIRE', L, ttl) end
   return fence, score % SLOTS
 end

@@ -247,6 +247,14 @@ impl Machine {
         self.leases.due = self.now;
     }
 
+    /// Has the server confirm a new lease soon, because no connection listens for its loss yet. The
+    /// renewal opens one, and finds out about a loss before that.
+    pub(in crate::decisions::machine) fn confirm_soon(&mut self, token: &Token) {
+        if self.leases.schedule.confirm_soon(token, self.now) {
+            self.leases.due = self.now;
+        }
+    }
+
     /// The server says that a lease has ended.
     pub(in crate::decisions::machine) fn lease_ended(&mut self, token: Token, reason: LossReason) {
         if let Some(lease) = self.leases.schedule.remove(&token) {

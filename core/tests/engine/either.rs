@@ -1,0 +1,308 @@
+//! One interface to both Redis clients, so that a test runs on the native one and on `portable`.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use fencelock::portable::{self, Event, LockSettings, Moment, Outside, Place};
+use fencelock::{ClientOptions, Inspection, Result, blocking};
+
+/// Declares a module with two tests, which call the function of that name with each [`Kind`].
+macro_rules! on_both_clients {
+    ($test:ident) => {
+        mod $test {
+            #[test]
+            fn native() {
+                super::$test(crate::either::Kind::Native);
+            }
+
+            #[test]
+            fn portable() {
+                super::$test(crate::either::Kind::Portable);
+            }
+        }
+    };
+}
+pub(crate) use on_both_clients;
+
+/// How long a call of the portable client may take before the test fails.
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Native,
+    Portable,
+}
+
+#[derive(Clone)]
+pub(crate) enum Client {
+    Native(blocking::Client),
+    Portable(Arc<Mutex<Host>>),
+}
+
+pub(crate) enum Lease {
+    Native(blocking::Lease),
+    Portable(Arc<Mutex<Host>>, u32),
+}
+
+impl Kind {
+    /// Makes a client that connects at its first use.
+    pub(crate) fn lazy(self, url: &str, options: ClientOptions) -> Result<Client> {
+        match self {
+            Self::Native => blocking::Client::lazy(url, options).map(Client::Native),
+            Self::Portable => Host::start(url, options).map(Client::Portable),
+        }
+    }
+
+    pub(crate) fn connect(self, url: &str) -> Result<Client> {
+        self.connect_with(url, ClientOptions::new())
+    }
+
+    pub(crate) fn connect_with(self, url: &str, options: ClientOptions) -> Result<Client> {
+        if self == Self::Native {
+            return blocking::Client::connect_with(url, options).map(Client::Native);
+        }
+        let host = Host::start(url, options)?;
+        call(&host, portable::Client::connect)?;
+        Ok(Client::Portable(host))
+    }
+}
+
+impl Client {
+    /// Waits for a lock for 30 s at most.
+    pub(crate) fn acquire(&self, name: &str, settings: &LockSettings) -> Result<Lease> {
+        self.acquire_within(name, settings, Some(LIMIT / 2)).map(Option::unwrap)
+    }
+
+    pub(crate) fn try_acquire(&self, name: &str, settings: &LockSettings) -> Result<Option<Lease>> {
+        self.acquire_within(name, settings, None)
+    }
+
+    fn acquire_within(
+        &self,
+        name: &str,
+        settings: &LockSettings,
+        wait: Option<Duration>,
+    ) -> Result<Option<Lease>> {
+        match self {
+            Self::Native(client) => {
+                let lock = native_lock(client, name, settings);
+                let lease = match wait {
+                    Some(wait) => Some(lock.acquire_timeout(wait)?),
+                    None => lock.try_acquire()?,
+                };
+                Ok(lease.map(Lease::Native))
+            }
+            Self::Portable(host) => {
+                let lock = Arc::new(host.lock().unwrap().client.lock(name, settings)?);
+                let event = call(host, |client, call, now| match wait {
+                    Some(_) => client.acquire(call, &lock, wait, now),
+                    None => client.try_acquire(call, &lock, None, now),
+                })?;
+                Ok(match event {
+                    Event::Acquired { lease, .. } => Some(Lease::Portable(host.clone(), lease)),
+                    _ => None,
+                })
+            }
+        }
+    }
+
+    pub(crate) fn inspect(&self, name: &str) -> Inspection {
+        match self {
+            Self::Native(client) => client.inspect(name).unwrap(),
+            Self::Portable(host) => {
+                match call(host, |client, call, now| client.inspect(call, name, now)).unwrap() {
+                    Event::Told { inspection, .. } => *inspection,
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+    }
+}
+
+fn native_lock(client: &blocking::Client, name: &str, settings: &LockSettings) -> blocking::Lock {
+    let mut lock = client.lock(name).shared(settings.shared).renew(settings.renew != Some(false));
+    if let Some(ttl) = settings.ttl {
+        lock = lock.ttl(ttl);
+    }
+    if let Some(label) = &settings.label {
+        lock = lock.label(label);
+    }
+    if let Some(slots) = settings.slots {
+        lock = lock.slots(slots);
+    }
+    if let Some(linger) = settings.linger {
+        lock = lock.linger(linger);
+    }
+    if let Some(count) = settings.min_replicas {
+        lock = lock.min_replicas(count);
+    }
+    lock
+}
+
+impl Lease {
+    pub(crate) fn fence(&self) -> u64 {
+        match self {
+            Self::Native(lease) => lease.fence(),
+            Self::Portable(host, lease) => host.lock().unwrap().client.fence(*lease),
+        }
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        match self {
+            Self::Native(lease) => lease.is_held(),
+            Self::Portable(host, lease) => {
+                let mut host = host.lock().unwrap();
+                let now = host.now();
+                host.client.is_held(*lease, now)
+            }
+        }
+    }
+
+    pub(crate) fn release(self) -> Result<()> {
+        match self {
+            Self::Native(lease) => lease.release(),
+            Self::Portable(host, lease) => {
+                call(&host, |client, call, now| client.release(lease, call, None, now)).map(drop)
+            }
+        }
+    }
+}
+
+/// Gives the portable client its sockets and its clock. A thread polls them while the host lives.
+pub(crate) struct Host {
+    client: portable::Client,
+    started: Instant,
+    sockets: HashMap<u32, TcpStream>,
+    last_call: u32,
+    /// The final event of each call that its caller has not taken yet.
+    ended: HashMap<u32, Event>,
+}
+
+/// Begins a call, and waits for its final event.
+fn call(
+    host: &Mutex<Host>,
+    begin: impl FnOnce(&mut portable::Client, u32, Moment),
+) -> Result<Event> {
+    let number = {
+        let mut host = host.lock().unwrap();
+        host.last_call += 1;
+        let (number, now) = (host.last_call, host.now());
+        begin(&mut host.client, number, now);
+        number
+    };
+    let end = Instant::now() + LIMIT;
+    loop {
+        let ended = host.lock().unwrap().ended.remove(&number);
+        match ended {
+            Some(Event::Failed { error, .. }) => return Err(error),
+            Some(event) => return Ok(event),
+            None => assert!(Instant::now() < end, "a call of the portable client never ended"),
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+impl Host {
+    fn start(url: &str, options: ClientOptions) -> Result<Arc<Mutex<Self>>> {
+        let outside = Outside {
+            random: || {
+                let half = || u128::from(RandomState::new().hash_one(0));
+                half() << 64 | half()
+            },
+            read: |path, most| {
+                let mut content = std::fs::read(path).map_err(|error| error.to_string())?;
+                content.truncate(most);
+                Ok(content)
+            },
+        };
+        let started = Instant::now();
+        let host = Arc::new(Mutex::new(Self {
+            client: portable::Client::new(url, options, outside, moment(started))?,
+            started,
+            sockets: HashMap::new(),
+            last_call: 0,
+            ended: HashMap::new(),
+        }));
+        let weak = Arc::downgrade(&host);
+        std::thread::spawn(move || {
+            while let Some(host) = weak.upgrade() {
+                host.lock().unwrap().turn();
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        Ok(host)
+    }
+
+    fn now(&self) -> Moment {
+        moment(self.started)
+    }
+
+    fn turn(&mut self) {
+        self.read();
+        if self.client.wake_at() <= self.now() {
+            self.client.wake(self.now());
+        }
+        while let Some(event) = self.client.next_event() {
+            self.handle(event);
+        }
+        let unsent: Vec<_> =
+            self.client.to_write().map(|(number, bytes)| (number, bytes.to_vec())).collect();
+        for (number, bytes) in unsent {
+            // A failure shows at the next read.
+            if let Some(Ok(count)) = self.sockets.get(&number).map(|mut to| to.write(&bytes)) {
+                self.client.written(number, count);
+            }
+        }
+    }
+
+    fn read(&mut self) {
+        let mut bytes = vec![0; 1 << 18];
+        self.sockets.retain(|&number, socket| {
+            let (read, now) = (socket.read(&mut bytes), moment(self.started));
+            match read {
+                Ok(count @ 1..) => self.client.received(number, &bytes[..count], now),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                _ => {
+                    self.client.broken(number, 0, "the server closed it", now);
+                    return false;
+                }
+            }
+            true
+        });
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Connect { connection, place: Place::Host(address), .. } => {
+                match TcpStream::connect(address) {
+                    Ok(socket) => {
+                        socket.set_nonblocking(true).unwrap();
+                        socket.set_nodelay(true).unwrap();
+                        self.sockets.insert(connection, socket);
+                        self.client.connected(connection, self.now());
+                    }
+                    Err(error) => self.client.broken(connection, 0, &error.to_string(), self.now()),
+                }
+            }
+            Event::Connect { place, .. } => panic!("this host can't connect to {place:?}"),
+            Event::Close(connection) => drop(self.sockets.remove(&connection)),
+            Event::Lost { .. } => {}
+            Event::Acquired { call, .. }
+            | Event::Done { call, .. }
+            | Event::Busy { call }
+            | Event::Failed { call, .. }
+            | Event::Told { call, .. } => drop(self.ended.insert(call, event)),
+        }
+    }
+}
+
+/// The host's clock. It starts at one hour, as the client subtracts TTLs from it.
+fn moment(started: Instant) -> Moment {
+    let elapsed = Duration::from_secs(3600) + started.elapsed();
+    Moment::from_nanos(elapsed.as_nanos().try_into().unwrap())
+}
