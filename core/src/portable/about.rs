@@ -10,13 +10,11 @@ use crate::backend::times::TIMED;
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
 use crate::base::tls::handshake::Cause;
-use crate::base::tls::{Pem, PemSource, TlsOptions, TlsVersion};
+use crate::base::tls::{LONGEST_PEM, Pem, PemSource, TlsOptions, TlsVersion, check_pem_size};
 use crate::base::token::client_id_from;
 use crate::base::url::{self, Address, Host, RedisUrl, Url, password_in};
 
-/// So much is read of a file of certificates, in bytes: bundles of all public CAs have 250 KB.
-const LONGEST_PEM: usize = 4 << 20;
-/// And of a file with a password: one that is longer is refused.
+/// How many bytes are read of a file with a password: one that is longer is refused.
 const LONGEST_PASSWORD: usize = 65_537;
 
 /// What the host does at once when it is asked to.
@@ -198,8 +196,8 @@ impl Tls {
         asked.check()?;
         let text = |option: &str, pem: Option<Pem>| match pem {
             Some(Pem(PemSource::Text(text))) => Ok(Some(text)),
-            Some(Pem(PemSource::File(path))) => match read(&path, LONGEST_PEM) {
-                Ok(text) => Ok(Some(text)),
+            Some(Pem(PemSource::File(path))) => match read(&path, LONGEST_PEM + 1) {
+                Ok(text) => check_pem_size(option, &text).map(|()| Some(text)),
                 Err(why) => Err(Error::invalid(
                     format!("{option}: {} can't be read: {why}", path.display()),
                     "give the path of a PEM file that this process may read",

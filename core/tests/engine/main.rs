@@ -7,6 +7,7 @@ mod either;
 mod proxy;
 
 mod acl;
+mod ambiguous_input;
 mod blocking;
 mod bundles;
 mod cancel;

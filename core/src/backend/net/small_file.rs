@@ -5,8 +5,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The largest file that is read, in bytes. A bundle of all public CAs has 250 KB.
-const LONGEST: u64 = 4 * 1024 * 1024;
+use crate::base::tls::LONGEST_PEM;
+
+/// The largest file that is read, in bytes.
+const LONGEST: u64 = LONGEST_PEM as u64;
 
 /// How many seconds a pipe has to give its first byte, as shells make one of `<(command)`.
 #[cfg(unix)]

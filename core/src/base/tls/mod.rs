@@ -8,6 +8,20 @@ use std::path::PathBuf;
 
 use crate::base::error::{Error, Result};
 
+/// The most bytes of certificates or a key, as text or as file. A bundle of all public CAs has 250 KB.
+pub(crate) const LONGEST_PEM: usize = 4 << 20;
+
+/// Refuses certificates or a key of more than [`LONGEST_PEM`] bytes.
+pub(crate) fn check_pem_size(option: &str, content: &[u8]) -> Result<()> {
+    if content.len() > LONGEST_PEM {
+        return Err(Error::invalid(
+            format!("{option} is larger than {} MB", LONGEST_PEM >> 20),
+            "give only the certificates or the key, in PEM",
+        ));
+    }
+    Ok(())
+}
+
 /// The oldest version of TLS that a client accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -85,8 +99,15 @@ pub(crate) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Refuses options that contradict each other.
+    /// Refuses options that contradict each other, and texts that are too large.
     pub(crate) fn check(&self) -> Result<()> {
+        for (option, pem) in
+            [("tls_ca", &self.ca), ("tls_cert", &self.cert), ("tls_key", &self.key)]
+        {
+            if let Some(Pem(PemSource::Text(text))) = pem {
+                check_pem_size(option, text)?;
+            }
+        }
         if self.danger_accept_invalid_certs == Some(true) && self.ca.is_some() {
             return Err(Error::invalid(
                 "tls_ca and danger_accept_invalid_certs are both given",

@@ -51,12 +51,6 @@ pub(super) fn parse(url: &str) -> Result<Option<EmbeddedUrl>> {
         return Err(Error::invalid("the URL has a # part", FORM));
     }
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if query.split(['&', '=']).any(|part| part.trim() != part) {
-        return Err(Error::invalid(
-            "the URL has a space beside one of its parameters",
-            "remove it (a space in a prefix is written as %20)",
-        ));
-    }
     if file {
         check_path(place)?;
     }
@@ -263,7 +257,6 @@ mod tests {
             "file: /a",
             "file:/a ?mode=group",
             "file:/a/ b",
-            "file:/a?prefix=b: &mode=group",
             "file:\"/a b\"",
             "file:$HOME/a",
             "file:/srv/${APP}.db",

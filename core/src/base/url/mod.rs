@@ -12,6 +12,7 @@ mod password_file;
     expect(dead_code, reason = "only its client uses most of it")
 )]
 mod postgres;
+mod query;
 mod redis;
 mod text;
 #[cfg(not(target_family = "wasm"))]
@@ -167,6 +168,7 @@ fn show_hosts(f: &mut fmt::Formatter<'_>, hosts: &[Host]) -> fmt::Result {
 /// Reads a URL. Its errors never repeat the URL, which may hold a password.
 pub(crate) fn parse(text: &str) -> Result<Url> {
     let url = text::bare(text)?;
+    query::check(url)?;
     #[cfg(not(target_family = "wasm"))]
     {
         if let Some(embedded) = embedded::parse(url)? {
@@ -265,6 +267,12 @@ fn parse_host(text: &str, usual_port: u16, form: &'static str) -> Result<Host> {
         // Upper and lower case are the same in host names.
         (decode(host)?.to_ascii_lowercase(), port)
     };
+    if host.contains(char::is_whitespace) {
+        return Err(Error::invalid(
+            "the URL has a space in or beside a host",
+            "remove it: separate hosts by a comma alone",
+        ));
+    }
     if host.is_empty() {
         return Err(Error::invalid(
             "the URL names no host",

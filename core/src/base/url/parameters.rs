@@ -168,7 +168,7 @@ pub(super) enum Parameter {
 }
 
 /// A name in lower case, without `_` and `-`: clients write `socket_timeout` or `socketTimeout`.
-fn folded(name: &str) -> String {
+pub(super) fn folded(name: &str) -> String {
     name.chars()
         .filter(|letter| !matches!(letter, '_' | '-'))
         .collect::<String>()

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::parameters::{self, Parameter};
+use super::query::has_stray_space;
 use super::{
     ESCAPES, FORM, Host, Secret, check_count, decode, parse_host, parse_hosts, set_tls, show_hosts,
 };
@@ -178,7 +179,7 @@ fn unknown_scheme() -> Error {
 pub(super) fn parse(url: &str) -> Result<RedisUrl> {
     let (scheme, rest) = url.split_once("://").ok_or_else(unknown_scheme)?;
     let scheme = parse_scheme(scheme)?;
-    if rest.contains(char::is_whitespace) {
+    if has_stray_space(rest) {
         return Err(Error::invalid(
             "the URL has a space in it",
             "remove it (a space in a password is written as %20)",
@@ -379,9 +380,15 @@ fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Sa
     let mut seen: Vec<&str> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let value = decode(value)?;
+        let (written, value) = (value, decode(value)?);
         let name = match parameters::read(given, &value)? {
             Some(Parameter::Ours(name)) => name,
+            Some(Parameter::Idle) if hides_db(given, written) => {
+                return Err(Error::invalid(
+                    "the URL has its database behind a parameter",
+                    "write it before the ?, or as &db=0",
+                ));
+            }
             Some(Parameter::Idle) => continue,
             Some(about_tls) => {
                 if !scheme.tls {
@@ -440,6 +447,13 @@ fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Sa
         }
     }
     Ok(())
+}
+
+/// Whether an ignored value ends in a database, as `"$REDIS_URL/2"` makes it. A client's name may end
+/// like that.
+fn hides_db(name: &str, value: &str) -> bool {
+    value.rsplit_once('/').is_some_and(|(_, db)| parse_db(db).is_ok())
+        && !parameters::folded(name).contains("name")
 }
 
 fn unknown_parameter(name: &str, seen: &[&str]) -> Error {

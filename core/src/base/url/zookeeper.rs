@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::query::has_stray_space;
 use super::{ESCAPES, Host, Secret, decode, parse_hosts, set_tls, show_hosts};
 use crate::base::error::{Error, Result};
 use crate::base::tls::TlsOptions;
@@ -65,7 +66,7 @@ pub(super) fn parse(url: &str) -> Result<Option<ZooKeeperUrl>> {
         "zookeeper+tls" => true,
         _ => return Ok(None),
     };
-    if rest.contains([' ', '#']) {
+    if has_stray_space(rest) || rest.contains('#') {
         return Err(Error::invalid("the URL has a space or a # in it", ESCAPES));
     }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
