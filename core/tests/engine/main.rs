@@ -15,6 +15,7 @@ mod cluster;
 mod drop_in;
 mod embedded;
 mod event_loop;
+mod floods;
 mod holders;
 mod idioms;
 mod listening;

@@ -12,6 +12,14 @@ use super::wire::{Garbled, Message, Output, Row, ServerError, decode};
 use crate::backend::net::Stream;
 use crate::base::error::{Error, ErrorKind, Result};
 
+/// The most memory that the rows of one answer may take, in bytes. The largest real answers, about the
+/// holders of 64 locks, take a few MB.
+const LARGEST_ANSWER: usize = 32 << 20;
+/// The memory that a row or a column takes besides its text, in bytes.
+const OVERHEAD: usize = 64;
+/// After this many reads without a complete answer, timers get their turn.
+const READS: u32 = 16;
+
 /// A connection, before or after its login.
 pub(super) struct Connection {
     stream: Stream,
@@ -22,20 +30,40 @@ pub(super) struct Connection {
     input: Vec<u8>,
     /// How much of the input was decoded.
     taken: usize,
+    /// The memory that the rows of the present answer take, in bytes.
+    answer_size: usize,
+    /// The reads since the last answer was complete or timers had their turn.
+    reads: u32,
 }
 
 impl Connection {
     pub(super) fn new(stream: Stream, server: String) -> Self {
-        Self { stream, server, output: Output::default(), input: Vec::new(), taken: 0 }
+        let (output, input) = (Output::default(), Vec::new());
+        Self { stream, server, output, input, taken: 0, answer_size: 0, reads: 0 }
     }
 
     /// Writes the output, and waits for the next message. It is cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Message> {
         loop {
+            if self.answer_size > LARGEST_ANSWER {
+                return Err(too_large(&self.server));
+            }
             let decoded = decode(&self.input[self.taken..]);
             if let Some((message, length)) = decoded.map_err(|Garbled| garbled(&self.server))? {
                 self.taken += length;
+                match &message {
+                    Message::Row(row) => self.answer_size += length + OVERHEAD * (1 + row.len()),
+                    Message::Ready => (self.answer_size, self.reads) = (0, 0),
+                    _ => {}
+                }
                 return Ok(message);
+            }
+            // A socket that is always readable would use up the task's budget each time, and Tokio then
+            // lets no timer of the task fire.
+            self.reads += 1;
+            if self.reads > READS {
+                self.reads = 0;
+                tokio::task::yield_now().await;
             }
             self.input.drain(..std::mem::take(&mut self.taken));
             poll_fn(|cx| self.poll_bytes(cx)).await.map_err(|error| {
@@ -106,6 +134,15 @@ impl Connection {
     }
 }
 
+fn too_large(server: &str) -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        format!("{server} sent an answer that is larger than {} MB", LARGEST_ANSWER >> 20),
+        "check the URL's host and port, and that nobody has changed the functions of the schema \
+         fencelock",
+    )
+}
+
 /// The error of a server that is not a PostgreSQL.
 pub(super) fn garbled(server: &str) -> Error {
     Error::new(
@@ -113,4 +150,23 @@ pub(super) fn garbled(server: &str) -> Error {
         format!("{server} does not answer like a PostgreSQL"),
         "check the URL's host and port (usually 5432)",
     )
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_is_always_readable_leaves_timers_their_turn() {
+        let notices = io::Cursor::new(b"N\0\0\0\x05\0".repeat(200_000));
+        let mut stream = Stream::new(tokio::net::UnixStream::pair().unwrap().0);
+        stream.bytes = Box::new(tokio::io::join(notices, tokio::io::sink()));
+        let mut connection = Connection::new(stream, String::new());
+        tokio::select! {
+            biased;
+            _ = connection.answer() => panic!("every notice was read first"),
+            () = std::future::ready(()) => {}
+        }
+    }
 }

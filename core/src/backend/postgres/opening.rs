@@ -44,6 +44,8 @@ pub(super) struct Terms {
     pub(super) session: Option<String>,
     /// The server and the connection, for `fencelock doctor`: lines of `name:value`.
     pub(super) report: String,
+    /// The version of the database's schema, which may be older than this client's.
+    pub(super) schema: u32,
 }
 
 /// A server that accepts writes.
@@ -101,7 +103,7 @@ async fn open_once(
         "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
         primary.version
     );
-    Ok((connection, Terms { client, push, pooled, session, report }))
+    Ok((connection, Terms { client, push, pooled, session, report, schema }))
 }
 
 /// The error of a server that takes connections, and does not answer.

@@ -1,5 +1,6 @@
 //! Finds a password in a file such as `~/.pgpass`, whose lines are `host:port:database:user:password`.
 
+use std::io;
 use std::path::Path;
 
 use crate::base::error::{Error, ErrorKind, Result};
@@ -26,17 +27,20 @@ pub(super) fn find(path: Option<&Path>, wanted: [&str; 4]) -> Result<String> {
             ADVICE,
         )
     };
-    let file = path.and_then(|path| Some((path, path.metadata().ok()?)));
-    let Some((path, file)) = file.filter(|(_, file)| file.is_file() && file.len() <= MAX_BYTES)
-    else {
-        return Err(missing("none was given".to_owned()));
-    };
+    let path = path.ok_or_else(|| missing("none was given".to_owned()))?;
     let shown = path.display();
+    let unreadable = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => missing(format!("none was given, and {shown} does not exist")),
+        _ => missing(format!("{shown} can't be read: {error}")),
+    };
+    let file = path.metadata().map_err(unreadable)?;
+    if !file.is_file() || file.len() > MAX_BYTES {
+        return Err(missing(format!("{shown} is not a plain file of at most 4 MB")));
+    }
     if is_open_to_others(&file) {
         return Err(missing(format!("other users have access to {shown}")));
     }
-    let bytes =
-        std::fs::read(path).map_err(|error| missing(format!("{shown} can't be read: {error}")))?;
+    let bytes = std::fs::read(path).map_err(unreadable)?;
     search(&String::from_utf8_lossy(&bytes), wanted)
         .ok_or_else(|| missing(format!("{shown} has no line for it")))
 }
@@ -53,7 +57,7 @@ fn is_open_to_others(_: &std::fs::Metadata) -> bool {
 }
 
 fn search(text: &str, wanted: [&str; 4]) -> Option<String> {
-    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.trim_end_matches('\r'));
     lines.filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
         let fits = |(field, wanted): (&String, &&str)| field == "*" || field == wanted;
         fields.get(4).filter(|_| fields.iter().zip(&wanted).all(fits)).cloned()

@@ -6,7 +6,7 @@ use super::refusal;
 use crate::base::error::{Error, ErrorKind, Result};
 
 /// The version of the schema that this client is made for. `sql/schema.sql` has the same number.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 const PARTS: [&str; 6] = [
     include_str!("sql/tables.sql"),
@@ -25,14 +25,22 @@ pub fn postgres_schema() -> String {
     include_str!("sql/schema.sql").replace("--@parts\n", &PARTS.join("\n"))
 }
 
-/// Makes sure that the database has a schema that this client can use, and returns its version.
+/// Whether the role has a chance to migrate. A try that fails puts the whole schema into the server's log.
+const MAY_MIGRATE: &str = "SELECT pg_has_role(proowner, 'USAGE') AND \
+    has_schema_privilege(pronamespace, 'CREATE') FROM pg_catalog.pg_proc \
+    WHERE oid = 'fencelock.version()'::regprocedure";
+
+/// Makes sure that the database has a schema that this client can use, and returns its version. A
+/// role that may not migrate goes on with an older schema: this client can lock in all of them.
 pub(super) async fn provide(
     connection: &mut Connection,
     database: &Database,
     is_there: bool,
 ) -> Result<u32> {
     let found = if is_there { Some(version(connection).await?) } else { None };
-    if let Some(version) = found.filter(|&version| version >= VERSION) {
+    if let Some(version) = found
+        && (version >= VERSION || connection.query(MAY_MIGRATE).await? != [Some("t".to_owned())])
+    {
         return Ok(version);
     }
     // A new snapshot after the wait shows what another client has installed meanwhile.
@@ -44,13 +52,16 @@ pub(super) async fn provide(
     for _ in 0..2 {
         match connection.answer().await? {
             Ok(_) => {}
+            // Another role owns a part of the schema.
+            Err(error) if error.code == refusal::FORBIDDEN && is_there => {
+                connection.output.query("ROLLBACK");
+                connection.answer().await?.map_err(|it| refusal::read(&connection.server, &it))?;
+            }
             Err(error) if error.code == refusal::FORBIDDEN => {
-                let state =
-                    if found.is_some() { "is older than this client" } else { "is missing" };
                 return Err(Error::new(
                     ErrorKind::Denied,
                     format!(
-                        "the schema fencelock of the database {:?} {state}, and the role {:?} may not \
+                        "the schema fencelock of the database {:?} is missing, and the role {:?} may not \
                          install it ({})",
                         database.name(),
                         database.user(),

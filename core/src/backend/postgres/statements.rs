@@ -27,6 +27,11 @@ const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
 const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
 
+const WAITERS: &str = "SELECT *, fencelock.clock() FROM fencelock.waiters($1, $2)";
+/// Version 1 of the schema has no function for this. The list has no times, and may have dead waiters.
+const WAITERS_IN_SCHEMA_1: &str = "SELECT left(encode(sha256(convert_to(token, 'UTF8')), 'hex'), 8), \
+    label, 0, 0 FROM fencelock.waiter WHERE name = $1 ORDER BY ticket, token LIMIT $2";
+
 /// Sets for one transaction what `opening` sets for a session of our own. It returns no row.
 const LIMITS: &str = "SELECT WHERE set_config('statement_timeout', '0', true) || \
     set_config('lock_timeout', '500ms', true) IS NULL";
@@ -100,7 +105,10 @@ impl Call {
 
     /// Writes it as a transaction of its own.
     pub(super) fn write(&self, terms: &Terms, output: &mut Output) {
-        let Statement { mut name, sql } = self.statement;
+        let Statement { mut name, mut sql } = self.statement;
+        if terms.schema == 1 && sql == WAITERS {
+            sql = WAITERS_IN_SCHEMA_1;
+        }
         if terms.pooled {
             // The session is another one each time: it has neither our settings nor our statements.
             output.parse("", "SET transaction_isolation = 'read committed'");
@@ -189,8 +197,7 @@ impl Speaker {
     }
 
     pub(super) fn waiters(&self, name: &str) -> Call {
-        let sql = "SELECT *, fencelock.clock() FROM fencelock.waiters($1, $2)";
-        Call::rare(sql, [self.key(name), WAITERS_SHOWN.to_string()])
+        Call::rare(WAITERS, [self.key(name), WAITERS_SHOWN.to_string()])
     }
 }
 
@@ -203,7 +210,8 @@ fn array(items: impl Iterator<Item = impl Display>) -> String {
     format!("{{{}}}", items.map(|item| quoted(item.to_string())).collect::<Vec<_>>().join(","))
 }
 
-/// PostgreSQL's text has no NUL. So U+0000 and U+0001 become U+0001 and a digit.
+/// PostgreSQL's text has no NUL. So U+0000 and U+0001 become U+0001 and a digit. `check` and
+/// `done` in `sql/promises.sql` do the same to the names that programs give them.
 fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(['\0', '\u{1}']) {
         return text.into();

@@ -1,6 +1,9 @@
 //! Writes and reads numbers, texts and lists as `ZooKeeper` does ("jute"): big-endian, lengths
 //! first.
 
+/// The most texts in a list. An empty one has 4 bytes in a message, and takes 24 in memory.
+const MOST_TEXTS: i32 = 2_000_000;
+
 /// A message that is being written. Its first four bytes are for its length.
 pub(super) struct Writer(Vec<u8>);
 
@@ -77,7 +80,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn texts(&mut self) -> Option<Vec<String>> {
-        let count = self.int()?;
+        let count = self.int().filter(|&count| count <= MOST_TEXTS)?;
         (0..count.max(0)).map(|_| self.text()).collect()
     }
 }
@@ -98,6 +101,13 @@ mod tests {
         );
         assert_eq!((reader.text().as_deref(), reader.bytes()), (Some("a/b"), Some(&b""[..])));
         assert_eq!((reader.int(), reader.flag()), (None, None));
+    }
+
+    #[test]
+    fn a_list_of_too_many_texts_is_refused_although_its_bytes_are_few() {
+        let count = 3_000_000;
+        let message = [&i32::to_be_bytes(count)[..], &vec![0; 12_000_000]].concat();
+        assert!(Reader(&message).texts().is_none());
     }
 
     #[test]

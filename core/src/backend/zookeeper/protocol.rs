@@ -142,8 +142,8 @@ impl Code {
     pub const LOCAL_SESSION: Self = Self(-120);
     /// The leader did not answer the server.
     pub const REQUEST_TIMEOUT: Self = Self(-122);
-    /// The server wants another way to log in.
-    pub const NEEDS_SASL: Self = Self(-124);
+    /// The server wants a login, or another way to log in.
+    pub const NEEDS_LOGIN: Self = Self(-124);
     /// The quota of nodes or bytes is used up.
     pub const QUOTA_EXCEEDED: Self = Self(-125);
     /// The server has too much to do.

@@ -52,10 +52,11 @@ fn refused(code: Code, path: &str) -> Error {
             "this ZooKeeper is too old for the request",
             "upgrade ZooKeeper to version 3.5 or later",
         ),
-        Code::NEEDS_SASL => Error::new(
+        Code::NEEDS_LOGIN => Error::new(
             ErrorKind::Denied,
-            "this ZooKeeper accepts only clients that log in by SASL (Kerberos)",
-            "accept digest log-ins (sessionRequireClientSASLAuth=false)",
+            "this ZooKeeper accepts only clients that have logged in",
+            "give a user (zookeeper://user:password@…), and have the server accept digest log-ins, \
+             as fencelock has no SASL (Kerberos)",
         ),
         Code::INVALID_ACL => Error::new(
             ErrorKind::Denied,
@@ -134,4 +135,15 @@ pub(super) fn other_layout(layout: Layout) -> Error {
     let what =
         format!("the lock is also used by {whose}: the clients would not exclude each other");
     Error::new(ErrorKind::Backend, what, advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_demands_a_login_is_answered_by_the_advice_to_give_a_user() {
+        let error = Failure::Refused(Code(-124)).into_error("/a");
+        assert!(error.to_string().contains("zookeeper://user:password@"), "{error}");
+    }
 }

@@ -87,6 +87,18 @@ fn a_password_is_read_from_a_private_file() {
 }
 
 #[test]
+fn a_missing_passfile_is_named_and_a_last_line_may_end_in_a_lone_cr() {
+    let stage = Stage::with_roles(TestPostgres::start());
+    let path = stage.server.socket_dir().join("pgpass");
+    let url = format!("{}?passfile={}", stage.url_for("scram"), path.display());
+    let missing = stage.refusal(&url).1;
+    fs::write(&path, format!("*:*:*:scram:{}\r", PASSWORD.replace(':', "\\:"))).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    stage.lock_by(&url).unwrap();
+    assert!(missing.contains(&format!("{} does not exist", path.display())), "{missing}");
+}
+
+#[test]
 fn a_socket_is_named_by_its_directory_and_options_reach_the_server() {
     let stage = Stage::new();
     let (directory, port) = (stage.server.socket_dir().display().to_string(), stage.server.port());

@@ -4,15 +4,17 @@
 CREATE OR REPLACE FUNCTION fencelock.check(lock text, fence bigint) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE checked text[] := coalesce(nullif(current_setting('fencelock.checked', true), ''), '{}'); confirmed bigint; ignored text;
+    -- The name as clients store it (escaped in statements.rs).
+    stored text := replace($1, chr(1), chr(1) || '1');
 BEGIN
-    SELECT k.confirmed INTO confirmed FROM fencelock.lock k WHERE k.name = $1 AND k.fence = $2 AND k.token IS NOT NULL FOR KEY SHARE;
+    SELECT k.confirmed INTO confirmed FROM fencelock.lock k WHERE k.name = stored AND k.fence = $2 AND k.token IS NOT NULL FOR KEY SHARE;
     IF NOT FOUND THEN
-        SELECT k.confirmed INTO confirmed FROM fencelock.sharer k WHERE k.name = $1 AND k.fence = $2 AND k.until > 0 FOR KEY SHARE;
+        SELECT k.confirmed INTO confirmed FROM fencelock.sharer k WHERE k.name = stored AND k.fence = $2 AND k.until > 0 FOR KEY SHARE;
     END IF;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'the lock "%" is not held under fence %', $1, $2 USING ERRCODE = 'FL001', HINT = CASE
             WHEN $1 IS NULL OR $2 IS NULL THEN 'Pass the name and the fence of a lease, not null.'
-            WHEN coalesce((SELECT max(k.fence) FROM fencelock.lock k WHERE k.name = $1), 0) < $2 THEN format(
+            WHEN coalesce((SELECT max(k.fence) FROM fencelock.lock k WHERE k.name = stored), 0) < $2 THEN format(
                 'The database %I knows no such lease. Check that the client locks in it, that the name begins with the client''s '
                 'prefix, and that the lock was acquired before this transaction began.', current_database())
             ELSE 'The lease has ended, and another client may have the lock. Roll back, and begin again with a new lease.' END;
@@ -34,17 +36,17 @@ END $$;
 -- Checks the lock `job@tick`, and notes the job as done if and only if this transaction commits. Raises FL004 if it was done.
 CREATE OR REPLACE FUNCTION fencelock.done(lock text, fence bigint, keep interval DEFAULT '7 days') RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE now bigint := fencelock.clock(); mark fencelock.lock;
+DECLARE now bigint := fencelock.clock(); mark fencelock.lock; stored text := replace($1, chr(1), chr(1) || '1') || ':done';
 BEGIN
     IF keep IS NULL OR keep <= interval '0' THEN
         RAISE EXCEPTION 'keep is %', keep USING ERRCODE = '22023', HINT = 'Give the time for which the job is remembered.';
     END IF;
     PERFORM fencelock.check($1, $2);
-    SELECT * INTO mark FROM fencelock.lock k WHERE k.name = $1 || ':done' ORDER BY k.fence DESC LIMIT 1;
+    SELECT * INTO mark FROM fencelock.lock k WHERE k.name = stored ORDER BY k.fence DESC LIMIT 1;
     IF mark.token IS NULL OR mark.until <= now THEN
         -- The newest row of a name counts. A second transaction under this lease makes the same key, whatever its snapshot.
         INSERT INTO fencelock.lock (name, fence, token, until)
-            VALUES ($1 || ':done', greatest($2, mark.fence + 1), 'fl1-done------------------', now + date_part('epoch', keep) * 1000000)
+            VALUES (stored, greatest($2, mark.fence + 1), 'fl1-done------------------', now + date_part('epoch', keep) * 1000000)
             ON CONFLICT DO NOTHING;
         IF FOUND THEN RETURN $2; END IF;
     END IF;

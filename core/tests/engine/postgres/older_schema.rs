@@ -1,0 +1,80 @@
+//! Roles that may not migrate: before the owner has migrated the schema, and after.
+
+use std::thread;
+
+use fencelock::blocking::Client;
+use fencelock::postgres_schema;
+
+use super::{LIMIT, Stage, await_waiters};
+
+/// A database with a schema of this version, in which the role `app` may lock. `PUBLIC` may call no function.
+fn with_schema(version: u32) -> Stage {
+    let stage = Stage::new();
+    let mut owner = stage.session();
+    owner
+        .run("CREATE ROLE app LOGIN; ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC");
+    owner.run(&postgres_schema());
+    if version == 1 {
+        owner.run("DROP FUNCTION fencelock.waiters");
+    }
+    owner.run(&format!(
+        "CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer)
+         LANGUAGE sql AS 'SELECT {version}, 1';
+         GRANT USAGE ON SCHEMA fencelock TO app;
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA fencelock TO app;
+         GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencelock TO app"
+    ));
+    stage
+}
+
+fn version(stage: &Stage) -> i64 {
+    stage.session().number("SELECT version FROM fencelock.version()")
+}
+
+/// Has the role `app` hold a lock, wait for it, and list the waiter.
+fn assert_app_can_work(stage: &Stage) {
+    let client = Client::connect(&stage.url_for("app")).unwrap();
+    let lease = client.lock("a").acquire().unwrap();
+    let lock = client.lock("a").label("next");
+    let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
+    await_waiters(&client, "a", 1);
+    assert_eq!(client.waiters("a").unwrap()[0].label, "next");
+    lease.renew().unwrap();
+    lease.release().unwrap();
+    waiter.join().unwrap().release().unwrap();
+}
+
+#[test]
+fn a_role_that_may_not_migrate_goes_on_with_the_older_schema() {
+    for older in [1, 2] {
+        let stage = with_schema(older);
+        assert_app_can_work(&stage);
+        assert_eq!(version(&stage), i64::from(older));
+        assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
+    }
+}
+
+#[test]
+fn a_role_that_owns_only_a_part_goes_on_with_the_older_schema() {
+    let stage = with_schema(1);
+    stage.session().run(
+        "GRANT CREATE ON SCHEMA fencelock TO app; ALTER FUNCTION fencelock.version OWNER TO app",
+    );
+    assert_app_can_work(&stage);
+    assert_eq!(version(&stage), 1);
+}
+
+#[test]
+fn a_migration_passes_grants_on_to_new_functions_and_restores_no_revoked_one() {
+    let stage = with_schema(1);
+    let mut owner = stage.session();
+    owner.run("CREATE ROLE other; REVOKE ALL ON FUNCTION fencelock.force_release FROM app");
+    drop(stage.client());
+    assert!(version(&stage) > 1);
+    assert_app_can_work(&stage);
+    for (role, function) in [("app", "force_release(text)"), ("other", "waiters(text, integer)")] {
+        let may =
+            format!("SELECT has_function_privilege('{role}', 'fencelock.{function}', 'EXECUTE')");
+        assert!(!owner.truth(&may), "{may}");
+    }
+}
