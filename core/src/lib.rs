@@ -196,7 +196,7 @@ pub use backend::embedded::lifetime_lock::hand_down_life;
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]
 pub use {
-    backend::redis::{Eviction, eviction, evicts, is_active_active},
+    backend::redis::{Eviction, Hazard, eviction, evicts, hazard},
     decisions::marks::mark_of,
     listing::matches,
     process::descriptor::RawFd as Descriptor,

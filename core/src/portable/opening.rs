@@ -3,7 +3,7 @@
 
 use super::servers::{Connection, Link, News, Sent, Server, Servers};
 use crate::backend::redis::command::Command;
-use crate::backend::redis::eviction::{warn_of, warn_of_regions};
+use crate::backend::redis::eviction::{warn_of, warn_of_hazard};
 use crate::backend::redis::protocol::{PushMode, channel};
 use crate::backend::redis::resp::Reply;
 use crate::backend::redis::wire::{Times, broken};
@@ -163,13 +163,13 @@ impl Servers {
                 let info = answer.ok();
                 let info = info.as_ref().and_then(Reply::text);
                 if info.is_some_and(|info| warn_of(&self.about.url, info)) {
-                    self.ask_for_info(number, "crdt", Sent::Regions, now);
+                    self.ask_for_info(number, Some("crdt"), Sent::Regions, now);
                 }
                 return;
             }
             Sent::Regions => {
                 let info = answer.ok();
-                warn_of_regions(
+                warn_of_hazard(
                     &self.about.url,
                     info.as_ref().and_then(Reply::text).unwrap_or_default(),
                 );
@@ -222,15 +222,18 @@ impl Servers {
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
         self.news.push_back(News::Opened { server: of, again });
         if !is_eviction_known {
-            self.ask_for_info(requests, "memory", Sent::Memory, now);
+            self.ask_for_info(requests, None, Sent::Memory, now);
         }
     }
 
-    fn ask_for_info(&mut self, number: u32, section: &str, sent: Sent, now: Moment) {
+    fn ask_for_info(&mut self, number: u32, section: Option<&str>, sent: Sent, now: Moment) {
         let times = Times { sent: now, deadline: now + self.about.connect_timeout };
         let mut ask = Command::new("INFO");
+        if let Some(section) = section {
+            ask.arg(section);
+        }
         if let Some(Connection { wire: Some(wire), .. }) = self.connections.get_mut(&number) {
-            wire.command(ask.arg(section), times, sent);
+            wire.command(&ask, times, sent);
         }
     }
 

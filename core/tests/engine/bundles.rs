@@ -111,7 +111,7 @@ async fn a_lock_that_is_taken_or_broken_concerns_its_own_caller_alone() {
     assert_eq!(released.remove(5).unwrap_err().kind(), ErrorKind::Lost);
     released.into_iter().for_each(Result::unwrap);
     assert_eq!(stage.ask::<Vec<String>>("MGET a5 a10"), ["theirs", "theirs"]);
-    assert!(is_bundled(&stage, &client).await);
+    assert!(comes_to_bundle(&stage, &client).await);
 }
 
 #[tokio::test]
@@ -205,4 +205,10 @@ async fn a_proxy_gets_no_bundle_even_if_all_locks_so_far_were_on_one_server() {
 #[tokio::test]
 async fn a_proxy_that_passes_for_a_server_is_found_out_by_the_releases() {
     are_on_their_servers(|| Fate::ShowAddress, &mixed_names()).await;
+}
+
+#[tokio::test]
+async fn locks_with_one_hash_tag_do_not_prove_that_there_is_one_server() {
+    // A `{` goes to the same server as an `a`.
+    are_on_their_servers(|| Fate::ShowAddress, &names("{billing}:")).await;
 }

@@ -1,6 +1,6 @@
 //! Judges what a Redis says of itself.
 
-use fencelock::{Eviction, eviction, is_active_active};
+use fencelock::{Eviction, eviction, hazard};
 
 use super::{Finding, Info, Level, good, warning};
 
@@ -34,13 +34,11 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
         (None, version) => ("Redis", version.unwrap_or("of an unknown version")),
     };
     findings.push(good(format!("{server} is a {name} {version}")));
-    if is_active_active(info.0) {
+    if let Some(hazard) = hazard(info.0) {
         findings.push(Finding {
             level: Level::Wrong,
-            what: "the server is an Active-Active database: each region grants the same lock, so \
-                two clients can hold it"
-                .to_owned(),
-            remedy: "use a database of one region for locks".to_owned(),
+            what: format!("the server is {}", hazard.what),
+            remedy: hazard.remedy.to_owned(),
         });
     }
     findings.push(match eviction(info.0) {

@@ -1,5 +1,5 @@
 //! Warns of servers that can't exclude clients for certain: those that evict locks when their
-//! memory is full, and those to which other regions write. Hosted servers are often like that.
+//! memory is full, those to which other regions write, and those whose scripts are not atomic.
 
 /// Whether a server throws keys away when its memory is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub enum Eviction<'a> {
     Untold,
 }
 
-/// Reads from a server's `INFO memory` whether it evicts keys. CONFIG would say so, too, but is
+/// Reads from a server's `INFO` whether it evicts keys. CONFIG would say so, too, but is
 /// forbidden in many places.
 pub fn eviction(info: &str) -> Eviction<'_> {
     let value = |name: &str| {
@@ -22,14 +22,46 @@ pub fn eviction(info: &str) -> Eviction<'_> {
     match (value("maxmemory"), value("maxmemory_policy")) {
         (_, Some("noeviction")) | (Some("0"), Some(_)) => Eviction::Never,
         (_, Some(policy)) => Eviction::By(policy),
+        // Kvrocks keeps its keys on disk.
+        (_, None) if value("kvrocks_version").is_some() => Eviction::Never,
         (_, None) => Eviction::Untold,
     }
 }
 
-/// Whether a server says by `INFO` that other regions write to the same database (Active-Active).
-/// Then each region grants the same lock.
-pub fn is_active_active(info: &str) -> bool {
-    info.lines().any(|line| line.starts_with("crdt_"))
+/// A kind of server that can grant one lock to two clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hazard {
+    /// The start of a line of `INFO` by which it is known.
+    sign: &'static str,
+    /// What the server is and why it can't exclude, to follow "the server is".
+    pub what: &'static str,
+    /// What to do about it.
+    pub remedy: &'static str,
+}
+
+const HAZARDS: [Hazard; 3] = [
+    Hazard {
+        sign: "crdt_",
+        what: "an Active-Active database: each region grants the same lock, so two clients can \
+            hold it",
+        remedy: "use a database of one region for locks",
+    },
+    Hazard {
+        sign: "role:active-replica",
+        what: "an active replica of KeyDB: each replica grants the same lock, so two clients can \
+            hold it",
+        remedy: "use a server with active-replica no for locks",
+    },
+    Hazard {
+        sign: "garnet_version:",
+        what: "a Garnet, whose scripts are not atomic by default, so two clients can hold one lock",
+        remedy: "use a Redis or Valkey for locks",
+    },
+];
+
+/// Why a server can grant one lock to two clients, if its `INFO` shows a reason other than eviction.
+pub fn hazard(info: &str) -> Option<Hazard> {
+    HAZARDS.into_iter().find(|hazard| info.lines().any(|line| line.starts_with(hazard.sign)))
 }
 
 /// The policy by which a server evicts keys, if it says that it does.
@@ -40,9 +72,10 @@ pub fn evicts(info: &str) -> Option<&str> {
     }
 }
 
-/// Warns if a server evicts keys, by its `INFO memory`. Returns true if the server does not say:
-/// then it may be one of several regions, and is worth asking.
+/// Warns if a server has a [`Hazard`] or evicts keys, by its `INFO`. Returns true if the server shows
+/// neither a hazard nor its policy: then it may be one of several regions, and is worth asking.
 pub(crate) fn warn_of(server: &dyn std::fmt::Display, info: &str) -> bool {
+    warn_of_hazard(server, info);
     match eviction(info) {
         Eviction::Never => {}
         Eviction::By(policy) => tracing::warn!(
@@ -54,19 +87,16 @@ pub(crate) fn warn_of(server: &dyn std::fmt::Display, info: &str) -> bool {
                 "{server} does not report whether it evicts keys when its memory is full, so two \
                  clients could hold one lock; check that its eviction policy is noeviction"
             );
-            return true;
+            return hazard(info).is_none();
         }
     }
     false
 }
 
-/// Warns if a server is one of several regions, by its `INFO crdt`.
-pub(crate) fn warn_of_regions(server: &dyn std::fmt::Display, info: &str) {
-    if is_active_active(info) {
-        tracing::warn!(
-            "{server} is an Active-Active database: each region grants the same lock, so two \
-             clients can hold it; use a database of one region for locks"
-        );
+/// Warns if a server has a [`Hazard`], by its `INFO` or a section of it.
+pub(crate) fn warn_of_hazard(server: &dyn std::fmt::Display, info: &str) {
+    if let Some(Hazard { what, remedy, .. }) = hazard(info) {
+        tracing::warn!("{server} is {what}; {remedy}");
     }
 }
 
@@ -96,7 +126,12 @@ mod tests {
 
     #[test]
     fn a_database_of_several_regions_says_so() {
-        assert!(is_active_active("# CRDT Context\r\ncrdt_config_version:1\r\n"));
-        assert!(!is_active_active("redis_version:7.4.0\r\n"));
+        assert!(hazard("# CRDT Context\r\ncrdt_config_version:1\r\n").is_some());
+        assert_eq!(hazard("redis_version:7.4.0\r\nrole:master\r\n"), None);
+    }
+
+    #[test]
+    fn kvrocks_has_no_policy_and_never_evicts() {
+        assert_eq!(eviction("kvrocks_version:2.14.0\r\nused_memory_rss:1\r\n"), Eviction::Never);
     }
 }

@@ -49,7 +49,7 @@ pub(crate) mod wire;
 
 use std::sync::{Arc, Weak};
 
-pub use self::eviction::{Eviction, eviction, evicts, is_active_active};
+pub use self::eviction::{Eviction, Hazard, eviction, evicts, hazard};
 use self::io::blocking::Failure;
 pub(crate) use self::io::connect::Endpoint;
 use self::io::waiting;

@@ -54,6 +54,7 @@ impl ServerError {
             let mut words = self.detail.split(' ');
             let slot = words.next()?.parse().ok()?;
             let (host, port) = words.next()?.rsplit_once(':')?;
+            let host = if host == super::slots::NO_HOST_NAME { "" } else { host };
             Some((slot, (host.to_owned(), port.parse().ok()?)))
         };
         match &*self.code {

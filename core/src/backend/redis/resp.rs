@@ -17,6 +17,10 @@ const LONG: usize = 16 * 1024;
 /// How much of an error is kept: enough for any that servers write, and short enough to be quoted.
 const QUOTED: usize = 500;
 
+/// How messages begin that come as arrays, as Kvrocks sends them also in RESP3. No answer to a request
+/// of ours begins like this.
+const ARRAY_MESSAGES: [&[u8]; 2] = [b"*3\r\n$7\r\nmessage\r\n", b"*3\r\n$8\r\nsmessage\r\n"];
+
 /// A reply, or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Reply {
@@ -45,6 +49,11 @@ impl Reply {
             _ => None,
         })
     }
+}
+
+/// Whether a list is a message on a channel: see [`ARRAY_MESSAGES`].
+pub(super) fn is_message(parts: &[Reply]) -> bool {
+    matches!(parts, [Reply::Text(kind), _, _] if kind == b"message" || kind == b"smessage")
 }
 
 /// An error that the server answered with, such as `NOSCRIPT No matching script.`
@@ -150,9 +159,11 @@ impl Decoder {
         }
     }
 
-    /// Whether something has come, or begun to come, that is not a message by RESP3.
+    /// Whether something has come, or begun to come, that is not a message.
     pub(super) fn has_answer(&self) -> bool {
-        self.start != self.end && self.buffer[self.start] != b'>'
+        let bytes = &self.buffer[self.start..self.end];
+        let may_begin = |start: &&[u8]| std::iter::zip(*start, bytes).all(|(a, b)| a == b);
+        bytes.first().is_some_and(|&first| first != b'>') && !ARRAY_MESSAGES.iter().any(may_begin)
     }
 
     /// Takes the next reply if it is a whole text with this end. Returns the text before the end.
@@ -452,6 +463,18 @@ mod tests {
         for step in [1, 5, 100] {
             assert_eq!(decode(text, step), expected.clone().map(Ok));
         }
+    }
+
+    #[test]
+    fn the_first_bytes_of_a_message_in_an_array_are_no_answer() {
+        let has_answer = |mut bytes: &[u8]| {
+            let mut decoder = Decoder::default();
+            decoder.receive(&mut bytes).unwrap();
+            decoder.has_answer()
+        };
+        let message = b"*3\r\n$7\r\nmessage\r\n$6\r\nfl:c:a\r\n$3\r\nG a\r\n";
+        assert!((1..message.len()).all(|cut| !has_answer(&message[..cut])));
+        assert!(has_answer(b"*3\r\n$4\r\nheld") && has_answer(b":1"));
     }
 
     #[test]

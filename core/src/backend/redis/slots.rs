@@ -59,6 +59,22 @@ pub(crate) fn channel_beside(key: &str) -> String {
     format!("{SLOT_CHANNEL}{{{}}}", tag_beside(key))
 }
 
+/// What a server announces as its host if it is to announce a name, and has none
+/// (`cluster-announce-hostname`).
+pub(super) const NO_HOST_NAME: &str = "?";
+
+/// The host in a server's entry of `CLUSTER SLOTS`: host, port, id, and a map with its other
+/// addresses. Empty if it has none.
+fn host_of(server: &[Reply]) -> Option<&str> {
+    let host = server.first()?.text().unwrap_or_default();
+    if host != NO_HOST_NAME {
+        return Some(host);
+    }
+    let Some(Reply::List(addresses)) = server.get(3) else { return Some("") };
+    let ip = addresses.chunks_exact(2).find(|pair| pair[0].text() == Some("ip"));
+    Some(ip.and_then(|pair| pair[1].text()).unwrap_or_default())
+}
+
 /// Reads the server of each slot from the answer to `CLUSTER SLOTS`: first and last slot, the
 /// primary and its replicas. A server without a host has the host of the one that was asked.
 pub(crate) fn read(reply: &Reply, asked: &Host) -> Option<Vec<Option<Host>>> {
@@ -71,7 +87,7 @@ pub(crate) fn read(reply: &Reply, asked: &Host) -> Option<Vec<Option<Host>>> {
     for range in ranges {
         let Reply::List(parts) = range else { return None };
         let [first, last, Reply::List(primary), ..] = &parts[..] else { return None };
-        let (host, port) = (primary.first()?.text().unwrap_or_default(), primary.get(1)?);
+        let (host, port) = (host_of(primary)?, primary.get(1)?);
         let Reply::Int(port) = port else { return None };
         let host = if host.is_empty() { &asked.0 } else { host };
         let owner = (host.to_owned(), u16::try_from(*port).ok()?);
@@ -118,6 +134,14 @@ mod tests {
         );
         assert_eq!(tag_beside("job:{}"), tag, "it is found again");
         assert_eq!([tag_beside("a{b"), tag_beside("a{b}c")], ["a{b", "b"]);
+    }
+
+    #[test]
+    fn a_server_without_a_host_name_is_reached_by_its_ip_address() {
+        let text = |text: &str| Reply::Text(text.into());
+        let addresses = Reply::List(vec![text("ip"), text("10.0.0.5")]);
+        let server = [text("?"), Reply::Int(7001), text("id"), addresses];
+        assert_eq!([host_of(&server), host_of(&server[..3])], [Some("10.0.0.5"), Some("")]);
     }
 
     #[test]

@@ -24,7 +24,7 @@ use super::protocol::Call;
 use super::refusal;
 use super::request::{Kind, Request};
 pub use super::request::{RequestId, Times, Undo};
-use super::resp::{Decoder, Garbled, Received, Reply, ServerError};
+use super::resp::{Decoder, Garbled, Received, Reply, ServerError, is_message};
 use super::slots::SLOT_CHANNEL;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -327,7 +327,11 @@ impl<T> Wire<T> {
                 return self.answer(own, true);
             }
             let event = match self.decoder.next_received()? {
-                Ok(Received::Reply(Reply::List(parts))) if self.messages_only => self.push(parts),
+                Ok(Received::Reply(Reply::List(parts)))
+                    if self.messages_only || is_message(&parts) =>
+                {
+                    self.push(parts)
+                }
                 Ok(Received::Reply(reply)) => self.answer(reply, false),
                 Ok(Received::Push(parts)) => self.push(parts),
                 Err(Garbled) => {

@@ -5,8 +5,9 @@
 //! grant locks that it does not have. So acquires are bundled only after two proofs:
 //!
 //! 1. The server sees the address of this very socket, so no proxy is between.
-//! 2. A bundle of releases has found many locks that were acquired one by one. Such a bundle does
-//!    no harm on any server: a lock that it does not find is asked for alone.
+//! 2. A bundle of releases has found many locks with different hash tags, which a proxy would have
+//!    spread over its servers. Such a bundle does no harm on any server: a lock that it does not
+//!    find is asked for alone. If a later one misses a lock, this proof is needed again.
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -23,12 +24,13 @@ use crate::backend::redis::request::{Bundle, Kind, Request, RequestId};
 use crate::backend::redis::resp::Reply;
 use crate::backend::redis::scripts::{self, Script};
 use crate::base::clock::Moment;
+use crate::base::options::hash_tag;
 
 /// A smaller bundle saves the server next to nothing.
 const FEWEST: usize = 4;
 /// A larger bundle saves little more, and the server serves nobody else meanwhile.
 const MOST: usize = 64;
-/// Behind a proxy, two servers would have so many locks on one of them once in 30,000 times.
+/// Behind a proxy, two servers would have so many hash tags on one of them once in 30,000 times.
 const PROOF: usize = 16;
 /// After a bundle has failed, requests go alone for so long: the cause may pass, as a missing permission does.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -39,6 +41,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 pub(super) struct Bundles {
     own_address: SocketAddr,
     allowed: Allowed,
+    /// Whether a bundle of releases has ever proved that there is one server.
+    was_proved: bool,
     paused_until: Moment,
     /// The hashes of the locks of the last requests, which can still be bundled. All locks differ,
     /// so the order of these requests does not matter.
@@ -136,18 +140,34 @@ impl Bundles {
         command
     }
 
-    /// Notes what the answers to a bundle of releases say about the server.
-    fn learn(&mut self, answers: &[Reply]) {
-        if self.allowed != Allowed::ReleasesFirst {
-            return;
-        }
+    /// Notes what the answers to a bundle say about the server. `requests` begins with its members.
+    fn learn<T>(&mut self, answers: &[Reply], requests: &VecDeque<Request<T>>) {
         if answers.contains(&Reply::Nil) {
+            if released_keys(requests).next().is_none() {
+                return;
+            }
             tracing::debug!("a connection bundles no acquires, as its server did not find a lock");
-            self.allowed = Allowed::Releases;
-        } else if answers.len() >= PROOF {
-            self.allowed = Allowed::All;
+            // After a proof, a lost lease is the likelier cause.
+            self.allowed = if self.was_proved { Allowed::ReleasesFirst } else { Allowed::Releases };
+        } else if self.allowed == Allowed::ReleasesFirst {
+            let keys = released_keys(requests).take(answers.len());
+            let tags: FxHashSet<_> = keys.map(|key| hash_tag(key).unwrap_or(key)).collect();
+            if tags.len() >= PROOF {
+                (self.allowed, self.was_proved) = (Allowed::All, true);
+            }
         }
     }
+}
+
+/// The keys of the locks that the first requests release.
+fn released_keys<T>(requests: &VecDeque<Request<T>>) -> impl Iterator<Item = &str> {
+    requests.iter().map_while(|request| match &request.kind {
+        Kind::Script(call, _) if call.is_of(scripts::release()) => {
+            // The first three arguments are EVALSHA, the hash and the number of keys.
+            std::str::from_utf8(call.command.args().nth(3)?).ok()
+        }
+        _ => None,
+    })
 }
 
 impl<T> Wire<T> {
@@ -159,6 +179,7 @@ impl<T> Wire<T> {
             Box::new(Bundles {
                 own_address,
                 allowed: Allowed::AfterAsking,
+                was_proved: false,
                 paused_until: Moment::from_nanos(0),
                 locks: FxHashSet::default(),
                 bytes: 0,
@@ -299,10 +320,11 @@ impl<T> Wire<T> {
         sent: Moment,
         said: Reply,
     ) {
-        let Some(bundles) = self.bundles() else { return };
+        let bundles = self.bundles.as_deref_mut().filter(|_| cfg!(not(target_family = "wasm")));
+        let Some(bundles) = bundles else { return };
         match mark.take_off(said) {
             Some(Reply::List(answers)) if answers.len() == size => {
-                bundles.learn(&answers);
+                bundles.learn(&answers, &self.outstanding);
                 bundles.answers = answers.into();
             }
             // Both scripts fail as a whole only before they have changed anything.

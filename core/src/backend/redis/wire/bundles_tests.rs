@@ -114,6 +114,17 @@ fn each_member_gets_its_own_answer_or_is_sent_alone() {
 }
 
 #[test]
+fn after_a_release_has_missed_its_lock_acquires_go_alone() {
+    let (mut wire, mark) = with_a_bundle();
+    told(&mut wire, &format!("*5\r\n:1\r\n$-1\r\n:1\r\n:1\r\n$19\r\n{mark}\r\n"));
+    written(&mut wire);
+    for lock in 4..8 {
+        wire.call(acquire(lock, 1000), times(), lock);
+    }
+    assert_eq!(written(&mut wire), ["x4", "x5", "x6", "x7"]);
+}
+
+#[test]
 fn after_a_bundle_has_failed_requests_go_alone_for_a_while() {
     let (mut wire, _) = with_a_bundle();
     assert!(told(&mut wire, "-NOPERM no permissions\r\n").is_empty());
