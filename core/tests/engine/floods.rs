@@ -1,4 +1,5 @@
-//! Servers that send without end: an answer has a size limit, and deadlines count while bytes arrive.
+//! Servers that send without end: an answer has a size limit, and deadlines count while bytes arrive. Each test
+//! has a process of its own, as a flood slows down the engine's thread, which all clients share.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read, Write};
@@ -11,6 +12,7 @@ use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 use fencelock_testserver::TestPostgres;
 
+use crate::common::is_alone;
 use crate::either::{Kind, on_both_clients};
 
 const MB: usize = 1 << 20;
@@ -68,6 +70,9 @@ fn rows() -> [Vec<u8>; 2] {
 
 #[test]
 fn postgres_refuses_endless_rows_while_it_connects() {
+    if !is_alone("floods::postgres_refuses_endless_rows_while_it_connects") {
+        return;
+    }
     for row in rows() {
         let logged_in = [message(b'R', &[0; 4]), message(b'Z', b"I")].concat();
         let (address, sent) = flooding(logged_in, row, LONGEST.1 / 2);
@@ -108,8 +113,11 @@ fn flooded_postgres(
 
 #[test]
 fn postgres_refuses_endless_rows_for_a_call_and_recovers() {
+    if !is_alone("floods::postgres_refuses_endless_rows_for_a_call_and_recovers") {
+        return;
+    }
     let server = TestPostgres::start();
-    let [_, row] = rows();
+    let [row, _] = rows();
     let client = flooded_postgres(&server, row, LONGEST.1, timeouts(60));
     let error = client.inspect("a").unwrap_err();
     // The client gives up a connection after 2 s without a complete answer.
@@ -120,6 +128,9 @@ fn postgres_refuses_endless_rows_for_a_call_and_recovers() {
 
 #[test]
 fn postgres_keeps_a_deadline_while_notices_arrive() {
+    if !is_alone("floods::postgres_keeps_a_deadline_while_notices_arrive") {
+        return;
+    }
     let server = TestPostgres::start();
     let options = ClientOptions::new().response_timeout(Duration::from_secs(1));
     let client = flooded_postgres(&server, message(b'N', b"Mhello\0\0"), usize::MAX, options);
@@ -128,6 +139,9 @@ fn postgres_keeps_a_deadline_while_notices_arrive() {
 
 on_both_clients!(redis_refuses_an_endless_answer);
 fn redis_refuses_an_endless_answer(kind: Kind) {
+    if !is_alone(&format!("floods::redis_refuses_an_endless_answer::{kind:?}").to_lowercase()) {
+        return;
+    }
     let text = format!("${MB}\r\n{}\r\n", "x".repeat(MB)).into_bytes();
     let (address, sent) = flooding(b"*9999\r\n".to_vec(), text, LONGEST.1);
     let error = kind.connect_with(&format!("redis://{address}"), timeouts(60)).err().unwrap();
@@ -137,6 +151,11 @@ fn redis_refuses_an_endless_answer(kind: Kind) {
 
 on_both_clients!(redis_keeps_a_deadline_while_messages_arrive);
 fn redis_keeps_a_deadline_while_messages_arrive(kind: Kind) {
+    if !is_alone(
+        &format!("floods::redis_keeps_a_deadline_while_messages_arrive::{kind:?}").to_lowercase(),
+    ) {
+        return;
+    }
     let push = format!(">2\r\n+news\r\n+{}\r\n", "x".repeat(100)).into_bytes();
     let (address, _) = flooding(Vec::new(), push, usize::MAX);
     let url = format!("redis://{address}");
@@ -156,6 +175,9 @@ fn welcome() -> Vec<u8> {
 
 #[test]
 fn zookeeper_keeps_a_deadline_while_notifications_arrive() {
+    if !is_alone("floods::zookeeper_keeps_a_deadline_while_notifications_arrive") {
+        return;
+    }
     let notification = frame(&[&[0xff; 12], &[0; 16]]);
     let (address, _) = flooding(welcome(), notification, usize::MAX);
     assert_times_out(|| Client::connect_with(&format!("zookeeper://{address}"), timeouts(1)));
