@@ -4,7 +4,8 @@
 //! a thread. Otherwise the interpreter would end the thread in the middle of Rust's frames.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use fencelock::{Error, ErrorKind, fork_generation};
 use pyo3::prelude::*;
@@ -14,6 +15,11 @@ use crate::error::{failed, make};
 
 /// Whether the interpreter is about to exit. Then no operation begins any more.
 static EXITING: AtomicBool = AtomicBool::new(false);
+/// The fork generation whose main thread has ended (0: none).
+static MAIN_ENDED: AtomicU64 = AtomicU64::new(0);
+
+/// How often a wait is checked after the main thread has ended.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 thread_local! {
     /// Whether this is Python's main thread, for a fork generation (0: not known).
@@ -59,8 +65,47 @@ pub(crate) fn waiting<T: Send>(
     interruptible(py, |interrupt| calling(py, || work(interrupt)))
 }
 
-/// Makes a call that signal handlers can end. They run only in the main thread, so the waits of
-/// other threads are never interrupted.
+/// As [`waiting`]. After the main thread has ended, `_ending.check_wait` is called with `lock` at
+/// intervals, and its exception ends the wait. Until then, the wait does not need the GIL.
+pub(crate) fn waiting_checked<T: Send>(
+    py: Python<'_>,
+    lock: Option<Py<PyAny>>,
+    work: impl FnOnce(Interrupt<'_>) -> Result<T, Error> + Send,
+) -> PyResult<T> {
+    let lock = match lock {
+        Some(lock) if !on_main_thread(py)? => lock,
+        _ => return waiting(py, work),
+    };
+    let (mut raised, mut checked_at) = (None, None::<Instant>);
+    let mut interrupt = || {
+        let is_due = MAIN_ENDED.load(Ordering::Relaxed) == fork_generation()
+            && !EXITING.load(Ordering::Relaxed)
+            && checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
+        if is_due && raised.is_none() {
+            raised = Python::attach(|py| {
+                let ending = py.import("fencelock._ending");
+                ending.and_then(|ending| ending.call_method1("check_wait", (&lock,))).err()
+            });
+            checked_at = Some(Instant::now());
+        }
+        raised.is_some()
+    };
+    let outcome = calling(py, || work(Some(&mut interrupt)));
+    if checked_at.is_some() {
+        py.import("fencelock._ending")?.call_method0("end_wait")?;
+    }
+    // A lease that arrived in spite of the exception is dropped, which releases it.
+    raised.map_or(outcome, Err)
+}
+
+/// Has the waits of [`waiting_checked`] checked from now on.
+#[pyfunction]
+pub(crate) fn note_main_thread_ended() {
+    MAIN_ENDED.store(fork_generation(), Ordering::Relaxed);
+}
+
+/// Makes a call that signal handlers can end. They run only in the main thread, so they never
+/// interrupt the waits of other threads.
 pub(crate) fn interruptible<T>(
     py: Python<'_>,
     call: impl FnOnce(Interrupt<'_>) -> PyResult<T>,

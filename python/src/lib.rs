@@ -25,7 +25,7 @@ mod _native {
     use pyo3::prelude::*;
 
     #[pymodule_export]
-    use super::calls::close_all;
+    use super::calls::{close_all, note_main_thread_ended};
     #[pymodule_export]
     use super::client::{Client, resolve_url};
     #[pymodule_export]

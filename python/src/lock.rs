@@ -4,7 +4,7 @@ use fencelock::{LockSettings, blocking};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
-use crate::calls::{check_running, waiting};
+use crate::calls::{check_running, waiting, waiting_checked};
 use crate::client::Client;
 use crate::error::failed;
 use crate::lease::Lease;
@@ -89,11 +89,18 @@ impl Lock {
         self.inner.name()
     }
 
-    /// Acquires the lock, and waits up to `timeout` seconds, or without limit.
-    #[pyo3(signature = (timeout, /))]
-    fn acquire(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Lease> {
+    /// Acquires the lock, and waits up to `timeout` seconds, or without limit. `checked` is the
+    /// package's lock, if this wait could keep the program from its end.
+    #[pyo3(signature = (timeout, checked, /))]
+    fn acquire(
+        &self,
+        py: Python<'_>,
+        timeout: Option<f64>,
+        checked: Option<Py<PyAny>>,
+    ) -> PyResult<Lease> {
         let timeout = timeout.map(|time| seconds(py, time)).transpose()?;
-        let lease = waiting(py, |interrupt| self.inner.acquire_with(timeout, interrupt))?;
+        let lease =
+            waiting_checked(py, checked, |interrupt| self.inner.acquire_with(timeout, interrupt))?;
         Ok(lease.into())
     }
 

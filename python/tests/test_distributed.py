@@ -397,3 +397,14 @@ def test_thread_that_ends_without_release_frees_nothing(name: str, raw: redis.Re
     assert raw.exists(name)
     assert lock.acquire()
     assert lock.release()
+
+
+def test_zero_and_one_mean_false_and_true(client: fencelock.Client, name: str) -> None:
+    lock: Any = DistributedLock(name, client=client, blocking_timeout=0.05)
+    for number in (0, 1):
+        assert lock.acquire(number) is True
+        lock.release()
+    with client.lock(name):
+        assert lock.acquire(0) is False
+        with pytest.raises(fencelock.AcquireTimeoutError):
+            lock.acquire(1)

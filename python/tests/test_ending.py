@@ -20,9 +20,12 @@ import fencelock, fencelock.aio
 client = fencelock.connect()
 lock = client.lock(sys.argv[1], ttl=60)
 
-def work():
-    with lock:
-        print("worked", flush=True)
+def work(lock=lock):
+    try:
+        with lock:
+            print("worked", flush=True)
+    except fencelock.FencelockError as error:
+        print(type(error).__name__, error, flush=True)
 """
 
 LEFT_BY = {
@@ -31,13 +34,13 @@ LEFT_BY = {
     "one of several locks": """
 lease = lock.acquire()
 both = client.lock_all([client.lock(sys.argv[1] + "-2"), lock])
-threading.Thread(target=lambda: both.acquire().release() or print("worked")).start()
+threading.Thread(target=work, args=[both]).start()
 """,
     "one of several locks, with spans": """
 fencelock.otel.instrument()
 lease = lock.acquire()
 both = client.lock_all([client.lock(sys.argv[1] + "-2"), lock])
-threading.Thread(target=lambda: both.acquire().release() or print("worked")).start()
+threading.Thread(target=work, args=[both]).start()
 """,
     "a thread of a pool, after another one": """
 with ThreadPoolExecutor() as first:
@@ -51,15 +54,126 @@ async def main():
 lease = asyncio.run(main())
 threading.Thread(target=work).start()
 """,
+    "a writer, behind a reader": """
+lease = client.lock(sys.argv[1], shared=True).acquire()
+threading.Thread(target=work).start()
+""",
+    "every slot": """
+slots = client.lock(sys.argv[1], slots=2)
+leases = slots.acquire(), slots.acquire()
+threading.Thread(target=work, args=[slots]).start()
+""",
+    "beside an idle daemon thread": """
+fencelock._ending.DAEMON_GRACE = 0.5
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+lease = lock.acquire()
+threading.Thread(target=work).start()
+""",
 }
 
 
 @pytest.mark.parametrize("waits", LEFT_BY)
-def test_what_ended_threads_have_left_is_given_to_those_who_wait(
+def test_wait_for_the_lock_of_an_ended_thread_fails(
     program: Callable[[str], Program], client: fencelock.Client, name: str, waits: str
 ) -> None:
-    assert program(BEGIN + LEFT_BY[waits]).end() == (0, "worked\n")
+    code, output = program(BEGIN + LEFT_BY[waits]).end()
+    assert (code, output.count("\n")) == (0, 1), output
+    assert output.startswith(f"WouldDeadlockError lock {name!r}: "), output
     assert client.inspect(name).holder is None
+
+
+AFTER_THE_FAILURE = """
+lease = lock.acquire()
+
+def recover():
+    work()
+    print("held", lease.is_held(), flush=True)
+    lease.release()
+    work()
+
+threading.Thread(target=recover).start()
+"""
+
+
+def test_failed_wait_leaves_the_lease_and_the_client_as_they_are(
+    program: Callable[[str], Program],
+) -> None:
+    code, output = program(BEGIN + AFTER_THE_FAILURE).end()
+    assert (code, output.splitlines()[1:]) == (0, ["held True", "worked"]), output
+
+
+ENDS_BY_ITSELF = {
+    "a lease without renewal": "lease = client.lock(sys.argv[1], ttl=1, renew=False).acquire()",
+    "a lease with max_hold": "lease = client.lock(sys.argv[1], max_hold=1).acquire()",
+}
+
+
+@pytest.mark.parametrize("lease", ENDS_BY_ITSELF)
+def test_wait_for_a_lease_that_ends_by_itself_goes_on(
+    program: Callable[[str], Program], lease: str
+) -> None:
+    code = f"{BEGIN}{ENDS_BY_ITSELF[lease]}\nthreading.Thread(target=work).start()"
+    assert program(code).end() == (0, "worked\n")
+
+
+ONE_SLOT = """
+slots = client.lock(sys.argv[1], slots=2)
+lease = slots.acquire()
+threading.Thread(target=work, args=[slots]).start()
+"""
+
+
+def test_wait_for_the_slot_of_another_process_goes_on(
+    program: Callable[[str], Program], client: fencelock.Client, name: str
+) -> None:
+    with client.lock(name, slots=2):
+        going_on = program(BEGIN + ONE_SLOT)
+        eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
+        # The wait is checked several times meanwhile.
+        time.sleep(1)
+    assert going_on.end() == (0, "worked\n")
+
+
+STORED_DEEP = """
+state = {"a": {"b": {"c": {"d": {"e": [lock.acquire()]}}}}}
+
+def keep():
+    sys.stdin.readline()
+    print("held", state["a"]["b"]["c"]["d"]["e"][0].is_held(), flush=True)
+    state["a"]["b"]["c"]["d"]["e"][0].release()
+
+threading.Thread(target=keep, daemon=True).start()
+threading.Thread(target=work).start()
+"""
+
+
+def test_lease_of_a_daemon_thread_is_kept_wherever_it_is_stored(
+    program: Callable[[str], Program], client: fencelock.Client, name: str
+) -> None:
+    going_on = program(BEGIN + STORED_DEEP)
+    eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
+    # The wait is checked several times meanwhile.
+    time.sleep(2)
+    output = going_on.process.communicate("\n", timeout=LIMIT)[0]
+    assert output == "held True\nworked\n", "[broken promise] released under a working thread"
+
+
+JOINED = """
+import logging
+logging.basicConfig(stream=sys.stdout, format="%(message)s")
+fencelock._ending.DAEMON_GRACE = 0.2
+lease = lock.acquire()
+threading.Thread(target=work).start()
+threading.Thread(target=lambda: (sys.stdin.readline(), lease.release())).start()
+"""
+
+
+def test_wait_beside_a_running_thread_is_logged(
+    program: Callable[[str], Program], name: str
+) -> None:
+    going_on = program(BEGIN + JOINED)
+    assert going_on.line().startswith(f"lock {name!r}: a thread waits for it")
+    assert going_on.process.communicate("\n", timeout=LIMIT)[0] == "worked\n"
 
 
 GOES_ON = """

@@ -214,7 +214,7 @@ class DistributedLock:
         """Acquires the lock, and holds it until `release()`.
 
         Args:
-            blocking: False makes one attempt without waiting.
+            blocking: False or 0 makes one attempt without waiting.
             timeout: The longest wait of this call in seconds. Default: the lock's
                 `blocking_timeout`.
             blocking_timeout: redis-py's name of `timeout`.
@@ -256,7 +256,8 @@ class DistributedLock:
     ) -> float | None:
         """Returns the longest wait of one `acquire`, in seconds."""
         wrong = None
-        if not isinstance(blocking, bool):
+        # 0 and 1 work as with `threading.Lock`. Another number is probably meant as a time.
+        if not isinstance(blocking, int) or blocking not in (0, 1):
             wrong = (
                 f"blocking is {blocking!r}; give True or False, and timeout for the time to wait"
             )

@@ -1,51 +1,54 @@
-"""Releases locks of ended threads that would keep a program from its end.
+"""Fails waits that would keep a program from its end.
 
-After the main thread has ended, Python waits for the other threads. They may hold locks, and wait
-for locks of other processes. But if an ended thread never released its lock, a waiting thread keeps
-the program alive, and the program keeps the lock.
+After the main thread has ended, Python waits for the other threads. If they all wait for locks that
+this process holds, and no thread is left to release these, the program would keep the locks for
+ever. Then the waits fail. No lease is released here: any thread may be working under it.
 """
 
 from __future__ import annotations
 
-import gc
 import sys
 import threading
 import time
-from collections.abc import Iterable
-from contextlib import AbstractContextManager, nullcontext, suppress
-from types import FrameType, FunctionType, ModuleType
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencelock import _events, _green, _native
-from fencelock._no_gil import NO_GIL, parked
+from fencelock import _events, _forks, _green, _native
+from fencelock.errors import WouldDeadlockError
 
 if TYPE_CHECKING:
-    from fencelock._scopes import Key
-    from fencelock._shared import LeaseBase
-
-LOOK_AGAIN: Final = 0.5
-"""How many seconds the same waits must last before their locks are examined."""
-
-LOOK_AGAIN_LATER: Final = 30.0
-"""The longest pause between two examinations, in seconds."""
+    from fencelock._shared import LeaseBase, LockBase
 
 NO_LIMIT: Final = 1e9
 """A grace that outlasts every program, in seconds."""
 
-DEPTH: Final = 4
-"""How many references lead from a variable to a lease: `self.order.lease` are up to four."""
+DAEMON_GRACE = 10.0
+"""How many seconds a daemon thread has to release a lease that the program's end waits for."""
 
-_SHARED = type, ModuleType, FunctionType
-"""Types that refer to everything in a module."""
+leases: set[ref[LeaseBase]] = set()
+"""Every lease that exists. A `WeakSet` would be slower, and can't be copied in one step."""
 
-waiting_code: object = None
-"""The code of the function in which a thread waits for a lock."""
+_waits: dict[int | None, LockBase[Any]] = {}
+"""The lock that each thread waits for without a time limit, since the main thread's end."""
 
-wrapping_code: object = None
-"""The code between that function and its caller, while acquires have spans."""
+_blocking_since: WeakKeyDictionary[LeaseBase, float] = WeakKeyDictionary()
+"""When each lease was first found to block such a wait."""
+
+_logged: WeakSet[LeaseBase] = WeakSet()
 
 _is_behind_pools: bool | None = None
 """Whether our exit function runs before that of `concurrent.futures`; None: not registered."""
+
+_forks.after_fork(_waits.clear)
+
+
+class _Caller(threading.local):
+    """The calling thread."""
+
+    def __init__(self) -> None:
+        self.delays_exit = not threading.current_thread().daemon
+        watch()
 
 
 def watch() -> None:
@@ -57,9 +60,11 @@ def watch() -> None:
         _is_behind_pools = pools
         register = getattr(threading, "_register_atexit", None)
         if register is not None:
-            # It may be too late to register.
-            with suppress(RuntimeError):
+            try:
                 register(_main_has_ended)
+            except RuntimeError:
+                # Python refuses the function once the main thread has ended.
+                _native.note_main_thread_ended()
 
 
 def _main_has_ended() -> None:
@@ -68,8 +73,7 @@ def _main_has_ended() -> None:
     if getattr(sys, "last_type", None) is KeyboardInterrupt:
         # Ctrl-C is meant for the whole program, and not only for the main thread.
         _end_waits()
-    with suppress(RuntimeError):
-        threading.Thread(target=_look, name="fencelock-ending", daemon=True).start()
+    _native.note_main_thread_ended()
 
 
 def _end_waits() -> None:
@@ -80,116 +84,80 @@ def _end_waits() -> None:
         client._native.begin_close(_native.Port(), 0, NO_LIMIT)
 
 
-def _look() -> None:
-    before, pause = None, LOOK_AGAIN
-    while True:
-        time.sleep(pause)
-        waits = _examine(before)
-        # The waits may go on for other holders. An examination is slow in a large program.
-        pause = min(pause * 2, LOOK_AGAIN_LATER) if waits and waits == before else LOOK_AGAIN
-        before = waits
-
-
-def _examine(before: dict[int, FrameType] | None) -> dict[int, FrameType] | None:
-    """Returns the present waits. If they are those from before, it releases what blocks them."""
-    with _readable_frames() as frames:
-        waits = _waits(frames)
-        left = _left(waits, frames) if waits and waits == before else []
-    _give_back(left)
-    return waits
-
-
-def _readable_frames() -> AbstractContextManager[dict[int, FrameType]]:
-    """Returns the innermost frame of each thread whose frames may be read."""
-    return parked() if NO_GIL else nullcontext(sys._current_frames())
-
-
 def others() -> list[threading.Thread]:
     """Returns the threads for which Python waits at its exit."""
     main = threading.main_thread()
     return [one for one in threading.enumerate() if not one.daemon and one is not main]
 
 
-def _waits(frames: dict[int, FrameType]) -> dict[int, FrameType] | None:
-    """Returns the frame in which each of them waits for a lock; None if one does other work."""
-    waits = {}
-    for thread in others():
-        number = thread.ident or 0
-        frame = frames.get(number)
-        if frame is None or not (NO_GIL or frame.f_code is waiting_code):
-            return None
-        waits[number] = frame
-    return waits
+def check_wait(lock: LockBase[Any]) -> None:
+    """Checks the calling thread's wait. The native module calls this after the main thread's end.
 
-
-def _keys(frame: FrameType) -> Iterable[Key]:
-    """Returns the locks that a thread waits for: one, or several at once."""
-    lock, caller = frame.f_locals["self"], frame.f_back
-    if caller is not None and caller.f_code is wrapping_code:
-        caller = caller.f_back
-    together = None if caller is None else caller.f_locals.get("self")
-    return [one._key for one in getattr(together, "_locks", [lock])]
-
-
-def _left(waits: dict[int, FrameType], frames: dict[int, FrameType]) -> list[LeaseBase]:
-    """Returns the leases that these threads wait for, and that an ended thread never released."""
-    from fencelock._shared import LeaseBase
-
-    if NO_GIL and sys._current_frames().keys() - frames.keys() - _own_threads():
-        # A running thread may use any lease, and its variables can't be read.
-        return []
-    ended = (None, threading.main_thread().ident)
-    left = [
-        thing
-        for thing in gc.get_objects()
-        # A thread may be in the middle of making a lease.
-        if isinstance(thing, LeaseBase) and hasattr(thing, "_lock")
-        if thing._native.thread in ended and thing.is_held()
-    ]
-    wanted = {number: set(_keys(frame)) for number, frame in waits.items()}
-    keys = {lease._lock._key for lease in left}
-    if any(keys.isdisjoint(one) for one in wanted.values()):
-        # One of the threads waits for another process, and may then use the ended thread's lease.
-        return []
-    in_use = {
-        id(thing)
-        for number, frame in (frames if NO_GIL else sys._current_frames()).items()
-        if number != threading.get_ident()
-        for thing in _in_hand(frame)
-        # A thread that waits for a lock can't be the one to release it.
-        if isinstance(thing, LeaseBase) and thing._lock._key not in wanted.get(number, ())
-    }
-    waited_for = set().union(*wanted.values())
-    return [lease for lease in left if id(lease) not in in_use and lease._lock._key in waited_for]
-
-
-def _give_back(leases: list[LeaseBase]) -> None:
-    for lease in leases:
-        _events.logger.warning(
-            "lock %r is released now: the thread that acquired it ended without a release, and "
-            "others wait for it; use a `with` block",
-            lease.name,
-            extra=_events.about(lease.name, fence=lease.fence),
+    Raises:
+        WouldDeadlockError: No thread that keeps the program alive can ever go on.
+    """
+    _waits[threading.get_ident()] = lock
+    # The threads are read first: one that ends later may release a lease before it does.
+    threads, waits = others(), _waits.copy()
+    unattended = _unattended(waits)
+    blocker = _blocker(lock, unattended)
+    if blocker is None:
+        return
+    now = time.monotonic()
+    is_overdue = now - _blocking_since.setdefault(blocker, now) >= DAEMON_GRACE
+    is_stuck = all(one.ident in waits and _blocker(waits[one.ident], unattended) for one in threads)
+    if is_stuck and (is_overdue or not _has_daemon_threads()):
+        raise WouldDeadlockError(
+            f"lock {blocker.name!r}: this process holds it, but the main thread has ended and all "
+            "other threads wait for locks, so this wait would never end; release it in a `with` "
+            "block, or give the wait a timeout if a daemon thread releases it",
+            lock=blocker.name,
         )
-        lease._native.give_back()
+    if is_overdue and blocker not in _logged:
+        _logged.add(blocker)
+        _events.logger.warning(
+            "lock %r: a thread waits for it, and the thread that acquired it has ended or waits "
+            "too; the program can't end until another thread releases it",
+            blocker.name,
+            extra=_events.about(blocker.name, fence=blocker.fence),
+        )
 
 
-def _own_threads() -> set[int | None]:
-    """Returns the numbers of fencelock's threads, and that of the ended main thread."""
-    ours = {one.ident for one in threading.enumerate() if one.name.startswith("fencelock-")}
-    return ours | {threading.main_thread().ident}
+def end_wait() -> None:
+    """Forgets the wait that `check_wait` has noted for the calling thread."""
+    _waits.pop(threading.get_ident(), None)
 
 
-def _in_hand(frame: FrameType | None) -> Iterable[object]:
-    """Yields the variables of the functions that a thread runs, and the objects behind them."""
-    near: list[object] = []
-    while frame is not None:
-        known = frame.f_globals
-        if not str(known.get("__name__")).startswith("fencelock."):
-            yield from (known[name] for name in frame.f_code.co_names if name in known)
-            near += frame.f_locals.values()
-        frame = frame.f_back
-    for _ in range(DEPTH):
-        yield from near
-        known_to = gc.get_referents(*(thing for thing in near if not isinstance(thing, _SHARED)))
-        near = list({id(thing): thing for thing in known_to}.values())
+def _unattended(waiting: Collection[int | None]) -> list[LeaseBase]:
+    """Returns the leases that never end by themselves, of threads that have ended or wait."""
+    inactive = {None, threading.main_thread().ident, *waiting}
+    return [
+        lease
+        for known in leases.copy()
+        if (lease := known()) is not None and lease._native.thread in inactive
+        if lease._lock.renew and lease._lock.max_hold is None and lease.is_held()
+    ]
+
+
+def _blocker(wanted: LockBase[Any], held: list[LeaseBase]) -> LeaseBase | None:
+    """Returns one of these leases if they alone keep a lock, or one of several, from its waiter."""
+    for lock in (wanted, *wanted._others):
+        rivals = [
+            lease
+            for lease in held
+            if lease._lock._key == lock._key and not (lock.shared and lease._lock.shared)
+        ]
+        taken = sum(1 if lease._lock.slots else lock.slots or 1 for lease in rivals)
+        if taken >= (lock.slots or 1):
+            return rivals[0]
+    return None
+
+
+def _has_daemon_threads() -> bool:
+    """Whether the program has a daemon thread, to which it may have passed a lease."""
+    return any(
+        one.daemon and not one.name.startswith("fencelock-") for one in threading.enumerate()
+    )
+
+
+caller = _Caller()

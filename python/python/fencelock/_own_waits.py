@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 from weakref import ref
 
-from fencelock import _ending, _events
+from fencelock import _events
 from fencelock._scopes import would_deadlock
 from fencelock.errors import AcquireTimeoutError
 
@@ -26,6 +26,9 @@ TOLD_AFTER: Final = 2.0
 
 FORGET_AT: Final = 64
 """How many leases of a thread are remembered before the first clean-up."""
+
+waiting_code: object = None
+"""The code of the function in which a thread waits for a lock."""
 
 
 class Leases:
@@ -72,7 +75,7 @@ def refuse_behind_interrupted() -> None:
     waits = []
     frame = sys._getframe().f_back
     while frame is not None:
-        if frame.f_code is _ending.waiting_code:
+        if frame.f_code is waiting_code:
             waits.append(frame.f_locals)
         frame = frame.f_back
     if not waits:

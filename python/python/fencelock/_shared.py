@@ -6,9 +6,9 @@ import itertools
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
-from fencelock import _events, _green, _hints, _native, _options, _scopes, _workers
+from fencelock import _ending, _events, _green, _hints, _native, _options, _scopes, _workers
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
@@ -126,6 +126,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         "_name",
         "_native",
         "_on_lost",
+        "_others",
         "_patience",
         "_renew",
         "_shared",
@@ -163,6 +164,8 @@ class LockBase(Generic[LeaseT], metaclass=_hints.Explained):
         self._client = client
         self._entries: Entries[LeaseT] = Entries(name)
         self._key: Key = (*client._store, name)
+        # The locks that `lock_all` acquires together with this one.
+        self._others: tuple[LockBase[Any], ...] = ()
         self._min_replicas = whole(min_replicas, "min_replicas")
         # The longest wait of a `with` in seconds. Only jobs of `once` have a limit.
         self._patience: float | None = None
@@ -307,6 +310,7 @@ class LeaseBase(metaclass=_hints.Explained):
         # This keeps the client from being collected, so the interpreter's exit closes it.
         self._lock = lock
         self._callbacks: dict[int, Callable[[Any], object]] = {}
+        _ending.leases.add(ref(self, _ending.leases.discard))
 
     def _keep(self, callback: Callable[[Any], object]) -> int:
         """Keeps a callback for `_lost`, for as long as the lease exists."""

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer
 
-from fencelock import _ending, aio
+from fencelock import aio
 from fencelock._shared import LeaseBase, LockBase
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, FencelockError
 from fencelock.lock import Lock
@@ -54,7 +54,6 @@ def _blocking(tracer: Tracer, take: Take) -> Take:
             raise
         return _end(span, lease)
 
-    _ending.wrapping_code = traced.__code__
     return functools.wraps(take)(traced)
 
 

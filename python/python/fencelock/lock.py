@@ -8,8 +8,8 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
-from fencelock import _ending, _events, _green, _hints, _native
-from fencelock._no_gil import NO_GIL, parking
+from fencelock import _ending, _events, _green, _hints, _native, _own_waits
+from fencelock._no_gil import NO_GIL
 from fencelock._options import Duration, deferred, optional_seconds, time_to_wait
 from fencelock._own_waits import taken, told
 from fencelock._scopes import (
@@ -77,7 +77,9 @@ class Lock(LockBase[Lease]):
             WouldDeadlockError: This thread, asyncio task or greenlet is inside a `with` that holds
                 this lock, also through another object, and no other caller can end that `with`. Or
                 another task of this thread's event loop holds the lock, and this call would block
-                the loop. With a timeout, the error is also an `AcquireTimeoutError`.
+                the loop. With a timeout, the error is also an `AcquireTimeoutError`. Without one,
+                it is also raised if the main thread has ended, and all other threads wait for
+                locks that this process holds.
             UnavailableError: The server could not be reached until the timeout was over, or for
                 30 s without one. To go on waiting, call again.
             DeniedError: The server refused the password or a command.
@@ -119,16 +121,18 @@ class Lock(LockBase[Lease]):
             _events.start()
         if "greenlet" in sys.modules and (hub := _green.here()) is not None:
             return self._held(hub.run(self._native.begin_acquire, limit), place)
+        # Only a wait without a limit can keep the program from its end.
+        checked = self if limit is None and _ending.caller.delays_exit else None
         if "asyncio" not in sys.modules:
-            return self._held(self._native.acquire(limit), place)
+            return self._held(self._native.acquire(limit, checked), place)
         if waits and in_tasks:
             refuse_to_block_holder(key, limited=limit is not None)
         own = taken.leases
         if waits and own.holds(key):
             with told(key):
-                native = self._native.acquire(limit)
+                native = self._native.acquire(limit, checked)
         else:
-            native = self._native.acquire(limit)
+            native = self._native.acquire(limit, checked)
         lease = self._held(native, place)
         own.add(key, lease)
         return lease
@@ -237,9 +241,7 @@ class Lock(LockBase[Lease]):
         return locked
 
 
-_ending.waiting_code = Lock._take.__code__
-if NO_GIL:
-    Lock._take = parking(Lock._take)  # type: ignore[method-assign, assignment]
+_own_waits.waiting_code = Lock._take.__code__
 
 
 def _refuse_deferred(function: Callable[P, R]) -> None:

@@ -46,6 +46,7 @@ class LocksBase(Generic[LockT]):
         first, *others = self._locks
         # The first lock acquires all of them, and its lease has those of the others.
         self._first = first._taking(first._native.with_others([lock._native for lock in others]))
+        self._first._others = tuple(others)
 
     def _refuse_inner(self, *, limited: bool) -> None:
         """Refuses a wait if the caller holds one of these locks in a scope."""

@@ -23,7 +23,8 @@ class Holding:
     __slots__ = ("__weakref__", "_lock", "is_renewed", "native", "token")
 
     def __init__(self, lease: LeaseBase) -> None:
-        # The lease itself is not kept: fencelock releases those of ended threads.
+        # The lease itself is not kept, so `_ending` fails no wait for it: any process may release
+        # it by its token.
         self.native, self.is_renewed = lease._native, lease._lock._renew
         # This keeps the client from being collected.
         self._lock = lease._lock
