@@ -1,7 +1,13 @@
 /** `DistributedLock`: a lock with only `acquire` and `release`. */
 
 import { Client, URL_VARIABLE } from "./client.js";
-import { AcquireCancelledError, AcquireTimeoutError, InvalidArgumentError, NotHeldError } from "./error.js";
+import {
+    AcquireCancelledError,
+    AcquireTimeoutError,
+    InvalidArgumentError,
+    LockLostError,
+    NotHeldError,
+} from "./error.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
@@ -9,6 +15,7 @@ import { check, ms, text } from "./options.js";
 import { isRedisClient, type RedisClient } from "./redis-clients.js";
 import { clientFor, clientOf } from "./shared-clients.js";
 import { beginAcquire, endOwn, knownLeases, lastStep, type Step } from "./steps.js";
+import { quoted } from "./text.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
 const DEFAULT_TIMEOUT = 8000;
@@ -17,7 +24,7 @@ const DEFAULT_TTL = 4000;
 
 // These are kept from the beginning, as test frameworks replace them later.
 const { nextTick } = process;
-const { queueMicrotask, setImmediate } = globalThis;
+const { queueMicrotask, setImmediate, setTimeout } = globalThis;
 
 let told = false;
 
@@ -97,13 +104,13 @@ export class DistributedLock {
     constructor(name: string, options?: DistributedLockOptions);
     constructor(name: string, options: WithRedisClient = {}) {
         text(name, "the name");
-        const lock = `lock ${JSON.stringify(name)}`;
+        const lock = `lock ${quoted(name)}`;
         if (typeof options === "string" || options instanceof Client) {
             throw new InvalidArgumentError(`${lock}: give URL or client by name: { url }, or { client }`, {
                 lock: name,
             });
         }
-        check(options, OPTIONS, `DistributedLock(${JSON.stringify(name)})`, HINTS);
+        check(options, OPTIONS, `DistributedLock(${quoted(name)})`, HINTS);
         const { url, client, ttl = DEFAULT_TTL, timeout = DEFAULT_TIMEOUT } = options;
         if (url !== undefined && client !== undefined) {
             throw new InvalidArgumentError(`${lock}: both url and client are given; give one`, { lock: name });
@@ -136,7 +143,7 @@ export class DistributedLock {
         if (options !== undefined) {
             const text = "acquire() takes no options; give them to new DistributedLock(name, { timeout })";
             const { name } = this;
-            return Promise.reject(new InvalidArgumentError(`lock ${JSON.stringify(name)}: ${text}`, { lock: name }));
+            return Promise.reject(new InvalidArgumentError(`lock ${quoted(name)}: ${text}`, { lock: name }));
         }
         // The step begins here, before anything is awaited, so that the caller goes on with it.
         const known = knownLeases();
@@ -162,7 +169,7 @@ export class DistributedLock {
             if (step.unwanted) {
                 lease.release().catch(() => undefined);
                 throw new AcquireCancelledError(
-                    `lock ${JSON.stringify(this.name)}: release() was called before acquire() was awaited`,
+                    `lock ${quoted(this.name)}: release() was called before acquire() was awaited`,
                     { lock: this.name },
                 );
             }
@@ -215,7 +222,7 @@ export class DistributedLock {
      *
      * @returns True.
      * @throws {NotHeldError} This function holds nothing. Locks of others stay as they are. If its `acquire()` failed, the `cause` is
-     *   that error.
+     *   that error. A lease from an earlier `acquire()` then ends with its TTL, unless it is released before.
      * @throws {LockLostError} The lease was lost before.
      * @throws {UnavailableError} The server did not confirm the release. It is repeated in the background until the lease ends.
      */
@@ -265,7 +272,7 @@ export class DistributedLock {
     /** Makes the error for a function with this last step that has nothing to release. */
     #refusal(own: Step | undefined): NotHeldError {
         const refused = (why: string, cause?: unknown) =>
-            new NotHeldError(`lock ${JSON.stringify(this.name)}: ${why}`, { lock: this.name, cause });
+            new NotHeldError(`lock ${quoted(this.name)}: ${why}`, { lock: this.name, cause });
         switch (own?.state) {
             case "waiting":
                 if (!own.awaited) {
@@ -274,10 +281,13 @@ export class DistributedLock {
                 }
                 return refused("acquire() is still waiting; await it first");
             case "failed":
-                if (own.outer === this.#held) {
-                    // The lease may belong to a function around this one, which now can't release it, or to an unrelated one. So only
-                    // the functions that know it keep it. After their end it is collected, and expires.
+                if (own.outer?.lease && own.outer === this.#held) {
                     this.#held = undefined;
+                    // On an object that functions are known to share, the lease may be a parallel function's. It is then kept
+                    // for as long as a function knows it.
+                    if (own.nested || !this.#owned) {
+                        endUnlessReleased(own.outer.lease);
+                    }
                 }
                 return refused(`there is nothing to release, as acquire() failed: ${own.error}`, own.error);
             case "ended":
@@ -292,6 +302,24 @@ export class DistributedLock {
         }
         return refused("it is not held here; release it once, in the function that acquired it");
     }
+}
+
+/**
+ * Handles a `release()` after the holder's second `acquire()` has failed. That call may be meant for the first lease, or come from
+ * an inner function while the holder works on. So the lease is not released, but ends with its TTL unless the holder releases it.
+ */
+function endUnlessReleased(lease: Lease): void {
+    const end = () => {
+        if (lease.isHeld()) {
+            const message =
+                `lock ${quoted(lease.name)}: its lease is not renewed any more, as release() was called after a second acquire() ` +
+                "had failed; acquire it only once, and use a new DistributedLock for each job";
+            lease.giveUp(new LockLostError(message, { lock: lease.name, reason: "expired" }));
+            warn(message);
+        }
+    };
+    // In edge workers, a timer is a number.
+    setTimeout(end, lease.remaining()).unref?.();
 }
 
 function fromEnvironment(): string {

@@ -18,6 +18,7 @@ import {
 } from "./options.js";
 import { numbers, outcome, outcomeUnless } from "./port.js";
 import { type Body, deadlockOf, inScope, mayDeadlock, runBody } from "./scope.js";
+import { quoted } from "./text.js";
 
 /** The longest pause in ms before a wait checks again whether it waits for itself. */
 const LONGEST_LOOK = 10_000;
@@ -235,7 +236,7 @@ export class Lock {
         const [options, body] = given.length === 1 ? [{}, given[0]] : given;
         if (typeof body !== "function") {
             throw new InvalidArgumentError(
-                `lock ${JSON.stringify(this.name)}: using() has no function to run; give it last: using({ timeout }, async (lease) => …)`,
+                `lock ${quoted(this.name)}: using() has no function to run; give it last: using({ timeout }, async (lease) => …)`,
                 { lock: this.name },
             );
         }

@@ -4,6 +4,7 @@ import { inspect } from "node:util";
 import { native } from "#binary";
 import { InvalidArgumentError } from "./error.js";
 import type { RecordParts } from "./native.js";
+import { quoted, visible } from "./text.js";
 
 /** The severity of a record. */
 export type LogLevel = "error" | "warn" | "info" | "debug" | "trace";
@@ -54,7 +55,7 @@ export function setLog(listen: ((record: LogRecord) => void) | undefined, level:
 /** Logs a record of the engine. @internal */
 export function record(parts: RecordParts): void {
     const fields = Object.fromEntries(parts.fields) as Record<string, string>;
-    const told: LogRecord = { level: parts.level as LogLevel, message: parts.message, fields };
+    const told: LogRecord = { level: parts.level as LogLevel, message: visible(parts.message), fields };
     for (const [field, property] of NUMBERS) {
         if (field in fields) {
             told[property] = Number(fields[field]);
@@ -86,9 +87,10 @@ export function tell(told: LogRecord): void {
         listener(told);
         return;
     }
-    const about = Object.entries(told.fields).map(([name, value]) => `${name}=${JSON.stringify(value)}`);
+    const about = Object.entries(told.fields).map(([name, value]) => `${name}=${quoted(value)}`);
     const text = about.length === 0 ? told.message : `${told.message} (${about.join(", ")})`;
-    process.emitWarning(text, "FencelockWarning");
+    // A message may have the lines of a stack.
+    process.emitWarning(text.split("\n").map(visible).join("\n"), "FencelockWarning");
 }
 
 /** Logs a warning of the TypeScript layer. @internal */

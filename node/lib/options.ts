@@ -3,6 +3,7 @@
 import { InvalidArgumentError } from "./error.js";
 import type { ConnectParts, LockParts } from "./native.js";
 import { isRedisClient } from "./redis-clients.js";
+import { quoted } from "./text.js";
 
 /** Certificates or a key in PEM: a file's path, or the text. */
 export type Pem = string | Uint8Array;
@@ -288,7 +289,7 @@ export function check(
         if (checked === undefined) {
             const told = { ...ELSEWHERE, ...hints };
             const hint = Object.hasOwn(told, name) ? told[name] : `there are ${Object.keys(known).join(", ")}`;
-            invalid(`${where} has no option ${JSON.stringify(name)}; ${hint}`);
+            invalid(`${where} has no option ${quoted(name)}; ${hint}`);
         }
         if (value !== undefined) {
             checked(value, name);

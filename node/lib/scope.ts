@@ -7,6 +7,7 @@ import { LockLostError, lossBeside, WouldDeadlockError } from "./error.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
+import { quoted } from "./text.js";
 
 /** A function that runs while a lock is held. */
 export type Body<T> = (lease: Lease) => T | PromiseLike<T>;
@@ -114,7 +115,7 @@ export function deadlockOf(locks: readonly Lock[], ready: string | undefined): W
     return (
         lock &&
         new WouldDeadlockError(
-            `lock ${JSON.stringify(lock.name)}: the using() around this call holds it, and the call would wait for itself; use the ` +
+            `lock ${quoted(lock.name)}: the using() around this call holds it, and the call would wait for itself; use the ` +
                 "lease that the body got, or begin the wait outside of the body",
             { lock: lock.name },
         )

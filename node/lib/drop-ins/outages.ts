@@ -9,6 +9,7 @@ import type { Client } from "../client.js";
 import { AcquireTimeoutError, UnavailableError } from "../error.js";
 import type { Lease } from "../lease.js";
 import { isRedisClient } from "../redis-clients.js";
+import { quoted } from "../text.js";
 import type { AnyClient } from "./clients.js";
 import { byTokens, releaseAll } from "./common.js";
 
@@ -79,7 +80,7 @@ export async function acquired<T>(wanted: Wanted<T>, name: string, { timeout, pa
             return last;
         }
     }
-    throw new AcquireTimeoutError(`another client holds the lock ${JSON.stringify(name)}`, { lock: name });
+    throw new AcquireTimeoutError(`another client holds the lock ${quoted(name)}`, { lock: name });
 }
 
 /** Releases leases as {@link releaseAll} does, but outlasts an outage. @internal */

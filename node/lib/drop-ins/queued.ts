@@ -7,6 +7,7 @@ import type { Client } from "../client.js";
 import { AcquireTimeoutError, UnavailableError } from "../error.js";
 import type { Lease } from "../lease.js";
 import type { LockOptions } from "../options.js";
+import { quoted } from "../text.js";
 import { acquired, answered, type Waiting } from "./outages.js";
 
 /** The longest TTL of a waiter, in ms. */
@@ -41,7 +42,7 @@ export async function acquiredOne(client: Client, name: string, terms: LockOptio
         if (await answered(waiting.patience, () => client.byToken(name, lease.ownerToken, ttl))) {
             return lease;
         }
-        const text = `the lock ${JSON.stringify(name)} expired right after its grant; acquire it again`;
+        const text = `the lock ${quoted(name)} expired right after its grant; acquire it again`;
         throw new UnavailableError(text, { lock: name });
     } catch (error) {
         lease.abandon();
