@@ -1,6 +1,7 @@
 //! The command's parent, as `fencelock run` sees it: a process of its own (`parent.rs`), which ends the command if
 //! this one is killed. If that one is killed, this one does so: see `Event::Alone`.
 
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{IoSlice, Write};
@@ -9,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::Duration;
@@ -33,6 +34,21 @@ pub(super) const NAME: &str = "command-guard";
 pub(super) struct Guard {
     pid: Option<Pid>,
     socket: UnixStream,
+    /// The guard's process, unless it has to outlive this one.
+    child: Cell<Option<Child>>,
+}
+
+/// Ends the guard, and waits for it: the first process of a container may wait for no orphans. The
+/// command's family has ended by now, or was never started, so the guard has nothing left to do.
+impl Drop for Guard {
+    fn drop(&mut self) {
+        // After a panic the command may still run, and the guard has to end it.
+        let Some(mut child) = self.child.take().filter(|_| !thread::panicking()) else { return };
+        // If `end_alone` has waited for the guard, its pid may be another process's by now.
+        if matches!(child.try_wait(), Ok(None)) && child.kill().is_ok() {
+            let _ = child.wait();
+        }
+    }
 }
 
 impl Guard {
@@ -50,7 +66,12 @@ impl Guard {
         }
         let child = command.spawn().map_err(cannot)?;
         protocol::report(socket.try_clone().map_err(cannot)?, events).map_err(cannot)?;
-        Ok(Self { pid: Some(Pid::from_child(&child)), socket })
+        Ok(Self { pid: Some(Pid::from_child(&child)), socket, child: Cell::new(Some(child)) })
+    }
+
+    /// Lets the guard outlive this process, as the parent of a command that has become a daemon.
+    pub(super) fn detach(&self) {
+        self.child.take();
     }
 
     /// Has the guard start the command. The files stay open for as long as the command lives.

@@ -115,6 +115,8 @@ enum Event {
     Failed(u8, String),
     /// The command itself has ended, with this code; others of its family may live on.
     Ended(u32),
+    /// The command has become a daemon, which would be killed at its parent's end.
+    Detached,
     /// Nobody is left.
     Gone,
     /// The command's parent has ended; without a word before it was killed.

@@ -280,6 +280,7 @@ impl Parent {
                         return self.end(is_left);
                     }
                     if leaves && family::has_left(self.leader) {
+                        tell(&self.socket, "detached");
                         tell(&self.socket, "ended 0");
                         tell(&self.socket, "gone");
                         return self.outlive();

@@ -39,6 +39,7 @@ fn understand(line: &str) -> Option<Event> {
             Some(Event::Failed(code.parse().ok()?, why.to_owned()))
         }
         "ended" => Some(Event::Ended(more.parse().ok()?)),
+        "detached" => Some(Event::Detached),
         "gone" => Some(Event::Gone),
         _ => None,
     }

@@ -90,8 +90,7 @@ impl Work<'_> {
     ) -> Result<Outcome, Failure> {
         let begun = Instant::now();
         self.lease.on_lost(move |_| drop(sender.send(Event::Lost)));
-        let mut outcome = Outcome::default();
-        let mut signals = Signals::new(self.guard);
+        let (mut outcome, mut signals) = (Outcome::default(), Signals::new(self.guard));
         // Set when the command has ended and left others behind, until the message about them.
         let mut left_behind = None::<Instant>;
         // When to kill the command after its SIGTERM, and how long after that again.
@@ -121,6 +120,7 @@ impl Work<'_> {
                     outcome.code = Some(with);
                     left_behind = Some(Instant::now()).filter(|_| self.tells);
                 }
+                Ok(Event::Detached) => self.guard.detach(),
                 Ok(Event::Gone) | Err(RecvTimeoutError::Disconnected) => {
                     // The signal that has ended the command may have been for all, of which we hear just now.
                     if let Some(signal) = system::signal_in(outcome.code())

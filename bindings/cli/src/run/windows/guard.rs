@@ -98,6 +98,10 @@ impl Guard {
         })
     }
 
+    /// No command leaves its job object, so no guard has to stay for one.
+    #[expect(clippy::unused_self, reason = "Unix needs it")]
+    pub(super) fn detach(&self) {}
+
     pub(super) fn may_go_on_for(&self, time: Duration) {
         // An event reports the guard's end, here and below.
         let _ = self.tell(&format!("go {}", time.as_millis()));
