@@ -63,7 +63,7 @@ pub(crate) struct Ls {
 
 impl Show {
     pub(crate) fn carry_out(self) -> Result<u8, Failure> {
-        let client = self.server.connect()?;
+        let client = self.server.observe()?;
         let mut seen = client.inspect(&self.name)?;
         let queue = living(&client, &self.name, &mut seen.waiters)?;
         if seen.holders.is_empty() && queue.is_empty() && self.name.contains(['*', '?']) {
@@ -93,7 +93,7 @@ impl Show {
 
 impl Ls {
     pub(crate) fn carry_out(self) -> Result<u8, Failure> {
-        let client = self.server.connect()?;
+        let client = self.server.observe()?;
         if self.watch {
             let Self { pattern, limit, .. } = self;
             let subject = Subject { pattern, limit, order: Order::Name, interval: top::INTERVAL };

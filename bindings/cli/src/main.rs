@@ -85,27 +85,40 @@ struct Server {
     verbose: bool,
 }
 
+fn observer() -> ClientOptions {
+    ClientOptions::new().connect_timeout(CONNECT_TIME).observer()
+}
+
 impl Server {
     fn connect(&self) -> Result<Client, Error> {
         self.connect_within(None)
     }
 
-    /// A client that connects at its first use, so that the server may be away for now.
-    fn lazy(&self) -> Result<Client, Error> {
+    /// Connects a client that leaves the store as it is: it creates and migrates none.
+    fn observe(&self) -> Result<Client, Error> {
         self.log();
-        let url = fencelock::resolve_url(self.url.as_deref())?;
-        Client::lazy(&url, ClientOptions::new().connect_timeout(CONNECT_TIME))
+        Client::connect_with(&fencelock::resolve_url(self.url.as_deref())?, observer())
+    }
+
+    /// As [`Self::observe`], but it connects at its first use, so that the server may be away for
+    /// now.
+    fn observe_lazily(&self) -> Result<Client, Error> {
+        self.log();
+        Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, observer())
     }
 
     /// Refuses a store without other clients, in which an observer would always see that all is well.
     fn check_store(&self) -> Result<(), Failure> {
-        let server = self.lazy()?.server();
+        let server = self.observe_lazily()?.server();
         let what = match server.split_once(':') {
             Some(("memory", _)) => {
                 "only its own process sees the locks of memory:; give a server or a file".to_owned()
             }
             Some(("file", path)) if matches!(std::fs::exists(path), Ok(false)) => {
-                format!("{path} does not exist; check the URL, or create it by fencelock ls")
+                format!(
+                    "{path} does not exist; check the URL, or create it by taking a lock: \
+                     fencelock run first -- true"
+                )
             }
             _ => return Ok(()),
         };

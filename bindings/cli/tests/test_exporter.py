@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import re
 import signal
 import socket
@@ -66,7 +65,7 @@ def hold(start: Start, name: str, *words: str) -> None:
 @pytest.fixture(autouse=True)
 def store(place: Path) -> None:
     """The exporter refuses a file that does not exist."""
-    fencelock("ls")
+    fencelock("run", "first", "--", "true")
 
 
 def waiters(name: str) -> int:
@@ -141,8 +140,7 @@ def test_dead_waiters_are_left_out_and_left_alone(backend: None, start: Start) -
         first.kill()
         eventually(lambda: seen("waiters") == 0, "nobody waits")
         assert (seen("contended_locks"), seen("longest_wait_seconds")) == (0, 0)
-    # Each process that opens a file removes the waiters of ended processes.
-    assert waiters("a") == (1 if os.environ["FENCELOCK_URL"].startswith("file:") else 3)
+    assert waiters("a") == 3
 
 
 def test_a_short_queue_is_named_when_it_stays(start: Start) -> None:
@@ -262,6 +260,12 @@ def test_wrong_use_is_named_at_once() -> None:
             (["--listen", ":9736"], "0.0.0.0:9736"),
             (["--group", "order-*"], "a name of 1 to 64 bytes"),
             (["--listen", "127.0.0.1:0", "--group", "order-*=orders"], "name first"),
+            (["--listen", "127.0.0.1:0", "--group", "orders = order-*"], "no spaces"),
+            (["--listen", "127.0.0.1:0", "--group", "orders=order-* "], "no spaces"),
+            (["--listen", "127.0.0.1:0", "--group", "orders='order-*'"], "quotes"),
+            (["--listen", "127.0.0.1:0", "--group", "orders=a-*,b-*"], "once for each"),
+            (["--listen", "127.0.0.1:0", "--group", "orders=a-*|b-*"], "once for each"),
+            (["--listen", "127.0.0.1:0", "--group", "a=a-* b=b-*"], "once for each"),
             (["--listen", "127.0.0.1:0", "--url", "nothing://"], "known scheme"),
         ]:
             done = fencelock("exporter", *words)

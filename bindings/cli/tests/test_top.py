@@ -52,7 +52,7 @@ def clients(name: str) -> list[str]:
 @pytest.fixture(autouse=True)
 def store(place: Path) -> None:
     """`top` refuses a file that does not exist."""
-    fencelock("ls")
+    fencelock("run", "first", "--", "true")
 
 
 @pytest.fixture

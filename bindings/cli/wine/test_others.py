@@ -42,7 +42,7 @@ def test_texts_are_printed_and_what_only_unix_has_is_refused() -> None:
     assert "Register-ArgumentCompleter" in fencelock("completions", "powershell").stdout
     assert "create" in fencelock("postgres-schema").stdout.lower()
     for url, named in [("file:locks.db?mode=group", "mode"), ("unix:///no.sock", "Unix")]:
-        done = fencelock("ls", "--url", url)
+        done = fencelock("release", "a", "--url", url)
         assert (done.returncode, named in done.stderr) == (64, True), done.stderr
 
 

@@ -64,6 +64,7 @@ pub struct ClientOptions {
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
     pub(crate) tls: TlsOptions,
+    pub(crate) is_observer: bool,
 }
 
 impl Default for ClientOptions {
@@ -73,6 +74,7 @@ impl Default for ClientOptions {
             connect_timeout: Duration::from_secs(5),
             response_timeout: Duration::from_secs(5),
             tls: TlsOptions::default(),
+            is_observer: false,
         }
     }
 }
@@ -143,6 +145,14 @@ impl ClientOptions {
     /// grant locks, so only use it to try things out. Default false.
     pub fn danger_accept_invalid_certs(mut self, accept: bool) -> Self {
         self.tls.danger_accept_invalid_certs = Some(accept);
+        self
+    }
+
+    /// For the commands of `fencelock` that only look: the client does not create, migrate or
+    /// clean up a store, and sees no locks in one that is missing. It must not acquire.
+    #[doc(hidden)]
+    pub fn observer(mut self) -> Self {
+        self.is_observer = true;
         self
     }
 

@@ -1,13 +1,13 @@
 //! `fencelock doctor`: whether this server can keep the promise, what is missing, and what mends it.
 
 mod postgres;
+mod probe;
 mod redis;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use fencelock::Error;
-use fencelock::blocking::Client;
+use fencelock::{DEFAULT_TTL, Error};
 use serde_json::json;
 
 use crate::Server;
@@ -15,9 +15,11 @@ use crate::duration::{measured, shown};
 use crate::exit::Failure;
 use crate::output::{print, print_json};
 
-/// Locks of this name are taken for a moment.
+/// The lock that is inspected, and with `--probe` taken for a moment.
 const PROBE: &str = "fencelock-doctor";
-const PAIRS: usize = 50;
+const ROUNDS: usize = 50;
+/// With a shorter TTL, a slow server could cost the probe its lease.
+const SHORTEST_TTL: Duration = Duration::from_secs(1);
 
 /// The options of `fencelock doctor`.
 #[derive(Args, Debug)]
@@ -25,6 +27,10 @@ pub(crate) struct Doctor {
     /// Print JSON, for programs: one line for each finding
     #[arg(long)]
     json: bool,
+    /// Also take the lock fencelock-doctor, and measure it. This writes to the store as any client
+    /// does, and creates or migrates it
+    #[arg(long)]
+    probe: bool,
     #[command(flatten)]
     server: Server,
 }
@@ -70,18 +76,33 @@ fn wrong(what: String, remedy: &str) -> Finding {
 impl Doctor {
     pub(crate) fn carry_out(self) -> Result<u8, Failure> {
         let begun = Instant::now();
-        let client = self.server.connect()?;
+        let client = if self.probe { self.server.connect() } else { self.server.observe() }?;
         let mut findings = vec![good(format!(
             "connected to {} in {}",
             client.server(),
             measured(begun.elapsed())
         ))];
         let is_postgres = client.server().starts_with("postgres:");
+        let (mut ttl, mut has_store) = (DEFAULT_TTL, true);
+        if let Some(path) = client.server().strip_prefix("file:")
+            && matches!(std::fs::exists(path), Ok(false))
+        {
+            let remedy = "check the URL; the first client creates the file";
+            findings.push(warning(format!("{path} does not exist yet"), remedy));
+            has_store = false;
+        }
         match client.server_info() {
             Ok(said) => {
                 for (server, info) in said {
                     let judge = if is_postgres { postgres::judge } else { redis::judge };
-                    findings.extend(judge(&server, &Info(&info)));
+                    let info = Info(&info);
+                    findings.extend(judge(&server, &info));
+                    findings.extend(judge_clock(&info));
+                    has_store = info.get("schema_version") != Some("0");
+                    // PostgreSQL's pause after a crash is the longest TTL that it has ever seen.
+                    if let Some(pause) = info.get("longest_ms").and_then(|ms| ms.parse().ok()) {
+                        ttl = Duration::from_millis(pause).clamp(SHORTEST_TTL, DEFAULT_TTL);
+                    }
                 }
             }
             Err(error) if is_postgres => findings.push(wrong(error.to_string(), "")),
@@ -92,7 +113,14 @@ impl Doctor {
                  is noeviction",
             )),
         }
-        match probe(&client, is_postgres) {
+        let measurements = if self.probe {
+            probe::probe(&client, ttl, is_postgres)
+        } else if !has_store {
+            Ok(Vec::new())
+        } else {
+            timed("a lock is inspected", || client.inspect(PROBE).map(drop)).map(|one| vec![one])
+        };
+        match measurements {
             Ok(found) => findings.extend(found),
             Err(error) => findings.push(wrong(error.to_string(), "")),
         }
@@ -119,72 +147,32 @@ impl Info<'_> {
     }
 }
 
-/// Uses locks as everybody does. What is forbidden is named by the error.
-fn probe(client: &Client, is_postgres: bool) -> Result<Vec<Finding>, Error> {
-    let lock = client.lock(PROBE).label("fencelock doctor");
+/// Measures an operation several times.
+fn timed(what: &str, operation: impl Fn() -> Result<(), Error>) -> Result<Finding, Error> {
     let mut times = Vec::new();
-    let mut fence = 0;
-    for _ in 0..PAIRS {
+    for _ in 0..ROUNDS {
         let begun = Instant::now();
-        let lease = lock.acquire_timeout(Duration::from_secs(10))?;
-        fence = lease.fence();
-        lease.release()?;
+        operation()?;
         times.push(begun.elapsed());
     }
     times.sort_unstable();
-    let mut findings = vec![good(format!(
-        "a lock is acquired and released in {} (the slowest of {PAIRS}: {})",
-        measured(times[PAIRS / 2]),
-        measured(times[PAIRS - 1])
-    ))];
-    findings.push(hand_off(client, is_postgres)?);
-    // A fence has the server's time in it.
-    let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let apart = ours.abs_diff(Duration::from_micros(fence));
-    if apart < Duration::from_secs(5) {
-        findings.push(good("the server's clock agrees with this machine's".to_owned()));
-    } else {
-        findings.push(warning(
-            format!(
-                "the server's clock, or the last fencing token, differs from this machine's clock \
-                 by {}; leases don't depend on that",
-                shown(apart)
-            ),
-            "synchronise both clocks by NTP",
-        ));
-    }
-    Ok(findings)
+    let (median, slowest) = (measured(times[ROUNDS / 2]), measured(times[ROUNDS - 1]));
+    Ok(good(format!("{what} in {median} (the slowest of {ROUNDS}: {slowest})")))
 }
 
-/// Measures the hand-over: a message has to call the waiter, which would otherwise poll.
-fn hand_off(client: &Client, is_postgres: bool) -> Result<Finding, Error> {
-    let lock = client.lock(PROBE).label("fencelock doctor");
-    let held = lock.acquire_timeout(Duration::from_secs(10))?;
-    let waiting = {
-        let lock = lock.clone();
-        std::thread::spawn(move || {
-            lock.acquire_timeout(Duration::from_secs(10)).map(|lease| (Instant::now(), lease))
-        })
-    };
-    let limit = Instant::now() + Duration::from_secs(5);
-    while client.inspect(PROBE)?.waiters == 0 && Instant::now() < limit {
-        std::thread::yield_now();
-    }
-    let released = Instant::now();
-    held.release()?;
-    let Ok(waited) = waiting.join() else { unreachable!("the thread does nothing that panics") };
-    let (at, lease) = waited?;
-    let took = at.saturating_duration_since(released);
-    lease.release()?;
-    Ok(if took < Duration::from_millis(500) {
-        good(format!("a waiter gets the lock {} after its release", measured(took)))
+/// Compares the clock of a server, which has just reported it, with ours.
+fn judge_clock(info: &Info<'_>) -> Option<Finding> {
+    let theirs = Duration::from_micros(info.get("server_time_usec")?.parse().ok()?);
+    let apart = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.abs_diff(theirs);
+    Some(if apart < Duration::from_secs(5) {
+        good("the server's clock agrees with this machine's".to_owned())
     } else {
         warning(
             format!(
-                "a waiter gets the lock only {} after its release, as messages don't arrive",
-                measured(took)
+                "the server's clock differs from this machine's by {}; leases don't depend on that",
+                shown(apart)
             ),
-            if is_postgres { postgres::WITHOUT_POOLER } else { redis::SUBSCRIBE },
+            "synchronise both clocks by NTP",
         )
     })
 }

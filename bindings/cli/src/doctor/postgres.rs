@@ -1,21 +1,34 @@
 //! Judges what a PostgreSQL says of itself.
 
-use super::{Finding, Info, good, warning};
+use super::{Finding, Info, good, warning, wrong};
 
 /// The remedy for messages that don't arrive.
 pub(super) const WITHOUT_POOLER: &str = "connect to the server itself, or to a pooler in session mode: each client needs one connection";
+const GRANT: &str = "as the database's owner, run: fencelock postgres-schema --grant ROLE | psql -v ON_ERROR_STOP=1 URL";
 /// A transaction that is older, in seconds, keeps many dead rows.
 const LONG_TRANSACTION: u64 = 600;
 
 pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let text = |name| info.get(name).unwrap_or_default();
     let number = |name| text(name).parse::<u64>().unwrap_or(0);
+    let has_schema = text("schema_version") != "0";
+    let schema = if has_schema {
+        format!("with version {} of the schema", text("schema_version"))
+    } else {
+        "without the schema".to_owned()
+    };
     let mut findings = vec![good(format!(
-        "{server} is a PostgreSQL {} with version {} of the schema, reached {} TLS",
+        "{server} is a PostgreSQL {} {schema}, reached {} TLS",
         text("postgres_version"),
-        text("schema_version"),
         if text("encrypted") == "true" { "by" } else { "without" }
     ))];
+    if !has_schema && text("may_install") == "true" {
+        findings.push(good("the first client installs the schema".to_owned()));
+    } else if !has_schema {
+        findings.push(wrong("this role may not install the schema".to_owned(), GRANT));
+    } else if text("may_lock") == "false" {
+        findings.push(wrong("this role lacks permissions to take locks".to_owned(), GRANT));
+    }
     let (open, most) = (number("connections"), number("max_connections"));
     let (oldest, pause) = (number("oldest_transaction_s"), number("pause_ms"));
     let warnings = [

@@ -2,7 +2,7 @@
 
 use fencelock::{Eviction, eviction, hazard};
 
-use super::{Finding, Info, Level, good, warning};
+use super::{Finding, Info, Level, good, warning, wrong};
 
 /// The remedy for messages that don't arrive.
 pub(super) const SUBSCRIBE: &str = "let this user subscribe to channels that begin with fl:c: (ACL \
@@ -40,6 +40,23 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
             what: format!("the server is {}", hazard.what),
             remedy: hazard.remedy.to_owned(),
         });
+    }
+    // Locks work without messages, which `push` reports.
+    let refused = info.get("refused_commands").unwrap_or_default().split_whitespace();
+    for command in refused.filter(|command| !command.contains("pub")) {
+        findings.push(match command.strip_prefix('!') {
+            Some(command) => wrong(
+                format!("scripts can't run {command} on this server, and locks need it"),
+                "don't rename or disable the command, or use another server",
+            ),
+            None => wrong(
+                format!("this user may not run {command}, and locks need it"),
+                &format!("allow it: ACL SETUSER … +{command}"),
+            ),
+        });
+    }
+    if info.get("push") == Some("false") {
+        findings.push(warning("messages don't arrive, so waiters poll".to_owned(), SUBSCRIBE));
     }
     findings.push(match eviction(info.0) {
         Eviction::Never => good("the server never evicts locks".to_owned()),

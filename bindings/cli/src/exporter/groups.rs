@@ -4,6 +4,7 @@
 const DEFAULT: &str = "default";
 /// The longest name of a group, in bytes, as for the lock option `group`.
 const LONGEST: usize = 64;
+const QUOTES: [char; 2] = ['\'', '"'];
 
 /// One `--group NAME=PATTERN`.
 #[derive(Clone, Debug)]
@@ -18,6 +19,15 @@ impl Rule {
             Some((group, _)) if group.contains(['*', '?']) => {
                 Err("write the group's name first, and then the pattern: 'orders=order-*'".into())
             }
+            Some((group, pattern)) if group.trim() != group || pattern.trim() != pattern => {
+                Err("write no spaces around the name and the pattern: 'orders=order-*'".into())
+            }
+            Some((_, pattern)) if pattern.starts_with(QUOTES) && pattern.ends_with(QUOTES) => {
+                Err("the quotes would be part of the pattern; leave them out".into())
+            }
+            Some((_, pattern)) if is_list(pattern) => Err("give --group once for each pattern: \
+                --group 'orders=a-*' --group 'orders=b-*'; for such a character in a name, write ?"
+                .into()),
             Some((group, pattern))
                 if (1..=LONGEST).contains(&group.len()) && !pattern.is_empty() =>
             {
@@ -28,6 +38,11 @@ impl Rule {
             }
         }
     }
+}
+
+/// Whether a pattern looks like several. It would match none of the locks that are meant.
+fn is_list(pattern: &str) -> bool {
+    pattern.contains(',') || ["*|", "*;", "* "].iter().any(|joint| pattern.contains(joint))
 }
 
 /// All rules, in the order of the command line.

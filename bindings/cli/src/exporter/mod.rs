@@ -54,7 +54,7 @@ impl Exporter {
         let internal = |error: std::io::Error| Failure::new(INTERNAL_FAILURE, error.to_string());
         let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(internal)?;
         self.server.check_store()?;
-        let client = self.server.lazy()?;
+        let client = self.server.observe_lazily()?;
         let listener = TcpListener::bind(self.listen).map_err(|error| {
             let what = format!("can't listen on {}: {error}; give another --listen", self.listen);
             Failure::new(WRONG_USE, what)

@@ -82,7 +82,7 @@ impl Top {
         let Self { pattern, sort: order, interval, server } = self;
         let interval = interval.unwrap_or(INTERVAL);
         server.check_store()?;
-        watch(&server.connect()?, Subject { pattern, limit: usize::MAX, order, interval })
+        watch(&server.observe()?, Subject { pattern, limit: usize::MAX, order, interval })
     }
 }
 
@@ -102,6 +102,8 @@ pub(crate) fn watch(client: &Client, subject: Subject) -> Result<u8, Failure> {
     let mut view = View::new(client.server(), subject);
     let lookout = Lookout::begin(client, &view.subject, sender);
     let signal = show(screen, &mut view, &lookout, &news);
+    // The threads that look keep the client, whose files beside a `file:` store would stay.
+    client.close();
     if let Some(signal) = signal.map_err(no_terminal)? {
         exit::by_signal(signal);
     }

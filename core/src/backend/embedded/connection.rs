@@ -9,7 +9,7 @@ use rusqlite::{Connection, OpenFlags, TransactionBehavior};
 
 use super::boot_clock::BootClock;
 use super::conversion;
-use super::fault::Fault;
+use super::fault::{self, Fault};
 use super::file_locks;
 use super::registry::OPEN_CONNECTIONS;
 use super::schema::{self, Kind};
@@ -96,7 +96,33 @@ impl StoreConnection {
         deadline: Moment,
     ) -> Result<Self, Fault> {
         let mut open = Self::open(path)?;
-        with_deadline(deadline, || open.prepare_file(store, boot, deadline))?;
+        with_deadline(deadline, || {
+            open.prepare_file(store, deadline)?;
+            open.set_up(store, boot)
+        })?;
+        Ok(open)
+    }
+
+    /// Opens a store of the present format, and writes nothing.
+    pub(super) fn observe_file(
+        path: &Path,
+        store: &str,
+        boot: &BootClock,
+        deadline: Moment,
+    ) -> Result<Self, Fault> {
+        let mut open = Self::open(path)?;
+        with_deadline(deadline, || {
+            let kind = schema::identify(&*open.connection.unchecked_transaction()?, store)?;
+            open.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+            match kind {
+                Kind::Ours => open.prepare_file(store, deadline)?,
+                Kind::Older(_) => return Err(fault::not_converted(store).into()),
+                Kind::Empty => return Err(Fault::NotCreated),
+            }
+            // This checks the clock. Without a commit, the note of this boot is rolled back.
+            let behavior = TransactionBehavior::Immediate;
+            schema::set_up(&*open.connection.transaction_with_behavior(behavior)?, store, boot)
+        })?;
         Ok(open)
     }
 
@@ -141,12 +167,7 @@ impl StoreConnection {
         })
     }
 
-    fn prepare_file(
-        &mut self,
-        store: &str,
-        boot: &BootClock,
-        deadline: Moment,
-    ) -> Result<(), Fault> {
+    fn prepare_file(&self, store: &str, deadline: Moment) -> Result<(), Fault> {
         let connection = &self.connection;
         match schema::identify(&*connection.unchecked_transaction()?, store)? {
             Kind::Ours => {}
@@ -175,7 +196,7 @@ impl StoreConnection {
             "PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0;
              PRAGMA journal_size_limit = {LOG_BYTES}; PRAGMA trusted_schema = OFF"
         ))?;
-        self.set_up(store, boot)
+        Ok(())
     }
 
     fn set_up(&mut self, store: &str, boot: &BootClock) -> Result<(), Fault> {

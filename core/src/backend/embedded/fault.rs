@@ -23,6 +23,8 @@ pub(crate) enum Fault {
     /// The file has an older format, and this program, which has it open, would go on with that.
     /// Nothing was changed.
     OlderProgram(String),
+    /// An observer has found a file without tables, which another process may be creating.
+    NotCreated,
 }
 
 impl From<rusqlite::Error> for Fault {
@@ -71,6 +73,11 @@ impl Fault {
                 format!("{store} has the format of an older fencelock, and {program} has it open"),
                 "end that program, or upgrade its fencelock; the file is converted once that \
                  program has closed it",
+            ),
+            Self::NotCreated => Error::new(
+                ErrorKind::Unavailable,
+                format!("{store} holds no store yet"),
+                "try again after a program has taken a lock in it",
             ),
         }
     }
@@ -126,6 +133,16 @@ pub(super) fn in_use(store: &str, blocking_process: &BlockingProcess) -> Error {
         ErrorKind::Unavailable,
         format!("{store} was in use until the time limit: {blocking_process}"),
         "resume that process, or end it",
+    )
+}
+
+/// The error of an observer for a store that it would have to convert.
+pub(super) fn not_converted(store: &str) -> Error {
+    Error::new(
+        ErrorKind::Unsupported,
+        format!("{store} has the format of an older fencelock, and a look does not convert it"),
+        "look with that version, or take a lock with this one, after which older programs can't \
+         open the file",
     )
 }
 

@@ -26,6 +26,8 @@ pub(super) enum ResolvedLocation {
         group: bool,
         /// Whether this is the user's own default file, whose directory we make.
         is_default: bool,
+        /// Whether the file must stay as it is: not created, converted or cleaned up.
+        is_observed: bool,
     },
 }
 
@@ -34,6 +36,21 @@ impl fmt::Display for StoreLocation {
         match &self.resolved {
             ResolvedLocation::Memory(_) => self.url.fmt(f),
             ResolvedLocation::File { path, .. } => write!(f, "file:{}", path.display()),
+        }
+    }
+}
+
+impl ResolvedLocation {
+    /// Whether an observer's file has yet to be created. A path at which no client could create it
+    /// is left to the error of opening it.
+    pub(super) fn is_missing(&self) -> bool {
+        let Self::File { path, is_default, is_observed: true, .. } = self else { return false };
+        match std::fs::metadata(path) {
+            Ok(found) => found.is_file() && found.len() == 0,
+            Err(error) => {
+                error.kind() == std::io::ErrorKind::NotFound
+                    && (*is_default || path.parent().is_some_and(std::path::Path::is_dir))
+            }
         }
     }
 }
@@ -56,7 +73,8 @@ impl StoreLocation {
                         .map_err(|error| fault::io("can't find", path, &error))?,
                     None => default_path()?,
                 };
-                ResolvedLocation::File { path, group: url.group, is_default }
+                let is_observed = options.is_observer;
+                ResolvedLocation::File { path, group: url.group, is_default, is_observed }
             }
         };
         Ok(Self { url, resolved })

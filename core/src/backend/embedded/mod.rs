@@ -43,6 +43,7 @@ mod system;
 mod tests;
 
 use std::cell::Cell;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -151,8 +152,10 @@ impl Core {
         let store = loop {
             match Registry::current().open(&self.location.resolved, deadline) {
                 Ok(store) => break store,
-                // A short program is out of the file soon.
-                Err(Fault::OlderProgram(_)) if Moment::now() + OLDER_PAUSE < deadline => {
+                // A short program is out of the file soon, and a new file has its tables soon.
+                Err(Fault::OlderProgram(_) | Fault::NotCreated)
+                    if Moment::now() + OLDER_PAUSE < deadline =>
+                {
                     std::thread::sleep(OLDER_PAUSE);
                 }
                 Err(fault) => return Err(fault.into_error(&self.location.to_string())),
@@ -459,6 +462,9 @@ impl Backend for EmbeddedBackend {
     }
 
     fn listen<'a>(&'a self, _lock: Option<&'a str>, deadline: Moment) -> Boxed<'a, Result<()>> {
+        if self.core.location.resolved.is_missing() {
+            return Box::pin(ready(Ok(())));
+        }
         Box::pin(self.core.open_without_blocking(deadline))
     }
 
@@ -552,6 +558,9 @@ impl Backend for EmbeddedBackend {
     }
 
     fn inspect<'a>(&'a self, name: &'a str, deadline: Moment) -> Boxed<'a, Result<Inspection>> {
+        if self.core.location.resolved.is_missing() {
+            return Box::pin(ready(Ok(Inspection::new(name.to_owned(), Vec::new(), 0))));
+        }
         Box::pin(
             self.core.run(deadline, move |core, try_deadline| {
                 core.inspect(name, deadline, try_deadline)
@@ -560,12 +569,18 @@ impl Backend for EmbeddedBackend {
     }
 
     fn waiters<'a>(&'a self, name: &'a str, deadline: Moment) -> Boxed<'a, Result<Vec<Waiter>>> {
+        if self.core.location.resolved.is_missing() {
+            return Box::pin(ready(Ok(Vec::new())));
+        }
         Box::pin(self.core.run(deadline, move |core, try_deadline| {
             core.transact(deadline, try_deadline, |ledger, _| ledger.waiters(&core.key(name)))
         }))
     }
 
     fn names(&self, deadline: Moment) -> Boxed<'_, Result<Vec<String>>> {
+        if self.core.location.resolved.is_missing() {
+            return Box::pin(ready(Ok(Vec::new())));
+        }
         Box::pin(self.core.run(deadline, move |core, try_deadline| {
             core.transact(deadline, try_deadline, |ledger, _| ledger.names())
         }))

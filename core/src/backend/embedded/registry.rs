@@ -111,7 +111,10 @@ impl Registry {
                 self.keep(key, &store);
                 Ok(store)
             }
-            ResolvedLocation::File { path, group, is_default } => {
+            ResolvedLocation::File { path, group, is_default, is_observed } => {
+                if location.is_missing() {
+                    return Err(Fault::NotCreated);
+                }
                 if self.tainted {
                     return Err(tainted().into());
                 }
@@ -124,7 +127,7 @@ impl Registry {
                     return Ok(store);
                 }
                 let file = store_file::prepare(path, *group, *is_default, deadline)?;
-                let store = Store::in_file(file, deadline)?;
+                let store = Store::in_file(file, *is_observed, deadline)?;
                 self.keep(store.key(), &store);
                 Ok(store)
             }

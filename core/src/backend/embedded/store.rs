@@ -134,6 +134,7 @@ impl Store {
 
     pub(super) fn in_file(
         store_file: StoreFile,
+        is_observed: bool,
         deadline: Moment,
     ) -> std::result::Result<Arc<Self>, Fault> {
         let shown = store_file.path.display().to_string();
@@ -150,7 +151,9 @@ impl Store {
             store_file,
         };
         let path = &file.store_file.path;
-        let open = || StoreConnection::in_file(path, &shown, &BootClock::read(), deadline);
+        let connect =
+            if is_observed { StoreConnection::observe_file } else { StoreConnection::in_file };
+        let open = || connect(path, &shown, &BootClock::read(), deadline);
         let older_program = || file.process.find_older(path, &file.sender);
         let opened = match open() {
             Err(Fault::OlderFormat) => {
@@ -172,6 +175,9 @@ impl Store {
             engine::handle()?.spawn(receive_grants(Arc::downgrade(&store), receiver));
         // This can't fail, as the task is set only here.
         let _ = store.receive_task.set(receive_task.abort_handle());
+        if is_observed {
+            return Ok(store);
+        }
         store.clean_up();
         // A short program would not live long enough to copy the log in the background.
         if store.has_long_log() {

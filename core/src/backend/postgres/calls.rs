@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::answers::{Reply, not_understood, read_release, read_standing};
 use super::link::{Common, Link};
 use super::queue::{Failure, Outcome, Pending};
+use super::refusal::lacks_schema;
 use super::statements::{Call, Speaker};
 use crate::backend::release::Tries;
 use crate::backend::withdrawal::Withdrawal;
@@ -61,6 +62,20 @@ impl Core {
                 Err(failure) if failure.timed_out && has_time(deadline) => {}
                 outcome => return outcome.map_err(Failure::into_error),
             }
+        }
+    }
+
+    /// As [`ask`](Self::ask), for a call that only reads. `None` if the client is an observer, and
+    /// the database has no schema yet.
+    pub(super) async fn look(
+        &self,
+        call: impl Fn() -> Call,
+        deadline: Moment,
+    ) -> Result<Option<Reply>> {
+        let had_no_schema = || self.common.report.lock().contains("schema_version:0\n");
+        match self.ask(call, deadline).await {
+            Err(error) if lacks_schema(&error) && had_no_schema() => Ok(None),
+            reply => reply.map(Some),
         }
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct Database {
     pub(super) url: PostgresUrl,
     pub(super) ssl_mode: SslMode,
     pub(super) servers: Vec<Server>,
+    /// Whether the client only looks, and so installs or migrates no schema.
+    pub(super) is_observed: bool,
 }
 
 /// One of the hosts that may be the primary.
@@ -107,7 +109,7 @@ impl Database {
             };
             servers.push(Server { host: host.clone(), tls: settings });
         }
-        Ok(Self { url, ssl_mode, servers })
+        Ok(Self { url, ssl_mode, servers, is_observed: options.is_observer })
     }
 
     pub(super) fn user(&self) -> &str {

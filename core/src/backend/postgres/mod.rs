@@ -145,9 +145,12 @@ impl Backend for PostgresBackend {
 
     fn inspect<'a>(&'a self, name: &'a str, deadline: Moment) -> Boxed<'a, Result<Inspection>> {
         let call = move || self.core.speaker.inspect(name);
-        Box::pin(
-            async move { answers::read_inspect(name, &self.core.ask(call, deadline).await?.rows) },
-        )
+        Box::pin(async move {
+            match self.core.look(call, deadline).await? {
+                Some(reply) => answers::read_inspect(name, &reply.rows),
+                None => Ok(Inspection::new(name.to_owned(), Vec::new(), 0)),
+            }
+        })
     }
 
     fn inspect_together<'a>(
@@ -171,7 +174,8 @@ impl Backend for PostgresBackend {
             let prefix = self.core.speaker.key("");
             let (mut names, mut after) = (Vec::new(), prefix.clone());
             loop {
-                let page = self.core.ask(|| Call::names(after.clone()), deadline).await?.rows;
+                let page = self.core.look(|| Call::names(after.clone()), deadline).await?;
+                let page = page.map(|reply| reply.rows).unwrap_or_default();
                 let is_last = page.is_empty();
                 for row in page {
                     let Ok([Some(name), Some(in_use)]) = <[_; 2]>::try_from(row) else {
@@ -193,7 +197,10 @@ impl Backend for PostgresBackend {
     fn info(&self, deadline: Moment) -> Boxed<'_, Result<Vec<(String, String)>>> {
         Box::pin(async move {
             let (reply, common) = (self.core.ask(Call::report, deadline).await?, &self.core.common);
-            let report = format!("{}{}", common.report.lock(), reply.text());
+            let mut report = format!("{}{}\n", common.report.lock(), reply.text());
+            if let Some(reply) = self.core.look(Call::schema_report, deadline).await? {
+                report += reply.text();
+            }
             Ok(vec![(common.database.to_string(), report)])
         })
     }

@@ -97,7 +97,7 @@ async fn open_once(
     let session = (!pooled).then_some(primary.session);
     let pooled = pooled && !push;
     if !pooled {
-        settle(&mut connection, push.then_some(&client)).await?;
+        settle(&mut connection, push.then_some(&client), schema > 0).await?;
     }
     let report = format!(
         "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
@@ -229,8 +229,13 @@ async fn passes_messages(
     Ok(matches!(passes, Ok(Ok(true))))
 }
 
-/// Sets up a session that is ours alone. It listens if it has a client id.
-async fn settle(connection: &mut Connection, client: Option<&String>) -> Result<()> {
+/// Sets up a session that is ours alone. It listens if it has a client id. Statements can be
+/// prepared only if the schema is there.
+async fn settle(
+    connection: &mut Connection,
+    client: Option<&String>,
+    prepares: bool,
+) -> Result<()> {
     // The role's limit is meant for the program's statements. Ours must not wait long for a table
     // that an administrator has locked, or we would give up one session after another.
     connection
@@ -243,7 +248,7 @@ async fn settle(connection: &mut Connection, client: Option<&String>) -> Result<
              SELECT pg_advisory_lock(hashtextextended('{client}', 7412))"
         )
     }));
-    for statement in Statement::ALL {
+    for statement in Statement::ALL.into_iter().filter(|_| prepares) {
         connection.output.parse(statement.name, statement.sql);
     }
     connection.output.sync();

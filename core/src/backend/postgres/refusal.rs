@@ -110,9 +110,17 @@ pub(super) fn is_time_out(error: &Error) -> bool {
     TIME_OUTS.iter().any(|code| error.what().ends_with(&format!("({code})")))
 }
 
+/// The SQLSTATEs of a missing schema, table and function.
+const MISSING: [&str; 3] = ["3F000", "42P01", "42883"];
+
+/// As [`is_of_schema`], for an error that was read.
+pub(super) fn lacks_schema(error: &Error) -> bool {
+    MISSING.iter().any(|code| error.what().ends_with(&format!("({code})")))
+}
+
 /// Whether the schema, or a table or function of it, is missing.
 fn is_of_schema(error: &ServerError) -> bool {
-    matches!(error.code.as_str(), "3F000" | "42P01" | "42883")
+    MISSING.contains(&error.code.as_str())
 }
 
 /// Whether a new connection may fare better: it looks for the primary, and installs the schema.

@@ -37,6 +37,10 @@ pub(super) async fn provide(
     database: &Database,
     is_there: bool,
 ) -> Result<u32> {
+    if database.is_observed {
+        // Version 0 stands for a missing schema.
+        return if is_there { version(connection).await } else { Ok(0) };
+    }
     let found = if is_there { Some(version(connection).await?) } else { None };
     if let Some(version) = found
         && (version >= VERSION || connection.query(MAY_MIGRATE).await? != [Some("t".to_owned())])

@@ -96,9 +96,26 @@ impl Call {
              'connections:' || (SELECT sum(numbackends) FROM pg_catalog.pg_stat_database), \
              'oldest_transaction_s:' || (SELECT date_part('epoch', now() - min(xact_start))::bigint \
              FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
-             'published:' || EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE schemaname = 'fencelock'), \
+             'published:' || (EXISTS (SELECT FROM pg_catalog.pg_publication WHERE puballtables) OR \
+             EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE schemaname = 'fencelock')), \
+             'may_install:' || coalesce(has_schema_privilege(to_regnamespace('fencelock'), 'CREATE'), \
+             has_database_privilege(current_database(), 'CREATE')), \
+             'server_time_usec:' || (date_part('epoch', clock_timestamp()) * 1000000)::bigint)",
+            [],
+        )
+    }
+
+    /// The part of the report that needs the schema.
+    pub(super) fn schema_report() -> Self {
+        Self::rare(
+            "SELECT concat_ws(chr(10), \
              'pause_ms:' || (SELECT greatest(0, opens - fencelock.clock()) / 1000 FROM fencelock.boot WHERE one), \
-             'longest_ms:' || (SELECT longest FROM fencelock.used WHERE one))",
+             'longest_ms:' || (SELECT longest FROM fencelock.used WHERE one), \
+             'may_lock:' || ((SELECT bool_and(has_table_privilege('fencelock.' || t, p)) \
+             FROM unnest('{lock,sharer,waiter,client}'::text[]) t, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p) \
+             AND (SELECT bool_and(has_function_privilege(oid, 'EXECUTE')) FROM pg_catalog.pg_proc \
+             WHERE pronamespace = 'fencelock'::regnamespace \
+             AND proname IN ('acquire', 'poll', 'release', 'cancel', 'extend', 'use'))))",
             [],
         )
     }

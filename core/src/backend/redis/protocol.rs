@@ -77,7 +77,7 @@ const ALL: &str = "fqwhi";
 /// Room for most commands, so that they are not moved while they grow.
 const BYTES: usize = 384;
 
-const DIAGNOSE: &str = include_str!("lua/diagnose.lua");
+pub(super) const DIAGNOSE: &str = include_str!("lua/diagnose.lua");
 
 /// A command with the script that it calls.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::command::Command;
 use super::io::event_loop::LoopConnection;
+use super::protocol::{DIAGNOSE, PushMode};
 use super::resp::Reply;
 use super::server::Server;
 use crate::base::clock::Moment;
@@ -91,7 +92,25 @@ impl Server {
             Err(_) => false,
         };
         let may = if may { "yes" } else { "no" };
-        Ok(format!("\r\n# Advice\r\nredis_cli:{command}\r\nmay_configure:{may}\r\n"))
+        let (push, refused) = (self.mode() != PushMode::None, self.refused(connection, deadline));
+        Ok(format!(
+            "\r\n# Advice\r\nredis_cli:{command}\r\nmay_configure:{may}\r\npush:{push}\r\n\
+             refused_commands:{}\r\n",
+            refused.await.join(" ")
+        ))
+    }
+
+    /// The commands of locks that scripts can't run here, as `lua/diagnose.lua` names them. Of a
+    /// cluster, only the server that has the key reports them.
+    async fn refused(&self, connection: &LoopConnection, deadline: Moment) -> Vec<String> {
+        let mut eval = Command::new("EVAL");
+        eval.arg(DIAGNOSE).arg("1").arg(format!("{}{{fencelock-doctor}}", self.speaker.prefix));
+        match connection.command(&eval, deadline).await {
+            Ok(Reply::List(names)) => {
+                names.iter().filter_map(Reply::text).map(str::to_owned).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 }
 

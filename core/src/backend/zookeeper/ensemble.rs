@@ -16,6 +16,8 @@ pub(crate) struct Ensemble {
     pub(super) url: ZooKeeperUrl,
     /// The TLS settings for each server, as each has a name of its own.
     tls: Vec<tls::Settings>,
+    /// Whether the client only looks, and so writes no node.
+    pub(super) is_observed: bool,
 }
 
 /// Shows the URL to people, without the password.
@@ -55,7 +57,7 @@ impl Ensemble {
                  and can read the password"
             );
         }
-        Ok(Self { url, tls })
+        Ok(Self { url, tls, is_observed: options.is_observer })
     }
 
     /// What other users may do with our nodes.

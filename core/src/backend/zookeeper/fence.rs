@@ -41,6 +41,19 @@ impl FenceOffset {
         self.known.get_or_try_init(|| self.read_or_make(session, chroot)).await.map(drop)
     }
 
+    /// As [`prepare`](Self::prepare), for a client that needs no offset and must write nothing.
+    pub(super) async fn prepare_observer(&self, session: &Session, chroot: &str) -> Result<()> {
+        let path = if chroot.is_empty() { "/" } else { chroot };
+        let check = || async {
+            match session.ask(Request::Read { path: path.to_owned(), watch: false }).await {
+                Ok(_) => Ok(()),
+                Err(Failure::Refused(Code::NO_NODE)) => Err(no_chroot(chroot)),
+                Err(failure) => Err(failure.into_error(path)),
+            }
+        };
+        self.known.get_or_try_init(check).await.map(drop)
+    }
+
     /// Reads the offset, or makes its node: it was never needed here, or somebody has deleted it.
     pub(super) async fn read_or_make(&self, session: &Session, chroot: &str) -> Result<()> {
         let path = fence_node(chroot);

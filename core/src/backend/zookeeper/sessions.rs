@@ -123,7 +123,12 @@ impl Core {
         };
         let session = &room.session;
         session.note_use();
-        session.fences.prepare(session, &self.ensemble.url.chroot).await?;
+        let chroot = &self.ensemble.url.chroot;
+        if self.ensemble.is_observed {
+            session.fences.prepare_observer(session, chroot).await?;
+        } else {
+            session.fences.prepare(session, chroot).await?;
+        }
         Ok(room)
     }
 

@@ -1,0 +1,218 @@
+"""Commands that only look leave every store as it was."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import socket
+import sqlite3
+import struct
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from shell import LIMIT, PROGRAM, Terminal, eventually, fencelock, holds
+
+
+@contextmanager
+def server(*arguments: str) -> Iterator[str]:
+    command = [str(Path(PROGRAM).with_name("fencelock-testserver")), *arguments]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as it:
+        assert it.stdout
+        yield it.stdout.readline().strip()
+
+
+@contextmanager
+def exporter(url: str) -> Iterator[str]:
+    command = [PROGRAM, "exporter", "--listen", "127.0.0.1:0", "--url", url]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout
+        try:
+            yield process.stdout.readline().strip()
+        finally:
+            process.terminate()
+
+
+def scrape(address: str) -> str:
+    with urllib.request.urlopen(address, timeout=LIMIT) as response:
+        return str(response.read().decode())
+
+
+def output(*command: str) -> str:
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def psql(url: str, sql: str) -> str:
+    return output("psql", "-XqAt", "-v", "ON_ERROR_STOP=1", url, "-c", sql)
+
+
+def take_a_lock(url: str) -> None:
+    assert fencelock("run", "a", "--ttl", "3s", "--url", url, "--", "true").returncode == 0
+
+
+def look_once(url: str) -> None:
+    for words in (["doctor"], ["show", "a"], ["ls"]):
+        done = fencelock(*words, "--url", url)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
+def look(url: str, terminal: Terminal) -> None:
+    look_once(url)
+    with exporter(url) as address:
+        assert "fencelock_server_up 1" in scrape(address)
+    terminal.type(f"{PROGRAM} top --url '{url}'; echo ended=$?\n")
+    terminal.wait_for("quit")
+    terminal.type("q")
+    terminal.wait_for("ended=0")
+
+
+def files(folder: Path) -> dict[Path, bytes]:
+    """Everything in a folder, except SQLite's index of its log, which readers write to."""
+    found = [path for path in folder.rglob("*") if not path.name.endswith("-shm")]
+    return {path: path.read_bytes() if path.is_file() else b"" for path in found}
+
+
+def test_a_missing_file_has_no_locks_and_is_not_created(place: Path) -> None:
+    look_once(os.environ["FENCELOCK_URL"])
+    assert fencelock("show", "a").stdout == "nobody holds the lock\n"
+    assert "does not exist yet" in fencelock("doctor").stdout
+    assert fencelock("ls", "--url", "file:no/folder").returncode == 64
+    assert not files(place)
+
+
+def test_a_file_stays_as_it_was(place: Path, terminal: Terminal) -> None:
+    url = os.environ["FENCELOCK_URL"]
+    take_a_lock(url)
+    # A client would replace the note of another boot, and forget a lock that is a week old.
+    change = "UPDATE meta SET value = 'x' || value; UPDATE lock SET fence = 1, until = 0"
+    with closing(sqlite3.connect(place / "locks")) as store:
+        store.executescript(change)
+    fencelock("show", "a")
+    with closing(sqlite3.connect(f"file:{place}/locks?mode=ro", uri=True)) as store:
+        assert store.execute("SELECT fence FROM lock").fetchall() == [(1,)]
+        assert store.execute("SELECT substr(value, 1, 1) FROM meta").fetchall() == [("x",)]
+    before = files(place)
+    look(url, terminal)
+    assert files(place) == before
+
+
+def test_a_file_of_an_older_format_is_not_converted(place: Path) -> None:
+    take_a_lock(os.environ["FENCELOCK_URL"])
+    with closing(sqlite3.connect(place / "locks")) as store:
+        store.executescript("DROP TABLE sharer; PRAGMA user_version = 2")
+    before = (place / "locks").read_bytes()
+    for words in (["doctor"], ["show", "a"], ["ls"], ["top"]):
+        done = fencelock(*words)
+        assert (done.returncode, "older fencelock" in done.stderr) == (64, True), done.stderr
+    with closing(sqlite3.connect(place / "locks")) as store:
+        assert store.execute("PRAGMA user_version").fetchall() == [(2,)]
+    assert (place / "locks").read_bytes() == before
+
+
+def test_the_exporter_does_not_bring_a_deleted_file_back(place: Path) -> None:
+    url = os.environ["FENCELOCK_URL"]
+    take_a_lock(url)
+    with exporter(url) as address:
+        for path in place.iterdir():
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+        scrape(address)
+    assert not files(place)
+
+
+def test_redis_is_not_written_to(terminal: Terminal) -> None:
+    with server() as url:
+        look(url, terminal)
+        assert "rdb_changes_since_last_save:0\n" in output("redis-cli", "-u", url, "INFO")
+
+
+def test_the_doctor_names_a_command_that_redis_forbids() -> None:
+    with server() as url:
+        output("redis-cli", "-u", url, "ACL", "SETUSER", "default", "-zadd")
+        done = fencelock("doctor", "--url", url)
+        assert (done.returncode, "+zadd" in done.stdout) == (1, True), done.stdout
+
+
+def test_postgres_gets_no_schema(terminal: Terminal) -> None:
+    with server("postgres") as url:
+        look(url, terminal)
+        assert psql(url, "SELECT to_regnamespace('fencelock')") == "\n"
+
+
+def test_an_exporter_sees_the_locks_of_a_schema_that_comes_later() -> None:
+    with server("postgres") as url, exporter(url) as address:
+        scrape(address)
+        with subprocess.Popen([PROGRAM, "run", "a", "--url", url, "cat"], stdin=subprocess.PIPE):
+            held = 'fencelock_server_holders{fencelock_group="default"} 1'
+            eventually(lambda: held in scrape(address), "the exporter sees the holder")
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_postgres_keeps_its_rows_and_its_schema(version: int, terminal: Terminal) -> None:
+    tables = ["lock", "client", "boot", "used", "tidying", "version()"]
+    rows = " UNION ALL ".join(f"SELECT t::text FROM fencelock.{table} t" for table in tables)
+    with server("postgres") as url:
+        take_a_lock(url)
+        psql(
+            url,
+            "CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) "
+            f"LANGUAGE sql AS 'SELECT {version}, 1'",
+        )
+        before = psql(url, rows)
+        look(url, terminal)
+        assert psql(url, rows) == before
+
+
+def test_the_doctor_finds_a_role_that_may_not_lock() -> None:
+    with server("postgres") as url:
+        psql(url, "CREATE ROLE app LOGIN")
+        as_app = f"postgres://app@127.0.0.1:{urlsplit(url).port}/postgres"
+        grant = fencelock("postgres-schema", "--grant", "app").stdout
+        for sql, code in [("", 1), (grant, 0), ("REVOKE UPDATE ON fencelock.lock FROM app", 1)]:
+            psql(url, sql or "SELECT")
+            done = fencelock("doctor", "--url", as_app)
+            assert (done.returncode, "--grant" in done.stdout) == (code, code == 1), done.stdout
+
+
+def test_the_probe_takes_locks_and_keeps_the_pause_of_postgres() -> None:
+    with server("postgres") as url:
+        take_a_lock(url)
+        done = fencelock("doctor", "--probe", "--json", "--url", url)
+        found = [json.loads(line)["what"] for line in done.stdout.splitlines()]
+        assert any(what.startswith("a waiter gets the lock") for what in found), found
+        assert psql(url, "SELECT longest FROM fencelock.used") == "3000\n"
+
+
+def node_versions(url: str) -> tuple[int, ...]:
+    """How often the children of the URL's path have changed, and the data of the fence node."""
+    address = urlsplit(url)
+
+    def exchange(request: bytes) -> bytes:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        (length,) = struct.unpack(">i", connection.recv(4, socket.MSG_WAITALL))
+        return connection.recv(length, socket.MSG_WAITALL)
+
+    def stat(path: str) -> bytes:
+        """Sends `exists`. In the reply, a header and four numbers precede the versions."""
+        return exchange(struct.pack(">iii", 1, 3, len(path)) + path.encode() + b"\0")[48:56]
+
+    with socket.create_connection((address.hostname, address.port)) as connection:
+        exchange(struct.pack(">iqiqi16x", 0, 0, 10_000, 0, 16))
+        root = address.path.rstrip("/")
+        return tuple(stat(root or "/") + stat(f"{root}/fencelock%"))
+
+
+def test_zookeeper_gets_no_node(terminal: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    with server("zookeeper") as url:
+        before = node_versions(url)
+        look(url, terminal)
+        assert node_versions(url) == before
+        take_a_lock(url)
+        assert node_versions(url) != before
+        monkeypatch.setenv("FENCELOCK_URL", url)
+        assert not holds("a")
+        assert "does not exist" in fencelock("ls", "--url", f"{url.rstrip('/')}/missing").stderr
