@@ -69,6 +69,7 @@ impl Subscriber for Forwarder {
         let mut record =
             Record { level: *event.metadata().level(), message: String::new(), fields: Vec::new() };
         event.record(&mut Collect(&mut record));
+        record.message = visible(record.message);
         match SINK.get() {
             Some(sink) => sink(record),
             None => queue().push(Event::Log(record)),
@@ -86,6 +87,22 @@ impl Subscriber for Forwarder {
     fn enter(&self, _: &Id) {}
 
     fn exit(&self, _: &Id) {}
+}
+
+/// Spells out the characters that a terminal may obey, as a message may quote a server or a path.
+/// Fields stay as they are, for structured logs; each language quotes them in its line.
+fn visible(message: String) -> String {
+    let is_control = |letter: char| {
+        letter.is_control()
+            || matches!(letter, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !message.contains(is_control) {
+        return message;
+    }
+    let shown = |letter: char| {
+        if is_control(letter) { letter.escape_default().to_string() } else { letter.into() }
+    };
+    message.chars().map(shown).collect()
 }
 
 struct Collect<'a>(&'a mut Record);
@@ -119,7 +136,7 @@ mod tests {
         forward(LevelFilter::OFF);
         tracing::error!(target: "fencelock", "nobody listens");
         forward(LevelFilter::DEBUG);
-        tracing::debug!(target: "fencelock", "grave enough now");
+        tracing::debug!(target: "fencelock", "grave enough {}", "now\n\u{9b}\u{202e}ö");
         queue().stop();
         let events: Vec<_> = std::iter::from_fn(|| queue().next()).collect();
         let expected = [
@@ -130,7 +147,7 @@ mod tests {
             },
             Record {
                 level: Level::DEBUG,
-                message: "grave enough now".to_owned(),
+                message: r"grave enough now\n\u{9b}\u{202e}ö".to_owned(),
                 fields: Vec::new(),
             },
         ];
