@@ -189,6 +189,20 @@ internal fun checkPlatform() {
     }
     // The code that uniffi generates takes the name from there.
     System.setProperty("uniffi.component.fencelock_calls.libraryOverride", library)
+    val failure = loadFailure ?: return
+    val advice = "if the temporary folder is read-only or noexec, name another one: -Djna.tmpdir=/var/run/app"
+    throw UnsupportedException("fencelock's native library can't be loaded ($failure); $advice")
+        .apply { initCause(failure) }
+}
+
+/** Why the native library can't be loaded; null if it is loaded. The JVM reports the cause only once, so it is kept. */
+private val loadFailure: LinkageError? by lazy {
+    try {
+        Class.forName(Native::class.java.name)
+        null
+    } catch (failure: LinkageError) {
+        failure
+    }
 }
 
 private const val BUILD_ADVICE = "build the jar on such a machine: mvn install in bindings/jvm"
