@@ -1,6 +1,7 @@
 package fencelock
 
 import (
+	"errors"
 	"os"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -9,6 +10,10 @@ import (
 
 // moduleVariable is the environment variable that chooses what runs the clients, for tests.
 const moduleVariable = "FENCELOCK_MODULE"
+
+// buildAdvice says how a program gets the C library. Without the tag, a build succeeds even if it finds no library.
+const buildAdvice = "install the C library (`make install` in a clone of fencelock), and build with cgo and " +
+	"`-tags fencelock_native`; if its PREFIX is not /usr/local, set PKG_CONFIG_PATH to PREFIX/lib/pkgconfig"
 
 // engines are all that this program has, the native one first.
 func engines() []engine.Engine {
@@ -29,9 +34,25 @@ func choose(options *engine.ClientOptions) (engine.Engine, string, error) {
 	case wanted == "", wanted == "native" && engine.Native != nil:
 		return engine.Native, "native", nil
 	case wanted == "native":
-		return nil, "", invalid(moduleVariable + " is native, but this program was built without the C library; " +
-			"run fencelock-check, which says what is missing")
+		return nil, "", invalid(moduleVariable + " is native, but this program was built without the C library; " + buildAdvice)
 	default:
 		return nil, "", invalid(moduleVariable + " is neither native nor wasm; set one of them, or leave it out")
 	}
+}
+
+// adviseNative adds to the WebAssembly module's refusal of a URL how this client gets the C library.
+func adviseNative(err error, options *engine.ClientOptions) error {
+	var refusal *engine.Failure
+	if !errors.As(err, &refusal) || !refusal.NeedsNative {
+		return err
+	}
+	advice := buildAdvice
+	switch {
+	case options.TLSConfig != nil:
+		advice = "leave TLSConfig out, which the C library can't use"
+	case engine.Native != nil:
+		advice = "unset " + moduleVariable
+	}
+	refusal.Message += ". In Go, " + advice
+	return refusal
 }

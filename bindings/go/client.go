@@ -52,7 +52,7 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 	}
 	connected, err := chosen.Connect(ctx, &described)
 	if err != nil {
-		return nil, because(ctx, shown(err))
+		return nil, because(ctx, shown(adviseNative(err, &described)))
 	}
 	client := &Client{engine: connected, module: module}
 	// Leases keep the client, too.

@@ -20,6 +20,8 @@ export interface Listener {
 export const LAST_CALL = 2 ** 32 - 1;
 
 const UNSUPPORTED = 10;
+const NATIVE_ADVICE =
+    "Only Node itself can load that: run `npm install --include=optional fencelock`, or `make build-node` in a clone";
 
 const all = new Set<Session>();
 let latest: Session | undefined;
@@ -98,7 +100,10 @@ export class Session implements Users {
         const at = instance.calls.client(length, instance.now());
         const view = instance.record(at);
         if (view.getUint32(at + Field.KIND, true) === Kind.FAILED) {
-            return instance.failure(at);
+            const failure = instance.failure(at);
+            // No server was contacted yet, so only the backend can be unsupported.
+            const needsNative = failure.number === UNSUPPORTED;
+            return needsNative ? { ...failure, message: `${failure.message}. ${NATIVE_ADVICE}` } : failure;
         }
         Object.assign(this, JSON.parse(instance.recordText(at)) as { server: string; prefix: string });
         all.add(this);

@@ -74,4 +74,6 @@ func main() {
 		fmt.Println("Programs work without it, on Redis and Valkey.")
 		os.Exit(1)
 	}
+	fmt.Println("Build with -tags fencelock_native. Without the tag, a program only has the library if that is in\n" +
+		"/usr/local or /usr, and the build has no tag netgo.")
 }

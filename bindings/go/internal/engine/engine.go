@@ -170,6 +170,8 @@ type Failure struct {
 	Retryable, Ambiguous bool
 	// ByContext says that the caller's context ended the call before its answer.
 	ByContext bool
+	// NeedsNative says that the URL names a backend that only the native library has.
+	NeedsNative bool
 }
 
 func (f *Failure) Error() string { return f.Message }

@@ -87,6 +87,10 @@ func newSession(options *engine.ClientOptions) (*session, error) {
 	}
 	if made.err != nil {
 		s.timer.Stop()
+		if refusal, isOurs := made.err.(*engine.Failure); isOurs {
+			// No server was contacted yet, so only the backend can be unsupported.
+			refusal.NeedsNative = refusal.Code == engine.Unsupported
+		}
 		return nil, made.err
 	}
 	s.enrol()

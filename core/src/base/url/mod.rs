@@ -196,12 +196,13 @@ pub(crate) fn parse(text: &str) -> Result<Url> {
     redis::parse(url).map(Url::Redis)
 }
 
-/// The error of a URL for locks that the client without I/O does not have.
+/// The error of a URL for locks that the client without I/O does not have. Each host adds how its
+/// language gets the native library.
 pub(crate) fn without_engine(what: &str) -> Error {
     Error::new(
         ErrorKind::Unsupported,
         format!("fencelock's WebAssembly module has no locks on {what}"),
-        "use a Redis or Valkey, or the native library: with Rust, `make build-node` or `make install` builds it in a clone",
+        "use a Redis or Valkey, or fencelock's native library",
     )
 }
 
