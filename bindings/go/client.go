@@ -1,6 +1,7 @@
 package fencelock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"runtime"
@@ -74,7 +75,8 @@ func (c *Client) Close() error {
 }
 
 // Shutdown is a Close that lets running work finish. No new lock is acquired, and leases are renewed until they are
-// unlocked or ctx is done. The remaining leases are then released, and Shutdown returns the context's error.
+// unlocked or ctx is done. The remaining leases are then released, which takes 1 s at most, and Shutdown returns the
+// context's error.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer runtime.KeepAlive(c)
 	// A second call shortens the first one's time.
@@ -83,7 +85,7 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	if !stop() && err == nil {
 		return ctx.Err()
 	}
-	return err
+	return because(ctx, err)
 }
 
 // Holder is a client that holds a lock.
@@ -138,14 +140,33 @@ func (c *Client) ForceRelease(ctx context.Context, name string) (bool, error) {
 // because adds to an error that the context was done.
 func because(ctx context.Context, err error) error {
 	var ours *Error
-	if ctx.Err() == nil || !errors.As(err, &ours) {
+	if !errors.As(err, &ours) {
 		return err
 	}
-	if ours.Kind == ErrCancelled && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	ended := contextError(ctx)
+	if ended == nil {
+		return err
+	}
+	if ours.Kind == ErrCancelled && errors.Is(ended, context.DeadlineExceeded) {
 		ours.Kind, ours.Code, ours.Retryable = ErrTimeout, engine.Timeout, true
 	}
-	ours.causes = []error{ctx.Err(), context.Cause(ctx)}
+	ours.causes = []error{ended, cmp.Or(context.Cause(ctx), ended)}
 	return ours
+}
+
+// clockSkew is how much earlier than a context's deadline the engine's limit may end, as they use different clocks.
+const clockSkew = 2 * time.Millisecond
+
+// contextError is ctx.Err, which doesn't depend on whether the context's timer or the engine's has fired first.
+func contextError(ctx context.Context) error {
+	if deadline, has := ctx.Deadline(); has && time.Until(deadline) < clockSkew {
+		select {
+		case <-ctx.Done():
+		case <-time.After(engine.Grace):
+			return context.DeadlineExceeded
+		}
+	}
+	return ctx.Err()
 }
 
 // gaveUp makes the error of a call that its context has ended before it began, or without its answer.

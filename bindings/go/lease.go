@@ -135,16 +135,19 @@ func (l *Lease) Renew(ctx context.Context) error {
 // ErrUnavailable if the server did not confirm. After ErrUnavailable, the release is repeated in the background.
 func (l *Lease) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	return l.released(ctx, l.engine.Release())
+	return l.released(ctx, l.engine.Release(ctx))
 }
 
 // Close ends the lease's scope, as in `defer lease.Close()`. It is Unlock without a context, and does not wait for the
 // server's answer if [ConfirmRelease] is off. After Unlock or Close it does nothing.
 //
 // Close fails with ErrLost if the lease was lost, and with ErrUnavailable if it has waited for the server in vain.
-func (l *Lease) Close() error {
+func (l *Lease) Close() error { return l.leave(context.Background()) }
+
+// leave is Close with a context that limits the wait for the server's answer.
+func (l *Lease) leave(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	err := l.released(context.Background(), l.engine.Leave())
+	err := l.released(ctx, l.engine.Leave(ctx))
 	if err != nil && errors.Is(err, ErrNotHeld) {
 		return nil
 	}
@@ -152,16 +155,19 @@ func (l *Lease) Close() error {
 }
 
 // released ends a lease whose release has begun, and waits for the answer.
-func (l *Lease) released(ctx context.Context, answer func(context.Context) error) error {
+func (l *Lease) released(ctx context.Context, answer func() error) error {
 	l.end()
-	err := answer(ctx)
+	err := answer()
 	if err == nil {
 		return nil
 	}
 	if failure, isOurs := err.(*engine.Failure); isOurs && failure.ByContext {
+		if lost := l.Err(); errors.Is(lost, ErrLost) {
+			return because(ctx, lost)
+		}
 		return gaveUp(ctx, fmt.Sprintf("lock %q: %s", l.name, failure.Message))
 	}
-	return shown(err)
+	return because(ctx, shown(err))
 }
 
 // end cancels the context, if there is one.

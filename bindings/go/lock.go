@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -16,6 +18,9 @@ import (
 // Lock fails with ErrTimeout when ctx's deadline is over, and with ErrCancelled when ctx was cancelled. Nothing is left
 // behind then. If the server can't be reached until the deadline, or for 30 s without one, Lock fails with
 // ErrUnavailable. Other errors are ErrDenied, ErrClosed, ErrInvalidArgument and ErrBackend.
+//
+// At the deadline, Lock waits 20 ms at most for the server's last answer. Without that, errors.Is finds both ErrTimeout
+// and ErrUnavailable. It finds context.DeadlineExceeded in either case.
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Lease, error) {
 	leases, err := c.acquire(ctx, limitOf(ctx, options), options, name)
 	if err != nil {
@@ -55,6 +60,7 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption
 
 // WithLock acquires a lock, runs a function, and always releases the lock. The function's context is cancelled with
 // ctx, and when the lease is lost. After a loss, WithLock fails with ErrLost, joined with the function's own error.
+// Once ctx is done, the release continues in the background, as with [Lease.Unlock].
 func (c *Client) WithLock(
 	ctx context.Context, name string, work func(context.Context, *Lease) error, options ...LockOption,
 ) (err error) {
@@ -63,7 +69,7 @@ func (c *Client) WithLock(
 		return err
 	}
 	defer func() {
-		released := lease.Close()
+		released := lease.leave(ctx)
 		// A release without confirmation is no reason to do the work again.
 		if errors.Is(released, ErrLost) {
 			err = errors.Join(err, released)
@@ -108,6 +114,10 @@ func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.L
 		return nil, gaveUp(ctx, "the context was done before the call; pass one that is not")
 	}
 	granted, err := c.engine.Acquire(ctx, limit, locks)
+	if overdue, isOverdue := err.(*engine.Overdue); isOverdue {
+		go c.releaseLate(overdue)
+		return nil, overdueError(ctx, locks)
+	}
 	if err != nil {
 		err = shown(err)
 		var ours *Error
@@ -131,4 +141,29 @@ func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.L
 		leases[i] = newLease(ctx, c, locks[i].Name, granted[i])
 	}
 	return leases, nil
+}
+
+// releaseLate ends an acquire whose caller has left, and releases what it got.
+func (c *Client) releaseLate(overdue *engine.Overdue) {
+	defer runtime.KeepAlive(c)
+	late, _ := overdue.Finish()
+	for _, lease := range late {
+		// The engine repeats a release that is not confirmed.
+		_ = lease.Release(context.Background())()
+		lease.Forget()
+	}
+}
+
+// overdueError is the error of a wait whose end the server has not confirmed: the lock may be taken, or the server gone.
+func overdueError(ctx context.Context, locks []engine.Lock) error {
+	names := make([]string, len(locks))
+	for i, lock := range locks {
+		names[i] = strconv.Quote(lock.Name)
+	}
+	return &Error{
+		Kind: ErrTimeout, Code: engine.Timeout, Lock: locks[0].Name, Retryable: true,
+		Message: fmt.Sprintf("lock %s: not acquired before the deadline, as it is still held or the server did not answer; "+
+			"allow more time, or check the server", strings.Join(names, " or ")),
+		causes: []error{ErrUnavailable, ctx.Err(), context.Cause(ctx)},
+	}
 }

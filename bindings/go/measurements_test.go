@@ -108,6 +108,8 @@ func TestMetricsAndSpansAgreeOnHowAContextEnds(t *testing.T) {
 	defer cancel()
 	_, err = client.Lock(late, "a", group)
 	expect(t, err, ErrTimeout)
+	// The wait may end after its call, and must not pass for the next one.
+	m.await("fencelock.acquires", "acquire_timeout", 1)
 	unwanted, cancel := context.WithTimeout(t.Context(), time.Hour)
 	done := make(chan error, 1)
 	go func() { done <- client.WithLock(unwanted, "a", nil, group) }()

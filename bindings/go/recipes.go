@@ -61,7 +61,7 @@ func Keep(keep time.Duration) LockOption { return LockOption{keep: max(keep, tim
 //
 // All hosts may call it, at any time. One host runs the job, and the others wait until the job is done. If that host
 // dies, or the job fails, the next host runs it. The job's context and the errors are those of [Client.WithLock]. After
-// ErrLost, another host may run the job again.
+// ErrLost, another host may run the job again. Once records a finished job even if ctx is done by then, and waits for that.
 func (c *Client) Once(
 	ctx context.Context, name, tick string, job func(context.Context, *Lease) error, options ...LockOption,
 ) (ran bool, err error) {

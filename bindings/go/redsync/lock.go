@@ -59,10 +59,6 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 			err = m.queue(ctx, left, isTaken(err))
 		}
 	}
-	// The engine's limit may end a moment before the context that it is made of.
-	if deadline, has := ctx.Deadline(); err != nil && has && time.Until(deadline) < 2*time.Millisecond {
-		<-ctx.Done()
-	}
 	if err != nil && ctx.Err() != nil {
 		return ErrFailed
 	}

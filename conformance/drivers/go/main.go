@@ -167,8 +167,9 @@ func (r request) options() []fencelock.LockOption {
 	if group, has := r.args["group"]; has {
 		options = append(options, fencelock.Group(group))
 	}
-	if r.args["timeout"] == "0" {
-		options = append(options, fencelock.WaitAtMost(0))
+	// Scenarios check the server's reason for a timeout, which a call doesn't wait for after its context's deadline.
+	if _, has := r.args["timeout"]; has {
+		options = append(options, fencelock.WaitAtMost(r.millis("timeout", 0)))
 	}
 	if r.args["shared"] != "" {
 		options = append(options, fencelock.Shared(true))
@@ -176,24 +177,12 @@ func (r request) options() []fencelock.LockOption {
 	return options
 }
 
-// patience is the request's context with its time limit, if it has one. A context can't ask for a single attempt.
-func (r request) patience() (context.Context, context.CancelFunc) {
-	if timeout, has := r.args["timeout"]; has && timeout != "0" {
-		return context.WithTimeout(r.ctx, r.millis("timeout", 0))
-	}
-	return r.ctx, func() {}
-}
-
 func (r request) take() (*fencelock.Lease, error) {
-	ctx, cancel := r.patience()
-	defer cancel()
-	return r.client().Lock(ctx, r.args["name"], r.options()...)
+	return r.client().Lock(r.ctx, r.args["name"], r.options()...)
 }
 
 func (r request) together() (string, error) {
-	ctx, cancel := r.patience()
-	defer cancel()
-	both, err := r.client().LockAll(ctx, []string{r.args["name"], r.args["with"]}, r.options()...)
+	both, err := r.client().LockAll(r.ctx, []string{r.args["name"], r.args["with"]}, r.options()...)
 	if err != nil {
 		return "", err
 	}

@@ -44,9 +44,10 @@ func LogValue(name, text string) any {
 	return text
 }
 
-// Client is the client of one URL. Any number of goroutines may use it. All errors are Failures.
+// Client is the client of one URL. Any number of goroutines may use it. Errors are Failures.
 type Client interface {
 	// Acquire takes a lock, or several, all or none: it waits so long at most, and makes one attempt if that is 0.
+	// It returns at the deadline of ctx, with an [*Overdue] if it has not ended by then.
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
 	Inspect(ctx context.Context, name string) (Inspection, error)
 	ForceRelease(ctx context.Context, name string) (bool, error)
@@ -74,9 +75,10 @@ type Lease interface {
 	Renew(ctx context.Context) error
 	MarkDone(ctx context.Context) error
 	// Release releases the lock: it is not held from here on. The function that it returns waits for the server's answer.
-	Release() (answer func(context.Context) error)
+	// Both return when ctx is done, within the [Grace].
+	Release(ctx context.Context) (answer func() error)
 	// Leave is Release for the end of a scope: a lock with ConfirmRelease off has no answer to wait for.
-	Leave() (answer func(context.Context) error)
+	Leave(ctx context.Context) (answer func() error)
 	// Watch has a loss told, once, to a function that must not block.
 	Watch(lost func(error))
 	// Unwatch has it told no more.
@@ -188,28 +190,4 @@ const Unanswered = "the caller did not wait for the answer"
 const InBackground = "the context was done; the release goes on in the background"
 
 // Answered is the answer of a release that nobody has to wait for.
-func Answered(context.Context) error { return nil }
-
-// timerGrace is how much later than a context's the engine's own time limit may be, which says more: whether
-// somebody has the lock, or the server is silent.
-const timerGrace = 300 * time.Millisecond
-
-// Await waits for what comes of a call that has the context's deadline as a limit of its own; false if nothing came.
-func Await[T any](ctx context.Context, done <-chan T) (told T, came bool) {
-	select {
-	case told = <-done:
-		return told, true
-	case <-ctx.Done():
-	}
-	if ctx.Err() != context.DeadlineExceeded {
-		return told, false
-	}
-	grace := time.NewTimer(timerGrace)
-	defer grace.Stop()
-	select {
-	case told = <-done:
-		return told, true
-	case <-grace.C:
-		return told, false
-	}
-}
+func Answered() error { return nil }

@@ -6,13 +6,18 @@ package native
 import "C"
 
 import (
+	"context"
 	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
+
+// longestBlock is how long fencelock_acquire_or_begin and fencelock_release_or_begin block at most.
+const longestBlock = 300 * time.Millisecond
 
 // outcome is the content of an event.
 type outcome struct {
@@ -144,8 +149,12 @@ func (c *calls) passOn(client *C.fencelock_client, wait C.uint64_t) bool {
 // begin counts a call until end. Its caller defers end.
 func (c *calls) begin() { c.underWay.Add(1) }
 
-// isAlone says whether a call may block its thread for a moment. That is fastest if no other call is under way.
-// Many calls at once are faster on one connection, and need no threads.
-func (c *calls) isAlone() C.int32_t { return flag(c.underWay.Load() == 1) }
+// mayBlock says whether a call may block its thread for a moment. That is fastest if no other call is under way.
+// Many calls at once are faster on one connection, and need no threads. Nothing interrupts the blocked thread, so the
+// deadline must leave time for it.
+func (c *calls) mayBlock(ctx context.Context) C.int32_t {
+	deadline, has := ctx.Deadline()
+	return flag(c.underWay.Load() == 1 && (!has || time.Until(deadline) > longestBlock))
+}
 
 func (c *calls) end() { c.underWay.Add(-1) }

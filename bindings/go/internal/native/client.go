@@ -20,7 +20,32 @@ type client struct {
 	known  knownOptions
 }
 
+// Connect returns when ctx is done, though the library notices a cancel only after up to 50 ms.
 func (library) Connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, error) {
+	type result struct {
+		client engine.Client
+		err    error
+	}
+	done := make(chan result)
+	go func() {
+		client, err := connect(ctx, from)
+		select {
+		case done <- result{client, err}:
+		case <-ctx.Done():
+			if err == nil {
+				client.Free()
+			}
+		}
+	}()
+	select {
+	case connected := <-done:
+		return connected.client, connected.err
+	case <-ctx.Done():
+		return nil, engine.GaveUp(engine.Unanswered)
+	}
+}
+
+func connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, error) {
 	var options *C.fencelock_client_options
 	var cancel *C.fencelock_cancel
 	C.fencelock_client_options_new(&options, nil)
@@ -78,24 +103,25 @@ func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine
 	// again and again, a goroutine that calls C for 10 ms without letting others run.
 	runtime.Gosched()
 	status := C.fencelock_go_acquire(
-		c.native, bytes, length, millis(wait), options, c.calls.isAlone(), C.uintptr_t(number), &out, &failed)
-	told := outcome{lease: out.lease, fence: uint64(out.fence)}
+		c.native, bytes, length, millis(wait), options, c.calls.mayBlock(ctx), C.uintptr_t(number), &out, &failed)
 	if status != C.FENCELOCK_OK {
 		return nil, taken(status, failed)
 	}
-	if told.lease == nil {
-		defer C.fencelock_cancel_free(out.cancel)
-		done := c.calls.wait(number)
-		var came bool
-		if told, came = engine.Await(ctx, done); !came {
-			C.fencelock_cancel_fire(out.cancel, nil)
-			told = <-done
+	if out.lease != nil {
+		return c.granted(outcome{lease: out.lease, fence: uint64(out.fence)}, len(locks)), nil
+	}
+	done, token := c.calls.wait(number), out.cancel
+	cancel := func() outcome {
+		C.fencelock_cancel_fire(token, nil)
+		return <-done
+	}
+	return engine.AwaitAcquire(ctx, wait, done, cancel, func(told outcome) ([]engine.Lease, error) {
+		C.fencelock_cancel_free(token)
+		if told.err != nil {
+			return nil, told.err
 		}
-	}
-	if told.err != nil {
-		return nil, told.err
-	}
-	return c.granted(told, len(locks)), nil
+		return c.granted(told, len(locks)), nil
+	})
 }
 
 // granted gives the leases of locks that were taken together, the first of which C has told.

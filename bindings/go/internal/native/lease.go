@@ -82,31 +82,29 @@ func (l *lease) await(ctx context.Context, call func() error) error {
 	return err
 }
 
-func (l *lease) Release() func(context.Context) error { return l.release(false) }
+func (l *lease) Release(ctx context.Context) func() error { return l.release(ctx, false) }
 
-func (l *lease) Leave() func(context.Context) error { return l.release(true) }
+func (l *lease) Leave(ctx context.Context) func() error { return l.release(ctx, true) }
 
-func (l *lease) release(leaves bool) func(context.Context) error {
+func (l *lease) release(ctx context.Context, leaves bool) func() error {
 	number := l.calls.number()
 	var done C.int32_t
 	var failed *C.fencelock_error
 	l.calls.begin()
-	status := C.fencelock_go_release(l.native, flag(leaves), l.calls.isAlone(), C.uintptr_t(number), &done, &failed)
+	status := C.fencelock_go_release(l.native, flag(leaves), l.calls.mayBlock(ctx), C.uintptr_t(number), &done, &failed)
 	if status == C.FENCELOCK_OK && done != 0 {
 		l.calls.end()
 		return engine.Answered
 	}
-	return func(ctx context.Context) error {
+	return func() error {
 		defer l.calls.end()
 		if status != C.FENCELOCK_OK {
 			return taken(status, failed)
 		}
-		select {
-		case told := <-l.calls.wait(number):
+		if told, ok := engine.Await(ctx, l.calls.wait(number)); ok {
 			return told.err
-		case <-ctx.Done():
-			return engine.GaveUp(engine.InBackground)
 		}
+		return engine.GaveUp(engine.InBackground)
 	}
 }
 

@@ -17,6 +17,8 @@ const (
 	nextAddress = 250 * time.Millisecond
 	keepAlive   = 30 * time.Second
 	readAtOnce  = 64 * 1024
+	// Limits catchUp, as a server may send without end.
+	mostCatchUpReads = 16
 	// A connection that is closed may still write for so long.
 	lastWrite = time.Second
 	// All addresses of a name share this time. The module gives up before.
@@ -42,9 +44,11 @@ type connection struct {
 	reading reading
 	// The goroutine that has locked the session owns it.
 	isOpen bool
-	// Guards the fields below.
+	// Guards the fields below. The first two don't change once the connection is open.
 	mutex  sync.Mutex
-	socket net.Conn
+	socket *socket
+	// The socket, or TLS on it.
+	stream net.Conn
 	// What is not written yet, and room for what comes next.
 	pending, spare []byte
 	// Whether a goroutine writes: it also writes what others add.
@@ -63,14 +67,13 @@ func (s *session) dial(number uint32, where []byte) *connection {
 }
 
 func (c *connection) serve() {
-	defer c.cancel()
-	socket, err := open(c.ctx, c.to, c.session.tls)
+	defer c.close()
+	socket, stream, err := open(c.ctx, c.to, c.session.tls)
 	if err != nil {
-		c.broken(causeOf(c.to, err), err)
+		c.told(func(now float64) { c.reportBroken(causeOf(c.to, err), err, now) })
 		return
 	}
-	defer socket.Close()
-	if !c.begin(socket) {
+	if !c.begin(socket, stream) {
 		return
 	}
 	c.told(func(now float64) {
@@ -81,31 +84,52 @@ func (c *connection) serve() {
 	}
 }
 
-// read reads once, and tells the module what has come; false at the end of the connection.
+// read waits for input once, and passes it to the module; false at the end of the connection.
 func (c *connection) read() bool {
-	count, err := c.socket.Read(c.reading.buffer)
-	if count > 0 {
-		received := c.reading.buffer[:count]
-		c.toldBy(c, func(now float64) {
-			c.session.module.Xreceived(int32(c.number), c.session.put(received), now)
-		})
-	}
+	err := c.socket.awaitInput()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		// Somebody else is to read, or the caller's context is done.
 		err = c.socket.SetReadDeadline(time.Time{})
 	}
-	if err == nil {
-		return true
-	}
-	c.broken(afterHandshake(c.to, err), err)
-	return false
+	c.toldBy(c, func(now float64) {
+		if c.deliver(now) && err != nil {
+			c.reportBroken(causeNetwork, err, now)
+		}
+	})
+	return c.ctx.Err() == nil
 }
 
-func (c *connection) broken(cause int32, err error) {
-	c.told(func(now float64) {
-		delete(c.session.connections, c.number)
-		c.session.module.Xbroken(int32(c.number), cause, c.session.put([]byte(reason(err))), now)
-	})
+// catchUp passes input to the module that the connection's reader has not taken yet. The session must be locked.
+func (c *connection) catchUp(now float64) {
+	for range mostCatchUpReads {
+		if !c.isOpen || !c.socket.pollInput() || !c.deliver(now) {
+			return
+		}
+	}
+}
+
+// deliver passes the socket's input to the module; false at the end of the connection. The session must be locked.
+func (c *connection) deliver(now float64) bool {
+	for {
+		count, err := c.stream.Read(c.reading.buffer)
+		if count > 0 {
+			c.session.module.Xreceived(int32(c.number), c.session.put(c.reading.buffer[:count]), now)
+		}
+		if errors.Is(err, errNoInput) {
+			return true
+		}
+		if err != nil {
+			c.reportBroken(afterHandshake(c.to, err), err, now)
+			return false
+		}
+	}
+}
+
+// reportBroken closes the connection, and tells the module why. The session must be locked.
+func (c *connection) reportBroken(cause int32, err error, now float64) {
+	delete(c.session.connections, c.number)
+	c.close()
+	c.session.module.Xbroken(int32(c.number), cause, c.session.put([]byte(reason(err))), now)
 }
 
 // told tells the module something, if the connection is still one of its own.
@@ -121,10 +145,10 @@ func (c *connection) toldBy(reader *connection, tell func(now float64)) {
 }
 
 // begin keeps the socket; false if it is not wanted any more.
-func (c *connection) begin(socket net.Conn) bool {
+func (c *connection) begin(socket *socket, stream net.Conn) bool {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	c.socket = socket
+	c.socket, c.stream = socket, stream
 	return !c.isClosed
 }
 
@@ -133,13 +157,14 @@ func (c *connection) close() {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	c.isClosed = true
-	if c.socket != nil {
-		// What was added before is still to go out.
-		if c.isWriting || len(c.pending) > 0 {
-			_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrite))
-			return
-		}
-		_ = c.socket.Close()
+	if c.socket == nil {
+		return
+	}
+	// The socket may stay open for its last writes, which its reader must not wait for.
+	_ = c.socket.SetReadDeadline(past)
+	// Otherwise flush closes it, after what was added before.
+	if !c.isWriting && len(c.pending) == 0 {
+		_ = c.stream.Close()
 	}
 }
 
@@ -150,7 +175,7 @@ func (c *connection) add(bytes []byte) {
 	c.pending = append(c.pending, bytes...)
 }
 
-// flush writes what was added, unless another goroutine does.
+// flush writes what was added, unless another goroutine does. It never waits for the server.
 func (c *connection) flush() {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -163,28 +188,38 @@ func (c *connection) flush() {
 		c.pending = c.spare[:0]
 		c.mutex.Unlock()
 		// A failure is what the reader hears of, too.
-		_, _ = c.socket.Write(bytes)
+		_, _ = c.stream.Write(bytes)
 		c.mutex.Lock()
 		c.spare = bytes[:0]
 	}
 	c.isWriting = false
 	if c.isClosed {
-		_ = c.socket.Close()
+		_ = c.stream.Close()
 	}
 }
 
-func open(ctx context.Context, to *place, given *tls.Config) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: dialTime, FallbackDelay: nextAddress, KeepAlive: keepAlive}
+// open connects. The stream is the socket, or TLS on it.
+func open(ctx context.Context, to *place, given *tls.Config) (opened *socket, stream net.Conn, err error) {
+	network, address := "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port))
 	if to.Path != "" {
-		return dialer.DialContext(ctx, "unix", to.Path)
+		network, address = "unix", to.Path
 	}
-	socket, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
-	if err != nil || to.TLS == nil {
-		return socket, err
-	}
-	private, err := secured(ctx, socket, to.TLS, given)
+	dialer := net.Dialer{Timeout: dialTime, FallbackDelay: nextAddress, KeepAlive: keepAlive}
+	conn, err := dialer.DialContext(ctx, network, address)
 	if err != nil {
-		_ = socket.Close()
+		return nil, nil, err
 	}
-	return private, err
+	if opened, err = newSocket(conn); err != nil {
+		return nil, nil, err
+	}
+	if to.Path != "" || to.TLS == nil {
+		return opened, opened, nil
+	}
+	opened.isShakingHands = true
+	if stream, err = secured(ctx, opened, to.TLS, given); err != nil {
+		_ = opened.Close()
+		return nil, nil, err
+	}
+	opened.isShakingHands = false
+	return opened, stream, nil
 }

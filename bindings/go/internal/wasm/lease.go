@@ -97,26 +97,24 @@ func (s *session) acquire(ctx context.Context, wait time.Duration, locks []engin
 		return nil, refused
 	}
 	call.wait(ctx)
-	granted, came := engine.Await(ctx, call.done)
-	if !came {
-		wasWaiting := false
+	cancel := func() told {
 		s.run(func(now float64) {
-			if _, wasWaiting = s.calls[call.number]; wasWaiting {
+			// Otherwise the result came at the last moment.
+			if _, isWaiting := s.calls[call.number]; isWaiting {
 				delete(s.calls, call.number)
+				what := fmt.Sprintf("lock %q: the wait was cancelled; acquire again if still wanted", locks[0].Name)
+				call.done <- told{err: &engine.Failure{Code: engine.Cancelled, Message: what, Lock: locks[0].Name}}
 				s.module.Xgive_up(int32(call.number), now)
 			}
 		})
-		if wasWaiting {
-			what := fmt.Sprintf("lock %q: the wait was cancelled; acquire again if still wanted", locks[0].Name)
-			return nil, &engine.Failure{Code: engine.Cancelled, Message: what, Lock: locks[0].Name}
+		return <-call.done
+	}
+	return engine.AwaitAcquire(ctx, wait, call.done, cancel, func(result told) ([]engine.Lease, error) {
+		if result.err != nil {
+			return nil, result.err
 		}
-		// It came at the last moment.
-		granted = <-call.done
-	}
-	if granted.err != nil {
-		return nil, granted.err
-	}
-	return s.granted(granted, locks), nil
+		return s.granted(result, locks), nil
+	})
 }
 
 // granted gives the leases of locks that were taken together, given the event of the first one.
@@ -205,13 +203,19 @@ func (l *lease) MarkDone(ctx context.Context) error {
 	return err
 }
 
-func (l *lease) Release() func(context.Context) error {
+func (l *lease) Release(ctx context.Context) func() error {
 	s := l.session
 	call := s.begin(func(call uint32, now float64) {
 		s.module.Xrelease(l.number, int32(call), never, now)
 	})
-	return func(ctx context.Context) error {
-		_, err := s.answer(ctx, call, engine.InBackground)
+	return func() error {
+		call.wait(ctx)
+		result, ok := engine.Await(ctx, call.done)
+		if !ok {
+			s.forget(call.number)
+			return engine.GaveUp(engine.InBackground)
+		}
+		err := result.err
 		l.isReleased.Store(err == nil)
 		if failure, isOurs := err.(*engine.Failure); isOurs && failure.Lock == "" && failure.Code == engine.NotHeld {
 			// The module has forgotten it.
@@ -221,11 +225,11 @@ func (l *lease) Release() func(context.Context) error {
 	}
 }
 
-func (l *lease) Leave() func(context.Context) error {
+func (l *lease) Leave(ctx context.Context) func() error {
 	hasLeft := false
 	l.session.run(func(now float64) { hasLeft = l.session.module.Xleave(l.number, now) != 0 })
 	if !hasLeft {
-		return l.Release()
+		return l.Release(ctx)
 	}
 	l.isReleased.Store(true)
 	return engine.Answered

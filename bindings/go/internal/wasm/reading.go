@@ -22,6 +22,7 @@ const (
 // reading says who reads a connection. A caller that waits alone reads it itself: to be woken by another goroutine would
 // take it longer than the module does.
 type reading struct {
+	// The goroutine that has locked the session owns it.
 	buffer []byte
 	// Guards the fields below.
 	mutex sync.Mutex

@@ -106,10 +106,12 @@ func (s *session) runBy(reader *connection, call func(now float64)) {
 	if !s.ended {
 		s.turn(call)
 	}
-	if s.hasAnswered && reader == nil {
+	if s.hasAnswered {
 		// A caller that reads would not see that its call has ended.
 		for _, connection := range s.connections {
-			connection.interrupt()
+			if connection != reader {
+				connection.interrupt()
+			}
 		}
 	}
 	s.hasAnswered = false
@@ -166,18 +168,14 @@ type pending struct {
 
 // call begins a call, and waits for its end.
 func (s *session) call(ctx context.Context, begin func(call uint32, now float64)) (told, error) {
-	return s.answer(ctx, s.begin(begin), engine.Unanswered)
-}
-
-// answer waits for the end of a call. A caller that does not has this error.
-func (s *session) answer(ctx context.Context, call pending, unanswered string) (told, error) {
+	call := s.begin(begin)
 	call.wait(ctx)
 	select {
 	case told := <-call.done:
 		return told, told.err
 	case <-ctx.Done():
 		s.forget(call.number)
-		return told{}, engine.GaveUp(unanswered)
+		return told{}, engine.GaveUp(engine.Unanswered)
 	}
 }
 
@@ -211,17 +209,21 @@ func (s *session) begin(begin func(call uint32, now float64)) pending {
 	return call
 }
 
-// forget drops a call; false if it has ended already.
-func (s *session) forget(number uint32) bool {
+// forget drops a call.
+func (s *session) forget(number uint32) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	_, isWaiting := s.calls[number]
 	delete(s.calls, number)
-	return isWaiting
 }
 
+// wake runs the module's timers. It first passes on the replies that have arrived, or the module would take the server
+// for silent, and drop the connection. In a busy program they can be seconds old: Go runs a timer's goroutine next, but
+// a goroutine that the network wakes only after all others. So a renewal needs no goroutine but the timer's.
 func (s *session) wake() {
 	s.run(func(now float64) {
+		for _, connection := range s.connections {
+			connection.catchUp(now)
+		}
 		s.timerAt = never
 		s.module.Xwake(now)
 	})
