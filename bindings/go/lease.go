@@ -15,7 +15,7 @@ import (
 // number of goroutines may use it.
 //
 // Unlock every lease. If the garbage collector finds a forgotten one, its renewal stops, a warning names the lock, and
-// the lease expires.
+// the lease expires. [Lease.Context] says when a lease is not collected.
 type Lease struct {
 	_ noCopy
 	*holding
@@ -30,9 +30,11 @@ type holding struct {
 	// A client that was collected first would release the lock, on which the program may still rely.
 	client *Client
 	// Guards the fields below.
-	mutex  sync.Mutex
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	mutex sync.Mutex
+	// The context of [Lease.Context], without its reference to the lease; nil until it is needed.
+	ctx context.Context
+	// Set with the first context, and never changed.
+	contexts *leaseContexts
 }
 
 func newLease(ctx context.Context, client *Client, name string, granted engine.Lease) *Lease {
@@ -40,8 +42,10 @@ func newLease(ctx context.Context, client *Client, name string, granted engine.L
 	lease := &Lease{holding: held, name: name, values: context.WithoutCancel(ctx)}
 	runtime.AddCleanup(lease, func(held *holding) {
 		held.engine.Forget()
-		if held.cancel != nil {
-			held.cancel(fmt.Errorf("fencelock: the lease of lock %q was discarded without Unlock", name))
+		held.mutex.Lock()
+		defer held.mutex.Unlock()
+		if held.contexts != nil {
+			held.contexts.end(fmt.Errorf("fencelock: the lease of lock %q was discarded without Unlock", name))
 		}
 	}, held)
 	return lease
@@ -73,33 +77,6 @@ func (l *Lease) Replicas() int {
 func (l *Lease) Waited() time.Duration {
 	defer runtime.KeepAlive(l)
 	return l.engine.Waited()
-}
-
-// Context is cancelled when the lease is lost, before another client can get the lock, and when it is unlocked.
-// context.Cause says which. It has the values of the context that the lock was acquired with, but not its time limit,
-// which is only for the wait. This context, and every context made of it, keeps the lease from being collected.
-func (l *Lease) Context() context.Context {
-	defer runtime.KeepAlive(l)
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	if l.ctx != nil {
-		return leaseContext{l.ctx, l}
-	}
-	ctx, cancel := context.WithCancelCause(l.values)
-	l.ctx, l.cancel = ctx, cancel
-	l.engine.Watch(func(loss error) { cancel(shown(loss)) })
-	// A closed client tells no more.
-	if err := l.Err(); err != nil {
-		cancel(err)
-	}
-	return leaseContext{ctx, l}
-}
-
-// leaseContext keeps a lease from being collected. A holding has the plain context, as it would otherwise keep its own
-// lease.
-type leaseContext struct {
-	context.Context
-	lease *Lease
 }
 
 // Held says whether the lock is held at this moment. It needs no round trip.
@@ -170,12 +147,12 @@ func (l *Lease) released(ctx context.Context, answer func() error) error {
 	return because(ctx, shown(err))
 }
 
-// end cancels the context, if there is one.
+// end cancels the lease's contexts, if it has any.
 func (l *Lease) end() {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	if l.cancel != nil {
+	if l.contexts != nil {
 		l.engine.Unwatch()
-		l.cancel(l.Err())
+		l.contexts.end(l.Err())
 	}
 }

@@ -75,9 +75,8 @@ func (c *Client) WithLock(
 			err = errors.Join(err, released)
 		}
 	}()
-	held, cancel := context.WithCancelCause(ctx)
+	held, cancel := lease.contextWithin(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
 	return work(held, lease)
 }
 

@@ -86,7 +86,7 @@ func (s *session) carryOut() {
 			if lost := s.watched[of]; lost != nil {
 				delete(s.watched, of)
 				loss := s.record(s.module.Xcheck(int32(of), s.now()))
-				lost(loss.err)
+				s.losses = append(s.losses, func() { lost(loss.err) })
 			}
 		case kindLog:
 			s.lines = append(s.lines, s.record(int32(at)))

@@ -41,7 +41,9 @@ type session struct {
 	timer   *time.Timer
 	timerAt float64
 	logRank int32
-	// Connections with something to write, and lines for the log: done when the module is not locked any more.
+	// Losses to report, connections with something to write, and lines for the log: done when the module is not locked
+	// any more. Cancelling a context calls its parent, which may be that of another lease, and may call the module.
+	losses  []func()
 	toWrite []*connection
 	lines   []told
 	// Whether calls have ended since the module was locked.
@@ -115,9 +117,12 @@ func (s *session) runBy(reader *connection, call func(now float64)) {
 		}
 	}
 	s.hasAnswered = false
-	toWrite, lines := s.toWrite, s.lines
-	s.toWrite, s.lines = nil, nil
+	losses, toWrite, lines := s.losses, s.toWrite, s.lines
+	s.losses, s.toWrite, s.lines = nil, nil, nil
 	s.mutex.Unlock()
+	for _, report := range losses {
+		report()
+	}
 	for _, connection := range toWrite {
 		connection.flush()
 	}
@@ -251,7 +256,7 @@ func (s *session) end(bug any) {
 	}
 	for lease, lost := range s.watched {
 		delete(s.watched, lease)
-		lost(s.lost())
+		go lost(s.lost())
 	}
 }
 
