@@ -93,7 +93,7 @@ type leaseContexts struct {
 	pinned atomic.Pointer[Lease]
 	// Guards the fields below. It is never held during a call of the engine or of a context.
 	mutex   sync.Mutex
-	timer   *time.Timer
+	timer   *engine.Alarm
 	cancels []context.CancelCauseFunc
 	// Why the lease has ended; nil before.
 	cause error
@@ -101,7 +101,7 @@ type leaseContexts struct {
 
 func newLeaseContexts(lease *Lease) *leaseContexts {
 	unpinned := weak.Make(lease)
-	return &leaseContexts{timer: time.AfterFunc(engine.Forever, func() {
+	return &leaseContexts{timer: engine.NewAlarm(func() {
 		if lease := unpinned.Value(); lease != nil {
 			lease.refreshExpiry()
 		}
@@ -123,10 +123,9 @@ func (c *leaseContexts) setExpiry(expiry time.Time) {
 	}
 }
 
-// mayHaveExpired also compares the time of day, as Go's monotonic clock stops while the machine sleeps.
 func (c *leaseContexts) mayHaveExpired() bool {
-	expiry, now := c.expiry.Load(), time.Now()
-	return expiry == nil || !now.Before(*expiry) || now.UnixNano() >= expiry.UnixNano()
+	expiry := c.expiry.Load()
+	return expiry == nil || engine.IsPast(*expiry)
 }
 
 func (c *leaseContexts) pin(lease *Lease) {

@@ -50,7 +50,9 @@ func TestAContextHasEndedAsSoonAsItsLeaseHas(t *testing.T) {
 		err := client.WithLock(t.Context(), name, func(ctx context.Context, lease *Lease) error {
 			held := lease.Context()
 			// The timer is starved, too.
+			lease.contexts.mutex.Lock()
 			lease.contexts.timer.Stop()
+			lease.contexts.mutex.Unlock()
 			testredis.Eventually(t, "the lease has expired", func() bool { return !lease.Held() })
 			if !hasEnded(ctx) || !hasEnded(held) {
 				t.Fatalf("[broken promise] %s shows a context alive after its lease", name)

@@ -151,6 +151,13 @@ type lease struct {
 	name   string
 	// Whether its release is over for the holder.
 	isReleased atomic.Bool
+	seen       atomic.Pointer[validity]
+}
+
+// validity is the module's answer to how long a lease lasts. It stands until the session's next turn.
+type validity struct {
+	turn   uint64
+	expiry time.Time
 }
 
 func (l *lease) Fence() uint64 { return l.fence }
@@ -169,8 +176,19 @@ func (l *lease) IsDone() bool {
 	return look(l.session, false, func(float64) bool { return l.session.module.Xis_done(l.number) != 0 })
 }
 
+// IsHeld doesn't lock the session while the last answer stands. Workers call it in loops, and one that is preempted with
+// the session locked holds up all renewals until it runs again.
 func (l *lease) IsHeld() bool {
-	return look(l.session, false, func(now float64) bool { return l.session.module.Xis_held(l.number, now) != 0 })
+	s := l.session
+	if seen := l.seen.Load(); seen != nil && seen.turn == s.turns.Load() && !engine.IsPast(seen.expiry) {
+		return true
+	}
+	asked := time.Now()
+	return look(s, false, func(now float64) bool {
+		remaining := time.Duration(s.module.Xremaining(l.number, now) * float64(time.Millisecond))
+		l.seen.Store(&validity{turn: s.turns.Load(), expiry: asked.Add(remaining)})
+		return s.module.Xis_held(l.number, now) != 0
+	})
 }
 
 func (l *lease) Remaining() time.Duration {
@@ -180,6 +198,9 @@ func (l *lease) Remaining() time.Duration {
 }
 
 func (l *lease) Check() error {
+	if l.IsHeld() {
+		return nil
+	}
 	s := l.session
 	return look(s, s.lost(), func(now float64) error {
 		checked := s.record(s.module.Xcheck(l.number, now))

@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -25,6 +26,8 @@ var never = math.Inf(1)
 type session struct {
 	// The program's own settings for TLS; nil if it gave none.
 	tls *tls.Config
+	// Counts the calls that may have changed the module. It grows only while the session is locked.
+	turns atomic.Uint64
 	// One goroutine calls the module at a time. The fields below belong to it.
 	mutex  sync.Mutex
 	module *module.Module
@@ -38,7 +41,7 @@ type session struct {
 	// Plain locks that the module knows.
 	locks   map[string]uint32
 	clock   clock
-	timer   *time.Timer
+	timer   *engine.Alarm
 	timerAt float64
 	logRank int32
 	// Losses to report, connections with something to write, and lines for the log: done when the module is not locked
@@ -79,7 +82,7 @@ func newSession(options *engine.ClientOptions) (*session, error) {
 	if is := s.module.Xversion(); is != version {
 		return nil, internal(fmt.Sprintf("the module speaks version %d of its interface, and this package %d", is, version))
 	}
-	s.timer = time.AfterFunc(math.MaxInt64, s.wake)
+	s.timer = engine.NewAlarm(s.wake)
 	var made told
 	s.run(func(now float64) {
 		made = s.record(s.module.Xclient(s.putClient(options), now))
@@ -139,6 +142,7 @@ func (s *session) turn(call func(now float64)) {
 			s.end(bug)
 		}
 	}()
+	s.turns.Add(1)
 	if rank := logRank.Load(); rank != s.logRank {
 		s.logRank = rank
 		s.module.Xlog(rank)
@@ -243,6 +247,7 @@ func (s *session) hasEnded() bool {
 // end is called after a bug: no call comes back, and every lease is lost.
 func (s *session) end(bug any) {
 	s.ended = true
+	s.turns.Add(1)
 	if s.panic == "" {
 		s.panic = fmt.Sprint(bug)
 	}
