@@ -55,8 +55,8 @@ func withDeadline(t *testing.T, name string, call func(context.Context) error) e
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(30 * time.Second):
-		t.Fatalf("%s has ignored its deadline", name)
+	case <-time.After(10 * time.Second):
+		t.Fatalf("[timing] %s has not returned 10 s after its deadline", name)
 		return nil
 	}
 }

@@ -18,7 +18,7 @@ import (
 // Its Err and Done methods look at the clock, so they are right even if the program is too busy to run a timer.
 //
 // The context keeps the lease from being collected. After a call of its Done method, which deriving a context also
-// makes, the lease is renewed until it is unlocked or lost: a goroutine may be waiting for nothing but that channel.
+// makes, the lease is renewed until it is unlocked or lost: a goroutine may be waiting only for that channel.
 func (l *Lease) Context() context.Context {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
