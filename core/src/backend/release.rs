@@ -2,10 +2,21 @@
 //! no socket.
 
 use super::Released;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, ErrorKind, Result};
 
 /// How often a release is sent if its answer is lost, before the caller gets the error.
 const TRIES: u32 = 4;
+
+/// Whether a release or a cancel that failed like this is sent again in the background. Otherwise
+/// the lock stays taken for its TTL, so that is also done if a permission is missing: it may be
+/// granted again meanwhile.
+pub(crate) fn is_worth_retrying(error: &Error) -> bool {
+    match error.kind() {
+        ErrorKind::Denied => true,
+        ErrorKind::Backend => error.is_retryable() || error.is_ambiguous(),
+        _ => error.is_retryable(),
+    }
+}
 
 /// Counts the tries of one release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

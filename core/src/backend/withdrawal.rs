@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::Claim;
+use super::release::is_worth_retrying;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::remark::Remark;
@@ -78,18 +79,24 @@ impl Withdrawal {
     /// to lapse.
     pub(crate) fn answered(&mut self, answer: &Result<()>, now: Moment) -> bool {
         let closed = answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Closed);
-        let again = answer.as_ref().is_err_and(Error::is_retryable);
+        let again = answer.as_ref().is_err_and(is_worth_retrying);
+        // A server that answers with an error does not stand still. If each of its refusals were
+        // followed by cancels for ten minutes, a busy client would flood it.
+        let is_refused = answer.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable);
+        let is_in_time = |until: Moment, allows_standstill: bool| {
+            if is_refused && allows_standstill { now + STANDSTILL < until } else { now < until }
+        };
         let mut lapses = false;
         self.step = match self.step {
             _ if closed => Step::Done,
-            Step::First { lapsed, straggling, .. } if again && now < lapsed => {
+            Step::First { lapsed, straggling, .. } if again && is_in_time(lapsed, straggling) => {
                 Step::First { at: now + PAUSE, lapsed, straggling }
             }
             Step::First { straggling, .. } => {
                 lapses = answer.is_err();
                 if straggling { Self::late(self.ttl, now).step } else { Step::Done }
             }
-            Step::Again { last, until, .. } if again && now < until => {
+            Step::Again { last, until, .. } if again && is_in_time(until, true) => {
                 Step::Again { at: now + PAUSE, last, until }
             }
             Step::Again { last: false, .. } => {
@@ -177,6 +184,17 @@ mod tests {
         }
         assert!(withdrawal.answered(&unheard(), after(622)), "left to lapse");
         assert_eq!(withdrawal.next(), None);
+    }
+
+    #[test]
+    fn a_denied_cancel_is_repeated_for_the_ttl_only() {
+        let denied = Err(Error::new(ErrorKind::Denied, "NOPERM", "grant it"));
+        let mut withdrawal = Withdrawal::new(TTL, true, START);
+        for second in 0..10 {
+            assert!(!withdrawal.answered(&denied, after(second)));
+            assert_eq!(withdrawal.next(), Some(after(second + 1)));
+        }
+        assert!(withdrawal.answered(&denied, after(10)), "left to lapse");
     }
 
     #[test]

@@ -339,7 +339,8 @@ impl Error {
         self.0.retryable
     }
 
-    /// Whether the command may have been carried out although its answer never came.
+    /// Whether the command may have been carried out: its answer never came, a proxy failed, or a
+    /// script stopped half-way.
     pub fn is_ambiguous(&self) -> bool {
         self.0.ambiguous
     }

@@ -94,8 +94,9 @@ impl Patience {
             // A caller that waits outlives errors that may pass.
             Err(error) if self.waits() && error.is_retryable() => Decision::Wait(Err(error)),
             Err(error) if repeated => Decision::Failed { error, withdraw: true },
-            Err(error) if error.is_ambiguous() => Decision::Again(error),
-            Err(error) => Decision::Failed { error, withdraw: false },
+            Err(error) if error.is_ambiguous() && error.is_retryable() => Decision::Again(error),
+            // A script that was denied a command may have taken the lock before.
+            Err(error) => Decision::Failed { withdraw: error.is_ambiguous(), error },
             answer => Decision::Wait(answer),
         }
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::backend::Released;
+use crate::backend::release::is_worth_retrying;
 use crate::base::error::{Error, LossReason, Result};
 
 /// What the answer to a holder's release means.
@@ -51,9 +52,14 @@ impl Repetition {
         self.maybe_done
     }
 
+    /// Whether no request has failed yet.
+    pub(crate) fn is_first(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// How long to wait before it is sent again, 20 ms to 1 s; `None` when that is enough.
     pub(crate) fn again<T>(&mut self, answer: &Result<T>) -> Option<Duration> {
-        if !answer.as_ref().is_err_and(Error::is_retryable) {
+        if !answer.as_ref().is_err_and(is_worth_retrying) {
             return None;
         }
         let pause = self.pause;

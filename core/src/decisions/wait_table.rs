@@ -38,6 +38,18 @@ struct WaitLoop {
     ids: Vec<u64>,
     /// When it plans next if nothing wakes it before.
     next: Moment,
+    /// Claims that are withdrawn once their waiters are in the queue with their new tokens.
+    replaced: Vec<Replaced>,
+}
+
+/// The claim that a waiter had when its listener was lost. It may have been granted the lock. Its
+/// cancel then hands the lock on, so the waiter has to be back at its place before.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+struct Replaced {
+    waiter: u64,
+    claim: Arc<Claim>,
+    straggling: bool,
 }
 
 /// What the caller of a [`Table`] must do.
@@ -192,6 +204,11 @@ impl<C> Table<C> {
         self.waiters.get(&id).map(|waiter| &waiter.caller)
     }
 
+    /// When the first waiter may lose its place unless its wait loop runs; `NEVER` without waiters.
+    pub(crate) fn danger(&self) -> Moment {
+        self.waiters.values().map(Waiter::danger).fold(Moment::NEVER, Moment::min)
+    }
+
     /// Notes which listener hears of the waiter's grant. Call it before
     /// [`hand_to_engine`](Self::hand_to_engine).
     pub(crate) fn set_listener(&mut self, id: u64, listener: u32) {
@@ -235,8 +252,8 @@ impl<C> Table<C> {
             }
         } else {
             // A new loop plans at once.
-            self.loops
-                .insert(name.clone(), WaitLoop { ids: vec![id], next: Moment::from_nanos(0) });
+            let next = Moment::from_nanos(0);
+            self.loops.insert(name.clone(), WaitLoop { ids: vec![id], next, replaced: Vec::new() });
             effects.push(Effect::StartLoop(name));
         }
     }
@@ -300,6 +317,13 @@ impl<C> Table<C> {
             let name = waiter.claim.name.clone();
             let step = waiter.change_token(now, &mut new_token);
             self.take_step(id, step, &mut effects);
+            if self.waiters.contains_key(&id)
+                && let Some(wait_loop) = self.loops.get_mut(&name)
+                && let Some(Effect::Withdraw { claim, straggling }) =
+                    effects.pop_if(|last| matches!(last, Effect::Withdraw { .. }))
+            {
+                wait_loop.replaced.push(Replaced { waiter: id, claim, straggling });
+            }
             effects.push(Effect::WakeLoop(name));
         }
         effects
@@ -328,8 +352,9 @@ impl<C> Table<C> {
     /// Decides what the wait loop of a lock does now; `idle` if it has no request under way. `None`
     /// if nobody waits for the lock any more: then the loop ends.
     pub(crate) fn plan(&mut self, name: &str, now: Moment, idle: bool) -> Option<Plan<C>> {
-        let ids = self.loops.get(name)?.ids.clone();
-        if ids.is_empty() && idle {
+        let WaitLoop { ids, replaced, .. } = self.loops.get(name)?;
+        let ids = ids.clone();
+        if ids.is_empty() && replaced.is_empty() && idle {
             self.loops.remove(name);
             return None;
         }
@@ -374,6 +399,15 @@ impl<C> Table<C> {
             None
         };
         if let Some(wait_loop) = self.loops.get_mut(name) {
+            let is_due = |old: &mut Replaced| {
+                let stage = self.waiters.get(&old.waiter).map(|waiter| waiter.stage);
+                matches!(stage, None | Some(Stage::Queued { .. }))
+            };
+            for Replaced { claim, straggling, .. } in wait_loop.replaced.extract_if(.., is_due) {
+                plan.effects.push(Effect::Withdraw { claim, straggling });
+                // The loop may have stayed only for this, and can end.
+                plan.next = now;
+            }
             wait_loop.next = plan.next;
         }
         Some(plan)
@@ -493,6 +527,11 @@ fn stray(name: &str, token: Token) -> Claim {
 
 #[cfg(feature = "model")]
 impl<C> Table<C> {
+    /// Whether a waiter had this token before, and it is still to be withdrawn.
+    pub(crate) fn was_replaced(&self, token: &Token) -> bool {
+        self.loops.values().flat_map(|one| &one.replaced).any(|old| old.claim.token == *token)
+    }
+
     /// Every waiter, sorted by id.
     pub(crate) fn waiters(&self) -> impl Iterator<Item = (u64, &Waiter<C>)> {
         let mut waiters: Vec<_> = self.waiters.iter().map(|(&id, waiter)| (id, waiter)).collect();

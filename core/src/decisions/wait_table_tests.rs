@@ -185,14 +185,18 @@ fn a_wait_whose_listener_breaks_goes_on_under_a_token_of_the_engines() {
     table.hand_to_engine(id, &Ok(queued(START, START + TTL)), START, Token::generate);
     assert!(plan(&mut table, START).task.is_none());
     let effects = table.listener_lost(3, START, Token::generate);
-    let [Effect::Withdraw { claim: old, straggling: false }, Effect::WakeLoop(_)] = &effects[..]
-    else {
+    assert!(matches!(effects[..], [Effect::WakeLoop(_)]), "{effects:?}");
+    let Plan { task: Some(join), effects, .. } = plan(&mut table, START) else {
+        panic!("it joins at once")
+    };
+    assert!(effects.is_empty(), "a cancel before the join could hand the lock to the next waiter");
+    let Task::Join { claim: renamed, .. } = join.clone() else { panic!("{join:?}") };
+    table.apply(join.answered(Ok(vec![queued(START, START + TTL)])), START, Token::generate);
+    let effects = plan(&mut table, START).effects;
+    let [Effect::Withdraw { claim: old, straggling: false }] = &effects[..] else {
         panic!("{effects:?}")
     };
     assert_eq!((old.token, old.heard_by), (claim.token, 3));
-    let Some(Task::Join { claim: renamed, .. }) = plan(&mut table, START).task else {
-        panic!("it joins at once")
-    };
     assert_ne!(renamed.token, claim.token);
     assert_eq!((renamed.heard_by, renamed.ticket), (0, 7), "its place in the queue is kept");
     // What the engine listens for is not touched, nor what the caller itself is attempting.

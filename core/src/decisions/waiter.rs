@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::backend::poll_times::window;
 use crate::backend::withdrawal::Withdrawal;
 use crate::backend::{Answer, Claim, Granted, Obstacle};
 use crate::base::clock::{Moment, valid_until};
@@ -121,6 +122,17 @@ impl<C> Waiter<C> {
             Stage::Queued { look_at, .. } => look_at,
         };
         stage.min(self.until).min(self.warn_at)
+    }
+
+    /// When a third is left of the time for which its last request keeps its place, or of a lease
+    /// that was granted right after that request.
+    pub(super) fn danger(&self) -> Moment {
+        let ttl = self.claim.ttl();
+        let sent = match self.stage {
+            Stage::Queued { granted_until, .. } => self.first_sent.max(granted_until - ttl),
+            Stage::Attempting | Stage::Join { .. } => self.first_sent,
+        };
+        sent + window(ttl).min(ttl) * 2 / 3
     }
 
     /// Whether no request with this token was sent, so that there is nothing to cancel.

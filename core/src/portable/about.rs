@@ -9,7 +9,7 @@ use crate::backend::redis::command::Command;
 use crate::backend::times::TIMED;
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
-use crate::base::tls::handshake::Cause;
+use crate::base::tls::handshake::{self, Cause};
 use crate::base::tls::{LONGEST_PEM, Pem, PemSource, TlsOptions, TlsVersion, check_pem_size};
 use crate::base::token::client_id_from;
 use crate::base::url::{self, Address, Host, RedisUrl, Url, password_in};
@@ -154,6 +154,26 @@ impl About {
         own.transpose().map(Option::flatten)
     }
 
+    /// The error of a connection that the host could not open, if `cause` says that TLS is the reason.
+    pub(super) fn failed_handshake(
+        &self,
+        server: &str,
+        place: &Place,
+        cause: u32,
+        why: &str,
+    ) -> Option<Error> {
+        let tls = self.tls.as_ref()?;
+        Some(handshake::failed(&server, tls.cause(cause, place, why)?, tls.cert.is_some()))
+    }
+
+    /// The error of a connection that the host has not opened in time. Hosts don't say how far it came.
+    pub(super) fn not_opened_in_time(&self, server: &str) -> Error {
+        match self.tls {
+            Some(_) => handshake::silent_or_unreachable(server),
+            None => Error::unavailable(format!("{server} did not accept the connection in time")),
+        }
+    }
+
     /// The password in a file.
     fn password(&self, path: &Path) -> Result<String> {
         password_in(path, (self.read)(path, LONGEST_PASSWORD))
@@ -165,12 +185,7 @@ impl Tls {
     pub(super) const CLIENT_CERTIFICATE: u32 = 7;
 
     /// What a host's number means, and its text; `None` if TLS has nothing to do with it.
-    pub(super) fn cause<'a>(
-        &'a self,
-        number: u32,
-        place: &'a Place,
-        why: &'a str,
-    ) -> Option<Cause<'a>> {
+    fn cause<'a>(&'a self, number: u32, place: &'a Place, why: &'a str) -> Option<Cause<'a>> {
         let host = match place {
             Place::Host((host, _)) => host,
             Place::Socket(_) => "",

@@ -38,6 +38,9 @@ pub(super) struct Cluster {
     asked: usize,
     /// Whether the map is to be asked for before it is used again.
     is_doubted: bool,
+    /// The same for the slots of these servers alone, which have not answered. Requests to the
+    /// others don't wait for the map: it may take a second each time.
+    doubted_servers: Vec<u32>,
     /// Set while servers are asked, or are about to be.
     asking: Option<Asking>,
     /// Servers that do not answer, and may have an heir soon: when to ask for that, and the pause after it.
@@ -102,6 +105,7 @@ impl Cluster {
             learned: None,
             asked: 0,
             is_doubted: false,
+            doubted_servers: Vec::new(),
             asking: None,
             silent: Numbered::default(),
         }
@@ -124,8 +128,12 @@ impl Cluster {
         Some(self.number_of(lock)).filter(|&number| number != 0 && !self.is_doubted)
     }
 
-    pub(super) fn is_known(&self) -> bool {
-        self.learned.is_some() && !self.is_doubted
+    /// Whether a request about this lock, or about none, may go by the map as it is.
+    pub(super) fn is_known(&self, lock: Option<&str>) -> bool {
+        let is_its_server = |server: &u32| lock.is_some_and(|lock| self.number_of(lock) == *server);
+        self.learned.is_some()
+            && !self.is_doubted
+            && !self.doubted_servers.iter().any(is_its_server)
     }
 
     /// Any of its servers, if possible one that answers.
@@ -140,7 +148,9 @@ impl Cluster {
 
     /// A server does not answer: another one may be about to take its place.
     pub(super) fn note_silence(&mut self, server: u32, now: Moment) {
-        self.doubt();
+        if !self.doubted_servers.contains(&server) {
+            self.doubted_servers.push(server);
+        }
         if !self.silent.contains_key(&server) {
             self.silent.insert(server, (now + PAUSE, PAUSE));
         }
@@ -219,7 +229,6 @@ impl Cluster {
             self.silent.remove(&server);
         }
         if asks {
-            self.doubt();
             self.ask(now + KNOWN, now);
         }
         if self.asking.as_ref().is_none_or(|asking| asking.at > now) {
@@ -285,6 +294,7 @@ impl Cluster {
             );
             // Otherwise it would be asked for anew at once, and nothing be sent by connections that still work.
             self.is_doubted = false;
+            self.doubted_servers.clear();
             return Learned::Map(Changes::default());
         }
         Learned::Failed(failure)
@@ -327,6 +337,7 @@ impl Cluster {
         }
         self.learned = Some(now);
         self.is_doubted = false;
+        self.doubted_servers.clear();
         for (before, &after) in before.iter().zip(&self.owners) {
             if *before != after && left.contains_key(before) && !changes.heirs.contains(&after) {
                 changes.heirs.push(after);

@@ -73,8 +73,8 @@ impl Client {
         self.machine.check(lease, now)
     }
 
-    /// By when somebody has to [wake](Self::wake) the client, or a lease that is renewed may be lost: then a third of
-    /// its TTL is left. [`Moment::NEVER`] if there is none.
+    /// By when somebody has to [wake](Self::wake) the client, or a lease that is renewed may be lost, or a waiter's
+    /// place: then a third of its time is left. [`Moment::NEVER`] if there is neither.
     pub fn danger(&self) -> Moment {
         self.machine.danger()
     }

@@ -30,7 +30,7 @@ use crate::backend::redis::extension::{MOST, batches, is_doubtful};
 use crate::backend::redis::inspection::read_inspect;
 use crate::backend::redis::protocol::{Call, PushMode, Speaker};
 use crate::backend::redis::resp::Reply;
-use crate::backend::redis::wire::{RequestId, Times, broken};
+use crate::backend::redis::wire::{RequestId, Times};
 use crate::backend::release::Tries;
 use crate::backend::{Claim, Replicated, Scope, Signal, Turn};
 use crate::base::clock::Moment;
@@ -242,7 +242,9 @@ impl<P: Clone> Links<P> {
             let (claims, manner) = (claims.clone(), route.manner());
             return self.servers.replicate(server, request, claims, *wanted, manner, times, now);
         }
-        let Some((speaker, mode)) = self.servers.speaker(behind(server)) else { return };
+        let Some((speaker, mode)) = self.servers.speaker(behind(server)) else {
+            return self.waiting.push_back(request);
+        };
         let Some(mut call) = call(speaker, mode, &asked.question, route.is_split) else {
             return self.answered(request, 0, Ok(Reply::Nil), now);
         };
@@ -251,6 +253,10 @@ impl<P: Clone> Links<P> {
             self.servers.watch_slot(server, &claim.name, times);
         }
         asked.on = self.servers.call(server, request, call, times);
+        if asked.on.is_none() {
+            // A request that is on no connection needs this list for its deadline.
+            self.waiting.push_back(request);
+        }
     }
 
     /// Gives an attempt up whose answer has not come: it is undone behind itself, which is answered for `undone`. If
@@ -504,7 +510,7 @@ impl<P: Clone> Links<P> {
 
     pub(super) fn broken(&mut self, connection: u32, cause: u32, why: &str, now: Moment) {
         if Talks::has(connection) {
-            self.talks.broken(connection, broken(why), now);
+            self.talks.broken(connection, cause, why, now);
         } else {
             self.servers.broken(connection, cause, why, now);
         }
@@ -527,7 +533,7 @@ impl<P: Clone> Links<P> {
         self.waiting = rest;
         for request in late {
             let before = self.asked.get_mut(&request).and_then(|asked| asked.route.failure.take());
-            let late = || Error::unavailable("the server did not accept the connection in time");
+            let late = || self.servers.about.not_opened_in_time("the server");
             self.answered(request, 0, Err(before.unwrap_or_else(late)), now);
         }
     }

@@ -291,6 +291,8 @@ impl Client {
     /// What is held then is released, and the connections are closed, in at most 1 s. To be called again shortens the
     /// grace.
     pub fn close(&mut self, call: u32, grace: Duration, now: Moment) {
+        // A process that exits writes its releases, but reads no NOSCRIPT.
+        self.links.servers.forget_scripts();
         self.change(now, |machine| machine.close(call, grace, now));
     }
 

@@ -44,15 +44,17 @@ impl Servers {
         if found.link.is_some() || found.opening.is_some() {
             return;
         }
-        // Broken ones go first: their subscriptions must not outlive them.
+        // What is left of the last link ends first, for the reason for which that was given up.
+        let why = found.why_unlinked.clone().unwrap_or_else(|| broken("it was closed"));
         let of = self.connections.iter().filter(|(_, connection)| connection.server == server);
         for number in of.map(|(&number, _)| number).collect::<Vec<_>>() {
             if self.connections.get(&number).is_some_and(|connection| connection.replicates) {
                 continue;
             }
-            self.close_connection(number, broken("it was replaced"), now);
+            self.close_connection(number, why.clone(), now);
         }
         let again = self.all.get_mut(&server).and_then(|found| found.again.take());
+        let again = again.filter(|&(deadline, _)| now < deadline);
         let (deadline, is_second) = again.unwrap_or((now + self.about.connect_timeout, false));
         self.begin(server, deadline, is_second, now);
     }
@@ -220,6 +222,7 @@ impl Servers {
         server.link = Some(Link { requests, messages, mode });
         server.was_open = true;
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
+        self.close_retired_of(of);
         self.news.push_back(News::Opened { server: of, again });
         if !is_eviction_known {
             self.ask_for_info(requests, None, Sent::Memory, now);

@@ -12,6 +12,7 @@ use crate::backend::redis::answers::{Exchange, each_extended, read_extend};
 use crate::backend::redis::command::Command;
 use crate::backend::redis::extension::{MOST as TOGETHER, batches, extension, is_doubtful};
 use crate::backend::redis::protocol::PushMode;
+use crate::backend::redis::refusal::taken_over;
 use crate::backend::redis::replication::{self, LATE, MOST, SOON};
 use crate::backend::redis::resp::Reply;
 use crate::backend::redis::wire::{Times, broken};
@@ -155,7 +156,10 @@ impl Servers {
         let Some(job) = self.replicating.jobs.get_mut(&request) else { return };
         job.times.sent = now;
         let (server, times) = (job.server, job.times);
-        let Some(server) = self.all.get(&server) else { return };
+        let Some(server) = self.all.get(&server) else {
+            // It has left the cluster while the connection was opened.
+            return self.have_replicated(request, &Err(taken_over()), now);
+        };
         let Some(number) = job.connection else { return };
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let Some(wire) = &mut connection.wire else { return };

@@ -172,7 +172,7 @@ impl<P: Clone> Links<P> {
                 self.find_out(deadline, now);
                 return Ok(None);
             }
-            (Topology::Cluster(cluster), _, _) if !cluster.is_known() => {
+            (Topology::Cluster(cluster), _, lock) if !cluster.is_known(lock) => {
                 cluster.ask(deadline, now);
                 self.set_server(request, None);
                 return Ok(None);
@@ -180,8 +180,11 @@ impl<P: Clone> Links<P> {
             (Topology::Cluster(cluster), _, Some(lock)) => {
                 cluster.known_server(lock).ok_or_else(no_server)?
             }
-            // Its servers are connected to when locks of theirs are used; but one has to say whether it has the
-            // database.
+            // Its servers are connected to when locks of theirs are used, and nothing is sent for this request.
+            (Topology::Cluster(_), _, None) if self.servers.about.url.db == 0 => {
+                return Ok(Some(0));
+            }
+            // One has to say whether it has the database.
             (Topology::Cluster(cluster), _, None) => match cluster.any() {
                 Some(server) => server,
                 None => return Err(no_server()),
@@ -230,7 +233,7 @@ impl<P: Clone> Links<P> {
         self.waiting = rest;
         let failed: std::collections::VecDeque<u64> = failed;
         for request in failed {
-            self.answered(request, 0, Err(error.clone()), now);
+            self.answered(request, 0, Err(error.clone().not_done()), now);
         }
     }
 

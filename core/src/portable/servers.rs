@@ -2,11 +2,13 @@
 //! host has the sockets.
 
 mod ending;
+mod retiring;
 mod watching;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use self::retiring::Retired;
 use super::about::{About, Place, Tls};
 use super::cluster::Tags;
 use super::links::behind;
@@ -17,7 +19,9 @@ use crate::backend::redis::command::Command;
 use crate::backend::redis::protocol::{Call, PushMode, Speaker};
 use crate::backend::redis::resp::Reply;
 use crate::backend::redis::slots::channel_beside;
-use crate::backend::redis::wire::{Doubt, Event, RequestId, Times, Undo, Wire, broken, too_late};
+use crate::backend::redis::wire::{
+    Doubt, Event, RequestId, Times, Undo, Wire, broken, too_late, unexpected_answer,
+};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::tls::handshake;
@@ -125,8 +129,10 @@ pub(super) struct Server {
     pub(super) again: Option<(Moment, bool)>,
     /// The channels by which slots of a cluster are watched, the last one last.
     watched: VecDeque<String>,
-    /// The scripts whose text was sent, a bit for each ([`Call::script_bit`]).
-    known_scripts: u64,
+    /// The hashes of the scripts whose text was sent.
+    known_scripts: Vec<&'static str>,
+    /// Why its last link was given up.
+    pub(super) why_unlinked: Option<Error>,
 }
 
 /// What requests go by.
@@ -161,6 +167,7 @@ pub(super) struct Servers {
     pub(super) about: Arc<About>,
     pub(super) all: Numbered<u32, Server>,
     pub(super) connections: Numbered<u32, Connection>,
+    retired: Vec<Retired>,
     /// Even numbers.
     last: u32,
     pub(super) replicating: Replicating,
@@ -186,7 +193,8 @@ impl Server {
             failed_over_at: Moment::PAST,
             again: None,
             watched: VecDeque::new(),
-            known_scripts: 0,
+            known_scripts: Vec::new(),
+            why_unlinked: None,
         }
     }
 }
@@ -201,6 +209,7 @@ impl Servers {
             about,
             all,
             connections: Numbered::default(),
+            retired: Vec::new(),
             last: 0,
             replicating: Replicating::default(),
             has_sentinels: false,
@@ -372,16 +381,15 @@ impl Servers {
 
     /// It has ended, or could not be opened. `cause` is 0, or says what TLS has to do with it.
     pub(super) fn broken(&mut self, number: u32, cause: u32, why: &str, now: Moment) {
+        self.retired.retain(|retired| retired.connection != number);
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let Some(server) = self.all.get(&connection.server) else { return };
         let (tls, name) = (&self.about.tls, &server.name);
         let identified = tls.as_ref().is_some_and(|tls| tls.cert.is_some());
         let error = match &mut connection.wire {
             None => {
-                if let Some(cause) =
-                    tls.as_ref().and_then(|tls| tls.cause(cause, &server.place, why))
-                {
-                    handshake::failed(name, cause, identified)
+                if let Some(error) = self.about.failed_handshake(name, &server.place, cause, why) {
+                    error
                 } else {
                     let error = Error::unavailable(format!("{name} can't be reached: {why}"));
                     let is_announced = self.has_sentinels || connection.server != 0;
@@ -430,9 +438,15 @@ impl Servers {
         if wire.wants_time() {
             wire.tell_time(now);
         }
-        let (is_usable, ended, doubt) = (wire.is_usable(), wire.why_ended().cloned(), wire.doubt());
+        let doubt = wire.doubt();
+        let retires = wire.why_ended().is_none() && doubt.is_some_and(Doubt::keeps_subscription);
+        let unusable =
+            (!wire.is_usable()).then(|| wire.why_unusable().unwrap_or_else(unexpected_answer));
         // Before anybody hears of it: what is asked again then goes elsewhere.
-        let was_link = !is_usable && self.unlink(server, number);
+        let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
+        if let Some(link) = link.filter(|_| retires) {
+            self.retire(server, link, now);
+        }
         for event in events {
             match event {
                 Event::Answer(Sent::Request(request), answer) => {
@@ -441,8 +455,9 @@ impl Servers {
                 Event::Answer(Sent::Replicating(request, step), answer) => {
                     self.replication_answered(request, step, answer, now);
                 }
-                // Its end says more.
-                Event::Answer(..) if ended.is_some() => {}
+                // They would go on to open the server by a connection that is about to be closed.
+                Event::Answer(..) | Event::Subscribed | Event::NotSubscribed(_)
+                    if unusable.is_some() => {}
                 Event::Answer(sent, answer) => self.tried(number, sent, answer, now),
                 Event::Message(payload) => {
                     self.news.push_back(News::Message { server, payload });
@@ -457,12 +472,10 @@ impl Servers {
                 }
             }
         }
-        if was_link {
+        if link.is_some() {
             self.news.push_back(News::Lost { server });
         }
-        if is_usable {
-            return;
-        }
+        let Some(why) = unusable else { return };
         if let Some(server) = self.all.get_mut(&server) {
             server.resp2 |= doubt == Some(Doubt::NoMessages);
             server.is_sentinel |= doubt == Some(Doubt::Sentinel);
@@ -474,35 +487,41 @@ impl Servers {
         };
         if self.connections.get(&number).is_some_and(is_over) {
             self.connections.remove(&number);
-            self.news.push_back(News::Close(number));
+            if !self.is_retired(number) {
+                self.news.push_back(News::Close(number));
+            }
         }
-        let why = ended.unwrap_or_else(too_late);
         self.replicating_broke(number, &why, now);
         self.opening_broke(server, number, &why, now);
     }
 
-    /// Nothing new goes by this connection; whether anything did.
-    fn unlink(&mut self, server: u32, number: u32) -> bool {
-        let Some(server) = self.all.get_mut(&server) else { return false };
+    /// Sends nothing new by this connection. Returns the link that it was a part of.
+    fn unlink(&mut self, server: u32, number: u32, why: &Error) -> Option<Link> {
+        let server = self.all.get_mut(&server)?;
         let uses = |link: &Link| link.requests == number || link.messages == Some(number);
-        let was_link = server.link.take_if(|link| uses(link)).is_some();
-        if was_link {
-            server.watched.clear();
-        }
-        was_link
+        let link = server.link.take_if(|link| uses(link))?;
+        server.watched.clear();
+        server.why_unlinked = Some(why.clone());
+        Some(link)
+    }
+
+    /// Has the next call of each script carry its text, so that it needs no second round trip if
+    /// the server has forgotten the script.
+    pub(super) fn forget_scripts(&mut self) {
+        self.all.values_mut().for_each(|server| server.known_scripts.clear());
     }
 
     /// Tells those whose time is over.
     pub(super) fn wake(&mut self, now: Moment) {
         self.wake_replicating(now);
+        self.close_retired(|retired| retired.until <= now);
         let due = self.connections.iter().filter(|(_, connection)| connection.alarm <= now);
         let due: Vec<u32> = due.map(|(&number, _)| number).collect();
         for number in due {
             let Some(connection) = self.connections.get_mut(&number) else { continue };
             let Some(wire) = &mut connection.wire else {
                 let name = self.all.get(&connection.server).map_or("", |server| &server.name);
-                let late = format!("{name} did not accept the connection in time");
-                self.close_connection(number, Error::unavailable(late), now);
+                self.close_connection(number, self.about.not_opened_in_time(name), now);
                 continue;
             };
             let late = wire.expire(now);
@@ -528,7 +547,8 @@ impl Servers {
     /// When to call [`wake`](Self::wake).
     pub(super) fn wake_at(&self) -> Moment {
         let alarms = self.connections.values().map(|connection| connection.alarm);
-        alarms.fold(self.replicating_next(), Moment::min)
+        let retired = self.retired.iter().map(|retired| retired.until);
+        alarms.chain(retired).fold(self.replicating_next(), Moment::min)
     }
 
     /// What is to be written, on each connection that has something.
@@ -556,9 +576,8 @@ impl Server {
     /// The call as it is to be sent: the first time with the script's text, as asking whether its hash is known
     /// would cost a round trip.
     fn with_text_once(&mut self, mut call: Call) -> Call {
-        let bit = call.script_bit();
-        if self.known_scripts & bit == 0 {
-            self.known_scripts |= bit;
+        if !self.known_scripts.contains(&call.script_hash()) {
+            self.known_scripts.push(call.script_hash());
             call.command = call.with_source();
         }
         call

@@ -220,12 +220,15 @@ impl Talks {
     }
 
     /// It has ended, or could not be opened.
-    pub(super) fn broken(&mut self, connection: u32, why: Error, now: Moment) {
+    pub(super) fn broken(&mut self, connection: u32, cause: u32, why: &str, now: Moment) {
         let Some(talk) = self.all.get(&connection) else { return };
         if talk.is_open && talk.privacy != Privacy::Without {
-            return self.end(connection, Err(why));
+            return self.end(connection, Err(broken(why)));
         }
-        self.not_opened(connection, why, now);
+        let (name, place) = (Name(&talk.host).to_string(), Place::Host(talk.host.clone()));
+        let unreachable = || Error::unavailable(format!("{name} can't be reached: {why}"));
+        let error = self.about.failed_handshake(&name, &place, cause, why);
+        self.not_opened(connection, error.unwrap_or_else(unreachable), now);
     }
 
     /// It did not come to a first answer. Of a Sentinel that may be because it speaks no TLS.
@@ -248,7 +251,11 @@ impl Talks {
         let due = self.all.iter().filter(|(_, talk)| talk.due() <= now);
         for connection in due.map(|(&connection, _)| connection).collect::<Vec<_>>() {
             let Some(talk) = self.all.get(&connection) else { continue };
-            let late = Error::unavailable("the server did not answer in time");
+            let late = if talk.is_open {
+                Error::unavailable("the server did not answer in time")
+            } else {
+                self.about.not_opened_in_time(&Name(&talk.host).to_string())
+            };
             if matches!(talk.privacy, Privacy::Tried(_)) && now < talk.deadline {
                 self.not_opened(connection, late, now);
             } else {

@@ -83,10 +83,11 @@ async fn a_wait_whose_listener_broke_before_it_was_registered_is_the_engines() {
     stage.name_listener(9);
     let (old, acquiring) = want(&mut stage).await;
     stage.attempt_answers(Ok(queued(Duration::ZERO)));
-    let mut asked = [stage.next().await, stage.next().await];
-    asked.sort_by_key(|asked| matches!(asked, Asked::Attempt(..)));
-    let [Asked::Withdraw(gone), Asked::Attempt(new, ticket)] = asked else { panic!("{asked:?}") };
-    assert!(gone == old && new != old && ticket == 7, "{asked:?}");
+    let asked = stage.next().await;
+    let Asked::Attempt(new, ticket) = asked else { panic!("{asked:?}") };
+    assert!(new != old && ticket == 7, "{asked:?}");
+    stage.attempt_answers(Ok(queued(Duration::ZERO)));
+    assert_eq!(stage.next().await, Asked::Withdraw(old));
     stage.signal(granted(new, 5));
     assert_eq!(acquiring.await.unwrap().unwrap().fence(), 5);
 }

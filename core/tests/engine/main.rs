@@ -26,6 +26,7 @@ mod old_stores;
 mod one_address;
 mod other_servers;
 mod postgres;
+mod recovery;
 mod redis_clients;
 mod released;
 mod released_stores;

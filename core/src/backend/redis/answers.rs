@@ -170,7 +170,7 @@ pub fn read_acquire(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<
         }
         _ => {}
     }
-    read().ok_or_else(|| not_understood("acquire"))
+    read().ok_or_else(|| not_understood("acquire").maybe_done())
 }
 
 /// Reads `held <fence> <slot>`.

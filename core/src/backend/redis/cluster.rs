@@ -64,6 +64,9 @@ struct Map {
     asked: usize,
     /// Whether the map is to be asked for before it is used again.
     is_doubted: bool,
+    /// The same for the slots of these servers alone, which have not answered. Requests to the
+    /// others don't wait for the map: it may take a second each time.
+    silent: BTreeSet<u32>,
 }
 
 impl Map {
@@ -118,7 +121,9 @@ impl Cluster {
     /// The server that has a lock; `None` if that is not known for certain.
     pub(super) fn known_server(&self, lock: &str) -> Option<Arc<Server>> {
         let map = self.map();
-        if map.is_doubted { None } else { map.server_of(self.slot(lock)) }
+        let is_certain =
+            |server: &Arc<Server>| !map.is_doubted && !map.silent.contains(&server.number);
+        map.server_of(self.slot(lock)).filter(is_certain)
     }
 
     /// The number of the server that has a lock, as far as we know; 0 if we don't.
@@ -169,7 +174,7 @@ impl Cluster {
     /// Notes that a server does not answer. Another one may be about to take its place, so the map
     /// is asked for in the background.
     pub(super) fn note_silence(&self, server: &Arc<Server>) {
-        self.doubt();
+        self.map().silent.insert(server.number);
         if server.awaits_heir.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -242,7 +247,7 @@ impl Cluster {
         };
         let (learned, hosts) = {
             let mut map = self.map();
-            if !map.is_doubted && map.learned.is_some() {
+            if !map.is_doubted && map.silent.is_empty() && map.learned.is_some() {
                 return Ok(());
             }
             map.asked += 1;
@@ -261,9 +266,13 @@ impl Cluster {
                 tracing::debug!(
                     "no server of the cluster answers, so the last known slot map is used: {error}"
                 );
+                // Otherwise each request that waits for its turn would ask again.
+                let mut map = self.map();
+                map.is_doubted = false;
+                map.silent.clear();
                 Ok(())
             }
-            Err(error) => Err(error),
+            Err(error) => Err(error.not_done()),
         }
     }
 
@@ -344,6 +353,7 @@ impl Cluster {
         }
         map.learned = Some(Moment::now());
         map.is_doubted = false;
+        map.silent.clear();
         // The servers that are left have no locks any more, or were replaced.
         let heirs: BTreeSet<u32> = before
             .iter()
@@ -371,7 +381,7 @@ async fn watch_for_heir(cluster: &Weak<Cluster>, silent: &Server) {
     while pause < LONGEST_PAUSE {
         tokio::time::sleep(pause).await;
         let Some(cluster) = cluster.upgrade() else { return };
-        cluster.doubt();
+        cluster.map().silent.insert(silent.number);
         let known = cluster.learn_map(Moment::now() + KNOWN).await;
         if known.is_ok() && !cluster.map().owners.contains(&silent.number)
             || silent.was_used_since(since)

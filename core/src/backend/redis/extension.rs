@@ -36,8 +36,6 @@ pub(crate) fn extension(speaker: &Speaker, claims: &[Arc<Claim>], is_split: bool
 pub(crate) fn is_doubtful(answer: &Result<Option<Moment>>) -> bool {
     match answer {
         Ok(until) => until.is_none(),
-        Err(error) => {
-            !error.is_ambiguous() && matches!(error.kind(), ErrorKind::Backend | ErrorKind::Denied)
-        }
+        Err(error) => matches!(error.kind(), ErrorKind::Backend | ErrorKind::Denied),
     }
 }

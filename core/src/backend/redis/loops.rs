@@ -78,10 +78,14 @@ impl LoopConnections {
         let mut known = self.known();
         // The entries of loops that have gone are removed when a new one comes.
         let now = Moment::now();
-        known.retain(|_, known| known.is_open() || now < known.not_before);
-        known.insert(shared.id, opening);
+        let is_gone = |_: &u64, known: &mut Known| !known.is_open() && now >= known.not_before;
+        let mut gone: Vec<_> = known.extract_if(is_gone).map(|(_, known)| known).collect();
+        gone.extend(known.insert(shared.id, opening));
         drop(known);
         async move {
+            // Dropped without the mutex: their requests fail, and a callback may ask for a
+            // connection.
+            drop(gone);
             if server.check_open().is_err() {
                 return;
             }

@@ -182,6 +182,15 @@ impl EngineConnection {
             && self.messages.as_ref().is_none_or(|messages| messages.is_usable())
     }
 
+    /// Ends both connections, as one of them is not usable. Callers that wait for an answer get
+    /// the cause.
+    pub(super) fn give_up(&self) {
+        let both = || std::iter::once(&self.requests).chain(&self.messages);
+        let why = both().find_map(|connection| connection.why_unusable());
+        let why = why.unwrap_or_else(super::wire::unexpected_answer);
+        both().for_each(|connection| connection.give_way(why.clone()));
+    }
+
     /// Closes both connections. Callers that wait for an answer get this error.
     pub(super) fn close(&self, why: &Error) {
         self.requests.close(why.clone());

@@ -35,7 +35,7 @@ fn a_connection_that_replaces_another_has_everybody_look() {
     assert!(heard.try_recv().is_err(), "nothing was missed");
     // As after an answer that did not come in time: no end of the connection is heard.
     let server = &backend.topology.named;
-    server.note_doubt(server.trust(), Doubt::Silent);
+    server.note_doubt(server.trust(), (Doubt::Silent, wire::too_late()));
     listen(&backend, None);
     // The old one has ended, and the new one is there.
     assert_eq!([heard.recv(), heard.recv()], [Ok(suspect()), Ok(suspect())]);

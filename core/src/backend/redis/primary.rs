@@ -127,7 +127,7 @@ impl Server {
             let Ok(connection) = server.engine_connection(deadline).await else { return };
             let said = connection.command(&Command::new("HELLO"), deadline).await;
             if said.is_ok_and(|said| Introduction::read(&said).role == Some("replica")) {
-                server.note_doubt(trust, Doubt::AnotherServer);
+                server.note_doubt(trust, (Doubt::AnotherServer, refusal::taken_over()));
             }
         });
     }

@@ -116,8 +116,14 @@ impl Call {
         self.command.arg(claim.token.as_bytes())
     }
 
+    /// The hash by which the server knows the script.
+    pub(crate) fn script_hash(&self) -> &'static str {
+        &self.script.marked.sha1
+    }
+
     /// One of 64 bits that stands for the script in a set. If two scripts share one, that does no
     /// harm: a server that does not have a script's text asks for it.
+    #[cfg(not(target_family = "wasm"))]
     pub(crate) fn script_bit(&self) -> u64 {
         let [first, second, ..] = self.script.marked.sha1.as_bytes() else { return 1 };
         1 << ((u64::from(*first) * 31 + u64::from(*second)) % 64)

@@ -24,6 +24,11 @@ const UNNAMED: [&str; 4] = [
 ];
 /// Our code for commands that the server lacks in scripts.
 const ABSENT: &str = "NOCOMMAND";
+/// Codes and words of further errors that come before a script has changed a lock.
+const BEFORE_CHANGES: (&[&str], &[&str]) = (
+    &["NOAUTH", "WRONGPASS", "CROSSSLOT", "WRONGTYPE", "FENCELIMIT"],
+    &[TOO_MANY, "protected mode", "unknown command", "non deterministic", "looks like data"],
+);
 
 impl ServerError {
     /// Whether the error has this code. Redis 6.2 wraps the error of a command inside a script:
@@ -39,6 +44,23 @@ impl ServerError {
     /// Whether the server does not know a script's hash: then nothing was executed.
     pub(super) fn is_unknown_script(&self) -> bool {
         self.code == "NOSCRIPT"
+    }
+
+    /// Whether the server does not accept the connection's login.
+    pub(super) fn is_about_login(&self) -> bool {
+        DENIED.contains(&&*self.code)
+    }
+
+    /// Whether a script that ends with this error may have changed a lock. The server does not
+    /// undo what a script wrote before it failed, and a proxy may fail after it has passed the
+    /// request on. So this is true unless the error is known to come first.
+    pub(super) fn may_follow_changes(&self) -> bool {
+        let is_call_denied = self.code == "NOPERM" && !self.detail.contains("_script");
+        let is_refusal = is_call_denied
+            || self.elsewhere().is_some()
+            || self.has_any(&NOT_NOW, &[])
+            || self.has_any(BEFORE_CHANGES.0, BEFORE_CHANGES.1);
+        !is_refusal
     }
 
     /// Whether another server may have the locks by now.
@@ -274,6 +296,16 @@ pub(super) fn read(error: &ServerError) -> Error {
         // The error may pass, as far as we know: it may be the word of a proxy.
         None => Error::new(ErrorKind::Backend, error.fill(UNKNOWN.0), UNKNOWN.1).may_pass(),
     }
+}
+
+/// The error of a connection whose login was accepted before. A new connection logs in again.
+pub(super) fn of_expired_login(error: &ServerError) -> Error {
+    Error::new(
+        ErrorKind::Denied,
+        format!("the connection's login has expired: {error}"),
+        "try again; if the password or token changes, keep it current in a password_file",
+    )
+    .may_pass()
 }
 
 pub(super) fn of_cluster() -> Error {

@@ -13,6 +13,7 @@ use super::idle::IdleConnections;
 use super::io::blocking::{BlockingConnection, Failure};
 use super::io::connect::Endpoint;
 use super::io::event_loop::LoopConnection;
+use super::io::socket::Socket;
 use super::listeners::{Listener, Listeners};
 use super::loops::LoopConnections;
 use super::messages::EngineConnection;
@@ -30,9 +31,13 @@ use crate::backend::{Boxed, Claim, Interrupt, Scope, Signal, SignalSink};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::sync::{Mutex, MutexGuard};
+use crate::base::tls::handshake::silent_or_unreachable;
 use crate::base::url::Address;
 use crate::process::engine;
 use crate::process::under_way::{Count, Counts, UnderWay};
+
+/// How often a retired socket checks whether it has been replaced.
+const RETIRED_CHECK: Duration = Duration::from_millis(250);
 
 /// What all servers of a client have in common.
 #[derive(Clone)]
@@ -87,6 +92,8 @@ pub(crate) struct Server {
     trust: AtomicU64,
     /// When `Signal::Suspect` was last sent because a connection was doubted, in ns.
     doubted_at: AtomicU64,
+    /// Why the trust grew last, and the error for the requests that this cuts off.
+    last_doubt: Mutex<Option<(Doubt, Error)>>,
     closed: AtomicBool,
     jitter: AtomicU64,
     pub(super) replicating: ReplicatingConnections,
@@ -165,6 +172,7 @@ impl Server {
             renews_apart: AtomicBool::new(false),
             known_scripts: AtomicU64::new(0),
             doubted_at: AtomicU64::new(0),
+            last_doubt: Mutex::default(),
         }
     }
 
@@ -257,7 +265,7 @@ impl Server {
     /// Has all connections with this trust replaced, as one was found to be of no use. The others
     /// may lead to the same dead end, and each would cost its user a time-out. New ones are opened
     /// by the server's name, which may lead to another server by now.
-    pub(super) fn note_doubt(&self, trust: u64, doubt: Doubt) {
+    pub(super) fn note_doubt(&self, trust: u64, (doubt, cause): (Doubt, Error)) {
         if doubt == Doubt::NoMessages {
             self.resp2.store(true, Ordering::Relaxed);
             return;
@@ -269,9 +277,13 @@ impl Server {
         if let Some(sentinels) = self.sentinels() {
             sentinels.doubt();
         }
+        // Locked first, so that a thread that sees the new trust also finds its cause.
+        let mut last_doubt = self.last_doubt.lock();
         let next =
             self.trust.compare_exchange(trust, trust + 1, Ordering::Relaxed, Ordering::Relaxed);
         if next.is_ok() {
+            *last_doubt = Some((doubt, cause));
+            drop(last_doubt);
             tracing::debug!("connections to {} are opened again: {doubt:?}", self.endpoint);
             self.is_known.store(false, Ordering::Relaxed);
             self.idle.close_all();
@@ -284,6 +296,31 @@ impl Server {
                 (self.sink)(Signal::Suspect(Scope::Server(self.number)));
             }
         }
+    }
+
+    /// Why connections with this trust are replaced; `None` if they are not, or the client closes.
+    pub(super) fn doubt_of(&self, trust: u64) -> Option<(Doubt, Error)> {
+        let is_replaced = trust != self.trust() && self.check_open().is_ok();
+        is_replaced.then(|| self.last_doubt.lock().clone()).flatten()
+    }
+
+    /// Keeps a subscribed socket open until the engine has a new connection, and waiters have had
+    /// a moment to move there: see [`Doubt::keeps_subscription`].
+    pub(super) fn retire(&self, socket: Socket) {
+        let (server, end) = (self.me.clone(), Moment::now() + Doubt::RETIRED);
+        engine::spawn(async move {
+            let mut is_replaced = false;
+            while Moment::now() < end {
+                tokio::time::sleep(RETIRED_CHECK).await;
+                match server.upgrade().filter(|server| server.check_open().is_ok()) {
+                    Some(server) if !is_replaced => {
+                        is_replaced = server.open_connection().is_some();
+                    }
+                    _ => break,
+                }
+            }
+            drop(socket);
+        });
     }
 
     /// Opens the engine's connection again, if it was open, so that new waiters are notified by the
@@ -393,18 +430,18 @@ impl Server {
                 self.engine().opening = None;
                 Err(Error::unavailable("the connection was not opened"))
             }
+            Err(_) if self.endpoint.tls.is_some() => Err(silent_or_unreachable("the server")),
             Err(_) => Err(Error::unavailable("the server did not accept the connection in time")),
         }
     }
 
     async fn open_engine(self: &Arc<Self>) -> Result<EngineConnection> {
-        // The broken connection is closed first: its subscription must not outlive it.
         let (broken, again) = {
             let mut engine = self.engine();
             (engine.current.take(), engine.was_open)
         };
         if let Some(broken) = broken {
-            broken.close(&super::wire::broken("it was replaced"));
+            broken.give_up();
         }
         let deadline = Moment::now() + self.connect_timeout;
         let open = || self.on_primary(deadline, || EngineConnection::open(self, again, deadline));

@@ -59,7 +59,11 @@ pub struct Wire<T> {
     /// Whether a refused password may be the right one soon.
     password_may_change: bool,
     wanted: Wanted,
+    /// Whether the server has accepted a command of the login.
+    is_logged_in: bool,
     doubt: Option<Doubt>,
+    /// The error that showed the doubt, if the connection has not ended with it.
+    doubted_for: Option<Error>,
     /// Whether the server has answered at all.
     was_answered: bool,
     /// Whether the server has carried out a script here, or the connection was idle for long: the
@@ -96,6 +100,20 @@ pub enum Doubt {
     NoMessages,
     /// The server is a Sentinel, and knows where the locks are.
     Sentinel,
+    /// The server no longer accepts the login that it accepted before.
+    LoginExpired,
+}
+
+impl Doubt {
+    /// Whether the server may still have the locks, and hand them on. It passes over a waiter whose
+    /// client has no subscription. So a subscribed socket stays open, unread, until its
+    /// replacement is subscribed, or for [`RETIRED`](Self::RETIRED) at most.
+    pub(crate) fn keeps_subscription(self) -> bool {
+        matches!(self, Self::Silent | Self::LoginExpired)
+    }
+
+    /// No heartbeat keeps a waiter's place for longer.
+    pub(crate) const RETIRED: Duration = Duration::from_secs(30);
 }
 
 /// What a connection has to tell.
@@ -135,7 +153,9 @@ impl<T> Wire<T> {
             turned_away: None,
             password_may_change: false,
             wanted: Wanted::Alone,
+            is_logged_in: false,
             doubt: None,
+            doubted_for: None,
             was_answered: false,
             has_served: false,
             alive_at: times.sent,
@@ -355,16 +375,14 @@ impl<T> Wire<T> {
     /// off.
     fn answer(&mut self, reply: Reply, is_own: bool) -> Option<Event<T>> {
         let Some(Request { id, times, kind }) = self.outstanding.pop_front() else {
-            self.end(broken("an answer came without a request"));
+            self.end(unexpected_answer());
             return None;
         };
         if !self.was_answered {
             self.was_answered = true;
             self.first_sent = Some(times.sent);
         }
-        if reply.errors().any(ServerError::is_of_another_server) {
-            self.doubt = Some(Doubt::AnotherServer);
-        }
+        self.look_for_doubt(&kind, &reply);
         self.turned_away = match (&kind, &reply) {
             (Kind::Introduction, Reply::Error(error)) => Some(refusal::read(error).maybe_done()),
             _ => None,
@@ -385,7 +403,9 @@ impl<T> Wire<T> {
                 self.script_answered(id, times, call, purpose, reply, is_own)
             }
             (Kind::Diagnosis(error, purpose), missing) => {
-                Some(Event::Answer(purpose, Err(refusal::read(&error.named(&missing)))))
+                // The script has run up to the command that it may not use.
+                let error = refusal::read(&error.named(&missing)).maybe_done();
+                Some(Event::Answer(purpose, Err(error)))
             }
             (Kind::Command(purpose), reply) => Some(Event::Answer(purpose, reply.into_result())),
             (Kind::Watching, Reply::Error(error)) => {
@@ -419,6 +439,23 @@ impl<T> Wire<T> {
                 | Kind::GivenUp,
                 _,
             ) => None,
+        }
+    }
+
+    /// Notes whether a reply shows that the connection has to be replaced.
+    fn look_for_doubt(&mut self, kind: &Kind<T>, reply: &Reply) {
+        if matches!(kind, Kind::Login) {
+            self.is_logged_in = !matches!(reply, Reply::Error(_));
+        }
+        for error in reply.errors() {
+            let (doubt, cause) = if error.is_of_another_server() {
+                (Doubt::AnotherServer, refusal::read(error))
+            } else if self.is_logged_in && error.is_about_login() {
+                (Doubt::LoginExpired, refusal::of_expired_login(error))
+            } else {
+                continue;
+            };
+            (self.doubt, self.doubted_for) = (Some(doubt), Some(cause));
         }
     }
 
@@ -465,9 +502,16 @@ impl<T> Wire<T> {
         // This server had the locks before. A caller that repeats the request reaches the one that
         // took over. A server that never had them refuses for good.
         let replaced = self.has_served && self.doubt == Some(Doubt::AnotherServer);
-        let answer = reply.into_result();
-        self.has_served |= answer.is_ok();
-        answer.map_err(|error| if replaced { error.maybe_done() } else { error })
+        // Callers repeat at once only what may have been carried out.
+        match reply {
+            Reply::Error(error) if self.is_logged_in && error.is_about_login() => {
+                Err(refusal::of_expired_login(&error).maybe_done())
+            }
+            Reply::Error(error) if replaced || error.may_follow_changes() => {
+                Err(refusal::read(&error).maybe_done())
+            }
+            reply => reply.into_result().inspect(|_| self.has_served = true),
+        }
     }
 
     fn login_refused(&mut self, error: &ServerError) {
@@ -650,6 +694,18 @@ impl<T> Wire<T> {
         self.ended.as_ref()
     }
 
+    /// The error for requests that are cut off because the connection has ended or is doubted.
+    pub(crate) fn why_unusable(&self) -> Option<Error> {
+        let doubted = |_| self.doubted_for.clone().map_or_else(too_late, Error::maybe_done);
+        self.ended.clone().or_else(|| self.doubt.map(doubted))
+    }
+
+    /// The connection's [`doubt`](Self::doubt), with the error that says why.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn doubt_and_cause(&self) -> Option<(Doubt, Error)> {
+        Some((self.doubt?, self.why_unusable()?))
+    }
+
     /// Whether the server has answered at all.
     pub fn was_answered(&self) -> bool {
         self.was_answered
@@ -659,6 +715,11 @@ impl<T> Wire<T> {
     pub fn doubt(&self) -> Option<Doubt> {
         self.doubt
     }
+}
+
+/// The error of a connection on which the server has sent more than it was asked for.
+pub(crate) fn unexpected_answer() -> Error {
+    broken("an answer came without a request")
 }
 
 /// The error of a request that was not answered in time.

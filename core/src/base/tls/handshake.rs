@@ -76,6 +76,15 @@ pub(crate) fn denied(why: &str, identified: bool) -> Error {
     Error::new(ErrorKind::Denied, format!("{what} ({why})"), advice)
 }
 
+/// The error of a connection that was not open in time, be it before or during the handshake.
+pub(crate) fn silent_or_unreachable(server: &str) -> Error {
+    Error::new(
+        ErrorKind::Unavailable,
+        format!("{server} did not accept the connection and complete the TLS handshake in time"),
+        "check that the server runs and can be reached, and that this is its TLS port (tls-port)",
+    )
+}
+
 /// The error of a handshake that the server did not complete in time.
 #[cfg(feature = "tls")]
 pub(crate) fn silent(server: &dyn Display) -> Error {

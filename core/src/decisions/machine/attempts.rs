@@ -220,7 +220,9 @@ impl Machine {
         let error = error.at(&attempt.lock.name);
         // A mark that the server has taken after all says the truth, and the next attempt may have found it.
         if withdraw && !matches!(caller, Caller::Mark(_)) {
-            self.withdraw(attempt.claim, true, self.now);
+            // An error that won't pass is the server's answer, so that request is not on its way.
+            let straggling = attempt.repeated || error.is_retryable();
+            self.withdraw(attempt.claim, straggling, self.now);
         }
         self.ended(caller, Err(error));
     }

@@ -186,16 +186,18 @@ impl Machine {
                 let (lease, answer) = (*lease, how_released(answer));
                 // A late release finds that the lease has lapsed, which is no loss.
                 let is_telling = !repetition.maybe_done() && now < *until;
-                if let Some(pause) = repetition.again(&answer) {
-                    return self.chores.again(number, now + pause);
-                }
+                let (is_first, pause) = (repetition.is_first(), repetition.again(&answer));
                 match answer {
                     Ok(Released::NotHeld) if is_telling => self.warn_of_unconfirmed(lease, servers),
-                    Err(error) if error.kind() != ErrorKind::Closed => {
+                    Err(error) if error.is_retryable() || error.kind() == ErrorKind::Closed => {}
+                    Err(error) if is_first || pause.is_none() => {
                         let text = format!("a release in the background failed: {error}");
                         self.remark(Remark::warning(text));
                     }
                     _ => {}
+                }
+                if let Some(pause) = pause {
+                    return self.chores.again(number, now + pause);
                 }
                 self.chores.remove(number);
                 self.was_released(lease);

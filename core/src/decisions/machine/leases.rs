@@ -447,12 +447,13 @@ impl Machine {
         }
     }
 
-    /// By when somebody has to [wake](Self::wake) the client, or a lease that is renewed may be lost: then a third of
-    /// its TTL is left. [`Moment::NEVER`] if there is none.
+    /// By when somebody has to [wake](Self::wake) the client, or a lease that is renewed may be lost, or a waiter's
+    /// place: then a third of its time is left. [`Moment::NEVER`] if there is neither.
     pub(crate) fn danger(&self) -> Moment {
         let is_renewed = |lease: &&Lease| lease.is_held() && lease.renews && lease.part.is_none();
         let renewed = self.leases.all.values().filter(is_renewed);
-        renewed.map(|lease| lease.state.until - lease.lasts / 3).fold(Moment::NEVER, Moment::min)
+        let leases = renewed.map(|lease| lease.state.until - lease.lasts / 3);
+        leases.fold(self.waits.table.danger(), Moment::min)
     }
 }
 

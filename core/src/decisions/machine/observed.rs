@@ -30,6 +30,7 @@ impl Machine {
     pub(crate) fn knows(&self, token: &Token) -> bool {
         self.leases.uses(token)
             || self.waits.table.waiters().any(|(_, waiter)| waiter.claim.token == *token)
+            || self.waits.table.was_replaced(token)
             || self.chores.claims().any(|claim| claim.token == *token)
     }
 

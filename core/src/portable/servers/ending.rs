@@ -8,6 +8,7 @@ impl Servers {
     /// Ends every connection to it, because another server has taken over.
     pub(in crate::portable) fn note_replaced(&mut self, number: u32, why: &Error, now: Moment) {
         self.note_take_over(number, now);
+        self.close_retired_of(number);
         if let Some(server) = self.all.get_mut(&number) {
             // Its end says nothing of the next one.
             server.opening = None;
@@ -25,6 +26,7 @@ impl Servers {
             server.opening = None;
         }
         self.replicating.begin_no_more();
+        self.close_retired(|_| true);
         for number in numbers {
             self.close_connection(number, Error::closed(), now);
         }

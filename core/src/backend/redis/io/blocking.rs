@@ -139,8 +139,8 @@ impl BlockingConnection {
     }
 
     /// Why the connection is of no use, and its trust: see [`Server::note_doubt`].
-    pub(in crate::backend::redis) fn doubt(&self) -> Option<(u64, Doubt)> {
-        Some((self.trust, self.open.wire.doubt()?))
+    pub(in crate::backend::redis) fn doubt(&self) -> Option<(u64, (Doubt, Error))> {
+        Some((self.trust, self.open.wire.doubt_and_cause()?))
     }
 
     /// The listener that claims which are sent here may name ([`Claim::heard_by`]).

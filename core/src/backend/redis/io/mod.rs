@@ -7,7 +7,7 @@ pub(super) mod conversation;
 pub(super) mod event_loop;
 #[cfg_attr(windows, path = "patience_windows.rs")]
 mod patience;
-mod socket;
+pub(super) mod socket;
 pub(super) mod waiting;
 
 use super::wire::Times;

@@ -81,8 +81,10 @@ struct News {
     /// The events, in the order in which the server sent them.
     events: Vec<Event<Purpose>>,
     /// Why the connection is of no use any more, if it is.
-    doubt: Option<Doubt>,
+    doubt: Option<(Doubt, Error)>,
     dropped: Vec<Listener>,
+    /// Whether a subscribed socket stays open when the connection ends ([`Server::retire`]).
+    retires: bool,
 }
 
 impl std::fmt::Debug for LoopConnection {
@@ -352,8 +354,10 @@ impl LoopConnection {
         if wire.wants_time() {
             wire.tell_time(Moment::now());
         }
-        news.doubt = wire.doubt();
+        news.doubt = wire.doubt_and_cause();
         if !wire.is_awaited() && (!wire.is_usable() || state.kept.is_some()) {
+            news.retires |=
+                wire.why_ended().is_none() && wire.doubt().is_some_and(Doubt::keeps_subscription);
             self.close_socket(state, news);
         }
     }
@@ -362,7 +366,13 @@ impl LoopConnection {
     fn close_socket(&self, state: &mut State, news: &mut News) {
         if let Some(open) = state.open.take() {
             self.event_loop.forget(self.descriptor, self.token);
-            state.closed = open.wire.why_ended().cloned();
+            state.closed = open.wire.why_unusable();
+            if news.retires
+                && state.listener.is_some()
+                && let Some(server) = self.server.upgrade()
+            {
+                server.retire(open.socket);
+            }
         }
         state.subscribing = None;
         state.kept = None;
@@ -440,7 +450,29 @@ impl LoopConnection {
 
     /// Closes the connection. Callers that wait for an answer get this error.
     pub(in crate::backend::redis) fn close(&self, why: Error) {
-        let mut news = News::default();
+        self.end(why, false);
+    }
+
+    /// The same, for a connection that another one replaces.
+    pub(in crate::backend::redis) fn give_way(&self, why: Error) {
+        self.end(why, self.servers_doubt().is_some_and(|(doubt, _)| doubt.keeps_subscription()));
+    }
+
+    /// Why the server's connections are replaced, if this is one of them.
+    fn servers_doubt(&self) -> Option<(Doubt, Error)> {
+        self.server.upgrade()?.doubt_of(self.trust)
+    }
+
+    /// Why the connection may not be used for a new request, if that is known.
+    pub(in crate::backend::redis) fn why_unusable(&self) -> Option<Error> {
+        let state = self.state();
+        let own = state.open.as_ref().map_or(state.closed.clone(), |open| open.wire.why_unusable());
+        drop(state);
+        own.or_else(|| Some(self.servers_doubt()?.1))
+    }
+
+    fn end(&self, why: Error, retires: bool) {
+        let mut news = News { retires, ..News::default() };
         {
             let mut state = self.state();
             if let Some(open) = &mut state.open {
@@ -507,7 +539,7 @@ impl Connection for LoopConnection {
 
 impl Drop for LoopConnection {
     fn drop(&mut self) {
-        // The client is gone, and as a rule all callers that wait.
-        self.close(Error::closed());
+        // Either its loop gets a new connection, or the client is gone.
+        self.give_way(self.servers_doubt().map_or_else(Error::closed, |(_, why)| why));
     }
 }

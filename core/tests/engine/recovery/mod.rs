@@ -1,0 +1,327 @@
+//! How the native and the portable client get over errors, stalls and restarts of Redis. Each test
+//! runs for each [`Kind`] of client.
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod clients;
+mod host;
+mod relay;
+
+use std::cell::RefCell;
+use std::net::TcpListener;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use fencelock::{ClientOptions, ErrorKind};
+use fencelock_testserver::{TestCluster, TestServer};
+
+use self::clients::{Client, Kind};
+use self::relay::Relay;
+use crate::common::{Stage, eventually};
+use crate::proxy::{self, Fate};
+
+/// Longer than any test waits, so that no lock becomes free by itself.
+const TTL: Duration = Duration::from_secs(60);
+
+macro_rules! for_each_client {
+    ($($test:ident),* $(,)?) => {$(
+        mod $test {
+            #[test]
+            fn blocking() { super::$test(super::Kind::Blocking) }
+            #[test]
+            fn tokio() { super::$test(super::Kind::Tokio) }
+            #[test]
+            fn portable() { super::$test(super::Kind::Portable) }
+        }
+    )*};
+}
+
+for_each_client!(
+    client_recovers_from_a_server_that_refuses_its_self_test,
+    acquire_that_fails_half_way_is_withdrawn,
+    denied_release_is_retried_until_it_is_allowed,
+    proxy_error_after_a_grant_is_withdrawn,
+    release_and_try_acquire_outlive_one_proxy_error,
+    expired_login_is_replaced,
+    replica_is_named_as_the_cause,
+    waiter_keeps_its_place_while_its_connection_is_replaced,
+    waiter_keeps_its_place_with_resp2,
+    connect_needs_no_particular_server_of_a_cluster,
+    leases_outlive_another_server_of_a_cluster_without_new_connections,
+    refused_connection_is_not_ambiguous,
+    tls_to_a_plain_port_is_named,
+);
+
+fn is_script(words: &[Vec<u8>], lock: &str) -> bool {
+    words[0].starts_with(b"EVAL") && words[3] == lock.as_bytes()
+}
+
+fn connect_as_app(kind: Kind, stage: &Stage) -> Client {
+    stage.ask::<()>("ACL SETUSER app on >secret ~* &* +@all");
+    kind.connect(&format!("redis://app:secret@127.0.0.1:{}", stage.server.port())).unwrap()
+}
+
+/// MASTERDOWN stands in for LOADING, as the test can end it.
+fn client_recovers_from_a_server_that_refuses_its_self_test(kind: Kind) {
+    let (stage, primary) = (Stage::new(), TestServer::start());
+    let client = kind.connect(&stage.url()).unwrap();
+    let lease = client.acquire("held", TTL).unwrap();
+    primary.pause();
+    stage.ask::<()>("CONFIG SET replica-serve-stale-data no");
+    stage.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    stage.ask::<u64>("CLIENT KILL TYPE pubsub");
+    eventually("the client has reconnected", || {
+        stage.ask::<String>("INFO errorstats").contains("MASTERDOWN")
+    });
+    stage.ask::<()>("REPLICAOF NO ONE");
+    client.acquire("free", TTL).unwrap().release().unwrap();
+    lease.release().unwrap();
+}
+
+fn acquire_that_fails_half_way_is_withdrawn(kind: Kind) {
+    let stage = Stage::new();
+    let client = connect_as_app(kind, &stage);
+    stage.ask::<()>("ACL SETUSER app -exists");
+    let errors = [client.acquire("a", TTL).err(), client.try_acquire("b", TTL).err()];
+    for error in errors.map(Option::unwrap) {
+        assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+    }
+    eventually("both locks are free", || stage.is_clean("a") && stage.is_clean("b"));
+}
+
+fn denied_release_is_retried_until_it_is_allowed(kind: Kind) {
+    let stage = Stage::new();
+    let client = connect_as_app(kind, &stage);
+    for denied in ["-exists", "-@scripting"] {
+        let lease = client.acquire("a", TTL).unwrap();
+        stage.ask::<()>(&format!("ACL SETUSER app {denied}"));
+        assert_eq!(lease.release().unwrap_err().kind(), ErrorKind::Denied);
+        for _ in 0..2 {
+            stage.ask::<()>("ACL LOG RESET");
+            eventually("the release is retried", || {
+                !stage.ask::<Vec<redis::Value>>("ACL LOG").is_empty()
+            });
+        }
+        stage.ask::<()>("ACL SETUSER app +@all");
+        eventually("the lock is free", || stage.is_clean("a"));
+    }
+}
+
+fn proxy_error_after_a_grant_is_withdrawn(kind: Kind) {
+    let stage = Stage::new();
+    let (failures, upstream) = (AtomicU32::new(0), Mutex::new(stage.server.connection()));
+    let port = proxy::start(vec![stage.server.port()], move |words| {
+        if !is_script(words, "a") || failures.fetch_add(1, Ordering::Relaxed) >= 2 {
+            return Fate::Pass(0);
+        }
+        let mut command = redis::Cmd::new();
+        command.arg(&*words).exec(&mut *upstream.lock().unwrap()).unwrap();
+        Fate::Refuse("upstream failure")
+    });
+    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    let error = client.try_acquire("a", TTL).err().unwrap();
+    assert!(error.to_string().contains("upstream failure"), "{error}");
+    eventually("the lock is free", || stage.is_clean("a"));
+    assert!(error.is_ambiguous());
+}
+
+fn release_and_try_acquire_outlive_one_proxy_error(kind: Kind) {
+    let (stage, scripts) = (Stage::new(), AtomicU32::new(0));
+    let port = proxy::start(vec![stage.server.port()], move |words| {
+        // The first acquire, and the first release. Only the text keeps NOSCRIPT from being counted.
+        let has_text = words[0] == b"EVAL" && is_script(words, "a");
+        if has_text && scripts.fetch_add(1, Ordering::Relaxed) % 2 == 0 {
+            Fate::Refuse("ERR Script attempted to access a non local key in a cluster node")
+        } else {
+            Fate::Pass(0)
+        }
+    });
+    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    client.try_acquire("a", TTL).unwrap().unwrap().release().unwrap();
+    assert!(stage.is_clean("a"));
+}
+
+fn expired_login_is_replaced(kind: Kind) {
+    // The proxy serves each connection on a thread of its own.
+    thread_local!(static PASSWORD: RefCell<Vec<u8>> = RefCell::default());
+    let stage = Stage::new();
+    let file = fencelock_testserver::create_dir().join("password");
+    std::fs::write(&file, "first").unwrap();
+    let valid = file.clone();
+    let port = proxy::start(vec![stage.server.port()], move |words| {
+        if words[0] == b"AUTH" {
+            PASSWORD.set(words.pop().unwrap());
+            *words = vec![b"PING".to_vec()];
+        }
+        if PASSWORD.with_borrow(|password| std::fs::read(&valid).is_ok_and(|is| is == *password)) {
+            Fate::Pass(0)
+        } else {
+            Fate::Refuse("NOAUTH Authentication required.")
+        }
+    });
+    let url = format!("redis://127.0.0.1:{port}?password_file={}", file.display());
+    let client = kind.connect(&url).unwrap();
+    let lease = client.acquire("a", TTL).unwrap();
+    std::fs::write(&file, "second").unwrap();
+    let other = client.try_acquire("b", TTL).unwrap().unwrap();
+    std::fs::write(&file, "third").unwrap();
+    lease.release().unwrap();
+    other.release().unwrap();
+    assert!(stage.is_clean("a") && stage.is_clean("b"));
+    std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
+}
+
+fn replica_is_named_as_the_cause(kind: Kind) {
+    let (stage, primary) = (Stage::new(), TestServer::start());
+    stage.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    // It answers one request after the other, so others are outstanding at the first refusal.
+    let port = proxy::start(vec![stage.server.port()], |_| Fate::Pass(0));
+    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    std::thread::scope(|scope| {
+        for number in 0..16 {
+            let client = &client;
+            scope.spawn(move || {
+                for _ in 0..5 {
+                    let error = client.try_acquire(&format!("job-{number}"), TTL).err().unwrap();
+                    assert!(error.to_string().contains("READONLY"), "{error}");
+                }
+            });
+        }
+    });
+}
+
+fn waiter_keeps_its_place_while_its_connection_is_replaced(kind: Kind) {
+    waiter_keeps_its_place(kind, "");
+}
+
+fn waiter_keeps_its_place_with_resp2(kind: Kind) {
+    waiter_keeps_its_place(kind, "?protocol=2");
+}
+
+fn waiter_keeps_its_place(kind: Kind, query: &str) {
+    // After one wait, a native caller listens on its own connection.
+    for has_waited in [false, true] {
+        let stage = Stage::new();
+        let relay = Relay::start(stage.server.port());
+        let first = kind.connect(&(relay.url() + query)).unwrap();
+        let [holder, second] = [(); 2].map(|()| Kind::Blocking.connect(&stage.url()).unwrap());
+        let fence_of = |client: &Client, name| {
+            let lease = client.acquire(name, TTL).unwrap();
+            let fence = lease.fence();
+            lease.release().unwrap();
+            fence
+        };
+        std::thread::scope(|scope| {
+            fence_of(&first, "other");
+            if has_waited {
+                let held = holder.acquire("a", TTL).unwrap();
+                let waiting = scope.spawn(|| fence_of(&first, "a"));
+                eventually("the first waits", || stage.waiters("a") == 1);
+                held.release().unwrap();
+                waiting.join().unwrap();
+            }
+            let held = holder.acquire("a", TTL).unwrap();
+            let early = scope.spawn(|| fence_of(&first, "a"));
+            eventually("the first waits", || stage.waiters("a") == 1);
+            let late = scope.spawn(|| fence_of(&second, "a"));
+            eventually("the second waits", || stage.waiters("a") == 2);
+            fence_of(&first, "other");
+            let before = relay.accepted();
+            relay.hold_from(Some(0));
+            scope.spawn(|| fence_of(&first, "other"));
+            eventually("the silent connection is replaced", || relay.accepted() > before);
+            // After this round trip, the server has seen the end of a connection that was closed.
+            stage.waiters("a");
+            held.release().unwrap();
+            relay.hold_from(None);
+            assert!(early.join().unwrap() < late.join().unwrap(), "has waited: {has_waited}");
+        });
+        eventually("the replaced connections are closed", || {
+            let counts: Vec<String> = stage.ask("PUBSUB CHANNELS fl:c:t:*");
+            let count = |channel| stage.ask::<(String, u64)>(&format!("PUBSUB NUMSUB {channel}")).1;
+            counts.iter().all(|channel| count(channel) <= 1)
+        });
+    }
+}
+
+/// Locks that this server of the cluster does not have.
+fn locks_beside(cluster: &TestCluster, server: &TestServer) -> Vec<String> {
+    let names = (0..12).map(|number| format!("job-{number}"));
+    names.filter(|name| cluster.owner_of(cluster.slot_of(name)).port() != server.port()).collect()
+}
+
+fn connect_needs_no_particular_server_of_a_cluster(kind: Kind) {
+    let cluster = TestCluster::start(3, 0);
+    let (silent, other) = (cluster.owner_of(0), cluster.another_than(0));
+    let name = locks_beside(&cluster, silent).remove(0);
+    silent.pause();
+    let client = kind.connect(&other.url()).unwrap();
+    client.acquire(&name, TTL).unwrap().release().unwrap();
+}
+
+fn leases_outlive_another_server_of_a_cluster_without_new_connections(kind: Kind) {
+    const SHORT: Duration = Duration::from_millis(2400);
+    let cluster = TestCluster::start(3, 0);
+    let ports: Vec<_> = cluster.servers().iter().map(TestServer::port).collect();
+    let relays: Vec<_> = ports.iter().map(|&port| Relay::start(port)).collect();
+    let mapped = |(port, relay): (_, &Relay)| format!("127.0.0.1:{port}=127.0.0.1:{}", relay.port);
+    let announced: Vec<_> = ports.iter().zip(&relays).map(mapped).collect();
+    let url = format!("{}?announced={}", relays[1].url(), announced.join(","));
+    let client = kind.connect(&url).unwrap();
+    let healthy = locks_beside(&cluster, &cluster.servers()[0]);
+    let names = (0..12).map(|number| format!("job-{number}"));
+    let leases: Vec<_> = names.map(|name| (client.acquire(&name, SHORT).unwrap(), name)).collect();
+    let stay_held = |time, all| {
+        let end = Instant::now() + time;
+        eventually("the time is over", || {
+            for (lease, name) in leases.iter().filter(|(_, name)| all || healthy.contains(name)) {
+                assert!(lease.is_held(), "[timing] {name} is lost");
+            }
+            Instant::now() > end
+        });
+    };
+    // After one round of renewals, the client has a connection to each server.
+    stay_held(SHORT / 2, true);
+    for relay in &relays {
+        relay.hold_from(Some(relay.accepted()));
+    }
+    relays[0].cut();
+    stay_held(SHORT * 2, false);
+}
+
+fn refused_connection_is_not_ambiguous(kind: Kind) {
+    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let hosts = format!("{},{}", free(), free());
+    let options = || ClientOptions::new().connect_timeout(Duration::from_millis(500));
+    for scheme in ["redis", "redis+sentinel", "redis+cluster"] {
+        let error = kind.connect_with(&format!("{scheme}://{hosts}"), options()).err().unwrap();
+        assert!(error.kind() == ErrorKind::Unavailable && !error.is_ambiguous(), "{error}");
+    }
+}
+
+fn tls_to_a_plain_port_is_named(kind: Kind) {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("rediss://{}", silent.local_addr().unwrap());
+    let options = ClientOptions::new().connect_timeout(Duration::from_secs(1));
+    let error = kind.connect_with(&url, options.danger_accept_invalid_certs(true)).err().unwrap();
+    assert!(error.to_string().contains("TLS port"), "{error}");
+}
+
+/// A process that exits writes its releases, and reads no answer.
+#[test]
+fn portable_client_needs_no_answer_to_release_at_its_close() {
+    let stage = Stage::new();
+    let client = Kind::Portable.connect(&stage.url()).unwrap();
+    client.acquire("a", TTL).unwrap().release().unwrap();
+    let _lease = client.acquire("a", TTL).unwrap();
+    stage.ask::<()>("SCRIPT FLUSH");
+    let Client::Portable(host) = &client else { unreachable!() };
+    host.call(|client, call, now| client.close(call, Duration::ZERO, now)).unwrap();
+    assert!(stage.is_clean("a"));
+    assert!(!stage.ask::<String>("INFO errorstats").contains("NOSCRIPT"));
+}
