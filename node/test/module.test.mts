@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { test } from "node:test";
-import { LIMIT, PACKAGE, run, serve, server } from "./server.mjs";
+import { eventually, LIMIT, PACKAGE, run, serve, server } from "./server.mjs";
 
 serve();
 process.env.FENCELOCK_MODULE = "wasm";
@@ -31,6 +31,51 @@ test("a bug in the module ends every call and every lease, and the next call wor
     const { output, errors, code } = await run(server.url, program);
     assert.equal(output, "InternalError false expired\ntrue\n", errors);
     assert.equal(code, 0);
+});
+
+test("a waiter keeps its place while its event loop is blocked", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        const held = await client.lock("place", { ttl: 4500, renew: false }).acquire();
+        const first = client.lock("place", { ttl: 3000 }).acquire();
+        while ((await client.inspect("place")).waiters === 0);
+        const { spawnSync } = await import("node:child_process");
+        const second = \`import { connect } from "fencelock";
+            const client = await connect();
+            console.log((await client.lock("place").acquire({ timeout: 6000 }).catch((error) => error)).name);\`;
+        // The holder's lease ends meanwhile, later than the first waiter's last heartbeat promises.
+        console.log(String(spawnSync(process.execPath, ["--input-type=module", "-e", second]).stdout).trim());
+        console.log((await first).isHeld(), held.isHeld());
+        await client.close();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "AcquireTimeoutError\ntrue false\n", errors);
+});
+
+test("a short lease is guarded although a long one was there before", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        const long = await client.lock("long", { ttl: 3_600_000 }).acquire();
+        await client.lock("short", { ttl: 1500 }).using(() => {});
+        // Meanwhile the guard finds only the long lease.
+        await new Promise((done) => setTimeout(done, 2000));
+        const short = await client.lock("short", { ttl: 1500 }).acquire();
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000);
+        console.log(long.isHeld(), short.isHeld());
+        await client.close();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true true\n", errors);
+});
+
+test("process.exit() releases a lease although the server has forgotten its scripts", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        await client.lock("exit").using(() => {});
+        await client.lock("exit", { ttl: 600_000 }).acquire();
+        const socket = (await import("node:net")).connect(${server.port}, "127.0.0.1");
+        socket.on("data", () => process.exit()).write("SCRIPT FLUSH\\r\\n");`;
+    const { code, errors } = await run(server.url, program);
+    assert.equal(code, 0, errors);
+    await eventually(async () => (await server.ask("EXISTS exit")) === ":0", "the release");
 });
 
 test("a module of another version is refused", async () => {

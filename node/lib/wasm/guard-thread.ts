@@ -41,7 +41,7 @@ class Guarded implements Users {
         this.#look();
     }
 
-    /** Runs the client if its leases are in danger, and the program's thread does nothing about it. */
+    /** Runs the client if its leases or its places in queues are in danger, and the program's thread does nothing about it. */
     #look(): void {
         clearTimeout(this.#timer);
         const { control, instance } = this.#runner;
@@ -57,13 +57,15 @@ class Guarded implements Users {
         if (next <= 0 && control.runs === PROGRAM) {
             this.#runner.run((calls, now) => calls.wake(now), true, true);
         }
-        this.#timer = setTimeout(() => this.#look(), Math.max(next, this.#ttl * LATE));
+        // No order announces a new lease or wait that is as short as an earlier one.
+        const pause = Math.min(Math.max(next, this.#ttl * LATE), this.#ttl / 2);
+        this.#timer = setTimeout(() => this.#look(), pause);
     }
 
     /** Ends what this thread has of it. */
     rest(): void {
         if (this.#runner.control.runs === PROGRAM) {
-            this.#runner.drop();
+            this.#runner.giveWay();
         }
     }
 

@@ -1,6 +1,6 @@
 /**
- * Keeps the leases of a program whose thread is blocked: a second thread runs the client then. The program's thread takes it back with its
- * next call.
+ * Keeps the leases and waits of a program whose thread is blocked: a second thread runs the client then. The program's thread takes it
+ * back with its next call.
  */
 
 import { join } from "node:path";
@@ -14,7 +14,7 @@ import { clockOfThread, system } from "./system.js";
 
 /** What the program's thread tells the guard. */
 export type Order =
-    /** Look after the leases of this client, which last for so many ms. */
+    /** Look after the leases and waits of this client, which last for so many ms without it. */
     | { readonly kind: "guard"; readonly id: number; readonly client: Shared; readonly ttl: number }
     /** The program's thread runs it again. */
     | { readonly kind: "rest"; readonly id: number }

@@ -9,6 +9,8 @@ import type { Session } from "./session.js";
 import { checkTogether, Together } from "./together.js";
 
 const DEFAULT_TTL = 10_000;
+/** The server keeps the place of a silent waiter for so many ms at most. */
+const LONGEST_WINDOW = 30_000;
 const FOREVER = Number.POSITIVE_INFINITY;
 
 /** Has the module forget what nobody can use any more. */
@@ -37,6 +39,8 @@ const flag = (value: boolean | undefined) => (value === undefined ? undefined : 
 export class Lock implements Native.Lock {
     /** How long a lease lasts without renewal, if there is one; of several the shortest time. */
     readonly renewed: number | undefined;
+    /** How long a wait for it lasts without the client; of several the shortest time. */
+    readonly #window: number;
     #described: Described | undefined;
 
     private constructor(
@@ -51,6 +55,7 @@ export class Lock implements Native.Lock {
         const own = parts.renew === false ? undefined : (parts.ttl ?? DEFAULT_TTL);
         const all = [own, ...others.map(({ renewed }) => renewed)].filter((ttl) => ttl !== undefined);
         this.renewed = all.length > 0 ? Math.min(...all) : undefined;
+        this.#window = Math.min(parts.ttl ?? DEFAULT_TTL, LONGEST_WINDOW, ...others.map((other) => other.#window));
     }
 
     static describe(port: Port, client: Client, name: string, parts: Native.LockParts): Lock | Native.Failure {
@@ -151,18 +156,20 @@ export class Lock implements Native.Lock {
 
     #begin(take: (wait: number) => Call, wait: number): number {
         const { apart, port } = this;
-        return apart === undefined ? this.begin(take(wait)) : new Together(port, apart, take, wait).number;
+        return apart === undefined ? this.begin(take(wait), wait > 0) : new Together(port, apart, take, wait).number;
     }
 
     /** Begins to take it; `ended` hears of the outcome, instead of JavaScript. */
-    begin(call: Call, ended?: (told: Told) => void): number {
+    begin(call: Call, waits: boolean, ended?: (told: Told) => void): number {
         const { session } = this.client;
         const lock = this.#describe(session);
         if (typeof lock === "object") {
             return this.port.refuse(lock);
         }
         const operation = { session, renewed: this.renewed, ended };
-        return this.port.begin(operation, (calls, number, now) => call(lock, calls, number, now));
+        const begun = this.port.begin(operation, (calls, number, now) => call(lock, calls, number, now));
+        session.expect(waits ? this.#window : undefined);
+        return begun;
     }
 
     /** Where it comes in the order in which all callers take their locks. */

@@ -70,6 +70,8 @@ export interface Users {
 }
 
 const LONGEST_TIMER = 2 ** 31 - 1;
+/** After a change of threads, the old connections stay open for so many ms, unread. */
+const OVERLAP = 1000;
 
 const { setTimeout, clearTimeout } = globalThis;
 
@@ -117,7 +119,7 @@ export class Runner {
             const now = this.instance.now();
             if (this.control.runs !== this.thread) {
                 if (!takes) {
-                    this.drop();
+                    this.giveWay();
                     return;
                 }
                 this.#takeOver(now);
@@ -147,7 +149,7 @@ export class Runner {
 
     /** The other thread has the connections, and does not go on with them. */
     #takeOver(now: number): void {
-        this.drop();
+        this.giveWay();
         this.control.runs = this.thread;
         const why = this.instance.putText("the thread that had the connection was blocked");
         for (const connection of [...this.control.open]) {
@@ -155,6 +157,20 @@ export class Runner {
             this.instance.calls.broken(connection, Why.NETWORK, why, now);
         }
         this.users.takenOver();
+    }
+
+    /**
+     * As `drop`, but the connections are closed only when new ones have had time to subscribe: the server passes over a waiter whose
+     * client has no subscription.
+     */
+    giveWay(): void {
+        const old = [...this.#connections.values()];
+        this.#connections.clear();
+        this.drop();
+        if (old.length > 0) {
+            const close = () => old.forEach((connection) => void connection.close());
+            platform().apart(() => setTimeout(close, OVERLAP).unref?.());
+        }
     }
 
     /** Ends what this thread has of the client. */

@@ -129,7 +129,7 @@ export class Session implements Users {
         }
     }
 
-    /** It has a lease that is renewed. */
+    /** It has a lease that is renewed, or a wait, which lasts for so many ms without the client. */
     expect(ttl: number | undefined): void {
         if (ttl !== undefined) {
             this.#guard?.expect(this, ttl);
