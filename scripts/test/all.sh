@@ -26,6 +26,7 @@ run() {
 [[ "$only" != . ]] || { scripts/setup/setup.sh all rails && scripts/build/all.sh; }
 # Longer counts where a scenario or a test has two.
 export FENCELOCK_LONG=1
+export FENCELOCK_KVROCKS="${only:+$(tool_folder kvrocks)/bin/kvrocks}"
 
 # Prints the program of a server that speaks Redis' protocol. A mere list of the parts installs nothing.
 server_program() { [[ -z "$only" ]] || echo "$(tool_folder "$1")/bin/${1%%-*}-server"; }
@@ -67,6 +68,7 @@ run "Go, long" scripts/test/run.sh test-go
 for version in $(scripts/setup/tool.sh --list | grep -E '^(python|ruby|jdk|go|rust)-[0-9]'); do
     run "the version $version" scripts/test/versions.sh "$version"
 done
+run "the oldest and newest dependencies" scripts/test/dependencies.sh
 run "Ruby with OpenTelemetry" scripts/test/ruby-otel.sh
 run "Python, long" "$VENV/bin/python" -m pytest -q -n 4 python
 run "the C library under valgrind" cargo test --locked --no-fail-fast -p fencelock-c
@@ -97,12 +99,10 @@ run "fuzzing, ten seconds a target" scripts/test/fuzz.sh 10
 run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --features fuzzer -- -D warnings
 run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings
 run "an idle client on PostgreSQL" cargo test --locked --workspace --test engine -- --ignored postgres::
-run "the documentation's examples on PostgreSQL" "$VENV/bin/python" conformance/docs/check_postgres.py --all
+run "the documentation's examples on PostgreSQL" "$VENV/bin/python" -m pytest -q conformance/docs/test_postgres.py
 run "Ruby with Rails and Sidekiq" scripts/test/ruby-drop-ins.sh
 run "the JVM packages with other libraries" scripts/test/jvm-libraries.sh
-for folder in docs/examples/migrating/*/ conformance/suites/*/; do
-    [[ ! -x "$folder/run" ]] || run "migrating: $folder" "$VENV/bin/python" conformance/docs/check_migrating.py "^${folder%/}\$"
-done
+run "migrating: the examples, and other libraries' tests" "$VENV/bin/python" -m pytest -q conformance/docs/test_migrating.py
 run "the alerts and the dashboard, with Prometheus and a collector" scripts/test/monitoring.sh
 run "the crate without its features" cargo test --locked -p fencelock --no-default-features --lib target
 run "Windows, under wine" scripts/test/windows.sh

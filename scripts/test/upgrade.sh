@@ -29,8 +29,7 @@ check_each_role_ran() {
         suffix="@$backend"
         for cast in 'last-release\+rust-async' 'rust-async\+last-release'; do
             grep -qE "^test \S+::$cast${suffix%@redis} +\.\.\. ok" "$log" && continue
-            echo "error: no scenario passed with ${cast/\\/} on $backend" >&2
-            failed=$((failed + 1))
+            fail "no scenario passed with ${cast/\\/} on $backend"
         done
     done
 }
@@ -47,4 +46,4 @@ read -r passed failed < <(sed -nE 's/^test result: \w+\. ([0-9]+) passed; ([0-9]
 [[ $((passed + failed)) != 0 ]] || fail "no scenario ran"
 [[ $# != 0 ]] || check_each_role_ran
 echo "$passed passed, $failed failed"
-[[ "$status" == 0 && "$failed" == 0 ]]
+exit "$status"

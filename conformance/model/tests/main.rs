@@ -52,9 +52,9 @@ fn everything(clients: Clients) -> Result<(), Failed> {
     if states < 25 * enough as u64 {
         return Err("fewer states than were asked for".into());
     }
-    let seen = tally(&reports);
-    say(&format!("{seen:?}"));
-    match seen.iter().find(|(what, count)| **count == 0 && clients.show(**what)) {
+    let counts = tally(&reports);
+    say(&format!("{counts:?}"));
+    match counts.iter().find(|(what, count)| **count == 0 && clients.show(**what)) {
         Some((what, _)) => Err(format!("never seen with FENCELOCK_SEED={seed}: {what:?}").into()),
         None => Ok(()),
     }

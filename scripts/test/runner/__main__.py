@@ -56,10 +56,11 @@ def seed(text: str) -> int:
 
 
 def rotation() -> int:
-    """Returns a number that changes with the commit. A source archive has no commit, and gets 0."""
-    command = ["git", "rev-parse", "HEAD"]
-    commit = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
-    return int(commit[:8] or "0", 16)
+    """Returns the number of commits, so that consecutive commits take consecutive turns."""
+    command = ["git", "rev-list", "--count", "HEAD"]
+    count = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    # A source archive has no commits.
+    return int(count or "0")
 
 
 def main() -> int:

@@ -139,7 +139,8 @@ _BUILDS = [
 
 _NEEDS_SERVER = "postgres or zookeeper"
 _PYTHON_SUITES = [_pytest("python", "python", "tests", "setup-redis build-python", workers=6)]
-_ABOUT_LOCKS = "deadlock,diagnostics,distributed,error,lock,lost,measurements,options,otel,steps"
+_ABOUT_LOCKS = "deadlock,diagnostics,distributed,error,lock,log,lost,measurements,options,otel"
+_ABOUT_LOCKS += ",second-acquire,steps"
 _ABOUT_LOCKS += ",redis-clients,redis-semaphore,redlock" if _LONG else ""
 _NODE_SUITES = [
     _node("node", "*"),
@@ -155,7 +156,7 @@ _C_SUITES = [
         "c-installed",
         "conformance/docs",
         "test_c.py",
-        "setup-redis setup-c build-c-library build-programs build-cli",
+        "setup-redis setup-c build-c-library build-programs",
     ),
 ]
 _CORE_SUITES = [
@@ -163,7 +164,7 @@ _CORE_SUITES = [
         "core",
         _CORE,
         "setup-redis setup-core build-core",
-        "--skip postgres --skip zookeeper",
+        "--skip postgres --skip zookeeper --skip kvrocks::",
         _ONLY_REDIS,
     ),
     _cargo("core-units", _UNITS, "setup-redis build-units", "--skip sessions_tests", _ONLY_REDIS),
@@ -224,9 +225,10 @@ _SERVER_SUITES = [
     *_on_server("postgres-18", 'FENCELOCK_POSTGRES_BIN="$folder/bin"', "postgres::"),
     *_on_server("redis-8", 'FENCELOCK_REDIS_SERVER="$folder/bin/redis-server"', _CURRENT_REDIS),
     *_on_server("valkey", 'FENCELOCK_REDIS_SERVER="$folder/bin/valkey-server"', _CURRENT_REDIS),
+    *_on_server("kvrocks", 'FENCELOCK_KVROCKS="$folder/bin/kvrocks"', "kvrocks::"),
 ]
 _OTHER_SUITES = [
-    _script("lint", "scripts/lint/lint.sh", "build-node build-searches"),
+    _script("lint", "scripts/lint/lint.sh", "build-node"),
     _search("model", _SEARCHES, "setup-redis build-searches", Pool.COMPUTE),
     _search("torture", _TORTURE, f"{_SERVERS} build-python build-node build-searches", Pool.TESTS),
     _pytest(
@@ -237,13 +239,20 @@ _OTHER_SUITES = [
         workers=3,
     ),
     _pytest("scripts", "scripts", "lint test/runner", "setup-go setup-ruby setup-node"),
-    _script("dependencies", "scripts/test/dependencies.sh", f"setup-redis {_DRIVERS}"),
-    _build("last-release", "scripts/build/last-release.sh", "build-python"),
+    # Go's case compiles the WebAssembly module twice more, and is left to `make test-all`.
     _script(
+        "dependencies",
+        "scripts/test/dependencies.sh rust python node ruby jvm",
+        f"setup-redis {_DRIVERS}",
+    ),
+    _build("last-release", "scripts/build/last-release.sh", "build-python"),
+    Step(
         "upgrade",
         "scripts/test/upgrade.sh",
-        f"{_SERVERS} build-last-release build-scenarios",
         Pool.TESTS,
+        f"{_SERVERS} build-last-release build-scenarios".split(),
+        CARGO,
+        weight=4,
     ),
     _scenarios("scenarios-languages", _DRIVERS, on="redis,file", only="go,go-wasm,jvm,ruby"),
     _scenarios(

@@ -16,6 +16,7 @@ from pathlib import Path
 from reports import Framework
 
 ROOT = Path(__file__).resolve().parents[3]
+_INSTALL_LIMIT_S = 300
 
 
 class Pool(enum.Enum):
@@ -97,6 +98,10 @@ class Process:
 
     def stop(self) -> None:
         """Ends the step, with the servers and other processes that it has started."""
+        if self.step.pool is Pool.DOWNLOAD:
+            # An interrupted apt-get would leave the machine's packages half configured.
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._child.wait(_INSTALL_LIMIT_S)
         for number in (signal.SIGTERM, signal.SIGKILL):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._child.pid, number)
