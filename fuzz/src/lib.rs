@@ -1,5 +1,5 @@
 //! What is fuzzed: each target takes any bytes, and panics where a promise is broken. The corpus
-//! (`corpus/`, one folder a target) is replayed by `make test`; `make fuzz` looks for more.
+//! (`corpus/`, one folder a target) is replayed by `make test-rest`; `make fuzz` looks for more.
 
 mod bytes;
 mod c_calls;

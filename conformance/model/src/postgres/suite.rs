@@ -48,7 +48,7 @@ const FULL: Setting = plain("three for two slots", SLOTS, &[Crash]);
 pub(super) const LATE_READER: Setting =
     plain("a late reader", READER, &[Crash]).writing().troubled(1);
 
-/// The settings of `make test`.
+/// The settings of `make test-rest`.
 pub fn short() -> Vec<Setting> {
     vec![
         SHARING,
