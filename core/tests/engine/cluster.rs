@@ -244,29 +244,34 @@ fn a_password_may_change_while_a_lease_is_held() {
     let mut admin = cluster.servers()[0].connection();
     let dir = fencelock_testserver::create_dir();
     let file = dir.join("password");
+    // The client reads the file in the background, and must not find it half written.
+    let store = |password: &str| {
+        std::fs::write(dir.join("next"), format!("{password}\n")).unwrap();
+        std::fs::rename(dir.join("next"), &file).unwrap();
+    };
     let change = |admin: &mut redis::Connection, password: &str| {
-        std::fs::write(&file, format!("{password}\n")).unwrap();
         let mut set = redis::cmd("CONFIG");
         set.arg("SET").arg("requirepass").arg(password).exec(admin).unwrap();
         redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").exec(admin).unwrap();
     };
+    store("first");
     change(&mut admin, "first");
     let url = format!("{}?password_file={}", cluster.url(), file.display());
     let client = connect(&url);
     let lease = take(&client, "a");
+    store("second");
     change(&mut admin, "second");
     lease.renew().unwrap();
     lease.release().unwrap();
-    // Whoever waits does not give up when the server has the next one before the file.
+    // A waiter does not give up when the server has the next password before the file.
     change(&mut admin, "third");
-    std::fs::write(&file, "second").unwrap();
     let waiting = std::thread::spawn(move || take(&client, "a").release());
     eventually("it is refused", || {
         let mut log = redis::cmd("ACL");
         let refused: Vec<redis::Value> = log.arg("LOG").query(&mut admin).unwrap();
         !refused.is_empty()
     });
-    std::fs::write(&file, "third").unwrap();
+    store("third");
     waiting.join().unwrap().unwrap();
     let wrong = Client::connect(&cluster.url().replace("//", "//:first@")).unwrap_err();
     assert_eq!(wrong.kind(), ErrorKind::Denied, "{wrong}");
