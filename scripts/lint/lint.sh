@@ -70,7 +70,7 @@ lint_python() {
     check inside python mypy
     # These folders are no packages, and some of their modules have the same names.
     for folder in $(with_files dirname -- 'scripts/*.py' 'demo/*.py' 'conformance/docs/*.py' | sort -u); do
-        check with_files mypy --strict -- ":(glob)$folder/*.py" ':!scripts/test/runner/test_*'
+        check mypy --strict --exclude test_runner.py "$folder"
     done
     check inside bench mypy --strict .
     check inside conformance mypy --strict drivers

@@ -116,7 +116,9 @@ _SEARCHES = targets.of("model", "reference", "interleavings", "fuzz")
 _TORTURE = targets.of("torture")
 _C = targets.of("c")
 _CORE = targets.other_than(_SEARCHES, _TORTURE, _C, "--test scenarios --test postgres")
-_UNITS = "--lib --bins"
+# `--lib` also builds the libraries without tests. To exclude others than these would change the
+# features of shared dependencies, and so build those again.
+_UNITS = f"--exclude fencelock-python --exclude fencelock-wasm --lib {targets.programs()}"
 _PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper"
 
 _BUILDS = [
