@@ -1,13 +1,7 @@
 /** `DistributedLock`: a lock with only `acquire` and `release`. */
 
 import { Client, URL_VARIABLE } from "./client.js";
-import {
-    AcquireCancelledError,
-    AcquireTimeoutError,
-    InvalidArgumentError,
-    LockLostError,
-    NotHeldError,
-} from "./error.js";
+import { AcquireCancelledError, AcquireTimeoutError, InvalidArgumentError, NotHeldError } from "./error.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
@@ -24,7 +18,7 @@ const DEFAULT_TTL = 4000;
 
 // These are kept from the beginning, as test frameworks replace them later.
 const { nextTick } = process;
-const { queueMicrotask, setImmediate, setTimeout } = globalThis;
+const { queueMicrotask, setImmediate } = globalThis;
 
 let told = false;
 
@@ -222,7 +216,7 @@ export class DistributedLock {
      *
      * @returns True.
      * @throws {NotHeldError} This function holds nothing. Locks of others stay as they are. If its `acquire()` failed, the `cause` is
-     *   that error. A lease from an earlier `acquire()` then ends with its TTL, unless it is released before.
+     *   that error.
      * @throws {LockLostError} The lease was lost before.
      * @throws {UnavailableError} The server did not confirm the release. It is repeated in the background until the lease ends.
      */
@@ -281,13 +275,10 @@ export class DistributedLock {
                 }
                 return refused("acquire() is still waiting; await it first");
             case "failed":
-                if (own.outer?.lease && own.outer === this.#held) {
+                if (own.outer === this.#held) {
+                    // The lease may belong to a function around this one, which now can't release it, or to an unrelated one. So only
+                    // the functions that know it keep it. After their end it is collected, and expires.
                     this.#held = undefined;
-                    // On an object that functions are known to share, the lease may be a parallel function's. It is then kept
-                    // for as long as a function knows it.
-                    if (own.nested || !this.#owned) {
-                        endUnlessReleased(own.outer.lease);
-                    }
                 }
                 return refused(`there is nothing to release, as acquire() failed: ${own.error}`, own.error);
             case "ended":
@@ -302,24 +293,6 @@ export class DistributedLock {
         }
         return refused("it is not held here; release it once, in the function that acquired it");
     }
-}
-
-/**
- * Handles a `release()` after the holder's second `acquire()` has failed. That call may be meant for the first lease, or come from
- * an inner function while the holder works on. So the lease is not released, but ends with its TTL unless the holder releases it.
- */
-function endUnlessReleased(lease: Lease): void {
-    const end = () => {
-        if (lease.isHeld()) {
-            const message =
-                `lock ${quoted(lease.name)}: its lease is not renewed any more, as release() was called after a second acquire() ` +
-                "had failed; acquire it only once, and use a new DistributedLock for each job";
-            lease.giveUp(new LockLostError(message, { lock: lease.name, reason: "expired" }));
-            warn(message);
-        }
-    };
-    // In edge workers, a timer is a number.
-    setTimeout(end, lease.remaining()).unref?.();
 }
 
 function fromEnvironment(): string {

@@ -212,9 +212,6 @@ test("a lock that nobody can release any more lapses", async () => {
         import { setTimeout as pause } from "node:timers/promises";
         setLog(({ message }) => console.log(message));
         const lock = new DistributedLock("p", { ttl: 200, timeout: 20 });
-        // After one round the object counts as shared, and only the collector ends the lease.
-        await lock.acquire();
-        await lock.release();
         const section = async () => {
             await lock.acquire();
             await pause(1);
