@@ -260,14 +260,11 @@ impl<H> LeaseSchedule<H> {
             Err(error) => {
                 self.update(token, |entry| {
                     entry.in_flight = false;
-                    // A lease that is not renewed is confirmed when the server can be reached
-                    // again.
-                    entry.renew_at = if entry.times.renew {
-                        let pause = entry.times.ttl / 20;
-                        now + pause.clamp(Duration::from_millis(10), Duration::from_secs(1))
-                    } else {
-                        Moment::NEVER
-                    };
+                    // A lease that is not renewed is retried too: nothing else would reconnect, and
+                    // its holder would never learn that the server has restarted.
+                    let pause = entry.times.ttl / 20;
+                    entry.renew_at =
+                        now + pause.clamp(Duration::from_millis(10), Duration::from_secs(1));
                 });
                 RenewalOutcome::Failed(error)
             }

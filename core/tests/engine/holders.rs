@@ -97,6 +97,18 @@ fn a_lazy_holder_learns_that_the_server_restarted(kind: Kind) {
     }
 }
 
+on_both_clients!(a_lease_without_renewal_is_lost_after_an_outage);
+fn a_lease_without_renewal_is_lost_after_an_outage(kind: Kind) {
+    let server = TestServer::start();
+    let settings = LockSettings { ttl: LONG, renew: Some(false), ..LockSettings::default() };
+    let lease = lazy(kind, &server.url()).acquire("a", &settings).unwrap();
+    server.kill();
+    // The outage outlasts the client's first attempt to confirm the lease.
+    std::thread::sleep(Duration::from_secs(1));
+    server.restart();
+    eventually("the holder learns of its loss", || !lease.is_held());
+}
+
 on_both_clients!(a_lazy_holder_learns_of_a_forced_release);
 fn a_lazy_holder_learns_of_a_forced_release(kind: Kind) {
     let (server, cluster) = (TestServer::start(), TestCluster::start(1, 1));

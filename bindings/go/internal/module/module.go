@@ -96539,7 +96539,7 @@ func (m *Module) fn1294(v0, v1 int32) {
 				v9 = t44
 				if v9 != i64(2) {
 					if v9 == 0 {
-						goto l10
+						goto l9
 					}
 					t72 := int64(load64(mem, uint64(uint32(i32(0)))+214912))
 					v9 = t72
@@ -96556,7 +96556,7 @@ func (m *Module) fn1294(v0, v1 int32) {
 						mem = m.memory
 						v1 = t76
 						if v1 == 0 {
-							goto l11
+							goto l10
 						}
 						t77 := int64(load64(mem, uint64(uint32(v1))+72))
 						store64(mem, uint64(uint32(v2))+160, uint64(t77))
@@ -96583,12 +96583,12 @@ func (m *Module) fn1294(v0, v1 int32) {
 						{
 							t86 := int64(load64(mem, uint64(uint32(v1))+56))
 							if uint64(t86) < uint64(v9) {
-								goto l12
+								goto l11
 							}
 							v9 = i64(-1)
 							t87 := int32(mem[uint64(uint32(v1))+40])
 							if t87 != i32(1) {
-								goto l12
+								goto l11
 							}
 							t88 := int64(load64(mem, uint64(uint32(v1))))
 							t89 := int32(load32(mem, uint64(uint32(v1))+8))
@@ -96596,7 +96596,7 @@ func (m *Module) fn1294(v0, v1 int32) {
 							mem = m.memory
 							v9 = t90
 						}
-					l12:
+					l11:
 						store64(mem, uint64(uint32(v1))+48, uint64(v9))
 						t91 := m.fn1247(v1)
 						mem = m.memory
@@ -96615,9 +96615,9 @@ func (m *Module) fn1294(v0, v1 int32) {
 						m.fn1064(i32(214920), v2+i32(160))
 						mem = m.memory
 					}
-				l11:
+				l10:
 					if v6 == 0 {
-						goto l9
+						goto l8
 					}
 					v12 = i32(0)
 					store32(mem, uint64(uint32(v2))+72, uint32(i32(0)))
@@ -96628,7 +96628,7 @@ func (m *Module) fn1294(v0, v1 int32) {
 					mem = m.memory
 					v1 = t99
 					if v1 == 0 {
-						goto l13
+						goto l12
 					}
 					t100 := int64(load64(mem, uint64(uint32(v1))+160))
 					t101 := v1
@@ -96643,13 +96643,13 @@ func (m *Module) fn1294(v0, v1 int32) {
 						t104 := int32(mem[uint64(uint32(v1))+176])
 						v0 = t104
 						if uint32(v0) < uint32(i32(8)) {
-							goto l14
+							goto l13
 						}
 						t105 := m.fn966(v1+i32(160), v3)
 						mem = m.memory
 						v0 = t105 & i32(255)
 						if v0 == 0 {
-							goto l15
+							goto l14
 						}
 						t106 := int32(mem[uint64(uint32(v1))+209])
 						p107 := v0
@@ -96662,15 +96662,15 @@ func (m *Module) fn1294(v0, v1 int32) {
 						}
 						v0 = p108
 						if v0 == 0 {
-							goto l15
+							goto l14
 						}
 					}
-				l14:
+				l13:
 					m.fn1067(v2+i32(24), i32(214888), v5)
 					mem = m.memory
 					m.fn939(i32(214592), v7, v0)
 					mem = m.memory
-					goto l13
+					goto l12
 				}
 			}
 		l4:
@@ -96696,47 +96696,39 @@ func (m *Module) fn1294(v0, v1 int32) {
 				m.fn1076(i32(214920), v2+i32(160))
 				mem = m.memory
 				mem[uint64(uint32(v1))+85] = byte(i32(0))
-				v4 = i64(-1)
-				{
-					t52 := int32(mem[uint64(uint32(v1))+40])
-					if t52 != i32(1) {
-						goto l7
-					}
-					t53 := int64(load64(mem, uint64(uint32(v1))))
-					t54 := int32(load32(mem, uint64(uint32(v1))+8))
-					m.fn372(v2+i32(160), t53, t54, i32(20))
-					mem = m.memory
-					t55 := int64(load64(mem, uint64(uint32(v2))+160))
-					t56 := int32(load32(mem, uint64(uint32(v2))+168))
-					m.fn692(v2+i32(160), t55, t56, i64(0), i32(10000000), i64(1))
-					mem = m.memory
-					t57 := int64(load64(mem, uint64(uint32(v2))+160))
-					m.fn1493(v2, t57, i64(0), i64(1000000000), i64(0))
-					mem = m.memory
-					t58 := int64(load64(mem, uint64(uint32(v2))))
-					t59 := v3
-					v4 = t58
-					t60 := int64(load32(mem, uint64(uint32(v2))+168))
-					v9 = v4 + t60
-					t61 := int64(load64(mem, uint64(uint32(v2))+8))
-					t62 := v9
-					var p63 int32
-					if uint64(v9) < uint64(v4) {
-						p63 = 1
-					}
-					p64 := i64(-1)
-					if t61+int64(uint32(p63)) == 0 {
-						p64 = t62
-					}
-					v4 = t59 + p64
-					p65 := v4
-					if uint64(v4) < uint64(v3) {
-						p65 = i64(-1)
-					}
-					v4 = p65
+				t52 := int64(load64(mem, uint64(uint32(v1))))
+				t53 := int32(load32(mem, uint64(uint32(v1))+8))
+				m.fn372(v2+i32(160), t52, t53, i32(20))
+				mem = m.memory
+				t54 := int64(load64(mem, uint64(uint32(v2))+160))
+				t55 := int32(load32(mem, uint64(uint32(v2))+168))
+				m.fn692(v2+i32(160), t54, t55, i64(0), i32(10000000), i64(1))
+				mem = m.memory
+				t56 := int64(load64(mem, uint64(uint32(v2))+160))
+				m.fn1493(v2, t56, i64(0), i64(1000000000), i64(0))
+				mem = m.memory
+				t57 := int64(load64(mem, uint64(uint32(v2))))
+				t58 := v1
+				t59 := v3
+				v4 = t57
+				t60 := int64(load32(mem, uint64(uint32(v2))+168))
+				v9 = v4 + t60
+				t61 := int64(load64(mem, uint64(uint32(v2))+8))
+				t62 := v9
+				var p63 int32
+				if uint64(v9) < uint64(v4) {
+					p63 = 1
 				}
-			l7:
-				store64(mem, uint64(uint32(v1))+48, uint64(v4))
+				p64 := i64(-1)
+				if t61+int64(uint32(p63)) == 0 {
+					p64 = t62
+				}
+				v4 = t59 + p64
+				p65 := v4
+				if uint64(v4) < uint64(v3) {
+					p65 = i64(-1)
+				}
+				store64(mem, uint64(uint32(t58))+48, uint64(p65))
 				t66 := m.fn1247(v1)
 				mem = m.memory
 				t67 := v1
@@ -96764,7 +96756,7 @@ func (m *Module) fn1294(v0, v1 int32) {
 				{
 					t109 := int32(mem[uint64(uint32(v12))+55])
 					if t109 == i32(8) {
-						goto l16
+						goto l15
 					}
 					store32(mem, uint64(uint32(v2))+156, uint32(i32(211144)))
 					v1 = v0 + i32(12)
@@ -96777,12 +96769,12 @@ func (m *Module) fn1294(v0, v1 int32) {
 							t112 := m.fn977(i32(214648), t111, v5, v3)
 							mem = m.memory
 							if t112 != 0 {
-								goto l17
+								goto l16
 							}
 							store64(mem, uint64(uint32(v2))+80, uint64(i64(2)))
-							goto l18
+							goto l17
 						}
-					l17:
+					l16:
 						store32(mem, uint64(uint32(v2))+236, uint32(i32(1)))
 						store32(mem, uint64(uint32(v2))+232, uint32(v2+i32(152)))
 						m.fn201(v2+i32(216), i32(132951), v2+i32(232))
@@ -96797,27 +96789,27 @@ func (m *Module) fn1294(v0, v1 int32) {
 						m.fn865(v2+i32(80), v2+i32(160), t113, t114)
 						mem = m.memory
 					}
-				l18:
+				l17:
 					m.fn978(i32(214592), v7, v2+i32(80))
 					mem = m.memory
 					t115 := int32(load32(mem, uint64(uint32(v2))+76))
 					v12 = t115
 				}
-			l16:
+			l15:
 				m.fn384(v2 + i32(72))
 				mem = m.memory
 				store32(mem, uint64(uint32(v2))+72, uint32(v12))
-				goto l13
+				goto l12
 			}
 			m.fn416(v2 + i32(56) | i32(4))
 			mem = m.memory
-			goto l9
+			goto l8
 		}
-	l10:
+	l9:
 		m.fn1067(v2+i32(16), i32(214888), v5)
 		mem = m.memory
 		if v6 == 0 {
-			goto l9
+			goto l8
 		}
 		v12 = i32(0)
 		store32(mem, uint64(uint32(v2))+72, uint32(i32(0)))
@@ -96828,9 +96820,9 @@ func (m *Module) fn1294(v0, v1 int32) {
 		m.fn939(i32(214592), v7, t118)
 		mem = m.memory
 	}
-l15:
+l14:
 	v14 = i32(1)
-l13:
+l12:
 	{
 		t119 := int32(load32(mem, uint64(uint32(i32(0)))+214860))
 		t120 := int32(load32(mem, uint64(uint32(i32(0)))+214864))
@@ -96838,12 +96830,12 @@ l13:
 		mem = m.memory
 		v8 = t121
 		if v8 == 0 {
-			goto l19
+			goto l18
 		}
 		t122 := int32(load32(mem, uint64(uint32(v8))+192))
 		v1 = t122
 		if v1 == 0 {
-			goto l19
+			goto l18
 		}
 		v5 = i32(0)
 		store32(mem, uint64(uint32(v8))+192, uint32(i32(0)))
@@ -96858,10 +96850,10 @@ l13:
 		store64(mem, uint64(uint32(v2))+232, uint64(i64(0x800000000)))
 		v6 = v1 * i32(24)
 		v10 = v8 + i32(184)
-	l21:
+	l20:
 		{
 			if v6 == v5 {
-				goto l20
+				goto l19
 			}
 			t125 := v2
 			v1 = v0 + v5
@@ -96880,9 +96872,9 @@ l13:
 			m.fn487(p130, v2+i32(160))
 			mem = m.memory
 			v5 = v5 + i32(24)
-			goto l21
+			goto l20
 		}
-	l20:
+	l19:
 		m.fn756(v0, v15)
 		mem = m.memory
 		t131 := int32(load32(mem, uint64(uint32(v2))+240))
@@ -96917,14 +96909,14 @@ l13:
 		store32(mem, uint64(uint32(v2))+160, uint32(v5))
 		v10 = v5 + i32(8)
 		v5 = v15
-	l27:
+	l26:
 		{
 			if v1 == 0 {
-				goto l23
+				goto l22
 			}
 			t143 := int32(mem[uint64(uint32(v5))+16])
 			if t143 == i32(2) {
-				goto l23
+				goto l22
 			}
 			t144 := int32(load32(mem, uint64(uint32(v5))+12))
 			v0 = t144
@@ -96940,38 +96932,38 @@ l13:
 					mem = m.memory
 					v0 = t148
 					if v0 != 0 {
-						goto l24
+						goto l23
 					}
 					if v14 != 0 {
-						goto l25
+						goto l24
 					}
 					t149 := m.fn198(v12)
 					mem = m.memory
 					v0 = t149
 				}
-			l24:
+			l23:
 				t150 := m.fn223(v0, v10, v8)
 				mem = m.memory
 				m.fn419(i32(214592), v6, t150)
 				mem = m.memory
-				goto l26
+				goto l25
 			}
-		l25:
+		l24:
 			m.fn481(i32(214592), v6)
 			mem = m.memory
-		l26:
+		l25:
 			v5 = v5 + i32(24)
 			v1 = v1 + i32(-24)
-			goto l27
+			goto l26
 		}
-	l23:
+	l22:
 		m.fn756(v15, v16)
 		m.fn488(v7)
 		m.fn130(v2 + i32(160))
 	}
-l19:
+l18:
 	m.fn384(v2 + i32(72))
-l9:
+l8:
 	m.g0 = v2 + i32(256)
 }
 func (m *Module) fn1295(v0 int32) int32 {
