@@ -20,7 +20,7 @@ fn a_holder_excludes_others(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let first = a.acquire("x").lease();
     assert!(b.acquire("x").attempt().is_none());
-    assert_eq!(b.acquire("x").timeout(0).fault().kind, "acquire_timeout");
+    b.acquire("x").timeout(0).fault().assert_timed_out();
     assert!(first.is_held());
     first.release().unwrap();
 
@@ -35,7 +35,7 @@ fn a_lock_is_not_reentrant(stage: &Stage) {
     let a = stage.party(0);
     let lease = a.acquire("x").lease();
     assert!(a.acquire("x").attempt().is_none());
-    assert_eq!(a.acquire("x").timeout(100).fault().kind, "acquire_timeout");
+    a.acquire("x").timeout(100).fault().assert_timed_out();
     lease.release().unwrap();
     stage.nothing_left("x");
 }

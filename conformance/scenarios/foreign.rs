@@ -78,7 +78,7 @@ fn sections_mixed_with_foreign_ones(stage: &Stage) {
 fn a_key_without_an_end_is_told_of(stage: &Stage) {
     stage.redis::<()>(&["SET", "x", "data, or redis-py's lock without a time-out"]);
     let fault = stage.party(0).acquire("x").timeout(200).fault();
-    assert_eq!(fault.kind, "acquire_timeout");
+    fault.assert_timed_out();
     assert!(fault.message().contains("no expiry"), "waiting longer does not help: {fault:?}");
     stage.redis::<()>(&["DEL", "x"]);
 }

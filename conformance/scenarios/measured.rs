@@ -42,12 +42,12 @@ fn acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
     assert_eq!(meter.count(WaitDuration, ""), 0);
 
     assert!(acquire().attempt().is_none());
-    assert_eq!(acquire().timeout(0).fault().kind, "acquire_timeout");
+    acquire().timeout(0).fault().assert_timed_out();
     assert_eq!(meter.count(Acquires, "group=orders,outcome=busy"), 2);
 
     let waiting = acquire().start();
     meter.await_count(ActiveWaiters, "group=orders", 1);
-    assert_eq!(acquire().timeout(1_000).fault().kind, "acquire_timeout");
+    acquire().timeout(1_000).fault().assert_timed_out();
     meter.await_count(Acquires, "group=orders,outcome=acquire_timeout", 1);
     let cancels = i64::from(stage.can(0, "cancel"));
     if cancels == 1 {

@@ -45,7 +45,7 @@ fn both_locks_or_none(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let held = a.acquire("y").lease();
     let fault = b.acquire("x").timeout(300).together_with("y").unwrap_err();
-    assert_eq!(fault.kind, "acquire_timeout");
+    fault.assert_timed_out();
     let message = fault.fields.get("message").unwrap();
     assert!(message.contains("\"y\""), "the one that could not be had: {message}");
     a.acquire("x").lease().release().unwrap();

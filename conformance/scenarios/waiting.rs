@@ -44,7 +44,7 @@ fn a_wait_ends_at_its_timeout(stage: &Stage) {
     let begun = boot_nanos();
     let fault = waiter.acquire("x").timeout(300).fault();
     let took = between(begun, boot_nanos());
-    assert_eq!(fault.kind, "acquire_timeout");
+    fault.assert_timed_out();
     assert!(took >= millis(300), "{took:?}");
     assert_within(took, millis(300) + SLACK);
     stage.await_queue("x", 0);
@@ -59,7 +59,7 @@ fn the_rest_moves_up(stage: &Stage) {
     stage.await_queue("x", 1);
     let long = a.acquire("x").start();
     stage.await_queue("x", 2);
-    assert_eq!(short.fault().kind, "acquire_timeout");
+    short.fault().assert_timed_out();
     stage.await_queue("x", 1);
     lease.release().unwrap();
     long.lease().release().unwrap();

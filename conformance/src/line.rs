@@ -131,6 +131,16 @@ impl Fault {
     pub fn loss(&self) -> Option<&str> {
         self.fields.get("loss")
     }
+
+    /// Asserts that a wait ended at its timeout because the lock was taken. A server that was slower
+    /// than that timeout gives another error, which is a failure of timing.
+    #[cfg(unix)]
+    #[track_caller]
+    pub fn assert_timed_out(&self) {
+        let is_late = self.kind == "unavailable" && self.message().contains("in time");
+        assert!(!is_late, "{} {}", fencelock_testserver::report::TIMING, self.message());
+        assert_eq!(self.kind, "acquire_timeout", "{}", self.message());
+    }
 }
 
 /// How a request ended.

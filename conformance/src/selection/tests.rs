@@ -96,11 +96,11 @@ fn only_and_without_split_a_selection_in_two() {
         let whole = Selection { rotation, has_last_release: true, ..all_languages() };
         let only = Selection { only: names.clone(), ..whole.clone() };
         let without = Selection { without: names.clone(), ..whole.clone() };
-        let (named, others): (Vec<_>, Vec<_>) =
+        let (chosen, others): (Vec<_>, Vec<_>) =
             cast_names(&whole, &scenario, backend).into_iter().partition(|cast| {
                 scenario.name == "foreign" || cast.iter().any(|name| names.contains(name))
             });
-        assert_eq!(cast_names(&only, &scenario, backend), named);
+        assert_eq!(cast_names(&only, &scenario, backend), chosen);
         assert_eq!(cast_names(&without, &scenario, backend), others);
     }
 }
