@@ -15,8 +15,8 @@ from steps import Pool, Process, Step
 from verdict import BROKEN_PROMISE, MAX_REPEATS, Tally
 
 _CORES = os.cpu_count() or 2
-# Most tests wait far more than they compute.
-_CAPACITY = {Pool.DOWNLOAD: 3, Pool.CARGO: 1, Pool.COMPUTE: _CORES, Pool.TESTS: max(4, _CORES)}
+# Most tests wait far more than they compute, and checks often wait for cargo's lock.
+_CAPACITY = {Pool.DOWNLOAD: 3, Pool.CARGO: 1, Pool.COMPUTE: _CORES + 2, Pool.TESTS: max(4, _CORES)}
 _POLL_S = 0.1
 
 

@@ -61,7 +61,8 @@ class Process:
         script = f'results="$1"; set -euo pipefail; source scripts/common.sh; {step.command} '
         command = ["bash", "-c", script + arguments, step.name, str(self.results)]
         if step.pool is not Pool.TESTS:
-            command = ["nice", "-n", "19" if step.pool is Pool.COMPUTE else "10", *command]
+            # Suites wait for builds, but nothing waits for a check.
+            command = ["nice", "-n", "19" if step.framework else "5", *command]
         with log.open("wb") as output:
             self._child = subprocess.Popen(
                 command,
