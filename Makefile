@@ -39,7 +39,7 @@ gem:
 # An incremental build costs a fresh clone time, and saves it none.
 test test-rest: export CARGO_INCREMENTAL ?= 0
 test test-rest $(PARTS):
-	@scripts/test/run.sh $(if $(SEED),--seed $(SEED)) $(if $(KEEP_GOING),--keep-going) $(if $(TALLY),--tally $(TALLY)) $@
+	@scripts/test/run.sh $(if $(SEED),--seed $(SEED)) $(if $(filter-out 0,$(KEEP_GOING)),--keep-going) $(if $(TALLY),--tally $(TALLY)) $@
 
 test-all:
 	@.ci/run

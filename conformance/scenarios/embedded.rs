@@ -160,7 +160,7 @@ fn many_backups(stage: &Stage) {
 
 /// `unshare` with these arguments, to run a program in a container of its own; `None`, and a line that
 /// says so, where this user may make none.
-#[expect(clippy::print_stderr, reason = "what is not played is worth a line")]
+#[expect(clippy::print_stderr, reason = "the test runner fails CI on this line")]
 fn container<S: AsRef<OsStr>>(arguments: &[S]) -> Option<Command> {
     let tool = || {
         let mut tool = Command::new("unshare");
@@ -169,7 +169,7 @@ fn container<S: AsRef<OsStr>>(arguments: &[S]) -> Option<Command> {
     };
     let works = tool().arg("true").output().is_ok_and(|done| done.status.success());
     if !works {
-        eprintln!("not played: this user may make no container (unshare)");
+        eprintln!("NOT RUN: a scenario with a container, as this user may not call unshare");
     }
     works.then(tool)
 }

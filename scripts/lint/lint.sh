@@ -185,7 +185,7 @@ action=lint
 [[ "${1:-}" != --fix ]] || { action=fix && shift; }
 [[ $# != 0 ]] || set -- "${all_parts[@]}"
 for part in "$@"; do
-    [[ " ${all_parts[*]} " == *" $part "* ]] || fail "there is no part $part; the parts are: ${all_parts[*]}"
+    [[ " ${all_parts[*]} " == *" $part "* ]] || fail "usage: lint.sh [--fix] [PART…]; $part is none of the parts: ${all_parts[*]}"
 done
 for part in "$@"; do
     name="${part//-/_}"

@@ -103,6 +103,6 @@ set_up_all() {
 
 mkdir -p "$TOOLS"
 for part in "${@:-all}"; do
-    declare -F "set_up_$part" >/dev/null || fail "there is no part $part; $0 has a function set_up_PART for each"
+    declare -F "set_up_$part" >/dev/null || fail "usage: setup.sh PART…; $part is none of the parts: $(compgen -A function set_up_ | cut -c8- | xargs)"
     "set_up_$part"
 done

@@ -9,7 +9,7 @@
 # Whoever sources this has these as functions: windows_cargo, windows_msvc and so on.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
-source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+source "$(dirname "${BASH_SOURCE[0]}")/../common.sh"
 
 WINDOWS="${FENCELOCK_WINDOWS_DIR:-$CARGO_TARGET_DIR/windows}"
 WINDOWS_TARGET=x86_64-pc-windows-gnu

@@ -38,7 +38,9 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser.add_argument("--keep-going", action="store_true", help="go on after a failure")
     parser.add_argument("--dry-run", action="store_true", help="print the commands, and run none")
     parser.add_argument("--tally", type=Path, help="a file that carries totals from run to run")
-    options = parser.parse_args(own)
+    options, unknown = parser.parse_known_args(own)
+    if unknown:
+        parser.error(f"there is no option {unknown[0]}; arguments for a suite follow --")
     for name in options.names:
         if name not in plan.GROUPS and name not in plan.STEPS:
             parser.error(f"there is no group or suite {name}; --help lists them")

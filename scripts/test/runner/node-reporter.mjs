@@ -1,26 +1,45 @@
 // A reporter for `node --test` that writes one line of JSON for each test, which reports.py reads.
 
+import { resolve } from "node:path";
 import { inspect } from "node:util";
+
+const line = (test) => `${JSON.stringify(test)}\n`;
+const isSame = (a, b) => a.file === b.file && a.name === b.name;
 
 export default async function* report(events) {
     const printed = new Map();
+    const unfinished = [];
     for await (const { type, data } of events) {
         if (type === "test:stdout" || type === "test:stderr") {
             printed.set(data.file, (printed.get(data.file) ?? "") + data.message);
         }
-        const error = data?.details?.error;
-        const isResult = type === "test:pass" ? data.details.type !== "suite" : type === "test:fail";
-        // The subtest that failed has a line of its own.
-        if (!isResult || error?.failureType === "subtestsFailed") {
+        // Node also enqueues each file as a test, but reports it only if it has no other failure.
+        if (type === "test:enqueue" && data.file && resolve(data.name) !== resolve(data.file)) {
+            unfinished.push(data);
+        }
+        if (type !== "test:pass" && type !== "test:fail") {
             continue;
         }
+        const position = unfinished.findIndex((test) => isSame(test, data));
+        if (position >= 0) {
+            unfinished.splice(position, 1);
+        }
+        const { error } = data.details;
         const test = { name: data.name, file: data.file ?? data.name, skip: data.skip ?? data.todo };
+        // The tests in a suite, and a subtest that failed, have lines of their own.
+        if (error ? error.failureType === "subtestsFailed" : data.details.type === "suite" && !test.skip) {
+            continue;
+        }
         if (error) {
             const cause = error.cause ?? error;
             const marker = error.failureType === "testTimeoutFailure" ? "[timing] " : "";
             test.message = marker + (cause.message ?? String(cause));
             test.details = `${inspect(cause)}\n${printed.get(data.file) ?? printed.get(data.name) ?? ""}`;
         }
-        yield `${JSON.stringify(test)}\n`;
+        yield line(test);
+    }
+    for (const { name, file } of unfinished) {
+        const message = "the process of this file ended before the test did";
+        yield line({ name, file, message, details: `${message}\n${printed.get(file) ?? ""}` });
     }
 }

@@ -65,7 +65,8 @@ def _node(name: str, files: str, environment: str = "") -> Step:
         ' --test-reporter="$ROOT/scripts/test/runner/node-reporter.mjs"'
         ' --test-reporter-destination="$results/node.jsonl"'
     )
-    needs = ["setup-redis", "build-node", "build-programs"]
+    # A long test makes certificates with a package of .venv.
+    needs = ["setup-redis", "build-node", "build-programs", *["setup-pytest"] * _LONG]
     return Step(name, command, Pool.TESTS, needs, NODE, f"build/test/{files}.test.mjs")
 
 

@@ -105,26 +105,40 @@ def _read_node(_: str, folder: Path) -> Report:
 
 
 def _read_go(output: str, _: Path) -> Report:
-    """Reads the output of `go test -json`. A subtest counts as a part of its test."""
+    """Reads the output of `go test -json`. Subtests count as one test, but each fails by itself."""
     report = Report()
     printed: dict[tuple[str, str], str] = {}
-    with_failures = set()
+    unfinished: set[tuple[str, str]] = set()
+    failed: list[tuple[str, str]] = []
     for line in output.splitlines():
         if not line.startswith("{"):
             continue
         event = json.loads(line)
-        package = event.get("Package") or event["ImportPath"]
-        test, _, subtest = event.get("Test", "").partition("/")
-        text = printed[package, test] = printed.get((package, test), "") + event.get("Output", "")
-        if event["Action"] == "skip" and test:
-            report.skipped.append(f"{event['Test']}: {text}")
-        elif event["Action"] == "pass" and test and not subtest:
+        action, test = event["Action"], event.get("Test", "")
+        key = (event.get("Package") or event["ImportPath"], test)
+        printed[key] = printed.get(key, "") + event.get("Output", "")
+        if action == "run":
+            unfinished.add(key)
+        elif action in ("pass", "fail", "skip"):
+            unfinished.discard(key)
+        if action == "skip" and test:
+            report.skipped.append(f"{test}: {printed[key]}")
+        elif action == "pass" and test and "/" not in test:
             report.passed += 1
-        elif event["Action"] == "fail" and test and not subtest:
-            with_failures.add(package)
-            report.failures.append(Failure(test, text, (f"-run=^{test}$",)))
-        elif event["Action"] == "fail" and not test and package not in with_failures:
+        elif action == "fail":
+            failed.append(key)
+    for package, test in failed:
+        # A test fails with its subtests, and a package with its tests.
+        prefix = f"{test}/" if test else ""
+        has_cause = any(p == package and t != test and t.startswith(prefix) for p, t in failed)
+        has_own_error = re.search(r"_test\.go:\d+: ", printed[package, test])
+        if test and (has_own_error or not has_cause):
+            selector = (f"-run=^{test.partition('/')[0]}$",)
+            report.failures.append(Failure(test, printed[package, test], selector))
+        elif not has_cause:
             report.failures.append(Failure(package, "".join(printed.values())))
+    for key in sorted(unfinished):
+        report.failures.append(Failure(f"{key[1]} did not end", printed[key] + printed[key[0], ""]))
     return report
 
 
@@ -143,8 +157,15 @@ def _read_minitest(output: str, _: Path) -> Report:
 
 
 def _read_script(output: str, _: Path) -> Report:
-    passed = re.findall(r"^(\d+) passed, \d+ failed$", output, re.M)
-    return Report(int(passed[-1]) if passed else 1, [], re.findall(r"^NOT RUN: (.*)", output, re.M))
+    totals = re.findall(r"^(\d+) passed, (\d+) failed$", output, re.M)
+    if not totals:
+        return Report(passed=1)
+    passed, failed = map(int, totals[-1])
+    report = Report(passed)
+    # The script's output describes all of its failures, and is shown once.
+    for number in range(1, failed + 1):
+        report.failures.append(Failure(f"failure {number} of {failed}", output * (number == 1)))
+    return report
 
 
 CARGO = Framework(_read_cargo, failure_status=101)

@@ -48,7 +48,8 @@ class Run:
         except _StopError:
             waiting = [process.step for process in self._running] + waiting
         finally:
-            for process in self._running:
+            # Installations come last, as they are waited for.
+            for process in sorted(self._running, key=lambda one: one.step.pool is Pool.DOWNLOAD):
                 process.stop()
         for step, failure in self._to_repeat:
             self.tally.failed += 1

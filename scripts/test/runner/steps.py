@@ -71,7 +71,8 @@ class Process:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
-                process_group=0,
+                # Only the terminal's own process group can ask for sudo's password.
+                process_group=None if step.pool is Pool.DOWNLOAD else 0,
             )
         self._started = time.monotonic()
         self._searched = 0
@@ -100,11 +101,19 @@ class Process:
     def stop(self) -> None:
         """Ends the step, with the servers and other processes that it has started."""
         if self.step.pool is Pool.DOWNLOAD:
-            # An interrupted apt-get would leave the machine's packages half configured.
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                self._child.wait(_INSTALL_LIMIT_S)
+            self._let_finish()
+            return
         for number in (signal.SIGTERM, signal.SIGKILL):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._child.pid, number)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._child.wait(5)
+
+    def _let_finish(self) -> None:
+        """Waits for an installation, as an interrupted apt-get leaves packages half configured."""
+        if self.poll() is None:
+            print(f"waiting for {self.step.name} to finish", flush=True)
+        try:
+            self._child.wait(_INSTALL_LIMIT_S)
+        except (subprocess.TimeoutExpired, KeyboardInterrupt):
+            self._child.terminate()

@@ -248,6 +248,46 @@ def test_a_rust_program_that_ends_early_is_not_hidden_by_a_repeat(run, suite):
     assert not tally.repeated
 
 
+@pytest.mark.parametrize("end", ["process.abort()", "process.exit(0)"])
+def test_a_node_process_that_ends_early_is_not_hidden_by_a_repeat(run, suite, tmp_path, end):
+    step = node_suite(suite, "[timing] slow")
+    with (tmp_path / "a.test.mjs").open("a") as file:
+        file.write(f'test("ends", () => new Promise(() => setTimeout(() => {end}, 200)));')
+    tally = run(step)
+    assert tally.failed > 0
+    assert not tally.repeated
+
+
+@pytest.mark.parametrize(
+    "test",
+    [
+        "func TestEnds(t *testing.T) { os.Exit(3) }",
+        """func TestParts(t *testing.T) {
+            t.Run("slow", func(t *testing.T) { t.Error("[timing] slow") })
+            t.Run("wrong", func(t *testing.T) { t.Error("wrong") })
+        }""",
+    ],
+    ids=["exit", "sibling"],
+)
+def test_a_real_failure_in_go_is_not_hidden_by_a_repeat(run, suite, tmp_path, test):
+    step = go_suite(suite, "[timing] slow")
+    with (tmp_path / "a_test.go").open("a") as file:
+        file.write(test)
+    tally = run(step)
+    assert tally.failed > 0
+    assert not tally.repeated
+
+
+def test_a_panic_of_the_engine_is_not_repeated(run, python):
+    tally = run(python(FLAKY.replace("too slow", "the child panicked at lib.rs")))
+    assert tally.failed > 0
+    assert not tally.repeated
+
+
+def test_a_script_fails_by_its_own_count(run, suite):
+    assert run(suite(SCRIPT, "echo 30 passed, 2 failed", {})).last_line() == "30 passed, 2 failed"
+
+
 def test_surefire_selects_the_failed_method(tmp_path):
     (tmp_path / "TEST-a.xml").write_text(
         '<testsuite><testcase classname="a.B" name="good"/>'

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from reports import Failure, Report
+from reports import CARGO, Failure, Report
 from steps import Process, Step
 
 BROKEN_PROMISE = "[broken promise]"
@@ -45,13 +45,17 @@ def read_report(process: Process, status: int, *, is_ci: bool) -> Report:
     step, output = process.step, process.output()
     framework = step.framework
     report = framework.read(output, process.results) if framework else Report()
+    report.skipped += re.findall(r"NOT RUN: (.*)", output)
+    texts = output + "".join(failure.details for failure in report.failures)
+    # Only a test in Rust fails by panicking. Elsewhere a panic is a crash of the engine.
+    has_crashed = _CRASH.search(texts) or (framework is not CARGO and "panicked at" in texts)
 
     def fail(reason: str, text: str = "") -> None:
         report.failures.append(Failure(reason, text))
 
     if status != 0 and not (framework and report.failures and status == framework.failure_status):
         fail(f"exit status {status}", output)
-    elif status != 0 and _CRASH.search(output + "".join(f.details for f in report.failures)):
+    elif status != 0 and has_crashed:
         fail("a process crashed", output)
     elif framework and not report.passed and not report.failures:
         fail("no test ran", output)
