@@ -17,6 +17,10 @@ export default async function* report(events) {
         if (type === "test:enqueue" && data.file && resolve(data.name) !== resolve(data.file)) {
             unfinished.push(data);
         }
+        // An error that is thrown after its test has ended.
+        if (type === "test:diagnostic" && data.message.includes("generated asynchronous activity")) {
+            yield line({ name: "uncaught error", file: data.file ?? "", message: data.message, details: data.message });
+        }
         if (type !== "test:pass" && type !== "test:fail") {
             continue;
         }
@@ -31,6 +35,8 @@ export default async function* report(events) {
             continue;
         }
         if (error) {
+            // A name pattern would skip the parent of a nested test.
+            test.selectable = data.nesting === 0;
             const cause = error.cause ?? error;
             const marker = error.failureType === "testTimeoutFailure" ? "[timing] " : "";
             test.message = marker + (cause.message ?? String(cause));

@@ -57,14 +57,19 @@ def _pytest(name: str, folder: str, tests: str, needs: str, workers: int = 0) ->
     return Step(name, command, Pool.TESTS, required, PYTEST, selection, weight=1 + (workers > 3))
 
 
+NODE_TEST = (
+    'FENCELOCK_RESULTS="$results" "${FENCELOCK_NODE:-node}" --test --test-concurrency=4'
+    ' --import="$ROOT/scripts/test/runner/node-preload.mjs"'
+    " --test-reporter=spec --test-reporter-destination=stdout"
+    ' --test-reporter="$ROOT/scripts/test/runner/node-reporter.mjs"'
+    ' --test-reporter-destination="$results/node.jsonl"'
+)
+"""The command that runs tests in Node, and reports them as `reports.NODE` expects."""
+
+
 def _node(name: str, files: str, environment: str = "") -> Step:
     # Each of the many processes would spend a third of its start on extra certificates.
-    command = (
-        f'cd node; unset NODE_EXTRA_CA_CERTS; {environment} "${{FENCELOCK_NODE:-node}}" --test'
-        " --test-concurrency=4 --test-reporter=spec --test-reporter-destination=stdout"
-        ' --test-reporter="$ROOT/scripts/test/runner/node-reporter.mjs"'
-        ' --test-reporter-destination="$results/node.jsonl"'
-    )
+    command = f"cd node; unset NODE_EXTRA_CA_CERTS; {environment} {NODE_TEST}"
     # A long test makes certificates with a package of .venv.
     needs = ["setup-redis", "build-node", "build-programs", *["setup-pytest"] * _LONG]
     return Step(name, command, Pool.TESTS, needs, NODE, f"build/test/{files}.test.mjs")

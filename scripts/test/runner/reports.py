@@ -95,13 +95,19 @@ def _read_node(_: str, folder: Path) -> Report:
             name = f"{Path(test['file']).name}: {test['name']}"
             if "message" in test:
                 pattern = re.sub(r"[.*+?^${}()|[\]\\/]", r"\\\g<0>", test["name"])
-                selector = (f"--test-name-pattern=^{pattern}$", test["file"])
+                alone = (f"--test-name-pattern=^{pattern}$", test["file"])
+                selector = alone if test.get("selectable") else None
                 report.failures.append(Failure(name, test["message"], selector, test["details"]))
             elif "skip" not in test:
                 report.passed += 1
             elif test["skip"] != "test name does not match pattern":
                 report.skipped.append(f"{name}: {test['skip']}")
+    for file in folder.glob("*.running"):
+        report.failures.append(Failure(file.read_text(), "its process exited early or crashed"))
     return report
+
+
+_GO_KILLED = re.compile(r"^signal: ", re.M)
 
 
 def _read_go(output: str, _: Path) -> Report:
@@ -135,7 +141,7 @@ def _read_go(output: str, _: Path) -> Report:
         if test and (has_own_error or not has_cause):
             selector = (f"-run=^{test.partition('/')[0]}$",)
             report.failures.append(Failure(test, printed[package, test], selector))
-        elif not has_cause:
+        elif not has_cause or (not test and _GO_KILLED.search(printed[package, test])):
             report.failures.append(Failure(package, "".join(printed.values())))
     for key in sorted(unfinished):
         report.failures.append(Failure(f"{key[1]} did not end", printed[key] + printed[key[0], ""]))
@@ -160,7 +166,7 @@ def _read_script(output: str, _: Path) -> Report:
     totals = re.findall(r"^(\d+) passed, (\d+) failed$", output, re.M)
     if not totals:
         return Report(passed=1)
-    passed, failed = map(int, totals[-1])
+    passed, failed = int(totals[-1][0]), max(int(failed) for _, failed in totals)
     report = Report(passed)
     # The script's output describes all of its failures, and is shown once.
     for number in range(1, failed + 1):

@@ -106,7 +106,8 @@ class Process:
         for number in (signal.SIGTERM, signal.SIGKILL):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._child.pid, number)
-            with contextlib.suppress(subprocess.TimeoutExpired):
+            # A second Ctrl-C only cuts the wait short.
+            with contextlib.suppress(subprocess.TimeoutExpired, KeyboardInterrupt):
                 self._child.wait(5)
 
     def _let_finish(self) -> None:

@@ -3,7 +3,6 @@
 import os
 import sys
 import textwrap
-from pathlib import Path
 
 import plan
 import pytest
@@ -200,10 +199,7 @@ def node_suite(suite, message):
         if (!existsSync("ran")) {{ writeFileSync("ran", ""); throw new Error("{message}"); }}
     }});
     """
-    reporter = Path(__file__).with_name("node-reporter.mjs")
-    command = f"node --test --test-reporter={reporter}"
-    command += ' --test-reporter-destination="$results/a.jsonl"'
-    return suite(NODE, command, {"a.test.mjs": code}, "a.test.mjs")
+    return suite(NODE, plan.NODE_TEST, {"a.test.mjs": code}, "a.test.mjs")
 
 
 def go_suite(suite, message):
@@ -248,11 +244,21 @@ def test_a_rust_program_that_ends_early_is_not_hidden_by_a_repeat(run, suite):
     assert not tally.repeated
 
 
-@pytest.mark.parametrize("end", ["process.abort()", "process.exit(0)"])
-def test_a_node_process_that_ends_early_is_not_hidden_by_a_repeat(run, suite, tmp_path, end):
+@pytest.mark.parametrize(
+    "code",
+    [
+        'test("ends", () => new Promise(() => setTimeout(() => process.abort(), 200)));',
+        'test("ends", () => new Promise(() => setTimeout(() => process.exit(0), 200)));',
+        'process.on("exit", () => process.abort());',
+        'test("late", () => { setTimeout(() => { throw new Error("wrong"); }, 50); });',
+        'test("parent", (t) => t.test("good", () => { throw new Error("[timing] slow"); }));',
+    ],
+    ids=["crash", "exit", "crash at the end", "uncaught error", "subtest"],
+)
+def test_a_real_failure_in_node_is_not_hidden_by_a_repeat(run, suite, tmp_path, code):
     step = node_suite(suite, "[timing] slow")
     with (tmp_path / "a.test.mjs").open("a") as file:
-        file.write(f'test("ends", () => new Promise(() => setTimeout(() => {end}, 200)));')
+        file.write(code)
     tally = run(step)
     assert tally.failed > 0
     assert not tally.repeated
