@@ -332,6 +332,10 @@ impl<'a> Worker<'a> {
             return Ok(());
         }
         let Some(mut seen) = self.common.stores.read(&had.lock, had.fence) else { return Ok(()) };
+        if self.common.credulous && self.rng.u32(..10) == 0 {
+            // Works beyond the longest lease. A fault seldom stops a process between read and write.
+            pause(LEASES[LEASES.len() - 1] + 500);
+        }
         for _ in 0..writes {
             pause(self.rng.u64(..=longest));
             if !self.write(had, &mut seen)? {

@@ -50,7 +50,7 @@ fn assert_finds(mut config: Config, signs: &[&str]) {
     config.expects_violations = true;
     let mut missing = signs.to_vec();
     let mut texts = String::new();
-    for _ in 0..5 {
+    for _ in 0..10 {
         let outcome = run(&config).unwrap();
         let found = |sign: &str| outcome.verdict.violations.iter().any(|text| text.contains(sign));
         missing.retain(|sign| !found(sign));
