@@ -358,7 +358,9 @@ impl Sections {
     /// Waits until they are done, and notes every claim.
     pub fn finish(self) {
         let name = self.party.driver.name();
-        let fields = match self.party.driver.answer(self.request) {
+        // Thousands of sections take the JVM 2 s of processor time, which a dozen scenarios share.
+        let early = self.party.driver.answer_within(self.request, 2 * LIMIT);
+        let fields = match early.unwrap_or_else(|| self.party.driver.answer(self.request)) {
             Ok(fields) => fields,
             Err(fault) => panic!("{name}: sections: {fault:?}"),
         };

@@ -33,12 +33,6 @@ def _cargo(name: str, selected: str, needs: str, tests: str = "", environment: s
     return Step(name, command, Pool.TESTS, needs.split(), CARGO, tests)
 
 
-def _search(name: str, selected: str, needs: str, pool: Pool) -> Step:
-    """A search for counterexamples."""
-    command = f"{_CARGO_TEST} --no-fail-fast {selected} --"
-    return Step(name, command, pool, needs.split(), CARGO, may_repeat=False)
-
-
 def _scenarios(name: str, needs: str, **choice: str) -> Step:
     variables = [f"FENCELOCK_CONFORMANCE_{key.upper()}={value}" for key, value in choice.items()]
     command = f"{' '.join(variables)} {_CARGO_TEST} --test scenarios --"
@@ -237,8 +231,15 @@ _SERVER_SUITES = [
 ]
 _OTHER_SUITES = [
     _script("lint", "scripts/lint/lint.sh", "build-node"),
-    _search("model", _SEARCHES, "setup-redis build-searches", Pool.COMPUTE),
-    _search("torture", _TORTURE, f"{_SERVERS} build-python build-node build-searches", Pool.TESTS),
+    Step(
+        "model",
+        f"{_CARGO_TEST} --no-fail-fast {_SEARCHES} --",
+        Pool.COMPUTE,
+        ["setup-redis", "build-searches"],
+        CARGO,
+        may_repeat=False,
+    ),
+    _cargo("torture", _TORTURE, f"{_SERVERS} build-python build-node build-searches"),
     _pytest(
         "docs",
         "conformance/docs",
