@@ -41,7 +41,7 @@ class Worker(Process):
         language = LANGUAGES[number]
         program = {
             "Python": [sys.executable, str(ROOT / "demo/demo_worker.py")],
-            "Rust": [str(TARGET / host() / profile() / "demo_worker"), url],
+            "Rust": [str(TARGET / host() / profile().replace("dev", "debug") / "demo_worker"), url],
         }[language]
         stall = [str(STALL)] if number == VICTIM else []
         self.child = subprocess.Popen(
