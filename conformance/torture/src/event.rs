@@ -23,9 +23,11 @@ pub struct Event {
 pub enum What {
     /// A worker begins to ask for a lock; `waits` unless it only tries.
     Ask { worker: String, lock: String, waits: bool },
-    /// That ended without a lease, for this kind of error or because the lock was `busy`.
+    /// The request for this lease was seen in the queue.
+    Queued { lease: String },
+    /// A request ended without a lease, for this kind of error or because the lock was `busy`.
     Refused { worker: String, kind: String },
-    /// That ended with a lease, which the holder was told to last for `remaining`.
+    /// A request ended with a lease, which the holder was told to last for `remaining`.
     Grant {
         worker: String,
         lock: String,
@@ -81,6 +83,7 @@ impl What {
             Self::Ask { worker, lock, waits } => {
                 ("ask", f.with("worker", worker).with("lock", lock).with("waits", u8::from(*waits)))
             }
+            Self::Queued { lease } => ("queued", f.with("lease", lease)),
             Self::Refused { worker, kind } => {
                 ("refused", f.with("worker", worker).with("kind", kind))
             }
@@ -147,6 +150,7 @@ impl What {
             "ask" => {
                 Self::Ask { worker: text("worker")?, lock: text("lock")?, waits: truth("waits")? }
             }
+            "queued" => Self::Queued { lease: text("lease")? },
             "refused" => Self::Refused { worker: text("worker")?, kind: text("kind")? },
             "grant" => Self::Grant {
                 worker: text("worker")?,
@@ -244,6 +248,7 @@ mod tests {
         let text = || "a b%=".to_owned();
         let all = [
             What::Ask { worker: text(), lock: text(), waits: true },
+            What::Queued { lease: text() },
             What::Refused { worker: text(), kind: text() },
             What::Grant {
                 worker: text(),

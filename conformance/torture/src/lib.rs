@@ -15,3 +15,4 @@ pub mod worker;
 
 mod ending;
 mod faults;
+mod observer;

@@ -22,6 +22,7 @@ use crate::ending;
 use crate::event::What;
 use crate::log::{self, Log};
 use crate::nemesis::{self, Field, Plan};
+use crate::observer;
 use crate::records::Records;
 use crate::seat::{LANGUAGES, Seat};
 use crate::store::Stores;
@@ -91,12 +92,8 @@ pub struct Outcome {
 }
 
 /// The bounds that runs are judged by.
-pub const BOUNDS: Bounds = Bounds {
-    lease: LONGEST_LEASE * 1_000_000,
-    heartbeat: 1_000_000_000,
-    slack: 2_000_000_000,
-    apart: 300_000_000,
-};
+pub const BOUNDS: Bounds =
+    Bounds { lease: LONGEST_LEASE * 1_000_000, heartbeat: 1_000_000_000, slack: 2_000_000_000 };
 
 /// Sets a flag when it goes, so that threads end where their run panics.
 struct Flag<'a>(&'a AtomicBool);
@@ -155,6 +152,7 @@ fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
         over: &over,
         credulous: config.credulous,
     };
+    let observer = observer::client(&stage.url)?;
     let field = Field::new(stage, proxy.as_ref(), &seats, &locks, log);
     // Drivers end with the thread that started them, so workers stay until the curtain falls.
     let (curtain, parked) = (RwLock::new(()), AtomicUsize::new(0));
@@ -176,6 +174,7 @@ fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
         await_all(|| seats.iter().all(|seat| seat.present().is_some()), "start")?;
         let faults = rng.fork();
         let nemesis = threads.spawn(|| nemesis::run(&field, &config.plan, faults, &calm));
+        let observing = threads.spawn(|| observer::observe(&observer, &locks, log, &over));
         let quarter = config.time / 4;
         thread::sleep(quarter);
         ending::measure(&seats, false, log);
@@ -183,6 +182,8 @@ fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
         drop(calm_at_end);
         nemesis.join().map_err(|_| "the nemesis panicked".to_owned())?;
         drop(at_end);
+        observing.join().map_err(|_| "the observer panicked".to_owned())?;
+        observer.close();
         let workers = seats.len() * CALLERS;
         await_all(|| parked.load(Ordering::Relaxed) == workers, "end")?;
         ending::settle(stage, &seats, &locks, log);

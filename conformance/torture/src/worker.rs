@@ -209,6 +209,10 @@ impl<'a> Worker<'a> {
         if is_unwatched {
             fields = fields.with("unwatched", 1);
         }
+        if lock != LINGERED {
+            // The observer recognises the request in the queue by this label.
+            fields = fields.with("label", &id);
+        }
         let wish = self.wish(&lock);
         fields = match wish {
             Sharing::No if lock == LINGERED && renew && self.rng.u32(..4) > 0 => {

@@ -92,6 +92,16 @@ fn an_ensemble_is_tortured() {
     assert_clean(&config, &run(&config).unwrap());
 }
 
+/// The order is judged only between faults, and the short runs have hardly any such time.
+#[test]
+fn an_ensemble_without_faults_serves_in_order() {
+    let mut config = config("order", Backend::ZooKeeper, 8);
+    config.plan.kinds.clear();
+    let outcome = run(&config).unwrap();
+    assert_clean(&config, &outcome);
+    assert!(outcome.verdict.orders > 0, "{TIMING} no waiter was seen before another");
+}
+
 #[test]
 fn a_cluster_is_tortured() {
     let mut config = config("cluster", Backend::Cluster, 15);

@@ -15,6 +15,8 @@ pub(super) struct Claim {
     pub(super) fence: u64,
     /// When it was asked for. The grant fell between this and `from`.
     pub(super) asked: u64,
+    /// When its request was first seen in the queue. The request had joined by then.
+    pub(super) queued: Option<u64>,
     /// When it was granted at the earliest: no lease is counted from later than its grant.
     pub(super) granted: u64,
     /// When it was had.
@@ -24,7 +26,6 @@ pub(super) struct Claim {
     /// The end as the holder was told it while it held it, in ns; no later than it was.
     pub(super) deadline: u64,
     pub(super) ttl: u64,
-    pub(super) waited: bool,
     pub(super) renewed: bool,
     pub(super) sharing: Sharing,
     /// When the holder knew that it is over, and whether it was told.
@@ -49,13 +50,17 @@ impl Claims {
         let mut by_lock = BTreeMap::<String, Vec<Claim>>::new();
         let mut place = HashMap::<&str, (&str, usize)>::new();
         let mut open = HashMap::<&str, Vec<&str>>::new();
-        let mut asked = HashMap::<&str, (u64, bool)>::new();
+        let mut asked = HashMap::<&str, u64>::new();
+        let mut queued = HashMap::<&str, u64>::new();
         let mut killed = HashSet::<&str>::new();
         for event in events {
             let at = event.at;
             match &event.what {
-                What::Ask { worker, waits, .. } => {
-                    asked.insert(worker, (at, *waits));
+                What::Ask { worker, .. } => {
+                    asked.insert(worker, at);
+                }
+                What::Queued { lease } => {
+                    queued.insert(lease, at);
                 }
                 What::Grant {
                     worker,
@@ -68,7 +73,7 @@ impl Claims {
                     renew,
                     sharing,
                 } => {
-                    let (since, waited) = asked.get(worker.as_str()).copied().unwrap_or((0, false));
+                    let since = asked.get(worker.as_str()).copied().unwrap_or_default();
                     let until = at.saturating_add(*remaining);
                     let claims = by_lock.entry(lock.clone()).or_default();
                     place.insert(lease, (lock, claims.len()));
@@ -78,6 +83,7 @@ impl Claims {
                         driver: driver.clone(),
                         fence: *fence,
                         asked: since,
+                        queued: queued.remove(lease.as_str()),
                         // Of one that is over nothing can be said.
                         granted: if *remaining > 0 {
                             since.max(until.saturating_sub(*ttl))
@@ -88,7 +94,6 @@ impl Claims {
                         until,
                         deadline: until,
                         ttl: *ttl,
-                        waited,
                         renewed: *renew,
                         sharing: *sharing,
                         closed: None,

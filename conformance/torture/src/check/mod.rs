@@ -43,9 +43,6 @@ pub struct Bounds {
     pub heartbeat: u64,
     /// How much later anything may be on a busy machine.
     pub slack: u64,
-    /// How much apart two requests must be for their order to be known: until the first has surely
-    /// joined the queue.
-    pub apart: u64,
 }
 
 /// What a run was found to be.

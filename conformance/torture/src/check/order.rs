@@ -5,6 +5,9 @@ use super::faults::{Faults, Quiet};
 use super::{Bounds, Verdict};
 use crate::worker::LINGERED;
 
+/// How many later grants are searched for a request that waited behind a claim. No queue is longer.
+const NEIGHBOURS: usize = 64;
+
 pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: &mut Verdict) {
     for (lock, claims) in claims.0.iter().filter(|(lock, _)| *lock != LINGERED) {
         // The order of the grants.
@@ -20,30 +23,26 @@ pub(super) fn check(claims: &Claims, faults: &Faults, bounds: &Bounds, verdict: 
     }
 }
 
+/// Judges the claims on one lock, in the order of their grants.
 fn judge(lock: &str, granted: &[&Claim], bounds: &Bounds, verdict: &mut Verdict) {
-    let apart = bounds.apart;
     let mut latest: Option<&Claim> = None;
-    for claim in granted {
-        let passed = latest.filter(|before| before.asked > claim.asked + apart && claim.waited);
-        if let Some(before) = passed {
-            let text = format!("I6: {lock}: {before:?} was served before {claim:?}");
-            // The log says when a request was sent, not when it joined the queue. Within the slack,
-            // the earlier request may only have been slow to get there.
-            if before.asked > claim.asked + apart + bounds.slack {
-                verdict.violation(text);
-            } else {
-                verdict.timing_violation(text);
+    for (index, claim) in granted.iter().enumerate() {
+        if let Some(queued) = claim.queued {
+            if let Some(before) = latest.filter(|before| before.asked > queued) {
+                let text = format!("I6: {lock}: {before:?} was served before {claim:?}");
+                // A waiter whose process gets no processor for a whole TTL loses its place.
+                if before.from > queued + claim.ttl && before.asked < queued + bounds.slack {
+                    verdict.timing_violation(text);
+                } else {
+                    verdict.violation(text);
+                }
             }
+            let is_behind = |later: &&Claim| later.asked > queued && later.asked < claim.from;
+            let mut next = granted.iter().skip(index + 1).take(NEIGHBOURS);
+            verdict.orders += u64::from(next.any(is_behind));
         }
         if latest.is_none_or(|latest| latest.asked < claim.asked) {
             latest = Some(claim);
         }
-    }
-    let mut earliest_after: Option<u64> = None;
-    // How many could have been passed over: somebody who came later was there when they were served.
-    for claim in granted.iter().rev().filter(|claim| claim.waited) {
-        let waiting = |asked: u64| asked > claim.asked + apart && asked < claim.from;
-        verdict.orders += u64::from(earliest_after.is_some_and(waiting));
-        earliest_after = Some(earliest_after.map_or(claim.asked, |asked| asked.min(claim.asked)));
     }
 }

@@ -5,8 +5,7 @@ use crate::kind::Kind;
 use fencelock_conformance::history::Sharing;
 
 const MS: u64 = 1_000_000;
-const BOUNDS: Bounds =
-    Bounds { lease: 100 * MS, heartbeat: 50 * MS, slack: 50 * MS, apart: 10 * MS };
+const BOUNDS: Bounds = Bounds { lease: 100 * MS, heartbeat: 50 * MS, slack: 50 * MS };
 
 /// A log that is being made up. Times are ms.
 #[derive(Default)]
@@ -26,6 +25,10 @@ impl Story {
     fn ask(self, ms: u64, worker: &str) -> Self {
         let (worker, lock) = (worker.to_owned(), "x".to_owned());
         self.at(ms, What::Ask { worker, lock, waits: true })
+    }
+
+    fn queued(self, ms: u64, lease: &str) -> Self {
+        self.at(ms, What::Queued { lease: lease.to_owned() })
     }
 
     fn refused(self, ms: u64, worker: &str) -> Self {
@@ -322,27 +325,32 @@ fn i5_what_is_left_and_who_grows() {
     assert!(grown(10, 67_000).wrong().starts_with("I5"));
 }
 
-/// A waits from 110, B from 130, and others hold until 150: it is quiet since the beginning.
-fn two_wait() -> Story {
+/// A asks at 110, and another holds until 150. There has been no fault.
+fn a_asks_behind_a_holder() -> Story {
     Story::default().ask(1, "0").grant(2, "0", 1).end(150, "0").unheld(92, "0").ask(110, "a")
 }
 
+/// A is seen in the queue at `queued`. B asks at `asked`, and is served first, at `served`.
+fn b_passes_a(queued: u64, asked: u64, served: u64) -> Story {
+    let story = a_asks_behind_a_holder().queued(queued, "a").ask(asked, "b");
+    story.grant(served, "b", 2).end(served + 1, "b").grant(served + 2, "a", 3).end(served + 3, "a")
+}
+
 #[test]
-fn i6_who_came_later_is_served_first() {
-    let fine = two_wait().ask(130, "b").grant(151, "a", 2).end(152, "a").grant(153, "b", 3);
-    assert_eq!(fine.end(154, "b").fine().orders, 1);
-    let unfair = |asked| {
-        let story = two_wait().ask(asked, "b").grant(151, "b", 2).end(152, "b");
-        story.grant(153, "a", 3).end(154, "a")
-    };
-    assert!(unfair(130).wrong().starts_with("I6"));
-    assert!(!unfair(130).judged().has_defect, "A may have been slow to join the queue");
-    let long_after = two_wait().ask(171, "b").grant(172, "b", 2).end(173, "b");
-    assert!(long_after.grant(174, "a", 3).end(175, "a").judged().has_defect);
-    // Nobody knows who joined first of those who came at about the same time.
-    unfair(119).fine();
+fn i6_a_later_request_is_served_first() {
+    let fine = a_asks_behind_a_holder().queued(115, "a").ask(130, "b");
+    let fine = fine.grant(151, "a", 2).end(152, "a").grant(153, "b", 3).end(154, "b");
+    assert_eq!(fine.fine().orders, 1);
+    assert!(b_passes_a(115, 116, 151).wrong().starts_with("I6"));
+    assert!(b_passes_a(115, 116, 151).judged().has_defect);
+    assert!(!b_passes_a(115, 130, 220).judged().has_defect, "A's place may have expired");
     // A fault may have cost A its place.
-    unfair(130).fault(140, 141, Kind::Disconnect, None).fine();
+    b_passes_a(115, 130, 151).fault(140, 141, Kind::Disconnect, None).fine();
+}
+
+#[test]
+fn i6_a_request_that_is_slow_to_reach_the_server_is_not_passed_over() {
+    b_passes_a(145, 130, 151).fine();
 }
 
 #[test]
