@@ -1,7 +1,13 @@
 /** `DistributedLock`: a lock with only `acquire` and `release`. */
 
 import { Client, URL_VARIABLE } from "./client.js";
-import { AcquireCancelledError, AcquireTimeoutError, InvalidArgumentError, NotHeldError } from "./error.js";
+import {
+    AcquireCancelledError,
+    AcquireTimeoutError,
+    InvalidArgumentError,
+    LockLostError,
+    NotHeldError,
+} from "./error.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
@@ -18,7 +24,7 @@ const DEFAULT_TTL = 4000;
 
 // These are kept from the beginning, as test frameworks replace them later.
 const { nextTick } = process;
-const { queueMicrotask, setImmediate } = globalThis;
+const { queueMicrotask, setImmediate, setTimeout } = globalThis;
 
 let told = false;
 
@@ -216,7 +222,7 @@ export class DistributedLock {
      *
      * @returns True.
      * @throws {NotHeldError} This function holds nothing. Locks of others stay as they are. If its `acquire()` failed, the `cause` is
-     *   that error.
+     *   that error. A lease that it acquired right before then ends with its TTL, unless it is released.
      * @throws {LockLostError} The lease was lost before.
      * @throws {UnavailableError} The server did not confirm the release. It is repeated in the background until the lease ends.
      */
@@ -275,10 +281,12 @@ export class DistributedLock {
                 }
                 return refused("acquire() is still waiting; await it first");
             case "failed":
-                if (own.outer === this.#held) {
-                    // The lease may belong to a function around this one, which now can't release it, or to an unrelated one. So only
-                    // the functions that know it keep it. After their end it is collected, and expires.
+                if (own.outer?.lease && own.outer === this.#held) {
                     this.#held = undefined;
+                    // Otherwise the lease may be a parallel function's. It is then kept for as long as a function knows it.
+                    if (own.nested) {
+                        endUnlessReleased(own.outer.lease);
+                    }
                 }
                 return refused(`there is nothing to release, as acquire() failed: ${own.error}`, own.error);
             case "ended":
@@ -293,6 +301,24 @@ export class DistributedLock {
         }
         return refused("it is not held here; release it once, in the function that acquired it");
     }
+}
+
+/**
+ * Handles a `release()` after the holder's second `acquire()` has failed. That call may be meant for the first lease, or come from
+ * an inner function while the holder works on. So the lease is not released, but ends with its TTL unless the holder releases it.
+ */
+function endUnlessReleased(lease: Lease): void {
+    const end = () => {
+        if (lease.isHeld()) {
+            const message =
+                `lock ${quoted(lease.name)}: its lease is not renewed any more, as release() was called after a second acquire() ` +
+                "had failed; acquire it only once, and use a new DistributedLock for each job";
+            lease.giveUp(new LockLostError(message, { lock: lease.name, reason: "expired" }));
+            warn(message);
+        }
+    };
+    // In edge workers, a timer is a number.
+    setTimeout(end, lease.remaining()).unref?.();
 }
 
 function fromEnvironment(): string {

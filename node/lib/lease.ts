@@ -44,6 +44,8 @@ export class Lease implements AsyncDisposable {
     /** The engine's number of the lease. After the release, the number is free. */
     readonly #number: number;
     #released = false;
+    /** Whether `giveUp` has ended the lease. The engine does not know that loss. */
+    #isGivenUp = false;
     /** Whether `check()` has thrown the loss. */
     #toldOfLoss = false;
     /** Whether the channel `fencelock:loss` still has to hear of a loss. */
@@ -109,6 +111,14 @@ export class Lease implements AsyncDisposable {
         }
     }
 
+    /** As `abandon`, for a holder that may still be working: it is notified as of any loss. @internal */
+    giveUp(loss: LockLostError): void {
+        this.abandon();
+        this.#loss = loss;
+        this.#isGivenUp = true;
+        this.#lost();
+    }
+
     /** Whether the job of this lease was done before. @internal */
     get isDone(): boolean {
         return port.isDone(this.#number);
@@ -121,6 +131,9 @@ export class Lease implements AsyncDisposable {
 
     /** Returns the reason of the loss; `null` if the lease is not lost. */
     lostReason(): LossReason | null {
+        if (this.#isGivenUp) {
+            return "expired";
+        }
         return this.#released ? null : ((port.lostReason(this.#number) ?? null) as LossReason | null);
     }
 
@@ -165,6 +178,9 @@ export class Lease implements AsyncDisposable {
     }
 
     #watch(): void {
+        if (this.#isGivenUp) {
+            return;
+        }
         // The engine must not keep a lease that the program has dropped.
         const known = new WeakRef(this);
         watch(this.#number, () => {
@@ -195,6 +211,9 @@ export class Lease implements AsyncDisposable {
 
     /** Returns the error for a lease that is not held; `null` if it is held. */
     #failure(): FencelockError | null {
+        if (this.#isGivenUp) {
+            return this.#loss ?? null;
+        }
         const failure = this.#released ? native.Port.released(this.name) : port.check(this.#number);
         return failure ? toError(failure) : null;
     }

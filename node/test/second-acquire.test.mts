@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
-import { AcquireTimeoutError, DistributedLock, NotHeldError, setLog } from "fencelock";
+import { AcquireTimeoutError, DistributedLock, LockLostError, NotHeldError, setLog } from "fencelock";
 import { client, eventually, serve } from "./server.mjs";
 
 serve();
@@ -19,6 +19,19 @@ async function acquireAndRelease(lock: DistributedLock): Promise<void> {
         await lock.release();
     }
 }
+
+test("the first lease ends after a refused release, and its holder is notified", async () => {
+    const lock = new DistributedLock("stranded", { client, ttl: TTL, timeout: 20 });
+    await lock.acquire();
+    const { lease } = lock;
+    assert.ok(lease);
+    const { signal } = lease;
+    await assert.rejects(acquireAndRelease(lock), NotHeldError);
+    await eventually(() => isFree(lock.name), "the first lease's end");
+    assert.ok(signal.reason instanceof LockLostError, "[broken promise] the holder was not notified");
+    assert.throws(() => lease.check(), LockLostError);
+    await assert.rejects(lease.release(), LockLostError);
+});
 
 test("a holder that only catches the failure keeps its lease", async () => {
     const lock = new DistributedLock("caught", { client, ttl: TTL, timeout: 20 });
