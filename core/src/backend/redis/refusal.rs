@@ -63,6 +63,11 @@ impl ServerError {
         !is_refusal
     }
 
+    /// Whether the error is one with which a cluster refuses a request for the moment.
+    pub(super) fn is_of_unsettled_cluster(&self) -> bool {
+        matches!(self.elsewhere(), Some(Elsewhere::Split | Elsewhere::Nowhere))
+    }
+
     /// Whether another server may have the locks by now.
     pub(super) fn is_of_another_server(&self) -> bool {
         ANOTHER_SERVER.iter().any(|code| self.is(code))
@@ -296,6 +301,13 @@ pub(super) fn read(error: &ServerError) -> Error {
         // The error may pass, as far as we know: it may be the word of a proxy.
         None => Error::new(ErrorKind::Backend, error.fill(UNKNOWN.0), UNKNOWN.1).may_pass(),
     }
+}
+
+/// A cluster's error from a server that is not part of one. A proxy has sent it, possibly after it
+/// passed the request on.
+pub(super) fn of_proxied_cluster(error: &ServerError) -> Error {
+    Error::unavailable(format!("the cluster behind the proxy can't serve this lock now: {error}"))
+        .maybe_done()
 }
 
 /// The error of a connection whose login was accepted before. A new connection logs in again.

@@ -507,6 +507,11 @@ impl<T> Wire<T> {
             Reply::Error(error) if self.is_logged_in && error.is_about_login() => {
                 Err(refusal::of_expired_login(&error).maybe_done())
             }
+            Reply::Error(error)
+                if self.wanted != Wanted::Shard && error.is_of_unsettled_cluster() =>
+            {
+                Err(refusal::of_proxied_cluster(&error))
+            }
             Reply::Error(error) if replaced || error.may_follow_changes() => {
                 Err(refusal::read(&error).maybe_done())
             }

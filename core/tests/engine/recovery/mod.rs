@@ -113,6 +113,12 @@ fn denied_release_is_retried_until_it_is_allowed(kind: Kind) {
 }
 
 fn proxy_error_after_a_grant_is_withdrawn(kind: Kind) {
+    for said in ["upstream failure", "TRYAGAIN backend lost", "CLUSTERDOWN no backend"] {
+        grant_is_withdrawn_after(said, kind);
+    }
+}
+
+fn grant_is_withdrawn_after(said: &'static str, kind: Kind) {
     let stage = Stage::new();
     let (failures, upstream) = (AtomicU32::new(0), Mutex::new(stage.server.connection()));
     let port = proxy::start(vec![stage.server.port()], move |words| {
@@ -121,11 +127,11 @@ fn proxy_error_after_a_grant_is_withdrawn(kind: Kind) {
         }
         let mut command = redis::Cmd::new();
         command.arg(&*words).exec(&mut *upstream.lock().unwrap()).unwrap();
-        Fate::Refuse("upstream failure")
+        Fate::Refuse(said)
     });
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let error = client.try_acquire("a", TTL).err().unwrap();
-    assert!(error.to_string().contains("upstream failure"), "{error}");
+    assert!(error.to_string().contains(said), "{error}");
     eventually("the lock is free", || stage.is_clean("a"));
     assert!(error.is_ambiguous());
 }
