@@ -29,10 +29,11 @@ fn configure(info: &Info<'_>, name: &str, value: &str) -> String {
 pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let config = |name: &str, value: &str| configure(info, name, value);
-    let (name, version) = match (info.get("valkey_version"), info.get("redis_version")) {
-        (Some(version), _) => ("Valkey", version),
-        (None, version) => ("Redis", version.unwrap_or("of an unknown version")),
-    };
+    // The other servers also report a version of Redis, which they imitate.
+    let (name, version) = [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version")]
+        .into_iter()
+        .find_map(|(name, field)| Some((name, info.get(field)?)))
+        .unwrap_or_else(|| ("Redis", info.get("redis_version").unwrap_or("of an unknown version")));
     findings.push(good(format!("{server} is a {name} {version}")));
     if let Some(hazard) = hazard(info.0) {
         findings.push(Finding {
@@ -116,5 +117,11 @@ mod tests {
         assert_eq!(warned(&safe.replace("noeviction", "allkeys-lru")), 1);
         assert_eq!(warned(&safe.replace("maxmemory", "hidden")), 1);
         assert_eq!(warned(&safe.replace("aof_enabled:1", "aof_enabled:0")), 1);
+    }
+
+    #[test]
+    fn kvrocks_is_not_called_redis() {
+        let findings = judge("x", &Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n"));
+        assert_eq!(findings[0].what, "x is a Kvrocks 2.14.0");
     }
 }
