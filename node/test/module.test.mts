@@ -51,6 +51,25 @@ test("a waiter keeps its place while its event loop is blocked", async () => {
     assert.equal(output, "AcquireTimeoutError\ntrue false\n", errors);
 });
 
+test("a wait that times out while its event loop is blocked leaves the lock to the next waiter", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        await client.lock("overdue", { ttl: 2500, renew: false }).acquire();
+        const first = client.lock("overdue", { ttl: 60_000 }).acquire({ timeout: 1000 }).catch((error) => error);
+        while ((await client.inspect("overdue")).waiters === 0);
+        const { spawnSync } = await import("node:child_process");
+        const second = \`import { connect } from "fencelock";
+            const client = await connect();
+            const lease = await client.lock("overdue").acquire({ timeout: 5000 }).catch((error) => error);
+            console.log(lease.name);
+            await client.close();\`;
+        console.log(String(spawnSync(process.execPath, ["--input-type=module", "-e", second]).stdout).trim());
+        console.log((await first).name);
+        await client.close();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "overdue\nAcquireTimeoutError\n", errors);
+});
+
 test("a short lease is guarded although a long one was there before", async () => {
     const program = `${BEGIN}
         const client = await connect();

@@ -125,14 +125,15 @@ impl<C> Waiter<C> {
     }
 
     /// When a third is left of the time for which its last request keeps its place, or of a lease
-    /// that was granted right after that request.
+    /// that was granted right after that request. If the wait ends earlier, it is that end: a place
+    /// that is not withdrawn would get a grant that nobody releases.
     pub(super) fn danger(&self) -> Moment {
         let ttl = self.claim.ttl();
         let sent = match self.stage {
             Stage::Queued { granted_until, .. } => self.first_sent.max(granted_until - ttl),
             Stage::Attempting | Stage::Join { .. } => self.first_sent,
         };
-        sent + window(ttl).min(ttl) * 2 / 3
+        self.until.min(sent + window(ttl).min(ttl) * 2 / 3)
     }
 
     /// Whether no request with this token was sent, so that there is nothing to cancel.

@@ -74,7 +74,8 @@ impl Client {
     }
 
     /// By when somebody has to [wake](Self::wake) the client, or a lease that is renewed may be lost, or a waiter's
-    /// place: then a third of its time is left. [`Moment::NEVER`] if there is neither.
+    /// place: then a third of its time is left. The end of a wait counts too.
+    /// [`Moment::NEVER`] if there is neither.
     pub fn danger(&self) -> Moment {
         self.machine.danger()
     }

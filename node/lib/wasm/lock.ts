@@ -11,6 +11,8 @@ import { checkTogether, Together } from "./together.js";
 const DEFAULT_TTL = 10_000;
 /** The server keeps the place of a silent waiter for so many ms at most. */
 const LONGEST_WINDOW = 30_000;
+/** The guard treats a wait with a shorter timeout as one of this many ms. */
+const SHORTEST_GUARDED_WAIT = 1000;
 const FOREVER = Number.POSITIVE_INFINITY;
 
 /** Has the module forget what nobody can use any more. */
@@ -156,11 +158,11 @@ export class Lock implements Native.Lock {
 
     #begin(take: (wait: number) => Call, wait: number): number {
         const { apart, port } = this;
-        return apart === undefined ? this.begin(take(wait), wait > 0) : new Together(port, apart, take, wait).number;
+        return apart === undefined ? this.begin(take(wait), wait) : new Together(port, apart, take, wait).number;
     }
 
     /** Begins to take it; `ended` hears of the outcome, instead of JavaScript. */
-    begin(call: Call, waits: boolean, ended?: (told: Told) => void): number {
+    begin(call: Call, wait: number, ended?: (told: Told) => void): number {
         const { session } = this.client;
         const lock = this.#describe(session);
         if (typeof lock === "object") {
@@ -168,7 +170,8 @@ export class Lock implements Native.Lock {
         }
         const operation = { session, renewed: this.renewed, ended };
         const begun = this.port.begin(operation, (calls, number, now) => call(lock, calls, number, now));
-        session.expect(waits ? this.#window : undefined);
+        // The guard also has to end the wait in time. The lower limit keeps its checks rare.
+        session.expect(wait > 0 ? Math.min(this.#window, Math.max(wait, SHORTEST_GUARDED_WAIT)) : undefined);
         return begun;
     }
 

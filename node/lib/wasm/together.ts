@@ -73,7 +73,7 @@ export class Together {
             return;
         }
         const rest = Math.max(0, this.#until - platform().clock());
-        this.#next = lock.begin(this.take(rest), rest > 0, (told) => this.#ended(lock, told));
+        this.#next = lock.begin(this.take(rest), rest, (told) => this.#ended(lock, told));
     }
 
     #ended(lock: Lock, { kind, detail, said }: Told): void {
