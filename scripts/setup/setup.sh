@@ -54,6 +54,12 @@ set_up_go() {
     "$GO" version 2>/dev/null | grep -qE 'go1\.(2[4-9]|[3-9][0-9])' || install go
 }
 
+# The ORMs that the manual's examples run with. Django and SQLAlchemy are in .venv.
+set_up_orms() {
+    set_up_venv
+    install ruby ruby-activerecord ruby-pg nodejs npm default-jdk-headless maven node-orms jvm-orms psycopg2
+}
+
 # Only `make test-all` and the benchmarks use Rails and Sidekiq.
 set_up_rails() {
     install ruby-activerecord ruby-pg ruby-railties ruby-activejob ruby-sidekiq ruby-redis-namespace ruby-bundler puma
@@ -98,7 +104,7 @@ set_up_lint_generated() {
 
 set_up_all() {
     local part
-    for part in rust pytest redis postgres zookeeper core c cli node jvm ruby go; do "set_up_$part"; done
+    for part in rust pytest redis postgres zookeeper core c cli node jvm ruby go orms; do "set_up_$part"; done
 }
 
 mkdir -p "$TOOLS"

@@ -1,5 +1,6 @@
 import io.github.fencelock.Client;
 import io.github.fencelock.Fencelock;
+import io.github.fencelock.FencelockException;
 import io.github.fencelock.Lease;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -12,7 +13,9 @@ public class InSpring {
     var jdbc = new JdbcTemplate(source);
     var transactions = new TransactionTemplate(new DataSourceTransactionManager(source));
     try (Client locks = Fencelock.connect(source.getUrl())) {
-      // EXAMPLE
+      Serving.serve(() -> {
+        // EXAMPLE
+      });
     }
   }
 }

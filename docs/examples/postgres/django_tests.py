@@ -38,5 +38,16 @@ class Payments(LockingTestCase):
         self.assertEqual(caught.exception.__cause__.sqlstate, "FL001")
 
 
+class EachTestStartsAfresh(LockingTestCase):
+    def test_first(self):
+        self.assertTrue(views.client.once("fees", "2026-12", lambda lease: None))
+        lease = views.client.lock("report@2026-12").acquire(timeout=5)
+        with lease, connection.cursor() as cursor:
+            cursor.execute("SELECT fencelock.done(%s, %s)", [lease.name, lease.fence])
+
+    test_second = test_first
+
+
 with real:
-    sys.exit(DiscoverRunner(interactive=False).run_tests(["__main__.Payments"]))
+    cases = ["__main__.Payments", "__main__.EachTestStartsAfresh"]
+    sys.exit(DiscoverRunner(interactive=False).run_tests(cases))

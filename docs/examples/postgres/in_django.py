@@ -1,11 +1,18 @@
 import os
+import sys
+from contextlib import closing, suppress
 from urllib.parse import urlsplit
 
 import django
 from django.conf import settings
-from django.db import connection, models, transaction
+from django.db import DatabaseError, InternalError, OperationalError, connection, models, transaction
+from serving import serve
 
 import fencelock
+
+driver = os.environ["DRIVER"]
+if driver == "psycopg2":
+    sys.modules["psycopg"] = None  # Django would prefer psycopg 3.
 
 url = urlsplit(os.environ["DATABASE_URL"])
 database = {"HOST": url.hostname, "PORT": url.port, "USER": url.username, "NAME": url.path[1:]}
@@ -14,13 +21,23 @@ django.setup()
 
 
 class Invoice(models.Model):
-    paid = models.BooleanField()
+    total = models.IntegerField()
 
     class Meta:
         app_label = "billing"
         db_table = "invoice"
 
 
+def request():
+    with closing(connection):
+        invoice = Invoice.objects.get(id=17)
+        # EXAMPLE
+
+
+def sqlstate(error):
+    documented = InternalError if driver == "psycopg2" else OperationalError
+    return error.__cause__.diag.sqlstate if isinstance(error, documented) else repr(error)
+
+
 with fencelock.connect(url.geturl()) as locks:
-    # EXAMPLE
-connection.close()
+    serve(request, DatabaseError, sqlstate)

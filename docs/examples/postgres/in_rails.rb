@@ -1,12 +1,14 @@
-require "active_record"
-require "fencelock"
-
-ActiveRecord::Base.establish_connection(ENV.fetch("DATABASE_URL"))
+require_relative "serving"
 
 class Invoice < ActiveRecord::Base
   self.table_name = "invoice"
+  # Makes the example's write depend on what it has read.
+  before_update { self.total += 5 }
 end
 
 locks = Fencelock.connect(ENV.fetch("DATABASE_URL"))
-# EXAMPLE
+serve do
+  Invoice.find(17) # as a before_action does
+  # EXAMPLE
+end
 locks.close

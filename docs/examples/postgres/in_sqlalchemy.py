@@ -1,6 +1,9 @@
 import os
+from contextlib import suppress
 
-from sqlalchemy import create_engine, func, select
+from serving import serve
+from sqlalchemy import NullPool, create_engine, func, select
+from sqlalchemy.exc import DBAPIError, InternalError, OperationalError
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import fencelock
@@ -13,11 +16,25 @@ class Base(DeclarativeBase):
 class Invoice(Base):
     __tablename__ = "invoice"
     id: Mapped[int] = mapped_column(primary_key=True)
-    paid: Mapped[bool]
+    total: Mapped[int]
 
 
-url = os.environ["DATABASE_URL"].replace("postgres://", "postgresql+psycopg://")
-engine = create_engine(url)
+driver = os.environ["DRIVER"]
+url = os.environ["DATABASE_URL"].replace("postgres://", f"postgresql+{driver}://")
+engine = create_engine(url, poolclass=NullPool)
+
+
+def request():
+    with Session(engine, expire_on_commit=False) as session:
+        # The identity map keeps an object only while something refers to it.
+        _loaded = session.get_one(Invoice, 17)
+        # EXAMPLE
+
+
+def sqlstate(error):
+    documented = InternalError if driver == "psycopg2" else OperationalError
+    return error.orig.diag.sqlstate if isinstance(error, documented) else repr(error)
+
+
 with fencelock.connect(url) as locks:
-    # EXAMPLE
-engine.dispose()
+    serve(request, DBAPIError, sqlstate)

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The libraries that the Java examples for PostgreSQL need; `mvn install` in bindings/jvm comes first. -->
+<!-- The libraries that the Java examples for PostgreSQL need, except fencelock's own. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.fencelock</groupId>
@@ -8,14 +8,14 @@
 
   <dependencies>
     <dependency>
-      <groupId>io.github.fencelock</groupId>
-      <artifactId>fencelock-shedlock</artifactId>
-      <version>0.1.0</version>
-    </dependency>
-    <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-provider-jdbc-template</artifactId>
       <version>6.6.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.hibernate.orm</groupId>
+      <artifactId>hibernate-core</artifactId>
+      <version>6.6.33.Final</version>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>
@@ -24,7 +24,17 @@
     </dependency>
     <dependency>
       <groupId>org.springframework</groupId>
+      <artifactId>spring-context</artifactId>
+      <version>6.2.12</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
       <artifactId>spring-jdbc</artifactId>
+      <version>6.2.12</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-orm</artifactId>
       <version>6.2.12</version>
     </dependency>
   </dependencies>

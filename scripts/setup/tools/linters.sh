@@ -12,6 +12,11 @@ from_maven() {
   </dependencies>
 </project>
 END
+    copy_maven_dependencies
+}
+
+# Copies the dependencies of `$into/pom.xml` into `$into/lib`.
+copy_maven_dependencies() {
     mvn --batch-mode --quiet --file "$into/pom.xml" \
         org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory=lib
 }

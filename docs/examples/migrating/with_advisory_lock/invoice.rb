@@ -10,7 +10,8 @@ ActiveRecord::Base.establish_connection(ENV.fetch("DATABASE_URL"))
 class Invoice < ActiveRecord::Base
   def self.issue!(wait: 60)
     transaction do
-      with_advisory_lock!("invoice-numbers", timeout_seconds: wait, transaction: true) do
+      # The query cache could answer `maximum` with a number from before the lock.
+      with_advisory_lock!("invoice-numbers", timeout_seconds: wait, transaction: true, disable_query_cache: true) do
         create!(number: maximum(:number).to_i + 1)
       end
     end

@@ -13,6 +13,14 @@ class InvoiceTest < Minitest::Test
     assert_equal (1..40).to_a, Invoice.order(:number).pluck(:number)
   end
 
+  def test_a_number_in_the_query_cache_is_not_issued_again
+    Invoice.cache do
+      assert_nil Invoice.maximum(:number)
+      thread { Invoice.issue! }.join
+      assert_equal 2, Invoice.issue!.number
+    end
+  end
+
   def test_a_caller_gives_up
     Invoice.with_advisory_lock("invoice-numbers") do
       assert_equal "invoice-numbers", Invoice.current_advisory_lock
