@@ -76,10 +76,10 @@ COMMANDS = {
 }
 
 EXAMPLES = marked("postgres/")
-SETUP = ["install.sh", "guard.sql", "grants.sql"]
+SETUP = ["install.sh", "guard.sql"]
 # These assert by themselves.
 SELF_CHECKING = ["django_tests.py", "BothProviders.java"]
-WITH_OWN_TEST = ["job.py", "stuck.sql", "shorten.sql"]
+WITH_OWN_TEST = ["grants.sql", "job.py", "stuck.sql", "shorten.sql"]
 # The examples that use an ORM: the text that reads again under the lock, and the text without it.
 READING_AGAIN = {
     "in_django.py": ("invoice.refresh_from_db()", ""),
@@ -346,6 +346,7 @@ def test_install_can_be_repeated(database: Database) -> None:
 
 
 def test_worker_may_lock_and_writer_may_only_check(database: Database) -> None:
+    database.run("grants.sql")
     with (
         fencelock.connect(database.url("worker"), prefix="shop:") as locks,
         psycopg.connect(database.url("writer"), autocommit=True) as db,
