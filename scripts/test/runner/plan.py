@@ -119,7 +119,7 @@ _CORE = targets.other_than(_SEARCHES, _TORTURE, _C, "--test scenarios --test pos
 # `--lib` also builds the libraries without tests. To exclude others than these would change the
 # features of shared dependencies, and so build those again.
 _UNITS = f"--exclude fencelock-python --exclude fencelock-wasm --lib {targets.programs()}"
-_PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper"
+_PARTS = "rust redis pytest node core c cli go jvm ruby postgres zookeeper orms"
 
 _BUILDS = [
     *map(_setup, _PARTS.split()),
@@ -244,7 +244,7 @@ _OTHER_SUITES = [
         "docs",
         "conformance/docs",
         "--ignore test_c.py .",
-        f"{_SERVERS} {_DRIVERS} build-cli",
+        f"{_SERVERS} {_DRIVERS} setup-orms build-cli",
         workers=3,
     ),
     _pytest("scripts", "scripts", "lint test/runner", "setup-go setup-ruby setup-node"),

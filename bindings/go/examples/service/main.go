@@ -18,13 +18,15 @@ import (
 
 func pay(client *fencelock.Client) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		name, fence := "invoice-"+r.PathValue("number"), uint64(0)
+		name, fence, paid := "invoice-"+r.PathValue("number"), uint64(0), false
 		// The wait ends with the request: if the caller hangs up, it leaves the queue.
 		err := client.WithLock(r.Context(), name, func(ctx context.Context, lease *fencelock.Lease) error {
-			fence = lease.Fence()
-			return ctx.Err() // pay here, with this context and the fence
+			err := ctx.Err() // pay here, with this context and the fence
+			fence, paid = lease.Fence(), err == nil
+			return err
 		})
-		if err != nil {
+		// The commit decides: a lease that is lost after the payment is no reason to repeat it.
+		if err != nil && !paid {
 			http.Error(w, "please try again", http.StatusServiceUnavailable)
 			return
 		}
