@@ -48,35 +48,31 @@ pub(super) async fn provide(
         return Ok(version);
     }
     // A new snapshot after the wait shows what another client has installed meanwhile.
-    connection.output.query(
-        "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = 0; \
-        SET LOCAL lock_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0",
-    );
-    connection.output.query(&format!("{}; COMMIT", postgres_schema()));
-    for _ in 0..2 {
-        match connection.answer().await? {
-            Ok(_) => {}
-            // Another role owns a part of the schema.
-            Err(error) if error.code == refusal::FORBIDDEN && is_there => {
-                connection.output.query("ROLLBACK");
-                connection.answer().await?.map_err(|it| refusal::read(&connection.server, &it))?;
-            }
-            Err(error) if error.code == refusal::FORBIDDEN => {
-                return Err(Error::new(
-                    ErrorKind::Denied,
-                    format!(
-                        "the schema fencelock of the database {:?} is missing, and the role {:?} may not \
-                         install it ({})",
-                        database.name(),
-                        database.user(),
-                        error.message
-                    ),
-                    "as the database's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
-                     ON_ERROR_STOP=1 URL`, or put that SQL into a migration",
-                ));
-            }
-            Err(error) => return Err(refusal::read(&connection.server, &error)),
+    // It is one request without BEGIN, which a pooler in statement mode would refuse.
+    connection.output.query(&format!(
+        "SET LOCAL statement_timeout = 0; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+        SET LOCAL lock_timeout = 0; {}",
+        postgres_schema()
+    ));
+    match connection.answer().await? {
+        Ok(_) => {}
+        // Another role owns a part of the schema.
+        Err(error) if error.code == refusal::FORBIDDEN && is_there => {}
+        Err(error) if error.code == refusal::FORBIDDEN => {
+            return Err(Error::new(
+                ErrorKind::Denied,
+                format!(
+                    "the schema fencelock of the database {:?} is missing, and the role {:?} may not \
+                     install it ({})",
+                    database.name(),
+                    database.user(),
+                    error.message
+                ),
+                "as the database's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
+                 ON_ERROR_STOP=1 URL`, or put that SQL into a migration",
+            ));
         }
+        Err(error) => return Err(refusal::read(&connection.server, &error)),
     }
     version(connection).await
 }
