@@ -32,10 +32,6 @@ const WAITERS: &str = "SELECT *, fencelock.clock() FROM fencelock.waiters($1, $2
 const WAITERS_IN_SCHEMA_1: &str = "SELECT left(encode(sha256(convert_to(token, 'UTF8')), 'hex'), 8), \
     label, 0, 0 FROM fencelock.waiter WHERE name = $1 ORDER BY ticket, token LIMIT $2";
 
-/// Sets for one transaction what `opening` sets for a session of our own. It returns no row.
-const LIMITS: &str = "SELECT WHERE set_config('statement_timeout', '0', true) || \
-    set_config('lock_timeout', '500ms', true) IS NULL";
-
 impl Statement {
     /// Those that are worth preparing. The others have no name.
     pub(super) const ALL: [Self; 5] = [ACQUIRE, POLL, RELEASE, CANCEL, EXTEND];
@@ -120,18 +116,14 @@ impl Call {
         )
     }
 
-    /// Writes it as a transaction of its own.
+    /// Writes the statement and its values. `transaction` has what goes around them.
     pub(super) fn write(&self, terms: &Terms, output: &mut Output) {
         let Statement { mut name, mut sql } = self.statement;
         if terms.schema == 1 && sql == WAITERS {
             sql = WAITERS_IN_SCHEMA_1;
         }
         if terms.pooled {
-            // The session is another one each time: it has neither our settings nor our statements.
-            output.parse("", "SET transaction_isolation = 'read committed'");
-            output.execute("", std::iter::empty());
-            output.parse("", LIMITS);
-            output.execute("", std::iter::empty());
+            // A shared session has no prepared statements of ours.
             name = "";
         }
         if name.is_empty() {
@@ -140,7 +132,6 @@ impl Call {
         let own = [Some(terms.client.as_str()), Some(if terms.push { "t" } else { "f" })];
         let own = own.into_iter().filter(|_| self.queues);
         output.execute(name, self.values.iter().map(Option::as_deref).chain(own));
-        output.sync();
     }
 }
 
