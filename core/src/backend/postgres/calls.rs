@@ -19,8 +19,10 @@ use crate::base::options::MAX_TTL;
 use crate::process::under_way::{Count, Counts, UnderWay};
 use crate::process::{engine, fork};
 
-/// How long a call that nobody waits for may take.
+/// How long a call that nobody waits for may take, unless the response timeout is longer.
 const UNAWAITED: Duration = Duration::from_secs(5);
+/// After each call, the tidying rests this many times as long as the call took.
+const TIDYING_REST: u32 = 3;
 
 /// One database, as one client sees it.
 pub(super) struct Core {
@@ -28,16 +30,17 @@ pub(super) struct Core {
     pub(super) speaker: Speaker,
     /// It carries every call, and listens. A cancel never overtakes its acquire there.
     pub(super) main: Link,
-    /// It carries renewals while the main link is slow.
+    /// It carries the tidying, and renewals while the main link is slow.
     pub(super) spare: Link,
-    pub(super) withdrawing: Count,
+    /// The background work for which closing the client waits.
+    pub(super) background: Count,
     tidies: AtomicBool,
     generation: u64,
 }
 
 impl Counts for Core {
     fn count(&self) -> &Count {
-        &self.withdrawing
+        &self.background
     }
 }
 
@@ -49,7 +52,7 @@ impl Core {
             main: Link::new(common.clone(), true),
             spare: Link::new(common.clone(), false),
             common,
-            withdrawing: Count::default(),
+            background: Count::default(),
             tidies: AtomicBool::new(false),
             generation: fork::generation(),
         }
@@ -111,15 +114,36 @@ impl Core {
         Ok(())
     }
 
-    /// Has the server delete old locks, in short calls between the others.
+    /// The deadline of a call that nobody waits for.
+    fn background_deadline(&self) -> Moment {
+        Moment::now() + UNAWAITED.max(self.common.response_timeout)
+    }
+
+    /// Has the server delete old locks. The calls go over the spare link, where no caller waits
+    /// behind them, and leave the server and a pooler's sessions free most of the time.
     fn tidy(self: &Arc<Self>) {
         if self.tidies.swap(true, Ordering::Relaxed) {
             return;
         }
         let core = self.clone();
+        // Closing waits for the first call: the round must advance also where every client closes
+        // after one lock.
+        let first_call = UnderWay::new(core.clone());
         engine::spawn(async move {
-            let next = || core.main.send(Call::tidy(), Moment::now() + UNAWAITED);
-            while next().outcome().await.is_ok_and(|goes_on| goes_on.text() == "t") {}
+            let (mut link, mut begun) = (&core.spare, Moment::now());
+            let next = |link: &Link| link.send(Call::tidy(), core.background_deadline());
+            let mut outcome = next(link).outcome().await;
+            // The server or the role's limit may allow no second connection.
+            if outcome.as_ref().is_err_and(|failure| !failure.error.is_ambiguous()) {
+                link = &core.main;
+                outcome = next(link).outcome().await;
+            }
+            drop(first_call);
+            while outcome.is_ok_and(|goes_on| goes_on.text() == "t") {
+                tokio::time::sleep(Moment::now().since(begun) * TIDYING_REST).await;
+                begun = Moment::now();
+                outcome = next(link).outcome().await;
+            }
             core.tidies.store(false, Ordering::Relaxed);
         });
     }
@@ -232,7 +256,7 @@ impl Drop for Attempting<'_> {
         }
         let (core, claim) = (self.core.clone(), self.claim.clone());
         let under_way = UnderWay::new(core.clone());
-        let mut cancel = core.main.send(core.speaker.cancel(&claim), Moment::now() + UNAWAITED);
+        let mut cancel = core.main.send(core.speaker.cancel(&claim), core.background_deadline());
         engine::spawn(async move {
             let straggles =
                 acquire.outcome().await.is_err_and(|failure| failure.error.is_ambiguous());

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -27,6 +28,8 @@ pub(super) struct Connection {
     pub(super) server: String,
     /// The next wait for a message writes these.
     pub(super) output: Output,
+    /// How long [`answer`](Self::answer) waits.
+    pub(super) timeout: Duration,
     input: Vec<u8>,
     /// How much of the input was decoded.
     taken: usize,
@@ -39,7 +42,16 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(stream: Stream, server: String) -> Self {
         let (output, input) = (Output::default(), Vec::new());
-        Self { stream, server, output, input, taken: 0, answer_size: 0, reads: 0 }
+        Self {
+            stream,
+            server,
+            output,
+            timeout: Duration::MAX,
+            input,
+            taken: 0,
+            answer_size: 0,
+            reads: 0,
+        }
     }
 
     /// Writes the output, and waits for the next message. It is cancel-safe.
@@ -74,6 +86,11 @@ impl Connection {
 
     /// Waits for the whole answer to the next statement, and drops messages meanwhile.
     pub(super) async fn answer(&mut self) -> Result<std::result::Result<Vec<Row>, ServerError>> {
+        let answer = tokio::time::timeout(self.timeout, self.read_answer()).await;
+        answer.unwrap_or_else(|_| Err(silent(&self.server)))
+    }
+
+    async fn read_answer(&mut self) -> Result<std::result::Result<Vec<Row>, ServerError>> {
         let mut answer = Ok(Vec::new());
         loop {
             match (self.next().await, &mut answer) {
@@ -87,13 +104,19 @@ impl Connection {
         }
     }
 
-    /// Runs statements in one transaction, and returns the last row. The role's `statement_timeout`
-    /// is meant for the program's statements: the caller limits ours.
+    /// Runs statements in one transaction, and returns the last row.
     pub(super) async fn query(&mut self, sql: &str) -> Result<Row> {
+        self.try_query(sql).await?.map_err(|error| refusal::read(&self.server, &error))
+    }
+
+    /// As [`query`](Self::query), but keeps the server's errors apart from those of the connection.
+    pub(super) async fn try_query(
+        &mut self,
+        sql: &str,
+    ) -> Result<std::result::Result<Row, ServerError>> {
+        // The role's `statement_timeout` is meant for the application's statements.
         self.output.query(&format!("SET LOCAL statement_timeout = 0; {sql}"));
-        let answer = self.answer().await?;
-        let mut rows = answer.map_err(|error| refusal::read(&self.server, &error))?;
-        Ok(rows.pop().unwrap_or_default())
+        Ok(self.answer().await?.map(|mut rows| rows.pop().unwrap_or_default()))
     }
 
     /// Writes as much as the socket takes, and is ready when more was read. Both go on at once, as
@@ -141,6 +164,11 @@ fn too_large(server: &str) -> Error {
         "check the URL's host and port, and that nobody has changed the functions of the schema \
          fencelock",
     )
+}
+
+/// The error of a server that takes connections, and does not answer.
+pub(super) fn silent(server: &dyn std::fmt::Display) -> Error {
+    Error::unavailable(format!("{server} did not answer in time"))
 }
 
 /// The error of a server that is not a PostgreSQL.

@@ -9,24 +9,25 @@ use tokio::sync::mpsc;
 use tokio::time::sleep_until;
 
 use super::answers::{Reply, read_message};
-use super::connection::Connection;
+use super::connection::{Connection, silent};
 use super::database::Database;
 use super::grants::Grants;
-use super::opening::{self, Terms, silent};
+use super::opening::{self, Terms};
 use super::queue::{Failure, Pending, Queue, Request};
-use super::refusal;
 use super::statements::Call;
 use super::wire::{Message, Row, ServerError};
+use super::{refusal, replacement};
 use crate::backend::{Scope, Signal, SignalSink};
+use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::sync::Mutex;
 use crate::process::background::caught;
 use crate::process::engine;
 
-/// A connection is given up if it owes an answer, and says nothing for this long. No call waits
-/// longer than 500 ms for a row.
-const SILENCE: Duration = Duration::from_secs(2);
+/// A connection that owes a response is given up after the response timeout, but not before this
+/// time: a call waits up to 500 ms for a row.
+const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection without calls and leases is closed after this time: a server has few, and each one
 /// that listens is woken by every message.
 const IDLE: Duration = Duration::from_secs(60);
@@ -38,6 +39,7 @@ pub(super) struct Common {
     pub(super) database: Arc<Database>,
     pub(super) prefix: String,
     pub(super) connect_timeout: Duration,
+    pub(super) response_timeout: Duration,
     pub(super) sink: SignalSink,
     pub(super) grants: Grants,
     /// What the last connection that listens has found out when it was opened.
@@ -73,9 +75,17 @@ impl Link {
         let (common, listens) = (self.common.clone(), self.listens);
         engine::spawn(async move {
             let queue = Queue::new(requests);
-            Task { common, listens, queue, last_failure: None, was_lost: false, abandoned: None }
-                .run()
-                .await;
+            Task {
+                common,
+                listens,
+                queue,
+                last_failure: None,
+                was_lost: false,
+                abandoned: None,
+                replacement: None,
+            }
+            .run()
+            .await;
         });
         sender
     }
@@ -97,13 +107,16 @@ struct Task {
     was_lost: bool,
     /// The session of the last connection, if that broke: the server may not have noticed.
     abandoned: Option<String>,
+    /// The next connection, if it was opened while the last one was silent.
+    replacement: Option<(Connection, Terms)>,
 }
 
 impl Task {
     async fn run(mut self) {
         while !self.queue.is_closed {
             // A holder has to claim its lease back after a crash, also if it never renews it.
-            if self.queue.unsent.is_empty() && !(self.was_lost && self.has_holders()) {
+            let reconnects = self.replacement.is_some() || self.was_lost && self.has_holders();
+            if self.queue.unsent.is_empty() && !reconnects {
                 self.queue.turn(Error::closed).await;
             } else if let Err(panic) = caught(self.connect_and_serve()).await {
                 self.queue.fail_sent(&panic);
@@ -172,12 +185,15 @@ impl Task {
     }
 
     async fn connect(&mut self) -> Result<(Connection, Terms)> {
+        if let Some(opened) = self.replacement.take() {
+            return Ok(opened);
+        }
         let (common, listens, last) = (&self.common, self.listens, self.last_failure.as_ref());
         let mut opening = pin!(async {
             if let Some((_, again, _)) = last.filter(|(.., pause)| !pause.is_zero()) {
                 sleep_until(again.for_timer()).await;
             }
-            opening::open(&common.database, listens, Moment::now() + common.connect_timeout).await
+            opening::open(common, listens).await
         });
         let late = || last.map_or_else(|| silent(&common.database), |(error, ..)| error.clone());
         while !self.queue.is_closed {
@@ -195,25 +211,37 @@ impl Task {
         let (server, mut answer) = (connection.server.clone(), Partial::default());
         // The last call was answered then, or the present one has waited since.
         let mut quiet_since = Moment::now();
+        let (common, listens) = (self.common.clone(), self.listens);
+        let timeout = common.response_timeout.max(SHORTEST_TIMEOUT);
+        let mut replacing: Option<Boxed<'_, (Connection, Terms)>> = None;
         while !self.queue.is_closed {
             let was_idle = self.queue.sent.is_empty();
             self.queue.write(&mut connection.output, terms);
             if was_idle && !self.queue.sent.is_empty() {
                 quiet_since = Moment::now();
             }
-            if !self.queue.sent.is_empty() {
-                self.queue.wake_by(quiet_since + SILENCE);
+            // The next step if the connection stays silent: open a replacement, or give up.
+            let alarm = self.queue.sent.front().map(|oldest| {
+                let delay = replacement::delay(oldest.deadline.since(quiet_since).min(timeout));
+                quiet_since + if replacing.is_none() { delay } else { timeout }
+            });
+            if let Some(alarm) = alarm {
+                self.queue.wake_by(alarm);
             }
             tokio::select! {
                 biased;
                 message = connection.next() => match message {
-                    Ok(Message::Ready) => {
-                        self.answered(std::mem::take(&mut answer), &server, terms.push)?;
-                        quiet_since = Moment::now();
+                    Ok(end @ (Message::Ready | Message::Committed)) => {
+                        let mut answer = std::mem::take(&mut answer);
+                        answer.is_in_block &= end == Message::Ready;
+                        self.answered(answer, &server, terms)?;
+                        (quiet_since, replacing) = (Moment::now(), None);
                     }
+                    Ok(Message::Begun) => answer.is_in_block = true,
                     Ok(Message::Row(row)) => answer.rows.push(row),
                     Ok(Message::Error(error)) => answer.error = Some(error),
-                    Ok(Message::Notification(text)) => self.notified(&text),
+                    // A shared session may have been left listening by another client.
+                    Ok(Message::Notification(text)) if terms.push => self.notified(&text),
                     Ok(_) => {}
                     // The server may have said why it ends the session.
                     Err(error) => {
@@ -221,33 +249,47 @@ impl Task {
                         return Err(why.filter(Error::is_retryable).unwrap_or(error).may_pass());
                     }
                 },
-                is_due = self.queue.turn(|| silent(&server)) => {
-                    let (quiet, owes) = (Moment::now().since(quiet_since), !self.queue.sent.is_empty());
-                    if is_due && owes && quiet >= SILENCE {
-                        return Err(silent(&server));
-                    }
-                    if is_due && !owes && quiet >= IDLE && !self.has_holders() {
-                        break;
-                    }
+                Some(opened) = async { Some(replacing.as_mut()?.await) } => {
+                    self.replacement = Some(opened);
+                    return Err(silent(&server));
                 }
+                is_due = self.queue.turn(|| silent(&server)) => match alarm {
+                    _ if !is_due => {}
+                    Some(alarm) if Moment::now() < alarm => {}
+                    Some(_) if replacing.is_some() => return Err(silent(&server)),
+                    Some(_) => {
+                        let session = terms.session.as_deref();
+                        replacing = Some(Box::pin(replacement::open(&common, listens, session)));
+                    }
+                    None if Moment::now().since(quiet_since) >= IDLE && !self.has_holders() => break,
+                    None => {}
+                },
             }
         }
         Ok(())
     }
 
     /// Ends the oldest call. An error says that the connection is of no more use.
-    fn answered(&mut self, answer: Partial, server: &str, push: bool) -> Result<()> {
+    fn answered(&mut self, answer: Partial, server: &str, terms: &Terms) -> Result<()> {
         let mut request = self.queue.sent.pop_front().ok_or_else(|| {
             Error::unavailable(format!("{server} sent an answer without a request"))
         })?;
         let Some(refused) = answer.error else {
-            request.end(Ok(Reply { rows: answer.rows, push }));
+            request.end(Ok(Reply { rows: answer.rows, push: terms.push }));
             return Ok(());
         };
         let (error, timed_out) =
             (refusal::read(server, &refused), refusal::TIME_OUTS.contains(&&*refused.code));
         request.end(Err(Failure { error: error.clone(), timed_out }));
-        if refusal::ends_connection(&refused) { Err(error.may_pass()) } else { Ok(()) }
+        if terms.pooled {
+            // After an error, the server skips the rest of the batch.
+            self.queue.resend();
+        }
+        if answer.is_in_block || refusal::ends_connection(&refused) {
+            Err(error.may_pass())
+        } else {
+            Ok(())
+        }
     }
 
     fn notified(&self, text: &str) {
@@ -266,4 +308,6 @@ impl Task {
 struct Partial {
     rows: Vec<Row>,
     error: Option<ServerError>,
+    /// True between `BEGIN` and `COMMIT` in a batch. An error there leaves the transaction open.
+    is_in_block: bool,
 }

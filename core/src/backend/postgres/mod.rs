@@ -2,9 +2,10 @@
 //! (`docs/postgres.md`).
 //!
 //! `wire` has the messages as bytes, and `connection` moves them. `login` and `opening` make a
-//! connection ready for locks, and `link` keeps one open for the calls in its `queue`.
-//! `statements` makes the calls, `answers` reads what comes back, and `calls` and `renewals` repeat
-//! what has to be. This file serves the engine by them.
+//! connection ready for locks, and `link` keeps one open for the calls in its `queue`, with a
+//! `replacement` if it dies. `statements` makes the calls, `transaction` frames them, `answers` reads
+//! what comes back, and `calls` and `renewals` repeat what has to be. This file serves the engine by
+//! them.
 
 mod answers;
 mod calls;
@@ -19,9 +20,11 @@ mod passfile;
 mod queue;
 mod refusal;
 mod renewals;
+mod replacement;
 pub(crate) mod schema;
 mod scram;
 mod statements;
+mod transaction;
 pub(crate) mod wire;
 
 use std::sync::Arc;
@@ -47,6 +50,7 @@ pub(crate) fn backend(
         database: database.clone(),
         prefix: options.prefix.clone().unwrap_or_default(),
         connect_timeout: options.connect_timeout,
+        response_timeout: options.response_timeout,
         sink,
         grants: grants::Grants::default(),
         report: crate::base::sync::Mutex::default(),
@@ -81,7 +85,7 @@ impl Backend for PostgresBackend {
         ))
     }
 
-    /// A connection listens before it writes its first call.
+    /// A connection that can listen does so before it writes its first call.
     fn listening(&self, _lock: &str) -> bool {
         true
     }
@@ -210,7 +214,7 @@ impl Backend for PostgresBackend {
     }
 
     fn until_withdrawn(&self) -> Boxed<'_, ()> {
-        Box::pin(self.core.withdrawing.none())
+        Box::pin(self.core.background.none())
     }
 
     fn close(&self) {

@@ -10,6 +10,7 @@ use tokio::time::{Sleep, sleep_until};
 use super::answers::Reply;
 use super::opening::Terms;
 use super::statements::Call;
+use super::transaction;
 use super::wire::Output;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
@@ -57,7 +58,7 @@ impl Pending {
 pub(super) struct Request {
     /// Without a call, it only waits for the connection.
     call: Option<Call>,
-    deadline: Moment,
+    pub(super) deadline: Moment,
     /// `None` when the caller has its outcome.
     caller: Option<oneshot::Sender<Outcome>>,
 }
@@ -169,24 +170,42 @@ impl Queue {
         self.fail_unsent(&Error::closed());
     }
 
-    /// Writes as many calls as the connection may have under way.
+    /// Has the calls that are under way written again: the server has skipped them.
+    pub(super) fn resend(&mut self) {
+        while let Some(request) = self.sent.pop_back() {
+            self.unsent.push_front(request);
+        }
+    }
+
+    /// Writes as many calls as the connection may have under way, each as a transaction of its own.
+    ///
+    /// After a sync, a pooler may choose another session, where a call could overtake an earlier
+    /// one. So behind a pooler the calls go out in batches with one sync, one batch at a time. A
+    /// batch also waits only once for a session.
     pub(super) fn write(&mut self, output: &mut Output, terms: &Terms) {
-        // A pooler may give the next call to another session, where it could overtake.
-        let most = |next: &Request| match (terms.pooled, next.is_urgent()) {
-            (true, _) => 1,
-            (false, false) => AT_ONCE,
-            (false, true) => 2 * AT_ONCE,
-        };
+        if terms.pooled && !self.sent.is_empty() {
+            return;
+        }
+        let most = |next: &Request| if next.is_urgent() { 2 * AT_ONCE } else { AT_ONCE };
         while self.unsent.front().is_some_and(|next| self.sent.len() < most(next))
             && let Some(mut request) = self.unsent.pop_front()
         {
-            match request.call.take().filter(|_| request.is_wanted()) {
-                Some(call) => {
-                    call.write(terms, output);
-                    self.sent.push_back(request);
-                }
-                None => request.end(Ok(Reply { rows: Vec::new(), push: terms.push })),
+            let Some(call) = request.call.as_ref().filter(|_| request.is_wanted()) else {
+                request.end(Ok(Reply { rows: Vec::new(), push: terms.push }));
+                continue;
+            };
+            if terms.pooled && !self.sent.is_empty() {
+                transaction::commit_in_batch(output);
             }
+            transaction::begin(output, !terms.pooled);
+            call.write(terms, output);
+            if !terms.pooled {
+                output.sync();
+            }
+            self.sent.push_back(request);
+        }
+        if terms.pooled && !self.sent.is_empty() {
+            output.sync();
         }
     }
 }

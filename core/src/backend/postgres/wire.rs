@@ -31,6 +31,10 @@ pub enum Message {
     Error(ServerError),
     /// The text of a `NOTIFY`.
     Notification(String),
+    /// A `BEGIN` has run.
+    Begun,
+    /// A `COMMIT` has run.
+    Committed,
     /// The answer is complete.
     Ready,
     /// The message says nothing that we need.
@@ -78,6 +82,8 @@ fn read(kind: u8, mut body: &[u8]) -> Option<Message> {
             Message::Error(ServerError { code: field(b'C'), message: field(b'M') })
         }
         b'A' => Message::Notification(lossy(body.get(4..)?.split(|&byte| byte == 0).nth(1)?)),
+        b'C' if body == b"BEGIN\0" => Message::Begun,
+        b'C' if body == b"COMMIT\0" => Message::Committed,
         b'Z' => Message::Ready,
         _ => Message::Other,
     })
@@ -156,6 +162,17 @@ impl Output {
             out.extend([0, 0]);
         });
         self.message(b"E", |out| out.extend([0; 5]));
+    }
+
+    /// Runs a statement without giving it a name in the session.
+    pub(super) fn run(&mut self, sql: &str, values: &[&str]) {
+        self.parse("", sql);
+        self.execute("", values.iter().copied().map(Some));
+    }
+
+    /// Has the server send the responses that it has buffered.
+    pub(super) fn flush(&mut self) {
+        self.message(b"H", |_| {});
     }
 
     /// Commits what was run since the last one. The server answers by [`Message::Ready`].
