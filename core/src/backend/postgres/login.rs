@@ -78,12 +78,11 @@ async fn log_in(
     certificate: Option<tls::Shown>,
 ) -> Result<LoggedIn> {
     let mut connection = Connection::new(stream, server.to_string());
-    let mut parameters = vec![
-        ("user", database.user()),
-        ("database", database.name()),
-        ("application_name", database.url.application_name.as_deref().unwrap_or("fencelock")),
-        ("client_encoding", "UTF8"),
-    ];
+    let mut parameters =
+        vec![("user", database.user()), ("database", database.name()), ("client_encoding", "UTF8")];
+    // There is no default name here: PgBouncer would leave it in the sessions of its pool.
+    let name = database.url.application_name.as_deref();
+    parameters.extend(name.map(|name| ("application_name", name)));
     // We have no options of our own, as PgBouncer refuses them.
     parameters.extend(database.url.options.as_ref().map(|options| ("options", options.reveal())));
     connection.output.startup(&parameters);
