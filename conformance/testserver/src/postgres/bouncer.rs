@@ -19,7 +19,8 @@ pub struct TestBouncer {
 }
 
 impl TestBouncer {
-    /// Starts a pooler that trusts the superuser. Its `mode` is `transaction` or `session`.
+    /// Starts a pooler that trusts the superuser. Its `mode` is `session`, `transaction` or `statement`.
+    /// `FENCELOCK_PGBOUNCER` names another program than the installed one.
     pub fn start(server: &TestPostgres, mode: &str) -> Self {
         Self::start_with(server, mode, &[])
     }
@@ -28,7 +29,8 @@ impl TestBouncer {
     pub fn start_with(server: &TestPostgres, mode: &str, settings: &[&str]) -> Self {
         let home = Home::new();
         home.write("users", &format!("\"{POSTGRES}\" \"\"\n"));
-        let program = if Path::new(DEBIAN).exists() { DEBIAN } else { "pgbouncer" };
+        let installed = if Path::new(DEBIAN).exists() { DEBIAN } else { "pgbouncer" };
+        let program = std::env::var_os("FENCELOCK_PGBOUNCER").unwrap_or_else(|| installed.into());
         let (port, child) = on_a_free_port(|port| {
             let text = format!(
                 "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\npool_mode={mode}\n\
@@ -40,7 +42,7 @@ impl TestBouncer {
                 settings.join("\n")
             );
             home.write("pgbouncer.ini", &text);
-            let mut command = home.command(Path::new(program));
+            let mut command = home.command(Path::new(&program));
             command.arg("pgbouncer.ini");
             home.serve(command, || Session::open(home.path(), port, POSTGRES, "pgbouncer").is_ok())
         });

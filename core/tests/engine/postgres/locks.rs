@@ -125,6 +125,51 @@ fn old_locks_are_deleted_and_their_fences_still_grow() {
     assert!(client.lock("old1").acquire().unwrap().fence() > floor.unsigned_abs());
 }
 
+#[test]
+fn calls_go_on_while_old_locks_are_deleted() {
+    let stage = Stage::new();
+    let (client, mut session) = (stage.client(), stage.session());
+    let held = client.lock("held").acquire().unwrap();
+    // The deletion stands still for as long as this session has the advisory lock.
+    session.run(
+        "SELECT pg_advisory_lock(1);
+         CREATE FUNCTION stand_still() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+             BEGIN PERFORM pg_advisory_xact_lock(1); RETURN OLD; END $$;
+         CREATE TRIGGER stand_still BEFORE DELETE ON fencelock.lock FOR EACH ROW EXECUTE FUNCTION stand_still();
+         INSERT INTO fencelock.lock (name, fence) VALUES ('old', 1);
+         UPDATE fencelock.tidying SET due = 0; UPDATE fencelock.boot SET marked = 0",
+    );
+    held.renew().unwrap();
+    let deleting = "SELECT pid FROM pg_locks WHERE NOT granted";
+    eventually("the deletion has begun", || !session.rows(deleting).is_empty());
+    let before = session.rows(deleting);
+    client.lock("a").try_acquire().unwrap().unwrap().release().unwrap();
+    assert_eq!(session.rows(deleting), before, "the calls waited until the deletion was ended");
+    session.run("SELECT pg_advisory_unlock(1)");
+    eventually("the round is over", || session.truth("SELECT due > 0 FROM fencelock.tidying"));
+}
+
+#[test]
+fn old_locks_are_deleted_by_a_client_that_closes_at_once_or_has_one_connection() {
+    let stage = Stage::new();
+    drop(stage.client().lock("a").acquire().unwrap());
+    let mut session = stage.session();
+    session.run(
+        "CREATE ROLE app LOGIN CONNECTION LIMIT 1;
+         GRANT USAGE ON SCHEMA fencelock TO app; GRANT ALL ON ALL TABLES IN SCHEMA fencelock TO app",
+    );
+    for url in [stage.server.url(), stage.url_for("app")] {
+        session.run(
+            "INSERT INTO fencelock.lock (name, fence) VALUES ('old', 1);
+             UPDATE fencelock.tidying SET due = 0; UPDATE fencelock.boot SET marked = 0",
+        );
+        let client = Client::connect(&url).unwrap();
+        client.lock("b").acquire().unwrap().release().unwrap();
+        client.close();
+        assert_eq!(session.number("SELECT count(*) FROM fencelock.lock WHERE name = 'old'"), 0);
+    }
+}
+
 /// The rows and index entries that the server has read in the schema, for so many of each kind of call.
 fn reads_for(count: u32) -> i64 {
     let stage = Stage::new();

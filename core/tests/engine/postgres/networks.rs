@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
+use fencelock::ClientOptions;
 use fencelock::blocking::Client;
+use fencelock_testserver::TestBouncer;
 
 use super::{LIMIT, Stage, await_waiters, eventually};
 
@@ -23,10 +25,14 @@ struct Network {
 
 impl Network {
     fn before(stage: &Stage) -> (Arc<Self>, Client) {
+        Self::before_port(stage.server.port(), ClientOptions::new())
+    }
+
+    fn before_port(port: u16, options: ClientOptions) -> (Arc<Self>, Client) {
         let (network, listener) =
             (Arc::new(Self::default()), TcpListener::bind("127.0.0.1:0").unwrap());
         let url = format!("postgres://postgres@{}/postgres", listener.local_addr().unwrap());
-        let (shared, port) = (network.clone(), stage.server.port());
+        let shared = network.clone();
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
@@ -40,7 +46,7 @@ impl Network {
                 }
             }
         });
-        let client = Client::connect(&url).unwrap();
+        let client = Client::connect_with(&url, options).unwrap();
         // The first lock takes more calls than others.
         client.lock("first").ttl(Duration::from_secs(30)).acquire().unwrap().release().unwrap();
         (network, client)
@@ -68,14 +74,66 @@ impl Network {
 }
 
 #[test]
-fn a_lease_outlives_a_connection_that_falls_silent_for_longer_than_it_has_left() {
+fn a_lease_outlives_silent_connections_however_long_the_response_timeout() {
+    let stage = Stage::new();
+    let bouncer = TestBouncer::start(&stage.server, "transaction");
+    let outlive = |port: u16| {
+        let options = ClientOptions::new().response_timeout(Duration::from_secs(3600));
+        let (network, client) = Network::before_port(port, options);
+        let held =
+            client.lock(port.to_string()).ttl(Duration::from_millis(2900)).acquire().unwrap();
+        network.fall_silent();
+        eventually("a spare and a new connection", || network.opened.load(SeqCst) >= 3);
+        // The call is repeated if it was sent on the first connection.
+        eventually("the new connection serves calls", || client.inspect("a").is_ok());
+        // Now the spare connection falls silent, too.
+        held.renew().unwrap();
+        network.fall_silent();
+        let (mut session, query) =
+            (stage.session(), format!("SELECT until FROM fencelock.lock WHERE name = '{port}'"));
+        let until = session.number(&query);
+        eventually("the lease is renewed", || session.number(&query) > until);
+        held.release().unwrap();
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| outlive(stage.server.port()));
+        outlive(bouncer.port());
+    });
+}
+
+#[test]
+fn the_first_lock_behind_a_pooler_needs_no_second_connection() {
+    let stage = Stage::new();
+    drop(stage.client());
+    let bouncer = TestBouncer::start(&stage.server, "transaction");
+    let options = ClientOptions::new().response_timeout(LIMIT);
+    let (network, _client) = Network::before_port(bouncer.port(), options);
+    assert_eq!(network.opened.load(SeqCst), 1);
+}
+
+#[test]
+fn a_try_on_a_silent_connection_is_repeated_on_a_new_one_before_its_deadline() {
     let stage = Stage::new();
     let (network, client) = Network::before(&stage);
-    // The connection is given up 2 s after the renewal, and the lease has only 1.9 s left then.
-    let held = client.lock("a").ttl(Duration::from_millis(2900)).acquire().unwrap();
     network.fall_silent();
-    eventually("a spare and a new connection", || network.opened.load(SeqCst) >= 3);
-    held.release().unwrap();
+    assert!(client.lock("a").try_acquire().unwrap().is_some());
+}
+
+#[test]
+fn a_slow_server_keeps_its_connection_for_the_response_timeout() {
+    let stage = Stage::new();
+    let bouncer = TestBouncer::start(&stage.server, "transaction");
+    let clients = [stage.client(), Client::connect(&bouncer.url()).unwrap()];
+    stage.session().run(
+        "CREATE OR REPLACE FUNCTION fencelock.force_release(l text) RETURNS boolean
+         LANGUAGE sql AS 'SELECT true FROM pg_sleep(2.5)'",
+    );
+    thread::scope(|scope| {
+        // A forced release is sent only once, so it fails if its connection is given up.
+        for client in &clients {
+            scope.spawn(|| assert!(client.force_release("a").unwrap()));
+        }
+    });
 }
 
 #[test]
