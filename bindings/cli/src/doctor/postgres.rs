@@ -3,7 +3,7 @@
 use super::{Finding, Info, good, warning, wrong};
 
 /// The remedy for messages that don't arrive.
-pub(super) const WITHOUT_POOLER: &str = "connect to the server itself, or to a pooler in session mode: each client needs one connection";
+pub(super) const WITHOUT_POOLER: &str = "connect to the server itself, or give fencelock a pool of its own: renewals need a free session";
 const GRANT: &str = "as the database's owner, run: fencelock postgres-schema --grant ROLE | psql -v ON_ERROR_STOP=1 URL";
 /// A transaction that is older, in seconds, keeps many dead rows.
 const LONG_TRANSACTION: u64 = 600;
