@@ -32,12 +32,18 @@ pub(super) fn is_last_thread() -> bool {
 /// The name of the user that this process runs as.
 #[cfg(feature = "postgres")]
 pub(crate) fn user() -> Option<String> {
+    user_name(rustix::process::geteuid().as_raw())
+}
+
+/// The name of the user with this id.
+#[cfg(feature = "postgres")]
+pub(crate) fn user_name(user: libc::uid_t) -> Option<String> {
     let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
     let (mut texts, mut found) = (vec![0; 16 * 1024], std::ptr::null_mut());
     // SAFETY: the pointers are valid for the call. If it has found the user, `found` points to
     // `entry`, whose name is a C string in `texts`.
     unsafe {
-        let (user, room) = (libc::geteuid(), texts.len());
+        let room = texts.len();
         libc::getpwuid_r(user, entry.as_mut_ptr(), texts.as_mut_ptr(), room, &raw mut found);
         let name = std::ffi::CStr::from_ptr(found.as_ref()?.pw_name);
         name.to_str().ok().map(str::to_owned)
