@@ -57,6 +57,10 @@ fn a_database_behind_a_wrong_separator_is_refused(kind: Kind) {
 on_both_clients!(an_ambiguous_prefix_is_refused_on_every_backend);
 fn an_ambiguous_prefix_is_refused_on_every_backend(kind: Kind) {
     let queries = [
+        "prefix=",
+        "prefix",
+        "Prefix=&",
+        "prefix=a:&Prefix=b:",
         "prefix=a:?db=0",
         "prefix=a:;db=0",
         "prefix=${APP}:",
@@ -84,6 +88,14 @@ fn an_unambiguous_prefix_is_the_same_on_every_backend() {
             let client = Client::lazy(&url, ClientOptions::new());
             assert_eq!(client.map(|client| client.prefix().to_owned()), Ok(prefix.into()), "{url}");
         }
+    }
+}
+
+#[test]
+fn the_name_of_the_prefix_may_have_capitals_on_every_backend() {
+    for (url, _) in BACKENDS {
+        let client = Client::lazy(&format!("{url}?Prefix=Shop:"), ClientOptions::new());
+        assert_eq!(client.map(|client| client.prefix().to_owned()), Ok("Shop:".into()), "{url}");
     }
 }
 

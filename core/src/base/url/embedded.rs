@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::parameters::folded;
 use super::{decode, text};
 use crate::base::error::{Error, ErrorKind, Result};
 
@@ -171,7 +172,7 @@ fn read_query(query: &str, parsed: &mut EmbeddedUrl) -> Result<()> {
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let place = match name {
-            "prefix" => &mut parsed.prefix,
+            _ if folded(name) == "prefix" => &mut parsed.prefix,
             "mode" if matches!(parsed.location, Location::File(_)) => &mut mode,
             _ => {
                 return Err(Error::invalid(

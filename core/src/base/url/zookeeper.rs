@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::parameters::folded;
 use super::query::has_stray_space;
 use super::{ESCAPES, Host, Secret, decode, parse_hosts, set_tls, show_hosts};
 use crate::base::error::{Error, Result};
@@ -145,7 +146,7 @@ fn read_query(query: &str, parsed: &mut ZooKeeperUrl) -> Result<()> {
         seen.push(name);
         let value = decode(value)?;
         match (name, value.as_str()) {
-            ("prefix", _) => parsed.prefix = Some(value),
+            _ if folded(name) == "prefix" => parsed.prefix = Some(value),
             ("layout", "curator") => parsed.layout = Layout::Curator,
             ("layout", "curator-rw") => parsed.layout = Layout::CuratorReadWrite,
             ("layout", "kazoo") => parsed.layout = Layout::Kazoo,
