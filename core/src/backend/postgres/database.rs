@@ -1,21 +1,21 @@
 //! The database that a URL names: its hosts, the login, and how much of TLS is wanted.
 
-use std::fmt;
-use std::path::{Path, PathBuf};
+mod encryption;
 
-use super::passfile;
+use std::fmt;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+use super::passfile::{self, SOCKETS};
 use crate::backend::net::tls::Settings;
 use crate::backend::net::unix;
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
-use crate::base::tls::{Pem, TlsOptions};
-use crate::base::url::{Binding, Host, PostgresUrl, Secret, SslMode, read_password};
+use crate::base::url::{Environment, Host, PostgresUrl, Secret, SslMode, read_password};
 use crate::process::system;
 
-/// Where distributions put the server's socket, in the order in which we look.
-const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
-
-/// What a URL, the variables of libpq and the options say of a database.
+/// What a URL, a service file, the variables of libpq and the options say of a database.
 #[derive(Debug)]
 pub(crate) struct Database {
     pub(super) url: PostgresUrl,
@@ -23,14 +23,20 @@ pub(crate) struct Database {
     pub(super) servers: Vec<Server>,
     /// Whether the client only looks, and so installs or migrates no schema.
     pub(super) is_observed: bool,
+    /// Whether a server has ever accepted the login.
+    pub(super) has_logged_in: AtomicBool,
 }
 
 /// One of the hosts that may be the primary.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) host: Host,
+    /// The address to connect to (`hostaddr`). The host's name then only identifies the server.
+    pub(super) address: Option<IpAddr>,
     /// `None` for a socket, and with `sslmode=disable`.
     pub(super) tls: Option<Settings>,
+    /// Whether the last connection fell back to plain text, so the warning is already logged.
+    pub(super) has_fallen_back: AtomicBool,
 }
 
 /// Shows the URL to people, without the password.
@@ -45,7 +51,8 @@ impl fmt::Display for Server {
         match self.socket() {
             Some(path) => write!(f, "PostgreSQL at {}", path.display()),
             None => write!(f, "PostgreSQL {}:{}", self.host.0, self.host.1),
-        }
+        }?;
+        self.address.map_or(Ok(()), |address| write!(f, " (hostaddr {address})"))
     }
 }
 
@@ -62,9 +69,11 @@ fn socket_in(directory: &str, port: u16) -> PathBuf {
 }
 
 impl Database {
-    /// Reads the variables of libpq, and the files that the TLS options name.
+    /// Reads the variables of libpq, the service file, and the certificates and keys.
     pub(crate) fn new(url: PostgresUrl, options: &ClientOptions) -> Result<Self> {
-        let mut url = url.completed(|name| std::env::var(name).ok())?;
+        let environment = Environment::of_process();
+        let mut url = url.completed(&environment)?;
+        url.passfile = url.passfile.or_else(|| environment.file(".pgpass", "pgpass.conf"));
         url.user = url.user.or_else(system::user);
         if url.user.is_none() {
             return Err(Error::invalid(
@@ -81,35 +90,31 @@ impl Database {
                 "remove it: PostgreSQL has no such text",
             ));
         }
-        for (name, port) in url.hosts.iter_mut().filter(|(name, _)| name.is_empty()) {
-            let found = SOCKETS.iter().find(|directory| socket_in(directory, *port).exists());
-            let default = if cfg!(windows) { "localhost" } else { found.unwrap_or(&SOCKETS[0]) };
-            default.clone_into(name);
+        let (ssl_mode, tls) = encryption::choose(&url, &options.tls, &environment)?;
+        let (mut servers, mut shared) = (Vec::new(), None::<Settings>);
+        for (number, host) in url.hosts.iter_mut().enumerate() {
+            let address = url.addresses.get(number).copied().flatten();
+            if host.0.is_empty() || host.0.starts_with('/') && address.is_some() {
+                let has_name = tls.as_ref().is_some_and(|tls| tls.options.server_name.is_some());
+                host.0 =
+                    default_host(address, host.1, ssl_mode == SslMode::VerifyFull && !has_name)?;
+            }
+            let has_fallen_back = AtomicBool::new(false);
+            let mut server = Server { host: host.clone(), address, tls: None, has_fallen_back };
+            if server.socket().is_some() {
+                unix::check("connect by TCP, as in postgres://user@localhost/database")?;
+            } else if let Some(tls) = &tls {
+                // The files are read once, as a pipe has nothing for a second reader.
+                shared = Some(match &shared {
+                    Some(shared) => shared.for_host(&host.0)?,
+                    None => Settings::like_libpq(tls, &host.0).map_err(in_libpqs_words)?,
+                });
+                server.tls.clone_from(&shared);
+            }
+            servers.push(server);
         }
-        if url.hosts.iter().any(|(name, _)| name.starts_with('/')) {
-            unix::check("connect by TCP, as in postgres://user@localhost/database")?;
-        }
-        if url.ssl_mode == Some(SslMode::Disable) && options.tls != TlsOptions::default() {
-            return Err(Error::invalid(
-                "TLS options are given, but sslmode or PGSSLMODE is disable",
-                "give only one of them",
-            ));
-        }
-        let mut tls = options.tls.clone().merge(url.tls.clone())?;
-        let ssl_mode = ssl_mode(&url, &mut tls)?;
-        let mut servers = Vec::new();
-        for host in &url.hosts {
-            let settings = match ssl_mode {
-                _ if host.0.starts_with('/') => None,
-                SslMode::Disable => None,
-                SslMode::VerifyCa => {
-                    Some(Settings::for_any_name(&tls, &host.0).map_err(in_libpqs_words)?)
-                }
-                _ => Some(Settings::new(&tls, &host.0).map_err(in_libpqs_words)?),
-            };
-            servers.push(Server { host: host.clone(), tls: settings });
-        }
-        Ok(Self { url, ssl_mode, servers, is_observed: options.is_observer })
+        let has_logged_in = AtomicBool::new(false);
+        Ok(Self { url, ssl_mode, servers, is_observed: options.is_observer, has_logged_in })
     }
 
     pub(super) fn user(&self) -> &str {
@@ -118,10 +123,6 @@ impl Database {
 
     pub(super) fn name(&self) -> &str {
         self.url.database.as_deref().unwrap_or_default()
-    }
-
-    pub(super) fn binding(&self) -> Binding {
-        self.url.binding.unwrap_or(Binding::Prefer)
     }
 
     /// The password for a server. Files are read each time, as passwords are rotated.
@@ -133,50 +134,25 @@ impl Database {
             return read_password(path);
         }
         let (host, port) = &server.host;
-        let host = if SOCKETS.contains(&host.as_str()) { "localhost" } else { host };
-        let path = self.url.passfile.clone().or_else(|| in_home([".pgpass", "pgpass.conf"]));
-        passfile::find(path.as_deref(), [host, &port.to_string(), self.name(), self.user()])
+        let wanted = [host, &port.to_string(), self.name(), self.user()];
+        passfile::find(self.url.passfile.as_deref(), wanted)
     }
 }
 
-/// Decides as libpq does how certificates are checked, and makes the options say so.
-fn ssl_mode(url: &PostgresUrl, tls: &mut TlsOptions) -> Result<SslMode> {
-    let has_roots = tls.ca.is_some() || url.system_roots;
-    let wants_tls = *tls != TlsOptions::default() || url.binding == Some(Binding::Require);
-    let asked = url.ssl_mode.unwrap_or(match (has_roots, wants_tls) {
-        (true, _) => SslMode::VerifyFull,
-        (false, true) => SslMode::Require,
-        (false, false) => SslMode::Prefer,
-    });
-    if asked >= SslMode::VerifyCa && tls.danger_accept_invalid_certs == Some(true) {
-        return Err(Error::invalid(
-            "sslmode has the certificate checked, but danger_accept_invalid_certs is set",
-            "give only one of them",
-        ));
+/// The host if none is named: its address, or else the usual socket.
+fn default_host(address: Option<IpAddr>, port: u16, needs_name: bool) -> Result<String> {
+    match address {
+        Some(_) if needs_name => Err(Error::invalid(
+            "sslmode=verify-full needs a host's name, but only hostaddr is given",
+            "also name the host that the certificate is for",
+        )),
+        Some(address) => Ok(address.to_string()),
+        None if cfg!(windows) => Ok("localhost".to_owned()),
+        None => {
+            let found = SOCKETS.into_iter().find(|directory| socket_in(directory, port).exists());
+            Ok(found.unwrap_or(SOCKETS[0]).to_owned())
+        }
     }
-    if asked == SslMode::Disable {
-        return Ok(asked);
-    }
-    let own = |name| {
-        in_home([&format!(".postgresql/{name}"), name]).filter(|path| path.exists()).map(Pem::file)
-    };
-    if !has_roots && asked >= SslMode::Require && tls.danger_accept_invalid_certs != Some(true) {
-        tls.ca = own("root.crt");
-    }
-    if let (None, None, Some(cert), Some(key)) =
-        (&tls.cert, &tls.key, own("postgresql.crt"), own("postgresql.key"))
-    {
-        (tls.cert, tls.key) = (Some(cert), Some(key));
-    }
-    Ok(if tls.ca.is_some() {
-        asked.max(SslMode::VerifyCa)
-    } else if url.system_roots || asked >= SslMode::VerifyCa {
-        // Anybody gets a certificate for some name from the system's CAs.
-        SslMode::VerifyFull
-    } else {
-        tls.danger_accept_invalid_certs = Some(true);
-        asked
-    })
 }
 
 /// An error about a file of TLS also names the parameter by which libpq knows it.
@@ -185,13 +161,4 @@ fn in_libpqs_words(error: Error) -> Error {
     let add = |what: String, (ours, theirs)| what.replacen(ours, &format!("{ours} ({theirs})"), 1);
     let what = names.into_iter().fold(error.what().to_owned(), add);
     error.retold(what)
-}
-
-/// The place of a file of libpq's: `unix` below the user's home, or `windows` in libpq's own folder.
-fn in_home([unix, windows]: [&str; 2]) -> Option<PathBuf> {
-    if cfg!(windows) {
-        return std::env::var_os("APPDATA")
-            .map(|data| Path::new(&data).join("postgresql").join(windows));
-    }
-    std::env::home_dir().map(|home| home.join(unix))
 }

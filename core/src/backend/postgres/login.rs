@@ -1,17 +1,23 @@
 //! Connects to one server, agrees on TLS, and logs in.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use md5::{Digest, Md5};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connection::{Connection, garbled};
 use super::database::{Database, Server};
+use super::refusal;
 use super::scram::{Channel, Scram};
 use super::wire::{Message, TLS_REQUEST};
-use super::{md5, refusal};
 use crate::backend::net::tcp::{open_tcp, reached};
 use crate::backend::net::{Stream, tls, unix};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::base::url::{Binding, SslMode};
+use crate::base::url::{Binding, CertMode, SslMode};
+
+const EXPIRED: &str = "this password worked before: if it is a short-lived token or is rotated, \
+    keep it fresh in a file, and name that as password_file";
 
 /// A connection that is ready for statements.
 pub(super) struct LoggedIn {
@@ -29,15 +35,22 @@ pub(super) async fn open(
 ) -> Result<LoggedIn> {
     if let Some(path) = server.socket() {
         let socket = reached(server, deadline, unix::connect(&path)).await?;
+        #[cfg(unix)]
+        check_peer(database, server, &socket)?;
         return log_in(database, server, Stream::new(socket), None).await;
     }
-    let (host, port) = &server.host;
-    let (mut socket, _) = open_tcp(server, host, *port, deadline).await?;
+    let host = server.address.map_or_else(|| server.host.0.clone(), |address| address.to_string());
+    let (mut socket, _) = open_tcp(server, &host, server.host.1, deadline).await?;
     let Some(settings) = &server.tls else {
         return log_in(database, server, Stream::new(socket), None).await;
     };
     // Only one byte is read: more would be plain text that passes for encrypted.
-    let offer = async { socket.write_all(&TLS_REQUEST).await.and(socket.read_u8().await) };
+    let offer = async {
+        if database.url.is_direct {
+            return Ok(b'S');
+        }
+        socket.write_all(&TLS_REQUEST).await.and(socket.read_u8().await)
+    };
     match reached(server, deadline, offer).await? {
         b'S' => {}
         b'N' if database.ssl_mode == SslMode::Prefer => {
@@ -46,7 +59,7 @@ pub(super) async fn open(
         b'N' => {
             return Err(Error::new(
                 ErrorKind::Unavailable,
-                format!("{server} does not speak TLS, which the URL or the options ask for"),
+                format!("{server} does not speak TLS, which sslmode or a TLS option asks for"),
                 "turn ssl on at the server, or write sslmode=disable",
             ));
         }
@@ -57,7 +70,10 @@ pub(super) async fn open(
     let (failure, may_go_plain) = match tls::upgrade(server, settings, socket).await {
         Ok((stream, certificate)) => {
             match log_in(database, server, stream, Some(certificate)).await {
-                Ok(logged_in) => return Ok(logged_in),
+                Ok(logged_in) => {
+                    server.has_fallen_back.store(false, Relaxed);
+                    return Ok(logged_in);
+                }
                 Err(error) => (error.clone(), refusal::is_of_rules(&error)),
             }
         }
@@ -66,9 +82,32 @@ pub(super) async fn open(
     if !may_go_plain || database.ssl_mode != SslMode::Prefer {
         return Err(failure);
     }
-    let (socket, _) = open_tcp(server, host, *port, deadline).await?;
+    let (socket, _) = open_tcp(server, &host, server.host.1, deadline).await?;
+    if !server.has_fallen_back.swap(true, Relaxed) {
+        tracing::warn!(
+            "connecting to {server} without encryption, which sslmode=require would forbid: {}",
+            failure.what()
+        );
+    }
     let plain = log_in(database, server, Stream::new(socket), None).await;
     plain.map_err(|error| if refusal::is_of_rules(&error) { failure } else { error })
+}
+
+/// Checks that the server behind a socket runs as the user that `requirepeer` names.
+#[cfg(unix)]
+fn check_peer(database: &Database, server: &Server, socket: &tokio::net::UnixStream) -> Result<()> {
+    let Some(wanted) = &database.url.peer else { return Ok(()) };
+    let found = socket.peer_cred().ok();
+    let found = found.and_then(|peer| crate::process::system::user_name(peer.uid()));
+    if found.as_ref() == Some(wanted) {
+        return Ok(());
+    }
+    let found = found.as_deref().unwrap_or("an unknown user");
+    Err(Error::new(
+        ErrorKind::Denied,
+        format!("{server} runs as {found}, but requirepeer (PGREQUIREPEER) is {wanted:?}"),
+        "check that the URL names the right socket",
+    ))
 }
 
 async fn log_in(
@@ -87,16 +126,31 @@ async fn log_in(
     parameters.extend(database.url.options.as_ref().map(|options| ("options", options.reveal())));
     connection.output.startup(&parameters);
     let (encrypted, mut process) = (certificate.is_some(), 0);
-    let mut login =
-        Login { database, server, certificate, scram: None, is_bound: false, is_over: false };
+    let mut login = Login {
+        database,
+        server,
+        certificate,
+        scram: None,
+        was_challenged: false,
+        is_bound: false,
+        is_over: false,
+    };
     loop {
         match connection.next().await? {
             Message::Login(step, data) => login.step(&mut connection, step, &data)?,
             Message::Process(id) => process = id,
             Message::Error(error) => {
-                return Err(refusal::read_at_login(&connection.server, &error));
+                let refused = refusal::read_at_login(&connection.server, &error);
+                // RDS refuses a token through PAM, which has the code of `pg_hba.conf`.
+                let may_have_expired = refused.kind() == ErrorKind::Denied
+                    && login.was_challenged
+                    && !login.is_over
+                    && database.url.password.is_some()
+                    && database.has_logged_in.load(Relaxed);
+                return Err(if may_have_expired { refused.advise(EXPIRED) } else { refused });
             }
             Message::Ready if login.is_over => {
+                database.has_logged_in.store(true, Relaxed);
                 return Ok(LoggedIn { connection, process, encrypted });
             }
             Message::Ready => return Err(garbled(&connection.server)),
@@ -112,6 +166,8 @@ struct Login<'a> {
     certificate: Option<tls::Shown>,
     /// It is there until the server has proved that it knows the password, too.
     scram: Option<Scram>,
+    /// Whether the server has asked for the password in any form.
+    was_challenged: bool,
     is_bound: bool,
     is_over: bool,
 }
@@ -119,14 +175,16 @@ struct Login<'a> {
 impl Login<'_> {
     fn step(&mut self, connection: &mut Connection, step: u32, data: &[u8]) -> Result<()> {
         let password = || self.database.password(self.server);
-        let must_bind = self.database.binding() == Binding::Require;
+        let must_bind = self.database.url.binding == Binding::Require;
+        self.check_request(step)?;
+        self.was_challenged |= step != 0;
         match (step, &mut self.scram) {
             (0 | 3 | 5, None) if must_bind && !self.is_bound => return Err(self.unbound()),
             (0, None) => self.is_over = true,
             (3, None) => connection.output.login(format!("{}\0", password()?).as_bytes()),
             (5, None) => {
-                let inner = md5::hex(format!("{}{}", password()?, self.database.user()).as_bytes());
-                let outer = md5::hex(&[inner.as_bytes(), data].concat());
+                let inner = md5_hex(format!("{}{}", password()?, self.database.user()).as_bytes());
+                let outer = md5_hex(&[inner.as_bytes(), data].concat());
                 connection.output.login(format!("md5{outer}\0").as_bytes());
             }
             (10, None) => {
@@ -154,11 +212,39 @@ impl Login<'_> {
         Ok(())
     }
 
+    /// Refuses a request that `require_auth` or `sslcertmode` forbids, before anything is sent.
+    fn check_request(&self, step: u32) -> Result<()> {
+        let (url, server) = (&self.database.url, self.server);
+        let has_sent_cert = self.certificate.as_ref().is_some_and(tls::Shown::has_sent_ours);
+        if step == 0 && url.cert_mode == CertMode::Require && !has_sent_cert {
+            return Err(Error::new(
+                ErrorKind::Denied,
+                format!("{server} took no client certificate, but sslcertmode is require"),
+                "give sslcert and sslkey, and set ssl_ca_file at the server",
+            ));
+        }
+        let method = match step {
+            0 if !self.was_challenged => "none",
+            3 => "password",
+            5 => "md5",
+            10 => "scram-sha-256",
+            _ => return Ok(()),
+        };
+        if url.methods.allows(method) {
+            return Ok(());
+        }
+        Err(Error::new(
+            ErrorKind::Denied,
+            format!("{server} uses the login method {method:?}, which require_auth forbids"),
+            "check the URL's server and its pg_hba.conf, or change require_auth (PGREQUIREAUTH)",
+        ))
+    }
+
     /// Chooses among the mechanisms that the server offers.
     fn channel(&self, mechanisms: &[u8]) -> Result<Channel> {
         let offers =
             |name: &[u8]| mechanisms.split(|&byte| byte == 0).any(|offered| offered == name);
-        let binding = self.database.binding();
+        let binding = self.database.url.binding;
         let certificate = self.certificate.as_ref().filter(|_| binding != Binding::Disable);
         match (certificate.and_then(tls::Shown::hash), offers(b"SCRAM-SHA-256-PLUS")) {
             (Some(hash), true) => Ok(Channel::Bound(hash)),
@@ -187,4 +273,8 @@ impl Login<'_> {
             "let this user log in by scram-sha-256, a certificate, or as a peer (pg_hba.conf)",
         )
     }
+}
+
+fn md5_hex(bytes: &[u8]) -> String {
+    format!("{:032x}", u128::from_be_bytes(Md5::digest(bytes).into()))
 }

@@ -1,6 +1,7 @@
 //! Finds a password in a file such as `~/.pgpass`, whose lines are `host:port:database:user:password`.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 
 use crate::base::error::{Error, ErrorKind, Result};
@@ -13,6 +14,9 @@ const ADVICE: &str = if cfg!(windows) {
 } else {
     "give it in the URL, as PGPASSWORD, as password_file, or in ~/.pgpass with mode 0600"
 };
+
+/// Where distributions put the server's socket, in the order in which we look.
+pub(super) const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// The password of the first line that fits the host, port, database and user.
 ///
@@ -60,8 +64,21 @@ fn search(text: &str, wanted: [&str; 4]) -> Option<String> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.trim_end_matches('\r'));
     lines.filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
         let fits = |(field, wanted): (&String, &&str)| field == "*" || field == wanted;
-        fields.get(4).filter(|_| fields.iter().zip(&wanted).all(fits)).cloned()
+        let password = fields.get(4).filter(|_| is_for_host(&fields[0], wanted[0]));
+        password.filter(|_| fields.iter().zip(&wanted).skip(1).all(fits)).cloned()
     })
+}
+
+/// Whether a line's first field means this host. URLs put names and addresses in a normal form, so
+/// the field's spelling must not count.
+fn is_for_host(field: &str, host: &str) -> bool {
+    field == "*"
+        || if host.starts_with('/') {
+            field == host || field == "localhost" && SOCKETS.contains(&host)
+        } else {
+            field.eq_ignore_ascii_case(host)
+                || field.parse::<IpAddr>().is_ok_and(|address| host.parse() == Ok(address))
+        }
 }
 
 /// Splits a line at its colons. A backslash takes the next letter as it is.
@@ -91,5 +108,15 @@ mod tests {
         assert_eq!(found("::1", "app").as_deref(), Some("a:b\\"));
         assert_eq!(found("other", "app").as_deref(), Some("any"));
         assert_eq!(found("db", "other"), None);
+    }
+
+    #[test]
+    fn a_host_fits_in_any_spelling() {
+        for (field, host) in
+            [("DB", "db"), ("0::1", "::1"), ("/tmp", "/tmp"), ("localhost", "/tmp")]
+        {
+            assert!(is_for_host(field, host), "{field}");
+        }
+        assert!(!is_for_host("/Run", "/run") && !is_for_host("localhost", "/run"));
     }
 }

@@ -2,12 +2,13 @@
 
 use std::num::NonZeroU32;
 
+use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use ring::{digest, hmac, pbkdf2};
+use stringprep::tables;
 
 use crate::base::error::Result;
 use crate::base::token::client_id;
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 /// More rounds would keep the engine from renewing leases. A server usually asks for 4,096.
 const MOST_ROUNDS: u32 = 1_000_000;
 
@@ -34,7 +35,7 @@ impl Scram {
     pub(super) fn new(channel: Channel, password: &str) -> Result<Self> {
         // PostgreSQL takes the user's name from the first message of the connection.
         let first = format!("n=,r={}", client_id()?);
-        Ok(Self { channel, password: password.to_owned(), first, expected: None })
+        Ok(Self { channel, password: prepared(password), first, expected: None })
     }
 
     pub(super) fn is_bound(&self) -> bool {
@@ -64,7 +65,7 @@ impl Scram {
         let (_, ours) = self.first.split_once("r=")?;
         let nonce = part("r=").filter(|nonce| nonce.starts_with(ours))?;
         let rounds = part("i=")?.parse().ok().filter(|&rounds| rounds <= MOST_ROUNDS);
-        let (rounds, salt) = (NonZeroU32::new(rounds?)?, from_base64(part("s=")?)?);
+        let (rounds, salt) = (NonZeroU32::new(rounds?)?, BASE64.decode(part("s=")?).ok()?);
         let mut salted = [0; 32];
         pbkdf2::derive(
             pbkdf2::PBKDF2_HMAC_SHA256,
@@ -74,15 +75,15 @@ impl Scram {
             &mut salted,
         );
         let (header, hash) = self.header();
-        let last = format!("c={},r={nonce}", base64(&[header.as_bytes(), hash].concat()));
-        let talk = format!("{},{challenge},{last}", self.first);
+        let last = format!("c={},r={nonce}", BASE64.encode([header.as_bytes(), hash].concat()));
+        let exchange = format!("{},{challenge},{last}", self.first);
         let key = sign(&salted, "Client Key");
-        let signature = sign(digest::digest(&digest::SHA256, key.as_ref()).as_ref(), &talk);
+        let signature = sign(digest::digest(&digest::SHA256, key.as_ref()).as_ref(), &exchange);
         let proof: Vec<u8> =
             key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
-        let expected = sign(sign(&salted, "Server Key").as_ref(), &talk);
-        self.expected = Some(format!("v={}", base64(expected.as_ref())));
-        Some(format!("{last},p={}", base64(&proof)))
+        let expected = sign(sign(&salted, "Server Key").as_ref(), &exchange);
+        self.expected = Some(format!("v={}", BASE64.encode(expected)));
+        Some(format!("{last},p={}", BASE64.encode(proof)))
     }
 
     /// Whether the server's last message proves that it knows the password.
@@ -95,29 +96,18 @@ fn sign(key: &[u8], text: &str) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes())
 }
 
-fn base64(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let bits = (0..3).fold(0, |bits, at| bits << 8 | usize::from(*group.get(at).unwrap_or(&0)));
-        for at in 0..4 {
-            let letter = ALPHABET[bits >> (18 - 6 * at) & 63];
-            text.push(if at <= group.len() { char::from(letter) } else { '=' });
-        }
+/// Prepares a password as the server did when it stored it: by `SASLprep` (RFC 4013), or not at all
+/// if that forbids the password.
+fn prepared(password: &str) -> String {
+    // PostgreSQL looks for these before it normalizes, and the crate only afterwards.
+    let is_forbidden = |letter| {
+        tables::unassigned_code_point(letter)
+            || tables::change_display_properties_or_deprecated(letter)
+    };
+    match stringprep::saslprep(password) {
+        Ok(text) if !text.is_empty() && !password.contains(is_forbidden) => text.into_owned(),
+        _ => password.to_owned(),
     }
-    text
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0, 0);
-    for letter in text.trim_end_matches('=').bytes() {
-        bits = bits << 6 & 0xFFFF | ALPHABET.iter().position(|&known| known == letter)?;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count).to_le_bytes()[0]);
-        }
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

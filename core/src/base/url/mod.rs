@@ -30,7 +30,7 @@ pub(crate) use self::password_file::{password_in, read_password};
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::postgres::PostgresUrl;
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]
-pub(crate) use self::postgres::{Binding, SslMode};
+pub(crate) use self::postgres::{Binding, CertMode, Environment, SslMode};
 pub(crate) use self::redis::{Address, Login, RedisUrl};
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::zookeeper::{Access, Layout, ZooKeeperUrl};
@@ -188,6 +188,7 @@ pub(crate) fn parse(text: &str) -> Result<Url> {
         ("zookeeper", "ZooKeeper"),
         ("postg", "PostgreSQL"),
         ("jdbc:postgresql", "PostgreSQL"),
+        ("jdbc:aws-wrapper:postgresql", "PostgreSQL"),
     ] {
         if url.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme)) {
             return Err(without_engine(what));

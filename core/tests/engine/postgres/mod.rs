@@ -5,6 +5,7 @@ mod check;
 mod crashes;
 mod done;
 mod guard;
+mod libpq;
 mod locks;
 mod logins;
 mod names;

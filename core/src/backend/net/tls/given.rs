@@ -3,31 +3,19 @@
 //! them, too: the server's own certificate, and certificates without extensions, as
 //! `openssl x509 -req` makes them.
 
-use std::sync::Arc;
-
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{
-    CryptoProvider, verify_tls12_signature, verify_tls13_signature,
-    verify_tls13_signature_with_raw_key,
-};
-use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme};
+use rustls::{CertificateError, RootCertStore};
 
-use super::version1::Version1;
+use super::verifier::{Policy, Presented, Result};
+use super::x509::Certificate;
 
-type Result<T> = std::result::Result<T, rustls::Error>;
-
-/// Verifies the certificate that a server shows, unless the system's CAs decide.
+/// The certificates of `tls_ca`, for Redis and ZooKeeper.
 #[derive(Debug)]
 pub(super) struct Given {
-    /// Without it, any certificate is accepted.
-    pub(super) usual: Option<Arc<WebPkiServerVerifier>>,
-    /// Whether a trusted certificate may be for another name.
-    pub(super) any_name: bool,
+    pub(super) roots: RootCertStore,
     pub(super) certificates: Vec<CertificateDer<'static>>,
-    pub(super) provider: Arc<CryptoProvider>,
 }
 
 /// Whether a certificate was refused only because it is a CA's. Then it is valid at this time.
@@ -38,83 +26,44 @@ fn is_of_ca(error: &rustls::Error) -> bool {
     why.0.to_string() == "CaUsedAsEndEntity"
 }
 
-impl Given {
-    /// The name is the last thing that is checked.
-    fn verify(
-        &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified> {
-        let Some(usual) = &self.usual else { return Ok(ServerCertVerified::assertion()) };
-        let error = match usual.verify_server_cert(shown, others, name, ocsp, now) {
-            Err(error) => error,
-            verified => return verified,
-        };
-        if is_of_ca(&error) && self.certificates.iter().any(|given| given == shown) {
-            rustls::client::verify_server_name(&ParsedCertificate::try_from(shown)?, name)?;
-            return Ok(ServerCertVerified::assertion());
+impl Policy for Given {
+    fn check(&self, presented: &Presented<'_>) -> Result<()> {
+        let &Presented { leaf, intermediates, name, now, algorithms } = presented;
+        if let Some(certificate) = Certificate::read(leaf).filter(Certificate::is_version_1) {
+            return self.check_version_1(&certificate, presented);
         }
-        let Some(certificate) = Version1::read(shown) else { return Err(error) };
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        certificate.verify(&self.certificates, algorithms, name, now)?;
-        Ok(ServerCertVerified::assertion())
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let roots = &self.roots;
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            roots,
+            intermediates,
+            now,
+            algorithms,
+        ) {
+            Err(error) if is_of_ca(&error) && self.certificates.iter().any(|own| own == leaf) => {}
+            verified => verified?,
+        }
+        verify_server_name(&parsed, name)
     }
 }
 
-impl ServerCertVerifier for Given {
-    fn verify_server_cert(
-        &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified> {
-        match self.verify(shown, others, name, ocsp, now) {
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if self.any_name => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        let Some(certificate) = Version1::read(cert) else {
-            return verify_tls12_signature(message, cert, dss, algorithms);
+impl Given {
+    /// A given certificate must have signed this one directly, and its common name must be the host.
+    fn check_version_1(&self, leaf: &Certificate, presented: &Presented<'_>) -> Result<()> {
+        let is_issuer = |issuer: Certificate| {
+            issuer.fields.subject() == leaf.fields.issuer()
+                && issuer.has_signed(&leaf.signed, presented.algorithms) == Some(true)
         };
-        let known = algorithms.mapping.iter().find(|(scheme, _)| *scheme == dss.scheme);
-        let known = known.map_or(&[][..], |(_, algorithms)| algorithms);
-        certificate.key.verify(known, None, message, dss.signature())?;
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        match Version1::read(cert) {
-            None => verify_tls13_signature(message, cert, dss, algorithms),
-            Some(certificate) => {
-                let key = SubjectPublicKeyInfoDer::from(certificate.key.whole);
-                verify_tls13_signature_with_raw_key(message, &key, dss, algorithms)
-            }
+        if !self.certificates.iter().filter_map(Certificate::read).any(is_issuer) {
+            return Err(CertificateError::UnknownIssuer.into());
         }
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        leaf.check_time(presented.now)?;
+        let host = presented.name.to_str();
+        match leaf.common_names().last() {
+            Some(name) if name.eq_ignore_ascii_case(host.as_bytes()) => Ok(()),
+            _ => Err(CertificateError::NotValidForName.into()),
+        }
     }
 }
 
@@ -122,9 +71,9 @@ impl ServerCertVerifier for Given {
 mod tests {
     use std::time::Duration;
 
-    use rustls::RootCertStore;
     use rustls::crypto::ring;
     use rustls::pki_types::pem::PemObject;
+    use rustls::pki_types::{ServerName, UnixTime};
 
     use super::*;
 
@@ -149,19 +98,13 @@ mod tests {
         name: &'static str,
         now: u64,
     ) -> Result<()> {
-        let provider = Arc::new(ring::default_provider());
+        let algorithms = ring::default_provider().signature_verification_algorithms.all;
         let mut roots = RootCertStore::empty();
         roots.add(certificate(given)).unwrap();
-        let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-        let given = Given {
-            usual: Some(usual.build().unwrap()),
-            any_name: false,
-            certificates: vec![certificate(given)],
-            provider,
-        };
+        let given = Given { roots, certificates: vec![certificate(given)] };
         let (name, now) = (ServerName::try_from(name).unwrap(), Duration::from_secs(now));
         let now = UnixTime::since_unix_epoch(now);
-        given.verify_server_cert(shown, &[], &name, &[], now).map(drop)
+        given.check(&Presented { leaf: shown, intermediates: &[], name: &name, now, algorithms })
     }
 
     #[test]

@@ -81,7 +81,7 @@ fn certificate_refused(cause: &rustls::Error, identified: bool) -> Option<Error>
 }
 
 /// Finds the error of rustls inside of another one.
-fn cause<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
+pub(super) fn cause<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref::<rustls::Error>() {

@@ -3,12 +3,13 @@
 
 mod given;
 mod handshake;
+#[cfg(feature = "postgres")]
+mod libpq;
 mod pem;
 mod settings;
 mod unsignalled;
-#[cfg(feature = "postgres")]
-mod upgrade;
-mod version1;
+mod verifier;
+mod x509;
 
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -18,10 +19,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+#[cfg(feature = "postgres")]
+pub(in crate::backend) use self::libpq::{LibpqOptions, ListFiles, Shown, Trust, upgrade};
 pub(in crate::backend) use self::settings::Settings;
 use self::unsignalled::Unsignalled;
-#[cfg(feature = "postgres")]
-pub(in crate::backend) use self::upgrade::{Shown, upgrade};
 use super::tcp::{ShownServer, open_tcp};
 use crate::base::clock::Moment;
 use crate::base::error::Result;

@@ -48,6 +48,15 @@ impl Pem {
         }
     }
 
+    /// As [`key`](Self::key), but the key may also be in DER, which libpq and JDBC read.
+    #[cfg(feature = "postgres")]
+    pub(super) fn key_in_pem_or_der(&self, option: &str) -> Result<PrivateKeyDer<'static>> {
+        let (content, place) = self.lines(option)?;
+        let der = || PrivateKeyDer::try_from(content.as_slice()).ok().map(|key| key.clone_key());
+        let key = PrivateKeyDer::from_pem_slice(&content).ok().or_else(der);
+        key.ok_or_else(|| no_pem(&content, &format!("{option}: {place}"), "private key"))
+    }
+
     pub(super) fn key(&self, option: &str) -> Result<PrivateKeyDer<'static>> {
         let (text, place) = self.lines(option)?;
         PrivateKeyDer::from_pem_slice(&text)

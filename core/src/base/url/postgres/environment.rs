@@ -1,0 +1,109 @@
+//! What libpq reads beside the URL: variables, files in the user's home, and service files.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use super::table::LIBPQ;
+use crate::base::error::{Error, Result};
+
+/// Where builds of libpq look for `pg_service.conf`, unless `PGSYSCONFDIR` is set.
+const SYSTEM_FOLDERS: [&str; 5] = [
+    "/etc/postgresql-common",
+    "/etc/sysconfig/pgsql",
+    "/etc/postgresql",
+    "/usr/local/pgsql/etc",
+    "/etc",
+];
+/// The longest service file that is read, in bytes.
+const MAX_BYTES: u64 = 4 << 20;
+
+/// A process's variables and home.
+pub(crate) struct Environment<'a> {
+    pub(super) variable: &'a dyn Fn(&str) -> Option<OsString>,
+    /// The user's home, or libpq's own folder on Windows.
+    pub(super) home: Option<PathBuf>,
+}
+
+impl Environment<'_> {
+    pub(crate) fn of_process() -> Self {
+        let home = if cfg!(windows) {
+            std::env::var_os("APPDATA").map(|data| Path::new(&data).join("postgresql"))
+        } else {
+            std::env::home_dir()
+        };
+        Self { variable: &|name| std::env::var_os(name), home }
+    }
+
+    /// The path of one of libpq's default files, which has another name on Windows.
+    pub(crate) fn file(&self, unix: &str, windows: &str) -> Option<PathBuf> {
+        Some(self.home.as_ref()?.join(if cfg!(windows) { windows } else { unix }))
+    }
+
+    /// A variable's value. An empty variable counts as unset.
+    pub(super) fn get(&self, name: &str) -> Result<Option<String>> {
+        let value = (self.variable)(name).filter(|value| !value.is_empty());
+        value.map(OsString::into_string).transpose().map_err(|_| {
+            Error::invalid(format!("{name} is not valid UTF-8"), "correct it, or unset it")
+        })
+    }
+
+    /// The parameters of a service, from the first file that defines it.
+    pub(super) fn service(&self, name: &str) -> Result<Vec<(&'static str, String)>> {
+        let own = self.file(".pg_service.conf", ".pg_service.conf").filter(|path| path.exists());
+        let own = self.get("PGSERVICEFILE")?.map(PathBuf::from).or(own);
+        let named = self.get("PGSYSCONFDIR")?;
+        let folders = named.as_deref().map_or(SYSTEM_FOLDERS.to_vec(), |named| vec![named]);
+        let shared = folders.iter().map(|folder| Path::new(folder).join("pg_service.conf"));
+        for path in own.into_iter().chain(shared.filter(|path| path.exists())) {
+            let found = read(&path).map_err(|error| format!("can't be read: {error}"));
+            let found = found.and_then(|text| section(&text, name)).map_err(|why| {
+                Error::invalid(
+                    format!("the service file {} {why}", path.display()),
+                    "give a file with lines name=value for libpq's parameters (LDAP is not read)",
+                )
+            })?;
+            if let Some(parameters) = found {
+                return Ok(parameters);
+            }
+        }
+        Err(Error::invalid(
+            format!("no service file defines the service {name:?} (service, or PGSERVICE)"),
+            "define it in ~/.pg_service.conf, or name its file as PGSERVICEFILE",
+        ))
+    }
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_BYTES {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The parameters below `[service]`. An error gives only a line's number, as it may hold a password.
+fn section(
+    text: &str,
+    service: &str,
+) -> std::result::Result<Option<Vec<(&'static str, String)>>, String> {
+    let header = format!("[{service}]");
+    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim_ascii).zip(1..);
+    if !lines.any(|(line, _)| line.starts_with(&header)) {
+        return Ok(None);
+    }
+    let parameter = |line: &str| {
+        let (name, value) = line.split_once('=').filter(|(name, _)| *name != "service")?;
+        Some((LIBPQ.iter().find(|row| row.0 == name)?.0, value.to_owned()))
+    };
+    lines
+        .take_while(|(line, _)| !line.starts_with('['))
+        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+        .map(|(line, number): (_, u32)| {
+            parameter(line).ok_or_else(|| format!("has no known parameter in line {number}"))
+        })
+        .collect::<std::result::Result<_, _>>()
+        .map(Some)
+}

@@ -1,0 +1,303 @@
+//! URLs of a PostgreSQL database, as libpq, Django, SQLAlchemy, Prisma, JDBC and hosted services
+//! write them: `postgres://user:password@h1:5432,h2:5432/shop?sslmode=require`.
+
+mod environment;
+mod methods;
+mod table;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+pub(crate) use self::environment::Environment;
+use self::methods::Methods;
+use self::table::{LIBPQ, OTHERS, Rule};
+use super::{ESCAPES, Host, Secret, check_count, decode, parse_host, set_tls};
+use crate::base::error::{Error, Result};
+use crate::base::tls::{TlsOptions, TlsVersion};
+
+/// How much of TLS is wanted (`sslmode`), from least to most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SslMode {
+    Disable,
+    /// TLS if the server offers it, with any certificate.
+    Prefer,
+    /// TLS, with any certificate.
+    Require,
+    /// TLS, with a certificate of a trusted CA for any name.
+    VerifyCa,
+    /// TLS, with a certificate of a trusted CA for the host's name.
+    VerifyFull,
+}
+
+/// Whether a login is bound to the server's certificate (`channel_binding`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Binding {
+    Disable,
+    #[default]
+    Prefer,
+    Require,
+}
+
+/// Whether the client shows a certificate (`sslcertmode`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum CertMode {
+    Disable,
+    #[default]
+    Allow,
+    /// The server has to ask for the certificate.
+    Require,
+}
+
+/// A database, as a URL says it. A service file and libpq's variables fill in what is missing.
+/// `table.rs` shows which parameter sets a field.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PostgresUrl {
+    /// The parameters that the URL itself sets.
+    in_url: Vec<&'static str>,
+    service: Option<String>,
+    /// A name that begins with `/` is the directory of a Unix socket. Port 0 is the usual one.
+    pub(crate) hosts: Vec<Host>,
+    /// Empty, or for each host the address to connect to in place of its name.
+    pub(crate) addresses: Vec<Option<IpAddr>>,
+    /// The ports of the parameter `port`: one for all hosts, or one for each.
+    ports: Vec<u16>,
+    pub(crate) database: Option<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<Secret>,
+    pub(crate) password_file: Option<PathBuf>,
+    /// The file in the format of `.pgpass`.
+    pub(crate) passfile: Option<PathBuf>,
+    pub(crate) options: Option<Secret>,
+    pub(crate) application_name: Option<String>,
+    pub(crate) methods: Methods,
+    /// The user that the server behind a Unix socket has to run as.
+    pub(crate) peer: Option<String>,
+    pub(crate) binding: Binding,
+    pub(crate) ssl_mode: Option<SslMode>,
+    /// Whether JDBC's `sslfactory` accepts any certificate.
+    has_trusting_factory: bool,
+    /// Whether TLS begins without a request in plain text.
+    pub(crate) is_direct: bool,
+    /// A file, or the word `system`.
+    pub(crate) root_cert: Option<PathBuf>,
+    pub(crate) crl: Option<PathBuf>,
+    pub(crate) crl_dir: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+    pub(crate) cert_mode: CertMode,
+    pub(crate) sni: Option<bool>,
+    pub(crate) min_version: Option<TlsVersion>,
+    pub(crate) max_version: Option<TlsVersion>,
+    /// Our own parameters for TLS, such as `tls_ca`.
+    pub(crate) tls: TlsOptions,
+    pub(crate) prefix: Option<String>,
+}
+
+/// Shows the URL to people, without the password.
+impl fmt::Display for PostgresUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("postgres://")?;
+        if let Some(user) = &self.user {
+            write!(f, "{user}@")?;
+        }
+        let escaped = |(name, port): &Host| match name.strip_prefix('/') {
+            Some(_) => (name.replace('/', "%2F").replace(':', "%3A"), *port),
+            None => (name.clone(), *port),
+        };
+        super::show_hosts(f, &self.hosts.iter().map(escaped).collect::<Vec<_>>())?;
+        write!(f, "/{}", self.database.as_deref().unwrap_or_default())
+    }
+}
+
+const FORM: &str = "write postgres://user:password@host:5432/database, with / ? # @ : % in user and \
+    password as %2F %3F %23 %40 %3A %25";
+
+/// Reads a URL; `None` if it is of another kind.
+pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
+    let Some((scheme, rest)) = url.split_once("://") else {
+        if url.split(' ').any(|word| word.starts_with("dbname=") || word.starts_with("host=")) {
+            return Err(Error::invalid("libpq's key=value form is no URL", FORM));
+        }
+        return Ok(None);
+    };
+    let scheme = scheme.to_ascii_lowercase();
+    let is_jdbc = matches!(&*scheme, "jdbc:postgresql" | "jdbc:aws-wrapper:postgresql");
+    // SQLAlchemy names its driver after a +.
+    let kind = scheme.split('+').next().unwrap_or_default();
+    if !is_jdbc && !matches!(kind, "postgres" | "postgresql" | "postgis" | "pgsql" | "psql") {
+        return Ok(None);
+    }
+    if rest.contains('#') {
+        return Err(Error::invalid("the URL has a # in it", ESCAPES));
+    }
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    if path.contains('@') {
+        return Err(Error::invalid("the URL has an @ after its /", ESCAPES));
+    }
+    let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let mut parsed = PostgresUrl { hosts: read_hosts(hosts, true)?, ..PostgresUrl::default() };
+    let mut values = BTreeMap::from([
+        ("user", decode(user)?),
+        ("password", decode(password)?),
+        ("dbname", decode(path)?),
+    ]);
+    read_query(query, is_jdbc, &mut values, &mut parsed.tls)?;
+    values.retain(|_, value| !value.is_empty());
+    // The parameter `host` replaces the host before the /, and so does PGHOST if that has no name.
+    if values.contains_key("host") || matches!(&*parsed.hosts, [(name, _)] if name.is_empty()) {
+        if let Some((_, port @ 1..)) = parsed.hosts.first() {
+            values.entry("port").or_insert_with(|| port.to_string());
+        }
+        parsed.hosts.clear();
+    }
+    parsed.in_url = values.keys().copied().collect();
+    parsed.in_url.extend((!parsed.hosts.is_empty()).then_some("host"));
+    for (name, _, rule) in LIBPQ.iter().chain(OTHERS) {
+        if let Some(value) = values.get(name) {
+            rule.apply(&mut parsed, value, &format!("the URL's {name}"))?;
+        }
+    }
+    Ok(Some(parsed))
+}
+
+/// Collects the parameters under the table's names. The last of two counts, as in libpq.
+fn read_query(
+    query: &str,
+    is_jdbc: bool,
+    values: &mut BTreeMap<&'static str, String>,
+    tls: &mut TlsOptions,
+) -> Result<()> {
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let mut value = decode(&if is_jdbc { value.replace('+', " ") } else { value.to_owned() })?;
+        if set_tls(tls, name, &value)? {
+            continue;
+        }
+        let Some(name) = table::find(name) else {
+            // With an @ after the ?, the name may be half a password.
+            let what = if query.contains('@') { "a parameter" } else { &format!("{name:?}") };
+            return Err(Error::invalid(
+                format!("fencelock does not know {what} of the URL"),
+                "leave it out (docs/postgres-connections.md lists the parameters), and write a ? \
+                 in a password as %3F",
+            ));
+        };
+        match (name, value.as_str()) {
+            ("host" | "sslmode", "") => continue,
+            // SQLAlchemy repeats the parameter for more hosts.
+            ("host", _) if values.contains_key(name) => value = format!("{},{value}", values[name]),
+            ("ssl", "") => "true".clone_into(&mut value),
+            // libpq reads these as sslmode=require, which replaces an earlier mode.
+            ("ssl", "true") | ("requiressl", "1") if !is_jdbc => {
+                let is_weak =
+                    |mode: &&mut String| ["disable", "allow", "prefer"].contains(&&***mode);
+                if let Some(mode) = values.get_mut("sslmode").filter(is_weak) {
+                    "require".clone_into(mode);
+                }
+            }
+            _ => {}
+        }
+        values.insert(name, value);
+    }
+    Ok(())
+}
+
+/// Reads hosts with commas between them; `escaped` if they stand before the URL's path.
+fn read_hosts(text: &str, escaped: bool) -> Result<Vec<Host>> {
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
+    check_count(text.split(',').count())?;
+    let read = |host: &str| {
+        let is_socket = host.starts_with('/') || host.to_ascii_lowercase().starts_with("%2f");
+        if !is_socket && !host.starts_with(':') {
+            return parse_host(host, 0, FORM);
+        }
+        if !escaped {
+            // The sockets of Cloud SQL have colons in their paths.
+            let name = if is_socket { host.to_owned() } else { host.to_ascii_lowercase() };
+            return Ok((name, 0));
+        }
+        let (directory, port) = host.split_once(':').unwrap_or((host, ""));
+        Ok((decode(directory)?, read_port(port)?))
+    };
+    text.split(',').map(read).collect()
+}
+
+fn read_port(text: &str) -> Result<u16> {
+    parse_host(&format!("host:{text}"), 0, FORM).map(|(_, port)| port)
+}
+
+impl PostgresUrl {
+    /// Whether the URL itself sets a parameter, and not a service file or a variable.
+    pub(crate) fn has(&self, parameter: &str) -> bool {
+        self.in_url.contains(&parameter)
+    }
+
+    /// Fills in what the URL leaves out: from its service, then from libpq's variables, and then
+    /// the usual ports. A host without a name stays for the caller to fill.
+    pub(crate) fn completed(mut self, environment: &Environment<'_>) -> Result<Self> {
+        if self.service.is_none() {
+            self.service = environment.get("PGSERVICE")?;
+        }
+        let service = self.service.as_deref().map(|name| environment.service(name)).transpose()?;
+        let service = service.unwrap_or_default();
+        for &(name, variable, rule) in LIBPQ {
+            let is_replaced = name == "password" && self.password_file.is_some();
+            if self.has(name) || is_replaced || matches!(rule, Rule::Harmless) {
+                continue;
+            }
+            // In a service, the first of two counts.
+            match service.iter().find(|(known, _)| *known == name) {
+                Some((_, value)) if value.is_empty() => {}
+                Some((_, value)) => {
+                    rule.apply(&mut self, value, &format!("the service's {name}"))?;
+                }
+                None if variable.is_empty() => {}
+                None => {
+                    if let Some(value) = environment.get(variable)? {
+                        rule.apply(&mut self, &value, &format!("the variable {variable}"))?;
+                    }
+                }
+            }
+        }
+        self.complete_hosts()?;
+        Ok(self)
+    }
+
+    fn complete_hosts(&mut self) -> Result<()> {
+        if self.hosts.is_empty() {
+            check_count(self.addresses.len())?;
+            self.hosts = vec![(String::new(), 0); self.addresses.len().max(1)];
+        }
+        let (is_own, hosts) = (self.has("port"), self.hosts.len());
+        if is_own && self.ports.len() > 1 && self.ports.len() != hosts {
+            return Err(Error::invalid(
+                format!("the URL has {} ports for {hosts} hosts", self.ports.len()),
+                "give one port, or one for each host",
+            ));
+        }
+        if !self.addresses.is_empty() && self.addresses.len() != hosts {
+            return Err(Error::invalid(
+                format!(
+                    "hostaddr (PGHOSTADDR) has {} values for {hosts} hosts",
+                    self.addresses.len()
+                ),
+                "give one address for each host",
+            ));
+        }
+        for (number, (_, port)) in self.hosts.iter_mut().enumerate() {
+            let named = self.ports.get(number).or(self.ports.first()).copied().unwrap_or(0);
+            let choices = if is_own { [named, *port] } else { [*port, named] };
+            *port = choices.into_iter().find(|&port| port != 0).unwrap_or(5432);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
