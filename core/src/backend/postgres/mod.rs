@@ -14,7 +14,6 @@ mod database;
 mod grants;
 mod link;
 mod login;
-mod md5;
 mod opening;
 mod passfile;
 mod queue;
