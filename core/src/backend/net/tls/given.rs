@@ -11,7 +11,7 @@ use rustls::{CertificateError, RootCertStore};
 use super::verifier::{Policy, Presented, Result};
 use super::x509::Certificate;
 
-/// The certificates of `tls_ca`, for Redis and ZooKeeper.
+/// The certificates of `tls_ca`, for every backend but PostgreSQL.
 #[derive(Debug)]
 pub(super) struct Given {
     pub(super) roots: RootCertStore,

@@ -164,34 +164,35 @@ pub(super) const OTHERS: &[Row] = &[
     ("authenticationPluginClassName", "", Refused(&[], NO_JAVA)),
 ];
 
-/// The harmless parameters of other drivers.
-pub(super) const IGNORED: [&str; 4] = [
+/// The harmless parameters of other drivers, with spaces between them.
+pub(super) const IGNORED: &[&str] = &[
     // Prisma, and the services that are used with it
-    "connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool_timeout \
-     schema socket_timeout statement_cache_size supa uselibpqcompat workaround",
+    "connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool_timeout",
+    "schema socket_timeout statement_cache_size supa uselibpqcompat workaround",
     // JDBC, and two that are often copied from MySQL's URLs
-    "adaptiveFetch adaptiveFetchMaximum adaptiveFetchMinimum allowEncodingChanges \
-     assumeMinServerVersion autosave binaryTransfer binaryTransferDisable binaryTransferEnable \
-     cancelSignalTimeout charSet cleanupSavepoints currentSchema databaseMetadataCacheFields \
-     databaseMetadataCacheFieldsMiB defaultRowFetchSize disableColumnSanitiser \
-     escapeSyntaxCallMode groupStartupParameters gssResponseTimeout hideUnprivilegedObjects \
-     hostRecheckSeconds jaasApplicationName jaasLogin kerberosServerName loggerFile loggerLevel \
-     loginTimeout logLevel logServerErrorDetail logUnclosedConnections maxResultBuffer \
-     maxSendBufferSize preferQueryMode preparedStatementCacheQueries preparedStatementCacheSizeMiB \
-     prepareThreshold protocolVersion quoteReturningIdentifiers readOnly readOnlyMode \
-     receiveBufferSize reWriteBatchedInserts sendBufferSize sslResponseTimeout sspiServiceClass \
-     stringtype tcpKeepAlive tcpNoDelay unknownLength useSpnego xmlFactoryFactory \
-     characterEncoding useUnicode",
+    "adaptiveFetch adaptiveFetchMaximum adaptiveFetchMinimum allowEncodingChanges",
+    "assumeMinServerVersion autosave binaryTransfer binaryTransferDisable binaryTransferEnable",
+    "cancelSignalTimeout charSet cleanupSavepoints currentSchema databaseMetadataCacheFields",
+    "databaseMetadataCacheFieldsMiB defaultRowFetchSize disableColumnSanitiser",
+    "escapeSyntaxCallMode groupStartupParameters gssResponseTimeout hideUnprivilegedObjects",
+    "hostRecheckSeconds jaasApplicationName jaasLogin kerberosServerName loggerFile loggerLevel",
+    "loginTimeout logLevel logServerErrorDetail logUnclosedConnections maxResultBuffer",
+    "maxSendBufferSize preferQueryMode preparedStatementCacheQueries",
+    "preparedStatementCacheSizeMiB prepareThreshold protocolVersion quoteReturningIdentifiers",
+    "readOnly readOnlyMode receiveBufferSize reWriteBatchedInserts sendBufferSize",
+    "sslResponseTimeout sspiServiceClass stringtype tcpKeepAlive tcpNoDelay unknownLength",
+    "useSpnego xmlFactoryFactory characterEncoding useUnicode",
     // AWS's wrapper of JDBC
-    "clusterId clusterInstanceHostPattern failoverMode failoverTimeoutMs failureDetectionCount \
-     failureDetectionEnabled failureDetectionInterval failureDetectionTime iamRegion \
-     readerHostSelectorStrategy wrapperDialect wrapperLoggerLevel wrapperLogUnclosedConnections",
+    "clusterId clusterInstanceHostPattern failoverMode failoverTimeoutMs failureDetectionCount",
+    "failureDetectionEnabled failureDetectionInterval failureDetectionTime iamRegion",
+    "readerHostSelectorStrategy wrapperDialect wrapperLoggerLevel wrapperLogUnclosedConnections",
     // Django, SQLAlchemy, Rails, node-postgres and pgx
-    "advisory_locks atomic_requests checkout_timeout conn_health_checks conn_max_age \
-     default_query_exec_mode encoding idle_in_transaction_session_timeout lock_timeout max pool \
-     pool_health_check_period pool_max_conn_idle_time pool_max_conn_lifetime pool_max_conns \
-     pool_min_conns prepared_statement_cache_size prepared_statements query_timeout \
-     reaping_frequency reconnect schema_search_path search_path statement_timeout timeout timezone",
+    "advisory_locks atomic_requests checkout_timeout conn_health_checks conn_max_age",
+    "default_query_exec_mode encoding idle_in_transaction_session_timeout lock_timeout max pool",
+    "pool_health_check_period pool_max_conn_idle_time pool_max_conn_lifetime pool_max_conns",
+    "pool_min_conns prepared_statement_cache_size prepared_statements query_timeout",
+    "reaping_frequency reconnect schema_search_path search_path statement_timeout timeout",
+    "timezone",
 ];
 
 /// The table's name for a parameter of a URL, where capitals, `_` and `-` make no difference.

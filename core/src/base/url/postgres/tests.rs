@@ -93,7 +93,7 @@ fn variables_fill_in_only_what_the_url_leaves_out() {
 #[test]
 fn the_parameters_of_hosted_services_are_understood() {
     let url = read("postgres://h/d?sslmode=require&channel_binding=require&options=endpoint%3Dx");
-    assert_eq!((url.ssl_mode, url.binding), (Some(SslMode::Require), Some(Binding::Require)));
+    assert_eq!((url.ssl_mode, url.binding), (Some(SslMode::Require), Binding::Require));
     assert_eq!(url.options.unwrap().reveal(), "endpoint=x");
     assert_eq!(read("jdbc:postgresql://h/d?options=-c+a=1").options.unwrap().reveal(), "-c a=1");
     assert_eq!(read("jdbc:postgresql://h/d?ssl=true").ssl_mode, Some(SslMode::VerifyFull));

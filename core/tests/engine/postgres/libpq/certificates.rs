@@ -3,6 +3,7 @@
 use std::fs;
 
 use fencelock::blocking::Client;
+use fencelock_testserver::{Authority, TestServer};
 
 use super::{CA, Connects, Fixture, NAMES, NEW_KEY, Refuses, Warns, openssl};
 
@@ -73,12 +74,24 @@ fn the_common_name_counts_unless_the_certificate_has_other_names() {
     for (host, verdict) in [("a.db.example", Connects), ("a.b.db.example", other_name)] {
         test.since(0, &test.url(FULL).replace("localhost", host), "PGHOSTADDR=127.0.0.1", verdict);
     }
+    test.sign("leaf", "server", "root", "authorityKeyIdentifier=none", "-subj /CN=root");
+    test.set_file("ssl_cert_file", "leaf.crt");
+    test.both(CHAIN, "", Refuses("same subject"));
     openssl(&test.home, "req -x509 -key server.key -subj /CN=localhost -out own.crt");
     test.set_file("ssl_cert_file", "own.crt");
     let url = test.url("sslmode=verify-full&sslrootcert=own.crt");
     test.since(0, &url, "", Connects);
     test.since(0, &url.replace("localhost", "127.0.0.1"), "", other_name);
     test.both(FULL, "", Refuses("no trusted CA"));
+}
+
+#[test]
+fn redis_does_not_take_the_common_name_of_version_3() {
+    let authority = Authority::new();
+    let server = TestServer::start_tls(&authority, &authority.issue_to_role("localhost"), false);
+    let query = format!("tls_ca={}&tls_server_name=localhost", authority.ca().display());
+    let error = Client::connect(&format!("{}?{query}", server.tls_url())).unwrap_err();
+    assert!(error.to_string().contains("not valid for the name"), "{error}");
 }
 
 #[test]

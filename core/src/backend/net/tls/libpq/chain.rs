@@ -72,7 +72,7 @@ impl Search<'_, '_> {
         let mut failure = Error::from(CertificateError::UnknownIssuer);
         if trusted.iter().any(|own| own.der == last.der) {
             if is_self_issued(last) || !self.authorities.needs_root && self.chain.len() > 1 {
-                return check(&self.chain, self.presented);
+                return check(&self.chain, self.authorities.needs_root, self.presented);
             }
             failure = rejected(
                 "its chain does not end in a trusted root CA",
@@ -122,7 +122,7 @@ fn has_extension(certificate: &Certificate, id: ObjectIdentifier) -> bool {
     certificate.fields.extensions().into_iter().flatten().any(|found| found.extn_id == id)
 }
 
-/// An extension. One that is malformed or repeated is an error.
+/// Reads an extension. A malformed or repeated extension is an error.
 pub(super) fn extension<'a, T: Decode<'a> + AssociatedOid>(
     certificate: &'a Certificate,
 ) -> Result<Option<T>> {
@@ -131,7 +131,7 @@ pub(super) fn extension<'a, T: Decode<'a> + AssociatedOid>(
 }
 
 /// Checks all but the signatures of a chain that ends in a trusted certificate.
-fn check(chain: &[&Certificate], presented: &Presented<'_>) -> Result<()> {
+fn check(chain: &[&Certificate], needs_root: bool, presented: &Presented<'_>) -> Result<()> {
     for (depth, certificate) in chain.iter().enumerate() {
         certificate.check_time(presented.now)?;
         let mut extensions = certificate.fields.extensions().into_iter().flatten();
@@ -152,6 +152,16 @@ fn check(chain: &[&Certificate], presented: &Presented<'_>) -> Result<()> {
         }
     }
     let [leaf, intermediates @ .., anchor] = chain else { return Ok(()) };
+    // OpenSSL takes such a certificate for self-signed, and looks for no issuer.
+    let key_kind = |own: &Certificate| own.fields.subject_public_key_info().algorithm.oid;
+    if needs_root
+        && is_self_issued(leaf)
+        && key_kind(leaf) == key_kind(chain[1])
+        && !has_extension(leaf, oid::ID_CE_AUTHORITY_KEY_IDENTIFIER)
+    {
+        let advice = "give the CA and the server different subjects";
+        return Err(rejected("it has the same subject as its CA", advice));
+    }
     let is_ca = extension::<BasicConstraints>(leaf)?.is_some_and(|basic| basic.ca);
     let is_unusual = leaf.is_version_1() || is_ca;
     // Only webpki checks name constraints, and only against alternative names.
