@@ -312,7 +312,7 @@ impl Error {
     }
 
     /// The same error in other words.
-    #[cfg(feature = "postgres")]
+    #[cfg(not(target_family = "wasm"))]
     #[must_use]
     pub(crate) fn retold(mut self, what: String) -> Self {
         self.0.what = what;
