@@ -86,7 +86,7 @@ fn an_unambiguous_prefix_is_the_same_on_every_backend() {
         ] {
             let url = format!("{url}?{parameter}&prefix={written}");
             let client = Client::lazy(&url, ClientOptions::new());
-            assert_eq!(client.map(|client| client.prefix().to_owned()), Ok(prefix.into()), "{url}");
+            assert_eq!(client.expect(&url).prefix(), prefix, "{url}");
         }
     }
 }
@@ -95,7 +95,7 @@ fn an_unambiguous_prefix_is_the_same_on_every_backend() {
 fn the_name_of_the_prefix_may_have_capitals_on_every_backend() {
     for (url, _) in BACKENDS {
         let client = Client::lazy(&format!("{url}?Prefix=Shop:"), ClientOptions::new());
-        assert_eq!(client.map(|client| client.prefix().to_owned()), Ok("Shop:".into()), "{url}");
+        assert_eq!(client.expect(url).prefix(), "Shop:", "{url}");
     }
 }
 
@@ -107,7 +107,7 @@ fn separators_stay_allowed_where_they_swallow_nothing() {
         "postgres://app@127.0.0.1:1/shop?options=-c work_mem=5MB",
         "file:/nonexistent/a&b;c.db",
     ] {
-        assert_eq!(Client::lazy(url, ClientOptions::new()).err(), None, "{url}");
+        Client::lazy(url, ClientOptions::new()).expect(url);
     }
 }
 

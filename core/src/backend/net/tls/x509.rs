@@ -35,6 +35,7 @@ impl Signed {
 /// A certificate of any version.
 #[derive(Debug)]
 pub(super) struct Certificate {
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only chains need it"))]
     pub(super) der: CertificateDer<'static>,
     pub(super) signed: Signed,
     pub(super) fields: TbsCertificateInner<Raw>,

@@ -69,7 +69,8 @@ fn a_forbidden_request_for_the_password_gets_no_reply() {
             socket.read_exact(&mut length).unwrap();
             socket.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize - 4]).unwrap();
             socket.write_all(request).unwrap();
-            socket.bytes().map_while(Result::ok).next()
+            let mut kind = [0];
+            socket.read_exact(&mut kind).ok().map(|()| kind[0])
         });
         let query = "sslmode=disable&require_auth=scram-sha-256";
         let error = Client::connect(&format!("postgres://app:canary@{address}/shop?{query}"));
@@ -139,7 +140,7 @@ fn passwords_are_prepared_as_the_server_prepares_them() {
         test.server.session("postgres").run(&format!("ALTER ROLE app PASSWORD '{password}'"));
         let escaped: Vec<_> = password.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let connected = Client::connect(&test.url("").replace("canary", &escaped.concat()));
-        assert_eq!(connected.err(), None, "{password:?}");
+        assert!(connected.is_ok(), "{password:?}: {connected:?}");
     }
 }
 
