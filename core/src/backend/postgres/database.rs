@@ -15,6 +15,10 @@ use crate::base::options::ClientOptions;
 use crate::base::url::{Environment, Host, PostgresUrl, Secret, SslMode, read_password};
 use crate::process::system;
 
+/// The log target of warnings that a connection is less safe than its settings suggest. The command
+/// shows these without `--verbose`.
+pub(super) const TRUST: &str = "fencelock::trust";
+
 /// What a URL, a service file, the variables of libpq and the options say of a database.
 #[derive(Debug)]
 pub(crate) struct Database {

@@ -6,7 +6,7 @@ use md5::{Digest, Md5};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connection::{Connection, garbled};
-use super::database::{Database, Server};
+use super::database::{Database, Server, TRUST};
 use super::refusal;
 use super::scram::{Channel, Scram};
 use super::wire::{Message, TLS_REQUEST};
@@ -85,6 +85,7 @@ pub(super) async fn open(
     let (socket, _) = open_tcp(server, &host, server.host.1, deadline).await?;
     if !server.has_fallen_back.swap(true, Relaxed) {
         tracing::warn!(
+            target: TRUST,
             "connecting to {server} without encryption, which sslmode=require would forbid: {}",
             failure.what()
         );

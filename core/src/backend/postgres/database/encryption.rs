@@ -4,6 +4,7 @@
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf};
 
+use super::TRUST;
 use crate::backend::net::tls::{LibpqOptions, ListFiles, Trust};
 use crate::base::error::{Error, Result};
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
@@ -45,6 +46,7 @@ pub(super) fn choose(
     let mut trust = if tls.ca.is_some() { Trust::AnyGiven } else { Trust::Roots };
     match root {
         Some(root) if mode < SslMode::VerifyCa && is_missing(root) => tracing::warn!(
+            target: TRUST,
             "sslrootcert {} does not exist, so the server's certificate is not checked",
             root.display()
         ),
@@ -142,12 +144,19 @@ fn list_files(url: &PostgresUrl, is_checked: bool, default: Option<PathBuf>) -> 
     let is_named = url.crl.is_some() || url.crl_dir.is_some();
     if !is_checked {
         if is_named {
-            tracing::warn!("sslcrl and sslcrldir have no effect, as sslrootcert names no file");
+            tracing::warn!(
+                target: TRUST,
+                "sslcrl and sslcrldir have no effect, as sslrootcert names no file"
+            );
         }
         return ListFiles::default();
     }
     if let Some(file) = url.crl.as_deref().filter(|file| !ListFiles::has_content(file)) {
-        tracing::warn!("sslcrl {} is missing or empty, so it revokes nothing", file.display());
+        tracing::warn!(
+            target: TRUST,
+            "sslcrl {} is missing or empty, so it revokes nothing",
+            file.display()
+        );
     }
     let file = if is_named { url.crl.clone() } else { default };
     ListFiles { file, folder: url.crl_dir.clone() }
