@@ -126,11 +126,15 @@ impl Server {
     }
 
     fn log(&self) {
-        if self.verbose {
-            let log = tracing_subscriber::fmt().with_writer(|| output::Log);
-            // After a reconnect, the subscriber is there already.
-            let _ = log.log_internal_errors(false).with_max_level(tracing::Level::DEBUG).try_init();
-        }
+        use tracing::Level;
+        use tracing_subscriber::filter::Targets;
+        use tracing_subscriber::prelude::*;
+        let log = tracing_subscriber::fmt().with_writer(|| output::Log).log_internal_errors(false);
+        // A fallback to plain text must not pass unnoticed.
+        let trust = Targets::new().with_target("fencelock::trust", Level::WARN);
+        let shown = if self.verbose { Targets::new().with_default(Level::DEBUG) } else { trust };
+        // After a reconnect, the subscriber is there already.
+        let _ = log.with_max_level(Level::DEBUG).finish().with(shown).try_init();
     }
 
     /// A limit of zero is one for the lock: the server still has the usual time to answer.
