@@ -160,3 +160,20 @@ def test_what_nobody_listens_to_is_not_written(
         # Clients of other tests may have something to say, too.
         while name not in records.queue.get(timeout=LIMIT).getMessage():
             pass
+
+
+FIRST_CLIENT = """
+import logging, threading, fencelock
+
+logged = threading.Event()
+handler = logging.Handler()
+handler.emit = lambda record: "sslrootcert" in record.getMessage() and logged.set()
+logging.getLogger("fencelock").addHandler(handler)
+url = "postgres://app@127.0.0.1:1/shop?sslmode=require&sslrootcert=missing.crt"
+with fencelock.connect(url, lazy=True):
+    print(logged.wait(20))
+"""
+
+
+def test_warning_of_the_first_connect_is_logged(program: Callable[[str], Program]) -> None:
+    assert program(FIRST_CLIENT).end() == (0, "True\n")

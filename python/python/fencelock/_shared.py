@@ -63,6 +63,8 @@ class ClientBase(metaclass=_hints.Explained):
         *,
         lazy: bool,
     ) -> Self:
+        # Connecting may log a warning, such as of a fallback to plain text.
+        _events.start()
         hub = None if lazy else _green.here()
         native = _native.Client(
             url,
