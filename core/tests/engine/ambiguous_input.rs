@@ -57,9 +57,6 @@ fn a_database_behind_a_wrong_separator_is_refused(kind: Kind) {
 on_both_clients!(an_ambiguous_prefix_is_refused_on_every_backend);
 fn an_ambiguous_prefix_is_refused_on_every_backend(kind: Kind) {
     let queries = [
-        "prefix=",
-        "prefix",
-        "Prefix=&",
         "prefix=a:&Prefix=b:",
         "prefix=a:?db=0",
         "prefix=a:;db=0",
@@ -96,6 +93,15 @@ fn the_name_of_the_prefix_may_have_capitals_on_every_backend() {
     for (url, _) in BACKENDS {
         let client = Client::lazy(&format!("{url}?Prefix=Shop:"), ClientOptions::new());
         assert_eq!(client.expect(url).prefix(), "Shop:", "{url}");
+    }
+}
+
+/// Released programs build their URL from a setting that may be empty.
+#[test]
+fn an_empty_prefix_is_no_prefix_on_every_backend() {
+    for (url, _) in BACKENDS {
+        let client = Client::lazy(&format!("{url}?prefix="), ClientOptions::new());
+        assert_eq!(client.map(|client| client.prefix().to_owned()), Ok(String::new()), "{url}");
     }
 }
 

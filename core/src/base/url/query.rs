@@ -74,13 +74,6 @@ fn misplaced() -> Error {
 }
 
 fn check_prefix(value: &str, is_jdbc: bool) -> Result<()> {
-    // An unset variable leaves `prefix=`, and the client would miss the locks of its peers.
-    if value.is_empty() {
-        return Err(Error::invalid(
-            "the URL's prefix is empty",
-            "give it a value, or leave it out",
-        ));
-    }
     if has_variable(value) {
         return Err(Error::invalid(
             "the URL's prefix has an unreplaced variable",
