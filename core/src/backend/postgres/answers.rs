@@ -145,8 +145,12 @@ pub(super) fn read_waiters(reply: &Reply) -> Result<Vec<Waiter>> {
 }
 
 /// Reads a message for a client with this prefix, and the TTL if it is about a grant. Any role can
-/// send one, so it counts only with a token.
+/// send one, so it changes a claim only with that claim's token.
 pub(super) fn read_message(text: &str, prefix: &str) -> Option<(Signal, Duration)> {
+    // A repair has found leases forgotten. Holders renew theirs, and so claim them back.
+    if text == "R" {
+        return Some((Signal::Suspect(Scope::All), Duration::ZERO));
+    }
     let parts: Vec<_> = text.splitn(6, ' ').collect();
     let token = Token::parse(parts.get(1)?.as_bytes())?;
     let name = |key| unescaped(key).strip_prefix(prefix).map(str::to_owned);

@@ -5,7 +5,7 @@ use super::wire::ServerError;
 use crate::base::error::{Error, ErrorKind};
 
 /// The SQLSTATE of a statement that has waited too long for a row.
-const ROW_IS_LOCKED: &str = "55P03";
+pub(super) const ROW_IS_LOCKED: &str = "55P03";
 /// The SQLSTATE of a statement that `statement_timeout` or an administrator has cancelled.
 const CANCELLED: &str = "57014";
 pub(super) const TIME_OUTS: [&str; 2] = [ROW_IS_LOCKED, CANCELLED];
@@ -15,7 +15,7 @@ pub(super) const FORBIDDEN: &str = "42501";
 const RULES: &str = "28000";
 
 const GRANT: &str = "as the schema's owner, run `fencelock postgres-schema --grant ROLE | psql -v \
-    ON_ERROR_STOP=1 URL`, or the GRANT statements of docs/postgres.md";
+    ON_ERROR_STOP=1 URL`, or the GRANT statements of docs/postgres-schema.md";
 pub(super) const PRIMARY: &str = "name the primary in the URL, or all hosts with commas between \
     them; check that default_transaction_read_only is off";
 
@@ -41,6 +41,11 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
              or more",
         ),
         "53100" => (Unavailable, "make room on the server's disk"),
+        "54000" if error.message.contains("NOTIFY") => (
+            Unavailable,
+            "end the transaction of the session that listens and does not read (the server's log \
+             names it, in any database), and migrate the schema to the present version",
+        ),
         "53300" => (
             Unavailable,
             "close other connections, raise max_connections or the role's limit, or connect through \
@@ -52,8 +57,8 @@ pub(super) fn read(server: &str, error: &ServerError) -> Error {
         }
         _ if is_of_schema(error) => (
             Unavailable,
-            "try again, which installs a missing schema; for a damaged one, run DROP SCHEMA \
-             fencelock CASCADE while no lock is held",
+            "try again, as a client of the schema's owner installs what is missing; or run as that \
+             role: `fencelock postgres-schema | psql -v ON_ERROR_STOP=1 URL`",
         ),
         code if ["08", "40", "53", "57", "58"].iter().any(|class| code.starts_with(class)) => {
             (Unavailable, "check that the server runs and has room, then try again")
@@ -110,15 +115,15 @@ pub(super) fn is_time_out(error: &Error) -> bool {
     TIME_OUTS.iter().any(|code| error.what().ends_with(&format!("({code})")))
 }
 
-/// The SQLSTATEs of a missing schema, table and function.
-const MISSING: [&str; 3] = ["3F000", "42P01", "42883"];
+/// The SQLSTATEs of a missing schema, table, function, row type and unique index.
+const MISSING: [&str; 5] = ["3F000", "42P01", "42883", "42704", "42P10"];
 
 /// As [`is_of_schema`], for an error that was read.
 pub(super) fn lacks_schema(error: &Error) -> bool {
     MISSING.iter().any(|code| error.what().ends_with(&format!("({code})")))
 }
 
-/// Whether the schema, or a table or function of it, is missing.
+/// Whether the schema, or a part of it, is missing.
 fn is_of_schema(error: &ServerError) -> bool {
     MISSING.contains(&error.code.as_str())
 }

@@ -1,4 +1,7 @@
-//! Installs the schema `fencelock` (`sql/`), which makes all decisions on the server.
+//! Installs, migrates and repairs the schema `fencelock` (`sql/`), which makes all decisions on the
+//! server.
+
+use std::sync::LazyLock;
 
 use super::connection::Connection;
 use super::database::Database;
@@ -6,23 +9,41 @@ use super::refusal;
 use crate::base::error::{Error, ErrorKind, Result};
 
 /// The version of the schema that this client is made for. `sql/schema.sql` has the same number.
-const VERSION: u32 = 3;
+pub(super) const VERSION: u32 = 4;
 
-const PARTS: [&str; 6] = [
+const FRAME: &str = include_str!("sql/schema.sql");
+const PARTS: [&str; 9] = [
     include_str!("sql/tables.sql"),
     include_str!("sql/pause.sql"),
+    include_str!("sql/shortcuts.sql"),
     include_str!("sql/queue.sql"),
     include_str!("sql/calls.sql"),
     include_str!("sql/upkeep.sql"),
     include_str!("sql/promises.sql"),
+    include_str!("sql/repair.sql"),
+    include_str!("sql/permissions.sql"),
 ];
 
-/// The SQL that installs or migrates the schema `fencelock` in a PostgreSQL database.
+/// A query with a row for each table, index and function that the database lacks.
+static MISSING: LazyLock<String> = LazyLock::new(|| {
+    let definitions = [FRAME].into_iter().chain(PARTS);
+    let definitions =
+        definitions.flat_map(|sql| sql.split("CREATE OR REPLACE FUNCTION fencelock.").skip(1));
+    let names: Vec<_> = definitions.filter_map(|rest| Some(rest.split_once('(')?.0)).collect();
+    include_str!("sql/missing.sql").replace("@functions", &names.join(","))
+});
+
+/// An expression that names what a schema of this version lacks; null if that is nothing.
+pub(super) fn missing_parts() -> String {
+    format!("(SELECT string_agg(concat('the ', kind, ' ', name), ', ') FROM (\n{}) m)", *MISSING)
+}
+
+/// The SQL that installs, migrates or repairs the schema `fencelock` in a PostgreSQL database.
 ///
 /// The first client runs it, if its role may. Otherwise put it into your migrations. It is one
 /// statement without parameters, which may run again and beside clients.
 pub fn postgres_schema() -> String {
-    include_str!("sql/schema.sql").replace("--@parts\n", &PARTS.join("\n"))
+    FRAME.replace("--@missing\n", &MISSING).replace("--@parts\n", &PARTS.join("\n"))
 }
 
 /// Whether the role has a chance to migrate. A try that fails puts the whole schema into the server's log.
@@ -31,7 +52,8 @@ const MAY_MIGRATE: &str = "SELECT pg_has_role(proowner, 'USAGE') AND \
     WHERE oid = 'fencelock.version()'::regprocedure";
 
 /// Makes sure that the database has a schema that this client can use, and returns its version. A
-/// role that may not migrate goes on with an older schema: this client can lock in all of them.
+/// role that may not migrate goes on with an older schema: this client can lock in all of them. It
+/// also goes on with a damaged one, whose errors say how to repair it.
 pub(super) async fn provide(
     connection: &mut Connection,
     database: &Database,
@@ -39,13 +61,20 @@ pub(super) async fn provide(
 ) -> Result<u32> {
     if database.is_observed {
         // Version 0 stands for a missing schema.
-        return if is_there { version(connection).await } else { Ok(0) };
+        return if is_there { Ok(examine(connection).await?.version) } else { Ok(0) };
     }
-    let found = if is_there { Some(version(connection).await?) } else { None };
-    if let Some(version) = found
-        && (version >= VERSION || connection.query(MAY_MIGRATE).await? != [Some("t".to_owned())])
-    {
-        return Ok(version);
+    if is_there {
+        let Installed { version, damage } = examine(connection).await?;
+        if let Some(missing) = &damage {
+            tracing::warn!(
+                "the schema fencelock lacks {missing}; its owner's installer repairs it"
+            );
+        }
+        if version >= VERSION && damage.is_none()
+            || connection.query(MAY_MIGRATE).await? != [Some("t".to_owned())]
+        {
+            return Ok(version);
+        }
     }
     // A new snapshot after the wait shows what another client has installed meanwhile.
     // It is one request without BEGIN, which a pooler in statement mode would refuse.
@@ -56,14 +85,15 @@ pub(super) async fn provide(
     ));
     match connection.answer().await? {
         Ok(_) => {}
-        // Another role owns a part of the schema.
-        Err(error) if error.code == refusal::FORBIDDEN && is_there => {}
+        // Another role owns a part of the schema, or a transaction keeps an index from being made.
+        Err(error)
+            if is_there && matches!(&*error.code, refusal::FORBIDDEN | refusal::ROW_IS_LOCKED) => {}
         Err(error) if error.code == refusal::FORBIDDEN => {
             return Err(Error::new(
                 ErrorKind::Denied,
                 format!(
-                    "the schema fencelock of the database {:?} is missing, and the role {:?} may not \
-                     install it ({})",
+                    "the schema fencelock of the database {:?} is missing or damaged, and the role \
+                     {:?} may not install it ({})",
                     database.name(),
                     database.user(),
                     error.message
@@ -74,15 +104,26 @@ pub(super) async fn provide(
         }
         Err(error) => return Err(refusal::read(&connection.server, &error)),
     }
-    version(connection).await
+    Ok(examine(connection).await?.version)
 }
 
-/// The version of the installed schema, unless it is too new for this client.
-async fn version(connection: &mut Connection) -> Result<u32> {
-    let row = connection.query("SELECT version, oldest FROM fencelock.version()").await?;
+/// The schema that a database has.
+struct Installed {
+    version: u32,
+    /// The parts that it lacks, in words. Only a schema of this client's version is checked.
+    damage: Option<String>,
+}
+
+/// Fails if the schema is too new for this client.
+async fn examine(connection: &mut Connection) -> Result<Installed> {
+    let sql = format!("SELECT version, oldest, {} FROM fencelock.version()", missing_parts());
+    let row = connection.query(&sql).await?;
     let number = |at: usize| row.get(at)?.as_ref()?.parse::<u32>().ok();
     match number(0).zip(number(1)) {
-        Some((version, oldest)) if oldest <= VERSION => Ok(version),
+        Some((version, oldest)) if oldest <= VERSION => {
+            let damage = row.get(2).cloned().flatten().filter(|_| version == VERSION);
+            Ok(Installed { version, damage })
+        }
         found => Err(Error::new(
             ErrorKind::Unsupported,
             format!(

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::opening::Terms;
+use super::schema::{VERSION, missing_parts};
 use super::wire::Output;
 use crate::backend::{Claim, Granted, WAITERS_SHOWN};
 use crate::base::token::Token;
@@ -83,37 +84,19 @@ impl Call {
         Self::rare("SELECT * FROM fencelock.names($1)", [after])
     }
 
-    /// Asks for settings and state that `fencelock doctor` judges, as lines of `name:value`.
+    /// Asks for the settings and the state that the command `fencelock` judges, as lines of
+    /// `name:value`.
     pub(super) fn report() -> Self {
-        Self::rare(
-            "SELECT concat_ws(chr(10), 'fsync:' || current_setting('fsync'), \
-             'autovacuum:' || current_setting('autovacuum'), \
-             'max_connections:' || current_setting('max_connections'), \
-             'connections:' || (SELECT sum(numbackends) FROM pg_catalog.pg_stat_database), \
-             'oldest_transaction_s:' || (SELECT date_part('epoch', now() - min(xact_start))::bigint \
-             FROM pg_catalog.pg_stat_activity WHERE datname = current_database()), \
-             'published:' || (EXISTS (SELECT FROM pg_catalog.pg_publication WHERE puballtables) OR \
-             EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE schemaname = 'fencelock')), \
-             'may_install:' || coalesce(has_schema_privilege(to_regnamespace('fencelock'), 'CREATE'), \
-             has_database_privilege(current_database(), 'CREATE')), \
-             'server_time_usec:' || (date_part('epoch', clock_timestamp()) * 1000000)::bigint)",
-            [],
-        )
+        static SQL: LazyLock<String> = LazyLock::new(|| {
+            let sql = include_str!("sql/server_report.sql");
+            sql.replace("@version", &VERSION.to_string()).replace("@missing", &missing_parts())
+        });
+        Self::rare(&SQL, [])
     }
 
     /// The part of the report that needs the schema.
     pub(super) fn schema_report() -> Self {
-        Self::rare(
-            "SELECT concat_ws(chr(10), \
-             'pause_ms:' || (SELECT greatest(0, opens - fencelock.clock()) / 1000 FROM fencelock.boot WHERE one), \
-             'longest_ms:' || (SELECT longest FROM fencelock.used WHERE one), \
-             'may_lock:' || ((SELECT bool_and(has_table_privilege('fencelock.' || t, p)) \
-             FROM unnest('{lock,sharer,waiter,client}'::text[]) t, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p) \
-             AND (SELECT bool_and(has_function_privilege(oid, 'EXECUTE')) FROM pg_catalog.pg_proc \
-             WHERE pronamespace = 'fencelock'::regnamespace \
-             AND proname IN ('acquire', 'poll', 'release', 'cancel', 'extend', 'use'))))",
-            [],
-        )
+        Self::rare(include_str!("sql/schema_report.sql"), [])
     }
 
     /// Writes the statement and its values. `transaction` has what goes around them.

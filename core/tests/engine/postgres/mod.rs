@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod check;
+mod cost;
 mod crashes;
 mod done;
 mod guard;
@@ -12,6 +13,7 @@ mod names;
 mod networks;
 mod older_schema;
 mod poolers;
+mod repair;
 mod schema;
 mod unfit;
 

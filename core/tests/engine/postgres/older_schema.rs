@@ -1,11 +1,12 @@
 //! Roles that may not migrate: before the owner has migrated the schema, and after.
 
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::thread;
 
 use fencelock::blocking::Client;
 use fencelock::postgres_schema;
 
-use super::{LIMIT, Stage, await_waiters};
+use super::{LIMIT, Stage, await_waiters, eventually};
 
 /// A database with a schema of this version, in which the role `app` may lock. `PUBLIC` may call no function.
 fn with_schema(version: u32) -> Stage {
@@ -77,4 +78,57 @@ fn a_migration_passes_grants_on_to_new_functions_and_restores_no_revoked_one() {
             format!("SELECT has_function_privilege('{role}', 'fencelock.{function}', 'EXECUTE')");
         assert!(!owner.truth(&may), "{may}");
     }
+}
+
+#[test]
+fn the_released_schema_is_migrated_under_busy_clients_and_an_open_transaction() {
+    let stage = Stage::new();
+    let dump = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/released/stores/ef130c7e");
+    stage.session().run(&std::fs::read_to_string(format!("{dump}/postgres.sql")).unwrap());
+    let (mut owner, mut backup) = (stage.session(), stage.session());
+    owner.run(
+        "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA fencelock TO app;
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA fencelock TO app;
+         REVOKE ALL ON ALL FUNCTIONS IN SCHEMA fencelock FROM PUBLIC;
+         GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencelock TO app",
+    );
+    backup.run(
+        "BEGIN ISOLATION LEVEL REPEATABLE READ;
+         SELECT FROM fencelock.lock, fencelock.sharer, fencelock.waiter, fencelock.client, fencelock.boot",
+    );
+    let (is_over, inside) = (AtomicBool::new(false), [0, 0].map(AtomicU32::new));
+    let rounds = [0; 5].map(AtomicU32::new);
+    let await_rounds = || {
+        let before: Vec<_> = rounds.iter().map(|count| count.load(SeqCst)).collect();
+        eventually("each client goes on", || {
+            rounds.iter().zip(&before).all(|(count, before)| count.load(SeqCst) > before + 30)
+        });
+    };
+    let url = stage.url_for("app");
+    thread::scope(|scope| {
+        for (slots, rounds) in [1_u32, 1, 2, 2, 2].into_iter().zip(&rounds) {
+            let (url, is_over, inside) = (&url, &is_over, &inside[usize::from(slots > 1)]);
+            scope.spawn(move || {
+                let lock = Client::connect(url).unwrap().lock(format!("busy{slots}"));
+                let lock = if slots > 1 { lock.slots(slots) } else { lock };
+                let begun = std::time::Instant::now();
+                while !is_over.load(SeqCst) && begun.elapsed() < 2 * LIMIT {
+                    let lease = lock.acquire_timeout(LIMIT).unwrap();
+                    let others = inside.fetch_add(1, SeqCst);
+                    assert!(others < slots, "[broken promise] too many holders");
+                    lease.renew().unwrap();
+                    inside.fetch_sub(1, SeqCst);
+                    lease.release().unwrap();
+                    rounds.fetch_add(1, SeqCst);
+                }
+            });
+        }
+        await_rounds();
+        assert_eq!(version(&stage), 2);
+        owner.run(&postgres_schema());
+        await_rounds();
+        is_over.store(true, SeqCst);
+    });
+    assert_eq!(version(&stage), 4);
+    assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
 }

@@ -66,6 +66,7 @@ BEGIN
             r.head := CASE WHEN r.waiting = 0 THEN place ELSE least(r.head, place) END;
             r.waiting := r.waiting + 1; r.last := greatest(r.last, place);
             IF ticket > 0 THEN
+                DELETE FROM fencelock.shortcut c WHERE c.name = l AND c.of_waiters AND c.since > ticket;
                 x := fencelock.admit(r, was, now, ARRAY[t]);
                 x := fencelock.confirm(x.r, t, ttl, now); r := x.r; answer := x.held;
             END IF;
@@ -195,7 +196,7 @@ END $$;
 
 -- Ends every lease of a lock, and tells the holders. A writer's open transaction still comes first. Returns whether it was held.
 CREATE OR REPLACE FUNCTION fencelock.force_release(l text) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE r fencelock.lock; was fencelock.lock; now bigint; x record; t text; held boolean := false;
+DECLARE r fencelock.lock; was fencelock.lock; now bigint; x record; t text; held boolean := false; sent integer := 0;
 BEGIN
     PERFORM fencelock.enter('500ms');
     -- A crash must not bring back a lease whose holder knows that it has ended.
@@ -206,7 +207,8 @@ BEGIN
         UNION ALL SELECT token FROM fencelock.sharer WHERE name = l AND fence >= r.low AND until > 0
     LOOP
         x := fencelock.vacate(r, t, now); r := x.r; held := held OR x.held;
-        PERFORM pg_notify('fl_forced', 'E ' || t);
+        sent := sent + 1;
+        IF fencelock.may_notify(sent) THEN PERFORM pg_notify('fl_forced', 'E ' || t); END IF;
     END LOOP;
     r.forced := r.fence;
     x := fencelock.admit(r, was, now, '{}');

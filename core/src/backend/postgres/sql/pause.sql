@@ -115,6 +115,7 @@ BEGIN
         UPDATE fencelock.sharer s SET until = greatest(s.until, now + ttl * 1000), confirmed = opens WHERE s.token = t;
         IF NOT FOUND THEN
             INSERT INTO fencelock.sharer VALUES (l, f, t, slot, now + ttl * 1000, ttl, label, opens);
+            DELETE FROM fencelock.shortcut c WHERE c.name = l AND NOT c.of_waiters AND c.since > f;
             r.low := least(r.low, f); r.sharing := r.sharing + 1;
         END IF;
         r.token := NULL; r.reading := slots = 0;

@@ -17,6 +17,8 @@ BEGIN
         INSERT INTO fencelock.lock (name, fence)
             SELECT l, coalesce((SELECT floor FROM fencelock.tidying WHERE one), 0)
             WHERE NOT EXISTS (SELECT FROM fencelock.lock WHERE name = l);
+        -- The new row's fences and tickets may be below those of an earlier one.
+        DELETE FROM fencelock.shortcut WHERE name = l;
     END LOOP;
     -- The clock was set back if a lease outlasts one that is granted now. The cut has to be written, or it never ends.
     most := fencelock.clock() + r.ttl * 1000;
@@ -33,8 +35,16 @@ BEGIN
     UPDATE fencelock.lock SET fence = r.fence, token = r.token, until = r.until, ttl = r.ttl, label = r.label,
         waiting = r.waiting, head = r.head, last = r.last, sharing = r.sharing, low = r.low, reading = r.reading,
         forced = r.forced, confirmed = r.confirmed
-        WHERE name = was.name AND fence = was.fence;
+        WHERE ctid = (SELECT ctid FROM fencelock.lock WHERE name = was.name AND fence BETWEEN was.fence AND was.fence
+            ORDER BY fence DESC LIMIT 1);
 END $$;
+
+-- Whether the server's queue of notifications has room, after this transaction has `sent` so many. A listener of any program
+-- can fill it, and a commit with a notification then fails. Waiters learn of their grants by polling instead.
+CREATE OR REPLACE FUNCTION fencelock.may_notify(sent integer) RETURNS boolean LANGUAGE sql AS $$
+    SELECT pg_catalog.pg_notification_queue_usage()
+        + sent / 2.0 / coalesce(pg_catalog.current_setting('max_notify_queue_pages', true)::integer, 1048576) < 0.9
+$$;
 
 -- Whether no writer's transaction is open under the fence of this row, as row() has returned it. Ask only right before a
 -- grant: the lock that this takes counts as a change of the key, for which a writer with an older snapshot is refused.
@@ -46,21 +56,27 @@ END $$;
 
 -- Takes out the sharers whose time is over. A sharer with an open transaction stays, but can't begin another.
 CREATE OR REPLACE FUNCTION fencelock.sweep(INOUT r fencelock.lock, now bigint) LANGUAGE plpgsql AS $$
-DECLARE f bigint;
+DECLARE sharers fencelock.sharer[] := fencelock.sharers(r); t text;
 BEGIN
-    FOR f IN SELECT fence FROM fencelock.sharer WHERE name = r.name AND fence >= r.low AND until <= now FOR UPDATE SKIP LOCKED LOOP
-        DELETE FROM fencelock.sharer WHERE name = r.name AND fence = f;
+    FOR t IN SELECT token FROM unnest(sharers) WHERE until <= now OR until > fencelock.clock() + ttl * 1000 LOOP
+        PERFORM FROM fencelock.sharer WHERE token = t AND until <= now FOR UPDATE SKIP LOCKED;
+        IF FOUND THEN
+            DELETE FROM fencelock.sharer WHERE token = t;
+        ELSE
+            UPDATE fencelock.sharer SET until = CASE WHEN until <= now THEN 0 ELSE now + ttl * 1000 END
+                WHERE token = t AND until > 0 AND (until <= now OR until > fencelock.clock() + ttl * 1000);
+        END IF;
     END LOOP;
-    UPDATE fencelock.sharer SET until = CASE WHEN until <= now THEN 0 ELSE now + ttl * 1000 END
-        WHERE name = r.name AND fence >= r.low AND until > 0 AND (until <= now OR until > fencelock.clock() + ttl * 1000);
-    SELECT count(*), coalesce(min(fence), r.fence) INTO r.sharing, r.low FROM fencelock.sharer WHERE name = r.name AND fence >= r.low;
+    IF FOUND THEN sharers := fencelock.sharers(r); END IF;
+    SELECT count(*), coalesce(min(fence), r.fence) INTO r.sharing, r.low FROM unnest(sharers);
 END $$;
 
 -- Returns the end of the oldest sharer's lease that still lasts; null if none does.
 CREATE OR REPLACE FUNCTION fencelock.shared_until(r fencelock.lock, now bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE s fencelock.sharer;
 BEGIN
-    SELECT * INTO s FROM fencelock.sharer WHERE name = r.name AND fence >= r.low AND until > now ORDER BY fence LIMIT 1;
+    SELECT * INTO s FROM fencelock.sharer_at(r.name, r.low) WHERE until > now;
+    IF NOT FOUND THEN SELECT * INTO s FROM unnest(fencelock.sharers(r)) WHERE until > now ORDER BY fence LIMIT 1; END IF;
     IF s.until > fencelock.clock() + s.ttl * 1000 THEN
         s.until := fencelock.clock() + s.ttl * 1000;
         UPDATE fencelock.sharer SET until = s.until WHERE name = s.name AND fence = s.fence;
@@ -75,17 +91,17 @@ BEGIN
     slot := 0;
     IF r.sharing = 0 OR slots = 0 AND r.reading AND r.sharing < 10000 THEN RETURN; END IF;
     IF slots IS NULL OR (slots = 0) <> r.reading THEN
-        IF fencelock.shared_until(r, now) IS NOT NULL THEN slot := CASE WHEN slots IS NULL THEN -1 ELSE -2 END; RETURN; END IF;
-        r := fencelock.sweep(r, now);
-        IF r.sharing > 0 THEN slot := -1; END IF;
+        IF NOT EXISTS (SELECT FROM fencelock.sharer_at(r.name, r.low) WHERE until > now) THEN r := fencelock.sweep(r, now); END IF;
+        IF r.sharing > 0 THEN
+            slot := CASE WHEN fencelock.shared_until(r, now) IS NULL OR slots IS NULL THEN -1 ELSE -2 END;
+        END IF;
         RETURN;
     END IF;
     r := fencelock.sweep(r, now);
     IF r.sharing >= (CASE slots WHEN 0 THEN 10000 ELSE slots END) THEN
         slot := -1;
     ELSIF slots > 0 THEN
-        SELECT min(i) INTO slot FROM generate_series(0, r.sharing) i
-            WHERE i NOT IN (SELECT s.slot FROM fencelock.sharer s WHERE s.name = r.name AND s.fence >= r.low);
+        SELECT min(i) INTO slot FROM generate_series(0, r.sharing) i WHERE i NOT IN (SELECT s.slot FROM unnest(fencelock.sharers(r)) s);
     END IF;
 END $$;
 
@@ -120,7 +136,7 @@ BEGIN
         IF NOT FOUND THEN r.waiting := 0; EXIT; END IF;
         r.head := w.ticket;
         is_mine := w.token = ANY (mine);
-        SELECT * INTO c FROM fencelock.client WHERE id = w.client;
+        SELECT * INTO c FROM fencelock.client WHERE id BETWEEN w.client AND w.client ORDER BY id DESC LIMIT 1;
         -- A session can always have its own advisory lock, so that says nothing of it.
         IF is_mine OR c.heard BETWEEN now AND now + 60000000
             AND (NOT c.push OR c.pid = pg_backend_pid() OR NOT pg_try_advisory_xact_lock_shared(hashtextextended(c.id, 7412))) THEN
@@ -129,14 +145,16 @@ BEGIN
             x := fencelock.room(r, w.token, now); r := x.r;
             IF x.slot < 0 OR NOT fencelock.may_mint(was) THEN
                 -- No message says when a writer's transaction ends, so the waiter has to ask from now on.
-                IF mine = '{}' AND fencelock.remaining(r, now) = 0 THEN
+                IF mine = '{}' AND fencelock.remaining(r, now) = 0 AND fencelock.may_notify(let) THEN
                     PERFORM pg_notify('fl_' || c.id, concat_ws(' ', 'L', w.token, 0, 0, 0, r.name));
                 END IF;
                 EXIT;
             END IF;
             r := fencelock.give(r, w.token, w.ttl, w.label, x.slot, now);
             let := let + 1;
-            IF NOT is_mine THEN PERFORM pg_notify('fl_' || c.id, concat_ws(' ', 'G', w.token, r.fence, x.slot, w.ttl, r.name)); END IF;
+            IF NOT is_mine AND fencelock.may_notify(let) THEN
+                PERFORM pg_notify('fl_' || c.id, concat_ws(' ', 'G', w.token, r.fence, x.slot, w.ttl, r.name));
+            END IF;
         END IF;
         DELETE FROM fencelock.waiter WHERE token = w.token;
         r.waiting := r.waiting - 1;
@@ -152,8 +170,9 @@ BEGIN
     ELSIF r.sharing > 0 AND r.reading THEN
         ends := fencelock.shared_until(r, now);
     ELSIF r.sharing > 0 THEN
-        SELECT min(until) INTO ends FROM fencelock.sharer WHERE name = r.name AND fence >= r.low;
+        SELECT min(until) INTO ends FROM unnest(fencelock.sharers(r));
     END IF;
+    IF ends > now + 100000 AND NOT fencelock.may_notify(0) THEN ends := now + 100000; END IF;
     RETURN (greatest(now, ends, fencelock.opens(now, 0, 0)) - now + 999) / 1000;
 END $$;
 
@@ -194,19 +213,21 @@ BEGIN
         IF NOT FOUND OR fencelock.pauses(now) THEN UPDATE fencelock.sharer SET until = 0 WHERE token = t; RETURN; END IF;
         DELETE FROM fencelock.sharer WHERE token = t;
         r.sharing := r.sharing - 1;
-        r.low := coalesce((SELECT fence FROM fencelock.sharer WHERE name = r.name AND fence >= r.low ORDER BY fence LIMIT 1), r.fence);
+        IF s.fence = r.low THEN
+            r.low := coalesce((SELECT fence FROM fencelock.sharer WHERE name = r.name AND fence > r.low ORDER BY fence LIMIT 1), r.fence);
+        END IF;
     END IF;
 END $$;
 
--- Returns the tokens of the first waiters. The rank of those behind them does not matter.
-CREATE OR REPLACE FUNCTION fencelock.front(r fencelock.lock) RETURNS text[] LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN ARRAY(SELECT token FROM fencelock.waiter WHERE name = r.name AND ticket >= r.head ORDER BY ticket, token LIMIT 32);
-END $$;
-
--- Notes that the waiters of a client are alive for a TTL, within 3 to 30 s.
+-- Notes that the waiters of a client are alive for a TTL, within 3 to 30 s. A note of the last tenth of that time will do,
+-- as a client is heard of in each third. So a busy client leaves few dead rows.
 CREATE OR REPLACE FUNCTION fencelock.hear(client text, push boolean, ttl bigint, now bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE span bigint := least(greatest(ttl, 3000), 30000) * 1000; place tid; noted bigint;
 BEGIN
-    INSERT INTO fencelock.client AS c VALUES (client, now + least(greatest(ttl, 3000), 30000) * 1000, push, pg_backend_pid())
+    SELECT ctid, heard INTO place, noted FROM fencelock.client c WHERE id BETWEEN client AND client ORDER BY id DESC LIMIT 1;
+    IF noted BETWEEN now + span * 9 / 10 AND now + 30000000 THEN RETURN; END IF;
+    UPDATE fencelock.client SET heard = least(greatest(heard, now + span), now + 30000000) WHERE ctid = place;
+    IF FOUND THEN RETURN; END IF;
+    INSERT INTO fencelock.client AS c VALUES (client, now + span, push, pg_backend_pid())
         ON CONFLICT (id) DO UPDATE SET heard = least(greatest(c.heard, excluded.heard), now + 30000000);
 END $$;

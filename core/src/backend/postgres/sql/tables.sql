@@ -1,5 +1,5 @@
 -- Moments are microseconds since 1970 on the server's clock, and lengths of time are ms.
--- This text is ASCII, which every encoding has.
+-- missing.sql lists the tables and their keys again.
 -- Names compare as bytes, so that no new C library breaks an index. No vacuum truncates a table, as that would lock it.
 
 -- A lock has one row. The fence is part of the key for two reasons. The newest version of the row is found first, however
@@ -51,6 +51,16 @@ CREATE TABLE IF NOT EXISTS fencelock.client (
     push boolean NOT NULL,                  -- It listens, and its session has the advisory lock of its id.
     pid integer NOT NULL
 ) WITH (fillfactor = 50, vacuum_truncate = off);
+
+-- Each sharer (or waiter) of a lock has a fence (or ticket) that is in `earlier`, or is `since` or greater. A row stays true
+-- until a lease or a waiter comes back with an older number, and it is always safe to delete one. See shortcuts.sql.
+CREATE UNLOGGED TABLE IF NOT EXISTS fencelock.shortcut (
+    name text COLLATE "C" NOT NULL,
+    of_waiters boolean NOT NULL,
+    since bigint NOT NULL,
+    earlier bigint[] NOT NULL,
+    PRIMARY KEY (name, of_waiters, since)
+) WITH (vacuum_truncate = off);
 
 -- The next three tables have one row each, which use() makes: a dump of the schema alone has none.
 

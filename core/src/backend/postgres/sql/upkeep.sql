@@ -44,7 +44,7 @@ END $$;
 CREATE OR REPLACE FUNCTION fencelock.tidy() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     round fencelock.tidying; r fencelock.lock; was fencelock.lock; x record; now bigint := fencelock.clock();
-    old bigint := now - 3600000000; seen integer := 0; gone text;
+    old bigint := now - 3600000000; seen integer := 0; gone text; place tid;
 BEGIN
     PERFORM fencelock.enter('200ms');
     SELECT * INTO round FROM fencelock.tidying WHERE one AND due NOT BETWEEN now AND now + 3600000000 FOR UPDATE SKIP LOCKED;
@@ -68,6 +68,9 @@ BEGIN
         round.after := ''; round.due := now + 3600000000;
         FOR gone IN SELECT id FROM fencelock.client WHERE heard < old FOR UPDATE SKIP LOCKED LOOP
             DELETE FROM fencelock.client WHERE id = gone;
+        END LOOP;
+        FOR place IN SELECT ctid FROM fencelock.shortcut WHERE since < old FOR UPDATE SKIP LOCKED LOOP
+            DELETE FROM fencelock.shortcut WHERE ctid = place;
         END LOOP;
     END IF;
     UPDATE fencelock.tidying SET due = round.due, after = round.after, floor = round.floor WHERE one;
