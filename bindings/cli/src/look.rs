@@ -9,6 +9,7 @@ use fencelock::{Error, Holder, Inspection, Waiter};
 use serde_json::{Value, json};
 
 use crate::Server;
+use crate::conditions::{Conditions, Transaction, Watch};
 use crate::exit::{Failure, WRONG_USE};
 use crate::forcing::{self, Forced};
 use crate::output::{print, print_json, say};
@@ -69,8 +70,10 @@ impl Show {
         if seen.holders.is_empty() && queue.is_empty() && self.name.contains(['*', '?']) {
             say("show takes the name of one lock; for a pattern, use fencelock ls");
         }
+        let conditions = Watch::new().settle(&client);
         if self.json {
-            let mut lock = as_json(&seen);
+            conditions.notes().iter().for_each(|note| say(note));
+            let mut lock = as_json(&seen, &conditions);
             lock["queue"] = queue.iter().map(waiter_as_json).collect();
             print_json(&lock);
             return Ok(0);
@@ -81,12 +84,16 @@ impl Show {
         for holder in &seen.holders {
             print(&described(holder));
         }
+        if let Some(keeper) = conditions.kept.get(&self.name) {
+            print(&format!("{}; {}", keeper.keeps(), keeper.remedy()));
+        }
         if seen.waiters > 0 {
             print(&words::wait(seen.waiters));
         }
         for (place, waiter) in (1..).zip(&queue) {
             print(&format!("{place:>4}. {}", words::in_queue(waiter)));
         }
+        conditions.notes().iter().for_each(|note| say(note));
         Ok(0)
     }
 }
@@ -99,7 +106,9 @@ impl Ls {
             let subject = Subject { pattern, limit, order: Order::Name, interval: top::INTERVAL };
             return top::watch(&client, subject);
         }
-        let locks = client.list(&self.pattern, self.limit)?;
+        let conditions = Watch::new().settle(&client);
+        let locks = list(&client, &self.pattern, self.limit, &conditions)?;
+        conditions.notes().iter().for_each(|note| say(note));
         if locks.len() >= self.limit && stderr().is_terminal() {
             say(&format!(
                 "there may be more than {} locks; raise --limit, or give a pattern",
@@ -108,12 +117,12 @@ impl Ls {
         }
         if self.json {
             for lock in &locks {
-                print_json(&as_json(lock));
+                print_json(&as_json(lock, &conditions));
             }
             return Ok(0);
         }
-        let rows: Vec<_> =
-            [HEADINGS.map(str::to_owned)].into_iter().chain(locks.iter().map(row)).collect();
+        let rows = locks.iter().map(|lock| row(lock, conditions.kept.get(&lock.name)));
+        let rows: Vec<_> = [HEADINGS.map(str::to_owned)].into_iter().chain(rows).collect();
         let width =
             |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
         let widths = [0, 1, 2, 3].map(width);
@@ -139,6 +148,23 @@ impl Release {
         print(&forced.told());
         Ok(u8::from(matches!(forced, Forced::Kept(_))))
     }
+}
+
+/// The locks that a client holds or waits for, and those that only a transaction keeps, by name.
+pub(crate) fn list(
+    client: &Client,
+    pattern: &str,
+    limit: usize,
+    conditions: &Conditions,
+) -> Result<Vec<Inspection>, Error> {
+    let mut locks = client.list(pattern, limit)?;
+    for name in conditions.kept.keys().filter(|name| fencelock::matches(pattern, name)) {
+        if let Err(place) = locks.binary_search_by(|lock| lock.name.cmp(name)) {
+            locks.insert(place, client.inspect(name)?);
+        }
+    }
+    locks.truncate(limit);
+    Ok(locks)
 }
 
 /// The first waiters of a lock. The server's `count` includes dead ones, so a whole list corrects it.
@@ -171,7 +197,7 @@ fn waiter_as_json(waiter: &Waiter) -> Value {
     json!({"id": waiter.id, "label": waiter.label, "waited": seconds(waiter.waited)})
 }
 
-fn as_json(seen: &Inspection) -> Value {
+fn as_json(seen: &Inspection, conditions: &Conditions) -> Value {
     let holder = |holder: &Holder| {
         json!({
             "id": holder.id, "label": holder.label, "fence": holder.fence, "slot": holder.slot,
@@ -180,5 +206,12 @@ fn as_json(seen: &Inspection) -> Value {
         })
     };
     let holders: Vec<Value> = seen.holders.iter().map(holder).collect();
-    json!({"name": seen.name, "holders": holders, "waiters": seen.waiters})
+    let mut lock = json!({"name": seen.name, "holders": holders, "waiters": seen.waiters});
+    if let Some(Transaction { pid, gid }) = conditions.kept.get(&seen.name) {
+        lock["transaction"] = json!({"pid": pid, "gid": gid});
+    }
+    if let Some(pause) = &conditions.pause {
+        lock["pause"] = pause.remaining.as_secs_f64().into();
+    }
+    lock
 }

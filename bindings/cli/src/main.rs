@@ -1,5 +1,6 @@
 //! `fencelock`: locks for the shell, and a tool for operators.
 
+mod conditions;
 mod doctor;
 mod duration;
 mod exit;
@@ -50,7 +51,7 @@ enum Command {
     Doctor(doctor::Doctor),
     /// Serve the state of all locks to Prometheus
     Exporter(exporter::Exporter),
-    /// Print the SQL that installs or migrates the schema in a PostgreSQL database
+    /// Print the SQL that installs, migrates or repairs the schema in a PostgreSQL database
     PostgresSchema(schema::Schema),
     /// Print the completions for a shell
     Completions {

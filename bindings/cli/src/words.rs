@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fencelock::{Holder, Inspection, Waiter};
 
+use crate::conditions::Transaction;
 use crate::duration;
 use crate::output::visible;
 
@@ -25,12 +26,14 @@ pub(crate) const NOBODY_HOLDS: &str = "nobody holds the lock";
 pub(crate) const NOBODY_HELD: &str = "nobody held the lock";
 pub(crate) const RELEASE_QUESTION: &str = "Release the lock by force?";
 
-/// What a list tells of a lock.
-pub(crate) fn row(lock: &Inspection) -> [String; 5] {
+/// What a list tells of a lock. The `keeper` stands in for a missing holder.
+pub(crate) fn row(lock: &Inspection, keeper: Option<&Transaction>) -> [String; 5] {
     let first = lock.holders.first();
     [
         visible(&lock.name).into_owned(),
-        who_all(&lock.holders),
+        keeper
+            .filter(|_| first.is_none())
+            .map_or_else(|| who_all(&lock.holders), Transaction::name),
         first.and_then(held_for).unwrap_or_default(),
         first.map(fence).unwrap_or_default(),
         lock.waiters.to_string(),

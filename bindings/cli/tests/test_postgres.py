@@ -1,15 +1,17 @@
-"""The command on a PostgreSQL: installing the schema, the variables of libpq, and `doctor`."""
+"""The command on a PostgreSQL: the schema, the variables of libpq, and what keeps locks taken."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from shell import PROGRAM, fencelock
+from screen import Screen
+from shell import PROGRAM, Terminal, fencelock
 
 
 @pytest.fixture
@@ -68,3 +70,101 @@ def test_a_wait_behind_an_open_transaction_names_it(url: str) -> None:
         assert db.stdout.readline() == "a\n"
         waited = fencelock("run", "a", "--url", url, "-w", "1s", "--", "true")
     assert (waited.returncode, "transaction is still open" in waited.stderr) == (75, True)
+
+
+@contextmanager
+def transaction(url: str, sql: str) -> Iterator[int]:
+    """Keeps a transaction open after these statements, and yields the pid of its session."""
+    command = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1", url]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as db:
+        assert db.stdout
+        print(f"BEGIN; {sql}; SELECT 'pid', pg_backend_pid();", file=db.stdin, flush=True)
+        yield next(int(line[4:]) for line in db.stdout if line.startswith("pid|"))
+
+
+def as_app(url: str) -> str:
+    """Installs the schema, and returns the URL of a role that sees nothing of other roles."""
+    psql(url, "CREATE ROLE app LOGIN;" + fencelock("postgres-schema", "--grant", "app").stdout)
+    return f"postgres://app@127.0.0.1:{urlsplit(url).port}/postgres"
+
+
+def outputs(url: str, name: str = "a") -> list[str]:
+    """What `show`, `ls` and `doctor` say."""
+    runs = [fencelock(*words, "--url", url) for words in (["show", name], ["ls"], ["doctor"])]
+    assert [run.returncode for run in runs] == [0, 0, 0], runs
+    return [run.stdout + run.stderr for run in runs]
+
+
+def top_shows(terminal: Terminal, url: str, pattern: str) -> None:
+    screen = Screen(terminal)
+    screen.type(f"{PROGRAM} top --url '{url}'\n")
+    screen.shows(pattern)
+    screen.type("q")
+
+
+TOKEN = "fl1-" + "x" * 22
+
+
+@pytest.mark.parametrize(
+    ("kind", "ending"),
+    [
+        ("", "SELECT fencelock.release('p:a', token, fence) FROM fencelock.lock"),
+        ("", "SELECT fencelock.force_release('p:a')"),
+        ("", "UPDATE fencelock.lock SET until = 1"),
+        (":2", f"SELECT fencelock.release('p:a', '{TOKEN}:2', 0)"),
+    ],
+    ids=["released", "forced", "lapsed", "slot"],
+)
+def test_a_lock_that_only_a_transaction_keeps_is_reported(
+    url: str, kind: str, ending: str, terminal: Terminal
+) -> None:
+    app = as_app(url) + "?prefix=p:"
+    take = f"SELECT fencelock.acquire('p:a', '{TOKEN}{kind}', 600000, '', 0, NULL, NULL)"
+    psql(url, f"SELECT fencelock.use(30000); {take}")
+    # Frameworks make a savepoint of each nested transaction.
+    check = "SAVEPOINT s; SELECT fencelock.check(name, fence) FROM fencelock.lock; RELEASE s"
+    with transaction(url, check) as pid:
+        assert not any(f"transaction {pid}" in said for said in outputs(app))
+        psql(url, ending)
+        for said in outputs(app):
+            assert f"transaction {pid}" in said
+        listed = json.loads(fencelock("ls", "--json", "--url", app).stdout)
+        assert (listed["name"], listed["transaction"]["pid"]) == ("a", pid)
+        assert fencelock("ls", "--json", "b*", "--url", app).stdout == ""
+        top_shows(terminal, app, rf"^a +transaction {pid}")
+    assert not any(f"transaction {pid}" in said for said in outputs(app))
+
+
+def test_the_pause_is_reported_before_and_after_it_has_begun(url: str, terminal: Terminal) -> None:
+    app = as_app(url)
+    psql(url, "SELECT fencelock.use(30000)")
+    assert not any("has recovered" in said for said in outputs(app))
+    # A crash empties this table, and the next request begins the pause.
+    for sql in ["DELETE FROM fencelock.boot", "SELECT fencelock.use(30000)"]:
+        psql(url, sql)
+        for said in outputs(app):
+            assert "has recovered from a crash" in said
+        assert 0 < json.loads(fencelock("show", "a", "--json", "--url", app).stdout)["pause"] <= 30
+    top_shows(terminal, app, "no lock is granted for")
+
+
+def test_a_long_transaction_of_another_role_is_reported(url: str, terminal: Terminal) -> None:
+    app = as_app(url)
+    with transaction(url, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ") as pid:
+        # The superuser sees that it is young.
+        assert not any("has been open" in said for said in outputs(url))
+        traffic = "FOR i IN 1 .. 1500 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP"
+        psql(url, f"DO $$ BEGIN {traffic}; END $$")
+        for said in outputs(app):
+            assert "a transaction has been open" in said
+            assert f"pid {pid}, role postgres" in said
+        top_shows(terminal, app, "a transaction has been open")
+
+
+def test_the_doctor_names_a_missing_part_and_repairs_nothing(url: str) -> None:
+    as_app(url)
+    psql(url, "ALTER TABLE fencelock.lock DROP CONSTRAINT lock_pkey; DROP FUNCTION fencelock.tidy")
+    for _ in range(2):
+        done = fencelock("doctor", "--url", url)
+        assert done.returncode == 1
+        assert "lacks the index lock_pkey, the function tidy" in done.stdout

@@ -11,6 +11,7 @@ use fencelock::{DEFAULT_TTL, Error};
 use serde_json::json;
 
 use crate::Server;
+use crate::conditions::{Info, Watch};
 use crate::duration::{measured, shown};
 use crate::exit::Failure;
 use crate::output::{print, print_json};
@@ -98,6 +99,10 @@ impl Doctor {
                     let info = Info(&info);
                     findings.extend(judge(&server, &info));
                     findings.extend(judge_clock(&info));
+                    if is_postgres {
+                        let conditions = Watch::thorough().settle(&client);
+                        findings.extend(postgres::judge_conditions(&conditions));
+                    }
                     has_store = info.get("schema_version") != Some("0");
                     // PostgreSQL's pause after a crash is the longest TTL that it has ever seen.
                     if let Some(pause) = info.get("longest_ms").and_then(|ms| ms.parse().ok()) {
@@ -134,16 +139,6 @@ impl Doctor {
             }
         }
         Ok(u8::from(findings.iter().any(|finding| finding.level == Level::Wrong)))
-    }
-}
-
-/// What a server says of itself, as lines of `name:value`.
-struct Info<'a>(&'a str);
-
-impl Info<'_> {
-    fn get(&self, name: &str) -> Option<&str> {
-        let mut lines = self.0.lines().filter_map(|line| line.split_once(':'));
-        lines.find(|(key, _)| *key == name).map(|(_, value)| value.trim())
     }
 }
 

@@ -1,12 +1,14 @@
 //! Judges what a PostgreSQL says of itself.
 
 use super::{Finding, Info, good, warning, wrong};
+use crate::conditions::Conditions;
+use crate::output::visible;
 
 /// The remedy for messages that don't arrive.
 pub(super) const WITHOUT_POOLER: &str = "connect to the server itself, or give fencelock a pool of its own: renewals need a free session";
-const GRANT: &str = "as the database's owner, run: fencelock postgres-schema --grant ROLE | psql -v ON_ERROR_STOP=1 URL";
-/// A transaction that is older, in seconds, keeps many dead rows.
-const LONG_TRANSACTION: u64 = 600;
+const GRANT: &str = "as the owner of the schema or the database, run: fencelock postgres-schema --grant ROLE | psql -v ON_ERROR_STOP=1 URL";
+/// From this share of the queue of notifications on, the server warns too.
+const FULL_QUEUE_PERCENT: u64 = 50;
 
 pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let text = |name| info.get(name).unwrap_or_default();
@@ -29,8 +31,16 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     } else if text("may_lock") == "false" {
         findings.push(wrong("this role lacks permissions to take locks".to_owned(), GRANT));
     }
+    let install = format!(
+        "as the role {}, run: fencelock postgres-schema | psql -v ON_ERROR_STOP=1 URL",
+        text("owner")
+    );
+    let (version, newest) = (number("schema_version"), number("client_schema_version"));
+    if version == newest && !text("missing").is_empty() {
+        findings.push(wrong(format!("the schema lacks {}", text("missing")), &install));
+    }
     let (open, most) = (number("connections"), number("max_connections"));
-    let (oldest, pause) = (number("oldest_transaction_s"), number("pause_ms"));
+    let queue = number("notify_queue_percent");
     let warnings = [
         (
             text("push") != "true",
@@ -55,9 +65,9 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
             "raise max_connections, or connect through a pooler",
         ),
         (
-            oldest > LONG_TRANSACTION,
-            format!("a transaction has been open for {oldest} s: the tables of locks grow until it ends"),
-            "find it in pg_stat_activity, and end it",
+            queue >= FULL_QUEUE_PERCENT,
+            format!("the server's NOTIFY queue is {queue} % full: from 90 % on, waiters have to poll"),
+            "end the transaction of the session that listens and does not read; the server's log names it",
         ),
         (
             text("published") == "true",
@@ -65,9 +75,9 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
             "publish your own schemas only (FOR TABLES IN SCHEMA), or install this one on each subscriber",
         ),
         (
-            pause > 0,
-            format!("the server has recovered from a crash or a fail-over, and grants no lock for {pause} ms"),
-            "wait so long: holders claim their leases back meanwhile",
+            has_schema && version < newest,
+            format!("the schema is older than version {newest}: a long transaction slows locks down"),
+            &install,
         ),
     ];
     let applying = warnings.into_iter().filter(|(applies, ..)| *applies);
@@ -79,6 +89,17 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     findings
 }
 
+/// A warning for the pause, for each lock that a transaction keeps, and for each long transaction.
+pub(super) fn judge_conditions(conditions: &Conditions) -> Vec<Finding> {
+    let wait = "wait so long: holders claim their leases back meanwhile";
+    let pause = conditions.pause.iter().map(|pause| warning(pause.to_string(), wait));
+    let kept = conditions.kept.iter().map(|(name, keeper)| {
+        warning(format!("{}: {}", visible(name), keeper.keeps()), keeper.remedy())
+    });
+    let long = conditions.long.iter().map(|long| warning(long.to_string(), long.remedy()));
+    pause.chain(kept).chain(long).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::Level;
@@ -87,7 +108,7 @@ mod tests {
     #[test]
     fn each_risk_is_one_warning() {
         let fine = "push:true\nfsync:on\nautovacuum:on\nmax_connections:100\nconnections:9\n\
-            oldest_transaction_s:1\npublished:false\npause_ms:0";
+            notify_queue_percent:1\npublished:false\nschema_version:4\nclient_schema_version:4";
         let warned = |info: &str| {
             judge("x", &Info(info)).iter().filter(|found| found.level == Level::Warning).count()
         };
@@ -97,9 +118,9 @@ mod tests {
             ("fsync:on", "fsync:off"),
             ("vacuum:on", "vacuum:off"),
             (":9", ":95"),
-            ("_s:1", "_s:999"),
+            ("percent:1", "percent:60"),
             ("published:false", "published:true"),
-            ("_ms:0", "_ms:5"),
+            ("\nschema_version:4", "\nschema_version:2"),
         ] {
             assert_eq!(warned(&fine.replace(good, bad)), 1, "{bad}");
         }

@@ -30,9 +30,12 @@ pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
     let area = frame.area();
     let cells = usize::from(area.width);
     // A low terminal is for the locks.
-    let header = if area.height < 8 { 1 } else { 3 };
+    let notes = u16::try_from(view.notes.len()).unwrap_or(u16::MAX).min(area.height / 4);
+    let header = if area.height < 8 { 1 } else { 3 + notes };
     let [above, middle, below] = Layout::vertical([Length(header), Fill(1), Length(1)]).areas(area);
-    frame.render_widget(Paragraph::new(vec![title(view, cells), totals(view)]), above);
+    let mut head = vec![title(view, cells), totals(view)];
+    head.extend(view.notes.iter().map(|note| fit(note, cells).yellow().bold().into()));
+    frame.render_widget(Paragraph::new(head), above);
     let lines = usize::from(middle.height);
     view.scroll(lines.saturating_sub(1));
     let table = match view.details {

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use fencelock::{Inspection, Waiter};
 
 use super::looking::Look;
+use crate::conditions::Transaction;
 use crate::forcing::has_changed_hands;
 
 /// So many looks at a lock are remembered.
@@ -43,6 +44,8 @@ impl Order {
 #[derive(Debug)]
 pub(super) struct Known {
     pub(super) look: Look,
+    /// The open transaction that kept the lock at the last list.
+    pub(super) keeper: Option<Transaction>,
     /// A bit for each of the last looks: whether it found a new holder. No server counts grants.
     changes: u16,
     /// How many of these bits there are.
@@ -69,7 +72,7 @@ impl Known {
     }
 
     pub(super) fn is_in_use(&self) -> bool {
-        !self.lock().holders.is_empty() || self.lock().waiters > 0
+        !self.lock().holders.is_empty() || self.lock().waiters > 0 || self.keeper.is_some()
     }
 
     /// Whether the name or a label has this text, which is in lower case.
@@ -185,9 +188,13 @@ impl Locks {
                     known.update(look, self.origin);
                     known
                 }
-                None => {
-                    Known { since: Since::of(&look, self.origin), look, changes: 0, compared: 0 }
-                }
+                None => Known {
+                    since: Since::of(&look, self.origin),
+                    look,
+                    keeper: None,
+                    changes: 0,
+                    compared: 0,
+                },
             });
         }
         for (name, mut known) in before {
@@ -199,6 +206,12 @@ impl Locks {
             }
         }
         self.known.sort_by(|a, b| a.lock().name.cmp(&b.lock().name));
+    }
+
+    pub(super) fn set_keepers(&mut self, kept: &BTreeMap<String, Transaction>) {
+        for known in &mut self.known {
+            known.keeper = kept.get(&known.look.lock.name).cloned();
+        }
     }
 
     /// The indexes of the locks that are in use and mention `filter`, and of `kept`, in order.

@@ -13,8 +13,9 @@ use fencelock::blocking::Client;
 use fencelock::{Error, Inspection, Waiter};
 
 use super::{News, Subject};
+use crate::conditions::{Conditions, Watch};
 use crate::forcing::release_shown;
-use crate::look::living;
+use crate::look::{self, living};
 
 /// A pause is so many times as long as the look before it.
 const REST: u32 = 19;
@@ -43,7 +44,7 @@ impl Look {
 
 pub(super) enum Report {
     /// All locks that were in use at this moment.
-    All(Vec<Look>, Instant),
+    All(Vec<Look>, Conditions, Instant),
     Some(Vec<Look>),
     ListFailed(Error),
     LookFailed(Error),
@@ -62,8 +63,9 @@ impl Lookout {
     pub(super) fn begin(client: &Client, subject: &Subject, news: Sender<News>) -> Self {
         let focus = Arc::<Mutex<Vec<String>>>::default();
         let (lister, all) = (client.clone(), subject.clone());
+        let mut watch = Watch::new();
         repeat(subject.interval, news.clone(), move || {
-            Some(list(&lister, &all).map_err(Report::ListFailed))
+            Some(list(&lister, &all, &mut watch).map_err(Report::ListFailed))
         });
         let (looker, wanted) = (client.clone(), focus.clone());
         repeat(STEP, news.clone(), move || {
@@ -104,7 +106,7 @@ fn release(client: &Client, shown: &Inspection) -> String {
 fn repeat(
     interval: Duration,
     news: Sender<News>,
-    ask: impl Fn() -> Option<Result<Report, Report>> + Send + 'static,
+    mut ask: impl FnMut() -> Option<Result<Report, Report>> + Send + 'static,
 ) {
     thread::spawn(move || {
         let mut pace = Pace::default();
@@ -136,9 +138,10 @@ impl Pace {
     }
 }
 
-fn list(client: &Client, subject: &Subject) -> Result<Report, Error> {
+fn list(client: &Client, subject: &Subject, watch: &mut Watch) -> Result<Report, Error> {
     let at = Instant::now();
-    let found = client.list(&subject.pattern, subject.limit)?;
+    let conditions = watch.ask(client);
+    let found = look::list(client, &subject.pattern, subject.limit, &conditions)?;
     let mut looks: Vec<_> = found.into_iter().map(|lock| Look { lock, queue: None, at }).collect();
     let mut wanted: Vec<_> = looks.iter_mut().filter(|look| look.lock.waiters > 0).collect();
     wanted.sort_by_key(|look| Reverse(look.lock.waiters));
@@ -148,7 +151,7 @@ fn list(client: &Client, subject: &Subject) -> Result<Report, Error> {
     for (listed, look) in wanted.into_iter().zip(fresh) {
         *listed = look;
     }
-    Ok(Report::All(looks, at))
+    Ok(Report::All(looks, conditions, at))
 }
 
 fn look(client: &Client, name: &str) -> Result<Look, Error> {

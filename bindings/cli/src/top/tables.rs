@@ -58,7 +58,7 @@ pub(super) fn list(view: &View, cells: usize) -> Vec<Line<'static>> {
     };
     let selected = view.selected().map(|known| &known.lock().name);
     let row = |known: &Known| {
-        let [name, holder, held, fence, waiters] = words::row(known.lock());
+        let [name, holder, held, fence, waiters] = words::row(known.lock(), known.keeper.as_ref());
         let changes = match known.changes() {
             (0, _) => String::new(),
             (changes, looks) => format!("{changes}/{looks}"),
@@ -110,6 +110,7 @@ fn clients(known: &Known, cells: usize) -> Vec<Line<'static>> {
         let texts = [words::time(holder.held), words::time(holder.remaining), words::fence(holder)];
         lines.push(line(&words::who(holder), &texts).into());
     }
+    lines.extend(known.keeper.iter().map(|keeper| fit(&keeper.keeps(), cells).into()));
     if lock.waiters > 0 {
         lines.extend([Line::default(), heading(line(WAITER, &headings[..1]))]);
     }

@@ -10,6 +10,7 @@ use ratatui::crossterm::event::KeyCode;
 use super::looking::{Look, Report};
 use super::view::View;
 use super::{INTERVAL, Order, Subject, draw, keys};
+use crate::conditions::Conditions;
 
 fn view() -> View {
     let subject = Subject { pattern: "*".into(), limit: 9, order: Order::For, interval: INTERVAL };
@@ -35,7 +36,11 @@ fn rows(view: &mut View) -> Vec<String> {
 fn everything_is_drawn_at_any_size() {
     let (client, _leases) = held("memory:sizes", ["a", "錠前"]);
     let (mut view, now) = (view(), Instant::now());
-    view.note(Report::All(vec![look(&client, "a", now), look(&client, "錠前", now)], now));
+    view.note(Report::All(
+        vec![look(&client, "a", now), look(&client, "錠前", now)],
+        Conditions::default(),
+        now,
+    ));
     view.note(Report::LookFailed(client.inspect("").unwrap_err()));
     let letters = "?xfn/前".chars().map(KeyCode::Char);
     for code in [KeyCode::End, KeyCode::Enter, KeyCode::End].into_iter().chain(letters) {
@@ -56,7 +61,7 @@ fn a_fresh_look_moves_no_row_and_a_slow_list_does_not_undo_it() {
     let list = |at| {
         // The holder of "b" is the younger one, however long this takes.
         let b = look(&client, "b", at);
-        Report::All(vec![look(&client, "a", at), b], at)
+        Report::All(vec![look(&client, "a", at), b], Conditions::default(), at)
     };
     view.note(list(now));
     view.note(Report::Some(vec![look(&client, "a", now + INTERVAL * 60)]));

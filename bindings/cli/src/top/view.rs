@@ -22,6 +22,8 @@ pub(super) struct View {
     pub(super) subject: Subject,
     pub(super) filter: String,
     pub(super) totals: Totals,
+    /// What the last list has found of the server as a whole.
+    pub(super) notes: Vec<String>,
     /// When the last list was begun.
     pub(super) listed: Option<Instant>,
     /// Why the last list has failed, and why the last look at the locks on the screen.
@@ -49,6 +51,7 @@ impl View {
             subject,
             filter: String::new(),
             totals: Totals::default(),
+            notes: Vec::new(),
             listed: None,
             list_failure: None,
             look_failure: None,
@@ -65,8 +68,10 @@ impl View {
 
     pub(super) fn note(&mut self, report: Report) {
         match report {
-            Report::All(looks, at) => {
+            Report::All(looks, conditions, at) => {
                 self.locks.replace(looks, at, self.selected.as_deref());
+                self.locks.set_keepers(&conditions.kept);
+                self.notes = conditions.notes();
                 (self.listed, self.list_failure) = (Some(at), None);
                 self.arrange();
             }

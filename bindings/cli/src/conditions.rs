@@ -1,0 +1,242 @@
+//! What holds up locks on a PostgreSQL besides their holders: the pause after a crash, and open
+//! transactions. `show`, `ls`, `top` and `doctor` report it.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fencelock::blocking::Client;
+use serde_json::Value;
+
+use crate::duration::shown;
+use crate::output::visible;
+
+/// A transaction that is older keeps many dead rows.
+const LONG: Duration = Duration::from_secs(600);
+/// The server hides the age of another role's transaction. Such a transaction is reported if it
+/// outlasts this time, and if enough later transactions have begun.
+const WATCHED: Duration = Duration::from_secs(1);
+/// The number of later transactions that is enough. With it, `show` and `ls` seldom have to wait.
+const MANY_LATER: u64 = 1000;
+/// At most this many long transactions are reported.
+const LONG_REPORTED: usize = 3;
+
+/// What a server says of itself, as lines of `name:value`.
+pub(crate) struct Info<'a>(pub(crate) &'a str);
+
+impl Info<'_> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        let mut lines = self.0.lines().filter_map(|line| line.split_once(':'));
+        lines.find(|(key, _)| *key == name).map(|(_, value)| value.trim())
+    }
+
+    /// The items of a value that is an array in JSON.
+    fn items(&self, name: &str) -> Vec<Value> {
+        self.get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+}
+
+/// The conditions of a server. Other servers than PostgreSQL have none.
+#[derive(Debug, Default)]
+pub(crate) struct Conditions {
+    pub(crate) pause: Option<Pause>,
+    /// The locks or slots whose lease has ended, and which a transaction keeps taken. The names lack
+    /// the client's prefix.
+    pub(crate) kept: BTreeMap<String, Transaction>,
+    pub(crate) long: Vec<LongTransaction>,
+    /// Why the conditions could not be read.
+    failure: Option<String>,
+}
+
+/// Reads a server's conditions, and remembers since when it has seen each transaction whose age
+/// the server hides.
+pub(crate) struct Watch {
+    /// Such a transaction is not worth reporting with fewer later ones.
+    least_later: u64,
+    first_seen: BTreeMap<String, Instant>,
+    /// True if the last report had a transaction that only needs to last a little longer.
+    is_undecided: bool,
+}
+
+impl Watch {
+    pub(crate) fn new() -> Self {
+        Self { least_later: MANY_LATER, first_seen: BTreeMap::new(), is_undecided: false }
+    }
+
+    /// For `doctor`, which also reports a transaction on a quiet server.
+    pub(crate) fn thorough() -> Self {
+        Self { least_later: 0, ..Self::new() }
+    }
+
+    /// Asks until the transactions of the first answer have ended, or have lasted long enough.
+    pub(crate) fn settle(mut self, client: &Client) -> Conditions {
+        let mut conditions = self.ask(client);
+        let begun = Instant::now();
+        let mut is_over = false;
+        while self.is_undecided && !is_over {
+            thread::sleep(WATCHED / 10);
+            is_over = begun.elapsed() >= WATCHED;
+            conditions = self.ask(client);
+        }
+        conditions
+    }
+
+    /// Asks once. A failure becomes a note, as the locks are worth showing all the same.
+    pub(crate) fn ask(&mut self, client: &Client) -> Conditions {
+        self.is_undecided = false;
+        if !client.server().starts_with("postgres:") {
+            return Conditions::default();
+        }
+        let report: String = match client.server_info() {
+            Ok(reports) => reports.into_iter().map(|(_, report)| report).collect(),
+            Err(error) => {
+                return Conditions { failure: Some(error.to_string()), ..Conditions::default() };
+            }
+        };
+        let info = Info(&report);
+        let pause = |name, has_begun| {
+            let ms = info.get(name)?.parse().ok().filter(|&ms| ms > 0)?;
+            Some(Pause { remaining: Duration::from_millis(ms), has_begun })
+        };
+        let kept = |item: &Value| {
+            let name = item["name"].as_str()?.strip_prefix(client.prefix())?;
+            Some((name.to_owned(), Transaction::read(item)))
+        };
+        Conditions {
+            pause: pause("pause_ms", true).or_else(|| pause("coming_pause_ms", false)),
+            kept: info.items("kept").iter().filter_map(kept).collect(),
+            long: self.long_transactions(&info),
+            failure: None,
+        }
+    }
+
+    fn long_transactions(&mut self, info: &Info<'_>) -> Vec<LongTransaction> {
+        let (before, now) = (std::mem::take(&mut self.first_seen), Instant::now());
+        let mut long = Vec::new();
+        for item in info.items("transactions") {
+            let id = item["id"].to_string();
+            let seen = before.get(&id).copied().unwrap_or(now);
+            self.first_seen.insert(id, seen);
+            let known = item["seconds"].as_i64().map(|seconds| seconds.max(0).unsigned_abs());
+            let (age, is_age_known) =
+                (known.map_or(now - seen, Duration::from_secs), known.is_some());
+            let later = item["later"].as_u64().unwrap_or(0);
+            let is_suspect = !is_age_known && later >= self.least_later;
+            self.is_undecided |= is_suspect && age < WATCHED;
+            if age > LONG || is_suspect && age >= WATCHED {
+                let role = item["role"].as_str().unwrap_or_default().to_owned();
+                let transaction = Transaction::read(&item);
+                long.push(LongTransaction { transaction, role, age, is_age_known, later });
+            }
+        }
+        long.truncate(LONG_REPORTED);
+        long
+    }
+}
+
+impl Conditions {
+    /// What concerns all locks, in one line each.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let failure = self.failure.iter().map(|why| {
+            format!("a pause or an open transaction would not be shown: {}", visible(why))
+        });
+        let pause = self.pause.iter().map(Pause::to_string);
+        failure.chain(pause).chain(self.long.iter().map(LongTransaction::to_string)).collect()
+    }
+}
+
+/// The pause after a crash or a fail-over.
+#[derive(Debug)]
+pub(crate) struct Pause {
+    pub(crate) remaining: Duration,
+    /// False until a client's request begins the pause.
+    has_begun: bool,
+}
+
+impl Display for Pause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let from = if self.has_begun { "" } else { " from the next request on" };
+        write!(
+            f,
+            "pause: no lock is granted for {}{from}, as the server has recovered from a crash, a \
+             fail-over or a repair",
+            shown(self.remaining)
+        )
+    }
+}
+
+/// An open transaction. The server may name neither its session nor its prepared form.
+#[derive(Clone, Debug)]
+pub(crate) struct Transaction {
+    /// The process of its session.
+    pub(crate) pid: Option<u64>,
+    /// The name under which it is prepared.
+    pub(crate) gid: Option<String>,
+}
+
+impl Transaction {
+    fn read(item: &Value) -> Self {
+        Self { pid: item["pid"].as_u64(), gid: item["gid"].as_str().map(str::to_owned) }
+    }
+
+    /// Its name in a column of holders: two words, like `lease 3f9c01ab`.
+    pub(crate) fn name(&self) -> String {
+        match (self.pid, &self.gid) {
+            (_, Some(_)) => "prepared transaction".to_owned(),
+            (Some(pid), None) => format!("transaction {pid}"),
+            (None, None) => "unknown transaction".to_owned(),
+        }
+    }
+
+    pub(crate) fn keeps(&self) -> String {
+        format!("a lease has ended, but the {} is still open and keeps it taken", self.name())
+    }
+
+    pub(crate) fn remedy(&self) -> String {
+        match (self.pid, &self.gid) {
+            (_, Some(gid)) => {
+                format!(
+                    "to end it: COMMIT or ROLLBACK PREPARED '{}'",
+                    visible(gid).replace('\'', "''")
+                )
+            }
+            (Some(pid), None) => format!("to end it: SELECT pg_terminate_backend({pid})"),
+            (None, None) => "find it by the query in docs/postgres-operations.md".to_owned(),
+        }
+    }
+}
+
+/// A transaction that keeps dead rows.
+#[derive(Debug)]
+pub(crate) struct LongTransaction {
+    transaction: Transaction,
+    role: String,
+    age: Duration,
+    /// False if the server hides the age, which then counts from the first report.
+    is_age_known: bool,
+    /// The number of transactions whose dead rows it keeps.
+    later: u64,
+}
+
+impl LongTransaction {
+    pub(crate) fn remedy(&self) -> String {
+        let see = "to see its age: GRANT pg_read_all_stats TO this role\n";
+        format!("{}{}", if self.is_age_known { "" } else { see }, self.transaction.remedy())
+    }
+}
+
+impl Display for LongTransaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let age = shown(self.age) + if self.is_age_known { "" } else { " or more" };
+        let session =
+            self.transaction.pid.map_or("prepared".to_owned(), |pid| format!("pid {pid}"));
+        write!(
+            f,
+            "a transaction has been open for {age} ({session}, role {}), and keeps the dead rows of {} \
+             later ones: the tables of locks grow until it ends",
+            visible(&self.role),
+            self.later
+        )
+    }
+}
