@@ -82,7 +82,7 @@ impl Watch {
         conditions
     }
 
-    /// Asks once. A failure becomes a note, as the locks are worth showing all the same.
+    /// Asks once. A failure becomes a note, as the locks are still worth showing.
     pub(crate) fn ask(&mut self, client: &Client) -> Conditions {
         self.is_undecided = false;
         if !client.server().starts_with("postgres:") {
