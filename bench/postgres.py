@@ -1,6 +1,6 @@
 """Ours beside advisory locks and ShedLock on one PostgreSQL, as Markdown tables.
 
-It takes 4 minutes at most, and runs no cargo: see "On PostgreSQL" in bench/README.md.
+It takes 5 minutes at most, and runs no cargo: see "On PostgreSQL" in bench/README.md.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from harness.child import Failed
 from harness.contenders import Contender, build, not_installed
 from harness.entrant import Entrant
 from harness.figures import head, percentile, row
-from harness.postgres import contenders, turns
+from harness.postgres import contenders, long_transaction, turns
 from harness.postgres.contenders import ADVISORY, CHECKS, FLOOR, PYTHON, RUST
 from harness.postgres.server import Postgres
 from harness.postgres.turns import PROCESSES, TTL_S, WAITERS
 
 SERVER_CORE, CLIENT_CORE = min(pinned.ALLOWED), max(pinned.ALLOWED)
-LIMIT_S = 235
+LIMIT_S = 295
 LEAST_ROUNDS = 3
 # Twenty processes of Java or of ActiveRecord take too long to start and to warm up.
 SPREAD = (RUST, PYTHON, ADVISORY)
@@ -183,6 +183,16 @@ def checks(run: Run) -> None:
     )
 
 
+def long_transactions(run: Run) -> None:
+    timed, between = (20, 20) if run.quick else (400, 3_000)
+    rows = []
+    for about, workload in long_transaction.WORKLOADS.items():
+        usual, late = long_transaction.measure(run.server, workload, timed, between)
+        rows.append([about, ms(usual), ms(late), f"{late / usual:.2f}"])
+    heads = ["as usual", f"after {between:,} rounds in a long transaction", "ratio"]
+    table(["the server's processor time for an acquire and release, ms", *heads], rows)
+
+
 def renewals(run: Run) -> None:
     rows = []
     for name, leases in [(RUST, 1_000)] if run.quick else LEASES:
@@ -209,6 +219,7 @@ MEASURES = {
     "hand-off": hand_offs,
     "waiters": waiters,
     "check": checks,
+    "long-transaction": long_transactions,
     "renewal": renewals,
 }
 

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import os
 import subprocess
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from harness import pinned
 
 DURABILITY = ("fsync", "synchronous_commit", "full_page_writes")
+PSQL = [
+    str(Path(os.environ.get("FENCELOCK_POSTGRES_BIN", "")) / "psql"),
+    *("-XAtq", "-v", "ON_ERROR_STOP=1"),
+]
 
 
 class Postgres:
@@ -24,9 +29,7 @@ class Postgres:
         self._postmaster = (self._data / "postmaster.pid").read_text().split()[0]
 
     def sql(self, *statements: str) -> str:
-        psql = Path(os.environ.get("FENCELOCK_POSTGRES_BIN", "")) / "psql"
-        command = [str(psql), "-XAtq", "-v", "ON_ERROR_STOP=1", self._url]
-        command += [f"--command={statement}" for statement in statements]
+        command = [*PSQL, self._url, *(f"--command={statement}" for statement in statements)]
         return subprocess.check_output(command, text=True).strip()
 
     def new_database(self) -> str:
@@ -34,6 +37,16 @@ class Postgres:
         self._databases += 1
         self.sql(f"CREATE DATABASE bench{self._databases}")
         return f"{self._url.rpartition('/')[0]}/bench{self._databases}"
+
+    @contextmanager
+    def open_transaction(self, url: str) -> Iterator[None]:
+        """Keeps a snapshot of that database, as a dump does."""
+        pipe = subprocess.PIPE
+        with subprocess.Popen([*PSQL, url], stdin=pipe, stdout=pipe, text=True) as psql:
+            print("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1;", file=psql.stdin, flush=True)
+            if not psql.stdout or psql.stdout.readline() != "1\n":
+                raise RuntimeError("psql began no transaction")
+            yield
 
     def make_durable(self) -> None:
         """Takes back the tests' `fsync=off`."""
