@@ -9,10 +9,18 @@ import test_c
 import test_go_java_ruby
 import test_monitoring
 import test_postgres
+import test_postgres_schema
 import test_services
 from pages import ROOT, all_examples, marked
 
-MODULES = [test_c, test_go_java_ruby, test_monitoring, test_postgres, test_services]
+MODULES = [
+    test_c,
+    test_go_java_ruby,
+    test_monitoring,
+    test_postgres,
+    test_postgres_schema,
+    test_services,
+]
 # Examples that this suite only compares with their files.
 COMPARED_ONLY = {
     # KotlinTest.kt runs it.
