@@ -54,7 +54,8 @@ fn assert_cost_stays(first: &str, calls: &[&str]) {
     long.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT");
     buffers(&mut session, calls, 601, 3000);
     let late = buffers(&mut session, calls, 3601, 200);
-    assert!(normal > 1000 && late < 2 * normal, "{normal} buffers, and {late} in the end");
+    // The promise is twice the cost, for a transaction that stays open much longer.
+    assert!(normal > 1000 && late < normal * 3 / 2, "{normal} buffers, and {late} in the end");
 }
 
 #[test]

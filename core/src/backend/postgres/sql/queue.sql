@@ -86,7 +86,7 @@ END $$;
 
 -- Finds the slot that a token would get among the sharers: -1 if there is no room, -2 if they are of another kind.
 CREATE OR REPLACE FUNCTION fencelock.room(INOUT r fencelock.lock, t text, now bigint, OUT slot integer) LANGUAGE plpgsql AS $$
-DECLARE slots integer := fencelock.slots(t);
+DECLARE slots integer := fencelock.slots(t); sharers fencelock.sharer[]; needs_sweep boolean;
 BEGIN
     slot := 0;
     IF r.sharing = 0 OR slots = 0 AND r.reading AND r.sharing < 10000 THEN RETURN; END IF;
@@ -97,11 +97,13 @@ BEGIN
         END IF;
         RETURN;
     END IF;
-    r := fencelock.sweep(r, now);
+    sharers := fencelock.sharers(r);
+    SELECT count(*), bool_or(until <= now OR until > fencelock.clock() + ttl * 1000) INTO r.sharing, needs_sweep FROM unnest(sharers);
+    IF needs_sweep THEN r := fencelock.sweep(r, now); sharers := fencelock.sharers(r); END IF;
     IF r.sharing >= (CASE slots WHEN 0 THEN 10000 ELSE slots END) THEN
         slot := -1;
     ELSIF slots > 0 THEN
-        SELECT min(i) INTO slot FROM generate_series(0, r.sharing) i WHERE i NOT IN (SELECT s.slot FROM unnest(fencelock.sharers(r)) s);
+        SELECT min(i) INTO slot FROM generate_series(0, r.sharing) i WHERE i NOT IN (SELECT s.slot FROM unnest(sharers) s);
     END IF;
 END $$;
 
