@@ -24,21 +24,7 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
         text("postgres_version"),
         if text("encrypted") == "true" { "by" } else { "without" }
     ))];
-    if !has_schema && text("may_install") == "true" {
-        findings.push(good("the first client installs the schema".to_owned()));
-    } else if !has_schema {
-        findings.push(wrong("this role may not install the schema".to_owned(), GRANT));
-    } else if text("may_lock") == "false" {
-        findings.push(wrong("this role lacks permissions to take locks".to_owned(), GRANT));
-    }
-    let install = format!(
-        "as the role {}, run: fencelock postgres-schema | psql -v ON_ERROR_STOP=1 URL",
-        text("owner")
-    );
-    let (version, newest) = (number("schema_version"), number("client_schema_version"));
-    if version == newest && !text("missing").is_empty() {
-        findings.push(wrong(format!("the schema lacks {}", text("missing")), &install));
-    }
+    findings.extend(judge_schema(info));
     let (open, most) = (number("connections"), number("max_connections"));
     let queue = number("notify_queue_percent");
     let warnings = [
@@ -74,11 +60,6 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
             "a publication has the tables of locks: a subscriber without them stops".to_owned(),
             "publish your own schemas only (FOR TABLES IN SCHEMA), or install this one on each subscriber",
         ),
-        (
-            has_schema && version < newest,
-            format!("the schema is older than version {newest}: a long transaction slows locks down"),
-            &install,
-        ),
     ];
     let applying = warnings.into_iter().filter(|(applies, ..)| *applies);
     findings.extend(applying.map(|(_, what, remedy)| warning(what, remedy)));
@@ -86,6 +67,35 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
         "after a crash or a fail-over, no lock is granted for {} ms, the longest TTL so far",
         number("longest_ms")
     )));
+    findings
+}
+
+/// Whether the schema is there, complete, current, and open to this role.
+fn judge_schema(info: &Info<'_>) -> Vec<Finding> {
+    let text = |name| info.get(name).unwrap_or_default();
+    let [version, newest] =
+        ["schema_version", "client_schema_version"].map(|name| text(name).parse::<u32>().ok());
+    if version == Some(0) {
+        return vec![if text("may_install") == "true" {
+            good("the first client installs the schema".to_owned())
+        } else {
+            wrong("this role may not install the schema".to_owned(), GRANT)
+        }];
+    }
+    let mut findings = Vec::new();
+    if text("may_lock") == "false" {
+        findings.push(wrong("this role lacks permissions to take locks".to_owned(), GRANT));
+    }
+    let install = format!(
+        "as the role {}, run: fencelock postgres-schema | psql -v ON_ERROR_STOP=1 URL",
+        text("owner")
+    );
+    if version < newest {
+        let what = "the schema is older than this program's: a long transaction slows locks down";
+        findings.push(warning(what.to_owned(), install));
+    } else if version == newest && !text("missing").is_empty() {
+        findings.push(wrong(format!("the schema lacks {}", text("missing")), &install));
+    }
     findings
 }
 

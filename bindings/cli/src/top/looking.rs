@@ -44,7 +44,7 @@ impl Look {
 
 pub(super) enum Report {
     /// All locks that were in use at this moment.
-    All(Vec<Look>, Conditions, Instant),
+    All(Vec<Look>, Box<Conditions>, Instant),
     Some(Vec<Look>),
     ListFailed(Error),
     LookFailed(Error),
@@ -151,7 +151,7 @@ fn list(client: &Client, subject: &Subject, watch: &mut Watch) -> Result<Report,
     for (listed, look) in wanted.into_iter().zip(fresh) {
         *listed = look;
     }
-    Ok(Report::All(looks, conditions, at))
+    Ok(Report::All(looks, Box::new(conditions), at))
 }
 
 fn look(client: &Client, name: &str) -> Result<Look, Error> {

@@ -10,7 +10,6 @@ use ratatui::crossterm::event::KeyCode;
 use super::looking::{Look, Report};
 use super::view::View;
 use super::{INTERVAL, Order, Subject, draw, keys};
-use crate::conditions::Conditions;
 
 fn view() -> View {
     let subject = Subject { pattern: "*".into(), limit: 9, order: Order::For, interval: INTERVAL };
@@ -38,7 +37,7 @@ fn everything_is_drawn_at_any_size() {
     let (mut view, now) = (view(), Instant::now());
     view.note(Report::All(
         vec![look(&client, "a", now), look(&client, "錠前", now)],
-        Conditions::default(),
+        Box::default(),
         now,
     ));
     view.note(Report::LookFailed(client.inspect("").unwrap_err()));
@@ -61,7 +60,7 @@ fn a_fresh_look_moves_no_row_and_a_slow_list_does_not_undo_it() {
     let list = |at| {
         // The holder of "b" is the younger one, however long this takes.
         let b = look(&client, "b", at);
-        Report::All(vec![look(&client, "a", at), b], Conditions::default(), at)
+        Report::All(vec![look(&client, "a", at), b], Box::default(), at)
     };
     view.note(list(now));
     view.note(Report::Some(vec![look(&client, "a", now + INTERVAL * 60)]));
