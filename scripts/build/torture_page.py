@@ -1,7 +1,8 @@
 """Puts the results of torture runs into docs/bench/torture.md: torture_page.py REPORT.json…
 
 Each report is what `make torture REPORT=FILE` wrote. The table and the figures between the marks
-are replaced; nothing is taken from anywhere else.
+are replaced; nothing is taken from anywhere else. PostgreSQL has a table of its own, as its runs
+have other faults and one more check. A table for which no report is given stays as it is.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Any
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "bench" / "torture.md"
 BEGIN, END = "<!-- results: scripts/build/torture_page.py -->", "<!-- end of results -->"
+BEGIN_POSTGRES = "<!-- results on PostgreSQL: scripts/build/torture_page.py -->"
 
 Report = dict[str, Any]
 
@@ -57,7 +59,7 @@ def results(reports: list[Report]) -> str:
         " | old tokens rejected; updates lost without the check | longest recovery | violations |",
         "|" + "---|" * 11,
         *(row(server, of_server) for server, of_server in by_server.items()),
-        row("all", reports),
+        *([row("all", reports)] if len(by_server) > 1 else []),
     ]
     faults: Counter[str] = Counter()
     losses: Counter[str] = Counter()
@@ -84,9 +86,14 @@ def main() -> None:
     reports = [json.loads(Path(name).read_text()) for name in sys.argv[1:]]
     if not reports:
         sys.exit(__doc__)
-    before, rest = PAGE.read_text().split(BEGIN)
-    after = rest.split(END)[1]
-    PAGE.write_text(f"{before}{BEGIN}\n{results(reports)}\n{END}{after}")
+    tables: dict[str, list[Report]] = {}
+    for report in reports:
+        begin = BEGIN_POSTGRES if report["server"].startswith("PostgreSQL") else BEGIN
+        tables.setdefault(begin, []).append(report)
+    for begin, of_table in tables.items():
+        before, rest = PAGE.read_text().split(begin)
+        after = rest.split(END, 1)[1]
+        PAGE.write_text(f"{before}{begin}\n{results(of_table)}\n{END}{after}")
 
 
 if __name__ == "__main__":
