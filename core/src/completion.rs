@@ -6,6 +6,9 @@
 //! the engine's thread. It must be quick and must not block: put the outcome where the loop finds
 //! it, and wake the loop. It runs once, unless the operation is cancelled first, the loop is
 //! dropped or the process forks.
+//!
+//! An acquire's caller may run long after its callback. So it has to [`accept`](Lease::accept) the
+//! lease when it runs, and to [resume](Lease::begin_resume) the acquire if that fails.
 
 use std::future::Future;
 use std::time::Duration;
@@ -23,7 +26,8 @@ use crate::process::event_loop::EventLoop;
 use crate::process::fork::Native;
 use crate::session::Outcome;
 use crate::session::calls::{
-    OnLoop, a_moment_passed, acquire, acquire_by, acquire_one, begin_here, busy, terms,
+    OnLoop, a_moment_passed, acquire, acquire_by, acquire_one, begin_here, busy, resume, taken,
+    terms,
 };
 use crate::session::lease::Watch;
 
@@ -79,6 +83,14 @@ impl From<Doing> for Operation {
 /// The error of a call on a lease that was released before, for bindings that keep no such lease.
 pub fn released(lock: &str) -> Error {
     machine::released(lock)
+}
+
+/// The outcome of a single attempt, whose caller takes a busy lock for no error.
+fn tried(mut outcome: Outcome) -> Result<Option<Lease>> {
+    if let Ok(Some(lease)) = &mut outcome {
+        lease.was_tried = true;
+    }
+    outcome.map(|lease| lease.map(Lease))
 }
 
 /// Carries an operation out in the engine.
@@ -245,7 +257,12 @@ impl Lock {
         let (since, patience) = (Moment::now(), lock::patience(timeout));
         if self.0.can_attempt_on_thread() {
             match begin_here(description, patience, &mut a_moment_passed()).map_err(at)? {
-                Ok(Ok(Some(lease))) => return Ok(Started::Done(Lease(lease))),
+                Ok(Ok(Some(lease))) if lease.accept() => return Ok(Started::Done(Lease(lease))),
+                Ok(Ok(Some(lease))) => {
+                    let done = done();
+                    return begin(resume(&lease)?, |lease| done(lease.map(Lease)))
+                        .map(Started::Begun);
+                }
                 Ok(Ok(None)) => return Err(at(busy())),
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && patience.waits() => {}
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {
@@ -290,12 +307,38 @@ impl Lock {
         within: Option<Duration>,
         done: impl FnOnce(Result<Option<Lease>>) + Send + 'static,
     ) -> Result<Operation> {
-        let done = |outcome: Outcome| done(outcome.map(|lease| lease.map(Lease)));
+        let done = |outcome: Outcome| done(tried(outcome));
         begin_acquire(event_loop, self, terms(lock::once(within), Counted::Whole), done)
     }
 }
 
 impl Lease {
+    /// Whether the acquire may return this lease. Call it when the acquire's caller runs again,
+    /// before any other use of the lease. It is false for the offer of a lock with a fixed expiry,
+    /// and for a lease that has ended meanwhile.
+    #[doc(hidden)]
+    pub fn accept(&self) -> bool {
+        self.0.accept()
+    }
+
+    /// Continues the acquire whose lease was not accepted, within its time limit. This lease is over.
+    /// The outcome is that of the acquire: it is `None` only for [`Lock::begin_try_acquire`].
+    ///
+    /// # Errors
+    ///
+    /// Without calling back, `NotHeld` if the lease was released or resumed before.
+    #[doc(hidden)]
+    pub fn begin_resume(
+        &self,
+        done: impl FnOnce(Result<Option<Self>>) + Send + 'static,
+    ) -> Result<Operation> {
+        if self.0.was_tried {
+            begin(resume(&self.0)?, |lease| done(tried(taken(machine::ONCE, lease))))
+        } else {
+            begin(resume(&self.0)?, |lease| done(lease.map(|lease| Some(Self(lease)))))
+        }
+    }
+
     /// As [`release`](Self::release). The lease is not held any more when this returns, and the
     /// release can't be cancelled. With a `limit` the outcome after so long is `Unavailable`, and
     /// the release goes on.

@@ -1,26 +1,73 @@
-//! What the drop-ins for other lock libraries need: leases that any process renews and releases by
+//! What the drop-ins for other lock libraries need: locks that any process changes and releases by
 //! their owner token.
 
 use std::time::Duration;
 
 use crate::backend::Interrupt;
 use crate::base::error::Result;
+use crate::base::expiry::TokenAction;
 use crate::blocking::{Client, Lease};
 use crate::completion::Operation;
+use crate::decisions::machine::TokenRequest;
 use crate::process::event_loop::EventLoop;
-use crate::session::by_token::ByToken;
+use crate::session::by_token;
 
 #[doc(hidden)]
 impl Lease {
     /// The owner token, which is the value of the lock's key on Redis. It is a secret: a client
-    /// that has it can release the lock.
+    /// that has it can release the lock. Bytes of a chosen token that are not UTF-8 are replaced.
     pub fn owner_token(&self) -> String {
-        self.0.token().reveal()
+        self.0.owner_token()
     }
 }
 
 #[doc(hidden)]
 impl Client {
+    /// Acts on a lock if this [owner token](Lease::owner_token) holds it. Its holder has to abandon
+    /// the lease first. Returns `None` if the token does not hold the lock. Otherwise it returns for
+    /// how long the lock is held, from the start of this call: zero after a release, and
+    /// `Duration::MAX` without an expiry.
+    ///
+    /// While the server is unreachable, the request is retried for `outage`, by default the response
+    /// timeout. After an interrupt, it may still be carried out.
+    ///
+    /// # Errors
+    ///
+    /// As [`force_release`](Self::force_release). `Unsupported` on `ZooKeeper`, and for an expiry
+    /// that only an exclusive lock on Redis can have. `Unavailable` if fewer replicas have a new
+    /// expiry than the URL's `min_replicas`. It is ambiguous if the reply is lost to a request that
+    /// must not be repeated: `Add`, `ReleaseHolder`, and `Release` of a chosen token.
+    pub fn token_action(
+        &self,
+        name: &str,
+        token: &[u8],
+        action: TokenAction,
+        outage: Option<Duration>,
+        interrupt: Option<Interrupt<'_>>,
+    ) -> Result<Option<Duration>> {
+        let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
+        by_token::block(&self.0.shared, request, interrupt)
+    }
+
+    /// As [`token_action`](Self::token_action). The request can't be cancelled.
+    ///
+    /// # Errors
+    ///
+    /// Without calling back: `InvalidArgument`, `Unsupported` and `Closed`.
+    pub fn begin_token_action(
+        &self,
+        event_loop: &EventLoop,
+        name: &str,
+        token: &[u8],
+        action: TokenAction,
+        outage: Option<Duration>,
+        done: impl FnOnce(Result<Option<Duration>>) + Send + 'static,
+    ) -> Result<Operation> {
+        let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
+        by_token::begin(&self.0.shared, event_loop, request, Box::new(done))?;
+        Ok(Operation::unstoppable())
+    }
+
     /// Releases the lease that has this [owner token](Lease::owner_token), and grants the lock to
     /// the first waiter. Returns false if the token does not hold the lock: a later holder is never
     /// affected. A holder in another client is not notified, so it has to abandon the lease first.
@@ -36,7 +83,8 @@ impl Client {
         token: &str,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<bool> {
-        ByToken::new(&self.0.shared, name, token, None)?.block(interrupt)
+        let request = TokenRequest::for_lease(name, token, None)?;
+        Ok(by_token::block(&self.0.shared, request, interrupt)?.is_some())
     }
 
     /// Keeps the lock of the lease that has this owner token taken for `ttl` from now on, or longer
@@ -53,7 +101,8 @@ impl Client {
         ttl: Duration,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<bool> {
-        ByToken::new(&self.0.shared, name, token, Some(ttl))?.block(interrupt)
+        let request = TokenRequest::for_lease(name, token, Some(ttl))?;
+        Ok(by_token::block(&self.0.shared, request, interrupt)?.is_some())
     }
 
     /// As [`renew_by_token`](Self::renew_by_token), or without a `ttl` as
@@ -70,7 +119,9 @@ impl Client {
         ttl: Option<Duration>,
         done: impl FnOnce(Result<bool>) + Send + 'static,
     ) -> Result<Operation> {
-        ByToken::new(&self.0.shared, name, token, ttl)?.begin(event_loop, done);
+        let request = TokenRequest::for_lease(name, token, ttl)?;
+        let done = |held: Result<Option<Duration>>| done(held.map(|held| held.is_some()));
+        by_token::begin(&self.0.shared, event_loop, request, Box::new(done))?;
         Ok(Operation::unstoppable())
     }
 }

@@ -171,7 +171,9 @@ mod session;
 
 #[cfg(all(feature = "postgres", not(target_family = "wasm")))]
 pub use backend::postgres::schema::postgres_schema;
-pub use base::error::{Error, ErrorKind, LossReason, Result};
+pub use base::error::{Error, ErrorDetail, ErrorKind, LossReason, Result};
+#[doc(hidden)]
+pub use base::expiry::{Expiry, StoredToken, TokenAction};
 #[doc(hidden)]
 pub use base::options::LockSettings;
 pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN_TTL};

@@ -12,7 +12,7 @@ use crate::base::error::{Error, Result};
 use crate::base::options::{LockOptions, LockSettings};
 use crate::decisions::{marks, order};
 use crate::process::engine;
-use crate::session::calls::{ONCE, Patience, acquire, busy};
+use crate::session::calls::{ONCE, Patience, acquire, busy, resume, taken};
 use crate::session::lease::Lease;
 use crate::session::several;
 use crate::session::{LockDescription, Shared};
@@ -80,7 +80,10 @@ impl Lock {
         // One more than may be is refused; the others need not be looked at, of which there may be no end.
         let others = others.into_iter().take(order::MOST);
         description.others.extend(others.map(|lock| lock.description));
-        let checked = several::check(&description);
+        let mut checked = several::check(&description);
+        if checked.is_ok() && description.lock.options.expiry.is_some() {
+            checked = several::join_fixed(&description).map(|joined| description = joined);
+        }
         Self { description: Arc::new(description.known_as(checked)) }
     }
 
@@ -439,9 +442,16 @@ pub(crate) async fn start(
     description: Arc<LockDescription>,
     patience: Patience,
 ) -> Result<Option<Lease>> {
-    if tokio::runtime::Handle::try_current().is_ok() {
-        acquire(description, patience).await
+    let mut outcome = if tokio::runtime::Handle::try_current().is_ok() {
+        acquire(description, patience).await?
     } else {
-        engine::run(acquire(description, patience)).await?
+        engine::run(acquire(description, patience)).await??
+    };
+    // The task may run long after the grant.
+    while let Some(lease) = outcome.take_if(|lease| !lease.accept()) {
+        let resumed = resume(&lease)?;
+        drop(lease);
+        outcome = taken(patience, resumed.await)?;
     }
+    Ok(outcome)
 }

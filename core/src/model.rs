@@ -66,10 +66,12 @@ pub struct Script {
 }
 
 /// Every script.
-pub fn scripts() -> [Script; 14] {
+pub fn scripts() -> [Script; 16] {
     [
         ("acquire", scripts::acquire()),
         ("acquire_shared", scripts::acquire_shared()),
+        ("acquire_fixed", scripts::acquire_fixed()),
+        ("expire", scripts::expire()),
         ("admit", scripts::admit()),
         ("poll", scripts::poll()),
         ("release", scripts::release()),

@@ -21,6 +21,11 @@ export declare class Client {
    */
   beginByToken(name: string, token: string, ttl?: number | undefined | null): number
   /**
+   * Acts on a lock if this token holds it. The outcome says for how many ms the lock is held from
+   * the start of the call, or is false if the token does not hold it.
+   */
+  beginTokenAction(name: string, token: Uint8Array, action: number, time: number, outage?: number | undefined | null): number
+  /**
    * Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
    * release their leases before.
    */
@@ -69,6 +74,16 @@ export declare class Port {
   static errorKinds(): Array<[number, string]>
   /** Returns every reason of a loss. For tests. */
   static lossReasons(): Array<string>
+  /**
+   * Whether an acquire may return this lease. Call it when the acquire's caller runs again. If it
+   * is false, the lease is only an offer or has ended: call `beginResume`.
+   */
+  accept(lease: number): boolean
+  /**
+   * Continues the acquire whose lease was not accepted, and frees the lease's number. The outcome
+   * is that of the acquire.
+   */
+  beginResume(lease: number): number
   /** Whether this lease is held at this moment, by the clock. */
   isHeld(lease: number): boolean
   /** How many ms the lease lasts without renewal. */
@@ -169,6 +184,8 @@ export interface Failure {
   ambiguous: boolean
   /** The reason of a loss. */
   reason?: string
+  /** What sets the error apart from others of its kind. */
+  detail?: string
 }
 
 /** A client that holds a lock. */
@@ -219,6 +236,14 @@ export interface LockParts {
   linger?: number
   /** Whether the end of a scope waits for the server's answer. */
   confirmRelease?: boolean
+  /** A fixed expiry in ms; infinity for none. */
+  expiry?: number
+  /** The owner token of a lock with a fixed expiry. */
+  token?: Uint8Array
+  /** For how many ms single attempts are retried while the server is unreachable. */
+  outage?: number
+  /** The ID of a holder whose lease the acquire ends. */
+  replaces?: string
 }
 
 /** A line of the log. */

@@ -1,7 +1,8 @@
 //! The client.
 
-use fencelock::{Holder, Inspection, blocking};
+use fencelock::{Holder, Inspection, TokenAction, blocking};
 use napi::Either;
+use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
 
 use crate::error::Failure;
@@ -105,6 +106,24 @@ impl Client {
         self.port.begin(|number, event_loop| {
             let done = self.port.outcomes().forced(number);
             self.inner.begin_by_token(event_loop, &name, &token, ttl.map(millis), done)
+        })
+    }
+
+    /// Acts on a lock if this token holds it. The outcome says for how many ms the lock is held from
+    /// the start of the call, or is false if the token does not hold it.
+    #[napi(catch_unwind)]
+    pub fn begin_token_action(
+        &self,
+        name: String,
+        token: Uint8Array,
+        action: u32,
+        time: f64,
+        outage: Option<f64>,
+    ) -> u32 {
+        self.port.begin(|number, event_loop| {
+            let (action, outage) = (TokenAction::from_number(action, time)?, outage.map(millis));
+            let done = self.port.outcomes().held(number);
+            self.inner.begin_token_action(event_loop, &name, &token, action, outage, done)
         })
     }
 

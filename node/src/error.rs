@@ -22,6 +22,8 @@ pub struct Failure {
     pub ambiguous: bool,
     /// The reason of a loss.
     pub reason: Option<String>,
+    /// What sets the error apart from others of its kind.
+    pub detail: Option<String>,
 }
 
 impl From<Error> for Failure {
@@ -33,6 +35,7 @@ impl From<Error> for Failure {
             retryable: error.is_retryable(),
             ambiguous: error.is_ambiguous(),
             reason: error.loss().map(|reason| reason.name().to_owned()),
+            detail: error.detail().map(|detail| detail.name().to_owned()),
         }
     }
 }

@@ -10,6 +10,24 @@ use crate::port::{Own, Port};
 
 #[napi]
 impl Port {
+    /// Whether an acquire may return this lease. Call it when the acquire's caller runs again. If it
+    /// is false, the lease is only an offer or has ended: call `beginResume`.
+    #[napi(catch_unwind)]
+    pub fn accept(&self, lease: u32) -> bool {
+        self.lease(lease, blocking::Lease::accept).unwrap_or(true)
+    }
+
+    /// Continues the acquire whose lease was not accepted, and frees the lease's number. The outcome
+    /// is that of the acquire.
+    #[napi(catch_unwind)]
+    pub fn begin_resume(&self, lease: u32) -> u32 {
+        let lease = self.take(lease);
+        self.begin(|number, _| {
+            let lease = lease.ok_or_else(|| completion::released(""))?;
+            lease.begin_resume(self.outcomes().tried(number))
+        })
+    }
+
     /// Whether this lease is held at this moment, by the clock.
     #[napi(catch_unwind)]
     pub fn is_held(&self, lease: u32) -> bool {

@@ -1,6 +1,6 @@
 //! A lock: its name and options.
 
-use fencelock::{LockSettings, blocking};
+use fencelock::{Expiry, LockSettings, blocking};
 use napi::Either;
 use napi::bindgen_prelude::ClassInstance;
 use napi_derive::napi;
@@ -39,6 +39,10 @@ impl Lock {
             slots: parts.slots,
             linger: parts.linger.map(millis),
             confirm_release: parts.confirm_release,
+            expiry: parts.expiry.map(Expiry::from_millis),
+            token: parts.token.as_deref().map(Into::into),
+            outage: parts.outage.map(millis),
+            replaces: parts.replaces,
         };
         let inner = client.inner.lock(name).settings(&settings);
         Self::checked(inner, port)

@@ -33,7 +33,7 @@ pub struct ConnectParts {
 
 /// Options of a lock. Times are in ms.
 #[napi(object)]
-#[derive(Debug)]
+#[expect(missing_debug_implementations, reason = "napi's arrays have none")]
 pub struct LockParts {
     /// ms.
     pub ttl: Option<f64>,
@@ -55,6 +55,14 @@ pub struct LockParts {
     pub linger: Option<f64>,
     /// Whether the end of a scope waits for the server's answer.
     pub confirm_release: Option<bool>,
+    /// A fixed expiry in ms; infinity for none.
+    pub expiry: Option<f64>,
+    /// The owner token of a lock with a fixed expiry.
+    pub token: Option<Uint8Array>,
+    /// For how many ms single attempts are retried while the server is unreachable.
+    pub outage: Option<f64>,
+    /// The ID of a holder whose lease the acquire ends.
+    pub replaces: Option<String>,
 }
 
 /// Converts ms, which TypeScript has checked. A time beyond the clock's range is endless.
@@ -62,9 +70,9 @@ pub(crate) fn millis(ms: f64) -> Duration {
     Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)
 }
 
-/// Converts a time to ms.
+/// Converts a time to ms. The longest time stands for one without end.
 pub(crate) fn to_millis(time: Duration) -> f64 {
-    time.as_secs_f64() * 1000.0
+    if time == Duration::MAX { f64::INFINITY } else { time.as_secs_f64() * 1000.0 }
 }
 
 /// Converts a whole number for JavaScript. It is exact below 2^53, as fencing tokens are.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use fencelock::completion::{self, Operation};
 use fencelock::{Error, EventLoop, LossReason, blocking};
 use fencelock_bridge::{Completions, Outcome, Record, Sender};
-use napi::bindgen_prelude::{Either5, Float64Array, FnArgs, Function, FunctionRef};
+use napi::bindgen_prelude::{Either6, Float64Array, FnArgs, Function, FunctionRef};
 use napi::{Env, JsValue, Result};
 use napi_derive::napi;
 use rustc_hash::FxHashMap;
@@ -43,7 +43,7 @@ const EACH: usize = 5;
 /// The form of other outcomes for JavaScript: the number, whether it failed, and the value.
 type Delivery = (u32, bool, Delivered);
 
-type Delivered = Either5<Failure, InspectionParts, Option<&'static str>, RecordParts, bool>;
+type Delivered = Either6<Failure, InspectionParts, Option<&'static str>, RecordParts, bool, f64>;
 
 /// The function of JavaScript that receives the count of [`Numbers`], and the other outcomes.
 type Deliver<'a> = Function<'a, Delivering, ()>;
@@ -301,13 +301,15 @@ impl Inner {
                     let (fence, waited) = (number(lease.fence()), to_millis(lease.waited()));
                     fetched.numbers.push([of.into(), 1.0, self.add(lease).into(), fence, waited]);
                 }
-                Ok(Outcome::Seen(seen)) => others(false, Either5::B(seen.into())),
-                Ok(Outcome::Forced(was_held)) => others(false, Either5::E(was_held)),
+                Ok(Outcome::Seen(seen)) => others(false, Either6::B(seen.into())),
+                Ok(Outcome::Forced(was_held)) => others(false, Either6::E(was_held)),
+                Ok(Outcome::Held(None)) => others(false, Either6::E(false)),
+                Ok(Outcome::Held(Some(valid))) => others(false, Either6::F(to_millis(valid))),
                 Ok(Outcome::Ended(reason)) => {
-                    others(false, Either5::C(reason.map(LossReason::name)));
+                    others(false, Either6::C(reason.map(LossReason::name)));
                 }
-                Ok(Outcome::Own(Own::Log(record))) => others(false, Either5::D(record.into())),
-                Err(error) => others(true, Either5::A(error.into())),
+                Ok(Outcome::Own(Own::Log(record))) => others(false, Either6::D(record.into())),
+                Err(error) => others(true, Either6::A(error.into())),
             }
         }
         fetched

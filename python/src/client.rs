@@ -1,12 +1,12 @@
 //! The client.
 
-use fencelock::{ClientOptions, Holder, Inspection, blocking};
+use fencelock::{ClientOptions, Holder, Inspection, TokenAction, blocking};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
 use crate::calls::{finishing, interruptible, waiting};
 use crate::error::failed;
-use crate::options::{TlsParts, seconds, text, tls};
+use crate::options::{TlsParts, seconds, text, tls, to_seconds};
 use crate::port::{Operation, Port, begun};
 
 #[pyclass(frozen, module = "fencelock._native")]
@@ -70,6 +70,48 @@ impl Client {
     fn force_release(&self, py: Python<'_>, name: &Bound<'_, PyString>) -> PyResult<bool> {
         let name = text(name)?;
         waiting(py, |interrupt| self.inner.force_release_with(&name, interrupt))
+    }
+
+    /// Acts on a lock if this token holds it. Returns for how many seconds the lock is held from the
+    /// start of the call, or `None` if the token does not hold it.
+    #[pyo3(signature = (name, token, action, time, outage, /))]
+    fn token_action(
+        &self,
+        py: Python<'_>,
+        name: &str,
+        token: &[u8],
+        action: u32,
+        time: f64,
+        outage: Option<f64>,
+    ) -> PyResult<Option<f64>> {
+        let outage = outage.map(|time| seconds(py, time)).transpose()?;
+        let valid = waiting(py, |interrupt| {
+            let action = TokenAction::from_number(action, time * 1000.0)?;
+            self.inner.token_action(name, token, action, outage, interrupt)
+        })?;
+        Ok(valid.map(to_seconds))
+    }
+
+    /// As `token_action`.
+    #[pyo3(signature = (port, number, name, token, action, time, outage, /))]
+    #[expect(clippy::too_many_arguments, reason = "each is an argument of Python's")]
+    fn begin_token_action(
+        &self,
+        py: Python<'_>,
+        port: &Port,
+        number: u64,
+        name: &str,
+        token: &[u8],
+        action: u32,
+        time: f64,
+        outage: Option<f64>,
+    ) -> PyResult<Operation> {
+        let outage = outage.map(|time| seconds(py, time)).transpose()?;
+        begun(py, || {
+            let action = TokenAction::from_number(action, time * 1000.0)?;
+            let done = port.outcomes.held(number);
+            self.inner.begin_token_action(port.event_loop(), name, token, action, outage, done)
+        })
     }
 
     /// Releases the lease that has this owner token. Returns whether it was held.

@@ -20,7 +20,9 @@ pub(crate) fn use_errors(py: Python<'_>, by_code: Py<PyDict>, reasons: Py<PyDict
 /// Makes the exception for an error of the core.
 pub(crate) fn failed(py: Python<'_>, error: &Error) -> PyErr {
     let marks = [error.is_retryable(), error.is_ambiguous()];
-    make(py, error.kind(), &error.to_string(), error.lock(), marks, error.loss())
+    let exception = make(py, error.kind(), &error.to_string(), error.lock(), marks, error.loss());
+    let Some(detail) = error.detail() else { return exception };
+    exception.value(py).setattr("detail", detail.name()).err().unwrap_or(exception)
 }
 
 /// Makes an exception of a kind. `marks` are retryable and ambiguous.

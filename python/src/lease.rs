@@ -58,6 +58,18 @@ impl Lease {
         self.inner.waited().as_secs_f64()
     }
 
+    /// Whether an acquire on a port may return this lease. Call it when the acquire's caller runs
+    /// again. If it is false, the lease is only an offer or has ended: call `begin_resume`.
+    fn accept(&self) -> bool {
+        self.inner.accept()
+    }
+
+    /// Continues the acquire whose lease was not accepted. The outcome is that of the acquire.
+    #[pyo3(signature = (port, number, /))]
+    fn begin_resume(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {
+        begun(py, || self.inner.begin_resume(port.outcomes.tried(number)))
+    }
+
     /// The lease of the next lock that was acquired together with this one.
     fn take_other(&self) -> Option<Self> {
         self.inner.take_other().map(Self::from)

@@ -1,6 +1,6 @@
 //! A lock: its name and options.
 
-use fencelock::{LockSettings, blocking};
+use fencelock::{Expiry, LockSettings, blocking};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
@@ -54,8 +54,31 @@ impl Lock {
             slots,
             linger: time(linger)?,
             confirm_release: Some(confirm_release),
+            ..LockSettings::default()
         };
         let inner = client.inner.lock(text(name)?).settings(&settings);
+        inner.check().map_err(|error| failed(py, &error))?;
+        Ok(Self { inner })
+    }
+
+    /// Returns this lock with the options that drop-ins need. An infinite `expiry` is none.
+    #[pyo3(signature = (expiry, token, outage, replaces, /))]
+    fn for_drop_in(
+        &self,
+        py: Python<'_>,
+        expiry: Option<f64>,
+        token: Option<&[u8]>,
+        outage: Option<f64>,
+        replaces: Option<String>,
+    ) -> PyResult<Self> {
+        let settings = LockSettings {
+            expiry: expiry.map(|time| Expiry::from_millis(time * 1000.0)),
+            token: token.map(Into::into),
+            outage: outage.map(|time| seconds(py, time)).transpose()?,
+            replaces,
+            ..LockSettings::default()
+        };
+        let inner = self.inner.clone().settings(&settings);
         inner.check().map_err(|error| failed(py, &error))?;
         Ok(Self { inner })
     }

@@ -73,3 +73,8 @@ fn pem(value: &Bound<'_, PyAny>) -> PyResult<Pem> {
         Err(_) => Ok(Pem::file(text(value.cast()?)?)),
     }
 }
+
+/// Converts a time to seconds. The longest time stands for one without end.
+pub(crate) fn to_seconds(time: Duration) -> f64 {
+    if time == Duration::MAX { f64::INFINITY } else { time.as_secs_f64() }
+}

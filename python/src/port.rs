@@ -12,6 +12,7 @@ use crate::client::inspection_parts;
 use crate::error::failed;
 use crate::events;
 use crate::lease::Lease;
+use crate::options::to_seconds;
 
 /// An outcome with its number. Python has one more kind: the next event of the process.
 type Numbered = fencelock_bridge::Numbered<u64, Option<Event>>;
@@ -72,6 +73,7 @@ fn to_python(
         Ok(Outcome::Granted(lease)) => Lease::from(lease).into_py_any(py),
         Ok(Outcome::Seen(seen)) => inspection_parts(seen).into_py_any(py),
         Ok(Outcome::Forced(was_held)) => was_held.into_py_any(py),
+        Ok(Outcome::Held(valid)) => valid.map(to_seconds).into_py_any(py),
         Ok(Outcome::Ended(reason)) => reason.map(LossReason::name).into_py_any(py),
         Ok(Outcome::Own(Some(event))) => events::to_python(py, event),
         Err(error) => Ok(failed(py, &error).into_value(py).into_any()),

@@ -1,5 +1,7 @@
 //! The outcomes of an event loop's operations, each with its number.
 
+use std::time::Duration;
+
 use fencelock::{Error, Inspection, LossReason, blocking};
 
 use crate::Sender;
@@ -17,6 +19,8 @@ pub enum Outcome<Own> {
     Seen(Inspection),
     /// A lock was released by force. The value says whether it was held.
     Forced(bool),
+    /// A call by token has ended: how long the lock is held, or `None` if the token did not hold it.
+    Held(Option<Duration>),
     /// A lease is over: lost for this reason, or released.
     Ended(Option<LossReason>),
     /// An outcome that only this language has.
@@ -50,7 +54,7 @@ impl<N: Send + 'static, Own: Send + 'static> Sender<Numbered<N, Own>> {
         self.sending(number, Outcome::Granted)
     }
 
-    /// The same for one attempt at a lock.
+    /// The same for one attempt at a lock, and for a resumed acquire.
     pub fn tried(
         &self,
         number: N,
@@ -72,6 +76,14 @@ impl<N: Send + 'static, Own: Send + 'static> Sender<Numbered<N, Own>> {
         number: N,
     ) -> impl FnOnce(Result<bool, Error>) + Send + 'static + use<N, Own> {
         self.sending(number, Outcome::Forced)
+    }
+
+    /// The same for a call by token.
+    pub fn held(
+        &self,
+        number: N,
+    ) -> impl FnOnce(Result<Option<Duration>, Error>) + Send + 'static + use<N, Own> {
+        self.sending(number, Outcome::Held)
     }
 
     /// Makes the function that is called at the end of a lease.

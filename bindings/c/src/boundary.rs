@@ -111,6 +111,11 @@ fn bytes<'a>(
     Ok(unsafe { std::slice::from_raw_parts(pointer.cast(), length) })
 }
 
+/// A token by pointer and length, which may have any bytes.
+pub(crate) fn token_bytes<'a>(pointer: *const c_char, length: usize) -> Result<&'a [u8], Failure> {
+    bytes(pointer, length, "token", LONGEST_TEXT)
+}
+
 /// A text by pointer and length.
 pub(crate) fn text<'a>(
     pointer: *const c_char,

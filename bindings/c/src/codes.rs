@@ -44,6 +44,27 @@ pub const FENCELOCK_LOSS_SESSION: i32 = 6;
 /// Another server took over, and does not know of the lease.
 pub const FENCELOCK_LOSS_FAILED_OVER: i32 = 7;
 
+/// The error has no detail.
+pub const FENCELOCK_DETAIL_NONE: i32 = 0;
+/// Redis accepted the login, but the user lacks a permission.
+pub const FENCELOCK_DETAIL_NO_PERMISSION: i32 = 1;
+/// Nobody holds the lock on PostgreSQL. The transaction of its last holder is still open, or another
+/// waiter is first.
+pub const FENCELOCK_DETAIL_OPEN_TRANSACTION: i32 = 2;
+
+/// Changes nothing.
+pub const FENCELOCK_TOKEN_CHECK: i32 = 0;
+/// Releases the lock.
+pub const FENCELOCK_TOKEN_RELEASE: i32 = 1;
+/// Sets the expiry to `time_ms` from now, or removes it for `INT64_MAX`. 0 releases the lock.
+pub const FENCELOCK_TOKEN_SET: i32 = 2;
+/// Adds `time_ms` to the expiry, which may be negative. A lock without an expiry stays as it is.
+pub const FENCELOCK_TOKEN_ADD: i32 = 3;
+/// As `fencelock_renew_by_token`.
+pub const FENCELOCK_TOKEN_AT_LEAST: i32 = 4;
+/// Releases the lock by force if its holder has the id that is given as the token.
+pub const FENCELOCK_TOKEN_RELEASE_HOLDER: i32 = 5;
+
 /// A timeout without a limit.
 pub const FENCELOCK_FOREVER: u64 = u64::MAX;
 

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::ffi::{CString, c_char};
 
-use fencelock::{Error, ErrorKind, LossReason};
+use fencelock::{Error, ErrorDetail, ErrorKind, LossReason};
 
 use crate::boundary::{Out, answer, guard};
-use crate::codes::{FENCELOCK_INVALID_ARGUMENT, FENCELOCK_LOSS_NONE};
+use crate::codes::{FENCELOCK_DETAIL_NONE, FENCELOCK_INVALID_ARGUMENT, FENCELOCK_LOSS_NONE};
 use crate::handle::{self, Kind, Registry};
 
 /// An error: what happened, to which lock, and what to do. It never shows a password or an owner
@@ -31,6 +31,8 @@ pub struct Failure {
     pub ambiguous: bool,
     /// Why the lease was lost.
     pub loss: Option<LossReason>,
+    /// What sets it apart from others of its kind.
+    pub detail: Option<ErrorDetail>,
 }
 
 /// An error that C has.
@@ -48,6 +50,7 @@ impl From<Error> for Failure {
             retryable: error.is_retryable(),
             ambiguous: error.is_ambiguous(),
             loss: error.loss(),
+            detail: error.detail(),
         }
     }
 }
@@ -55,7 +58,15 @@ impl From<Error> for Failure {
 impl Failure {
     fn new(kind: ErrorKind, message: impl Into<Cow<'static, str>>) -> Self {
         let message = message.into();
-        Self { kind, message, lock: None, retryable: false, ambiguous: false, loss: None }
+        Self {
+            kind,
+            message,
+            lock: None,
+            retryable: false,
+            ambiguous: false,
+            loss: None,
+            detail: None,
+        }
     }
 
     pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Self {
@@ -196,6 +207,22 @@ pub unsafe extern "C" fn fencelock_error_loss(
     guard("fencelock_error_loss", std::ptr::null_mut(), || {
         let loss = Out::new(loss, "loss")?;
         loss.set(loss_code(handle::find::<Reported>(error)?.failure.loss));
+        Ok(())
+    })
+}
+
+/// What sets the error apart from others with its code: one of `FENCELOCK_DETAIL_…`. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_error_detail(
+    error: *const fencelock_error,
+    detail: *mut i32,
+) -> i32 {
+    guard("fencelock_error_detail", std::ptr::null_mut(), || {
+        let detail = Out::new(detail, "detail")?;
+        let found = handle::find::<Reported>(error)?.failure.detail;
+        detail.set(found.map_or(FENCELOCK_DETAIL_NONE, |found| found as i32));
         Ok(())
     })
 }

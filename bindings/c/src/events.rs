@@ -10,6 +10,7 @@ use fencelock_bridge::PerProcess;
 
 use crate::boundary::{Out, guard};
 use crate::callbacks::pointer;
+use crate::cancel::Cancel;
 use crate::client::{Client, fencelock_client};
 use crate::codes::{FENCELOCK_EVENT_ACQUIRE, FENCELOCK_EVENT_LOST, FENCELOCK_EVENT_RELEASE};
 use crate::error::{Failure, fencelock_error};
@@ -27,6 +28,8 @@ pub struct fencelock_event {
 pub(crate) struct Happening {
     pub(crate) userdata: usize,
     pub(crate) what: What,
+    /// The token that ends an acquire, which is resumed if its lease can't be accepted.
+    pub(crate) cancel: Option<Arc<Cancel>>,
 }
 
 pub(crate) enum What {
@@ -77,7 +80,10 @@ impl Events {
         // Asked first: what is decided meanwhile is in the queue then.
         let is_last = self.is_closed() || self.last.load(Ordering::Acquire) && !queue.is_busy();
         match queue.next() {
-            None if is_last => Err(Failure::closed("the client was closed: it has no more events")),
+            // An acquire may have been resumed just now.
+            None if is_last && (self.is_closed() || !queue.is_busy()) => {
+                Err(Failure::closed("the client was closed: it has no more events"))
+            }
             next => Ok(next),
         }
     }

@@ -132,7 +132,7 @@ pub unsafe extern "C" fn fencelock_begin_acquire(
     guard("fencelock_begin_acquire", error, || {
         let wish = Wish::read(client, name, name_len, options)?;
         let queue = wish.client.events.queue()?;
-        let cancel = wish.settings.cancel.as_deref();
+        let cancel = wish.settings.cancel.clone();
         queue.acquire(
             &wish.client,
             &wish.lock,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use fencelock::{LockSettings, blocking};
+use fencelock::{Expiry, LockSettings, blocking};
 
-use crate::boundary::{Out, guard, text};
+use crate::boundary::{Out, guard, text, token_bytes};
 use crate::cancel::{Cancel, fencelock_cancel};
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -284,6 +284,80 @@ pub unsafe extern "C" fn fencelock_options_set_linger_ms(
 ) -> i32 {
     change("fencelock_options_set_linger_ms", options, error, |settings: &mut Settings| {
         settings.lock.linger = Some(Duration::from_millis(linger_ms));
+        Ok(())
+    })
+}
+
+/// Sets a fixed expiry in ms, in place of the TTL and its renewal. `FENCELOCK_FOREVER` is none, and
+/// less than 50 ms becomes 50 ms. Abandon the lease after the acquire: the server then owns the
+/// expiry, and `fencelock_token_action` changes it. No expiry and more than 24 h need an exclusive
+/// lock on Redis. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_expiry_ms(
+    options: *mut fencelock_options,
+    expiry_ms: u64,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    change("fencelock_options_set_expiry_ms", options, error, |settings: &mut Settings| {
+        settings.lock.expiry = Some(match expiry_ms {
+            FENCELOCK_FOREVER => Expiry::Never,
+            ms => Expiry::After(Duration::from_millis(ms)),
+        });
+        Ok(())
+    })
+}
+
+/// Sets the owner token of an exclusive lock with a fixed expiry on Redis: any bytes that don't
+/// begin with "fl1-", copied. A second acquire with the same token waits. Default: a random token.
+/// Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_token(
+    options: *mut fencelock_options,
+    token: *const c_char,
+    token_len: usize,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    change("fencelock_options_set_token", options, error, |settings: &mut Settings| {
+        settings.lock.token = Some(token_bytes(token, token_len)?.into());
+        Ok(())
+    })
+}
+
+/// Sets how long single attempts are retried while the server is unreachable, in ms. An acquire's
+/// timeout then limits only the wait for a taken lock: its first attempt has the client's response
+/// timeout. Default: off, and 0 with a fixed expiry. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_outage_ms(
+    options: *mut fencelock_options,
+    outage_ms: u64,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    change("fencelock_options_set_outage_ms", options, error, |settings: &mut Settings| {
+        settings.lock.outage = Some(Duration::from_millis(outage_ms));
+        Ok(())
+    })
+}
+
+/// Sets the id of a holder, as `fencelock_inspect` shows it; it is copied. The acquire joins the
+/// queue, and then releases the lock by force if that holder still has it. So no newcomer gets the
+/// lock in between. For one exclusive lock, and not on `ZooKeeper`. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_options_set_replaces(
+    options: *mut fencelock_options,
+    holder_id: *const c_char,
+    holder_id_len: usize,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    change("fencelock_options_set_replaces", options, error, |settings: &mut Settings| {
+        settings.lock.replaces = Some(text(holder_id, holder_id_len, "holder_id")?.to_owned());
         Ok(())
     })
 }

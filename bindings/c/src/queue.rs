@@ -57,6 +57,7 @@ pub(crate) struct Begun {
     lock: String,
     userdata: usize,
     sender: Sender<Happening>,
+    cancel: Option<Arc<Cancel>>,
     decided: AtomicBool,
     operation: Mutex<Option<completion::Operation>>,
     /// Where it is kept until it is decided.
@@ -117,7 +118,33 @@ impl Queue {
         }
     }
 
+    /// The next event. The program runs now, so it accepts a lease here, or its acquire is resumed.
     pub(crate) fn next(&self) -> Option<Happening> {
+        let mut next = self.fetch()?;
+        while let What::Acquired(Ok(lease)) = &next.what
+            && !lease.inner.accept()
+        {
+            self.resume(lease, next.userdata, next.cancel.clone());
+            next = self.fetch()?;
+        }
+        Some(next)
+    }
+
+    fn resume(&self, lease: &Lease, userdata: usize, cancel: Option<Arc<Cancel>>) {
+        let (begun, done) = self.begin(&lease.client, lease.inner.name(), userdata, cancel);
+        let done = |outcome: Result<Option<_>, _>| {
+            // Only an acquire that began as a try ends without a lease or an error.
+            if let Some(outcome) = outcome.transpose() {
+                done(outcome);
+            }
+        };
+        match lease.inner.begin_resume(done) {
+            Ok(operation) => begun.keep(operation),
+            Err(error) => begun.decide(Err(error.into())),
+        }
+    }
+
+    fn fetch(&self) -> Option<Happening> {
         let mut ready = open(&self.ready);
         let fetched = ready.is_empty();
         if fetched {
@@ -140,12 +167,14 @@ impl Queue {
     fn begin(
         &self,
         client: &Arc<Client>,
-        lock: &blocking::Lock,
+        lock: &str,
         userdata: usize,
-    ) -> (Arc<Begun>, impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static) {
+        cancel: Option<Arc<Cancel>>,
+    ) -> (Arc<Begun>, impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<>) {
         let begun = Arc::new(Begun {
             number: self.last.fetch_add(1, Ordering::Relaxed),
-            lock: lock.name().to_owned(),
+            lock: lock.to_owned(),
+            cancel,
             userdata,
             sender: self.sender.clone(),
             decided: AtomicBool::new(false),
@@ -168,19 +197,16 @@ impl Queue {
         client: &Arc<Client>,
         lock: &blocking::Lock,
         timeout: Option<Duration>,
-        cancel: Option<&Cancel>,
+        cancel: Option<Arc<Cancel>>,
         userdata: usize,
     ) -> Result<(), Failure> {
-        let (begun, done) = self.begin(client, lock, userdata);
+        let (begun, done) = self.begin(client, lock.name(), userdata, cancel);
         match lock.begin_acquire(self.completions.event_loop(), timeout, done) {
             Ok(operation) => begun.keep(operation),
             Err(error) => {
                 open(&self.begun).remove(&begun.number);
                 return Err(error.into());
             }
-        }
-        if let Some(cancel) = cancel {
-            cancel.covers(&begun);
         }
         Ok(())
     }
@@ -199,7 +225,8 @@ impl Queue {
         let _calling = Counted::among(&self.unreported);
         let mut begun = None;
         let mut done = || {
-            let (registered, done) = self.begin(client, lock, userdata);
+            let (registered, done) =
+                self.begin(client, lock.name(), userdata, Some(Arc::new(Cancel::new())));
             begun = Some(registered);
             done
         };
@@ -218,11 +245,10 @@ impl Queue {
                 return Err(error.into());
             }
         };
-        let begun =
-            begun.ok_or_else(|| Failure::internal("an acquire has begun without a callback"))?;
+        let (cancel, begun) = begun
+            .and_then(|begun| Some((begun.cancel.clone()?, begun)))
+            .ok_or_else(|| Failure::internal("an acquire has begun without a callback"))?;
         begun.keep(operation);
-        let cancel = Arc::new(Cancel::new());
-        cancel.covers(&begun);
         Ok(Started::Begun(cancel))
     }
 
@@ -257,7 +283,7 @@ impl Queue {
         let (sender, telling) = (self.sender.clone(), Counted::among(&self.unreported));
         move |outcome| {
             let what = What::Released(outcome.map_err(Failure::from));
-            sender.send(Happening { userdata, what });
+            sender.send(Happening { userdata, what, cancel: None });
             drop(telling);
         }
     }
@@ -278,7 +304,7 @@ impl Queue {
         lease.inner.begin_watch(move |reason| {
             if let Some(reason) = reason {
                 let what = What::Lost(Loss { lease: known, reason, wanted });
-                sender.send(Happening { userdata, what });
+                sender.send(Happening { userdata, what, cancel: None });
             }
         })
     }
@@ -295,7 +321,11 @@ impl Begun {
     fn decide(&self, outcome: Result<Lease, Failure>) {
         if !self.decided.swap(true, Ordering::AcqRel) {
             let what = What::Acquired(outcome);
-            self.sender.send(Happening { userdata: self.userdata, what });
+            self.sender.send(Happening {
+                userdata: self.userdata,
+                what,
+                cancel: self.cancel.clone(),
+            });
             self.drop_operation();
         }
     }
@@ -305,12 +335,16 @@ impl Begun {
         self.decide(Err(Failure::cancelled(&self.lock)));
     }
 
-    /// Keeps what dropping cancels.
-    fn keep(&self, operation: completion::Operation) {
+    /// Keeps what dropping cancels, and lets the cancel token end it.
+    fn keep(self: &Arc<Self>, operation: completion::Operation) {
         let mut kept = open(&self.operation);
         // Decided before, nobody would take it out.
         if !self.decided.load(Ordering::Acquire) {
             *kept = Some(operation);
+        }
+        drop(kept);
+        if let Some(cancel) = &self.cancel {
+            cancel.covers(self);
         }
     }
 
@@ -337,7 +371,7 @@ mod tests {
         let queue = Queue::new().unwrap();
         assert!(!is_readable(&queue));
         for userdata in 0..3 {
-            queue.sender.send(Happening { userdata, what: What::Released(Ok(())) });
+            queue.sender.send(Happening { userdata, what: What::Released(Ok(())), cancel: None });
         }
         for userdata in 0..3 {
             assert!(is_readable(&queue), "{userdata}");

@@ -54,6 +54,7 @@ CALL(error_lock, handle, &out.text, &out2.length)
 CALL(error_retryable, handle, &out.number)
 CALL(error_ambiguous, handle, &out.number)
 CALL(error_loss, handle, &out.number)
+CALL(error_detail, handle, &out.number)
 CALL(error_free, handle)
 CALL(cancel_new, &out.cancel, where)
 CALL(cancel_fire, handle, where)
@@ -71,6 +72,8 @@ CALL(inspect, handle, "x", 1, &out.inspection, where)
 CALL(force_release, handle, "x", 1, &out.number, where)
 CALL(release_by_token, handle, "x", 1, TOKEN, &out.number, where)
 CALL(renew_by_token, handle, "x", 1, TOKEN, 1000, &out.number, where)
+CALL(token_action, handle, "x", 1, "t", 1, FENCELOCK_TOKEN_CHECK, 0, 0, &out.number, &out2.wide,
+     where)
 CALL(next_event, handle, &out.event, where)
 CALL(wait_event, handle, 0, &out.outcome, where)
 CALL(lease_fence, handle, &out.wide, where)
@@ -112,6 +115,10 @@ CALL(options_set_min_replicas, handle, 1, where)
 CALL(options_set_shared, handle, 1, where)
 CALL(options_set_slots, handle, 1, where)
 CALL(options_set_linger_ms, handle, 20, where)
+CALL(options_set_expiry_ms, handle, 1000, where)
+CALL(options_set_token, handle, "x", 1, where)
+CALL(options_set_outage_ms, handle, 1000, where)
+CALL(options_set_replaces, handle, "x", 1, where)
 CALL(options_add_lock, handle, NULL, "x", 1, NULL, where)
 CALL(options_set_once, handle, "x", 1, 0, where)
 CALL(options_set_cancel, handle, NULL, where)
@@ -165,6 +172,7 @@ static const struct export EXPORTS[] = {
     EXPORT(error_retryable, ERROR, 0),
     EXPORT(error_ambiguous, ERROR, 0),
     EXPORT(error_loss, ERROR, 0),
+    EXPORT(error_detail, ERROR, 0),
     EXPORT(error_free, ERROR, 1),
     EXPORT(cancel_new, NONE, 0),
     EXPORT(cancel_fire, CANCEL, 0),
@@ -182,6 +190,7 @@ static const struct export EXPORTS[] = {
     EXPORT(force_release, CLIENT, 0),
     EXPORT(release_by_token, CLIENT, 0),
     EXPORT(renew_by_token, CLIENT, 0),
+    EXPORT(token_action, CLIENT, 0),
     EXPORT(next_event, CLIENT, 0),
     EXPORT(wait_event, CLIENT, 0),
     EXPORT(lease_fence, LEASE, 0),
@@ -223,6 +232,10 @@ static const struct export EXPORTS[] = {
     EXPORT(options_set_shared, OPTIONS, 0),
     EXPORT(options_set_slots, OPTIONS, 0),
     EXPORT(options_set_linger_ms, OPTIONS, 0),
+    EXPORT(options_set_expiry_ms, OPTIONS, 0),
+    EXPORT(options_set_token, OPTIONS, 0),
+    EXPORT(options_set_outage_ms, OPTIONS, 0),
+    EXPORT(options_set_replaces, OPTIONS, 0),
     EXPORT(options_add_lock, OPTIONS, 0),
     EXPORT(options_set_once, OPTIONS, 0),
     EXPORT(options_set_cancel, OPTIONS, 0),

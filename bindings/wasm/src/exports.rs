@@ -1,7 +1,7 @@
 //! What a host calls. `README.md` says what each is for.
 #![expect(unsafe_code, reason = "names that are not mangled count as unsafe")]
 
-use fencelock::portable;
+use fencelock::{TokenAction, portable};
 
 use crate::input::{millis, text};
 use crate::instance::{Instance, checked, with, with_client, with_lock};
@@ -39,6 +39,7 @@ export! {
 
     fn client(length: usize, now: f64) -> *const Record { with(|instance| instance.make(length, now)) }
     fn lock(length: usize) -> u32 { with(|instance| instance.lock(length)) }
+    fn drop_in(lock: u32, length: usize) -> u32 { with(|instance| instance.drop_in(lock, length)) }
     fn several(lock: u32, count: usize) -> u32 { with(|instance| instance.several(lock, count)) }
     fn place(lock: u32) -> *const Record { with(|instance| instance.place(lock)) }
     fn forget_lock(lock: u32) { with(|instance| instance.forget_lock(lock)); }
@@ -53,6 +54,8 @@ export! {
     fn take_lingering(lock: u32, now: f64) -> u32 {
         with_lock(lock, |client, lock| client.take_lingering(lock, moment(now)).unwrap_or(0))
     }
+    fn accept(lease: u32, now: f64) -> i32 { with_client(|client, _| client.accept(lease, moment(now)).into()) }
+    fn resume(lease: u32, call: u32, now: f64) { with_client(|client, _| client.resume(lease, call, moment(now))); }
     fn give_up(call: u32, now: f64) { with_client(|client, _| client.give_up(call, moment(now))); }
     fn release(lease: u32, call: u32, within: f64, now: f64) {
         with_client(|client, _| client.release(lease, call, limit(within), moment(now)));
@@ -79,6 +82,13 @@ export! {
             let (name, token) = buffer[..name + token].split_at(name);
             let ttl = (!ttl.is_nan()).then(|| millis(ttl));
             client.by_token(call, &text(name), &text(token), ttl, moment(now));
+        });
+    }
+    fn token_action(call: u32, name: usize, token: usize, action: u32, time: f64, outage: f64, now: f64) {
+        with_client(|client, buffer| {
+            let (name, token) = buffer[..name + token].split_at(name);
+            let (action, outage) = (TokenAction::from_number(action, time), (!outage.is_nan()).then(|| millis(outage)));
+            client.token_action(call, (&text(name), token), action, outage, moment(now));
         });
     }
     fn close(call: u32, grace: f64, now: f64) {

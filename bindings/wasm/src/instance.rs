@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fencelock::portable::{Batch, Client, Lock, LockSettings, resolve_url, series_as_json};
-use fencelock::{ClientOptions, Error, Pem, Result, TlsVersion};
+use fencelock::{ClientOptions, Error, Expiry, Pem, Result, TlsVersion};
 
 use crate::host::{OUTSIDE, tell_of_panics};
 use crate::input::Input;
@@ -151,7 +151,27 @@ impl Instance {
 
     /// Describes a lock; 0 if that is refused, and `failure` says why.
     pub(crate) fn lock(&mut self, length: usize) -> u32 {
-        match self.describe_lock(length) {
+        self.keep_or_refuse(self.describe_lock(length))
+    }
+
+    /// Describes a lock that is another one with the options of drop-ins; 0 if that is refused.
+    pub(crate) fn drop_in(&mut self, lock: u32, length: usize) -> u32 {
+        let mut input = Input::new(self.input(length), 4);
+        let settings = LockSettings {
+            expiry: input.number(0).map(Expiry::from_millis),
+            outage: input.time(1),
+            token: input.bytes(2).map(Into::into),
+            replaces: input.text(3),
+            ..LockSettings::default()
+        };
+        self.keep_or_refuse(match (&self.client, self.locks.get(&lock)) {
+            (Some(client), Some(lock)) => client.with_settings(lock, &settings),
+            _ => Err(fencelock::portable::closed()),
+        })
+    }
+
+    fn keep_or_refuse(&mut self, lock: Result<Lock>) -> u32 {
+        match lock {
             Ok(lock) => self.keep(lock),
             Err(error) => {
                 self.answer(Err(error));
@@ -172,13 +192,7 @@ impl Instance {
             self.answer(Err(fencelock::portable::closed()));
             return 0;
         };
-        match client.several(first, others) {
-            Ok(lock) => self.keep(lock),
-            Err(error) => {
-                self.answer(Err(error));
-                0
-            }
-        }
+        self.keep_or_refuse(client.several(first, others))
     }
 
     /// Where a lock comes in the order in which all callers take theirs: texts that compare as that does.
@@ -211,7 +225,7 @@ impl Instance {
             linger: input.time(6),
             confirm_release: input.flag(7),
             label: input.text(10),
-            group: None,
+            ..LockSettings::default()
         };
         // Texts are read in their order.
         let tick = input.text(11);

@@ -1,5 +1,7 @@
 //! What the module shows its host.
 
+use std::time::Duration;
+
 use fencelock::Error;
 use fencelock::portable::{Event, Holder, Inspection, Place, Tls};
 
@@ -76,8 +78,8 @@ impl Records {
     pub(crate) fn failed(&mut self, of: u32, error: &Error) {
         let lock = error.lock().unwrap_or("");
         let loss = error.loss().map_or(0, |loss| loss as u32);
-        let more =
-            u32::from(error.is_retryable()) + 2 * u32::from(error.is_ambiguous()) + 256 * loss;
+        let marks = u32::from(error.is_retryable()) + 2 * u32::from(error.is_ambiguous());
+        let more = marks + 4 * error.detail().map_or(0, |detail| detail as u32) + 256 * loss;
         let detail = error.kind().code().unsigned_abs();
         let number = f64::from(u32::try_from(lock.len()).unwrap_or(0));
         let record = Record { number, detail, more, ..Record::new(kind::FAILED, of) };
@@ -101,8 +103,10 @@ impl Records {
                     ..Record::new(kind::ACQUIRED, call)
                 }
             }
-            Event::Done { call, found } => {
-                Record { detail: found.into(), ..Record::new(kind::DONE, call) }
+            Event::Done { call, found, valid } => {
+                let number =
+                    if valid == Duration::MAX { f64::INFINITY } else { valid.as_secs_f64() * 1e3 };
+                Record { number, detail: found.into(), ..Record::new(kind::DONE, call) }
             }
             Event::Busy { call } => Record::new(kind::BUSY, call),
             Event::Failed { call, error } => return self.failed(call, &error),
@@ -144,9 +148,8 @@ fn tls_as_json(tls: &Tls, host: &str) -> String {
 fn inspection_as_json(inspection: &Inspection) -> String {
     let holder = |holder: &Holder| {
         // Printed by hand: floating-point numbers would bring 15 KB of code.
-        let ms = |time: std::time::Duration| {
-            format!("{}.{:03}", time.as_millis(), time.subsec_micros() % 1000)
-        };
+        let ms =
+            |time: Duration| format!("{}.{:03}", time.as_millis(), time.subsec_micros() % 1000);
         Object::new()
             .text("id", &holder.id)
             .raw("foreign", holder.foreign)

@@ -33,13 +33,15 @@ pub use self::types::{
     Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
 };
 pub(crate) use self::types::{
-    ENGINE, Replicated, SignalSink, Turn, not_understood, other_kind, queue_full,
+    Change, ENGINE, ExpiryRequest, Fixed, Replicated, SignalSink, Turn, not_understood, other_kind,
+    queue_full,
 };
 pub(crate) use self::waiter::WAITERS_SHOWN;
 pub use self::waiter::Waiter;
 pub(crate) use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::expiry::{ExpirySupport, needs_redis};
 pub use crate::base::mode::Mode;
 use crate::base::options::LockOptions;
 use crate::process::event_loop::EventLoop;
@@ -59,6 +61,21 @@ pub(crate) trait Backend: std::fmt::Debug + Send + Sync {
     /// which.
     fn server_of(&self, _lock: &str) -> u32 {
         0
+    }
+
+    /// How this backend keeps a lock with a fixed expiry.
+    fn expiry_support(&self) -> ExpirySupport {
+        ExpirySupport::Lease
+    }
+
+    /// Changes the expiry of a lock, with [`ExpirySupport::Stored`]. Returns until when the lock is
+    /// held; `None` if its key has another value. The request is not repeated.
+    fn expire<'a>(
+        &'a self,
+        _request: &'a ExpiryRequest,
+        _deadline: Moment,
+    ) -> Boxed<'a, Result<Option<Moment>>> {
+        Box::pin(std::future::ready(Err(needs_redis("an expiry that the server owns"))))
     }
 
     /// Whether a client may hand a lock on among its own callers here.
@@ -143,6 +160,19 @@ pub(crate) trait Backend: std::fmt::Debug + Send + Sync {
     /// waiter as a release does. Returns whether anybody held it. The holder is notified by a
     /// signal. The request is never repeated: that could end the next holder's lease.
     fn force_release<'a>(&'a self, name: &'a str, deadline: Moment) -> Boxed<'a, Result<bool>>;
+
+    /// As [`force_release`](Self::force_release), but only if the lock's one holder has this
+    /// [`id`](Holder::id).
+    fn release_holder<'a>(
+        &'a self,
+        _name: &'a str,
+        _holder: &'a str,
+        _deadline: Moment,
+    ) -> Boxed<'a, Result<bool>> {
+        let what = "this backend can't release a lock by its holder's id";
+        let error = Error::new(ErrorKind::Unsupported, what, "use force_release");
+        Box::pin(std::future::ready(Err(error)))
+    }
 
     /// Releases the lock for a caller that does not wait for the answer. The release goes out on
     /// the connection that the caller, or its event loop, would use next, so that its next request

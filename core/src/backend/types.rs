@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason};
+use crate::base::expiry::{Expiry, StoredToken};
 use crate::base::mode::Mode;
 use crate::base::token::Token;
 
@@ -54,12 +55,78 @@ pub struct Claim {
     /// Which of the client's connections is notified of its grant: 0 for the engine's, otherwise
     /// one of the caller's thread, event loop or runtime.
     pub heard_by: u32,
+    /// Set if the claim asks Redis for a fixed expiry. Such a claim never joins the queue, and its
+    /// TTL only limits the waits for responses.
+    pub fixed: Option<Arc<Fixed>>,
+}
+
+/// What Redis stores for a claim with a fixed expiry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Fixed {
+    pub(crate) value: StoredToken,
+    pub(crate) expiry: Expiry,
+    /// The fence of the grant that the caller has, which a cancel leaves alone; 0 for none.
+    pub(crate) spared: u64,
+}
+
+impl Fixed {
+    pub(crate) fn new(value: StoredToken, expiry: Expiry) -> Self {
+        Self { value, expiry, spared: 0 }
+    }
+}
+
+/// A request to Redis about the expiry of a lock, if its key has this value.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ExpiryRequest {
+    pub(crate) name: Arc<str>,
+    pub(crate) value: StoredToken,
+    pub(crate) change: Change,
+}
+
+/// What an [`ExpiryRequest`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Change {
+    Check,
+    /// Writes the expiry that the lock has, so that WAIT covers the lock.
+    Touch,
+    Release,
+    /// `number` grows with each call of the client. The server ignores a request that arrives late.
+    Set {
+        expiry: Expiry,
+        number: u64,
+    },
+    /// Adds so many ms.
+    Add(i64),
+}
+
+impl Change {
+    pub(crate) fn is_idempotent(self) -> bool {
+        !matches!(self, Self::Release | Self::Add(_))
+    }
+
+    pub(crate) fn sets_expiry(self) -> bool {
+        matches!(self, Self::Set { .. } | Self::Add(_))
+    }
 }
 
 impl Claim {
     /// A new claim.
     pub fn new(name: Arc<str>, token: Token, ttl_ms: u64, label: Arc<str>) -> Self {
-        Self { name, token, ttl_ms, label, ticket: 0, heard_by: ENGINE }
+        Self { name, token, ttl_ms, label, ticket: 0, heard_by: ENGINE, fixed: None }
+    }
+
+    /// The claim whose cancel leaves the grant with this fence alone; `None` without a fixed expiry.
+    pub(crate) fn sparing(&self, fence: u64) -> Option<Self> {
+        let fixed = Fixed { spared: fence, ..Fixed::clone(self.fixed.as_ref()?) };
+        Some(Self { fixed: Some(Arc::new(fixed)), ..self.clone() })
+    }
+
+    /// The token that the server stores, as text.
+    pub(crate) fn owner_token(&self) -> String {
+        match &self.fixed {
+            Some(fixed) => String::from_utf8_lossy(fixed.value.as_bytes()).into_owned(),
+            None => self.token.reveal(),
+        }
     }
 
     /// How long a lease lasts without renewal.
@@ -115,8 +182,8 @@ pub enum Answer {
 pub enum Obstacle {
     /// A holder's lease, which ends.
     Lease,
-    /// The lock never becomes free by itself: another library holds it without a time-out, or its
-    /// key is no lock at all.
+    /// The lock never becomes free by itself: its holder has set no expiry, or its key is no lock
+    /// at all.
     Endless,
     /// PostgreSQL has no holder, but a transaction of the last one, or a waiter that polls.
     Transaction,

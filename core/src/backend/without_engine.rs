@@ -12,5 +12,7 @@ pub(crate) mod withdrawal;
 pub use self::types::{
     Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
 };
-pub(crate) use self::types::{ENGINE, Replicated, Turn, not_understood, other_kind, queue_full};
+pub(crate) use self::types::{
+    Change, ENGINE, ExpiryRequest, Fixed, Replicated, Turn, not_understood, other_kind, queue_full,
+};
 pub use crate::base::mode::Mode;

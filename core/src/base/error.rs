@@ -164,6 +164,28 @@ impl LossReason {
     }
 }
 
+/// What sets an error apart from others of its kind, for programs: the text of an error may change.
+/// The numbers are the same in every language, and never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorDetail {
+    /// [`Denied`](ErrorKind::Denied): Redis accepted the login, but the user lacks a permission.
+    NoPermission = 1,
+    /// [`AcquireTimeout`](ErrorKind::AcquireTimeout): nobody holds the lock on PostgreSQL. The
+    /// transaction of its last holder is still open, or another waiter is first.
+    OpenTransaction = 2,
+}
+
+impl ErrorDetail {
+    /// The name in every language, such as `no_permission`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::NoPermission => "no_permission",
+            Self::OpenTransaction => "open_transaction",
+        }
+    }
+}
+
 /// An error: what happened, to which lock, and what to do.
 ///
 /// An error never shows a password or an owner token.
@@ -181,6 +203,7 @@ struct Inner {
     retryable: bool,
     ambiguous: bool,
     loss: Option<LossReason>,
+    detail: Option<ErrorDetail>,
     elsewhere: Option<Elsewhere>,
 }
 
@@ -212,6 +235,7 @@ impl Error {
             retryable: matches!(kind, ErrorKind::AcquireTimeout | ErrorKind::Unavailable),
             ambiguous: false,
             loss: None,
+            detail: None,
             elsewhere: None,
         }))
     }
@@ -304,6 +328,13 @@ impl Error {
         self.0.elsewhere == Some(Elsewhere::Split)
     }
 
+    /// The same error with this detail.
+    #[must_use]
+    pub(crate) fn with_detail(mut self, detail: ErrorDetail) -> Self {
+        self.0.detail = Some(detail);
+        self
+    }
+
     /// The same error with other advice.
     #[must_use]
     pub(crate) fn advise(mut self, advice: &'static str) -> Self {
@@ -348,6 +379,11 @@ impl Error {
     /// The reason why the lease was lost; `None` unless the kind is [`ErrorKind::Lost`].
     pub fn loss(&self) -> Option<LossReason> {
         self.0.loss
+    }
+
+    /// What sets the error apart from others of its kind; `None` for most errors.
+    pub fn detail(&self) -> Option<ErrorDetail> {
+        self.0.detail
     }
 }
 

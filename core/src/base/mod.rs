@@ -2,6 +2,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod error;
+pub(crate) mod expiry;
 pub mod json;
 pub(crate) mod measurement;
 pub(crate) mod mode;

@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::expiry::{Expiry, ExpirySupport, StoredToken, needs_redis};
 use crate::base::measurement::DEFAULT_GROUP;
 use crate::base::mode::Mode;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
+use crate::base::token::PREFIX;
 
 /// The longest name of a lock, in bytes.
 pub const MAX_NAME_BYTES: usize = 512;
@@ -201,6 +203,17 @@ pub struct LockSettings {
     pub confirm_release: Option<bool>,
     /// The kind of lock under which it is measured.
     pub group: Option<String>,
+    /// A fixed expiry, in place of `ttl` and `renew`; 50 ms at least. Abandon the lease after the
+    /// acquire: from then on the server owns the expiry, and the owner token changes it.
+    pub expiry: Option<Expiry>,
+    /// The owner token of a lock with a fixed expiry, in place of a random one.
+    pub token: Option<StoredToken>,
+    /// How long single attempts are retried while the server is unreachable. With it, an acquire's
+    /// timeout limits only the wait for a taken lock. `expiry` and `replaces` imply zero.
+    pub outage: Option<Duration>,
+    /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
+    /// the queue.
+    pub replaces: Option<String>,
 }
 
 /// The options of a lock.
@@ -226,6 +239,11 @@ pub(crate) struct LockOptions {
     pub(crate) is_outer: bool,
     /// For a job that runs once: how long it is remembered that the job was done.
     pub(crate) once: Option<Duration>,
+    /// With it, `renew` is off and `ttl` comes as close to it as a TTL can.
+    pub(crate) expiry: Option<Expiry>,
+    pub(crate) token: Option<StoredToken>,
+    pub(crate) outage: Option<Duration>,
+    pub(crate) replaces: Option<Arc<str>>,
 }
 
 impl Default for LockOptions {
@@ -244,6 +262,10 @@ impl Default for LockOptions {
             group: None,
             is_outer: false,
             once: None,
+            expiry: None,
+            token: None,
+            outage: None,
+            replaces: None,
         }
     }
 }
@@ -262,6 +284,10 @@ impl LockOptions {
             linger,
             confirm_release,
             group,
+            expiry,
+            token,
+            outage,
+            replaces,
         } = settings;
         self.ttl = ttl.unwrap_or(self.ttl);
         self.renew = renew.unwrap_or(self.renew);
@@ -277,6 +303,51 @@ impl LockOptions {
         if let Some(group) = group {
             self.set_group(group);
         }
+        self.expiry = expiry.or(self.expiry);
+        if let Some(expiry) = self.expiry {
+            (self.ttl, self.renew) = (expiry.ttl(), false);
+        }
+        self.token = token.clone().or(self.token.take());
+        self.outage = outage.or(self.outage);
+        self.replaces = replaces.as_deref().map(Arc::from).or(self.replaces.take());
+    }
+
+    /// Whether an acquire begins with a single attempt, whatever its timeout.
+    pub(crate) fn tries_first(&self) -> bool {
+        self.expiry.is_some() || self.outage.is_some() || self.replaces.is_some()
+    }
+
+    /// Refuses a fixed expiry or a replacement that the backend can't serve.
+    pub(crate) fn check_support(&self, support: ExpirySupport) -> Result<()> {
+        if self.replaces.is_some() && support == ExpirySupport::Session {
+            let advice = "use Redis, PostgreSQL or a file";
+            let what = "to replace a holder does not work on ZooKeeper";
+            return Err(Error::new(ErrorKind::Unsupported, what, advice));
+        }
+        if support == ExpirySupport::Stored && self.mode() == Mode::Exclusive {
+            return Ok(());
+        }
+        if self.token.is_some() {
+            return Err(needs_redis("a chosen token"));
+        }
+        self.expiry.map_or(Ok(()), |expiry| expiry.as_lease().map(drop))
+    }
+
+    fn check_expiry(&self) -> Result<()> {
+        self.expiry.map_or(Ok(()), Expiry::check)?;
+        let is_special = self.once.is_some() || self.linger.is_some();
+        let (what, advice) = if self.expiry.is_some() && (is_special || self.max_hold.is_some()) {
+            ("a fixed expiry can't be combined with once, linger or max_hold", "leave them out")
+        } else if self.replaces.is_some() && (is_special || self.mode() != Mode::Exclusive) {
+            ("replaces can't be combined with once, linger, shared or slots", "leave them out")
+        } else if self.token.is_some() && self.expiry.is_none() {
+            ("a chosen token needs a fixed expiry", "give an expiry, or leave the token out")
+        } else if self.token.as_ref().is_some_and(|token| token.as_bytes().starts_with(PREFIX)) {
+            ("the chosen token begins with fl1-, as fencelock's own do", "choose another token")
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(what, advice))
     }
 
     pub(crate) fn set_group(&mut self, group: &str) {
@@ -330,6 +401,7 @@ impl LockOptions {
                 "leave shared and slots out",
             ));
         }
+        self.check_expiry()?;
         self.check_linger()?;
         self.check_texts()
     }
@@ -420,7 +492,6 @@ pub(crate) fn hash_tag(key: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::error::ErrorKind;
 
     fn refused(name: &str) -> bool {
         check_name("", name).is_err_and(|error| error.kind() == ErrorKind::InvalidArgument)

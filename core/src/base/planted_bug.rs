@@ -5,6 +5,8 @@
 /// A bug that can be planted in the client's logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PlantedBug {
+    /// A lock with a fixed expiry stores the token of its attempt, which late requests also have.
+    AttemptTokenStored,
     /// An attempt that is given up is withdrawn on another connection, and not behind itself.
     CancelElsewhere,
     /// A lease that a message reports is valid for a TTL from the message's arrival, not from the
@@ -12,6 +14,8 @@ pub enum PlantedBug {
     DeadlineFromMessage,
     /// A lease is valid for a TTL from the reply, not from the request.
     DeadlineFromReply,
+    /// An acquire returns a lease that ended before its caller resumed.
+    EndedLeaseAccepted,
     /// A fence is read from somewhere else than the grant.
     FenceFromElsewhere,
     /// A lease is forgotten when its release begins, not when it is over.
@@ -28,6 +32,8 @@ pub enum PlantedBug {
     NotConfirmed,
     /// A wait loop is not woken.
     NotWoken,
+    /// A waiter for a lock with a fixed expiry is granted all of it, and claims nothing.
+    OfferNotClaimed,
     /// A single attempt takes no notice of a release of its own client that it has overtaken.
     ReleaseOvertaken,
     /// A wait goes on under its old token although the server has removed that one from the queue.

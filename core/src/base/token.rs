@@ -9,7 +9,7 @@ use std::fmt;
 pub(crate) use self::system::client_id;
 use crate::base::mode::Mode;
 
-const PREFIX: &[u8; 4] = b"fl1-";
+pub(crate) const PREFIX: &[u8; 4] = b"fl1-";
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// The length of a token for an exclusive lock: `fl1-` and 22 random characters.

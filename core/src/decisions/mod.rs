@@ -2,7 +2,6 @@
 //! to be done. `machine` puts them together; `session` and `portable` do what it says, and the model checker runs it as shipped.
 
 pub(crate) mod attempt;
-pub(crate) mod by_token;
 pub(crate) mod lease_schedule;
 pub(crate) mod lease_state;
 pub(crate) mod linger_table;

@@ -7,7 +7,7 @@ use crate::backend::poll_times::window;
 use crate::backend::withdrawal::Withdrawal;
 use crate::backend::{Answer, Claim, Granted, Obstacle};
 use crate::base::clock::{Moment, valid_until};
-use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::error::{Error, ErrorDetail, ErrorKind, Result};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 
@@ -148,7 +148,7 @@ impl<C> Waiter<C> {
     }
 
     /// The place in the queue that it has or had, 0 for none.
-    fn ticket(&self) -> u64 {
+    pub(crate) fn ticket(&self) -> u64 {
         match self.stage {
             Stage::Queued { ticket, .. } => ticket,
             _ => self.claim.ticket,
@@ -355,9 +355,14 @@ fn kept_out(obstacle: Obstacle, waited: Duration) -> Error {
             "try again in 30 s at the latest: holders claim their leases back meanwhile",
         ),
     };
-    Error::new(kind, format!("not acquired in {} s, and {why}", seconds(waited)), advice)
+    let error =
+        Error::new(kind, format!("not acquired in {} s, and {why}", seconds(waited)), advice);
+    match obstacle {
+        Obstacle::Transaction => error.with_detail(ErrorDetail::OpenTransaction),
+        _ => error,
+    }
 }
 
 /// What we know of a lock that never becomes free. It may have become free since we asked.
 pub(crate) const ENDLESS: &str =
-    "its key has no expiry: another library set no time limit, or the key is not a lock";
+    "its key has no expiry: its holder set no time limit, or the key is not a lock";

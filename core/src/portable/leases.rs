@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Client;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
-use crate::decisions::machine;
+use crate::decisions::machine::{self, Hearing};
 
 /// The error of a call on a lease that was released before, whose number is nobody's.
 pub fn released(name: &str) -> Error {
@@ -31,7 +31,7 @@ impl Client {
 
     /// What the server knows it by, which is a secret; empty for a number that is nobody's.
     pub fn owner_token(&self, lease: u32) -> String {
-        self.machine.token(lease).map(|token| token.reveal()).unwrap_or_default()
+        self.machine.owner_token(lease).unwrap_or_default()
     }
 
     /// Which of the lock's slots it has, 0 where there are none.
@@ -83,6 +83,18 @@ impl Client {
 
 /// What the host wants.
 impl Client {
+    /// Whether an acquire may return this lease. Call it when the acquire's caller runs again, before any other use of
+    /// the lease. If it is false, the lease is only an offer or has ended: call [`resume`](Self::resume).
+    pub fn accept(&mut self, lease: u32, now: Moment) -> bool {
+        self.change(now, |machine| machine.accept(lease, now))
+    }
+
+    /// Continues the acquire whose lease was not accepted, within its time limit. The call ends as the acquire does, and
+    /// the lease's number is void.
+    pub fn resume(&mut self, lease: u32, call: u32, now: Moment) {
+        self.change(now, |machine| machine.resume(lease, call, Hearing::default(), now));
+    }
+
     /// Gives the lock back. [`Event::Done`](super::Event::Done) follows, and the lease's number is nobody's then; or [`Event::Failed`](super::Event::Failed): after
     /// `limit` at the latest, while the release goes on.
     pub fn release(&mut self, lease: u32, call: u32, limit: Option<Duration>, now: Moment) {

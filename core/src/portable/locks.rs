@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Client;
 use crate::base::error::Result;
+use crate::base::expiry::ExpirySupport;
 use crate::base::options::{LockOptions, LockSettings, check_name};
 pub use crate::decisions::machine::Lock;
 use crate::decisions::marks::{DEFAULT_KEEP, check_tick, mark_of, name_of};
@@ -15,13 +16,33 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` for a name that can't be served or options out of range.
+    /// `InvalidArgument` for a name that can't be served or options out of range, `Unsupported` for a fixed expiry
+    /// that only an exclusive lock can have.
     pub fn lock(&self, name: &str, settings: &LockSettings) -> Result<Lock> {
-        let mut options =
+        let options =
             LockOptions { min_replicas: self.about.url.min_replicas, ..LockOptions::default() };
+        self.describe(name, options, settings)
+    }
+
+    /// The same lock with further settings.
+    ///
+    /// # Errors
+    ///
+    /// As [`lock`](Self::lock).
+    pub fn with_settings(&self, lock: &Lock, settings: &LockSettings) -> Result<Lock> {
+        self.describe(&lock.name, (*lock.options).clone(), settings)
+    }
+
+    fn describe(
+        &self,
+        name: &str,
+        mut options: LockOptions,
+        settings: &LockSettings,
+    ) -> Result<Lock> {
         options.set(settings);
         check_name(&self.about.prefix, name)?;
-        options.check().map_err(|error| error.at(name))?;
+        let checked = options.check().and_then(|()| options.check_support(ExpirySupport::Stored));
+        checked.map_err(|error| error.at(name))?;
         Ok(Lock::alone(name.into(), options))
     }
 
@@ -49,6 +70,7 @@ impl Client {
     /// `InvalidArgument` if one is named twice, or they are too many.
     pub fn several(&self, first: &Arc<Lock>, others: Vec<Arc<Lock>>) -> Result<Lock> {
         check_count(1 + others.len())?;
+        first.check_together(others.iter().map(|other| &**other))?;
         let all = std::iter::once(first).chain(&others);
         let order = order(all.map(|lock| (self.place(lock), &*lock.name)))?;
         Ok(first.and(others, order))

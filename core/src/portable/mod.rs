@@ -42,13 +42,14 @@ pub use crate::base::options::LockSettings;
 use self::about::About;
 use self::links::{Links, News, Question};
 use crate::backend::redis::wire::Times;
-use crate::backend::{Claim, Signal};
+use crate::backend::{Claim, Released, Signal};
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::base::options::{ClientOptions, check_name};
 use crate::decisions::attempt::Patience;
-use crate::decisions::by_token;
 use crate::decisions::machine::{
-    self, Answered, Ask, Machine, ONCE, Order, Purpose, Terms, Timed, Tokens, why,
+    self, Answered, Ask, Machine, ONCE, Order, Purpose, Terms, Timed, TokenRequest, Tokens,
+    how_released, why,
 };
 
 /// What the host has to do, or to tell its users.
@@ -81,8 +82,10 @@ pub enum Event {
     Done {
         /// The call.
         call: u32,
-        /// Whether [`Client::force_release`] or [`Client::by_token`] has found a holder.
+        /// Whether [`Client::force_release`] or a call by token has found a holder.
         found: bool,
+        /// How long the lock of a call by token is held, from the start of the call. `Duration::MAX` is without end.
+        valid: Duration,
     },
     /// Somebody else has the lock, and the call does not wait.
     Busy {
@@ -124,7 +127,7 @@ enum For {
     Leftover { claims: Vec<Arc<Claim>> },
     /// For a call about a lock's name.
     Inspect { call: u32, name: String },
-    /// To end or renew the lease of another holder.
+    /// To end the lease of another holder.
     Holder { call: u32, name: String },
 }
 
@@ -154,7 +157,8 @@ impl Client {
 
     fn with(about: About, tokens: Tokens, now: Moment) -> Self {
         let about = Arc::new(about);
-        let mut machine = Machine::new(about.response_timeout, true, tokens, now);
+        let mut machine =
+            Machine::new(about.response_timeout, true, ExpirySupport::Stored, tokens, now);
         machine.set_backend("redis");
         Self { now, machine, links: Links::new(about.clone()), about, events: VecDeque::new() }
     }
@@ -222,14 +226,37 @@ impl Client {
         ttl: Option<Duration>,
         now: Moment,
     ) {
-        match by_token::request(name, token, ttl, self.about.url.min_replicas) {
-            Ok(ask) => {
-                if let Some(signal) = by_token::announcement(&ask) {
-                    self.machine.signalled(signal, &self.links, now);
-                }
-                self.ask_about(For::Holder { call, name: name.to_owned() }, ask, call, name, now);
+        match TokenRequest::for_lease(name, token, ttl) {
+            Ok(request) => self.act_on_token(call, request, now),
+            Err(error) => self.events.push_back(Event::Failed { call, error }),
+        }
+    }
+
+    /// Acts on a lock if this token holds it: [`Event::Done`] or [`Event::Failed`]. While the server is unreachable, the
+    /// request is retried for `outage`, by default the response timeout.
+    pub fn token_action(
+        &mut self,
+        call: u32,
+        (name, token): (&str, &[u8]),
+        action: Result<TokenAction>,
+        outage: Option<Duration>,
+        now: Moment,
+    ) {
+        match action {
+            Ok(action) => {
+                let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
+                self.act_on_token(call, request, now);
             }
             Err(error) => self.events.push_back(Event::Failed { call, error: error.at(name) }),
+        }
+    }
+
+    fn act_on_token(&mut self, call: u32, request: TokenRequest<'_>, now: Moment) {
+        let request = TokenRequest { min_replicas: self.about.url.min_replicas, ..request };
+        let begun = check_name(&self.about.prefix, request.name)
+            .and_then(|()| self.change(now, |machine| machine.act_on_token(call, request, now)));
+        if let Err(error) = begun {
+            self.events.push_back(Event::Failed { call, error: error.at(request.name) });
         }
     }
 
@@ -430,31 +457,35 @@ impl Client {
             For::Machine(..) => return,
             For::Leftover { claims } => return self.found_leftover(&claims, answer),
             For::Connect { call } => match answer {
-                Ok(_) => Event::Done { call, found: false },
+                Ok(_) => Event::done(call, None),
                 Err(error) => Event::Failed { call, error },
             },
             For::Inspect { call, name } => match answer {
                 Ok(Answered::Seen(seen)) => Event::Told { call, inspection: Box::new(seen) },
                 answer => Event::Failed { call, error: why(answer).at(&name) },
             },
-            For::Holder { call, name } => {
-                match by_token::was_held(answer, self.about.url.min_replicas) {
-                    Ok(found) => Event::Done { call, found },
-                    Err(error) => Event::Failed { call, error: error.at(&name) },
-                }
-            }
+            For::Holder { call, name } => match how_released(answer) {
+                Ok(Released::NotHeld) => Event::done(call, None),
+                Ok(_) => Event::done(call, Some(Duration::ZERO)),
+                Err(error) => Event::Failed { call, error: error.at(&name) },
+            },
         };
         self.events.push_back(event);
     }
 }
 
 impl Event {
+    fn done(call: u32, held: Option<Duration>) -> Self {
+        Self::Done { call, found: held.is_some(), valid: held.unwrap_or_default() }
+    }
+
     fn of(event: machine::Event) -> Option<Self> {
         Some(match event {
             machine::Event::Acquired { call, lease, grant } => {
                 Self::Acquired { call, lease, fence: grant.fence, slot: grant.slot }
             }
-            machine::Event::Done { call } => Self::Done { call, found: false },
+            machine::Event::Done { call } => Self::done(call, None),
+            machine::Event::Held { call, valid } => Self::done(call, valid),
             machine::Event::Busy { call } => Self::Busy { call },
             machine::Event::Failed { call, error } => Self::Failed { call, error },
             machine::Event::Lost { lease, reason } => Self::Lost { lease, reason },

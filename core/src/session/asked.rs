@@ -210,11 +210,7 @@ impl Own {
 }
 
 /// Asks the backend.
-pub(super) async fn perform(
-    backend: &dyn Backend,
-    ask: &Ask,
-    deadline: Moment,
-) -> Result<Answered> {
+async fn perform(backend: &dyn Backend, ask: &Ask, deadline: Moment) -> Result<Answered> {
     Ok(match ask {
         Ask::Attempt { claim, queue } => {
             if *queue {
@@ -266,6 +262,11 @@ pub(super) async fn perform(
             let found = backend.force_release(name, deadline).await?;
             Answered::Released(if found { Released::Freed } else { Released::NotHeld })
         }
+        Ask::ReleaseHolder { name, holder } => {
+            let found = backend.release_holder(name, holder, deadline).await?;
+            Answered::Released(if found { Released::Freed } else { Released::NotHeld })
+        }
+        Ask::Expire(request) => Answered::Expiry(backend.expire(request, deadline).await?),
     })
 }
 

@@ -10,6 +10,7 @@ use super::lease::Lease;
 use super::slot::Slot;
 use super::{LockDescription, Manner, Outcome, Own, Session, Turned, Waiting, several};
 use crate::backend::{Attempted, Backend, GrantListener, Heard, Interrupt, Pipeline, Queueing};
+use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 pub(crate) use crate::decisions::attempt::Patience;
@@ -42,7 +43,8 @@ pub(crate) struct Call {
     /// Where its outcome comes to if it does not come at once.
     slot: Arc<Slot>,
     patience: Patience,
-    since: Moment,
+    /// When a blocked thread stops waiting for an engine that stands still.
+    overdue_at: Moment,
     is_over: bool,
 }
 
@@ -63,7 +65,7 @@ fn engine_stands_still() -> Error {
 }
 
 /// For a caller that does not wait, a taken lock is no error.
-fn taken(patience: Patience, outcome: Result<Lease>) -> Outcome {
+pub(crate) fn taken(patience: Patience, outcome: Result<Lease>) -> Outcome {
     match outcome {
         Err(error) if !patience.waits() && error.kind() == ErrorKind::AcquireTimeout => Ok(None),
         outcome => outcome.map(Some),
@@ -86,7 +88,10 @@ impl Call {
         let session = description.shared.session()?;
         let (name, slot) = (&description.lock.name, Arc::new(Slot::default()));
         let Terms { patience, since, .. } = terms;
-        if patience.waits() {
+        let options = &description.lock.options;
+        // Single attempts before and after the wait have times of their own.
+        let limit = if options.tries_first() { Moment::NEVER } else { patience.until(since) };
+        if patience.waits() || options.replaces.is_some() {
             let by = listener(&*session.backend);
             terms.hearing =
                 Hearing { arrives: session.backend.listening(name), by, ..terms.hearing };
@@ -100,7 +105,25 @@ impl Call {
         state.machine.acquire(number, &description.lock, terms, Moment::now());
         let turned = session.follow(state, Manner::Call(number));
         let (is_over, session) = (turned.ended, Native::new(session));
-        Ok((Self { session, number, slot, patience, since, is_over }, turned))
+        let overdue_at = limit + OVERDUE;
+        Ok((Self { session, number, slot, patience, overdue_at, is_over }, turned))
+    }
+
+    /// Resumes the acquire of a lease that was not accepted. The engine sends its requests.
+    fn resume(lease: &Lease) -> Result<Self> {
+        let (session, old) = lease.take_back()?;
+        let hearing = Hearing {
+            arrives: session.backend.listening(lease.name()),
+            reports_losses: session.backend.reports_losses(lease.name()),
+            ..Hearing::default()
+        };
+        let (slot, mut state) = (Arc::new(Slot::default()), session.state());
+        let number = state.begin_call(Waiting::Slot(slot.clone()));
+        state.machine.resume(old, number, hearing, Moment::now());
+        session.follow(state, Manner::Engine);
+        // The machine knows the time limit.
+        let (session, overdue_at) = (Native::new(session), Moment::NEVER);
+        Ok(Self { session, number, slot, patience: Patience::Forever, overdue_at, is_over: false })
     }
 
     /// Its own attempt was answered.
@@ -143,7 +166,7 @@ impl Call {
 
     /// As [`wait`](Self::wait), but blocks the calling thread, which listens on its own connection if it has one.
     fn block(mut self, listener: WaitsOn, interrupt: Option<Interrupt<'_>>) -> Outcome {
-        let last = self.patience.until(self.since) + OVERDUE;
+        let last = self.overdue_at;
         let left = last.since(Moment::now());
         let each = if interrupt.is_some() { INTERRUPT_CHECK } else { left };
         let endless = interrupt.is_none() && last == Moment::NEVER;
@@ -236,8 +259,7 @@ fn attempt(own: &Own, stays: bool, interrupt: &mut Option<Interrupt<'_>>) -> Att
     let (claim, queue, deadline) = (own.claim.clone(), own.queue, own.deadline);
     let session = session.clone();
     let attempt = async move { session.backend.attempt(&claim, queue, deadline).await };
-    let interrupt = interrupt.as_mut().map(|interrupt| &mut **interrupt as Interrupt<'_>);
-    engine::block_on_with(attempt, interrupt).into()
+    engine::block_on_with(attempt, reborrow(interrupt)).into()
 }
 
 /// Acquires for a future; `None` if somebody else has the lock and `patience` is `Once`.
@@ -269,17 +291,55 @@ pub(crate) async fn acquire_one(description: &LockDescription, terms: Terms) -> 
     }
 }
 
+/// Resumes the acquire of a lease that was not accepted, and releases what is left of the lease.
+/// Dropping the future gives the acquire up. A taken lock ends it with `AcquireTimeout`.
+pub(crate) fn resume(lease: &Lease) -> Result<impl Future<Output = Result<Lease>> + use<>> {
+    let resumed: Boxed<'static, Outcome> = match lease.group.clone() {
+        None => Box::pin(Call::resume(lease)?.wait()),
+        Some(group) => {
+            lease.release_unawaited(None);
+            while lease.take_other().is_some() {}
+            Box::pin(group.resume())
+        }
+    };
+    let name = lease.name().to_owned();
+    Ok(
+        async move { resumed.await.and_then(|lease| lease.ok_or_else(busy)).map_err(|e| e.at(&name)) },
+    )
+}
+
 /// Acquires on the calling thread.
 pub(crate) fn acquire_blocking(
     description: &Arc<LockDescription>,
     patience: Patience,
     mut interrupt: Option<Interrupt<'_>>,
 ) -> Outcome {
+    if description.others.is_empty()
+        && let Some(lease) = description.take_lingering()
+    {
+        return Ok(Some(lease));
+    }
+    let mut outcome = block_until_granted(description, patience, reborrow(&mut interrupt))?;
+    // The process may have been stopped since the grant.
+    while let Some(lease) = outcome.take_if(|lease| !lease.accept()) {
+        let resumed = resume(&lease)?;
+        drop(lease);
+        outcome = taken(patience, engine::block_on_with(resumed, reborrow(&mut interrupt)))?;
+    }
+    Ok(outcome)
+}
+
+fn reborrow<'a>(interrupt: &'a mut Option<Interrupt<'_>>) -> Option<Interrupt<'a>> {
+    interrupt.as_mut().map(|interrupt| &mut **interrupt as Interrupt<'_>)
+}
+
+fn block_until_granted(
+    description: &Arc<LockDescription>,
+    patience: Patience,
+    mut interrupt: Option<Interrupt<'_>>,
+) -> Outcome {
     if !description.others.is_empty() {
         return engine::block_on_with(acquire(description.clone(), patience), interrupt);
-    }
-    if let Some(lease) = description.take_lingering() {
-        return Ok(Some(lease));
     }
     let outcome = Call::begin(description, terms(patience, Counted::Whole), |_| 0).and_then(
         |(mut call, turned)| match call.attempt_here(turned, true, &mut interrupt) {

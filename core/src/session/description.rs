@@ -48,6 +48,7 @@ impl LockDescription {
             if options.once.is_some() {
                 check_name(shared.prefix(), &marks::mark_of(name))?;
             }
+            options.check_support(session.backend.expiry_support())?;
             session.backend.check_options(options)
         });
         checked.map_err(|error| error.at(name))

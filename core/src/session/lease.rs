@@ -11,12 +11,12 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::calls::a_moment_passed;
+use super::several::Group;
 use super::{EndCallback, Manner, Own, Session, Waiting};
 use crate::backend::{Claim, Granted, Interrupt, Released};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::Mutex;
-use crate::base::token::Token;
 use crate::decisions::machine::{self, Facts, Machine};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
@@ -49,6 +49,10 @@ pub struct Lease {
     is_over: AtomicBool,
     /// Those of the locks that were taken together with this one's, until somebody takes them out.
     pub(crate) others: Mutex<VecDeque<Self>>,
+    /// Set if the acquire of those locks can be resumed.
+    pub(super) group: Option<Box<Group>>,
+    /// Whether it is the outcome of `begin_try_acquire`, for which a taken lock is no error.
+    pub(crate) was_tried: bool,
 }
 
 /// It does not show whether the lease is held: to find out may log a loss, and the caller may be a
@@ -99,7 +103,46 @@ impl Lease {
             confirms,
             is_over: AtomicBool::new(false),
             others: Mutex::default(),
+            group: None,
+            was_tried: false,
         })
+    }
+
+    /// Whether an acquire may return this lease to its caller, who runs now. If not, the lease is
+    /// only an offer or has ended, and the acquire has to be resumed.
+    pub(crate) fn accept(&self) -> bool {
+        // In a forked child there is nothing to resume.
+        let Some(session) = self.session.get().filter(|_| !self.is_over()) else { return true };
+        if self.group.is_some() {
+            // A look at a lease may run callbacks, so the list is not locked meanwhile.
+            let others = std::mem::take(&mut *self.others.lock());
+            let are_held = self.is_held() && others.iter().all(Self::is_held);
+            *self.others.lock() = others;
+            return are_held;
+        }
+        let mut state = session.state();
+        let is_accepted = state.machine.accept(self.number, Moment::now());
+        if !is_accepted {
+            session.follow(state, Manner::Engine);
+        }
+        is_accepted
+    }
+
+    /// Gives the lease back to the machine, which resumes its acquire. Returns its number there.
+    pub(super) fn take_back(&self) -> Result<(Arc<Session>, u32)> {
+        let session = self.session()?.clone();
+        if self.is_over.swap(true, Ordering::AcqRel) {
+            return Err(machine::released(self.name()));
+        }
+        Ok((session, self.number))
+    }
+
+    /// The lease of the next lock that the machine has taken together with this one's.
+    pub(super) fn next_in_machine(&self) -> Option<Self> {
+        let session = self.session.get().filter(|_| !self.is_over())?;
+        let mut state = session.state();
+        let other = state.machine.next(self.number)?;
+        Self::new(session, &state.machine, other, state.machine.grant(other)?).ok()
     }
 
     /// The lock's name.
@@ -242,8 +285,8 @@ impl Lease {
         Ok(self.session()?.begin(&|machine, call, now| machine.renew(number, call, now)))
     }
 
-    pub(crate) fn token(&self) -> &Token {
-        &self.claim.token
+    pub(crate) fn owner_token(&self) -> String {
+        self.claim.owner_token()
     }
 
     /// Marks the job as done, so that no host does it again for this tick. Call it before the

@@ -82,6 +82,9 @@ impl std::fmt::Debug for State {
 /// Called with why a lease was lost; `None` if it ended otherwise.
 pub(crate) type EndCallback = Box<dyn FnOnce(Option<LossReason>) + Send>;
 
+/// Called at the end of a call by token, with how long the lock is held.
+pub(crate) type TokenCallback = Box<dyn FnOnce(Result<Option<Duration>>) + Send>;
+
 /// How a call ends: without a lease if somebody else has the lock, or if it was about something else.
 pub(crate) type Outcome = Result<Option<Lease>>;
 
@@ -89,6 +92,7 @@ pub(crate) type Outcome = Result<Option<Lease>>;
 pub(crate) enum Waiting {
     Slot(Arc<Slot>),
     Call(Box<dyn FnOnce(Result<()>) + Send>),
+    Token(TokenCallback),
 }
 
 /// What is done when nothing is locked.
@@ -98,6 +102,7 @@ enum Task {
     /// A release that nobody waits for.
     Release(Own),
     End(Waiting, Outcome),
+    Held(TokenCallback, Option<Duration>),
     /// An outcome that nobody waits for: its lease is released.
     Nobody(Outcome),
     Soon(Arc<Slot>),
@@ -259,8 +264,9 @@ impl Session {
                 }
             });
             let backend = backend(sink);
-            let (lingers, now) = (backend.lets_linger(), Moment::now());
-            let machine = Machine::new(response_timeout, lingers, Tokens::draw(), now);
+            let (lingers, expiries) = (backend.lets_linger(), backend.expiry_support());
+            let machine =
+                Machine::new(response_timeout, lingers, expiries, Tokens::draw(), Moment::now());
             let state = Mutex::new(State::new(machine));
             Self { backend, response_timeout, state, timer: Arc::default() }
         });
@@ -369,6 +375,7 @@ impl Session {
             _ if turned.own.is_some() => false,
             Purpose::Attempt { caller: Caller::Call(call), .. } => manner.is_of(*call),
             Purpose::Release { .. } => matches!(manner, Manner::Call(_) | Manner::Carrier(_)),
+            Purpose::Token { call } => manner.is_of(*call) && matches!(ask, Ask::Release { .. }),
             _ => false,
         };
         let timed = state.machine.request_begun(&purpose, &ask);
@@ -404,6 +411,12 @@ impl Session {
             }
             Event::Done { call } | Event::Busy { call } => (call, Ok(None)),
             Event::Failed { call, error } => (call, Err(error)),
+            Event::Held { call, valid } => {
+                if let Some(Waiting::Token(done)) = state.forget_call(call) {
+                    state.tasks.push(Task::Held(done, valid));
+                }
+                return;
+            }
             Event::Lost { lease, reason } => return state.tell(lease, Some(reason)),
             Event::Soon { call } => {
                 if let Some(Waiting::Slot(slot)) = state.callers.get(&call) {
@@ -427,6 +440,8 @@ impl Session {
                 slot.fill(outcome.and_then(|lease| lease.ok_or_else(busy)));
             }
             Task::End(Waiting::Call(call), outcome) => call(outcome.map(drop)),
+            Task::End(Waiting::Token(done), outcome) => done(outcome.map(|_| None)),
+            Task::Held(done, valid) => done(Ok(valid)),
             Task::Nobody(outcome) => drop(outcome),
             Task::Soon(slot) => slot.expect_soon(),
             Task::Tell(listeners, reason) => {

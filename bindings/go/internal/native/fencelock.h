@@ -145,6 +145,52 @@
 #define FENCELOCK_LOSS_FAILED_OVER 7
 
 /**
+ * The error has no detail.
+ */
+#define FENCELOCK_DETAIL_NONE 0
+
+/**
+ * Redis accepted the login, but the user lacks a permission.
+ */
+#define FENCELOCK_DETAIL_NO_PERMISSION 1
+
+/**
+ * Nobody holds the lock on PostgreSQL. The transaction of its last holder is still open, or another
+ * waiter is first.
+ */
+#define FENCELOCK_DETAIL_OPEN_TRANSACTION 2
+
+/**
+ * Changes nothing.
+ */
+#define FENCELOCK_TOKEN_CHECK 0
+
+/**
+ * Releases the lock.
+ */
+#define FENCELOCK_TOKEN_RELEASE 1
+
+/**
+ * Sets the expiry to `time_ms` from now, or removes it for `INT64_MAX`. 0 releases the lock.
+ */
+#define FENCELOCK_TOKEN_SET 2
+
+/**
+ * Adds `time_ms` to the expiry, which may be negative. A lock without an expiry stays as it is.
+ */
+#define FENCELOCK_TOKEN_ADD 3
+
+/**
+ * As `fencelock_renew_by_token`.
+ */
+#define FENCELOCK_TOKEN_AT_LEAST 4
+
+/**
+ * Releases the lock by force if its holder has the id that is given as the token.
+ */
+#define FENCELOCK_TOKEN_RELEASE_HOLDER 5
+
+/**
  * A timeout without a limit.
  */
 #define FENCELOCK_FOREVER UINT64_MAX
@@ -732,6 +778,13 @@ int32_t fencelock_error_ambiguous(const fencelock_error *error, int32_t *ambiguo
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
 int32_t fencelock_error_loss(const fencelock_error *error, int32_t *loss);
+
+/**
+ * What sets the error apart from others with its code: one of `FENCELOCK_DETAIL_…`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_error_detail(const fencelock_error *error, int32_t *detail);
 
 /**
  * Frees an error; NULL does nothing. Any thread.
@@ -1452,6 +1505,53 @@ int32_t fencelock_options_set_linger_ms(fencelock_options *options,
                                         fencelock_error **error);
 
 /**
+ * Sets a fixed expiry in ms, in place of the TTL and its renewal. `FENCELOCK_FOREVER` is none, and
+ * less than 50 ms becomes 50 ms. Abandon the lease after the acquire: the server then owns the
+ * expiry, and `fencelock_token_action` changes it. No expiry and more than 24 h need an exclusive
+ * lock on Redis. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_expiry_ms(fencelock_options *options,
+                                        uint64_t expiry_ms,
+                                        fencelock_error **error);
+
+/**
+ * Sets the owner token of an exclusive lock with a fixed expiry on Redis: any bytes that don't
+ * begin with "fl1-", copied. A second acquire with the same token waits. Default: a random token.
+ * Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_token(fencelock_options *options,
+                                    const char *token,
+                                    size_t token_len,
+                                    fencelock_error **error);
+
+/**
+ * Sets how long single attempts are retried while the server is unreachable, in ms. An acquire's
+ * timeout then limits only the wait for a taken lock: its first attempt has the client's response
+ * timeout. Default: off, and 0 with a fixed expiry. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_outage_ms(fencelock_options *options,
+                                        uint64_t outage_ms,
+                                        fencelock_error **error);
+
+/**
+ * Sets the id of a holder, as `fencelock_inspect` shows it; it is copied. The acquire joins the
+ * queue, and then releases the lock by force if that holder still has it. So no newcomer gets the
+ * lock in between. For one exclusive lock, and not on `ZooKeeper`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_options_set_replaces(fencelock_options *options,
+                                       const char *holder_id,
+                                       size_t holder_id_len,
+                                       fencelock_error **error);
+
+/**
  * Adds a lock that is acquired together with the one of the call: both or none. Further calls add
  * more, up to 100 locks. `other` has the options of this lock, or is NULL for the defaults; both
  * are copied. The acquire gives one lease, and `fencelock_lease_next` the others. Two callers
@@ -1502,7 +1602,7 @@ int32_t fencelock_options_free(fencelock_options *options);
  * The owner token of a lease, for `fencelock_release_by_token` in another process. Abandon the
  * lease before you pass the token on: its holder is not notified of that release. Any thread.
  *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also for a chosen token that is not ASCII of up to 31 bytes.
  */
 int32_t fencelock_lease_owner_token(const fencelock_lease *lease,
                                     fencelock_owner_token *token,
@@ -1538,6 +1638,28 @@ int32_t fencelock_renew_by_token(fencelock_client *client,
                                  uint64_t ttl_ms,
                                  int32_t *was_held,
                                  fencelock_error **error);
+
+/**
+ * Acts on a lock if this token holds it. `action` is one of `FENCELOCK_TOKEN_…`, and `token` has
+ * `token_len` bytes. On Redis, it may be any value of the lock's key. `*was_held` is 0 if the token
+ * does not hold the lock. Otherwise the lock is held for `*valid_ms` from the start of this call,
+ * or without end for `FENCELOCK_FOREVER`. While the server is unreachable, the call blocks and
+ * retries for `outage_ms`; 0 means the response timeout. Any thread.
+ *
+ * Errors: as `fencelock_inspect`. `FENCELOCK_UNSUPPORTED` on `ZooKeeper`. Except for an exclusive
+ * lock on Redis, also for an expiry that is shortened, removed or above 24 h.
+ */
+int32_t fencelock_token_action(fencelock_client *client,
+                               const char *name,
+                               size_t name_len,
+                               const char *token,
+                               size_t token_len,
+                               int32_t action,
+                               int64_t time_ms,
+                               uint64_t outage_ms,
+                               int32_t *was_held,
+                               uint64_t *valid_ms,
+                               fencelock_error **error);
 
 /**
  * Acquires a lock on the calling thread if that takes a moment, and otherwise continues in the

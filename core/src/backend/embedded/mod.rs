@@ -335,15 +335,18 @@ impl Core {
 
     /// Ends the leases of all holders. They are looked up first, and then released by their tokens:
     /// a transaction that is repeated must not end the next holder's lease.
+    /// With an `id`, it ends only the lease that has it.
     fn force_release(
         &self,
         name: &str,
+        id: Option<&str>,
         deadline: Moment,
         try_deadline: Moment,
     ) -> std::result::Result<bool, Fault> {
         let name = self.key(name);
-        let (holders, _) =
+        let (mut holders, _) =
             self.transact(deadline, try_deadline, |ledger, _| ledger.inspect(&name))?;
+        holders.retain(|holder| id.is_none_or(|id| id == id_of(holder.token.as_bytes())));
         for holder in &holders {
             self.release_token(&name, &holder.token, deadline, try_deadline)?;
             if let Some(store) = self.ready() {
@@ -513,7 +516,18 @@ impl Backend for EmbeddedBackend {
 
     fn force_release<'a>(&'a self, name: &'a str, deadline: Moment) -> Boxed<'a, Result<bool>> {
         Box::pin(self.core.run(deadline, move |core, try_deadline| {
-            core.force_release(name, deadline, try_deadline)
+            core.force_release(name, None, deadline, try_deadline)
+        }))
+    }
+
+    fn release_holder<'a>(
+        &'a self,
+        name: &'a str,
+        holder: &'a str,
+        deadline: Moment,
+    ) -> Boxed<'a, Result<bool>> {
+        Box::pin(self.core.run(deadline, move |core, try_deadline| {
+            core.force_release(name, Some(holder), deadline, try_deadline)
         }))
     }
 

@@ -119,13 +119,23 @@ impl Exchange {
             ticket,
             look_at: self.now + look.after(claim.ttl()),
             granted_until: self.valid_until(claim.ttl()),
-            // Only another library's hold has no end: our own would have got one just now, by
-            // look() in common.lua.
+            // Only a foreign hold has no end: a lease would have got one just now, by look() in
+            // common.lua.
             obstacle: if look.foreign && look.remaining == -1 {
                 Obstacle::Endless
             } else {
                 Obstacle::Lease
             },
+        }
+    }
+
+    /// Until when a lock is held that the server keeps for `remaining` ms: −1 without an expiry, and
+    /// −2 if the lock is not held.
+    fn held_until(&self, remaining: i64) -> Option<Moment> {
+        match u64::try_from(remaining) {
+            Ok(0) => Some(Moment::PAST),
+            Ok(ms) => Some(self.valid_until(Duration::from_millis(ms))),
+            Err(_) => (remaining == -1).then_some(Moment::NEVER),
         }
     }
 
@@ -152,6 +162,10 @@ pub fn read_acquire(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<
         let parts = reply.list()?;
         Some(match parts.first()?.text()? {
             "held" => exchange.granted(claim, read_grant(parts)?),
+            "fixed" => Answer::Granted {
+                grant: Granted::alone(parts.get(1)?.unsigned()?),
+                valid_until: exchange.held_until(parts.get(2)?.int()?)?,
+            },
             // The next request joins the queue.
             "busy" => Answer::Busy { retry_at: exchange.now },
             "queued" => {
@@ -234,11 +248,22 @@ pub fn read_release(reply: &Reply) -> Result<Released> {
 ///
 /// `Backend` for an answer that can't be parsed.
 pub fn read_extend(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<Option<Moment>> {
+    if claim.fixed.is_some() {
+        return read_expire(exchange, reply);
+    }
     match reply.int() {
         Some(0) => Ok(None),
         Some(1) => Ok(Some(exchange.valid_until(claim.ttl()))),
         _ => Err(not_understood("extend")),
     }
+}
+
+/// Reads the answer to a request about a lock's expiry: until when the lock is held, `None` if its
+/// key has another value.
+pub(crate) fn read_expire(exchange: Exchange, reply: &Reply) -> Result<Option<Moment>> {
+    let remaining = reply.list().and_then(|parts| parts.first()?.int());
+    let remaining = remaining.ok_or_else(|| not_understood("expire").maybe_done())?;
+    Ok(exchange.held_until(remaining))
 }
 
 /// Reads the answer to a turn: the new fence, and whether a client waits; `None` if the lock is not

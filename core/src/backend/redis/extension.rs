@@ -11,9 +11,9 @@ use crate::base::error::{ErrorKind, Result};
 /// meanwhile.
 pub(crate) const MOST: usize = 200;
 
-/// Whether the claim wants the lock alone. Then the lock's own key says all about its holder.
+/// Whether the claim wants the lock alone, as a lease. Then the lock's own key has the claim's token.
 pub(crate) fn is_alone(claim: &Claim) -> bool {
-    claim.token.mode() == Mode::Exclusive
+    claim.token.mode() == Mode::Exclusive && claim.fixed.is_none()
 }
 
 /// Divides claims into batches that one command each can renew, of `most` claims at most.

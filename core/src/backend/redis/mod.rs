@@ -57,11 +57,12 @@ use self::server::{Common, Server};
 use self::topology::Topology;
 use super::release::Tries;
 use super::{
-    Answer, Attempted, Backend, Boxed, Claim, Direct, Done, ENGINE, Inspection, Interrupt,
-    Pipeline, Queueing, Released, Replicated, SignalSink, Turn, Waiter,
+    Answer, Attempted, Backend, Boxed, Claim, Direct, Done, ENGINE, ExpiryRequest, Inspection,
+    Interrupt, Pipeline, Queueing, Released, Replicated, SignalSink, Turn, Waiter,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::expiry::ExpirySupport;
 use crate::base::options::ClientOptions;
 use crate::process::event_loop::EventLoop;
 use crate::process::{engine, runtimes};
@@ -184,6 +185,35 @@ impl Backend for RedisBackend {
             let force_release = |server: &Server, _| server.speaker.force_release(name);
             let (reply, _) = self.topology.call(name, deadline, force_release).await?;
             Ok(answers::read_release(&reply)? != Released::NotHeld)
+        })
+    }
+
+    fn release_holder<'a>(
+        &'a self,
+        name: &'a str,
+        holder: &'a str,
+        deadline: Moment,
+    ) -> Boxed<'a, Result<bool>> {
+        Box::pin(async move {
+            let release = |server: &Server, _| server.speaker.release_holder(name, holder);
+            let (reply, _) = self.topology.call(name, deadline, release).await?;
+            Ok(answers::read_release(&reply)? != Released::NotHeld)
+        })
+    }
+
+    fn expiry_support(&self) -> ExpirySupport {
+        ExpirySupport::Stored
+    }
+
+    fn expire<'a>(
+        &'a self,
+        request: &'a ExpiryRequest,
+        deadline: Moment,
+    ) -> Boxed<'a, Result<Option<Moment>>> {
+        Box::pin(async move {
+            let expire = |server: &Server, is_split| server.speaker.expire(request, is_split);
+            let (reply, exchange) = self.topology.call(&request.name, deadline, expire).await?;
+            answers::read_expire(exchange, &reply)
         })
     }
 

@@ -9,9 +9,10 @@ use super::scripts;
 use super::scripts::Script;
 use super::slots::tag_beside;
 use crate::backend::poll_times::window;
-use crate::backend::{Claim, ENGINE, Granted, Mode, Signal};
+use crate::backend::{Change, Claim, ENGINE, ExpiryRequest, Fixed, Granted, Mode, Scope, Signal};
 use crate::base::error::LossReason;
-use crate::base::options::{hash_tag, whole_ms};
+use crate::base::expiry::Expiry;
+use crate::base::options::{MIN_TTL, hash_tag, whole_ms};
 use crate::base::token::Token;
 
 /// How a client is notified of grants.
@@ -239,6 +240,9 @@ impl Speaker {
     /// Takes the lock, or with `queue` a place in its queue. `mode` is how the engine is notified
     /// of grants. Any other listener is notified by messages.
     pub fn acquire(&self, claim: &Claim, queue: bool, mode: PushMode) -> Call {
+        if let Some(fixed) = &claim.fixed {
+            return self.acquire_fixed(claim, fixed);
+        }
         let mode = if claim.heard_by == ENGINE { mode } else { self.mode };
         let mut call = match claim.token.mode() {
             Mode::Exclusive => self.call(scripts::acquire(), &claim.name, OWN),
@@ -260,6 +264,34 @@ impl Speaker {
         call
     }
 
+    fn acquire_fixed(&self, claim: &Claim, fixed: &Fixed) -> Call {
+        let expiry = match fixed.expiry {
+            Expiry::After(time) => whole_ms(time.max(MIN_TTL)),
+            Expiry::Never => 0,
+        };
+        let mut call = self.call(scripts::acquire_fixed(), &claim.name, OWN);
+        call.of_owner(claim).number(expiry).arg(fixed.value.as_bytes()).arg(&*claim.label);
+        call
+    }
+
+    /// Checks, changes or ends a lock's expiry. `is_split` if the lock's keys are on two servers.
+    pub(crate) fn expire(&self, request: &ExpiryRequest, is_split: bool) -> Call {
+        let (action, ms, number) = match request.change {
+            Change::Check => ("check", 0, 0),
+            Change::Touch => ("touch", 0, 0),
+            Change::Release => ("release", 0, 0),
+            Change::Set { expiry: Expiry::Never, number } => ("set", -1, number),
+            Change::Set { expiry: Expiry::After(time), number } => {
+                ("set", whole_ms(time).cast_signed(), number)
+            }
+            Change::Add(ms) => ("add", ms, 0),
+        };
+        let mut call = self.call(scripts::expire(), &request.name, if is_split { "" } else { OWN });
+        call.command.arg(request.value.as_bytes()).arg(action).arg(itoa::Buffer::new().format(ms));
+        call.command.arg(&self.client).number(number);
+        Call { once: !request.change.is_idempotent(), ..call }
+    }
+
     /// Asks how claims in the queue stand. All are for one lock, and have one listener.
     pub fn poll(&self, claims: &[std::sync::Arc<Claim>]) -> Call {
         let (name, longest) = claims.iter().fold(("", Duration::ZERO), |(_, longest), claim| {
@@ -276,6 +308,10 @@ impl Speaker {
 
     /// Releases the lock.
     pub fn release(&self, claim: &Claim) -> Call {
+        if claim.fixed.is_some() {
+            // A later holder may have chosen the same value, so the attempt's token names the lock.
+            return self.cancel(claim);
+        }
         let mut call = match claim.token.mode() {
             Mode::Exclusive => self.call(scripts::release(), &claim.name, OWN),
             Mode::Shared | Mode::Slots(_) => self.call(scripts::release_shared(), &claim.name, ALL),
@@ -289,10 +325,20 @@ impl Speaker {
         Call { once: true, ..self.call(scripts::force_release(), name, ALL) }
     }
 
+    /// The same, if the lock's one holder has this id.
+    pub(crate) fn release_holder(&self, name: &str, holder: &str) -> Call {
+        let mut call = self.force_release(name);
+        call.command.arg(holder);
+        call
+    }
+
     /// Withdraws a claim, whatever has come of it.
     pub fn cancel(&self, claim: &Claim) -> Call {
         let mut call = self.call(scripts::cancel(), &claim.name, ALL);
         call.of_owner(claim);
+        if let Some(fixed) = &claim.fixed {
+            call.command.number(fixed.spared);
+        }
         call
     }
 
@@ -308,8 +354,15 @@ impl Speaker {
         call
     }
 
-    /// Renews leases: several of exclusive locks, or a single one of any lock.
+    /// Renews leases: several of exclusive locks, or a single one of any lock. A fixed expiry is
+    /// only confirmed.
     pub fn extend(&self, claims: &[impl AsRef<Claim>]) -> Call {
+        if let [claim] = claims
+            && let Claim { name, fixed: Some(fixed), .. } = claim.as_ref()
+        {
+            let (name, value) = (name.clone(), fixed.value.clone());
+            return self.expire(&ExpiryRequest { name, value, change: Change::Touch }, true);
+        }
         if let [claim] = claims
             && claim.as_ref().token.mode() != Mode::Exclusive
         {
@@ -360,14 +413,20 @@ impl Speaker {
     }
 
     /// Reads a message: `G <token> <fence> <ttl> <lock>` for a grant, the lock last as it may hold
-    /// any byte; `S <token> <fence> <ttl> <slot> <more> <lock>` for one beside others; or
-    /// `E <token>` for a lease that was ended by force. Any other is for later clients.
+    /// any byte; `S <token> <fence> <ttl> <slot> <more> <lock>` for one beside others;
+    /// `E <token>` for a lease that was ended by force; or `P <lock>` for a waiter that is to poll.
+    /// Any other is for later clients.
     pub fn read_message(&self, payload: &[u8]) -> Option<Message> {
         let (kind, rest) = payload.split_at_checked(2)?;
         let count = match kind {
             b"G " => 4,
             b"S " => 6,
             b"E " => 1,
+            b"P " => {
+                let name = std::str::from_utf8(rest).ok()?.strip_prefix(self.prefix.as_str())?;
+                let signal = Signal::Look(Scope::Lock(name.to_owned()));
+                return Some(Message { signal, others_may_enter: false });
+            }
             _ => return None,
         };
         let mut parts = rest.splitn(count, |&byte| byte == b' ');

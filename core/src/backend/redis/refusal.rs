@@ -2,7 +2,7 @@
 
 use super::resp::{Reply, ServerError};
 use super::wire::broken;
-use crate::base::error::{Elsewhere, Error, ErrorKind};
+use crate::base::error::{Elsewhere, Error, ErrorDetail, ErrorKind};
 
 /// Codes of a server that can't serve just now. None of them means granted.
 const NOT_NOW: [&str; 8] =
@@ -394,6 +394,7 @@ fn lacks_permission(error: &ServerError) -> Error {
         what,
         "grant it by ACL SETUSER; docs/operations.md lists all permissions under Permissions",
     )
+    .with_detail(ErrorDetail::NoPermission)
 }
 
 /// The ACL rules that would have to be added.

@@ -60,6 +60,7 @@ fn with_shared_functions(script: &str) -> String {
         .replacen("--@quick", include_str!("lua/quick.lua"), 1)
         .replacen("--@common", include_str!("lua/common.lua"), 1)
         .replacen("--@shared", include_str!("lua/shared.lua"), 1)
+        .replacen("--@fixed", include_str!("lua/fixed.lua"), 1)
 }
 
 /// The code around each script that marks its answers.
@@ -97,6 +98,14 @@ script! {
 script! {
     /// Does the same as `acquire` for a lock that others may hold, too.
     acquire_shared, OWNER
+}
+script! {
+    /// Takes a free lock with a fixed expiry, or claims its offer.
+    acquire_fixed, OWNER
+}
+script! {
+    /// Checks, changes or ends the expiry of a lock by its value.
+    expire, NUMBER
 }
 script! {
     /// Grants the lock to waiters that may hold it beside its new holder.

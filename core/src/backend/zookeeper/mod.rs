@@ -37,6 +37,7 @@ use self::sessions::Core;
 use super::{Answer, Backend, Boxed, Claim, Direct, Inspection, Released, SignalSink, Waiter};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::expiry::ExpirySupport;
 use crate::base::options::{ClientOptions, LockOptions};
 use crate::process::engine;
 use crate::process::exit;
@@ -108,6 +109,10 @@ impl Backend for ZooKeeperBackend {
              closes",
             "run such jobs with locks on Redis or in a file",
         ))
+    }
+
+    fn expiry_support(&self) -> ExpirySupport {
+        ExpirySupport::Session
     }
 
     fn listening(&self, _lock: &str) -> bool {

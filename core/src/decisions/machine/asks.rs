@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::attempts::Caller;
 use crate::backend::{
-    Answer, Claim, Inspection, Released, Replicated, Scope, Turn, not_understood,
+    Answer, Claim, ExpiryRequest, Inspection, Released, Replicated, Scope, Turn, not_understood,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
@@ -56,6 +56,10 @@ pub(crate) enum Ask {
     Inspect { name: Arc<str> },
     /// End whatever holds it.
     ForceRelease { name: Arc<str> },
+    /// The same, if its one holder has this id.
+    ReleaseHolder { name: Arc<str>, holder: Arc<str> },
+    /// Check, change or end the expiry of a lock by its value.
+    Expire(Arc<ExpiryRequest>),
 }
 
 impl Ask {
@@ -70,7 +74,10 @@ impl Ask {
             Self::Poll { claims } | Self::Extend { claims } | Self::Replicate { claims, .. } => {
                 claims.first().map(|claim| &*claim.name)
             }
-            Self::Inspect { name } | Self::ForceRelease { name } => Some(name),
+            Self::Inspect { name }
+            | Self::ForceRelease { name }
+            | Self::ReleaseHolder { name, .. } => Some(name),
+            Self::Expire(request) => Some(&request.name),
         }
     }
 }
@@ -97,6 +104,10 @@ pub(crate) enum Purpose {
     Release { lease: u32 },
     /// To leave a lock taken, which a call may wait for.
     LetLapse { call: Option<u32> },
+    /// To end the lease that an acquire replaces.
+    Replace { caller: Caller },
+    /// To go on with a call by token.
+    Token { call: u32 },
     /// To do something in the background.
     Chore(u32),
 }
@@ -116,6 +127,8 @@ pub(crate) enum Answered {
     /// `None` if the lock is not held any more.
     Turn(Option<Turn>),
     Seen(Inspection),
+    /// Until when the lock is held; `None` if its key has another value.
+    Expiry(Option<Moment>),
 }
 
 /// What a machine has to know of the servers.

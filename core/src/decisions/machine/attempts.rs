@@ -7,6 +7,7 @@ use crate::backend::{Answer, Claim};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::planted_bug::{self, PlantedBug};
+use crate::base::token::Token;
 use crate::decisions::attempt::{Decision, Patience};
 
 /// A caller that wants a lock.
@@ -77,14 +78,29 @@ impl Machine {
         since: Moment,
         hearing: Hearing,
     ) {
-        let token = match self.check_open_for(caller).and_then(|()| self.tokens.next()) {
-            Ok(token) => token.wanting(lock.options.mode()),
+        let claim = self.next_token(caller).map(|token| lock.claim(token));
+        self.begin_claim(caller, lock, claim, patience, since, hearing);
+    }
+
+    /// A token for a new attempt. Fails once the client is closed.
+    pub(super) fn next_token(&mut self, caller: Caller) -> Result<Token> {
+        self.check_open_for(caller).and_then(|()| self.tokens.next())
+    }
+
+    /// As [`begin`](Self::begin), with this claim.
+    pub(super) fn begin_claim(
+        &mut self,
+        caller: Caller,
+        lock: &Arc<Lock>,
+        claim: Result<Claim>,
+        patience: Patience,
+        since: Moment,
+        hearing: Hearing,
+    ) {
+        let claim = match claim {
+            Ok(claim) => Arc::new(Claim { heard_by: hearing.by, ..claim }),
             Err(error) => return self.ended(caller, Err(error.at(&lock.name))),
         };
-        let (name, label) = (lock.name.clone(), lock.options.label.clone());
-        let mut claim = Claim::new(name, token, lock.options.ttl_ms(), label);
-        claim.heard_by = hearing.by;
-        let claim = Arc::new(claim);
         let waiter = patience
             .queues(hearing.arrives)
             .then(|| self.waits.table.enter(&claim, caller, patience.until(since), self.now));
@@ -146,6 +162,7 @@ impl Machine {
         };
         match attempt.patience.decide(answer, attempt.repeated) {
             Decision::Granted { grant, valid_until, straggler } => {
+                let straggler = self.end_claimed_offer(caller, claim.token) || straggler;
                 let lease = self.keep(&attempt.lock, claim.clone(), grant, valid_until, straggler);
                 if !attempt.reports_losses {
                     self.confirm_soon(&claim.token);
@@ -183,18 +200,14 @@ impl Machine {
     /// Makes a single attempt again that was held back. Its answer is the last.
     pub(super) fn try_again(&mut self, caller: Caller) {
         self.stop_holding_back(caller);
-        let Some(Attempt { lock, patience, since, reports_losses, .. }) =
+        let Some(Attempt { lock, claim, patience, since, reports_losses, .. }) =
             self.attempts.remove(&caller)
         else {
             return;
         };
-        self.begin(
-            caller,
-            &lock,
-            patience,
-            since,
-            Hearing { reports_losses, ..Hearing::default() },
-        );
+        let claim = self.next_token(caller).map(|token| claim.with_token(token, claim.ticket));
+        let hearing = Hearing { reports_losses, ..Hearing::default() };
+        self.begin_claim(caller, &lock, claim, patience, since, hearing);
         if let Some(attempt) = self.attempts.get_mut(&caller) {
             attempt.behind.clear();
         }
@@ -203,6 +216,7 @@ impl Machine {
     /// The wait loop looks after it from here on.
     fn go_on_waiting(&mut self, caller: Caller, mut attempt: Attempt, answer: &Result<Answer>) {
         self.note_answer(caller, answer);
+        self.replace_if_queued(caller, answer);
         let (until, listener) = (attempt.patience.until(attempt.since), attempt.listener);
         let table = &mut self.waits.table;
         let waiter = *attempt

@@ -41,6 +41,8 @@ pub(super) enum Chore {
     GoOn(Caller),
     /// A single attempt has waited long enough for a release of its own client.
     TryAgain(Caller),
+    /// The pause of a call by token is over.
+    RetryTokenCall(u32),
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +90,7 @@ impl Chores {
         self.all.values().filter_map(|chore| match chore {
             Chore::Withdraw { claim, .. } | Chore::Release { claim, .. } => Some(&**claim),
             Chore::Goodbye(waiter) => Some(&*waiter.claim),
-            Chore::GoOn(_) | Chore::TryAgain(_) => None,
+            Chore::GoOn(_) | Chore::TryAgain(_) | Chore::RetryTokenCall(_) => None,
         })
     }
 
@@ -157,6 +159,10 @@ impl Machine {
                 return self.go_on(caller);
             }
             Some(&mut Chore::TryAgain(caller)) => return self.try_again(caller),
+            Some(&mut Chore::RetryTokenCall(call)) => {
+                self.chores.remove(number);
+                return self.send_token_request(call);
+            }
             Some(Chore::Goodbye(_)) | None => return,
         };
         self.ask(Purpose::Chore(number), ask, deadline);
@@ -202,7 +208,7 @@ impl Machine {
                 self.chores.remove(number);
                 self.was_released(lease);
             }
-            Some(Chore::GoOn(_) | Chore::TryAgain(_)) | None => {}
+            Some(Chore::GoOn(_) | Chore::TryAgain(_) | Chore::RetryTokenCall(_)) | None => {}
         }
     }
 }

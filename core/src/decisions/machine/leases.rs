@@ -1,11 +1,13 @@
 //! Leases: kept, renewed, lost, released.
 
 mod keeping;
+mod resumption;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::resumption::Origin;
 use super::meter::{Aside, Holding, Meter};
 use super::numbered::Numbered;
 use super::{Answered, Ask, Event, Lock, Machine, Purpose, Servers, earliest};
@@ -55,6 +57,12 @@ struct Lease {
     others: VecDeque<u32>,
     /// Set if its lock lingers, and the client's own lease lasts longer than this call's.
     part: Option<Part>,
+    /// Whether it only reserves a lock with a fixed expiry, until its caller claims that.
+    is_offer: bool,
+    /// The place that its caller had in the queue; 0 for none.
+    ticket: u64,
+    /// Set until its caller accepts it, if the acquire can be resumed.
+    origin: Option<Origin>,
     holding: Aside<Holding>,
 }
 
@@ -265,6 +273,9 @@ impl Leases {
             job: Job::None,
             others: VecDeque::new(),
             part: Some(part),
+            is_offer: false,
+            ticket: 0,
+            origin: None,
             holding: Holding::since(now),
         };
         let number = self.next_number();
@@ -386,6 +397,11 @@ impl Machine {
     /// What the server knows it by.
     pub(crate) fn token(&self, lease: u32) -> Option<Token> {
         self.leases.all.get(&lease).map(|lease| lease.claim.token)
+    }
+
+    /// The token that the server stores for it, as text.
+    pub(crate) fn owner_token(&self, lease: u32) -> Option<String> {
+        self.leases.all.get(&lease).map(|lease| lease.claim.owner_token())
     }
 
     /// What stays the same of a lease, for its holder.
@@ -579,6 +595,7 @@ impl Machine {
                 // Its token is never withdrawn: the lock may be kept for longer than we know.
                 let deadline = self.answer_deadline(claim.ttl());
                 self.ask(Purpose::LetLapse { call }, Ask::LetLapse { claim, keep }, deadline);
+                self.leave_to_server(lease);
             }
         }
         self.tidy(lease);

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::Mode;
+use crate::backend::{Claim, Mode};
+use crate::base::error::{Error, Result};
 use crate::base::options::LockOptions;
+use crate::base::token::Token;
 use crate::decisions::marks::mark_of;
 
 /// A lock's name, and how it is to be held.
@@ -27,6 +29,26 @@ impl Lock {
     /// It and others, which are taken in this order.
     pub(crate) fn and(&self, others: Vec<Arc<Self>>, order: Vec<usize>) -> Self {
         Self { others, order, ..self.clone() }
+    }
+
+    /// Refuses locks whose options don't allow taking them together.
+    pub(crate) fn check_together<'a>(&self, others: impl Iterator<Item = &'a Self>) -> Result<()> {
+        for other in others {
+            if self.options.replaces.is_some() || other.options.replaces.is_some() {
+                return Err(Error::invalid("replaces is for one lock", "acquire it alone"));
+            }
+            if self.options.expiry.is_some() != other.options.expiry.is_some() {
+                let what = "only some of the locks have a fixed expiry";
+                return Err(Error::invalid(what, "give one to all of them, or to none"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The claim of a lease of this lock.
+    pub(super) fn claim(&self, token: Token) -> Claim {
+        let (options, token) = (&self.options, token.wanting(self.options.mode()));
+        Claim::new(self.name.clone(), token, options.ttl_ms(), options.label.clone())
     }
 
     /// How many are taken together.

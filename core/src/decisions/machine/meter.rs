@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::attempts::Caller;
 use super::wishes::Wish;
 use super::{Answered, Ask, Lock, Machine, Purpose};
-use crate::backend::Answer;
+use crate::backend::{Answer, Change};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::measurement::{Instrument, Key, Measurement, ONE, Subject};
@@ -207,7 +207,9 @@ impl Machine {
             Ask::Replicate { .. } => &"replicate",
             Ask::Turn { .. } => &"turn",
             Ask::Inspect { .. } => &"inspect",
-            Ask::ForceRelease { .. } => &"force_release",
+            Ask::ForceRelease { .. } | Ask::ReleaseHolder { .. } => &"force_release",
+            Ask::Expire(request) if request.change == Change::Release => &"release",
+            Ask::Expire(_) => &"renew",
             // Most servers never hear of it.
             Ask::LetLapse { .. } => return None,
         };
@@ -265,6 +267,14 @@ impl Machine {
             if is_counted {
                 self.meter.0.note_of(&wish.present(), Instrument::ActiveWaiters, None, ONE);
             }
+        }
+    }
+
+    /// A caller is offered the lock. It is no active waiter any more, as it may never resume.
+    pub(super) fn note_offer(&mut self, caller: Caller) {
+        let Some(wish) = self.wishes.get_mut(&caller) else { return };
+        if wish.wait.0.as_mut().is_some_and(|wait| std::mem::take(&mut wait.is_counted)) {
+            self.meter.0.note_of(&wish.present(), Instrument::ActiveWaiters, None, -ONE);
         }
     }
 

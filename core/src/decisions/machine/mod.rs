@@ -18,6 +18,8 @@ mod meter;
 pub(crate) mod numbered;
 #[cfg(feature = "model")]
 mod observed;
+mod phases;
+mod token_calls;
 mod tokens;
 mod unconfirmed;
 mod waits;
@@ -28,7 +30,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 pub(crate) use self::asks::{Answered, Ask, Order, Purpose, Servers, how_released, why};
-#[cfg(not(target_family = "wasm"))]
 pub(crate) use self::attempts::{Caller, Hearing};
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use self::leases::Facts;
@@ -39,18 +40,18 @@ pub(crate) use self::meter::Counted;
 pub(crate) use self::meter::Timed;
 #[cfg(feature = "model")]
 pub use self::observed::Held;
+pub(crate) use self::token_calls::TokenRequest;
 pub(crate) use self::tokens::Tokens;
 pub(crate) use self::wishes::{ONCE, Terms};
 
 use self::attempts::Attempt;
-#[cfg(target_family = "wasm")]
-use self::attempts::Caller;
 use self::chores::Chores;
 use self::closing::Closing;
 use self::leases::Leases;
 use self::lingering::Lingering;
 use self::meter::{Aside, Meter};
 use self::numbered::Numbered;
+use self::token_calls::TokenCall;
 use self::unconfirmed::Unconfirmed;
 use self::waits::Waits;
 use self::warnings::Warnings;
@@ -58,8 +59,10 @@ use self::wishes::Wish;
 use crate::backend::{Granted, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::expiry::ExpirySupport;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::remark::Remark;
+use crate::decisions::attempt::Patience;
 
 /// What the host has to tell its users.
 #[derive(Clone, Debug)]
@@ -69,6 +72,9 @@ pub(crate) enum Event {
     Acquired { call: u32, lease: u32, grant: Granted },
     /// A call has ended well.
     Done { call: u32 },
+    /// A call by token has ended. The lock is held for `valid` from the start of the call, or without
+    /// end for `Duration::MAX`. `None` if the token did not hold the lock.
+    Held { call: u32, valid: Option<Duration> },
     /// Somebody else has the lock, and the call does not wait.
     Busy { call: u32 },
     /// A call has failed.
@@ -93,11 +99,13 @@ fn earliest(due: &BTreeSet<(Moment, u64)>) -> Moment {
 pub(crate) struct Machine {
     /// How long the server may take to answer.
     response_timeout: Duration,
+    expiries: ExpirySupport,
     tokens: Tokens,
     /// What time it is, as the host last said.
     now: Moment,
     wishes: Numbered<Caller, Wish>,
     attempts: Numbered<Caller, Attempt>,
+    token_calls: Numbered<u32, TokenCall>,
     waits: Waits,
     leases: Leases,
     unconfirmed: Unconfirmed,
@@ -118,15 +126,18 @@ impl Machine {
     pub(crate) fn new(
         response_timeout: Duration,
         lets_linger: bool,
+        expiries: ExpirySupport,
         tokens: Tokens,
         now: Moment,
     ) -> Self {
         Self {
             response_timeout,
+            expiries,
             tokens,
             now,
             wishes: Numbered::default(),
             attempts: Numbered::default(),
+            token_calls: Numbered::default(),
             waits: Waits::default(),
             leases: Leases::default(),
             unconfirmed: Unconfirmed::default(),
@@ -237,6 +248,8 @@ impl Machine {
             Purpose::Renew { wanted } => self.renewed(wanted, answer, servers),
             Purpose::LetLapse { call } => self.left(call, answer),
             Purpose::Release { lease } => self.released(lease, how_released(answer), servers),
+            Purpose::Replace { caller } => self.handle_replacement(caller, answer),
+            Purpose::Token { call } => self.handle_token_response(call, answer),
             Purpose::Chore(chore) => self.chore_answered(chore, answer, servers),
         }
     }

@@ -43,6 +43,7 @@ impl Machine {
     pub(crate) fn is_at_rest(&self) -> bool {
         self.attempts.is_empty()
             && self.wishes.is_empty()
+            && self.token_calls.is_empty()
             && self.chores.claims().next().is_none()
             && self.leases.is_empty()
     }

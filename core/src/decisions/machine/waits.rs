@@ -109,8 +109,9 @@ impl Machine {
             match effect {
                 Effect::Lease { waiter, grant, valid_until, straggler } => {
                     let Some(attempt) = self.end_wait(waiter.caller) else { continue };
-                    let claim = waiter.claim;
+                    let (ticket, claim) = (waiter.ticket(), waiter.claim);
                     let lease = self.keep(&attempt.lock, claim, grant, valid_until, straggler);
+                    self.leases.set_ticket(lease, ticket);
                     self.ended(waiter.caller, Ok(Some(lease)));
                 }
                 Effect::Fail { waiter, error } => {
@@ -183,6 +184,7 @@ impl Machine {
         for (waiter, _, answer) in &answers {
             if let Some(&caller) = self.waits.table.caller(*waiter) {
                 self.note_answer(caller, answer);
+                self.replace_if_queued(caller, answer);
             }
         }
         let tokens = &mut self.tokens;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::attempts::{Caller, Hearing};
 use super::chores::Chore;
 use super::meter::{Aside, Counted, Wait};
+use super::phases::{Phase, Phases};
 use super::{Answered, Ask, Event, Lock, Machine, Purpose, how_released, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
@@ -45,12 +46,14 @@ pub(super) struct Wish {
     pub(super) lock: Arc<Lock>,
     pub(super) patience: Patience,
     pub(super) since: Moment,
-    tries: bool,
+    pub(super) tries: bool,
     pub(super) hearing: Hearing,
     /// The lease of the job whose end is to be noted; 0 if it is about none.
     job: u32,
     /// The leases of those locks that it has already, in the order in which they were taken.
-    taken: Vec<u32>,
+    pub(super) taken: Vec<u32>,
+    /// Set if the acquire is more than one attempt or one wait for each lock.
+    pub(super) phases: Option<Box<Phases>>,
     pub(super) stage: Stage,
     /// How often replicas were asked for this lock.
     replicating: Tries,
@@ -79,8 +82,10 @@ pub(super) enum Stage {
 }
 
 impl Wish {
-    fn new(lock: Arc<Lock>, terms: Terms, job: u32) -> Self {
+    pub(super) fn new(lock: Arc<Lock>, terms: Terms, job: u32) -> Self {
+        let tries_first = job == 0 && lock.options.tries_first();
         Self {
+            phases: tries_first.then(|| Phases::new(Phase::Try, Vec::new(), false)),
             lock,
             patience: terms.patience,
             since: terms.since,
@@ -154,12 +159,17 @@ impl Machine {
 
 /// How they get it.
 impl Machine {
-    fn wish(&mut self, caller: Caller, wish: Wish) {
+    pub(super) fn wish(&mut self, caller: Caller, mut wish: Wish) {
         if let Err(error) = self.check_open_for(caller) {
+            wish.take_offers().into_iter().for_each(|offer| self.release_unwanted(offer));
             return self.tell(caller, &wish, Err(error.at(&wish.lock.name)));
         }
         let lingers =
             self.lingering.is_wanted(&wish.lock).then(|| (wish.lock.clone(), wish.patience));
+        if lingers.is_some() {
+            // The client waits for its callers, by attempts of its own.
+            wish.phases = None;
+        }
         self.wishes.insert(caller, wish);
         match (caller, lingers) {
             (Caller::Call(call), Some((lock, patience))) if self.enter(call, &lock, patience) => {}
@@ -168,18 +178,23 @@ impl Machine {
     }
 
     /// Begins with the next lock, or has all.
-    fn take_next(&mut self, caller: Caller) {
+    pub(super) fn take_next(&mut self, caller: Caller) {
         let Some(wish) = self.wishes.get_mut(&caller) else { return };
         if wish.taken.len() < wish.lock.count() {
             wish.stage = Stage::Wanted;
+            if wish.phases.is_some() {
+                return self.begin_in_phase(caller);
+            }
             let (lock, patience, since) = (wish.present(), wish.patience, wish.since);
             let hearing = wish.hearing;
             wish.hearing = hearing.of_engine();
             return self.begin(caller, &lock, patience, since, hearing);
         }
         let (taken, lock) = (std::mem::take(&mut wish.taken), wish.lock.clone());
-        // One may have been lost while another was waited for: all are taken anew then.
-        if taken.len() > 1 && !taken.iter().all(|&lease| self.is_held(lease, self.now)) {
+        // One may have been lost while another was waited for: all are taken anew then. With a fixed expiry, that is
+        // decided when the caller resumes: a lapsed offer's lock may still be free.
+        let is_checked = taken.len() > 1 && lock.options.expiry.is_none();
+        if is_checked && !taken.iter().all(|&lease| self.is_held(lease, self.now)) {
             for lease in taken {
                 self.release_unwanted(lease);
             }
@@ -194,6 +209,7 @@ impl Machine {
         if let Caller::Outer(lock) = caller {
             return self.asked_for_outer(lock, outcome);
         }
+        let is_offer = self.gets_offer(caller);
         let Some(wish) = self.wishes.get_mut(&caller) else {
             if let Ok(Some(lease)) = outcome {
                 self.release_unwanted(lease);
@@ -201,12 +217,20 @@ impl Machine {
             return;
         };
         match outcome {
+            Ok(Some(lease)) if is_offer => {
+                self.leases.make_offer(lease);
+                self.note_offer(caller);
+                wish_of(&mut self.wishes, caller, |wish| wish.taken.push(lease));
+                self.take_next(caller);
+            }
             Ok(Some(lease)) if wish.present_options().min_replicas > 0 => {
                 wish.stage = Stage::Replicating(lease);
                 self.have_replicated(caller, lease);
             }
             Ok(Some(lease)) => self.look_for_mark(caller, lease),
+            Ok(None) if self.wait_after_attempt(caller) => {}
             Ok(None) => self.conclude(caller, Ok(None)),
+            Err(error) if self.retry_after_error(caller, &error) => {}
             Err(error) => self.failed(caller, error),
         }
     }
@@ -229,7 +253,8 @@ impl Machine {
         };
         let wanted = wish.present().options.min_replicas;
         let answer = self.answer_time(claim.ttl());
-        let deadline = replica_tries::deadline(wish.patience, wish.since, self.now, answer);
+        let (patience, since) = wish.limit(self.now);
+        let deadline = replica_tries::deadline(patience, since, self.now, answer);
         let ask = Ask::Replicate { claims: vec![claim], wanted };
         self.ask(Purpose::Replicate { caller, lease }, ask, deadline);
     }
@@ -377,14 +402,15 @@ impl Machine {
 
     /// A wish is over: it has all that it wanted, or somebody else has a lock, or it failed.
     pub(super) fn conclude(&mut self, caller: Caller, outcome: Result<Option<u32>>) {
-        let Some(wish) = self.wishes.remove(&caller) else { return };
+        let Some(mut wish) = self.wishes.remove(&caller) else { return };
+        wish.take_offers().into_iter().for_each(|offer| self.release_unwanted(offer));
         if !matches!(outcome, Ok(Some(_))) {
             wish.taken.iter().for_each(|&lease| self.release_unwanted(lease));
         }
         self.tell(caller, &wish, outcome);
     }
 
-    fn tell(&mut self, caller: Caller, wish: &Wish, outcome: Result<Option<u32>>) {
+    pub(super) fn tell(&mut self, caller: Caller, wish: &Wish, outcome: Result<Option<u32>>) {
         let call = match caller {
             Caller::Call(call) => call,
             Caller::Mark(call) => {
@@ -411,12 +437,13 @@ impl Machine {
         }
         let event = match outcome {
             Ok(Some(lease)) => {
-                let Some(grant) = self.leases.grant(lease) else { return };
+                let Some(grant) = self.leases.deliver(lease, wish) else { return };
                 Event::Acquired { call, lease, grant }
             }
             Ok(None) if wish.tries => Event::Busy { call },
             Ok(None) => {
-                let error = timed_out(Duration::ZERO).at(&wish.present().name);
+                let waited = wish.patience.waits().then(|| self.now.since(wish.since));
+                let error = timed_out(waited.unwrap_or_default()).at(&wish.present().name);
                 Event::Failed { call, error }
             }
             Err(error) if wish.tries && error.kind() == ErrorKind::AcquireTimeout => {
@@ -429,13 +456,14 @@ impl Machine {
 
     /// Nobody wants it any more: whatever it has, or would get, goes back.
     pub(super) fn give_up_wish(&mut self, caller: Caller) -> Option<Wish> {
-        let wish = self.wishes.remove(&caller)?;
+        let mut wish = self.wishes.remove(&caller)?;
         match wish.stage {
             Stage::Wanted => drop(self.give_up_attempt(caller)),
             Stage::Lingers(lock, waiter) => self.give_up_lingering(lock, waiter),
             _ => {}
         }
-        for lease in wish.lease().into_iter().chain(wish.taken.iter().copied()) {
+        let offers = wish.take_offers();
+        for lease in wish.lease().into_iter().chain(wish.taken.iter().copied()).chain(offers) {
             self.release_unwanted(lease);
         }
         Some(wish)

@@ -4,6 +4,7 @@ use super::{
     Answered, Ask, Call, Exchange, PushMode, Question, Reply, Result, Speaker, Turn, read_acquire,
     read_inspect, read_poll, read_release, read_turn,
 };
+use crate::backend::redis::answers::read_expire;
 use crate::backend::redis::extension::{extension, is_alone};
 
 /// The request by which something is asked; `None` if it is enough that there is a connection. `is_split` if the lock's
@@ -30,6 +31,8 @@ pub(super) fn call(
         Ask::Turn { claim } => speaker.turn(claim),
         Ask::Inspect { name } => speaker.inspect(name),
         Ask::ForceRelease { name } => speaker.force_release(name),
+        Ask::ReleaseHolder { name, holder } => speaker.release_holder(name, holder),
+        Ask::Expire(request) => speaker.expire(request, is_split),
     })
 }
 
@@ -43,7 +46,10 @@ pub(super) fn read(ask: &Ask, exchange: Exchange, reply: &Reply) -> Result<Answe
             Answered::Turn(turn.map(|(fence, wanted)| Turn { fence, wanted, connection }))
         }
         Ask::Inspect { name } => Answered::Seen(read_inspect(name, reply)?),
-        Ask::ForceRelease { .. } => Answered::Released(read_release(reply)?),
+        Ask::ForceRelease { .. } | Ask::ReleaseHolder { .. } => {
+            Answered::Released(read_release(reply)?)
+        }
+        Ask::Expire(_) => Answered::Expiry(read_expire(exchange, reply)?),
         _ => Answered::Done,
     })
 }

@@ -1,10 +1,13 @@
--- force_release | KEYS L f q w h i | ARGV none | 0 nobody held it · 1 freed · 2 handed on
+-- force_release | KEYS L f q w h i | ARGV [hash of the only holder to release] | 0 nobody held it · 1 freed · 2 handed on
 local call = redis.call
 local holder = call('GET', KEYS[1])
 if not holder then return 0 end
+local hash = redis.sha1hex(holder)
+if ARGV[1] and ARGV[1] ~= string.sub(hash, 1, 8) then return 0 end
 -- Data that has the lock's name by mistake is not ours to delete. Locks have a time limit or, in some
--- libraries, none but a token: as a rule one word.
-if call('PTTL', KEYS[1]) == -1 and string.find(holder, '[%s{}"]') then
+-- libraries, none but a token: as a rule one word. Our record vouches for a chosen token (fixed.lua).
+if call('PTTL', KEYS[1]) == -1 and string.find(holder, '[%s{}"]')
+  and not string.find(tostring(redis.pcall('GET', KEYS[2])), ' ~' .. hash, 1, true) then
   return redis.error_reply('WRONGTYPE the key looks like data')
 end
 local holders = {holder}

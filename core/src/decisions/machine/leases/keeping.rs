@@ -37,6 +37,7 @@ impl Machine {
         let times = LeaseTimes { ttl: lasts, renew: renews, since, until, ends_at };
         let lock = lock.clone();
         let is_known = !options.is_outer;
+        let ticket = claim.ticket;
         let lease = Lease {
             lock,
             claim,
@@ -53,6 +54,9 @@ impl Machine {
             job: Job::None,
             others: VecDeque::new(),
             part: None,
+            is_offer: false,
+            ticket,
+            origin: None,
             holding: Holding::since(since),
         };
         leases.all.insert(number, lease);
@@ -179,7 +183,9 @@ impl Machine {
         let lease = number.and_then(|number| self.leases.all.get(&number));
         // What was only confirmed gets no more time, however late the request was sent.
         let most = match lease {
-            Some(lease) if claim.ttl_ms < lease.claim.ttl_ms => lease.state.valid_until(),
+            Some(lease) if claim.ttl_ms < lease.claim.ttl_ms || claim.fixed.is_some() => {
+                lease.state.valid_until()
+            }
             _ => Moment::NEVER,
         };
         if let Some(lease) = lease.filter(|lease| lease.is_held() && lease.renews) {
@@ -280,7 +286,7 @@ impl Machine {
         // Its own time may be over, too: then that is the reason.
         let reason = lease.why_over(self.leases.state(lease).overdue(self.now).unwrap_or(reason));
         let Some(lease) = self.leases.all.get_mut(&number) else { return };
-        if lease.end(LeaseEvent::Lost(reason), &mut self.meter.0, self.now) {
+        if lease.end(LeaseEvent::Lost(reason), &mut self.meter.0, self.now) && !lease.is_offer {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
             let renewing = std::mem::take(&mut lease.renewing);
             if is_outer {
@@ -388,6 +394,10 @@ impl Machine {
     pub(super) fn tidy(&mut self, number: u32) {
         let Some(lease) = self.leases.all.get(&number) else { return };
         if !lease.is_known && !matches!(lease.state.phase, Phase::Held | Phase::Releasing) {
+            if lease.is_offer {
+                // Not at its loss: a claim with its token may have been under way.
+                self.look_for_straggler(number);
+            }
             // Those that nobody has asked for end with it.
             let others = self.leases.all.remove(&number).map(|lease| lease.others);
             others.into_iter().flatten().for_each(|other| self.release_unwanted(other));
