@@ -133,6 +133,16 @@ impl Backend for PostgresBackend {
         Box::pin(async move { Ok(self.core.ask(call, deadline).await?.text() == "t") })
     }
 
+    fn release_holder<'a>(
+        &'a self,
+        name: &'a str,
+        holder: &'a str,
+        deadline: Moment,
+    ) -> Boxed<'a, Result<bool>> {
+        let call = move || self.core.speaker.release_holder(name, holder);
+        Box::pin(async move { Ok(self.core.ask(call, deadline).await?.text() == "t") })
+    }
+
     fn extend<'a>(
         &'a self,
         claims: &'a [Arc<Claim>],

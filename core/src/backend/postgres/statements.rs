@@ -176,6 +176,15 @@ impl Speaker {
         Call::rare("SELECT fencelock.force_release($1)", [self.key(name)])
     }
 
+    /// The row stays locked from the comparison to the release.
+    pub(super) fn release_holder(&self, name: &str, holder: &str) -> Call {
+        let sql = "SELECT coalesce((SELECT fencelock.force_release(held.name) FROM \
+            (SELECT name FROM fencelock.lock WHERE name = $1 \
+            AND left(encode(sha256(convert_to(token, 'UTF8')), 'hex'), 8) = $2 \
+            LIMIT 1 FOR NO KEY UPDATE) held), false)";
+        Call::rare(sql, [self.key(name), holder.to_owned()])
+    }
+
     pub(super) fn inspect(&self, name: &str) -> Call {
         Call::rare("SELECT *, fencelock.clock() FROM fencelock.inspect($1)", [self.key(name)])
     }
