@@ -29,7 +29,7 @@ const NOT_MISSED: [&str; 11] = [
     "+mget",
 ];
 
-fn rules(stage: &Stage) -> Vec<String> {
+pub(crate) fn rules(stage: &Stage) -> Vec<String> {
     let page = include_str!("../../../docs/operations.md");
     let line = page.lines().find_map(|line| line.strip_prefix("    ACL SETUSER app on >secret "));
     for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap() {
@@ -44,7 +44,7 @@ fn rules(stage: &Stage) -> Vec<String> {
 }
 
 /// Makes a user, who locks what is named after it.
-fn grant(stage: &Stage, user: &str, rules: &[String]) {
+pub(crate) fn grant(stage: &Stage, user: &str, rules: &[String]) {
     stage.ask::<String>(&format!("ACL SETUSER {user} on >secret {}", rules.join(" ")));
 }
 

@@ -5,11 +5,13 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use fencelock::completion::Operation;
 use fencelock::portable::{self, Event, LockSettings, Moment, Outside, Place};
-use fencelock::{ClientOptions, Inspection, Result, blocking};
+use fencelock::{ClientOptions, EventLoop, Inspection, Result, TokenAction, blocking};
 
 /// Declares a module with two tests, which call the function of that name with each [`Kind`].
 macro_rules! on_both_clients {
@@ -82,7 +84,8 @@ impl Client {
         self.acquire_within(name, settings, None)
     }
 
-    fn acquire_within(
+    /// Without a `wait`, it makes one attempt.
+    pub(crate) fn acquire_within(
         &self,
         name: &str,
         settings: &LockSettings,
@@ -90,23 +93,82 @@ impl Client {
     ) -> Result<Option<Lease>> {
         match self {
             Self::Native(client) => {
-                let lock = native_lock(client, name, settings);
+                let lock = client.lock(name).settings(settings);
                 let lease = match wait {
                     Some(wait) => Some(lock.acquire_timeout(wait)?),
                     None => lock.try_acquire()?,
                 };
                 Ok(lease.map(Lease::Native))
             }
+            Self::Portable(_) => self.begin(&[name], settings, wait)?.finish(),
+        }
+    }
+
+    /// Begins to acquire these locks together, as an event loop does.
+    pub(crate) fn begin(
+        &self,
+        names: &[&str],
+        settings: &LockSettings,
+        wait: Option<Duration>,
+    ) -> Result<Pending> {
+        match self {
+            Self::Native(client) => {
+                let mut locks = names.iter().map(|name| client.lock(*name).settings(settings));
+                let first = locks.next().unwrap();
+                let lock = if names.len() == 1 { first } else { first.and(locks) };
+                // A new loop has no connection yet, so the engine sends the requests.
+                let (event_loop, (send, outcome)) = (EventLoop::new().unwrap(), mpsc::channel());
+                let done = move |lease| drop(send.send(lease));
+                let operation = match wait {
+                    Some(_) => {
+                        lock.begin_acquire(&event_loop, wait, move |lease| done(lease.map(Some)))
+                    }
+                    None => lock.begin_try_acquire(&event_loop, None, done),
+                };
+                Ok(Pending::Native { outcome, _keeps: (operation?, Some(event_loop)) })
+            }
             Self::Portable(host) => {
-                let lock = Arc::new(host.lock().unwrap().client.lock(name, settings)?);
-                let event = call(host, |client, call, now| match wait {
+                let lock = with(host, |client, _| {
+                    let locks = names.iter().map(|name| client.lock(name, settings).map(Arc::new));
+                    let mut locks = locks.collect::<Result<Vec<_>>>()?;
+                    client.several(&locks.remove(0), locks).map(Arc::new)
+                })?;
+                let call = start(host, |client, call, now| match wait {
                     Some(_) => client.acquire(call, &lock, wait, now),
                     None => client.try_acquire(call, &lock, None, now),
-                })?;
-                Ok(match event {
-                    Event::Acquired { lease, .. } => Some(Lease::Portable(host.clone(), lease)),
-                    _ => None,
-                })
+                });
+                Ok(Pending::Portable(host.clone(), call))
+            }
+        }
+    }
+
+    /// Retries through an outage of 30 s.
+    pub(crate) fn act(
+        &self,
+        name: &str,
+        token: &str,
+        action: TokenAction,
+    ) -> Result<Option<Duration>> {
+        let (token, outage) = (token.as_bytes(), Some(LIMIT / 2));
+        match self {
+            Self::Native(client) => client.token_action(name, token, action, outage, None),
+            Self::Portable(host) => {
+                let begin = |client: &mut portable::Client, call, now| {
+                    client.token_action(call, (name, token), Ok(action), outage, now);
+                };
+                match call(host, begin)? {
+                    Event::Done { found, valid, .. } => Ok(found.then_some(valid)),
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+    }
+
+    pub(crate) fn close(&self) {
+        match self {
+            Self::Native(client) => client.close(),
+            Self::Portable(host) => {
+                call(host, |client, call, now| client.close(call, Duration::ZERO, now)).unwrap();
             }
         }
     }
@@ -124,27 +186,93 @@ impl Client {
     }
 }
 
-fn native_lock(client: &blocking::Client, name: &str, settings: &LockSettings) -> blocking::Lock {
-    let mut lock = client.lock(name).shared(settings.shared).renew(settings.renew != Some(false));
-    if let Some(ttl) = settings.ttl {
-        lock = lock.ttl(ttl);
+/// An acquire whose caller does not run until it calls [`Pending::grant`].
+pub(crate) enum Pending {
+    Native {
+        outcome: Receiver<Result<Option<blocking::Lease>>>,
+        _keeps: (Operation, Option<EventLoop>),
+    },
+    Portable(Arc<Mutex<Host>>, u32),
+}
+
+impl Pending {
+    /// Waits for the outcome, and does not accept its lease.
+    pub(crate) fn grant(self) -> Result<Option<Lease>> {
+        match self {
+            Self::Native { outcome, _keeps } => {
+                Ok(outcome.recv_timeout(LIMIT).unwrap()?.map(Lease::Native))
+            }
+            Self::Portable(host, call) => Ok(match finish(&host, call)? {
+                Event::Acquired { lease, .. } => Some(Lease::Portable(host, lease)),
+                _ => None,
+            }),
+        }
     }
-    if let Some(label) = &settings.label {
-        lock = lock.label(label);
+
+    /// Ends the acquire as a host does.
+    pub(crate) fn finish(self) -> Result<Option<Lease>> {
+        match self.grant()? {
+            Some(lease) if !lease.accept() => lease.resume().finish(),
+            outcome => Ok(outcome),
+        }
     }
-    if let Some(slots) = settings.slots {
-        lock = lock.slots(slots);
-    }
-    if let Some(linger) = settings.linger {
-        lock = lock.linger(linger);
-    }
-    if let Some(count) = settings.min_replicas {
-        lock = lock.min_replicas(count);
-    }
-    lock
 }
 
 impl Lease {
+    pub(crate) fn accept(&self) -> bool {
+        match self {
+            Self::Native(lease) => lease.accept(),
+            Self::Portable(host, lease) => with(host, |client, now| client.accept(*lease, now)),
+        }
+    }
+
+    pub(crate) fn resume(self) -> Pending {
+        match self {
+            Self::Native(lease) => {
+                let (send, outcome) = mpsc::channel();
+                let operation = lease.begin_resume(move |lease| drop(send.send(lease))).unwrap();
+                Pending::Native { outcome, _keeps: (operation, None) }
+            }
+            Self::Portable(host, lease) => {
+                let call = start(&host, |client, call, now| client.resume(lease, call, now));
+                Pending::Portable(host, call)
+            }
+        }
+    }
+
+    /// The lease of the next lock that was acquired with this one.
+    pub(crate) fn take_other(&self) -> Option<Self> {
+        match self {
+            Self::Native(lease) => lease.take_other().map(Self::Native),
+            Self::Portable(host, lease) => {
+                let other = with(host, |client, _| client.next(*lease))?;
+                Some(Self::Portable(host.clone(), other))
+            }
+        }
+    }
+
+    pub(crate) fn remaining(&self) -> Duration {
+        match self {
+            Self::Native(lease) => lease.remaining(),
+            Self::Portable(host, lease) => with(host, |client, now| client.remaining(*lease, now)),
+        }
+    }
+
+    /// Leaves the lock to the server, and returns its owner token.
+    pub(crate) fn abandon(self) -> String {
+        match self {
+            Self::Native(lease) => {
+                lease.abandon();
+                lease.owner_token()
+            }
+            Self::Portable(host, lease) => with(&host, |client, now| {
+                let token = client.owner_token(lease);
+                client.discard(lease, now);
+                token
+            }),
+        }
+    }
+
     pub(crate) fn fence(&self) -> u64 {
         match self {
             Self::Native(lease) => lease.fence(),
@@ -183,18 +311,29 @@ pub(crate) struct Host {
     ended: HashMap<u32, Event>,
 }
 
+fn with<T>(host: &Mutex<Host>, call: impl FnOnce(&mut portable::Client, Moment) -> T) -> T {
+    let mut host = host.lock().unwrap();
+    let now = host.now();
+    call(&mut host.client, now)
+}
+
 /// Begins a call, and waits for its final event.
 fn call(
     host: &Mutex<Host>,
     begin: impl FnOnce(&mut portable::Client, u32, Moment),
 ) -> Result<Event> {
-    let number = {
-        let mut host = host.lock().unwrap();
-        host.last_call += 1;
-        let (number, now) = (host.last_call, host.now());
-        begin(&mut host.client, number, now);
-        number
-    };
+    finish(host, start(host, begin))
+}
+
+fn start(host: &Mutex<Host>, begin: impl FnOnce(&mut portable::Client, u32, Moment)) -> u32 {
+    let mut host = host.lock().unwrap();
+    host.last_call += 1;
+    let (number, now) = (host.last_call, host.now());
+    begin(&mut host.client, number, now);
+    number
+}
+
+fn finish(host: &Mutex<Host>, number: u32) -> Result<Event> {
     let end = Instant::now() + LIMIT;
     loop {
         let ended = host.lock().unwrap().ended.remove(&number);

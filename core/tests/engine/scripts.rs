@@ -52,6 +52,7 @@
 //! | extend_key, release_key | as extend and release, by the lock's key | `moving::a_lease_is_extended_and_given_back_by_its_key_alone` |
 //! | turn | greater fences, for the holder only; who waits | `turn::each_turn_gives_the_holder_a_greater_fence_and_tells_who_waits` |
 //! |  | answers under OOM ⚔ | `turn::without_memory_a_lock_lingers_on` |
+//! | acquire_fixed, expire | what a cancel spares ⚔; by the lock's key | `fixed::*` |
 //! | bundles | as acquire and release | `bundles::*` |
 //! | inspect |  | `holding::inspect_tells_and_changes_nothing` |
 //! | all | foreign holders | `holding::foreign_holders_are_told_apart_and_left_alone` |
@@ -65,6 +66,7 @@ mod bundles;
 mod cost;
 mod faults;
 mod fence;
+mod fixed;
 mod holding;
 #[path = "../../src/backend/redis/scripts.rs"]
 mod lua;

@@ -1,0 +1,96 @@
+//! Where a lease stands for a fixed expiry: what works there, and what is refused by name.
+
+use fencelock::TokenAction::{Add, Check, Release, Set};
+use fencelock::{ErrorKind, Expiry, LockSettings, Result};
+use fencelock_testserver::{TestEnsemble, TestPostgres, create_dir};
+
+use super::{
+    HOUR, MINUTE, chosen, endless, finish, fixed, minutes, minutes_left, queue,
+    replaces_only_the_named_holder, set, take,
+};
+use crate::common::Stage;
+use crate::either::{Client, Kind, on_both_clients};
+
+fn assert_refused<T>(result: Result<T>, feature: &str) {
+    let error = result.err().unwrap();
+    assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+    assert!(error.to_string().contains(feature), "{error}");
+}
+
+fn refuses_what_needs_redis(client: &Client, slots: Option<u32>) {
+    let acquire = |settings| client.try_acquire("refused", &LockSettings { slots, ..settings });
+    assert_refused(acquire(endless()), "without an expiry");
+    assert_refused(acquire(fixed(25 * HOUR)), "above 24 h");
+    assert_refused(acquire(chosen("job", fixed(HOUR))), "chosen token");
+}
+
+fn keeps_a_fixed_expiry_as_a_lease(client: &Client, slots: Option<u32>) {
+    refuses_what_needs_redis(client, slots);
+    let settings = LockSettings { slots, ..fixed(10 * MINUTE) };
+    let first = take(client, "a", &settings);
+    assert_eq!(minutes_left(client, "a"), 10);
+    let waiter = queue(client, "a", &settings, 1);
+    assert!(client.act("a", &first, Release).unwrap().is_some());
+    let offer = waiter.grant().unwrap().unwrap();
+    assert!(client.inspect("a").holders[0].remaining.unwrap().as_secs() <= 10 && !offer.accept());
+    let lease = finish(offer.resume());
+    assert_eq!(minutes(lease.remaining()), 10);
+    let token = lease.abandon();
+    for (action, expected) in [(Check, 10), (set(20 * MINUTE), 20), (Add(600_000), 30)] {
+        let valid = client.act("a", &token, action).unwrap().unwrap();
+        assert_eq!((minutes(valid), minutes_left(client, "a")), (expected, expected), "{action:?}");
+        assert_eq!(client.act("a", &first, action).unwrap(), None);
+    }
+    assert_refused(client.act("a", &token, set(MINUTE)), "shorter");
+    assert_refused(client.act("a", &token, Add(-1)), "shorter");
+    assert_refused(client.act("a", &token, Set(Expiry::Never)), "without an expiry");
+    assert_refused(client.act("a", &token, Add(86_400_000)), "above 24 h");
+    assert_eq!(client.act("a", "unknown", Release).unwrap(), None);
+    assert_eq!(minutes_left(client, "a"), 30);
+    assert!(client.act("a", &token, Release).unwrap().is_some());
+}
+
+fn works_at(url: &str) {
+    let client = Kind::Native.connect(url).unwrap();
+    keeps_a_fixed_expiry_as_a_lease(&client, None);
+    keeps_a_fixed_expiry_as_a_lease(&client, Some(1));
+    replaces_only_the_named_holder(&client);
+    take(&client, "outlasts", &fixed(HOUR));
+    client.close();
+    assert_eq!(minutes_left(&Kind::Native.connect(url).unwrap(), "outlasts"), 60);
+}
+
+#[test]
+fn on_postgres() {
+    let server = TestPostgres::start_with(&[]);
+    works_at(&server.url());
+}
+
+#[test]
+fn in_a_file() {
+    let folder = create_dir();
+    works_at(&format!("file:{}/locks.db", folder.display()));
+    std::fs::remove_dir_all(folder).unwrap();
+}
+
+on_both_clients!(with_slots_on_redis);
+fn with_slots_on_redis(kind: Kind) {
+    let stage = Stage::new();
+    keeps_a_fixed_expiry_as_a_lease(&kind.connect(&stage.url()).unwrap(), Some(1));
+}
+
+#[test]
+fn on_zookeeper_it_is_a_lease_without_renewal() {
+    let ensemble = TestEnsemble::start(1, 2000);
+    let client = Kind::Native.connect(&ensemble.url()).unwrap();
+    refuses_what_needs_redis(&client, None);
+    let first = client.acquire("a", &fixed(HOUR)).unwrap();
+    let waiter = queue(&client, "a", &fixed(HOUR), 1);
+    first.release().unwrap();
+    let lease = waiter.grant().unwrap().unwrap();
+    assert!(lease.accept());
+    assert_refused(client.act("a", "token", Check), "ZooKeeper");
+    let replaces = Some(client.inspect("a").holder.unwrap().id);
+    assert_refused(client.try_acquire("a", &LockSettings { replaces, ..fixed(HOUR) }), "ZooKeeper");
+    lease.release().unwrap();
+}
