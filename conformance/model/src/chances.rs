@@ -68,7 +68,8 @@ impl World {
                 let patiences = self.setting.patiences;
                 events.extend(patiences.iter().map(|&patience| Event::Begin(who, patience)));
             }
-            Stand::Holds | Stand::Shares => events.push(Event::Release(who)),
+            Stand::Granted => events.push(Event::Accept(who)),
+            Stand::Holds | Stand::Shares | Stand::Keeps => events.push(Event::Release(who)),
             _ => {}
         }
     }
@@ -101,7 +102,15 @@ impl World {
                         }
                     }
                 }
-                Fault::GiveUp | Fault::Discard | Fault::Abandon | Fault::Renew => {
+                Fault::GiveUp
+                | Fault::Discard
+                | Fault::Abandon
+                | Fault::Renew
+                | Fault::Shorten
+                | Fault::Prolong
+                | Fault::Add
+                | Fault::Persist
+                | Fault::ProlongOutside => {
                     self.caller_troubles(fault, events);
                 }
                 fault => {
@@ -118,7 +127,8 @@ impl World {
             for (caller, user) in (0_u8..).zip(client.users()) {
                 let fits = match user.stand {
                     Stand::Wants => fault == Fault::GiveUp,
-                    Stand::Holds => fault != Fault::GiveUp,
+                    Stand::Holds => matches!(fault, Fault::Discard | Fault::Abandon | Fault::Renew),
+                    Stand::Keeps => !matches!(fault, Fault::GiveUp | Fault::Discard | Fault::Renew),
                     _ => false,
                 };
                 if fits {

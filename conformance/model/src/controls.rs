@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fencelock::model::PlantedBug;
 
 use crate::clients::Clients;
+use crate::controls_of_fixed::of_fixed_expiries;
 use crate::controls_of_sharers::{of_lingering, of_sharers};
 use crate::lab::{Bug, Rule};
 use crate::search::Report;
@@ -127,6 +128,7 @@ pub fn controls() -> Vec<Control> {
     controls.extend(of_several_servers());
     controls.extend(of_sharers());
     controls.extend(of_lingering());
+    controls.extend(of_fixed_expiries());
     controls
 }
 

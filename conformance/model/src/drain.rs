@@ -6,6 +6,7 @@ use fencelock::model::Moment;
 
 use crate::event::{Event, Who};
 use crate::lab::{Lab, Rule, Seen, Violation};
+use crate::setting::Fault;
 use crate::user::Stand;
 use crate::world::World;
 
@@ -86,10 +87,17 @@ fn next(world: &World) -> Option<Event> {
     }
     for (client, of) in world.clients.iter().enumerate().filter(|(_, of)| of.is_alive()) {
         for (caller, user) in (0_u8..).zip(of.users()) {
-            if matches!(user.stand, Stand::Holds | Stand::Shares) {
-                return Some(Event::Release(Who { client, caller }));
+            match user.stand {
+                Stand::Granted => return Some(Event::Accept(Who { client, caller })),
+                Stand::Holds | Stand::Shares | Stand::Keeps => {
+                    return Some(Event::Release(Who { client, caller }));
+                }
+                _ => {}
             }
         }
+    }
+    if world.needs_operator() {
+        return Some(Event::World(Fault::Evict));
     }
     let quiet = world.clients.iter().all(|client| !client.is_alive() || client.is_quiet());
     (!quiet && world.next_moment().is_some()).then_some(Event::Advance)

@@ -25,6 +25,8 @@ impl fmt::Display for Who {
 pub(crate) enum Event {
     /// A caller begins to acquire.
     Begin(Who, Patience),
+    /// A caller runs again after its grant.
+    Accept(Who),
     /// A holder gives the lock back.
     Release(Who),
     /// The server carries out the next request of a connection.
@@ -74,6 +76,7 @@ impl fmt::Display for Event {
             Self::Begin(who, Patience::Once(_)) => write!(f, "try:{who}"),
             Self::Begin(who, Patience::For(_)) => write!(f, "acquire-timeout:{who}"),
             Self::Begin(who, Patience::Forever) => write!(f, "acquire:{who}"),
+            Self::Accept(who) => write!(f, "accept:{who}"),
             Self::Release(who) => write!(f, "release:{who}"),
             Self::Execute(conn) => write!(f, "execute:{conn}"),
             Self::Receive(conn) => write!(f, "receive:{conn}"),

@@ -45,6 +45,10 @@ pub enum Rule {
     Own,
     /// A server without memory renews what it has granted.
     Memory,
+    /// A waiter is granted a lock for a short time only, and its acquire returns a fixed expiry only after the claim.
+    Offer,
+    /// An acquire that may wait returns no lease that has ended.
+    Fresh,
 }
 
 /// A rule that was found broken.
@@ -107,13 +111,19 @@ pub enum Seen {
     LetIn,
     /// A holder who went on while its release was on its way.
     Unconfirmed,
+    /// An offer that its caller claimed in time.
+    Offer,
+    /// An acquire that went on, as its lease or offer had ended before its caller ran.
+    Resumed,
+    /// A call by token that found its lock.
+    ByToken,
     /// A path that was played to its end, where nothing was left behind.
     Drained,
 }
 
 impl Seen {
     /// All of them.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::GrantByReply,
         Self::GrantByMessage,
         Self::GrantByPoll,
@@ -135,6 +145,9 @@ impl Seen {
         Self::Part,
         Self::LetIn,
         Self::Unconfirmed,
+        Self::Offer,
+        Self::Resumed,
+        Self::ByToken,
         Self::Drained,
     ];
 }

@@ -8,6 +8,7 @@
 mod chances;
 mod clients;
 mod controls;
+mod controls_of_fixed;
 mod controls_of_sharers;
 mod drain;
 mod event;

@@ -15,6 +15,8 @@ use crate::user::Held;
 use crate::wire::{ScriptCall, Wire, token_name};
 use crate::world::World;
 
+/// The longest time for which a waiter is granted a lock in any setting.
+const OFFER: Duration = Duration::from_secs(10);
 /// Nobody who waits looks later than this, a heartbeat with the longest window.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
 
@@ -46,6 +48,15 @@ impl World {
         let queue = before.queue();
         let (held, holders) = (before.holders(), self.server.holders());
         for got in holders.iter().filter(|token| !held.contains(token)) {
+            let was_queued = queue.iter().any(|entry| entry.token.as_ref() == Some(got));
+            let longest = self.now + OFFER + Duration::from_millis(1);
+            let is_lease = !self.server.is_fixed() && self.server.holder().is_some();
+            if was_queued && is_lease && self.server.lapses().is_none_or(|end| end > longest) {
+                lab.broken(
+                    Rule::Offer,
+                    format!("{} is granted more than an offer", token_name(got)),
+                );
+            }
             let mut first = queue.iter().take_while(|entry| entry.token.as_ref() != Some(got));
             // Who leaves is not passed over.
             let leaves = (call.name == "cancel").then(|| call.token(0)).flatten();
@@ -62,12 +73,14 @@ impl World {
         // Nor can a server without memory grant anything to who asks.
         let walks = match call.name {
             "cancel" => true,
-            "acquire" | "poll" => !matches!(reply, Reply::Error(_)),
+            "acquire" | "acquire_fixed" | "poll" => !matches!(reply, Reply::Error(_)),
             "release" => !matches!(reply, Reply::Int(0)),
+            "expire" => !before.is_free() && held != holders,
             _ => false,
         };
-        let knows_sharers = !matches!(call.name, "acquire" | "release")
-            || call.token(0).is_some_and(|token| token.mode() != Mode::Exclusive);
+        let knows_sharers =
+            !matches!(call.name, "acquire" | "acquire_fixed" | "release" | "expire")
+                || call.token(0).is_some_and(|token| token.mode() != Mode::Exclusive);
         if walks && (knows_sharers || self.server.is_free()) {
             let may_enter = |token: &Token| self.server.has_room_for(token, true);
             let first = self.server.queue().into_iter().find(|entry| entry.lives);
@@ -134,6 +147,10 @@ impl World {
         if self.ledger.beyond && (self.setting.own_listeners || self.setting.resp2) {
             return;
         }
+        // A fixed expiry counts from what the server says is left, which `check` compares with the server.
+        if owner(token).is_some_and(|c| self.setting.parties[c].expiry.is_some()) {
+            return;
+        }
         let said = self.ledger.grants.iter().filter(|grant| grant.token == *token);
         let Some(said) = said.map(|grant| grant.said).max() else { return };
         let ttl_ms = self.setting.ttl_ms_of(owner(token).unwrap_or(usize::MAX));
@@ -185,7 +202,8 @@ impl World {
             if !client.is_alive() {
                 continue;
             }
-            for Held { token, until, slot } in self.held(c) {
+            for Held { token, until, slot } in self.held(c).into_iter().chain(client.kept(self.now))
+            {
                 let name = token_name(&token);
                 if self.now < until {
                     believed.push((token.mode(), slot));
@@ -268,17 +286,31 @@ impl World {
 
     /// Whether a lease is over for its holder, while the server has it for as long as clocks may run apart.
     fn is_lapsing(&self, token: &Token) -> bool {
+        if self.server.is_fixed() {
+            let drift = self.setting.ttl() / 100 + Duration::from_millis(3);
+            return self.server.lapses().is_some_and(|end| end <= self.now + drift);
+        }
         let ttl_ms = self.setting.ttl_ms_of(owner(token).unwrap_or(usize::MAX));
         let said = self.ledger.grants.iter().filter(|grant| grant.token == *token);
         let said = said.map(|grant| grant.said).max();
         said.is_some_and(|said| self.now >= valid_until(said, Duration::from_millis(ttl_ms)))
     }
 
+    /// Whether a lock without an expiry was left behind for a reason that the promise excuses.
+    pub(crate) fn needs_operator(&self) -> bool {
+        let is_endless = !self.server.is_free() && self.server.lapses().is_none();
+        let is_excused = |token: Token| self.ledger.excused.contains(&token);
+        is_endless
+            && (self.ledger.untidy
+                || self.ledger.beyond
+                || self.server.holder().is_some_and(is_excused))
+    }
+
     fn is_somebodys(&self, token: &Token) -> bool {
         let Some(client) = owner(token).and_then(|owner| self.clients.get(owner)) else {
             return true;
         };
-        client.knows(token) || self.ledger.excused.contains(token)
+        client.knows(token) || client.keeps(token) || self.ledger.excused.contains(token)
     }
 }
 

@@ -107,8 +107,18 @@ impl Server {
     }
 
     /// Whose the lock is; `None`, too, if it is a foreigner's.
+    /// A lock with a fixed expiry is known by the token of the attempt that took it.
     pub(crate) fn holder(&self) -> Option<Token> {
+        if self.is_fixed() {
+            return self.record().map(|record| record.token);
+        }
         Token::parse(&self.keyspace.get(L)?)
+    }
+
+    /// Whether the lock is held with a fixed expiry. Every other grant writes a record without `~`.
+    pub(crate) fn is_fixed(&self) -> bool {
+        let is_recorded = self.keyspace.get(F).is_some_and(|record| record.contains(&b'~'));
+        is_recorded && !self.is_free() && !self.is_foreign()
     }
 
     pub(crate) fn is_foreign(&self) -> bool {
@@ -123,7 +133,8 @@ impl Server {
         let record = self.keyspace.get(F)?;
         let mut parts = record.splitn(4, |&byte| byte == b' ');
         let fence = std::str::from_utf8(parts.next()?).ok()?.parse().ok()?;
-        let token = Token::parse(parts.nth(1)?)?;
+        let token = parts.nth(1)?;
+        let token = Token::parse(token.split(|&byte| byte == b'~').nth(2).unwrap_or(token))?;
         Some(Record { token, fence })
     }
 

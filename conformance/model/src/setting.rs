@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fencelock::Expiry;
 use fencelock::model::{Mode, Patience, PushMode};
 
 use crate::clients::Clients;
@@ -23,6 +24,12 @@ pub(crate) struct Party {
     pub(crate) brief: bool,
     /// It has connected, and hears messages, before the story begins.
     pub(crate) connected: bool,
+    /// Its callers run some time after their grant.
+    pub(crate) runs_late: bool,
+    /// The fixed expiry of its locks. It is the setting's TTL, or none.
+    pub(crate) expiry: Option<Expiry>,
+    /// It chooses the token of those locks.
+    pub(crate) chooses: bool,
 }
 
 /// An ordinary one.
@@ -35,6 +42,9 @@ pub(crate) const PARTY: Party = Party {
     confirms: true,
     brief: false,
     connected: true,
+    runs_late: false,
+    expiry: None,
+    chooses: false,
 };
 /// One that reads.
 pub(crate) const READER: Party = Party { wants: &[Mode::Shared], ..PARTY };
@@ -44,6 +54,17 @@ pub(crate) const ONE_OF_TWO: Party = Party { wants: &[Mode::Slots(2)], ..PARTY }
 pub(crate) const UNCONFIRMED: Party = Party { confirms: false, ..PARTY };
 /// One that hears of no grant.
 pub(crate) const NO_PUSH: Party = Party { mode: PushMode::None, ..PARTY };
+
+/// A fixed expiry in ms that is over after a few of a waiter's polls.
+pub(crate) const BRIEF_EXPIRY: u64 = 200;
+/// A client whose locks have that expiry.
+pub(crate) const FIXED: Party = Party {
+    runs_late: true,
+    expiry: Some(Expiry::After(Duration::from_millis(BRIEF_EXPIRY))),
+    ..PARTY
+};
+/// A client whose locks have no expiry.
+pub(crate) const ENDLESS: Party = Party { expiry: Some(Expiry::Never), ..FIXED };
 
 /// How long a lock may linger where it does.
 pub(crate) const LINGER: Duration = Duration::from_millis(20);
@@ -76,6 +97,16 @@ pub(crate) enum Fault {
     Abandon,
     /// A holder renews by hand.
     Renew,
+    /// The keeper of a fixed expiry sets it to half the TTL.
+    Shorten,
+    /// It sets the expiry to twice the TTL.
+    Prolong,
+    /// It adds a TTL.
+    Add,
+    /// It removes the expiry.
+    Persist,
+    /// It has another library extend the lock.
+    ProlongOutside,
     /// Three of another client join the queue, and that client dies.
     Ghosts,
     /// The server's clock is set back by half a minute.
@@ -140,8 +171,17 @@ impl Setting {
     /// Whether every client is like every other: then it does not matter which begins.
     pub(crate) fn symmetric(&self) -> bool {
         let like = |a: &Party, b: &Party| {
-            (a.callers, a.renew, a.mode, a.connected, a.wants, a.brief, a.lingers, a.confirms)
-                == (
+            (a.runs_late, a.expiry, a.chooses) == (b.runs_late, b.expiry, b.chooses)
+                && (
+                    a.callers,
+                    a.renew,
+                    a.mode,
+                    a.connected,
+                    a.wants,
+                    a.brief,
+                    a.lingers,
+                    a.confirms,
+                ) == (
                     b.callers,
                     b.renew,
                     b.mode,

@@ -6,11 +6,15 @@ use std::time::Duration;
 use fencelock::model::{Mode, Patience};
 
 use crate::clients::Clients;
-use crate::setting::{Fault, NO_PUSH, ONE_OF_TWO, PARTY, Party, READER, Setting, UNCONFIRMED};
+use crate::setting::{
+    BRIEF_EXPIRY, ENDLESS, FIXED, Fault, NO_PUSH, ONE_OF_TWO, PARTY, Party, READER, Setting,
+    UNCONFIRMED,
+};
 
 use Fault::{
-    Abandon, Back, Crash, Cut, Discard, Drop, Evict, EvictQueue, Flush, Foreign, Forward, Full,
-    Ghosts, GiveUp, Move, Promote, Renew, Reset, Restart, Return, Slew, Slow, Stall, Twice, Vanish,
+    Abandon, Add, Back, Crash, Cut, Discard, Drop, Evict, EvictQueue, Flush, Foreign, Forward,
+    Full, Ghosts, GiveUp, Move, Persist, Prolong, ProlongOutside, Promote, Renew, Reset, Restart,
+    Return, Shorten, Slew, Slow, Stall, Twice, Vanish,
 };
 
 const FOREVER: &[Patience] = &[Patience::Forever];
@@ -138,8 +142,45 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
         .chain(of_sharers())
         .chain(of_lingering())
         .chain(of_unconfirmed())
+        .chain(of_fixed_expiries())
         .map(Arc::new)
         .collect()
+}
+
+/// Those in which a lock has a fixed expiry, or callers run late.
+fn of_fixed_expiries() -> Vec<Setting> {
+    let brief = |budget, setting| Setting { ttl_ms: BRIEF_EXPIRY, budget, ..setting };
+    let late = Party { renew: false, runs_late: true, ..PARTY };
+    let chooses = Party { chooses: true, ..FIXED };
+    let changes = &[Shorten, Prolong, Add, Persist, ProlongOutside];
+    vec![
+        brief(1, setting("callers that run late", vec![late, late], &[Slow, Reset, GiveUp])),
+        brief(1, setting("offers that lapse", vec![FIXED, FIXED], &[Slow, Twice, Reset, GiveUp])),
+        brief(2, setting("an expiry that changes", vec![FIXED, PARTY], changes)),
+        brief(
+            3,
+            setting(
+                "changes of an expiry on a bad network",
+                vec![FIXED],
+                &[Shorten, Persist, Reset],
+            ),
+        ),
+        Setting {
+            patiences: ONCE_OR_FOREVER,
+            ..brief(
+                1,
+                setting("two who choose the same token", vec![chooses, chooses], &[Reset, GiveUp]),
+            )
+        },
+        Setting {
+            budget: 2,
+            ..setting(
+                "locks without an expiry",
+                vec![ENDLESS, ENDLESS],
+                &[Twice, Cut, Reset, GiveUp],
+            )
+        },
+    ]
 }
 
 /// Those in which callers hear of their grants themselves.
@@ -345,7 +386,12 @@ pub(crate) fn walked() -> Vec<Arc<Setting>> {
             )
         },
     ];
-    settings.into_iter().chain(walked_by_sharers()).map(Arc::new).collect()
+    settings
+        .into_iter()
+        .chain(walked_by_sharers())
+        .chain(walked_with_fixed_expiries())
+        .map(Arc::new)
+        .collect()
 }
 
 /// Those in which several may hold the lock.
@@ -381,6 +427,54 @@ fn walked_by_sharers() -> Vec<Setting> {
             INSIDE,
         )),
         long(setting("slots, anything at all", vec![two_or_three, two_or_three], ALL)),
+    ]
+}
+
+/// Those in which a lock has a fixed expiry. A clock that steps by the drift of a whole TTL is beyond the promise here,
+/// as a deadline counts from what is left of the expiry.
+fn walked_with_fixed_expiries() -> Vec<Setting> {
+    const INSIDE: &[Fault] = &[
+        Slow,
+        Drop,
+        Twice,
+        Cut,
+        Reset,
+        Stall,
+        Crash,
+        Vanish,
+        GiveUp,
+        Abandon,
+        Shorten,
+        Prolong,
+        Add,
+        Persist,
+        ProlongOutside,
+        EvictQueue,
+        Full,
+    ];
+    const BEYOND: &[Fault] =
+        &[Slow, Cut, Reset, GiveUp, Prolong, Persist, Forward, Flush, Evict, Promote, Restart];
+    let late = Party { runs_late: true, ..PARTY };
+    let chooses = Party { chooses: true, ..FIXED };
+    let long = |setting| Setting {
+        patiences: ANY,
+        rounds: 6,
+        budget: 10,
+        ttl_ms: BRIEF_EXPIRY,
+        ..setting
+    };
+    vec![
+        long(setting(
+            "fixed expiries, anything inside the promise",
+            vec![FIXED, chooses, late],
+            INSIDE,
+        )),
+        Setting {
+            ttl_ms: LONG,
+            resp2: true,
+            ..long(setting("no expiry, anything inside the promise", vec![ENDLESS; 2], INSIDE))
+        },
+        long(setting("fixed expiries on a server that forgets", vec![chooses, chooses], BEYOND)),
     ]
 }
 

@@ -8,10 +8,14 @@ pub(crate) enum Stand {
     Idle,
     /// Asks for it, or waits.
     Wants,
+    /// Was granted it, and has not run since.
+    Granted,
     Holds,
+    /// Has the token of a lock with a fixed expiry.
+    Keeps,
     /// Has a part of its client's lease.
     Shares,
-    /// Gives it back.
+    /// Gives it back, or changes its expiry.
     Leaves,
 }
 

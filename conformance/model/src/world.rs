@@ -131,6 +131,7 @@ impl World {
         }
         match event {
             Event::Begin(who, patience) => self.begin(who, patience, lab),
+            Event::Accept(who) => self.accept(who, lab),
             Event::Release(who) => self.release(who, lab),
             Event::Execute(conn) => self.execute(conn, lab),
             Event::Receive(conn) => self.receive(conn, lab),
@@ -273,11 +274,12 @@ impl World {
             Some(Command::Script(call)) => {
                 if orphan {
                     lab.saw(Seen::Straggler);
-                    if late && call.name == "acquire" {
+                    if late && call.name.starts_with("acquire") {
                         self.ledger.untidy = true;
                     }
                 }
                 let call = self.call_now(conn, call, lab);
+                self.note_shared_token(conn, &call);
                 self.run(conn, &call, lab);
             }
             None => {}

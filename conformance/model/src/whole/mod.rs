@@ -2,6 +2,7 @@
 //! part in what is decided.
 
 mod bytes;
+mod fixed;
 mod player;
 
 use std::hash::{Hash, Hasher};
@@ -13,10 +14,11 @@ use fencelock::portable::{Client, Event, LockSettings};
 
 pub(crate) use self::bytes::marked;
 use self::bytes::{commands, encode, push};
+use self::fixed::{CHOSEN, Kept};
 use crate::event::Who;
 use crate::fingerprint::fingerprint;
 use crate::lab::{Lab, Seen};
-use crate::setting::{LINGER, Setting};
+use crate::setting::{LINGER, Party, Setting};
 use crate::tokens::LOCK;
 use crate::user::Held;
 use crate::wire::{Command, Conn, Inbound, Wire, name};
@@ -53,6 +55,22 @@ enum Doing {
     Idle,
     Wants {
         call: u32,
+        /// Whether it waits without a time limit.
+        waits: bool,
+    },
+    /// It has not run since its grant.
+    Granted {
+        lease: u32,
+        waits: bool,
+    },
+    /// A lock with a fixed expiry.
+    Keeps(Kept),
+    /// It changes or releases that lock by its token.
+    Acts {
+        call: u32,
+        kept: Kept,
+        since: Moment,
+        releases: bool,
     },
     Holds {
         lease: u32,
@@ -84,7 +102,9 @@ impl Whole {
     /// Of whoever has made this call.
     fn caller_of(&mut self, call: u32) -> Option<&mut Caller> {
         self.callers.iter_mut().find(|caller| match caller.doing {
-            Doing::Wants { call: of } | Doing::Leaves { call: of, .. } => of == call,
+            Doing::Wants { call: of, .. }
+            | Doing::Leaves { call: of, .. }
+            | Doing::Acts { call: of, .. } => of == call,
             _ => false,
         })
     }
@@ -100,6 +120,8 @@ fn settings(setting: &Setting, who: Who) -> LockSettings {
         slots: if let Mode::Slots(count) = wants { Some(count.into()) } else { None },
         linger: party.lingers.then_some(LINGER),
         confirm_release: Some(party.confirms),
+        expiry: party.expiry,
+        token: party.chooses.then(|| CHOSEN.as_bytes().into()),
         ..LockSettings::default()
     }
 }
@@ -111,7 +133,7 @@ impl World {
         let call = whole.next_call();
         let caller = &mut whole.callers[usize::from(who.caller)];
         caller.rounds -= 1;
-        caller.doing = Doing::Wants { call };
+        caller.doing = Doing::Wants { call, waits: patience == Patience::Forever };
         let Ok(lock) = whole.client.lock(LOCK, &settings) else { return };
         let lock = Arc::new(lock);
         match patience {
@@ -176,7 +198,12 @@ impl World {
                 self.check_busy(lab);
                 self.ended(c, call);
             }
-            Event::Done { call, .. } => self.ended(c, call),
+            Event::Done { call, found, valid } => {
+                if !self.end_action(c, call, Some((found, valid)), lab) {
+                    self.ended(c, call);
+                }
+            }
+            Event::Failed { call, .. } if self.end_action(c, call, None, lab) => {}
             Event::Failed { call, error } => {
                 lab.note(|| format!("    {} hears: {error}", name(c)));
                 if error.kind() == ErrorKind::AcquireTimeout {
@@ -206,11 +233,19 @@ impl World {
     }
 
     fn acquired(&mut self, c: usize, call: u32, lease: u32, fence: u64, lab: &mut Lab) {
-        let lingers = self.setting.parties[c].lingers;
+        let (now, Party { lingers, runs_late, .. }) = (self.now, self.setting.parties[c]);
         let whole = self.client(c);
         let Some(seen) = whole.client.lease(lease) else { return };
+        if !runs_late {
+            // It keeps even a lease that has ended, so that the rules also see what becomes of those.
+            whole.client.accept(lease, now);
+        }
         if let Some(caller) = whole.caller_of(call) {
-            caller.doing = if lingers { Doing::Shares { lease } } else { Doing::Holds { lease } };
+            caller.doing = match caller.doing {
+                Doing::Wants { waits, .. } if runs_late => Doing::Granted { lease, waits },
+                _ if lingers => Doing::Shares { lease },
+                _ => Doing::Holds { lease },
+            };
         }
         lab.saw(if lab.is_message { Seen::GrantByMessage } else { Seen::GrantByReply });
         self.note_lease(&seen.token, fence, seen.until, lab);

@@ -56,9 +56,11 @@ impl Whole {
             stand: match caller.doing {
                 Doing::Idle => Stand::Idle,
                 Doing::Wants { .. } => Stand::Wants,
+                Doing::Granted { .. } => Stand::Granted,
                 Doing::Holds { .. } => Stand::Holds,
+                Doing::Keeps(_) => Stand::Keeps,
                 Doing::Shares { .. } => Stand::Shares,
-                Doing::Leaves { .. } => Stand::Leaves,
+                Doing::Leaves { .. } | Doing::Acts { .. } => Stand::Leaves,
             },
             rounds: caller.rounds,
         };
@@ -135,6 +137,9 @@ impl World {
 
     /// A holder gives the lock back.
     pub(crate) fn release(&mut self, who: Who, lab: &mut Lab) {
+        if self.release_by_token(who) {
+            return self.settle(who.client, lab);
+        }
         let (now, confirms) = (self.now, self.setting.parties[who.client].confirms);
         let whole = self.client(who.client);
         let caller = usize::from(who.caller);
@@ -161,7 +166,7 @@ impl World {
         let call = whole.next_call();
         let doing = &mut whole.callers[usize::from(who.caller)].doing;
         match (fault, *doing) {
-            (Fault::GiveUp, Doing::Wants { call }) => {
+            (Fault::GiveUp, Doing::Wants { call, .. }) => {
                 *doing = Doing::Idle;
                 whole.client.give_up(call, now);
             }
@@ -179,6 +184,7 @@ impl World {
                 }
             }
             (Fault::Renew, Doing::Holds { lease }) => whole.client.renew(lease, call, now),
+            (_, Doing::Keeps(_)) => self.change_expiry(fault, who),
             _ => {}
         }
         self.settle(who.client, lab);
