@@ -161,3 +161,24 @@ fn a_cancelled_attempt_leaves_no_lock_without_an_expiry() {
     let was_taken = || !stage.ask::<String>("GET {a}:fl:f").starts_with(&fence.to_string());
     eventually("the attempt is carried out and undone", || was_taken() && stage.is_clean("a"));
 }
+
+on_both_clients!(a_late_cancel_of_the_attempt_leaves_the_lock_alone);
+fn a_late_cancel_of_the_attempt_leaves_the_lock_alone(kind: Kind) {
+    let stage = Stage::new();
+    let client = kind.connect(&stage.url()).unwrap();
+    let first = take(&client, "a", &fixed(HOUR));
+    // This wait ends with a cancel, so the server knows that script from here on.
+    assert!(client.acquire_within("a", &fixed(HOUR), Some(Duration::from_millis(300))).is_err());
+    let waiter = queue(&client, "a", &fixed(HOUR), 1);
+    let [attempt]: [String; 1] = stage.ask("ZRANGE {a}:fl:q 0 -1");
+    let channel = format!("fl:c:{}", stage.listeners()[0]);
+    client.act("a", &first, Release).unwrap();
+    let token = finish(waiter).abandon();
+    // A client cancels a grant for which nobody waits, as after a message that came twice.
+    let before = stage.calls();
+    let mut publish = redis::cmd("PUBLISH");
+    publish.arg(channel).arg(format!("G {attempt} 1 10000 a"));
+    publish.exec(&mut stage.server.connection()).unwrap();
+    eventually("the cancel is sent", || stage.calls() > before);
+    assert!(client.act("a", &token, Check).unwrap().is_some(), "[broken promise] it was freed");
+}
