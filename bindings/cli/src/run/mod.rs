@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 use fencelock::blocking::{Client, Lease, Lock};
-use fencelock::{Error, ErrorKind};
+use fencelock::{Error, ErrorDetail, ErrorKind};
 
 use self::ending::{Ending, Way};
 use self::metrics::Metrics;
@@ -192,7 +192,7 @@ impl Run {
             // With `-n`, a taken lock is expected, as with `flock`; for a message, cron would send
             // a mail.
             Err(Refusal::Error(error)) if error.kind() == ErrorKind::AcquireTimeout => {
-                if error.to_string().contains("fencelock.check") {
+                if error.detail() == Some(ErrorDetail::OpenTransaction) {
                     // `show` would find no holder.
                     say(&error.to_string());
                 } else if self.tells() || !self.nonblock {
