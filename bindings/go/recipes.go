@@ -2,7 +2,6 @@ package fencelock
 
 import (
 	"context"
-	"errors"
 	"runtime"
 	"time"
 
@@ -70,7 +69,6 @@ func (c *Client) Once(
 		keep = max(keep, option.keep)
 	}
 	once := LockOption{set: func(o *engine.Lock) { o.Tick, o.Keep = &tick, keep }}
-	noted := false
 	err = c.WithLock(ctx, name, func(ctx context.Context, lease *Lease) error {
 		if lease.engine.IsDone() {
 			return nil
@@ -80,14 +78,8 @@ func (c *Client) Once(
 			return err
 		}
 		// The job is done, even if ctx is done by now.
-		err := lease.markDone(context.WithoutCancel(ctx))
-		noted = err == nil
-		return err
+		return lease.markDone(context.WithoutCancel(ctx))
 	}, append(append([]LockOption{}, options...), once)...)
-	if noted && errors.Is(err, ErrLost) {
-		// The job is recorded as done, so no host runs it again, even after a failed release.
-		err = nil
-	}
 	return ran, err
 }
 

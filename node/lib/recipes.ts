@@ -1,7 +1,7 @@
 /** Uses of locks: several at once, an election, and a job that runs once. */
 
 import type { Holder } from "./client.js";
-import { InvalidArgumentError, LockLostError } from "./error.js";
+import { InvalidArgumentError } from "./error.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import { type AcquireOptions, checkAcquire, type TryAcquireOptions } from "./options.js";
@@ -66,7 +66,7 @@ export class Locks {
      * await client.lockAll([from, to]).using(async ([x, y]) => move(x.fence, y.fence));
      * ```
      *
-     * If a lease is lost, the call rejects with a {@link LockLostError} at once, as {@link Lock.using} does.
+     * If a lease is lost, the call rejects with a `LockLostError` at once, as {@link Lock.using} does.
      *
      * @param options The options of {@link acquire}.
      * @param body The function to run under the locks.
@@ -121,21 +121,13 @@ export class Election {
 }
 
 /** Runs a job, unless it was done. Returns whether the job ran here. @internal */
-export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unknown>): Promise<boolean> {
-    let done = false;
-    try {
-        await lock.using(waiting, async (lease) => {
-            if (!lease.isDone) {
-                await job(lease);
-                await lease.markDone();
-                done = true;
-            }
-        });
-    } catch (error) {
-        // The job is recorded as done, so no host runs it again, even after a failed release.
-        if (!(done && error instanceof LockLostError)) {
-            throw error;
+export function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unknown>): Promise<boolean> {
+    return lock.using(waiting, async (lease) => {
+        if (lease.isDone) {
+            return false;
         }
-    }
-    return done;
+        await job(lease);
+        await lease.markDone();
+        return true;
+    });
 }

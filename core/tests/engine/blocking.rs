@@ -25,6 +25,26 @@ fn a_pair_is_two_calls_and_leaves_nothing() {
     assert!(stage.is_clean("a"));
 }
 
+#[test]
+fn a_loss_after_a_job_is_recorded_does_not_fail_the_release() {
+    let stage = Stage::new();
+    let client = Client::connect(&stage.url()).unwrap();
+    for (tick, is_marked, is_noticed) in
+        [("1", true, true), ("2", true, false), ("3", false, false)]
+    {
+        let lease = client.lock("job").once(tick, None).acquire().unwrap();
+        if is_marked {
+            lease.mark_done_with(None).unwrap();
+        }
+        assert_eq!(stage.ask::<u64>(&format!("DEL {}", lease.name())), 1);
+        if is_noticed {
+            assert_eq!(lease.renew().unwrap_err().kind(), ErrorKind::Lost);
+        }
+        let expected = if is_marked { Ok(()) } else { Err(ErrorKind::Lost) };
+        assert_eq!(lease.release().map_err(|error| error.kind()), expected, "tick {tick}");
+    }
+}
+
 /// A host that swallows packets, as a firewall does.
 #[test]
 fn a_callers_limit_holds_while_it_connects() {

@@ -282,18 +282,11 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     """Runs a job, unless it was done. Returns whether the job ran here."""
     callback(job, "the job")
     lock._patience = time_to_wait(timeout)
-    done = False
-    try:
-        with lock as lease:
-            if lease._native.is_done:
-                return False
-            job(*arguments(job, lease))
-            _mark_done(lease._native)
-            done = True
-    except LockLostError:
-        # The job is recorded as done, so no host runs it again, even after a failed release.
-        if not done:
-            raise
+    with lock as lease:
+        if lease._native.is_done:
+            return False
+        job(*arguments(job, lease))
+        _mark_done(lease._native)
     return True
 
 

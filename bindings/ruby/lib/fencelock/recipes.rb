@@ -76,21 +76,13 @@ module Fencelock
   # @api private
   module Once
     def self.run(lock, timeout, job)
-      ran = noted = false
       lock.synchronize(timeout:) do |lease|
-        next if lease.done?
+        next false if lease.done?
 
-        ran = true
         job.call(lease)
         lease.mark_done
-        noted = true
+        true
       end
-      ran
-    rescue LockLostError
-      # A recorded job never runs again, so a loss after that is no error.
-      raise unless noted
-
-      true
     end
   end
   private_constant :Once

@@ -114,9 +114,17 @@ enum Job {
     /// It is not of such a job.
     None,
     /// It is to be done under this lease of this lock, and remembered from its start on.
-    ToDo { lock: Arc<Lock>, begun: Moment },
+    ToDo { lock: Arc<Lock>, begun: Moment, is_marked: bool },
     /// It was done before, and there is nothing left to do.
     Done,
+}
+
+impl Job {
+    /// Whether the job is recorded as done. No host runs it again, so its release succeeds even
+    /// if the lease is lost.
+    fn is_recorded(&self) -> bool {
+        matches!(self, Self::Done | Self::ToDo { is_marked: true, .. })
+    }
 }
 
 /// The leases of one client, by their numbers.
@@ -189,13 +197,24 @@ impl Leases {
     /// Notes whether the job was done before that is to run under it.
     pub(super) fn set_job(&mut self, lease: u32, is_done: bool, lock: &Arc<Lock>, begun: Moment) {
         if let Some(lease) = self.all.get_mut(&lease) {
-            lease.job = if is_done { Job::Done } else { Job::ToDo { lock: lock.clone(), begun } };
+            lease.job = if is_done {
+                Job::Done
+            } else {
+                Job::ToDo { lock: lock.clone(), begun, is_marked: false }
+            };
+        }
+    }
+
+    /// Notes that the server has the mark of this lease's job.
+    pub(super) fn note_marked(&mut self, lease: u32) {
+        if let Some(Lease { job: Job::ToDo { is_marked, .. }, .. }) = self.all.get_mut(&lease) {
+            *is_marked = true;
         }
     }
 
     /// The lock that says from now on that the job was done which ran under this lease.
     pub(super) fn mark(&self, lease: u32, now: Moment) -> Result<Lock> {
-        let Some(Lease { job: Job::ToDo { lock, begun }, .. }) = self.all.get(&lease) else {
+        let Some(Lease { job: Job::ToDo { lock, begun, .. }, .. }) = self.all.get(&lease) else {
             return Err(marks::no_job());
         };
         let keep = lock.options.once.unwrap_or_default();
@@ -486,6 +505,12 @@ impl Machine {
                 Err(error) => self.fail(call, error),
             }
         } else if let Err(error) = held {
+            if error.loss().is_some()
+                && self.leases.all.get(&lease).is_some_and(|found| found.job.is_recorded())
+            {
+                self.release_unwanted(lease);
+                return self.done(call);
+            }
             self.fail(call, error);
             let was_lost =
                 self.leases.all.get(&lease).is_some_and(|lease| lease.state.phase.loss().is_some());

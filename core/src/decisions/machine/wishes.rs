@@ -414,6 +414,9 @@ impl Machine {
         let call = match caller {
             Caller::Call(call) => call,
             Caller::Mark(call) => {
+                if outcome.is_ok() {
+                    self.leases.note_marked(wish.job);
+                }
                 match outcome {
                     Ok(Some(mark)) => self.let_lapse(mark, Some(call), None),
                     // Whoever has the mark had lost this lock, and has still done the job.

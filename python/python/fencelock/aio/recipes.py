@@ -16,7 +16,6 @@ from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, outcome
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
-from fencelock.errors import LockLostError
 from fencelock.recipes import LocksBase, arguments
 
 if TYPE_CHECKING:
@@ -228,18 +227,11 @@ Job = Callable[[], object] | Callable[[Lease], object]
 async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     """Runs a job, unless it was done. Returns whether the job ran here."""
     callback(job, "the job", may_be="a coroutine function")
-    done = False
-    try:
-        async with lock.acquire(timeout) as lease:
-            if lease._native.is_done:
-                return False
-            answer = job(*arguments(job, lease))
-            if inspect.isawaitable(answer):
-                await answer
-            await outcome(lease._native.begin_mark_done)
-            done = True
-    except LockLostError:
-        # The job is recorded as done, so no host runs it again, even after a failed release.
-        if not done:
-            raise
+    async with lock.acquire(timeout) as lease:
+        if lease._native.is_done:
+            return False
+        answer = job(*arguments(job, lease))
+        if inspect.isawaitable(answer):
+            await answer
+        await outcome(lease._native.begin_mark_done)
     return True

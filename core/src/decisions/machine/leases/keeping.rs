@@ -353,6 +353,9 @@ impl Machine {
         let (name, waiting) = (lease.claim.name.clone(), lease.releasing.take());
         let result = match ReleaseOutcome::of(answer, None) {
             ReleaseOutcome::Done(result) => {
+                let is_forgiven = |error: &Error| error.loss().is_some() && lease.job.is_recorded();
+                let result =
+                    result.or_else(|error| if is_forgiven(&error) { Ok(()) } else { Err(error) });
                 lease.is_known &= result.is_err();
                 let result = result.map_err(|error| match error.loss() {
                     Some(LossReason::Refused) => Error::lost(self.why_refused(number, servers)),

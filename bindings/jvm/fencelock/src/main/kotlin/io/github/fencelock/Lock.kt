@@ -207,6 +207,9 @@ public class Lock private constructor(
             }
         } catch (thrown: Throwable) {
             failure = thrown
+            // The release of a recorded job reports no loss, so the loss that cancelled the action is thrown here.
+            val isOwnCancel = thrown is CancellationException && currentCoroutineContext().isActive
+            if (isOwnCancel && lease.lostReason != null) lease.check()
             throw thrown
         } finally {
             val isLast = failure == null || (failure is CancellationException && currentCoroutineContext().isActive)

@@ -165,13 +165,11 @@ public class Once internal constructor(
     @JvmSynthetic
     public suspend fun run(job: suspend (Lease) -> Unit): Boolean {
         val lock = ready()
-        return noting { noted ->
-            lock.under(if (timeout == null) lock.acquire() else lock.acquire(timeout)) {
-                if (it.isDone) return@under
-                job(it)
-                runInterruptible(Dispatchers.IO) { it.markDone() }
-                noted()
-            }
+        return lock.under(if (timeout == null) lock.acquire() else lock.acquire(timeout)) {
+            if (it.isDone) return@under false
+            job(it)
+            runInterruptible(Dispatchers.IO) { it.markDone() }
+            true
         }
     }
 
@@ -180,26 +178,11 @@ public class Once internal constructor(
     @Throws(Exception::class)
     public fun runBlocking(job: Job): Boolean {
         val lock = ready()
-        return noting { noted ->
-            (if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)).use {
-                if (it.isDone) return false
-                job.run(it)
-                it.markDone()
-                noted()
-            }
+        return (if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)).use {
+            if (it.isDone) return false
+            job.run(it)
+            it.markDone()
+            true
         }
-    }
-
-    /**
-     * Returns whether the job was done and recorded. A recorded job never runs again, so a loss after that is no error.
-     */
-    private inline fun noting(run: (noted: () -> Unit) -> Unit): Boolean {
-        var isNoted = false
-        try {
-            run { isNoted = true }
-        } catch (lost: LockLostException) {
-            if (!isNoted) throw lost
-        }
-        return isNoted
     }
 }
