@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
-use crate::backend::Inspection;
+use crate::backend::{Inspection, Interrupt};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::blocking::{Client, Lease, Lock};
@@ -319,6 +319,17 @@ impl Lease {
     #[doc(hidden)]
     pub fn accept(&self) -> bool {
         self.0.accept()
+    }
+
+    /// As [`begin_resume`](Self::begin_resume), but it blocks. This is for a thread that has to wait
+    /// for its interpreter after a blocking acquire.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::acquire_with`].
+    #[doc(hidden)]
+    pub fn resume_with(&self, interrupt: Option<Interrupt<'_>>) -> Result<Self> {
+        engine::block_on_with(resume(&self.0)?, interrupt).map(Self)
     }
 
     /// Continues the acquire whose lease was not accepted, within its time limit. This lease is over.

@@ -1,6 +1,6 @@
 //! A lock: its name and options.
 
-use fencelock::{Expiry, LockSettings, blocking};
+use fencelock::{ErrorKind, Expiry, LockSettings, blocking};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
@@ -122,8 +122,14 @@ impl Lock {
         checked: Option<Py<PyAny>>,
     ) -> PyResult<Lease> {
         let timeout = timeout.map(|time| seconds(py, time)).transpose()?;
-        let lease =
-            waiting_checked(py, checked, |interrupt| self.inner.acquire_with(timeout, interrupt))?;
+        let checked = || checked.as_ref().map(|lock| lock.clone_ref(py));
+        let mut lease = waiting_checked(py, checked(), |interrupt| {
+            self.inner.acquire_with(timeout, interrupt)
+        })?;
+        // Another thread may have kept the GIL since the grant.
+        while !lease.accept() {
+            lease = waiting_checked(py, checked(), |interrupt| lease.resume_with(interrupt))?;
+        }
         Ok(lease.into())
     }
 
@@ -131,7 +137,14 @@ impl Lock {
     #[pyo3(signature = (within, /))]
     fn try_acquire(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Option<Lease>> {
         let within = within.map(|time| seconds(py, time)).transpose()?;
-        let lease = waiting(py, |interrupt| self.inner.try_acquire_with(within, interrupt))?;
+        let mut lease = waiting(py, |interrupt| self.inner.try_acquire_with(within, interrupt))?;
+        // Another thread may have kept the GIL since the grant.
+        while let Some(ended) = lease.take_if(|lease| !lease.accept()) {
+            lease = waiting(py, |interrupt| match ended.resume_with(interrupt) {
+                Err(error) if error.kind() == ErrorKind::AcquireTimeout => Ok(None),
+                resumed => resumed.map(Some),
+            })?;
+        }
         Ok(lease.map(Lease::from))
     }
 

@@ -86,7 +86,11 @@ impl Client {
     /// Whether an acquire may return this lease. Call it when the acquire's caller runs again, before any other use of
     /// the lease. If it is false, the lease is only an offer or has ended: call [`resume`](Self::resume).
     pub fn accept(&mut self, lease: u32, now: Moment) -> bool {
-        self.change(now, |machine| machine.accept(lease, now))
+        let is_accepted = self.change(now, |machine| machine.accept(lease, now));
+        if is_accepted {
+            self.machine.end_acquire(lease);
+        }
+        is_accepted
     }
 
     /// Continues the acquire whose lease was not accepted, within its time limit. The call ends as the acquire does, and

@@ -61,7 +61,7 @@ struct Lease {
     is_offer: bool,
     /// The place that its caller had in the queue; 0 for none.
     ticket: u64,
-    /// Set until its caller accepts it, if the acquire can be resumed.
+    /// Set while its acquire can be resumed.
     origin: Option<Origin>,
     holding: Aside<Holding>,
 }

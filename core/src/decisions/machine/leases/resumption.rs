@@ -9,7 +9,7 @@ use crate::decisions::machine::phases::{Earlier, Phase, Phases};
 use crate::decisions::machine::wishes::{Terms, Wish};
 use crate::decisions::machine::{Granted, Patience, released};
 
-/// What is needed to resume an acquire. Its first lease has it until the caller accepts that.
+/// What is needed to resume an acquire. Its first lease has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::decisions::machine) struct Origin {
     patience: Patience,
@@ -73,13 +73,16 @@ impl Machine {
         }
         let (is_offer, others) = (found.is_offer, found.others.clone());
         let mut all = std::iter::once(lease).chain(others);
-        let is_ready = !is_offer
+        !is_offer
             && (planted_bug::is_active(PlantedBug::EndedLeaseAccepted)
-                || all.all(|lease| self.is_held(lease, now)));
-        if is_ready && let Some(found) = self.leases.all.get_mut(&lease) {
+                || all.all(|lease| self.is_held(lease, now)))
+    }
+
+    /// Notes that the lease's acquire has returned, and can't be resumed any more.
+    pub(crate) fn end_acquire(&mut self, lease: u32) {
+        if let Some(found) = self.leases.all.get_mut(&lease) {
             found.origin = None;
         }
-        is_ready
     }
 
     /// Continues the acquire whose lease was not accepted, as a new call that ends as an acquire
@@ -91,7 +94,7 @@ impl Machine {
         };
         let Some(Origin { patience, since, tries, is_last, wait }) = first.origin.take() else {
             let advice = "resume only a lease that accept has refused";
-            let error = Error::invalid("the lease was accepted before", advice);
+            let error = Error::invalid("the lease's acquire has returned", advice);
             let error = error.at(&first.claim.name);
             return self.fail(call, error);
         };
