@@ -266,7 +266,10 @@ impl Machine {
     pub(super) fn handle_token_response(&mut self, call: u32, answer: Result<Answered>) {
         let Some(pending) = self.token_calls.get_mut(&call) else { return };
         let next = answer.and_then(|answer| pending.handle_response(answer));
-        let may_retry = pending.is_idempotent() || !next.as_ref().is_err_and(Error::is_ambiguous);
+        // A missing permission is no outage, so the caller gets that error at once.
+        let may_retry = next.as_ref().is_err_and(|error| {
+            error.kind() != ErrorKind::Denied && (pending.is_idempotent() || !error.is_ambiguous())
+        });
         let retry_at = pending.repetition.again(&next).map(|pause| self.now + pause);
         let event = match (next, retry_at) {
             (Err(_), Some(at)) if may_retry && at < pending.until => {
