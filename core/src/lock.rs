@@ -81,7 +81,7 @@ impl Lock {
         let others = others.into_iter().take(order::MOST);
         description.others.extend(others.map(|lock| lock.description));
         let mut checked = several::check(&description);
-        if checked.is_ok() && description.lock.options.expiry.is_some() {
+        if checked.is_ok() && description.lock.options.waits_for_offer() {
             checked = several::join_fixed(&description).map(|joined| description = joined);
         }
         Self { description: Arc::new(description.known_as(checked)) }

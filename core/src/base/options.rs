@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::base::expiry::{Expiry, ExpirySupport, StoredToken, needs_redis};
+use crate::base::expiry::{Expiry, ExpirySupport, OFFER, StoredToken, needs_redis};
 use crate::base::measurement::DEFAULT_GROUP;
 use crate::base::mode::Mode;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
@@ -209,7 +209,8 @@ pub struct LockSettings {
     /// The owner token of a lock with a fixed expiry, in place of a random one.
     pub token: Option<StoredToken>,
     /// How long single attempts are retried while the server is unreachable. With it, an acquire's
-    /// timeout limits only the wait for a taken lock. `expiry` and `replaces` imply zero.
+    /// timeout limits only the wait for a taken lock. `expiry` and `replaces` imply zero. A waiter
+    /// for a renewed lock is then offered it for 10 s at most, as with a fixed expiry.
     pub outage: Option<Duration>,
     /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
     /// the queue.
@@ -315,6 +316,13 @@ impl LockOptions {
     /// Whether an acquire begins with a single attempt, whatever its timeout.
     pub(crate) fn tries_first(&self) -> bool {
         self.expiry.is_some() || self.outage.is_some() || self.replaces.is_some()
+    }
+
+    /// Whether a waiter is only offered the lock, so that one that is stopped or killed does not
+    /// block the others for a long TTL.
+    pub(crate) fn waits_for_offer(&self) -> bool {
+        let is_plain = self.replaces.is_none() && self.linger.is_none() && self.once.is_none();
+        self.expiry.is_some() || self.outage.is_some() && self.renew && self.ttl > OFFER && is_plain
     }
 
     /// Refuses a fixed expiry or a replacement that the backend can't serve.

@@ -52,11 +52,11 @@ pub(crate) fn check(first: &LockDescription) -> Result<()> {
     order(first).map(drop)
 }
 
-/// Describes several locks with a fixed expiry as one lock of the machine, which claims their offers
+/// Describes several locks that wait for offers as one lock of the machine, which claims the offers
 /// together.
 pub(crate) fn join_fixed(first: &LockDescription) -> Result<LockDescription> {
     if !all(first).all(|lock| Arc::ptr_eq(&lock.shared, &first.shared)) {
-        let what = "the locks with a fixed expiry belong to different clients";
+        let what = "the locks of a drop-in belong to different clients";
         return Err(Error::invalid(what, "take them by one client"));
     }
     let others = first.others.iter().map(|other| other.lock.clone()).collect();

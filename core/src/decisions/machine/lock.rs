@@ -41,6 +41,10 @@ impl Lock {
                 let what = "only some of the locks have a fixed expiry";
                 return Err(Error::invalid(what, "give one to all of them, or to none"));
             }
+            if self.options.waits_for_offer() != other.options.waits_for_offer() {
+                let what = "only some of the locks have `outage` and a TTL above 10 s";
+                return Err(Error::invalid(what, "give all of them the same options"));
+            }
         }
         Ok(())
     }

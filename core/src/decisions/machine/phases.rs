@@ -99,7 +99,7 @@ impl Wish {
 impl Machine {
     /// Whether a wait for this lock ends with an offer. A session's lease can't be prolonged later.
     fn is_offered(&self, options: &LockOptions) -> bool {
-        options.expiry.is_some()
+        options.waits_for_offer()
             && self.expiries != ExpirySupport::Session
             && !planted_bug::is_active(PlantedBug::OfferNotClaimed)
     }
@@ -140,14 +140,15 @@ impl Machine {
         options: &LockOptions,
         phase: Phase,
     ) -> Result<()> {
-        let Some(expiry) = options.expiry else { return Ok(()) };
-        let is_stored = self.expiries == ExpirySupport::Stored && options.mode() == Mode::Exclusive;
+        let is_stored = options.expiry.is_some()
+            && self.expiries == ExpirySupport::Stored
+            && options.mode() == Mode::Exclusive;
         // The TTL of an attempt that sets the expiry only limits the waits for its responses.
         let is_short = if phase == Phase::Wait { self.is_offered(options) } else { is_stored };
         if is_short {
             claim.ttl_ms = claim.ttl_ms.min(whole_ms(OFFER));
         }
-        if is_stored && phase == Phase::Try {
+        if let Some(expiry) = options.expiry.filter(|_| is_stored && phase == Phase::Try) {
             let value = match &options.token {
                 Some(chosen) => chosen.clone(),
                 None if planted_bug::is_active(PlantedBug::AttemptTokenStored) => {

@@ -191,9 +191,9 @@ impl Machine {
             return self.begin(caller, &lock, patience, since, hearing);
         }
         let (taken, lock) = (std::mem::take(&mut wish.taken), wish.lock.clone());
-        // One may have been lost while another was waited for: all are taken anew then. With a fixed expiry, that is
+        // One may have been lost while another was waited for: all are taken anew then. With offers, that is
         // decided when the caller resumes: a lapsed offer's lock may still be free.
-        let is_checked = taken.len() > 1 && lock.options.expiry.is_none();
+        let is_checked = taken.len() > 1 && !lock.options.waits_for_offer();
         if is_checked && !taken.iter().all(|&lease| self.is_held(lease, self.now)) {
             for lease in taken {
                 self.release_unwanted(lease);
