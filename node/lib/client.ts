@@ -5,7 +5,7 @@ import { module, native } from "#binary";
 import type { Module } from "./binary.js";
 import { InvalidArgumentError, made } from "./error.js";
 import { Lock } from "./lock.js";
-import type { HolderParts, InspectionParts, Client as Native } from "./native.js";
+import type { HolderParts, InspectionParts, LockParts, Client as Native } from "./native.js";
 import {
     type CloseOptions,
     type ConnectOptions,
@@ -27,6 +27,21 @@ import type { Body } from "./scope.js";
 
 /** The environment variable with the default URL. */
 export const URL_VARIABLE = "FENCELOCK_URL";
+
+/** The options of a drop-in's lock. Times are in ms. @internal */
+export interface DropInOptions extends LockOptions {
+    /** A fixed expiry, in place of `ttl`. Abandon the lease after the acquire: the server then owns the expiry. */
+    expiry?: number | undefined;
+    /** The value of the key, in place of a random one. It needs `expiry`. */
+    token?: string | undefined;
+    /** How long an attempt is retried while the server is unreachable. A timeout then limits only the wait for a taken lock. */
+    outage?: number | undefined;
+}
+
+/** What `Client.tokenAction` does to a lock. The numbers are the engine's. @internal */
+export const TokenAction = { CHECK: 0, RELEASE: 1, SET: 2, AT_LEAST: 4 } as const;
+/** @internal */
+export type TokenAction = (typeof TokenAction)[keyof typeof TokenAction];
 
 /** A client that holds a lock. */
 export interface Holder {
@@ -141,8 +156,18 @@ export class Client implements AsyncDisposable {
      */
     lock(name: string, options: LockOptions = {}): Lock {
         text(name, "the name");
-        const described = made(native.Lock.describe(port, this.#native, name, lockParts(options)));
-        return Lock.of(described, name, this, options);
+        return this.#describe(name, lockParts(options), options);
+    }
+
+    /** Describes the lock of a drop-in. @internal */
+    dropInLock(name: string, { expiry, token, outage = 0, ...options }: DropInOptions): Lock {
+        text(name, "the name");
+        const parts = { ...lockParts(options), expiry, outage, token: token && Buffer.from(token) };
+        return this.#describe(name, parts as LockParts, { ...options, renew: expiry === undefined });
+    }
+
+    #describe(name: string, parts: LockParts, options: LockOptions): Lock {
+        return Lock.of(made(native.Lock.describe(port, this.#native, name, parts)), name, this, options);
     }
 
     /**
@@ -238,10 +263,23 @@ export class Client implements AsyncDisposable {
         return await outcome<boolean>(this.#native.beginForceRelease(name));
     }
 
-    /** Renews an abandoned lease for `ttl` ms, or releases it without a time. Returns whether it was held. @internal */
-    byToken(name: string, token: string, ttl?: number): Promise<boolean> {
+    /**
+     * Acts on a lock if this token holds it. The call can't be cancelled.
+     *
+     * @param time The expiry in ms, for the actions that set one.
+     * @param outage For how many ms the request is retried while the server is unreachable.
+     * @returns For how many ms the lock is safe, from the start of the call; `false` if the token does not hold it.
+     * @internal
+     */
+    tokenAction(
+        name: string,
+        token: string,
+        action: TokenAction,
+        time: number,
+        outage: number,
+    ): Promise<number | false> {
         text(name, "the name");
-        return outcome<boolean>(this.#native.beginByToken(name, token, ttl));
+        return outcome(this.#native.beginTokenAction(name, Buffer.from(token), action, time, outage));
     }
 
     /**

@@ -16,12 +16,23 @@ import {
     type LockOptions,
     type TryAcquireOptions,
 } from "./options.js";
-import { numbers, outcome, outcomeUnless } from "./port.js";
+import { numbers, outcome, outcomeUnless, port } from "./port.js";
 import { type Body, deadlockOf, inScope, mayDeadlock, runBody } from "./scope.js";
 import { quoted } from "./text.js";
 
 /** The longest pause in ms before a wait checks again whether it waits for itself. */
 const LONGEST_LOOK = 10_000;
+
+/** A lease that the engine has delivered, and that its caller has not accepted yet. */
+interface Grant {
+    readonly lease: number;
+    readonly fence: number;
+    readonly waited: number;
+}
+
+function toGrant(granted: number, lease: number, fence: number, waited: number): Grant | null {
+    return granted ? { lease, fence, waited } : null;
+}
 
 /**
  * A lock's name and options. `Client.lock` makes it.
@@ -46,9 +57,6 @@ export class Lock {
     readonly #options: LockOptions;
     /** This lock, and those that are acquired with it. */
     #together: readonly Lock[] = [this];
-    /** Makes a lease of a grant. */
-    readonly #held = (granted: number, lease: number, fence: number, waited: number): Lease | null =>
-        granted ? Lease.granted(lease, fence, waited, this) : null;
 
     private constructor(described: Native, name: string, client: Client, options: LockOptions = {}) {
         if (!(described instanceof native.Lock)) {
@@ -144,8 +152,7 @@ export class Lock {
         if (lease) {
             return lease;
         }
-        const number = this.#native.beginAcquire(timeout);
-        return signal ? (outcomeUnless(number, signal, this.#held) as Promise<Lease>) : this.#granted(number);
+        return this.#granted(this.#native.beginAcquire(timeout), signal);
     }
 
     /**
@@ -196,8 +203,25 @@ export class Lock {
         return taken ? Lease.granted(taken, numbers[0] as number, 0, this) : null;
     }
 
-    #granted(number: number): Promise<Lease> {
-        return outcome(number, this.#held) as Promise<Lease>;
+    #granted(number: number, signal?: AbortSignal): Promise<Lease> {
+        return this.#accept(number, signal) as Promise<Lease>;
+    }
+
+    /**
+     * Awaits the outcome of an acquire. The event loop may have been blocked since the grant, so the engine decides only now whether
+     * the caller gets that lease, or the acquire continues.
+     */
+    async #accept(number: number, signal?: AbortSignal): Promise<Lease | null> {
+        for (let next = number; ; ) {
+            const grant = await (signal ? outcomeUnless(next, signal, toGrant) : outcome(next, toGrant));
+            if (grant === null) {
+                return null;
+            }
+            if (port.accept(grant.lease)) {
+                return Lease.granted(grant.lease, grant.fence, grant.waited, this);
+            }
+            next = port.beginResume(grant.lease);
+        }
     }
 
     /**
@@ -214,7 +238,7 @@ export class Lock {
     }
 
     #try(within?: number): Promise<Lease | null> {
-        return outcome(this.#native.beginTryAcquire(within), this.#held);
+        return this.#accept(this.#native.beginTryAcquire(within));
     }
 
     /**

@@ -16,11 +16,6 @@ export declare class Client {
   /** Releases a lock by force. The outcome says whether it was held. */
   beginForceRelease(name: string): number
   /**
-   * Renews the abandoned lease with this owner token for `ttl` ms, or releases it without a
-   * time. The outcome says whether it was held.
-   */
-  beginByToken(name: string, token: string, ttl?: number | undefined | null): number
-  /**
    * Acts on a lock if this token holds it. The outcome says for how many ms the lock is held from
    * the start of the call, or is false if the token does not hold it.
    */

@@ -96,6 +96,10 @@ export function outcome<T>(number: number, make?: Make<T>): Promise<T> {
 
 /** As `outcome`. If the signal aborts, the operation is cancelled, and leaves nothing behind. @internal */
 export function outcomeUnless<T>(number: number, signal: AbortSignal, make: Make<T>): Promise<T> {
+    if (signal.aborted) {
+        port.cancel(number);
+        return Promise.reject(reasonOf(signal));
+    }
     return new Promise((resolve, reject) => {
         const over = onAbort(signal, () => {
             over();

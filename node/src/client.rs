@@ -99,16 +99,6 @@ impl Client {
         })
     }
 
-    /// Renews the abandoned lease with this owner token for `ttl` ms, or releases it without a
-    /// time. The outcome says whether it was held.
-    #[napi(catch_unwind)]
-    pub fn begin_by_token(&self, name: String, token: String, ttl: Option<f64>) -> u32 {
-        self.port.begin(|number, event_loop| {
-            let done = self.port.outcomes().forced(number);
-            self.inner.begin_by_token(event_loop, &name, &token, ttl.map(millis), done)
-        })
-    }
-
     /// Acts on a lock if this token holds it. The outcome says for how many ms the lock is held from
     /// the start of the call, or is false if the token does not hold it.
     #[napi(catch_unwind)]

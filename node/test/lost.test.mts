@@ -2,14 +2,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { LockLostError } from "fencelock";
-import { aborted, client, eventually, onAbort, serve, server } from "./server.mjs";
+import { aborted, block, client, eventually, onAbort, serve, server } from "./server.mjs";
 
 serve();
-
-/** Nothing of JavaScript runs for so many ms. */
-function block(ms: number): void {
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
-}
 
 test("a lease is renewed while JavaScript computes", async () => {
     const lease = await client.lock("a", { ttl: 1000 }).acquire();

@@ -7,7 +7,7 @@ import { setLog } from "fencelock";
 import { LostLockError, MultiSemaphore, Mutex, RedlockMutex, Semaphore, TimeoutError } from "fencelock/redis-semaphore";
 import { Redis } from "ioredis";
 import * as old from "redis-semaphore";
-import { client, eventually, LIMIT, run, serve, server } from "./server.mjs";
+import { assertWithin, client, eventually, LIMIT, run, serve, server } from "./server.mjs";
 
 const ONCE = { acquireAttemptsLimit: 1, lockTimeout: LIMIT };
 const PATIENT = { acquireTimeout: LIMIT, lockTimeout: LIMIT };
@@ -171,11 +171,75 @@ test("a lock that was taken over is renewed until it is lost", async () => {
     assert.ok((await lost) instanceof LostLockError);
 });
 
+test("an identifier that is given or read before the acquire is the key's value", async () => {
+    for (const options of [{ identifier: "job,17" }, { identifierSuffix: "host" }, {}]) {
+        const first = new Mutex(redis, "m", { ...ONCE, ...options });
+        const external = { ...ONCE, identifier: first.identifier, acquiredExternally: true } as const;
+        await first.acquire();
+        assert.deepEqual([await redis.get("mutex:m"), first.identifier], [external.identifier, external.identifier]);
+        assert.equal(await new Mutex(redis, "m", { ...ONCE, identifier: first.identifier }).tryAcquire(), false);
+        first.stopRefresh();
+        const [theirs, ours] = [new old.Mutex(redis, "m", external), new Mutex(redis, "m", external)];
+        await theirs.acquire();
+        theirs.stopRefresh();
+        await ours.acquire();
+        await ours.release();
+        assert.equal(await redis.exists("mutex:m"), 0);
+    }
+});
+
+test("a mutex with a chosen identifier or a very long time is refreshed until it is lost", async () => {
+    for (const options of [{ identifier: "mine", lockTimeout: LIMIT }, { lockTimeout: 25 * 3_600_000 }]) {
+        let loss: unknown;
+        const onLockLost = (error: Error) => {
+            loss = error;
+        };
+        await new Mutex(redis, "n", { ...options, refreshInterval: 20, onLockLost }).acquire();
+        assert.ok((await redis.pttl("mutex:n")) > options.lockTimeout / 2);
+        await redis.pexpire("mutex:n", LIMIT / 4);
+        await eventually(async () => (await redis.pttl("mutex:n")) > LIMIT / 4, "a refresh");
+        await redis.del("mutex:n");
+        await eventually(() => loss instanceof LostLockError, "the loss");
+    }
+});
+
+test("a subclass may change the key", async () => {
+    class Unprefixed extends Mutex {
+        protected override _key = "o";
+    }
+    await using mutex = new Unprefixed(redis, "o");
+    await mutex.acquire();
+    assert.equal(await redis.exists("o"), 1);
+});
+
+test("all permits without refresh have their full time after a wait", async () => {
+    const options = { ...PATIENT, refreshInterval: 0 };
+    const [holder, waiter] = [new Semaphore(redis, "p", 2, options), new MultiSemaphore(redis, "p", 2, 2, options)];
+    await holder.acquire();
+    const waiting = waiter.acquire();
+    await eventually(async () => (await client.inspect("semaphore:p")).waiters > 0, "the wait");
+    const left = async () => (await client.inspect("semaphore:p")).holders.map(({ remaining }) => remaining ?? 0);
+    await eventually(async () => Math.max(...(await left())) < LIMIT - 300, "the first permit's aging");
+    const released = performance.now();
+    await holder.release();
+    await waiting;
+    assert.ok(Math.min(...(await left())) > LIMIT - (performance.now() - released) - 100);
+    await waiter.release();
+    assert.equal(await holders("semaphore:p"), 0);
+});
+
 test("what is unsafe or impossible is refused", async () => {
     assert.throws(() => new RedlockMutex([redis, redis, redis], "k"), /not a majority/);
-    assert.throws(() => new Mutex(redis, "k", { identifier: "mine", acquiredExternally: true }), /its own locks/);
+    assert.throws(
+        () => new Semaphore(redis, "k", 2, { identifier: "mine", acquiredExternally: true }),
+        /its own locks/,
+    );
     assert.throws(() => new Semaphore(redis, "k", 0), /"limit" is required/);
     await assert.rejects(new Semaphore(redis, "k", 2000).acquire(), { name: "InvalidArgumentError" });
+    class Own extends Mutex {
+        _acquire = async () => true;
+    }
+    await assert.rejects(new Own(redis, "k").acquire(), /never calls _acquire/);
     await using one = new RedlockMutex([redis], "k");
     assert.ok(await one.tryAcquire());
 });
@@ -190,7 +254,10 @@ test("a lock without refresh has its full time after a wait, and a failed releas
     await waiting;
     assert.ok(waiter.isAcquired && (await redis.ttl("mutex:long")) > 3000);
     await redis.acl("SETUSER", "default", "-evalsha", "-eval");
+    const begun = performance.now();
     await assert.rejects(waiter.release()).finally(() => redis.acl("SETUSER", "default", "+@all"));
+    // A refusal is no outage, which would be retried for 30 s.
+    assertWithin(performance.now() - begun, 20_000);
     await waiter.release();
     assert.equal(await holders("mutex:long"), 0);
 });

@@ -8,7 +8,7 @@ import { connect, InvalidArgumentError, setLog, UnavailableError } from "fencelo
 import Redlock, { ExecutionError, Lock, ResourceLockedError, Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { Redis } from "ioredis";
-import { aborted, client, eventually, LIMIT, run, serve, server, startServer } from "./server.mjs";
+import { aborted, block, client, eventually, LIMIT, run, serve, server, startServer } from "./server.mjs";
 
 const require = createRequire(import.meta.url);
 // The exports of redlock hide its types.
@@ -85,7 +85,7 @@ test("all resources have their full duration after a wait for one of them", asyn
     const held = await redlock.acquire(["f2"], LIMIT);
     const waiting = redlock.acquire(["f1", "f2"], LIMIT, { retryCount: -1 });
     await waiters("f2");
-    await redis.pexpire("f1", LIMIT / 4);
+    assert.ok((await redis.pttl("f1")) <= 10_000, "a waiter that is killed would keep f1");
     await held.release();
     await waiting;
     assert.ok((await redis.pttl("f1")) > LIMIT / 4);
@@ -257,8 +257,70 @@ test("what is unsafe or impossible is refused", async () => {
     assert.throws(() => new Redlock([]), /at least one/);
     assert.throws(() => new Redlock([redis], {}, { acquireScript: String } as never), /scripts/);
     await assert.rejects(redlock.acquire(["m"], 1.5), /integer/);
-    await assert.rejects(redlock.acquire(["m"], 25 * 3_600_000), InvalidArgumentError);
-    await assert.rejects(new Lock(redlock, ["m"], "0123abcd", [], 0).release(), /another library/);
+    const lock = await redlock.acquire(["m"], LIMIT);
+    for (const duration of [0, -1, Number.POSITIVE_INFINITY]) {
+        await assert.rejects(redlock.acquire(["m2"], duration), InvalidArgumentError);
+        await assert.rejects(lock.extend(duration), InvalidArgumentError);
+    }
+    await lock.release();
+});
+
+test("old and new processes extend and release each other's locks", async () => {
+    const old = new Old([redis], ONCE);
+    for (const [first, second] of [
+        [old, redlock],
+        [redlock, old],
+    ] as const) {
+        const lock = await second.extend(await first.acquire(["u", "v"], LIMIT), 10 * LIMIT);
+        await assert.rejects(redlock.acquire(["v"], LIMIT), ExecutionError);
+        assert.ok((await redis.pttl("v")) > LIMIT, "[broken promise] an attempt has undone the extension");
+        await second.release(lock);
+        assert.equal(await redis.exists("u", "v"), 0);
+    }
+});
+
+test("a replaced _random chooses the value", async () => {
+    const _random = () => "job,17";
+    await Object.assign(new Redlock([redis]), { _random }).using(["w", "x"], LIMIT, async () => {
+        assert.deepEqual(await redis.mget("w", "x"), ["job,17", "job,17"]);
+    });
+    const lock = await Object.assign(new Redlock4([redis]), { _random }).lock("w", LIMIT);
+    assert.equal(await redis.get("w"), "job,17");
+    await lock.unlock();
+});
+
+test("a grant that lapses while the event loop is blocked means more waiting", async () => {
+    await redis.set("y", "other");
+    const waiting = redlock.acquire(["y"], 500, { retryCount: -1 });
+    await waiters("y");
+    await redis.pexpire("y", 200);
+    block(2000);
+    const resumed = Date.now();
+    assert.ok((await waiting).expiration > resumed + 400, "[broken promise] the lock has expired");
+});
+
+test("a waiting using holds its free resources only briefly, and then has its full duration", async () => {
+    const held = await redlock.acquire(["z2"], LIMIT);
+    const using = redlock.using(["z1", "z2"], LIMIT, { retryCount: -1 }, () =>
+        Promise.all([redis.pttl("z1"), redis.pttl("z2")]),
+    );
+    await waiters("z2");
+    const during = await redis.pttl("z1");
+    await held.release();
+    assert.ok(Math.min(...(await using)) > LIMIT / 2);
+    assert.ok(during <= 10_000, "a waiter that is killed would keep z1");
+});
+
+test("version 4 counts the attempts of a wait, and shortens a lock of more than a day", async () => {
+    const four = new Redlock4([redis], { retryCount: -1, retryDelay: 10, retryJitter: 0 });
+    await redis.set("day", "other");
+    const waiting = four.lock("day", 25 * 3_600_000);
+    await waiters("day");
+    await redis.pexpire("day", 100);
+    const lock = await waiting;
+    assert.ok(lock.attempts > 5 && (await redis.pttl("day")) > 24 * 3_600_000, `${lock.attempts}`);
+    await lock.extend(LIMIT);
+    assert.ok((await redis.pttl("day")) <= LIMIT && lock.expiration < Date.now() + LIMIT);
 });
 
 test("version 4: promises and callbacks", async () => {

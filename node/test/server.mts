@@ -39,6 +39,11 @@ export async function eventually(condition: () => unknown, what: string): Promis
     }
 }
 
+/** Blocks the event loop for so many ms. */
+export function block(ms: number): void {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
 /** Sends a command to a Redis, in the inline form, and gives its first line. */
 export function ask(port: number, command: string): Promise<string> {
     return new Promise((resolve, reject) => {

@@ -8,6 +8,52 @@ import { clientFor, clientOf } from "../shared-clients.js";
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type AnyClient = RedisClient | Client;
 
+/** How many ms of an outage a call outlasts, as an acquire without a timeout does. */
+const OUTAGE = 30_000;
+
+/** The methods by which every replaced library reaches the server. */
+const SCRIPT_METHODS = ["sendCommand", "eval", "evalsha"];
+
+/**
+ * Returns how many ms of an outage a call outlasts. A Redis client keeps its commands while it reconnects, unless it is set up to fail
+ * at once.
+ *
+ * @internal
+ */
+export function outageOf(given: AnyClient): number {
+    const { options } = Object(given) as { options?: Record<string, unknown> };
+    const failsAtOnce =
+        options?.enableOfflineQueue === false ||
+        options?.enable_offline_queue === false ||
+        options?.disableOfflineQueue === true;
+    return isRedisClient(given) && !failsAtOnce ? OUTAGE : 0;
+}
+
+/**
+ * Refuses a client with its own version of a method that the replaced library calls. That method may change the keys, and fencelock's
+ * connections would bypass it. Tracing libraries patch the library's own class, which is allowed.
+ *
+ * @param more The methods besides those for scripts.
+ * @internal
+ */
+export function refuseOverrides(given: unknown, ...more: string[]): void {
+    // node-redis 4 and later make a subclass for each client, and the replaced libraries don't work with them.
+    if (!isKnownRedisClient(given) || !("defineCommand" in given || "connection_options" in given)) {
+        return;
+    }
+    let library: object = given;
+    for (let level: object | null = given; level !== null; level = Object.getPrototypeOf(level)) {
+        library = Object.hasOwn(level, "duplicate") ? level : library;
+    }
+    const own = [...SCRIPT_METHODS, ...more].find((name) => Reflect.get(given, name) !== Reflect.get(library, name));
+    if (own !== undefined) {
+        throw new InvalidArgumentError(
+            `the Redis client has its own ${own}(), which fencelock can't call; if that leaves the keys as they are, give ` +
+                "`await connect(redis)` instead, and if it adds a prefix, `await connect(redis, { prefix })`",
+        );
+    }
+}
+
 /** Returns the only client of a list. A double only fails at its first use, as a test may have replaced that use. @internal */
 export function onlyClient(clients: readonly unknown[]): AnyClient {
     const [client] = clients;
@@ -18,7 +64,7 @@ export function onlyClient(clients: readonly unknown[]): AnyClient {
         );
     }
     if (isKnownRedisClient(client)) {
-        clientOf(client);
+        lockingClient(client);
     }
     return client as AnyClient;
 }
@@ -45,6 +91,7 @@ function isDouble(given: unknown): boolean {
  */
 export function lockingClient(given: AnyClient, database?: number): Client {
     if (isRedisClient(given) || isOwnClient(given)) {
+        refuseOverrides(given);
         return clientOf(given, database);
     }
     const url = process.env[URL_VARIABLE];

@@ -6,17 +6,30 @@
  */
 
 import { randomUUID } from "node:crypto";
-import type { Client } from "../client.js";
-import { AcquireTimeoutError, InvalidArgumentError, LockLostError } from "../error.js";
+import { type Client, type DropInOptions, TokenAction } from "../client.js";
+import { AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError } from "../error.js";
 import type { Lease } from "../lease.js";
-import type { LockOptions as Terms } from "../options.js";
-import { type AnyClient, lockingClient, onlyClient } from "./clients.js";
-import { byTokens, ENDLESS, expiring, levelled, releaseAll, renewed, tokensOf } from "./common.js";
-import { acquired, answered, patienceOf, released, type Waiting } from "./outages.js";
-import { acquiredOne, remainingOf } from "./queued.js";
+import type { Lock } from "../lock.js";
+import { type AnyClient, lockingClient, onlyClient, outageOf, refuseOverrides } from "./clients.js";
+import {
+    byTokens,
+    canRenew,
+    checkExpiry,
+    ENDLESS,
+    expiring,
+    LONGEST_DELAY,
+    OWN_TOKEN,
+    releaseAll,
+    releaseRenewed,
+    remainingOf,
+    renewed,
+    storesTokens,
+    tokensOf,
+    type Untyped,
+} from "./common.js";
 
-/** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
-export type RedisClient = AnyClient;
+/** A client of ioredis, iovalkey or node-redis, or one of fencelock. redis-semaphore's own type names only some methods. */
+export type RedisClient = AnyClient | { evalsha(...given: never[]): unknown };
 
 /** How long to wait for a lock, and how long it lasts. */
 export interface TimeoutOptions {
@@ -28,7 +41,7 @@ export interface TimeoutOptions {
     acquireAttemptsLimit?: number | undefined;
     /** The length of such a pause. Default 10. */
     retryInterval?: number | undefined;
-    /** With 0, the lock expires after `lockTimeout`, 24 h at most. Otherwise it is renewed at each third of that time. */
+    /** With 0, the lock expires after `lockTimeout`. Otherwise it is renewed at each third of that time. */
     refreshInterval?: number | undefined;
 }
 
@@ -37,11 +50,14 @@ export type LockLostCallback = (this: Mutex, error: LostLockError) => void;
 
 /** All options of a lock. */
 export interface LockOptions extends TimeoutOptions {
-    /** The holder's label, which `inspect` shows: at most 128 bytes. With `acquiredExternally`, the first holder's `identifier`. */
+    /**
+     * The value of a mutex's key on Redis. Elsewhere it is only the holder's label, of 128 bytes at most. With `acquiredExternally`,
+     * the first holder's `identifier`.
+     */
     identifier?: string | undefined;
-    /** The holder's label, if there is no `identifier`. */
+    /** The end of a random `identifier`. */
     identifierSuffix?: string | undefined;
-    /** Whether `acquire` takes over a lock that was acquired with `refreshInterval: 0`, and without the option `identifier`. */
+    /** Whether `acquire` takes over the lock that is held with `identifier`. */
     acquiredExternally?: true | undefined;
     /** The same as `identifier` with `acquiredExternally`. */
     externallyAcquiredIdentifier?: string | undefined;
@@ -70,9 +86,14 @@ interface Holding {
     leases: Lease[];
     /** The end of abandoned leases, by `performance.now()`. */
     until: number;
-    /** It renews leases that were taken over. */
+    /** It renews abandoned leases. */
     timer?: NodeJS.Timeout;
 }
+
+/** The longest label, in bytes. */
+const LONGEST_LABEL = 128;
+/** The longest TTL in ms of the lock under which a `MultiSemaphore` collects its permits. */
+const LONGEST_TURN = 10_000;
 
 /** A lock is renewed until its release, also if the program drops its object. */
 const renewing = new Set<Holding>();
@@ -101,33 +122,34 @@ function externalTokens({
         !(externallyAcquiredIdentifier && identifier),
         "give identifier with acquiredExternally, or externallyAcquiredIdentifier",
     );
-    const tokens = acquiredExternally ? identifier : externallyAcquiredIdentifier;
-    demand(
-        !tokens || tokens.startsWith("fl1-"),
-        "fencelock can only take over its own locks; acquire without the option identifier, and then pass on the property identifier",
-    );
-    return tokens || undefined;
+    return (acquiredExternally ? identifier : externallyAcquiredIdentifier) || undefined;
+}
+
+/** Refuses a lock that replaces a step of redis-semaphore, as that would have no effect. */
+function refuseOwnSteps(lock: object): void {
+    const own = ["_acquire", "_refresh", "_release"].find((name) => name in lock);
+    demand(own === undefined, `fencelock never calls ${own}(); override tryAcquire() or release() instead`);
 }
 
 /** A lock for one holder, with the key `mutex:` and its name. */
 export class Mutex implements AsyncDisposable {
-    /** @internal */
-    protected kind = "mutex";
-    /** @internal */
-    protected key: string;
-    /** @internal */
-    protected slots: number | undefined;
-    /** @internal */
-    protected permits = 1;
+    // These have the names of redis-semaphore's fields, as subclasses change them.
+    protected _kind = "mutex";
+    protected _key: string;
+    protected _client: Untyped;
+    protected _limit: number | undefined;
+    protected _permits = 1;
 
-    readonly #given: AnyClient;
     readonly #options: LockOptions;
     readonly #ttl: number;
     readonly #timeout: number;
     readonly #renews: boolean;
     /** The owner tokens of a lock that the next acquire takes over. */
     #external: string | undefined;
-    #identifier: string | undefined;
+    /** The identifier that the program has given or read before an acquire, so that the key must have it. */
+    #chosen: string | undefined;
+    /** The owner tokens of the latest acquire. */
+    #tokens: string | undefined;
     #fence: number | undefined;
     /** A semaphore that is acquired again has several. */
     readonly #held = new Set<Holding>();
@@ -137,23 +159,41 @@ export class Mutex implements AsyncDisposable {
         this.#external = externalTokens(options);
         demand(client, '"client" is required');
         demandArgument(key, "key", "string");
-        this.key = `mutex:${key}`;
-        this.#given = onlyClient([client]);
+        this._key = `mutex:${key}`;
+        this._client = onlyClient([client]);
+        refuseOverrides(client, "set", "zrem");
+        refuseOwnSteps(this);
         const defaults = defaultTimeoutOptions;
         const attempts = options.acquireAttemptsLimit ?? defaults.acquireAttemptsLimit;
         const pauses = (attempts - 1) * Math.max(options.retryInterval ?? defaults.retryInterval, 1);
         this.#timeout = Math.max(Math.min(options.acquireTimeout ?? defaults.acquireTimeout, pauses, ENDLESS), 0);
         this.#ttl = options.lockTimeout ?? defaults.lockTimeout;
         this.#renews = (options.refreshInterval ?? 1) > 0;
-        this.#identifier = options.identifier ?? this.#external;
+        // A token of fencelock belongs to one acquire, and can't be chosen for the next one.
+        if (this.#external?.startsWith(OWN_TOKEN)) {
+            this.#tokens = this.#external;
+        } else {
+            const { identifier, identifierSuffix: suffix } = options;
+            this.#chosen = identifier ?? this.#external ?? (suffix ? `${randomUUID()}-${suffix}` : undefined);
+        }
         this.#options = options;
     }
 
-    /** The option `identifier`. Without it, the owner token of the latest acquire, and a random text before the first one. */
+    /** The value by which another object takes the lock over. Unless it is given or read before, each acquire has a new one. */
     get identifier(): string {
-        const { identifierSuffix } = this.#options;
-        this.#identifier ??= identifierSuffix ? `${randomUUID()}-${identifierSuffix}` : randomUUID();
-        return this.#identifier;
+        return this._identifier;
+    }
+
+    protected get _identifier(): string {
+        if (this.#tokens !== undefined) {
+            return this.#tokens;
+        }
+        this.#chosen ??= randomUUID();
+        return this.#chosen;
+    }
+
+    protected set _identifier(identifier: string) {
+        [this.#chosen, this.#tokens] = [identifier, undefined];
     }
 
     /** Whether the lock is held at this moment. */
@@ -176,7 +216,7 @@ export class Mutex implements AsyncDisposable {
      */
     async acquire(abortSignal?: AbortSignal): Promise<void> {
         if (!(await this.tryAcquire(abortSignal))) {
-            throw new TimeoutError(`Acquire ${this.kind} ${this.key} timeout`);
+            throw new TimeoutError(`Acquire ${this._kind} ${this._key} timeout`);
         }
     }
 
@@ -186,16 +226,23 @@ export class Mutex implements AsyncDisposable {
      * @throws The signal's reason, and the other errors of fencelock's `Lock.acquire`, such as `UnavailableError`.
      */
     async tryAcquire(abortSignal?: AbortSignal): Promise<boolean> {
-        const client = lockingClient(this.#given);
+        // The constructor runs before a subclass sets its fields.
+        refuseOwnSteps(this);
+        const client = lockingClient(this._client);
         if (this.#external !== undefined) {
             return this.#takeOver(client, this.#external);
         }
-        const { identifier, identifierSuffix } = this.#options;
-        const terms = this.#renews ? renewed(this.#ttl) : expiring(client, this.#ttl);
-        const label = identifier ?? identifierSuffix;
+        const token = this._limit === undefined && storesTokens(client) ? this.#chosen : undefined;
+        const renews = this.#renews && (this._limit !== undefined || canRenew(client, this.#ttl, token));
+        const label = this.#options.identifier ?? this.#options.identifierSuffix;
+        const options = {
+            ...(renews ? renewed(this.#ttl) : expiring(client, this.#ttl, token)),
+            label: token !== undefined && Buffer.byteLength(label ?? "") > LONGEST_LABEL ? undefined : label,
+            slots: this._limit,
+            outage: outageOf(this._client),
+        };
         try {
-            const waiting = { timeout: this.#timeout, patience: patienceOf(this.#given), signal: abortSignal };
-            this.#keep(client, await this.acquireLeases(client, { ...terms, label, slots: this.slots }, waiting));
+            this.#keep(client, await this.acquireLeases(client, options, this.#timeout, abortSignal), renews);
             return true;
         } catch (error) {
             if (error instanceof AcquireTimeoutError) {
@@ -206,22 +253,33 @@ export class Mutex implements AsyncDisposable {
     }
 
     /** Acquires one lease for each permit. @internal */
-    protected async acquireLeases(client: Client, terms: Terms, waiting: Waiting): Promise<Lease[]> {
-        return [await acquiredOne(client, this.key, terms, waiting)];
+    protected async acquireLeases(
+        client: Client,
+        options: DropInOptions,
+        timeout: number,
+        signal?: AbortSignal,
+    ): Promise<Lease[]> {
+        return [await client.dropInLock(this._key, options).acquire({ timeout, signal })];
     }
 
-    #keep(client: Client, leases: Lease[]): void {
+    /** @param renews Whether the engine renews the leases. */
+    #keep(client: Client, leases: Lease[], renews: boolean): void {
         const holding = { client, leases, tokens: tokensOf(leases), until: 0 };
         this.#fence = leases.at(-1)?.fence;
-        this.#identifier = this.#options.identifier ?? holding.tokens;
+        this.#tokens =
+            this.#options.identifier === this.#chosen && this.#chosen !== undefined ? undefined : holding.tokens;
         for (const earlier of this.#held) {
-            if (earlier.leases.length === 0 && earlier.until < performance.now()) {
+            if (
+                earlier.leases.length === 0 &&
+                (earlier.until < performance.now() || earlier.tokens === holding.tokens)
+            ) {
                 this.#forget(earlier);
             }
         }
         this.#held.add(holding);
-        if (!this.#renews) {
+        if (!renews) {
             this.#stop(holding);
+            this.#refreshByTimer(holding);
             return;
         }
         renewing.add(holding);
@@ -230,36 +288,48 @@ export class Mutex implements AsyncDisposable {
         }
     }
 
-    /** The engine renews only its own leases, so a timer renews these. */
     async #takeOver(client: Client, tokens: string): Promise<boolean> {
         const holding: Holding = { client, tokens, leases: [], until: 0 };
-        if (!(await answered(patienceOf(this.#given), () => this.#renew(holding)))) {
+        if (!(await this.#refresh(holding, outageOf(this._client)))) {
             return false;
         }
         this.#external = undefined;
         this.#held.add(holding);
-        if (this.#renews) {
-            const renew = async () => {
-                const isHeld = await this.#renew(holding).catch(() => performance.now() < holding.until);
-                if (!isHeld || performance.now() >= holding.until) {
-                    this.#lose(holding);
-                }
-            };
-            holding.timer = setInterval(renew, this.#ttl / 3).unref();
-        }
+        this.#refreshByTimer(holding);
         return true;
     }
 
-    async #renew(holding: Holding): Promise<boolean> {
-        // The lease counts from before the request, less 1% for the drift of clocks.
-        const until = performance.now() + this.#ttl * 0.99;
-        const isHeld = (await this.#byTokens(holding.client, holding.tokens, this.#ttl)) === this.permits;
-        holding.until = isHeld ? Math.max(until, holding.until) : 0;
+    /** The engine renews only its own leases, so a timer refreshes a lock that only its token names. */
+    #refreshByTimer(holding: Holding): void {
+        const refresh = async () => {
+            let cause: unknown;
+            await this.#refresh(holding, Math.max(holding.until - performance.now(), 0)).catch((error) => {
+                cause = error;
+            });
+            if (performance.now() >= holding.until) {
+                this.#lose(holding, cause);
+            }
+        };
+        if (this.#renews) {
+            const interval = Math.min(this.#options.refreshInterval ?? this.#ttl, this.#ttl / 3, LONGEST_DELAY);
+            holding.timer = setInterval(refresh, interval).unref();
+        }
+    }
+
+    /** Gives the lock its `lockTimeout` again. Returns whether it was held. */
+    async #refresh(holding: Holding, outage: number): Promise<boolean> {
+        checkExpiry(this.#ttl);
+        const { client, tokens } = holding;
+        const action = this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
+        const start = performance.now();
+        const held = await byTokens(client, this.#names(), tokens, action, outage, this.#ttl);
+        const isHeld = held.length === this._permits;
+        holding.until = isHeld ? Math.max(start + Math.min(...held), holding.until) : 0;
         return isHeld;
     }
 
-    #byTokens(client: Client, tokens: string, ttl?: number): Promise<number> {
-        return byTokens(client, new Array(this.permits).fill(this.key), tokens, ttl);
+    #names(): string[] {
+        return new Array(this._permits).fill(this._key);
     }
 
     #lose(holding: Holding, cause?: unknown): void {
@@ -268,11 +338,11 @@ export class Mutex implements AsyncDisposable {
         }
         // The other permits are of no use any more.
         releaseAll(holding.leases).catch(() => undefined);
-        const error = new LostLockError(`Lost ${this.kind} for key ${this.key}`, { cause });
+        const error = new LostLockError(`Lost ${this._kind} for key ${this._key}`, { cause });
         const { onLockLost } = this.#options;
         if (onLockLost) {
             Promise.resolve().then(() => onLockLost.call(this, error));
-        } else if (!(cause instanceof LockLostError && cause.reason === "closed")) {
+        } else if (!(cause instanceof ClosedError || (cause instanceof LockLostError && cause.reason === "closed"))) {
             Promise.reject(error);
         }
     }
@@ -296,7 +366,7 @@ export class Mutex implements AsyncDisposable {
         renewing.delete(holding);
         const leases = holding.leases.splice(0);
         if (leases.length > 0) {
-            holding.until = performance.now() + Math.min(...leases.map(remainingOf));
+            holding.until = performance.now() + remainingOf(leases);
         }
         for (const lease of leases) {
             lease.abandon();
@@ -309,13 +379,14 @@ export class Mutex implements AsyncDisposable {
      * @throws {UnavailableError} The server did not confirm the release.
      */
     async release(): Promise<void> {
-        const patience = patienceOf(this.#given);
-        const byToken = (client: Client, tokens: string) => answered(patience, () => this.#byTokens(client, tokens));
-        const releases = [...this.#held].map((holding) => {
+        const outage = outageOf(this._client);
+        const byToken = (client: Client, tokens: string) =>
+            byTokens(client, this.#names(), tokens, TokenAction.RELEASE, outage);
+        const releases: Promise<unknown>[] = [...this.#held].map((holding) => {
             this.#forget(holding);
             const { client, leases, tokens } = holding;
             if (leases.length > 0) {
-                return released(client, leases, tokens, patience);
+                return releaseRenewed(client, leases, outage);
             }
             return byToken(client, tokens).catch((error) => {
                 // Nothing repeats this release in the background, so the next call has to.
@@ -324,7 +395,7 @@ export class Mutex implements AsyncDisposable {
             });
         });
         if (this.#external !== undefined) {
-            releases.push(byToken(lockingClient(this.#given), this.#external));
+            releases.push(byToken(lockingClient(this._client), this.#external));
             this.#external = undefined;
         }
         await Promise.all(releases);
@@ -341,9 +412,13 @@ export class Semaphore extends Mutex {
     constructor(client: RedisClient, key: string, limit: number, options?: LockOptions) {
         super(client, key, options);
         demandArgument(limit, "limit", "number");
-        this.kind = "semaphore";
-        this.key = `semaphore:${key}`;
-        this.slots = limit;
+        demand(
+            externalTokens(options ?? {})?.startsWith(OWN_TOKEN) !== false,
+            "a semaphore can only take over its own locks; acquire without the option identifier, and then pass on the property identifier",
+        );
+        this._kind = "semaphore";
+        this._key = `semaphore:${key}`;
+        this._limit = limit;
     }
 }
 
@@ -353,37 +428,47 @@ export class MultiSemaphore extends Semaphore {
         super(client, key, limit, options);
         demandArgument(permits, "permits", "number");
         demand(Number.isInteger(permits) && permits > 0, '"permits" must be a whole number from 1 on');
-        this.kind = "multi-semaphore";
-        this.permits = permits;
+        this._kind = "multi-semaphore";
+        this._permits = permits;
     }
 
     /** Two callers with a part of their slots could wait for each other. So a second lock lets one caller at a time collect. @internal */
-    protected override async acquireLeases(client: Client, terms: Terms, waiting: Waiting): Promise<Lease[]> {
-        if (this.permits === 1) {
-            return super.acquireLeases(client, terms, waiting);
+    protected override async acquireLeases(
+        client: Client,
+        options: DropInOptions,
+        timeout: number,
+        signal?: AbortSignal,
+    ): Promise<Lease[]> {
+        if (this._permits === 1) {
+            return super.acquireLeases(client, options, timeout, signal);
         }
-        const end = performance.now() + waiting.timeout;
-        const rest = () => ({ ...waiting, timeout: Math.max(end - performance.now(), 0) });
-        const slot = client.lock(this.key, terms);
-        const turn = await acquired(client.lock(`${this.key}:permits`, renewed(terms.ttl ?? 0)), this.key, rest());
-        let leases: Lease[] = [];
-        try {
-            while (leases.length < this.permits) {
-                leases.push(await acquired(slot, this.key, rest()));
-                // A slot may have expired during the wait for the next one.
-                const held = leases.filter((lease) => lease.isHeld());
-                if (held.length < leases.length && performance.now() > end) {
-                    throw new AcquireTimeoutError("a slot has expired during the wait", { lock: this.key });
+        const { ttl, expiry, outage } = options;
+        const slot = client.dropInLock(this._key, options);
+        const turn = client.dropInLock(`${this._key}:permits`, {
+            ...renewed(Math.min(ttl ?? expiry ?? 0, LONGEST_TURN)),
+            outage,
+        });
+        const end = performance.now() + timeout;
+        const acquire = (lock: Lock) => lock.acquire({ timeout: Math.max(end - performance.now(), 0), signal });
+        do {
+            const [leases, ownTurn]: [Lease[], Lease] = [[], await acquire(turn)];
+            try {
+                while (leases.length < this._permits) {
+                    leases.push(await acquire(slot));
                 }
-                leases = held;
+            } catch (error) {
+                await releaseAll([...leases, ownTurn]).catch(() => undefined);
+                throw error;
             }
-        } catch (error) {
+            // Slots with a fixed expiry have aged during the wait for the last one.
+            const aged = expiry === undefined ? [] : leases.slice(0, -1);
+            await Promise.allSettled([ownTurn.release(), ...aged.map((lease) => lease.renew())]);
+            if (leases.every((lease) => lease.isHeld())) {
+                return leases;
+            }
             await releaseAll(leases).catch(() => undefined);
-            throw error;
-        } finally {
-            await releaseAll([turn]).catch(() => undefined);
-        }
-        return levelled(leases, terms);
+        } while (performance.now() < end);
+        throw new AcquireTimeoutError("a slot has expired during the wait", { lock: this._key });
     }
 }
 
@@ -396,7 +481,7 @@ function onlyOf(clients: RedisClient[]): RedisClient {
 export class RedlockMutex extends Mutex {
     constructor(clients: RedisClient[], key: string, options?: LockOptions) {
         super(onlyOf(clients), key, options);
-        this.kind = "redlock-mutex";
+        this._kind = "redlock-mutex";
     }
 }
 
@@ -404,7 +489,7 @@ export class RedlockMutex extends Mutex {
 export class RedlockSemaphore extends Semaphore {
     constructor(clients: RedisClient[], key: string, limit: number, options?: LockOptions) {
         super(onlyOf(clients), key, limit, options);
-        this.kind = "redlock-semaphore";
+        this._kind = "redlock-semaphore";
     }
 }
 
@@ -412,6 +497,6 @@ export class RedlockSemaphore extends Semaphore {
 export class RedlockMultiSemaphore extends MultiSemaphore {
     constructor(clients: RedisClient[], key: string, limit: number, permits: number, options?: LockOptions) {
         super(onlyOf(clients), key, limit, permits, options);
-        this.kind = "redlock-multi-semaphore";
+        this._kind = "redlock-multi-semaphore";
     }
 }

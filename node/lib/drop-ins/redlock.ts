@@ -4,30 +4,40 @@
  */
 
 import { EventEmitter } from "node:events";
-import type { Client } from "../client.js";
-import { AcquireTimeoutError, InvalidArgumentError } from "../error.js";
+import { type Client, type DropInOptions, TokenAction } from "../client.js";
+import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
 import type { Lease } from "../lease.js";
-import type { LockOptions } from "../options.js";
 import { isKnownRedisClient, readRedisClient } from "../redis-clients.js";
-import { type AnyClient, isOwnClient, lockingClient, onlyClient } from "./clients.js";
-import { byTokens, expiring, renewed, tokensOf } from "./common.js";
-import { answered, patienceOf, released } from "./outages.js";
+import { type AnyClient, isOwnClient, lockingClient, onlyClient, outageOf } from "./clients.js";
+import {
+    byTokens,
+    canRenew,
+    expiring,
+    releaseRenewed,
+    remainingOf,
+    renewed,
+    tokensOf,
+    type Untyped,
+} from "./common.js";
 import {
     acquireAll,
     attemptsOf,
+    chosenValue,
     DEFAULTS,
     expirationOf,
+    extendAll,
     isFailure,
     namesOf,
     quitClient,
     refuseScripts,
+    type Timing,
     withNumbers,
 } from "./resources.js";
 import { Keeper, renewing } from "./using.js";
 
 /** How to wait for a lock, and how long to trust it. */
-export interface Settings {
-    /** The share of the duration by which `expiration` is early. Default 0.01. */
+export interface Options {
+    /** The share of the duration by which `expiration` is early: 0.01 at least, which is the default. */
     readonly driftFactor?: number;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     readonly retryCount?: number;
@@ -41,24 +51,34 @@ export interface Settings {
     readonly db?: number;
 }
 
+/** {@link Options} in a program's own variables. redlock declares each setting as required, and its fork as optional. */
+export type Settings = { readonly [Name in keyof Options]?: Untyped };
+
+/** Custom scripts. A function is refused, and a text has no effect, as in redlock. */
+export type Scripts = {
+    readonly [Name in ScriptName]?: string | ((script: string) => string);
+};
+
+type ScriptName = "acquireScript" | "extendScript" | "releaseScript";
+
 /** The server's answer to one attempt. */
 export type ClientExecutionResult =
-    | { client: AnyClient; vote: "for"; value: number }
-    | { client: AnyClient; vote: "against"; error: Error };
+    | { client: Untyped; vote: "for"; value: number }
+    | { client: Untyped; vote: "against"; error: Error };
 
 /** The votes of one attempt. The only client has the only vote. */
 export interface ExecutionStats {
     readonly membershipSize: number;
     readonly quorumSize: number;
-    readonly votesFor: Set<AnyClient>;
-    readonly votesAgainst: Map<AnyClient, Error>;
+    readonly votesFor: Set<Untyped>;
+    readonly votesAgainst: Map<Untyped, Error>;
 }
 
 /** The result of a release. */
 export interface ExecutionResult {
     attempts: ReadonlyArray<Promise<ExecutionStats>>;
-    /** When the call began, by `Date.now()`. */
-    start: number;
+    /** When the call began, by `Date.now()`: always a number. Only the fork of redlock declares it. */
+    start?: Untyped;
 }
 
 /** A signal that aborts when the lock of a `using` is lost. `error` then says why. */
@@ -67,9 +87,9 @@ export type RedlockAbortSignal = AbortSignal & { error?: Error };
 /** The second argument of a routine. */
 export interface RedlockUsingContext {
     /** The lock, with its fencing token and its current expiration. */
-    readonly lock: Lock;
+    lock: Lock;
     /** It stays 0 while the engine renews in the background. */
-    readonly extensions: number;
+    extensions: number;
 }
 
 /** A function that runs while the lock is held. */
@@ -77,12 +97,12 @@ export type Routine<T> = (signal: RedlockAbortSignal, context: RedlockUsingConte
 
 /** Another holder has a resource. It is emitted as `error`, and is a vote in the attempts of an {@link ExecutionError}. */
 export class ResourceLockedError extends Error {
-    override readonly name = "ResourceLockedError";
+    override name = "ResourceLockedError";
 }
 
 /** An acquire, an extension or a release has failed. `cause` says why. */
 export class ExecutionError extends Error {
-    override readonly name = "ExecutionError";
+    override name = "ExecutionError";
 
     constructor(
         message: string,
@@ -95,24 +115,21 @@ export class ExecutionError extends Error {
 
 /** Resources that are held until `expiration`. Another process can make the same lock of `resources` and `value`. */
 export class Lock {
-    /** The fencing token of each resource; empty for a lock that a program has made itself. */
-    fences: Readonly<Record<string, number>> = {};
+    /** The fencing token of each resource, by name; empty for a lock that a program has made itself. A test's double may lack it. */
+    fences?: Untyped = {};
+    /** The fencing token of the first resource. */
+    fence?: number | undefined;
 
     constructor(
         readonly redlock: Redlock5,
         readonly resources: string[],
-        /** The value of the resource's key. Several resources have one each, joined by commas. */
+        /** The value of the resources' keys. Where each has its own, as in a `using`, they are joined by commas. */
         readonly value: string,
         readonly attempts: ReadonlyArray<Promise<ExecutionStats>>,
         /** The end of the lock by `Date.now()`; 0 after a release or an extension. */
         public expiration: number,
-        readonly settings?: Settings,
+        readonly settings?: Options | undefined,
     ) {}
-
-    /** The fencing token of the first resource. */
-    get fence(): number | undefined {
-        return this.fences[this.resources[0] as string];
-    }
 
     /** As {@link Redlock5.release}. */
     release(): Promise<ExecutionResult> {
@@ -145,8 +162,8 @@ function notApplied(applied: number, all: number, cause?: unknown): ResourceLock
 
 /** The default export: the locks of one server, in the database of the client. It emits `error` for each call that fails. */
 export class Redlock5 extends EventEmitter {
-    readonly clients: Set<AnyClient>;
-    readonly settings: Required<Settings>;
+    readonly clients: Set<Untyped>;
+    readonly settings: Required<Omit<Options, "db">> & Pick<Settings, "db">;
     readonly #given: AnyClient;
     /** The database that replaces that of the client. @internal */
     protected database: number | undefined;
@@ -156,7 +173,7 @@ export class Redlock5 extends EventEmitter {
      * @param scripts Custom scripts, which are refused.
      * @throws {InvalidArgumentError} There is not exactly one client, or its settings can't be read.
      */
-    constructor(clients: Iterable<AnyClient>, settings: Settings = {}, scripts: Record<string, never> = {}) {
+    constructor(clients: Iterable<AnyClient>, settings: Options = {}, scripts: Scripts = {}) {
         super();
         // Without a listener, an emitted error would be thrown.
         this.on("error", () => undefined);
@@ -171,7 +188,17 @@ export class Redlock5 extends EventEmitter {
             );
         }
         this.#given = onlyClient([...this.clients]);
-        this.settings = withNumbers({ ...DEFAULTS, automaticExtensionThreshold: 500, db: 0 }, settings);
+        const defaults = { ...DEFAULTS, automaticExtensionThreshold: 500, ...(this instanceof Redlock && { db: 0 }) };
+        this.settings = withNumbers(defaults, settings);
+    }
+
+    /** @throws {UnsupportedError} Always: fencelock does not run the scripts of redlock. */
+    get scripts(): {
+        readonly [Name in ScriptName]: { value: string; hash: string };
+    } {
+        throw new UnsupportedError(
+            "fencelock runs its own Lua scripts, and loads them itself; leave this use of them out",
+        );
     }
 
     get #client(): Client {
@@ -184,19 +211,24 @@ export class Redlock5 extends EventEmitter {
     }
 
     /**
-     * Acquires all resources for `duration`, 24 h at most. The lock is not renewed, and outlasts this process.
+     * Acquires all resources for `duration`. The lock is not renewed, and outlasts this process.
      *
      * @throws {ExecutionError} A resource was still taken at the end of the wait, or the server failed.
      * @throws {InvalidArgumentError} A name or the duration can't be used.
      */
-    async acquire(resources: string[], duration: number, settings?: Settings): Promise<Lock> {
+    async acquire(resources: string[], duration: number, settings?: Options): Promise<Lock> {
         checkDuration(duration);
-        const terms = Keeper.of(settings) ? renewed(duration) : expiring(this.#client, duration);
-        const leases = await this.#acquire(resources, terms, settings);
-        const lock = this.#lockOf(leases, resources, duration, settings);
+        const [client, value, timing] = [this.#client, chosenValue(this), this.#timing(settings)];
+        const renews = Keeper.of(settings) !== undefined && canRenew(client, duration, value);
+        const options = renews ? renewed(duration) : expiring(client, duration, value);
+        const leases = await this.#acquire(resources, { ...options, outage: outageOf(this.#given) }, timing);
+        const expiration = expirationOf(Date.now(), remainingOf(leases), duration, timing);
+        const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
+        lock.fences = Object.fromEntries(leases.map(({ name, fence }) => [name, fence]));
+        lock.fence = leases[0]?.fence;
         // A subclass may have given up this call meanwhile, and its `using` with it.
         const keeper = Keeper.of(settings);
-        if (keeper && leases.length > 0) {
+        if (renews && keeper && leases.length > 0) {
             keeper.keep(lock.value, leases);
             return lock;
         }
@@ -206,25 +238,17 @@ export class Redlock5 extends EventEmitter {
         return lock;
     }
 
-    async #acquire(resources: string[], options: LockOptions, settings: Settings | undefined): Promise<Lease[]> {
-        const timing = this.#timing(settings);
+    async #acquire(resources: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
         try {
-            return await acquireAll(this.#client, namesOf(resources), options, timing, patienceOf(this.#given));
+            return await acquireAll(this.#client, namesOf(resources), options, timing);
         } catch (error) {
             const vote = error instanceof AcquireTimeoutError ? notApplied(0, resources.length, error) : error;
             throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
         }
     }
 
-    #timing(settings: Settings | undefined): Required<Settings> {
+    #timing(settings: Options | undefined): Redlock5["settings"] {
         return settings ? withNumbers(this.settings, settings) : this.settings;
-    }
-
-    #lockOf(leases: Lease[], resources: string[], duration: number, settings: Settings | undefined): Lock {
-        const expiration = expirationOf(duration, this.#timing(settings), leases);
-        const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
-        lock.fences = Object.fromEntries(leases.map(({ name, fence }) => [name, fence]));
-        return lock;
     }
 
     #attempts(against?: Error, count = 1): Promise<ExecutionStats>[] {
@@ -240,20 +264,12 @@ export class Redlock5 extends EventEmitter {
         return new ExecutionError(message, this.#attempts(vote, attempts), { cause: vote });
     }
 
-    #byTokens(names: string[], value: string, duration?: number): Promise<number> {
-        return answered(patienceOf(this.#given), () => byTokens(this.#client, names, value, duration));
-    }
-
-    /** Throws unless a request was applied to all of its locks. */
-    async #confirm(request: Promise<number>, all: number): Promise<void> {
-        let applied: number;
+    /** Awaits a request, and turns a failure of the server into redlock's error. */
+    async #send<T>(request: Promise<T>): Promise<T> {
         try {
-            applied = await request;
+            return await request;
         } catch (error) {
             throw isFailure(error) ? this.#failure(error) : error;
-        }
-        if (applied < all) {
-            throw this.#failure(notApplied(applied, all));
         }
     }
 
@@ -261,42 +277,50 @@ export class Redlock5 extends EventEmitter {
      * Releases a lock. The first waiter gets it at once.
      *
      * @throws {ExecutionError} The lock had expired or was released before, or the server failed.
-     * @throws {InvalidArgumentError} Another library has acquired the lock.
      */
-    async release(lock: Lock, _settings?: Settings): Promise<ExecutionResult> {
-        const [start, names] = [Date.now(), namesOf(lock.resources)];
+    async release(lock: Lock, _settings?: Options): Promise<ExecutionResult> {
+        const [start, names, outage] = [Date.now(), namesOf(lock.resources), outageOf(this.#given)];
         lock.expiration = 0;
         const leases = renewing.get(lock.value);
         renewing.delete(lock.value);
         const request = leases
-            ? released(this.#client, leases, lock.value, patienceOf(this.#given))
-            : this.#byTokens(names, lock.value);
-        await this.#confirm(request, names.length);
+            ? releaseRenewed(this.#client, leases, outage)
+            : byTokens(this.#client, names, lock.value, TokenAction.RELEASE, outage).then((held) => held.length);
+        const applied = await this.#send(request);
+        if (applied < names.length) {
+            throw this.#failure(notApplied(applied, names.length));
+        }
         return { attempts: this.#attempts(), start };
     }
 
     /**
-     * Keeps a lock for `duration` from now on, or longer if it was before.
+     * Keeps a lock for `duration` from now on. A lock that the engine renews for a `using` is never shortened.
      *
      * @returns The lock that replaces the given one.
      * @throws The errors of {@link release}.
      */
-    async extend(existing: Lock, duration: number, settings?: Settings): Promise<Lock> {
+    async extend(existing: Lock, duration: number, settings?: Options): Promise<Lock> {
         checkDuration(duration);
         if (existing.expiration < Date.now()) {
             throw new ExecutionError(EXPIRED, []);
         }
         const { resources, value } = existing;
-        const [expiration, names] = [expirationOf(duration, this.#timing(settings)), namesOf(resources)];
-        await this.#confirm(this.#byTokens(names, value, duration), names.length);
+        const [start, names, outage] = [Date.now(), namesOf(resources), outageOf(this.#given)];
+        const action = renewing.has(value) ? TokenAction.AT_LEAST : TokenAction.SET;
+        const safe = await this.#send(extendAll(this.#client, names, value, duration, outage, action));
+        if (safe === false) {
+            throw this.#failure(notApplied(0, names.length));
+        }
         existing.expiration = 0;
+        const expiration = expirationOf(start, safe, duration, this.#timing(settings));
         const lock = new Lock(this, resources, value, this.#attempts(), expiration, settings);
         lock.fences = existing.fences ?? {};
+        lock.fence = existing.fence;
         return lock;
     }
 
     /**
-     * Acquires all resources, runs a routine, and releases them. The lock is renewed, also while the event loop is blocked.
+     * Acquires all resources, runs a routine, and releases them. A lock of up to 1 h is renewed even while the event loop is blocked.
      * It calls {@link acquire} and the lock's `release`, so a subclass or a test can replace them.
      *
      * @param duration How long a crashed holder blocks others.
@@ -304,13 +328,13 @@ export class Redlock5 extends EventEmitter {
      * @throws {ExecutionError} As {@link acquire}, and after the routine if the lock was lost.
      * @throws The routine's error.
      */
-    using<T>(resources: string[], duration: number, settings: Settings, routine?: Routine<T>): Promise<T>;
+    using<T>(resources: string[], duration: number, settings: Options, routine?: Routine<T>): Promise<T>;
     /** Does the same with the settings of the constructor. */
     using<T>(resources: string[], duration: number, routine: Routine<T>): Promise<T>;
     async using<T>(
         resources: string[],
         duration: number,
-        third: Settings | Routine<T>,
+        third: Options | Routine<T>,
         fourth?: Routine<T>,
     ): Promise<T> {
         checkDuration(duration);
@@ -326,7 +350,9 @@ export class Redlock5 extends EventEmitter {
         try {
             const lock = await keeper.acquire(all, () => this.acquire(resources, duration, all));
             const timing = this.#timing(all);
-            const context = contextOf(lock, (leases) => expirationOf(duration, timing, leases));
+            const context = contextOf(lock, (leases) =>
+                expirationOf(Date.now(), remainingOf(leases), duration, timing),
+            );
             if (!renewing.has(lock?.value)) {
                 keeper.extend(context, duration, Math.min(timing.automaticExtensionThreshold, duration / 2));
             }
@@ -377,7 +403,7 @@ function contextOf(first: Lock, expiration: (leases: Lease[]) => number): { lock
 /** The same for `@sesamecare-oss/redlock`, whose setting `db` names the database. */
 export class Redlock extends Redlock5 {
     /** @throws {InvalidArgumentError} As the default export, and if the database is not clear. */
-    constructor(clients: Iterable<AnyClient>, settings: Settings = {}) {
+    constructor(clients: Iterable<AnyClient>, settings: Options = {}) {
         super(clients, settings);
         const [client] = this.clients;
         const { db } = settings;

@@ -1,16 +1,17 @@
 /** A drop-in for the package `redlock` 4. It uses the same keys, so old and new processes exclude each other. All times are in ms. */
 
 import { EventEmitter } from "node:events";
-import type { Client } from "../client.js";
+import { type Client, TokenAction } from "../client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
-import { type AnyClient, lockingClient, onlyClient } from "./clients.js";
-import { byTokens, expiring, tokensOf } from "./common.js";
-import { answered, patienceOf } from "./outages.js";
+import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { byTokens, expiring, remainingOf, tokensOf, type Untyped } from "./common.js";
 import {
     acquireAll,
     attemptsOf,
+    chosenValue,
     DEFAULTS,
     expirationOf,
+    extendAll,
     isFailure,
     namesOf,
     quitClient,
@@ -19,11 +20,17 @@ import {
 } from "./resources.js";
 
 type Resource = string | string[];
-type Callback<T> = (error: Error | null, value?: T) => void;
+type Callback<T> = (error: Untyped, value?: T) => void;
+type ScriptFunction = (script: string) => string;
+
+/** A client as the types of redlock 4 describe it. Only those of ioredis, iovalkey and node-redis can be used. */
+interface CompatibleRedisClient {
+    eval(args: (string | number)[], callback?: (error: Error | null, result: Untyped) => void): Untyped;
+}
 
 /** How to wait for a lock, and how long to trust it. */
 interface Options {
-    /** The share of the TTL by which `expiration` is early. Default 0.01. */
+    /** The share of the TTL by which `expiration` is early: 0.01 at least, which is the default. */
     driftFactor?: number | undefined;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     retryCount?: number | undefined;
@@ -31,6 +38,12 @@ interface Options {
     retryDelay?: number | undefined;
     /** It lengthens the wait where it is above `retryDelay`, as no pause of redlock is negative. Default 100. */
     retryJitter?: number | undefined;
+    /** A function is refused, and a text has no effect, as in redlock. */
+    lockScript?: ScriptFunction | string | undefined;
+    /** As `lockScript`. */
+    unlockScript?: ScriptFunction | string | undefined;
+    /** As `lockScript`. */
+    extendScript?: ScriptFunction | string | undefined;
 }
 
 /** redlock 4 returns promises of Bluebird. A program that uses their own methods has that package installed. */
@@ -61,7 +74,7 @@ class LockError extends Error {
     constructor(
         message = "Failed to lock the resource.",
         /** How many attempts redlock would have made in that time. */
-        readonly attempts?: number,
+        public attempts = 0,
         options?: { cause?: unknown },
     ) {
         super(message, options);
@@ -71,19 +84,24 @@ class LockError extends Error {
 /** Resources that are held until `expiration`. Another process can make the same lock of `resource` and `value`. */
 class Lock {
     /** The fencing token of the first resource; `undefined` for a lock that a program has made itself. */
-    fence: number | undefined;
+    fence?: number | undefined;
+    /** How many of its retries redlock would not have needed. */
+    attemptsRemaining?: Untyped;
 
     constructor(
-        readonly redlock: Redlock,
-        public resource: Resource,
-        /** The value of the resource's key. Several resources have one each, joined by commas. */
-        public value: string,
+        public redlock: Redlock,
+        /** One resource, or a list of them. */
+        public resource: Untyped,
+        /** The value of the resources' keys. Where each has its own, they are joined by commas. */
+        public value: Untyped,
         /** The end of the lock by `Date.now()`; 0 after a release. */
         public expiration: number,
         /** How many attempts redlock would have made during the wait. */
         public attempts = 1,
-        public attemptsRemaining = 0,
-    ) {}
+        attemptsRemaining = 0,
+    ) {
+        this.attemptsRemaining = attemptsRemaining;
+    }
 
     /** As {@link Redlock.unlock}. */
     unlock(callback?: Callback<void>): Promise<void> {
@@ -101,6 +119,10 @@ class Redlock extends EventEmitter {
     static readonly Lock = Lock;
     static readonly LockError = LockError;
 
+    Lock = Lock;
+    LockError = LockError;
+    /** The clients that the constructor got. */
+    servers: Untyped[];
     driftFactor = DEFAULTS.driftFactor;
     retryCount = DEFAULTS.retryCount;
     retryDelay = DEFAULTS.retryDelay;
@@ -111,11 +133,9 @@ class Redlock extends EventEmitter {
      * @param servers One client of ioredis, node-redis or fencelock.
      * @throws {InvalidArgumentError} There is not exactly one client, its settings can't be read, or there are custom scripts.
      */
-    constructor(
-        readonly servers: AnyClient[],
-        options?: Options,
-    ) {
+    constructor(servers: (AnyClient | CompatibleRedisClient)[], options?: Options) {
         super();
+        this.servers = servers;
         if (servers.length === 0) {
             throw new InvalidArgumentError("Redlock must be instantiated with at least one redis server.");
         }
@@ -129,11 +149,11 @@ class Redlock extends EventEmitter {
     }
 
     /** Closes the client that the constructor got. */
-    quit(callback?: Callback<unknown[]>): Promise<unknown[]> {
+    quit(callback?: Callback<Untyped>): Promise<Untyped> {
         return reported(Promise.all([quitClient(this.#given)]), callback);
     }
 
-    /** Acquires all resources for `ttl`, 24 h at most. The lock is not renewed, and outlasts this process. */
+    /** Acquires all resources for `ttl`. The lock is not renewed, and outlasts this process. */
     lock(resource: Resource, ttl: number, callback?: Callback<Lock>): Promise<Lock> {
         return this.lockWithOptions(resource, ttl, {}, callback);
     }
@@ -151,12 +171,13 @@ class Redlock extends EventEmitter {
             retryDelay: retryDelay || this.retryDelay,
         };
         const client = this.#client;
-        const acquiring = acquireAll(client, namesOf(resource), expiring(client, ttl), timing, patienceOf(this.#given));
-        const leases = await acquiring.catch((error) => {
+        const options = { ...expiring(client, ttl, chosenValue(this)), outage: outageOf(this.#given) };
+        const leases = await acquireAll(client, namesOf(resource), options, timing).catch((error) => {
             const message = `Exceeded ${timing.retryCount} attempts to lock the resource "${resource}".`;
             throw this.#failure(error, message, attemptsOf(timing));
         });
-        const [expiration, attempts] = [expirationOf(ttl, timing, leases), attemptsOf(timing, leases)];
+        const expiration = expirationOf(Date.now(), remainingOf(leases), ttl, timing);
+        const attempts = attemptsOf(timing, leases);
         const lock = new Lock(this, resource, tokensOf(leases), expiration, attempts, timing.retryCount - attempts);
         lock.fence = leases[0]?.fence;
         for (const lease of leases) {
@@ -176,7 +197,7 @@ class Redlock extends EventEmitter {
     }
 
     /** Returns a disposer for Bluebird's `using`. An error of the release goes to `errorHandler`. */
-    disposer(resource: Resource, ttl: number, errorHandler: (error: Error) => void = () => undefined): unknown {
+    disposer(resource: Resource, ttl: number, errorHandler: Callback<void> = () => undefined): Untyped {
         if (promises === Promise) {
             throw new UnsupportedError("disposer() needs the package bluebird; install it, or use lock() and unlock()");
         }
@@ -187,13 +208,18 @@ class Redlock extends EventEmitter {
     /** Releases a lock. It fails if the lock had expired or was released before. */
     unlock(lock: Lock, callback?: Callback<void>): Promise<void> {
         lock.expiration = 0;
-        return reported(
-            this.#change(lock, `Unable to fully release the lock on resource "${lock.resource}".`),
-            callback,
-        );
+        return reported(this.#unlock(lock), callback);
     }
 
-    /** Keeps a lock for `ttl` from now on, or longer if it was before. The result is the same lock. */
+    async #unlock({ resource, value }: Lock): Promise<void> {
+        const [names, message] = [namesOf(resource), `Unable to fully release the lock on resource "${resource}".`];
+        const request = byTokens(this.#client, names, value, TokenAction.RELEASE, outageOf(this.#given));
+        if ((await this.#send(request, message)).length < names.length) {
+            throw new LockError(message, 1);
+        }
+    }
+
+    /** Keeps a lock for `ttl` from now on. The result is the same lock. */
     extend(lock: Lock, ttl: number, callback?: Callback<Lock>): Promise<Lock> {
         return reported(this.#extend(lock, ttl), callback);
     }
@@ -203,21 +229,21 @@ class Redlock extends EventEmitter {
         if (lock.expiration < Date.now()) {
             throw new LockError(message, 0);
         }
-        const expiration = expirationOf(ttl, this);
-        await this.#change(lock, message, ttl);
-        lock.expiration = expiration;
+        const start = Date.now();
+        const request = extendAll(this.#client, namesOf(lock.resource), lock.value, ttl, outageOf(this.#given));
+        const safe = await this.#send(request, message);
+        if (safe === false) {
+            throw new LockError(message, 1);
+        }
+        lock.expiration = expirationOf(start, safe, ttl, this);
         return lock;
     }
 
-    async #change({ resource, value }: Lock, message: string, ttl?: number): Promise<void> {
-        const names = namesOf(resource);
-        const request = () => byTokens(this.#client, names, value, ttl);
-        const applied = await answered(patienceOf(this.#given), request).catch((error) => {
+    /** Awaits a request, and turns a failure of the server into redlock's error. */
+    #send<T>(request: Promise<T>, message: string): Promise<T> {
+        return request.catch((error) => {
             throw this.#failure(error, message, 1);
         });
-        if (applied < names.length) {
-            throw new LockError(message, 1);
-        }
     }
 
     /** As {@link lock}. */
@@ -236,12 +262,18 @@ class Redlock extends EventEmitter {
     }
 }
 
-type Types = { Lock: Lock; LockError: LockError; Options: Options };
+type Types = { Lock: Lock; LockError: LockError; Options: Options; Client: CompatibleRedisClient };
 
 declare namespace Redlock {
     export type Lock = Types["Lock"];
     export type LockError = Types["LockError"];
     export type Options = Types["Options"];
+    export type Callback<T> = (error: Untyped, value?: T) => void;
+    export type CompatibleRedisClient = Types["Client"];
+    export type EvalArg = string | number;
+    export type LockScriptFunction = ScriptFunction;
+    export type UnlockScriptFunction = ScriptFunction;
+    export type ExtendScriptFunction = ScriptFunction;
 }
 
 export = Redlock;

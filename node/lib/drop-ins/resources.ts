@@ -1,13 +1,10 @@
 /** Acquires resources with the settings of redlock, for the drop-ins of its versions 4 and 5. */
 
 import { isUtf8 } from "node:buffer";
-import type { Client } from "../client.js";
+import { type Client, type DropInOptions, TokenAction } from "../client.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../error.js";
 import type { Lease } from "../lease.js";
-import type { LockOptions } from "../options.js";
-import { ENDLESS, levelled } from "./common.js";
-import { acquired } from "./outages.js";
-import { acquiredOne, remainingOf } from "./queued.js";
+import { byTokens, checkExpiry, ENDLESS } from "./common.js";
 
 /** @internal */
 export interface Timing {
@@ -63,25 +60,47 @@ function pauseOf({ retryDelay, retryJitter }: Timing): number {
     return Math.max((retryDelay >= jitter ? retryDelay : longest ** 2 / (4 * jitter)) || 0, 1);
 }
 
+/** Returns the value that a replaced `_random` method chooses for a lock, which redlock would store. @internal */
+export function chosenValue(redlock: object): string | undefined {
+    const { _random } = redlock as { _random?: () => unknown };
+    return typeof _random === "function" ? String(_random.call(redlock)) : undefined;
+}
+
 /** Acquires all resources, and waits in their queues for as long as redlock would retry. @internal */
 export async function acquireAll(
     client: Client,
     names: string[],
-    options: LockOptions,
+    options: DropInOptions,
     timing: Timing,
-    patience: number,
 ): Promise<Lease[]> {
     const { retryCount } = timing;
     const timeout = retryCount === -1 ? ENDLESS : Math.min(Math.max(retryCount * pauseOf(timing), 0), ENDLESS);
-    const [first] = names;
-    if (first === undefined) {
-        return [];
+    const locks = names.map((name) => client.dropInLock(name, options));
+    return locks.length > 1
+        ? client.lockAll(locks).acquire({ timeout })
+        : Promise.all(locks.map((lock) => lock.acquire({ timeout })));
+}
+
+/**
+ * Sets the expiry of all resources. As in redlock, none is changed if one is lost.
+ *
+ * @returns For how many ms all are safe, from the start of the call; `false` if one is not held.
+ * @internal
+ */
+export async function extendAll(
+    client: Client,
+    names: string[],
+    value: string,
+    duration: number,
+    outage: number,
+    action: TokenAction = TokenAction.SET,
+): Promise<number | false> {
+    checkExpiry(duration);
+    if (names.length > 1 && (await byTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length) {
+        return false;
     }
-    if (names.length === 1) {
-        return [await acquiredOne(client, first, options, { timeout, patience })];
-    }
-    const locks = names.map((name) => client.lock(name, options));
-    return levelled(await acquired(client.lockAll(locks), names.join(", "), { timeout, patience }), options);
+    const held = await byTokens(client, names, value, action, outage, duration);
+    return held.length === names.length && Math.min(...held);
 }
 
 /** Returns how many attempts redlock would have made in the wait for these leases, or in a wait without success. @internal */
@@ -91,10 +110,15 @@ export function attemptsOf(timing: Timing, leases?: readonly Lease[]): number {
     return 1 + Math.min(most, Math.ceil(waited / pauseOf(timing)));
 }
 
-/** Returns the time by `Date.now()` until which a lock is safe that is granted from now on. @internal */
-export function expirationOf(duration: number, { driftFactor }: Timing, leases: readonly Lease[] = []): number {
-    const safe = duration - Math.round(driftFactor * duration) - 2;
-    return Date.now() + Math.floor(Math.min(safe, ...leases.map(remainingOf)));
+/**
+ * Returns the end of a lock by `Date.now()`: that of the engine, or an earlier one for a larger `driftFactor`.
+ *
+ * @param start When the engine was asked.
+ * @param safe For how many ms the engine counts the lock as held from then on.
+ * @internal
+ */
+export function expirationOf(start: number, safe: number, duration: number, { driftFactor }: Timing): number {
+    return start + Math.floor(Math.min(safe, duration - Math.round(driftFactor * duration) - 2));
 }
 
 /** Closes a client of any library. @internal */

@@ -1,9 +1,10 @@
 /**
  * Keeps the lock of redlock's `using`. That lock comes from `acquire`, which a subclass or a test may replace. The original `acquire`
- * knows a `using` by its settings object, and then has the engine renew the lock. Any other lock is extended by a timer.
+ * knows a `using` by its settings object, and then has the engine renew the lock if it can. Any other lock is extended by a timer.
  */
 
 import type { Lease } from "../lease.js";
+import { LONGEST_DELAY } from "./common.js";
 
 /** What a timer needs of a lock. A test's double may lack both. */
 interface Extensible {
@@ -11,8 +12,6 @@ interface Extensible {
     extend(duration: number): Promise<this>;
 }
 
-/** The longest delay of a timer, in ms. */
-const LONGEST_DELAY = 2 ** 31 - 1;
 /** The ms between a failed extension and the next one. */
 const PAUSE = 50;
 

@@ -1,6 +1,7 @@
 /** A client: what `native.d.ts` says of it. */
 
 import type * as Native from "../native.js";
+import { joined } from "./instance.js";
 import { platform } from "./platform.js";
 import type { Port } from "./port.js";
 import { Session } from "./session.js";
@@ -69,17 +70,17 @@ export class Client implements Native.Client {
     beginForceRelease(name: string): number {
         const { session, port } = this;
         const { instance } = session.runner;
-        return port.begin({ session, answers: true }, (calls, number, now) =>
+        return port.begin({ session, result: ({ detail }) => detail === 1 }, (calls, number, now) =>
             calls.force_release(number, instance.putText(name), now),
         );
     }
 
-    beginByToken(name: string, token: string, ttl?: number | null): number {
+    beginTokenAction(name: string, token: Uint8Array, action: number, time: number, outage?: number | null): number {
         const { session, port } = this;
-        const { instance } = session.runner;
-        return port.begin({ session, answers: true }, (calls, number, now) => {
-            const nameLength = Buffer.byteLength(name);
-            calls.by_token(number, nameLength, instance.putText(name + token) - nameLength, ttl ?? Number.NaN, now);
+        const key = Buffer.from(name);
+        return port.begin({ session, result: ({ detail, number }) => detail === 1 && number }, (calls, number, now) => {
+            session.runner.instance.put(joined([key, token]));
+            calls.token_action(number, key.length, token.length, action, time, outage ?? Number.NaN, now);
         });
     }
 

@@ -31,6 +31,7 @@ export interface Exports {
     client(length: number, now: number): number;
     connect(call: number, now: number): void;
     lock(length: number): number;
+    drop_in(lock: number, length: number): number;
     failure(): number;
     several(lock: number, count: number): number;
     forget_lock(lock: number): void;
@@ -38,6 +39,8 @@ export interface Exports {
     acquire(lock: number, call: number, wait: number, now: number): void;
     try_acquire(lock: number, call: number, within: number, now: number): void;
     take_lingering(lock: number, now: number): number;
+    accept(lease: number, now: number): number;
+    resume(lease: number, call: number, now: number): void;
     give_up(call: number, now: number): void;
     release(lease: number, call: number, limit: number, now: number): void;
     hand_on(lease: number, now: number): number;
@@ -47,7 +50,15 @@ export interface Exports {
     discard(lease: number, now: number): void;
     inspect(call: number, length: number, now: number): void;
     force_release(call: number, length: number, now: number): void;
-    by_token(call: number, name: number, token: number, ttl: number, now: number): void;
+    token_action(
+        call: number,
+        name: number,
+        token: number,
+        action: number,
+        time: number,
+        outage: number,
+        now: number,
+    ): void;
     close(call: number, grace: number, now: number): void;
     log(rank: number): void;
     danger(): number;

@@ -11,6 +11,9 @@ import { checkTogether, Together } from "./together.js";
 const DEFAULT_TTL = 10_000;
 /** The server keeps the place of a silent waiter for so many ms at most. */
 const LONGEST_WINDOW = 30_000;
+/** A drop-in's waiter asks for a lease of so many ms at most. */
+const OFFER = 10_000;
+const SHORTEST_TTL = 50;
 /** The guard treats a wait with a shorter timeout as one of this many ms. */
 const SHORTEST_GUARDED_WAIT = 1000;
 const FOREVER = Number.POSITIVE_INFINITY;
@@ -54,10 +57,12 @@ export class Lock implements Native.Lock {
         /** All of them, if they are of several clients. */
         readonly apart?: readonly Lock[],
     ) {
-        const own = parts.renew === false ? undefined : (parts.ttl ?? DEFAULT_TTL);
+        const own = parts.renew === false || parts.expiry !== undefined ? undefined : (parts.ttl ?? DEFAULT_TTL);
         const all = [own, ...others.map(({ renewed }) => renewed)].filter((ttl) => ttl !== undefined);
         this.renewed = all.length > 0 ? Math.min(...all) : undefined;
-        this.#window = Math.min(parts.ttl ?? DEFAULT_TTL, LONGEST_WINDOW, ...others.map((other) => other.#window));
+        const ttl = Math.max(parts.expiry ?? parts.ttl ?? DEFAULT_TTL, SHORTEST_TTL);
+        const longest = parts.outage === undefined ? LONGEST_WINDOW : OFFER;
+        this.#window = Math.min(ttl, longest, ...others.map((other) => other.#window));
     }
 
     static describe(port: Port, client: Client, name: string, parts: Native.LockParts): Lock | Native.Failure {
@@ -88,7 +93,7 @@ export class Lock implements Native.Lock {
         }
         const { instance } = session.runner;
         const { ttl, renew, maxHold, minReplicas, shared, slots, linger, confirmRelease, keep } = this.parts;
-        const { name, label, tick, group } = this.parts;
+        const { name, label, tick, group, expiry, outage, token, replaces } = this.parts;
         const numbers = [
             ttl,
             flag(renew),
@@ -110,14 +115,22 @@ export class Lock implements Native.Lock {
         }
         const made = session.runner.look<number | Native.Failure>((calls) => {
             let number = calls.lock(instance.describe(numbers, [name, label, tick, group]));
-            if (number !== 0 && others.length > 0) {
-                const first = number;
-                number = calls.several(first, instance.putNumbers(others));
-                const failed = number === 0 ? instance.failure(calls.failure()) : undefined;
-                calls.forget_lock(first);
-                return failed ?? number;
+            let failed = number === 0 ? instance.failure(calls.failure()) : undefined;
+            const derive = (describe: (base: number) => number) => {
+                if (failed === undefined) {
+                    const base = number;
+                    number = describe(base);
+                    failed = number === 0 ? instance.failure(calls.failure()) : undefined;
+                    calls.forget_lock(base);
+                }
+            };
+            if ((expiry ?? outage ?? token ?? replaces) !== undefined) {
+                derive((base) => calls.drop_in(base, instance.describe([expiry, outage], [token, replaces])));
             }
-            return number === 0 ? instance.failure(calls.failure()) : number;
+            if (others.length > 0) {
+                derive((base) => calls.several(base, instance.putNumbers(others)));
+            }
+            return failed ?? number;
         }, 0);
         if (typeof made === "number") {
             this.#described = { session, number: made };
@@ -158,7 +171,7 @@ export class Lock implements Native.Lock {
 
     #begin(take: (wait: number) => Call, wait: number): number {
         const { apart, port } = this;
-        return apart === undefined ? this.begin(take(wait), wait) : new Together(port, apart, take, wait).number;
+        return apart === undefined ? this.begin(take(wait), wait) : new Together(port, apart, take, wait).begin();
     }
 
     /** Begins to take it; `ended` hears of the outcome, instead of JavaScript. */
@@ -168,11 +181,10 @@ export class Lock implements Native.Lock {
         if (typeof lock === "object") {
             return this.port.refuse(lock);
         }
-        const operation = { session, renewed: this.renewed, ended };
-        const begun = this.port.begin(operation, (calls, number, now) => call(lock, calls, number, now));
         // The guard also has to end the wait in time. The lower limit keeps its checks rare.
-        session.expect(wait > 0 ? Math.min(this.#window, Math.max(wait, SHORTEST_GUARDED_WAIT)) : undefined);
-        return begun;
+        const window = wait > 0 ? Math.min(this.#window, Math.max(wait, SHORTEST_GUARDED_WAIT)) : undefined;
+        const operation = { session, renewed: this.renewed, window, ended };
+        return this.port.begin(operation, (calls, number, now) => call(lock, calls, number, now));
     }
 
     /** Where it comes in the order in which all callers take their locks. */

@@ -34,8 +34,10 @@ export interface Operation {
     readonly session?: Session;
     /** The lease whose number is nobody's after it. */
     readonly releases?: number;
-    /** Whether its outcome is more than that it is done. */
-    readonly answers?: boolean;
+    /** Reads the result from the record `done`, for an operation that has one. */
+    readonly result?: (done: Told) => unknown;
+    /** For an acquire that may wait: for how many ms its place in the queue lasts without the client. */
+    readonly window?: number | undefined;
     /** For how many ms a lease lasts that it brings, if that is renewed. */
     readonly renewed?: number | undefined;
     /** Hears of its outcome, instead of JavaScript. */
@@ -55,6 +57,10 @@ interface Held {
     readonly lease: number;
     /** Those that were taken with it, and that nobody has asked for. */
     others?: number[];
+    /** The acquire that brought the lease, which continues if its caller can't accept the lease. */
+    acquire?: Operation | undefined;
+    /** For the first lease of locks of several clients: releases all of them, and begins their acquire again. */
+    restart?: (() => number) | undefined;
     watched: boolean;
 }
 
@@ -117,6 +123,7 @@ export class Port implements Native.Port, Listener {
         }
         const number = this.#wait(operation);
         session.begin((calls, now) => call(calls, number, now), this.#underWay.size === 1);
+        session.expect(operation.window);
         return number;
     }
 
@@ -144,11 +151,12 @@ export class Port implements Native.Port, Listener {
         }
     }
 
-    grantTogether(number: number, [first, ...others]: number[]): void {
+    grantTogether(number: number, [first, ...others]: number[], restart: (() => number) | undefined): void {
         const held = this.#leases.get(first as number);
         this.#take(number);
         if (held !== undefined) {
             held.others = others;
+            held.restart = restart;
             this.#outcomes.granted(number, first as number, ...this.#grant(first as number));
         }
     }
@@ -205,11 +213,11 @@ export class Port implements Native.Port, Listener {
             operation.ended(told);
         } else if (kind === Kind.ACQUIRED) {
             const waited = session.runner.look((calls) => calls.waited(detail), 0);
-            this.#outcomes.granted(of, this.add(session, detail, operation.renewed), number, waited);
+            this.#outcomes.granted(of, this.add(session, detail, operation.renewed, operation), number, waited);
         } else if (kind === Kind.FAILED || kind === Kind.TOLD) {
             this.#outcomes.add(of, kind === Kind.FAILED, said);
-        } else if (operation.answers) {
-            this.#outcomes.add(of, false, detail === 1);
+        } else if (operation.result !== undefined) {
+            this.#outcomes.add(of, false, operation.result(told));
         } else {
             this.#forget(operation.releases ?? 0);
             if (operation.closes) {
@@ -223,9 +231,9 @@ export class Port implements Native.Port, Listener {
     // Leases.
 
     /** Notes a lease, under the number that comes back. */
-    add(session: Session, lease: number, renewed?: number): number {
+    add(session: Session, lease: number, renewed?: number, acquire?: Operation): number {
         const number = this.#next();
-        this.#leases.set(number, { session, lease, watched: false });
+        this.#leases.set(number, { session, lease, acquire, watched: false });
         session.leases.set(lease, number);
         session.expect(renewed);
         return number;
@@ -250,6 +258,30 @@ export class Port implements Native.Port, Listener {
         return held === undefined
             ? otherwise
             : held.session.runner.look((calls, now) => look(calls, held.lease, now), otherwise);
+    }
+
+    accept(lease: number): boolean {
+        const held = this.#leases.get(lease);
+        if (held?.restart !== undefined) {
+            return [lease, ...(held.others ?? [])].every((each) => this.isHeld(each));
+        }
+        let isAccepted = true;
+        if (held?.acquire !== undefined) {
+            held.session.begin((calls, now) => {
+                isAccepted = calls.accept(held.lease, now) === 1;
+            }, false);
+        }
+        return isAccepted;
+    }
+
+    beginResume(lease: number): number {
+        const held = this.#leases.get(lease);
+        if (held?.acquire === undefined) {
+            return held?.restart?.() ?? this.refuse(Port.released(""));
+        }
+        this.#forget(lease);
+        const operation = { ...held.acquire, session: held.session };
+        return this.begin(operation, (calls, number, now) => calls.resume(held.lease, number, now));
     }
 
     isHeld(lease: number): boolean {

@@ -44,13 +44,15 @@ export function checkTogether(locks: readonly Lock[]): Failure | undefined {
 /** An acquire of locks of several clients: one after the other, in the order in which all callers take theirs. */
 export class Together {
     /** The operation's number. */
-    readonly number: number;
+    #number = 0;
     readonly #order: readonly Lock[];
     readonly #until: number;
     /** The leases' numbers, by lock. */
     #held = new Map<Lock, number>();
     /** The acquire of the next one. */
     #next = 0;
+    /** Whether the caller may refuse the leases. An operation that begins after the time limit is the last one. */
+    #mayRestart = false;
 
     constructor(
         readonly port: Port,
@@ -62,8 +64,19 @@ export class Together {
         const places = new Map(locks.map((lock) => [lock, lock.place()]));
         this.#order = [...locks].sort((one, other) => bytewise(places.get(one) ?? "", places.get(other) ?? ""));
         this.#until = platform().clock() + wait;
-        this.number = port.open(() => this.#giveUp());
+    }
+
+    /** Begins the operation, and returns its number. */
+    begin(): number {
+        this.#number = this.port.open(() => this.#giveUp());
+        this.#mayRestart = platform().clock() < this.#until;
         this.#take();
+        return this.#number;
+    }
+
+    #restart(): number {
+        this.#giveBack();
+        return this.begin();
     }
 
     #take(): void {
@@ -83,13 +96,13 @@ export class Together {
             return;
         }
         this.#giveBack();
-        this.port.conclude(this.number, kind === Kind.FAILED ? (said as Failure) : undefined);
+        this.port.conclude(this.#number, kind === Kind.FAILED ? (said as Failure) : undefined);
     }
 
     #complete(): void {
         const leases = this.locks.map((lock) => this.#held.get(lock) as number);
         if (leases.every((lease) => this.port.isHeld(lease))) {
-            this.port.grantTogether(this.number, leases);
+            this.port.grantTogether(this.#number, leases, this.#mayRestart ? () => this.#restart() : undefined);
         } else {
             // One was lost while we waited for another.
             this.#giveBack();

@@ -1,0 +1,64 @@
+// An acquire whose lease has ended before its caller ran goes on waiting.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { type AcquireOptions, connect, type Lease, setLog } from "fencelock";
+import { block, client, eventually, LIMIT, serve, server } from "./server.mjs";
+
+const FIXED = { ttl: 500, renew: false };
+
+serve();
+setLog(() => undefined);
+
+/**
+ * Begins a wait for a lock, which is granted and expires while the event loop is blocked. The next waiter then holds the lock.
+ *
+ * @returns The wait, and the lease of that next waiter.
+ */
+async function lapse<T>(name: string, wait: () => Promise<T>): Promise<[Promise<T>, Promise<Lease>]> {
+    const waiters = (count: number) =>
+        eventually(async () => (await client.inspect(name)).waiters === count, "the wait");
+    await server.ask(`SET ${name} other`);
+    const waiting = wait();
+    await waiters(1);
+    const next = client.lock(name, { ttl: LIMIT }).acquire();
+    await waiters(2);
+    await server.ask(`PEXPIRE ${name} 200`);
+    block(2000);
+    return [waiting, next];
+}
+
+const kinds: Record<string, (name: string, options: AcquireOptions) => Promise<Lease[]>> = {
+    "one lock": async (name, options) => [await client.lock(name, FIXED).acquire(options)],
+    "several locks": (name, options) =>
+        client.lockAll([client.lock(name, FIXED), client.lock(`${name}-2`, FIXED)]).acquire(options),
+    async "locks of two clients"(name, options) {
+        await using other = await connect(server.url);
+        const leases = await client.lockAll([other.lock(`${name}-2`), client.lock(name, FIXED)]).acquire(options);
+        return leases.slice(1);
+    },
+};
+
+for (const [kind, acquire] of Object.entries(kinds)) {
+    test(`an acquire of ${kind} does not return a lease that has lapsed`, async () => {
+        const name = kind.replaceAll(" ", "-");
+        const [waiting, next] = await lapse(name, () => acquire(name, { timeout: LIMIT }));
+        const fence = next.then((lease) => lease.release().then(() => lease.fence));
+        const [lease] = await waiting;
+        assert.ok((lease as Lease).fence > (await fence), "[broken promise] the lease is older than the next holder's");
+    });
+}
+
+test("a signal ends an acquire that was resumed", async () => {
+    const controller = new AbortController();
+    const [waiting, next] = await lapse("aborted", () =>
+        client.lock("aborted", FIXED).acquire({ signal: controller.signal }),
+    );
+    const rejected = assert.rejects(waiting, { name: "AbortError" });
+    const lease = await next;
+    await Promise.race([rejected, eventually(async () => (await client.inspect("aborted")).waiters === 1, "the wait")]);
+    controller.abort();
+    await rejected;
+    await eventually(async () => (await client.inspect("aborted")).waiters === 0, "the end of the wait");
+    await lease.release();
+});
