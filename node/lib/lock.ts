@@ -120,8 +120,7 @@ export class Lock {
         }
         // Most calls are like this, and must not pay for the checks below.
         if (options === undefined && !inScope()) {
-            const lease = this.#taken();
-            return lease ? Promise.resolve(lease) : this.#granted(this.#native.beginAcquire());
+            return this.#wait();
         }
         return this.#acquire(options ?? {});
     }
@@ -147,12 +146,11 @@ export class Lock {
             : this.#wait(timeout, signal);
     }
 
-    async #wait(timeout: number | undefined, signal: AbortSignal | undefined): Promise<Lease> {
+    #wait(timeout?: number, signal?: AbortSignal): Promise<Lease> {
         const lease = this.#taken();
-        if (lease) {
-            return lease;
-        }
-        return this.#granted(this.#native.beginAcquire(timeout), signal);
+        return lease
+            ? Promise.resolve(lease)
+            : (this.#accept(this.#native.beginAcquire(timeout), signal) as Promise<Lease>);
     }
 
     /**
@@ -201,10 +199,6 @@ export class Lock {
     #taken(): Lease | null {
         const taken = this.lingers ? this.#native.takeLingering() : 0;
         return taken ? Lease.granted(taken, numbers[0] as number, 0, this) : null;
-    }
-
-    #granted(number: number, signal?: AbortSignal): Promise<Lease> {
-        return this.#accept(number, signal) as Promise<Lease>;
     }
 
     /**

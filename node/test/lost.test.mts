@@ -71,9 +71,9 @@ test("a signal does not fire when its lease is released", async () => {
     assert.equal(lease.signal.aborted, false);
 });
 
-test("using does not begin its body when the lease was over before", async () => {
+test("using without a wait does not begin its body when the lease was over before", async () => {
     let begun = false;
-    const work = client.lock("g", { ttl: 60, renew: false }).using(async () => {
+    const work = client.lock("g", { ttl: 60, renew: false }).using({ timeout: 0 }, async () => {
         begun = true;
         await new Promise(() => undefined);
     });
