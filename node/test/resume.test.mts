@@ -1,9 +1,10 @@
 // An acquire whose lease has ended before its caller ran goes on waiting.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { type AcquireOptions, connect, type Lease, setLog } from "fencelock";
-import { block, client, eventually, LIMIT, serve, server } from "./server.mjs";
+import { client, eventually, LIMIT, serve, server } from "./server.mjs";
 
 const FIXED = { ttl: 500, renew: false };
 
@@ -21,10 +22,15 @@ async function lapse<T>(name: string, wait: () => Promise<T>): Promise<[Promise<
     await server.ask(`SET ${name} other`);
     const waiting = wait();
     await waiters(1);
-    const next = client.lock(name, { ttl: LIMIT }).acquire();
+    const next = client.lock(name, { ttl: 5000 }).acquire();
     await waiters(2);
     await server.ask(`PEXPIRE ${name} 200`);
-    block(2000);
+    // The event loop is blocked until the key has the next waiter's long TTL.
+    const program = `const socket = require("node:net").connect(${server.port}, "127.0.0.1");
+        const ask = () => socket.write("PTTL ${name}\\r\\n");
+        socket.on("data", (reply) => (Number(String(reply).slice(1)) > ${FIXED.ttl} ? socket.destroy() : setTimeout(ask, 20)));
+        ask();`;
+    execFileSync(process.execPath, ["-e", program], { timeout: LIMIT });
     return [waiting, next];
 }
 
