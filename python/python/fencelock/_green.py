@@ -70,7 +70,11 @@ class Hub(Outcomes[Wait]):
 
     def run(self, begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:  # noqa: ANN401
         """Runs an operation. After a `kill` or a `Timeout`, it leaves nothing behind."""
-        return self.finish(*self.begin(begin, *args, **kwargs))
+        result = self.finish(*self.begin(begin, *args, **kwargs))
+        # The greenlet may run long after the grant. The engine decides whether the wait goes on.
+        while isinstance(result, _native.Lease) and not result.accept():
+            result = self.finish(*self.begin(result.begin_resume))
+        return result
 
     def begin(self, begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> tuple[int, Wait, object]:
         """Begins an operation, for `finish` to wait for."""

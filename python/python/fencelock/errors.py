@@ -58,10 +58,13 @@ class FencelockError(Exception):
         retryable: Whether the same call may succeed later.
         ambiguous: Whether the server may have carried out the command, without an answer.
         reason: Why the lease was lost; None for other errors.
+        detail: What sets the error apart from others of its kind: `"no_permission"`,
+            `"open_transaction"` or None.
     """
 
     code: ClassVar[int] = 0
     kind: ClassVar[str] = ""
+    detail: str | None = None
 
     def __init__(
         self,

@@ -174,13 +174,22 @@ async def outcome(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:  #
     port.expect(number, future)
     # The port must end with its loop, but this frame may live longer.
     del port
-    try:
-        return await future
-    except FencelockError:
-        raise
-    except BaseException:
-        _give_up(number, operation, future)
-        raise
+    while True:
+        try:
+            result = await future
+        except FencelockError:
+            raise
+        except BaseException:
+            _give_up(number, operation, future)
+            raise
+        # The task may run long after the grant. The engine decides whether the wait goes on.
+        if not isinstance(result, _native.Lease) or result.accept():
+            return result
+        port, future = here(loop), loop.create_future()
+        number = next(port.numbers)
+        operation = result.begin_resume(port.native, number)
+        port.expect(number, future)
+        del port
 
 
 async def unswerving(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> None:
