@@ -190,9 +190,8 @@ class AtTheVeryEnd:
 
 @atexit.register
 def late():
-    closed(lock.acquire)
-    closed(fencelock.connect)
-    client.close()
+    lock.acquire().release()
+    fencelock.connect().close()
     sys.modules["keep"] = AtTheVeryEnd()
     print(lease.is_held(), flush=True)
 
@@ -209,12 +208,76 @@ lease = client.lock(sys.argv[1] + "-held").acquire()
 """
 
 
-def test_calls_after_the_end_are_refused(program: Callable[[str], Program]) -> None:
+def test_calls_are_refused_only_after_all_exit_handlers(program: Callable[[str], Program]) -> None:
     code, output = program(AFTER).end()
     assert code == 0
     assert output.split("\n") == [
         "still works",
-        *["closed", "closed", "False"],
+        "True",
         *["lost", "closed", "False"],
         "",
     ]
+
+
+DROP_INS = """
+import atexit, os, sys, redis
+
+@atexit.register
+def late():
+    from fencelock.filelock import FileLock
+    os.environ["FENCELOCK_URL"] = "memory:"
+    with FileLock(__file__ + ".lock") as lock:
+        print(lock.fence > 0, [one.owned() for one in locks])
+    for one in locks:
+        one.release()
+    r.close()
+
+import fencelock.redis
+r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
+locks = [fencelock.redis.Lock(r, f"{sys.argv[1]}{time}", time, renew=True) for time in (60, None)]
+for one in locks:
+    one.acquire()
+"""
+
+
+def test_drop_ins_work_in_a_handler_from_before_the_import(
+    program: Callable[[str], Program], raw: redis.Redis, name: str
+) -> None:
+    assert program(DROP_INS).end() == (0, "True [True, True]\n")
+    assert not raw.exists(f"{name}60", f"{name}None")
+
+
+IMPORTS = """
+import atexit, sys
+
+@atexit.register
+def late():
+    import fencelock
+    sys.modules["keep"] = fencelock.connect().lock(sys.argv[1], ttl=600).acquire()
+"""
+
+
+def test_a_handler_that_imports_fencelock_leaves_no_lease(
+    program: Callable[[str], Program], raw: redis.Redis, name: str
+) -> None:
+    assert program(IMPORTS).end() == (0, "")
+    assert not raw.exists(name)
+
+
+WORKER = """
+import multiprocessing, multiprocessing.util, sys
+import fencelock
+
+def work(name):
+    with fencelock.connect().lock(name):
+        print("worked", flush=True)
+
+if __name__ == "__main__":
+    lease = fencelock.connect().lock(sys.argv[1]).acquire()
+    multiprocessing.get_context("spawn").Process(target=work, args=sys.argv[1:]).start()
+"""
+
+
+@pytest.mark.server
+def test_leases_end_before_a_later_handler_joins_workers(program: Callable[[str], Program]) -> None:
+    assert program(WORKER).end() == (0, "worked\n")

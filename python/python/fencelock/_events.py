@@ -34,12 +34,19 @@ _thread: threading.Thread | None = None
 _ticket = itertools.count()
 _watched: WeakValueDictionary[int, Lease] = WeakValueDictionary()
 _starting: list[Callable[[], None]] = []
+_exiting: list[Callable[[], None]] = []
 _stopping: list[Callable[[], None]] = []
 
 
 def at_start(function: Callable[[], None]) -> Callable[[], None]:
     """Decorates a function that `start` calls, so also the first use of a lock after a fork."""
     _starting.append(function)
+    return function
+
+
+def at_exit(function: Callable[[], None]) -> Callable[[], None]:
+    """Decorates a function that is called before the exit handlers from before our import."""
+    _exiting.append(function)
     return function
 
 
@@ -69,6 +76,12 @@ def start() -> None:
         )
     else:
         running = process
+
+
+def begin_exit() -> None:
+    """Calls the functions of `at_exit`."""
+    for function in _exiting:
+        function()
 
 
 def stop() -> None:

@@ -138,6 +138,7 @@ def flush() -> None:
         _take()
 
 
+@_events.at_exit
 def _flush_unless_stuck() -> None:
     """As `flush`, for a caller that a listener may be waiting for."""
     _forks.notice()
