@@ -37,6 +37,8 @@ settings.configure(CACHES={
         "fencelock.django.valkey.AsyncDefaultClient",
     ),
     "memory": cache(REDIS, "fencelock.django.redis.DefaultClient", FENCELOCK_CLIENT=memory),
+    "renewed": cache(REDIS, "fencelock.django.redis.DefaultClient", FENCELOCK_RENEW=True),
+    "own renewed": cache("fencelock.django.cache.RedisCache", FENCELOCK_RENEW=True),
     "own memory": cache("fencelock.django.cache.RedisCache", FENCELOCK_CLIENT=memory),
 })
 
@@ -52,6 +54,9 @@ for new in ("default", "herd", "valkey", "own"):
 for number in range(8):
     exclude("old shards", "shards", f"{name}{number}")
 exclude("memory", "own memory", name)
+for new, has_expiry in (("default", False), ("renewed", True), ("own renewed", True)):
+    with caches[new].lock(name) as lock:
+        assert (lock.redis.pttl(lock.name) > 0) == has_expiry, new
 
 async def main():
     async with await caches["async"].lock(name, timeout=60) as lock:

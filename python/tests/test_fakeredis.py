@@ -42,8 +42,10 @@ def test_the_key_is_in_the_fake(fake: str, library: str) -> None:
     with lock:
         assert lock.fence > first
     # A test must not pass with what a real server's lock refuses.
-    with pytest.raises(fencelock.InvalidArgumentError, match="no token"):
-        lock.acquire(token="mine")
+    with pytest.raises(fencelock.InvalidArgumentError, match="fl1-"):
+        lock.acquire(token="fl1-mine")
+    assert lock.acquire(token="mine")
+    assert theirs.get("a") == b"mine"
 
 
 @pytest.mark.parametrize(("fake", "library"), KINDS)

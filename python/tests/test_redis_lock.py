@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import gc
+import re
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -23,6 +26,9 @@ from fencelock._drop_in import base, holdings
 
 Make = Callable[..., Any]
 UNTYPED: Make = fencelock.redis.Lock
+
+REPLACE = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PEXPIRE', KEYS[1], ARGV[2])"
+"""A script for `extend` that sets the expiry, as that of celery-redbeat does."""
 
 
 @pytest.fixture
@@ -108,10 +114,21 @@ def test_a_short_wait_lets_a_slow_server_answer(own_server: Server) -> None:
         asyncio.run(main())
 
 
-def test_only_a_lock_without_a_timeout_is_renewed(
-    raw: Any, name: str, ours: Make, monkeypatch: pytest.MonkeyPatch
+def test_a_lock_without_a_timeout_has_no_expiry(raw: Any, name: str, ours: Make) -> None:
+    with ours():
+        assert not ours().acquire(blocking_timeout=0.01)
+        assert raw.pttl(name) == -1
+
+
+def test_renew_renews_only_a_lock_without_a_timeout(
+    raw: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(base, "RENEWED_TTL", 3.0)
+    ours = functools.partial(fencelock.redis.Lock, raw, name, renew=True)
+    with ours(timeout=0) as lock:
+        assert lock.reacquire()
+        with pytest.raises(LockNotOwnedError):
+            lock.extend(600)
     assert ours().acquire()
     gc.collect()
     assert raw.pexpire(name, 60_000)
@@ -141,7 +158,8 @@ def taken(suffix, timeout):
 taken("dropped", 600)
 r.lock(sys.argv[1] + "left", timeout=600, lock_class=fencelock.redis.Lock).__enter__()
 gc.collect()
-kept, renewed, expired = taken("kept", 600), taken("renewed", None), taken("expired", 0.05)
+kept, endless, expired = taken("kept", 600), taken("endless", None), taken("expired", 0.05)
+assert fencelock.redis.Lock(r, sys.argv[1] + "renewed", renew=True).acquire()
 entered = r.lock(sys.argv[1] + "entered", timeout=600, lock_class=fencelock.redis.Lock).__enter__()
 while expired.locked():
     time.sleep(0.01)
@@ -155,6 +173,7 @@ def test_a_timeout_outlasts_object_and_process(
     assert program(THROTTLES).end() == (0, "")
     for suffix in ("dropped", "left", "kept", "entered"):
         assert left(raw, name + suffix) > 500
+    assert raw.pttl(f"{name}endless") == -1
     assert not raw.exists(f"{name}renewed")
 
 
@@ -167,7 +186,6 @@ def test_a_token_works_in_another_process(raw: Any, name: str, ours: Make) -> No
     gc.collect()
     assert second.reacquire()
     assert second.extend(600)
-    # A waiter cuts an expiry that fencelock has not set itself.
     assert not ours().acquire(blocking=False)
     assert 1100 < left(raw, name) <= 1200
     token = second.local.token
@@ -180,11 +198,78 @@ def test_a_token_works_in_another_process(raw: Any, name: str, ours: Make) -> No
         assert third.owned()
 
 
-def test_a_with_releases_what_another_process_has_extended(raw: Any, name: str, ours: Make) -> None:
-    with ours(timeout=0.05) as lock:
-        # This is what an extension by another process leaves.
-        raw.set(name, lock.local.token, ex=600)
-        eventually(lambda: not lock.local.holding.native.is_held(), "the end of the lease here")
+def test_a_lease_of_an_earlier_release_keeps_its_extension(
+    client: fencelock.Client, raw: Any, name: str, ours: Make
+) -> None:
+    lease, lock = client.lock(name, ttl=60, renew=False).acquire(), ours(timeout=600)
+    lease._native.abandon()
+    for extend in (lock.reacquire, lambda: lock.extend(600)):
+        lock.local.token = raw.get(name)
+        assert extend()
+        assert client.lock(name).try_acquire() is None
+        assert left(raw, name) > 500
+        lock.release()
+        client.lock(name, ttl=60, renew=False).acquire()._native.abandon()
+
+
+def test_a_chosen_token_is_stored_and_excludes_itself(raw: Any, name: str, ours: Make) -> None:
+    first, second = ours(timeout=60), ours(timeout=60)
+    assert first.acquire(token="größe")
+    fence = first.fence
+    assert raw.get(name) == first.local.token == "größe".encode()
+    assert not second.acquire(token="größe", blocking_timeout=0.01)
+    ours().do_release("größe")
+    assert second.acquire(token="größe")
+    assert first.fence == fence < second.fence, "[broken promise] two holders share a fence"
+
+
+def test_parallel_extensions_add_up(raw: Any, name: str, client: fencelock.Client) -> None:
+    for own in (None, client):
+        with UNTYPED(raw, name, timeout=100, thread_local=False, client=own) as lock:
+            with ThreadPoolExecutor(8) as pool:
+                assert all(pool.map(lock.extend, [100] * 40))
+            assert 4000 < left(raw, name) <= 4100
+
+
+def test_own_scripts_run(raw: Any, name: str, client: fencelock.Client) -> None:
+    count = "redis.call('INCR', KEYS[1] .. ':count'); return redis.call('DEL', KEYS[1])"
+    kind = type("Own", (fencelock.redis.Lock,), {"LUA_RELEASE_SCRIPT": count})
+    # The base class has registered its scripts before.
+    fencelock.redis.Lock(raw, name)
+    for own in (None, client):
+        lock = kind(raw, name, timeout=60, client=own)
+        lock.lua_extend = raw.register_script(REPLACE)
+        with lock:
+            assert lock.extend(600)
+            assert lock.extend(600)
+            assert client.lock(name).try_acquire() is None
+            assert 500 < left(raw, name) <= 600
+    assert raw.get(f"{name}:count") == b"2"
+
+
+def test_a_client_that_may_change_keys_is_refused(url: str, raw: Any, name: str) -> None:
+    class Tenant(redis.Redis):
+        def set(self, name: Any, *args: Any, **options: Any) -> Any:
+            return super().set(f"tenant:{name}", *args, **options)
+
+    subclassed, patched = Tenant.from_url(url), redis.Redis.from_url(url)
+    vars(patched)["execute_command"] = subclassed.execute_command
+    with subclassed, patched:
+        for theirs, told in ((subclassed, "Tenant.set"), (patched, "execute_command")):
+            with pytest.raises(fencelock.InvalidArgumentError, match=told):
+                fencelock.redis.Lock(theirs, name).acquire()
+        with fencelock.connect(subclassed, prefix="tenant:") as client:
+            with fencelock.redis.Lock(subclassed, name, timeout=60, client=client):
+                assert not subclassed.lock(name).acquire(blocking=False)
+
+
+def test_a_clients_own_evalsha_sees_the_release(url: str, raw: Any, name: str) -> None:
+    with mock.patch.object(
+        theirs := redis.Redis.from_url(url), "evalsha", wraps=raw.evalsha
+    ) as spy:
+        with theirs, fencelock.redis.Lock(theirs, name):
+            spy.assert_not_called()
+    spy.assert_called()
     assert not raw.exists(name)
 
 
@@ -201,12 +286,12 @@ def test_tokens_pass_between_old_and_new_locks(raw: Any, name: str, ours: Make) 
         new.release()
 
 
-def test_an_extension_never_shortens(raw: Any, name: str, ours: Make) -> None:
-    with ours(timeout=60) as lock:
+def test_an_extension_may_shorten(raw: Any, name: str, ours: Make) -> None:
+    with ours(timeout=90_000) as lock:
         fence = lock.fence
-        assert lock.extend(600, replace_ttl=True)
-        assert lock.extend(1, replace_ttl=True)
-        assert 500 < left(raw, name) <= 600
+        assert left(raw, name) > 89_000
+        assert lock.extend(60, replace_ttl=True)
+        assert 0 < left(raw, name) <= 60
         assert lock.fence == fence
     assert not raw.exists(name)
 
@@ -214,8 +299,8 @@ def test_an_extension_never_shortens(raw: Any, name: str, ours: Make) -> None:
 @pytest.mark.parametrize(
     ("told", "call"),
     [
-        ("local.token", lambda ours: ours().acquire(token="mine")),
-        ("24 h", lambda ours: ours(timeout=86401).acquire()),
+        ("fl1-", lambda ours: ours().acquire(token="fl1-mine")),
+        ("random token", lambda ours: UNTYPED(ours().redis, "a", renew=True).acquire(token="a")),
         ("positive", lambda ours: ours(timeout=-1).acquire()),
         ("number of seconds", lambda ours: ours(timeout="5").acquire()),
         ("fencelock.Client", lambda _: UNTYPED(redis.Redis(port=1), "a", client=1)),
@@ -256,7 +341,6 @@ def test_no_override_is_ignored(raw: Any, name: str) -> None:
     old = type("Old", (redis.lock.Lock,), {"do_release": lambda *_: None})
     for bases, members, told in (
         ((fencelock.redis.Lock,), {"do_acquire": lambda *_: True}, "do_acquire"),
-        ((fencelock.redis.Lock,), {"LUA_RELEASE_SCRIPT": ""}, "own scripts"),
         ((fencelock.redis.Lock, old), {}, "make Old the first base"),
     ):
         with pytest.raises(fencelock.InvalidArgumentError, match=told):
@@ -296,17 +380,35 @@ def test_errors_of_the_server_are_redis_pys(own_server: Server) -> None:
     lock.acquire()
     raw.close()
     own_server.kill()
-    for call in (lock.acquire, lock.reacquire):
+    for call in (lock.acquire, lock.release):
         with pytest.raises(redis.ConnectionError) as caught:
             call()
         assert isinstance(caught.value.__cause__, fencelock.UnavailableError)
 
 
-def test_locks_share_a_client_and_leave_nothing(url: str, raw: Any, ours: Make) -> None:
+def test_the_documented_rights_suffice(own_server: Server) -> None:
+    page = Path(__file__).parents[2] / "docs/migrating.md"
+    [addition] = re.findall(r"^    (ACL SETUSER app ~\{app.*)", page.read_text("utf-8"), re.M)
+    admin: Any = redis.Redis.from_url(own_server.url)
+    admin.execute_command(*"ACL SETUSER app on >a resetchannels ~app:* +@all".split())
+    theirs = redis.Redis.from_url(own_server.url, username="app", password="a")
+    holder, waiter = (UNTYPED(theirs, "app:a", 60, thread_local=False) for _ in "12")
+    with admin, theirs, ThreadPoolExecutor() as pool:
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            holder.acquire()
+        admin.execute_command(*addition.split())
+        with holder:
+            waiting = pool.submit(waiter.acquire, blocking_timeout=LIMIT)
+            eventually(lambda: waiters(admin, "app:a") or waiting.done())
+        assert waiting.result()
+        waiter.release()
+
+
+def test_locks_share_a_client_and_leave_nothing(url: str, raw: Any, name: str, ours: Make) -> None:
     assert fencelock.redis.Lock(redis.Redis.from_url(url), "a")._client is ours()._client
     known = len(holdings._known), len(holdings._renewed)
     for timeout in (None, 60):
-        with ours(timeout=timeout):
+        with UNTYPED(raw, name, timeout, renew=True):
             pass
     ours(timeout=60).acquire()
     # Without the GIL, only the collector frees what a `threading.local` has.
@@ -329,11 +431,28 @@ def test_a_client_of_fencelock_needs_no_redis(tmp_path: Any, name: str) -> None:
             assert not second.locked()
 
 
+def test_other_stores_renew_an_endless_lock_and_refuse_the_rest(raw: Any, name: str) -> None:
+    with fencelock.connect("memory:") as client:
+        ours = functools.partial(fencelock.redis.Lock, raw, name, client=client)
+        with ours() as lock:
+            assert lock.owned()
+            assert lock.local.holding.is_renewed
+        with pytest.raises(fencelock.UnsupportedError, match="24 h"):
+            ours(timeout=90_000).acquire()
+        with pytest.raises(fencelock.UnsupportedError, match="token"):
+            ours(timeout=60).acquire(token="mine")
+        with ours(timeout=60) as lock, pytest.raises(fencelock.UnsupportedError, match="shorter"):
+            lock.extend(1, replace_ttl=True)
+        lock.lua_extend = raw.register_script(REPLACE)
+        with pytest.raises(fencelock.InvalidArgumentError, match="lua_extend"):
+            lock.acquire()
+
+
 FORK = """
 import os, sys, redis, fencelock
 r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
 for timeout in (60, None):
-    lock = r.lock(sys.argv[1], timeout=timeout, lock_class=fencelock.redis.Lock)
+    lock = fencelock.redis.Lock(r, sys.argv[1], timeout=timeout, renew=True)
     lock.__enter__()
     for releases in (True,) if timeout else (False, True):
         r.connection_pool.disconnect()
@@ -405,8 +524,9 @@ def test_asyncio(library: str, url: str, raw: Any, name: str, run: Run) -> None:
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(second.acquire(), 0.01)
             assert await first.extend(600)
-            assert await first.reacquire()
             assert left(raw, name) > 600
+            assert await first.reacquire()
+            assert left(raw, name) <= 60
             assert await first.owned()
             waiting, fence = asyncio.create_task(second.acquire()), first.fence
         assert await waiting

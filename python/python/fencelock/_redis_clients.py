@@ -123,13 +123,29 @@ def source_of(client: object) -> Any:  # noqa: ANN401
     return source
 
 
-def _refuse_subclass(thing: object) -> None:
-    for kind in thing.__class__.__mro__:
+def own_method(thing: object, *names: str) -> str | None:
+    """Returns the first of these methods that a subclass, a proxy or the object has replaced."""
+    for name in names:
+        # Tracing wraps single clients by the package wrapt, and changes no keys.
+        patch = getattr(thing, "__dict__", {}).get(name)
+        if patch is not None and not hasattr(patch, "_self_wrapper"):
+            return name
+    return _override(type(thing), names) or _override(thing.__class__, names)
+
+
+def _override(subclass: type, names: Iterable[str]) -> str | None:
+    for kind in subclass.__mro__:
         if _package(kind) in _LIBRARIES:
-            return
-        for method in _REDIRECTING:
-            if method in vars(kind):
-                raise _refusal(f"its own {kind.__name__}.{method}, which may change keys or server")
+            break
+        for name in names:
+            if name in vars(kind):
+                return f"{kind.__name__}.{name}"
+    return None
+
+
+def _refuse_subclass(thing: object) -> None:
+    if method := _override(thing.__class__, _REDIRECTING):
+        raise _refusal(f"its own {method}, which may change keys or server")
 
 
 def _settings_of(pool: Any) -> Settings:  # noqa: ANN401

@@ -2,35 +2,32 @@
 
 from __future__ import annotations
 
-import hashlib
 import itertools
 import math
 import sys
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Literal, TypeVar
+from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 
 from fencelock import _servers
 from fencelock._drop_in import holdings
-from fencelock._options import shown
-from fencelock._redis_clients import is_fake, is_mock, library_of
-from fencelock._shared import ClientBase, LeaseBase
-from fencelock.errors import FencelockError, InvalidArgumentError
-
-if TYPE_CHECKING:
-    from fencelock.client import Inspection
+from fencelock._drop_in.holdings import Holding
+from fencelock._options import flag, shown
+from fencelock._redis_clients import is_fake, is_mock, library_of, own_method
+from fencelock._shared import ClientBase, LeaseBase, LockBase
+from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
+LockT = TypeVar("LockT", bound=LockBase[Any])
 
 RENEWED_TTL: Final = 30.0
-"""The TTL of a lock without a timeout, in seconds. Such programs expect no loss, so it is long."""
+"""The TTL of a renewed lock, in seconds. Programs for redis-py expect no loss, so it is long."""
 
-SHORT_WAIT: Final = 5.0
-"""The default `response_timeout`. A shorter wait may end before a slow server has answered."""
+# The engine's numbers of the actions on a token.
+CHECK, RELEASE, SET, ADD = range(4)
 
-QUEUED_TTL: Final = 10.0
-"""The longest TTL of a waiter. A waiter that is stopped or gone still gets the lock for so long."""
+_TOKEN_PREFIX: Final = b"fl1-"
+"""How the engine's random tokens begin."""
 
-SHORTEST: Final = 0.05
-LONGEST: Final = 86400.0
+_SCRIPTS: Final = ("release", "extend", "reacquire")
 
 _ERRORS: Final = {
     "unavailable": "ConnectionError",
@@ -43,7 +40,7 @@ _ERRORS: Final = {
 """The libraries' errors by the kinds of ours. The other kinds become a `ResponseError`."""
 
 _REPLACED: Final = ("acquire", "do_release", "do_extend", "do_reacquire")
-"""The library's methods that ours don't call for a token of fencelock."""
+"""The library's methods that ours may not call."""
 
 _fake_fences: Final = itertools.count(1)
 """The fencing tokens on fakeredis. They are not kept there, as tests may compare its keys."""
@@ -53,9 +50,9 @@ class Base(Generic[ClientT]):
     """Stands before the library's `Lock` in the bases of a class."""
 
     _library: ClassVar[str]
+    _lock_module: ClassVar[str]
+    """The module of the library's `Lock`, after the library's name."""
     _kind: type[ClientT]
-    _is_entering = False
-    """Whether a `with` acquires. If callers share the object, only the log may be affected."""
 
     name: Any
     timeout: Any
@@ -63,9 +60,16 @@ class Base(Generic[ClientT]):
     blocking_timeout: Any
     local: Any
 
-    def __init__(self, *args: Any, client: ClientT | None = None, **options: Any) -> None:  # noqa: ANN401
-        """Takes the arguments of the library's `Lock`, and `client`. Nothing is sent."""
+    def __init__(
+        self,
+        *args: Any,  # noqa: ANN401
+        client: ClientT | None = None,
+        renew: bool = False,
+        **options: Any,  # noqa: ANN401
+    ) -> None:
+        """Takes the arguments of the library's `Lock`, `client` and `renew`. Nothing is sent."""
         self._has_own_client = client is not None
+        self._renews = flag(renew, "renew")
         super().__init__(*args, **options)
         self._theirs = getattr(self, self._library)
         self._refuse_hidden_overrides()
@@ -82,13 +86,15 @@ class Base(Generic[ClientT]):
             self._client = client or self._shared_client()
 
     def register_scripts(self) -> None:
-        """Registers the library's scripts, which serve the tokens of its own locks.
+        """Registers the library's scripts.
 
         Raises:
             InvalidArgumentError: The library's client is a mock, and `client` is not given.
         """
         # The class keeps its first scripts. Those of a mock would release nothing in later tests.
         if not is_mock(getattr(self, self._library)):
+            for action in _SCRIPTS:
+                self._register(action)
             super().register_scripts()  # type: ignore[misc]
         elif not self._has_own_client:
             raise self._refusal(
@@ -96,21 +102,31 @@ class Base(Generic[ClientT]):
                 'give the lock client=fencelock.connect("memory:")'
             )
 
+    def _register(self, action: str) -> None:
+        """Registers a script in the class that has its text, so that no class hides another's."""
+        text = getattr(self, f"LUA_{action.upper()}_SCRIPT")
+        is_own = text != self._original_script(action)
+        home = type(self) if is_own else self._library_class()
+        if getattr(home, f"lua_{action}") is None or (is_own and not self._has_own_script(action)):
+            setattr(home, f"lua_{action}", getattr(self, self._library).register_script(text))
+
+    def _library_class(self) -> object:
+        return sys.modules[self._library + self._lock_module].Lock
+
+    def _original_script(self, action: str) -> object:
+        return getattr(self._library_class(), f"LUA_{action.upper()}_SCRIPT")
+
     def _refuse_hidden_overrides(self) -> None:
-        """Refuses a subclass whose scripts or methods would have no effect."""
-        is_behind = False
-        for kind in type(self).__mro__:
+        """Refuses a subclass whose methods would have no effect."""
+        kinds = type(self).__mro__
+        for kind in kinds[kinds.index(Base) :]:
             if kind.__module__.partition(".")[0] == self._library:
                 return
-            for member in vars(kind):
-                if member.startswith("LUA_"):
-                    why = "fencelock's queue needs its own scripts; remove it"
-                elif is_behind and member in _REPLACED:
-                    why = f"fencelock's comes first; make {kind.__name__} the first base"
-                else:
-                    continue
-                raise self._refusal(f"{kind.__name__}.{member} would have no effect, as {why}")
-            is_behind = is_behind or kind is Base
+            for member in vars(kind).keys() & _REPLACED:
+                raise self._refusal(
+                    f"{kind.__name__}.{member} would have no effect, as fencelock's comes first; "
+                    f"make {kind.__name__} the first base"
+                )
 
     def _shared_client(self) -> ClientT:
         try:
@@ -128,14 +144,17 @@ class Base(Generic[ClientT]):
         Raises:
             LockError: This process has not acquired the lock, or has released it.
         """
-        token = _bytes(getattr(self.local, "token", None))
-        if self._is_fake and token == getattr(self.local, "fake_token", None):
-            return int(self.local.fake_fence)
-        holding = holdings.find(token)
+        token = getattr(self.local, "token", None)
+        holding = None if token is None else self._holding(self._encoded(token))
         if holding is None:
             advice = "read its fence between acquire() and release(), where it was acquired"
             raise self._error("LockError", f"lock {self.name!r}: {advice}")
-        return holding.native.fence
+        return holding.fence
+
+    def _holding(self, token: bytes) -> Holding | None:
+        """Returns the acquire of a token. Only its own object knows that of a chosen token."""
+        own: Holding | None = getattr(self.local, "holding", None)
+        return own if own is not None and own.token == token else holdings.find(token)
 
     def _refusal(self, text: str) -> InvalidArgumentError:
         """Makes an error that is no `LockError`, as programs take those for a busy lock."""
@@ -152,7 +171,7 @@ class Base(Generic[ClientT]):
         """Makes the library's error of ours. A wrong argument stays what it is."""
         if error.kind in ("invalid_argument", "unsupported"):
             return type(error)(str(error), lock=error.lock)
-        if error.kind == "denied" and "NOPERM" in str(error):
+        if error.detail == "no_permission":
             return self._error("NoPermissionError", str(error))
         return self._error(_ERRORS.get(error.kind, "ResponseError"), str(error))
 
@@ -160,15 +179,20 @@ class Base(Generic[ClientT]):
         text = f"lock {self.name!r}: can't {action} it, as it has expired or was released"
         return self._error("LockNotOwnedError", text)
 
-    def _key(self) -> str:
-        """Returns the name whose UTF-8 is the key that the library would use."""
-        name = self.name
-        if isinstance(name, str) and name.isascii():
-            return name
+    def _encoded(self, value: object) -> bytes:
+        """Returns the bytes that the library would send for a name or a token."""
+        if isinstance(value, bytes):
+            return value
+        if isinstance(value, str) and value.isascii():
+            return value.encode()
         theirs = self._theirs
         encoder = (theirs if hasattr(theirs, "get_encoder") else theirs.connection_pool).get_encoder
+        return bytes(encoder().encode(value))
+
+    def _key(self) -> str:
+        """Returns the name whose UTF-8 is the key that the library would use."""
         try:
-            return bytes(encoder().encode(name)).decode()
+            return self._encoded(self.name).decode()
         except UnicodeError:
             raise self._refusal("the name is not UTF-8; use a name that is") from None
 
@@ -181,15 +205,6 @@ class Base(Generic[ClientT]):
             raise self._refusal(f"{what} is {shown(time)}; give a number of seconds")
         return number
 
-    def _ttl(self, time: float) -> float:
-        """Returns a TTL that the engine takes. A longer one is safe, but a shorter one is not."""
-        if time > LONGEST:
-            raise self._refusal(
-                f"it would last {time:g} s, but 24 h is the most; leave the timeout out to hold it "
-                "until its release, or use client.once() for a job that must not run again"
-            )
-        return max(time, SHORTEST)
-
     def _timeout(self) -> float:
         """Returns the lock's timeout in seconds; 0 if it has none."""
         time = self._seconds(self.timeout or 0, "timeout")
@@ -197,15 +212,16 @@ class Base(Generic[ClientT]):
             raise self._refusal(f"timeout is {time:g}; give a positive time, or None")
         return time
 
-    def _plan(
-        self, blocking: bool | None, blocking_timeout: object, token: object
-    ) -> tuple[float, bool, float | None]:
-        """Returns the TTL of an acquire, whether it is renewed, and the longest wait."""
-        if token is not None:
-            raise self._refusal(
-                "acquire() takes no token, as each lease needs a random one; read lock.local.token "
-                "after the call, and pass that on"
-            )
+    def _limit(self, blocking: bool | None, blocking_timeout: object) -> float | None:
+        """Returns the longest wait of an acquire in seconds; None: no limit."""
+        if not (self.blocking if blocking is None else blocking):
+            return 0
+        given = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        limit = math.inf if given is None else self._seconds(given, "blocking_timeout")
+        return None if limit == math.inf else max(limit, 0)
+
+    def _check_acquire(self, token: object) -> None:
+        """Refuses what an acquire can't honour. Tests on fakeredis get the same errors."""
         # A wrapper copies `__module__`, but has the globals of its own module.
         home = getattr(getattr(self, "do_acquire", None), "__globals__", {}).get("__name__", "")
         if home.partition(".")[0] != self._library:
@@ -213,74 +229,113 @@ class Base(Generic[ClientT]):
                 "do_acquire is overridden or patched, but a waiter in the queue makes no attempts; "
                 "override or patch acquire instead"
             )
-        timeout = self._timeout()
-        ttl = self._ttl(timeout) if timeout else RENEWED_TTL
-        if not (self.blocking if blocking is None else blocking):
-            return ttl, not timeout, 0
-        given = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        limit = math.inf if given is None else self._seconds(given, "blocking_timeout")
-        return ttl, not timeout, None if limit == math.inf else max(limit, 0)
+        self._key()
+        if not self._timeout() and self._renews and token is not None:
+            raise self._refusal("a renewed lock needs a random token; give a timeout, or no token")
+        if token is not None and self._encoded(token).startswith(_TOKEN_PREFIX):
+            raise self._refusal("tokens that begin with fl1- are fencelock's own; choose another")
+        if self._is_fake:
+            return
+        if not self._has_own_client:
+            if method := own_method(self._theirs, "set", "execute_command"):
+                raise self._refusal(
+                    f"the Redis client has its own {method}, which may change the key; write "
+                    "lock_class=functools.partial(Lock, client=client), with a client of fencelock "
+                    "that has the same prefix"
+                )
+        elif not self._client._store[0].startswith(("redis", "valkey")):
+            for action in filter(self._has_own_script, _SCRIPTS):
+                raise self._refusal(f"lua_{action} can't run, as the lock is not on Redis")
 
-    def _queued_ttl(self, ttl: float, renew: bool) -> float:
-        """Returns the TTL of a wait. After the grant, the token extends a shorter one."""
-        return ttl if renew or self._is_on_zookeeper() else min(ttl, QUEUED_TTL)
+    def _configured(self, lock: LockT, token: object) -> LockT:
+        """Gives a new, renewed lock of the client this lock's expiry and token."""
+        timeout, chosen = self._timeout(), None if token is None else self._encoded(token)
+        if timeout or not self._renews:
+            try:
+                lock._native = lock._native.for_drop_in(timeout or math.inf, chosen, None, None)
+            except UnsupportedError:
+                # Only Redis has locks without an expiry. Elsewhere renewal comes closest.
+                if timeout or chosen is not None:
+                    raise
+            else:
+                lock._renew = False
+                return lock
+        # An outage of 0 keeps a short `blocking_timeout` from cutting off the first response.
+        lock._native = lock._native.for_drop_in(None, None, 0, None)
+        return lock
 
-    def _is_on_zookeeper(self) -> bool:
-        return self._client._store[0].startswith("zookeeper")
-
-    def _keep(self, lease: LeaseBase | None) -> bool:
-        if lease is None:
-            return False
-        self.local.holding = holding = holdings.keep(lease)
-        self.local.token = holding.token
-        # Without a `with`, a program may mean the lock to expire, and the engine would report a
-        # loss. A token can't release a lock on ZooKeeper, so there the lease stays.
-        if not self._is_entering and not self._is_on_zookeeper():
-            holding.leave_to_expire()
+    def _keep(self, lease: LeaseBase, token: object) -> Literal[True]:
+        """Ends an acquire. Unless the lease is needed, only the token counts from here on."""
+        native = lease._native
+        # A token can't release a lock on ZooKeeper.
+        is_needed = lease._lock._renew or self._client._store[0].startswith("zookeeper")
+        stored = native.owner_token().encode() if token is None else self._encoded(token)
+        holding = Holding(stored, native.fence, lease if is_needed else None)
+        if token is None:
+            holdings.remember(holding)
+        self.local.holding, self.local.token = holding, stored
+        if is_needed:
+            native.handed_over = True
+        else:
+            native.abandon()
         return True
 
     def _keep_fake(self, is_held: bool) -> bool:
         if is_held:
-            self.local.fake_token, self.local.fake_fence = self.local.token, next(_fake_fences)
+            self.local.holding = Holding(self._encoded(self.local.token), next(_fake_fences))
         return is_held
 
-    def _our(self, token: object) -> str | None:
-        """Returns a token of fencelock as text; None for one of the library's own lock."""
-        text = _bytes(token).decode(errors="replace")
-        return text if text.startswith("fl1-") and not self._is_fake else None
+    def _has_own_script(self, action: str) -> bool:
+        """Whether the program has replaced one of the library's scripts, in an object or class."""
+        script = getattr(self, f"lua_{action}")
+        text = getattr(script, "script", None)
+        return script is not None and text != self._original_script(action)
 
-    def _extension(self, additional_time: object) -> float:
-        """Checks the time of an `extend`. The library refuses it for a timeout of 0, too."""
-        if not self.timeout:
-            text = f"lock {self.name!r}: can't extend it, as it has no timeout"
-            raise self._error("LockNotOwnedError", text)
-        return self._seconds(additional_time, "additional_time")
+    def _is_released_by_library(self) -> bool:
+        """Whether the library's script releases. Waiters then notice it by polling."""
+        if self._is_fake or self._has_own_script("release"):
+            return True
+        return not self._has_own_client and bool(own_method(self._theirs, "evalsha"))
 
-    def _extended(self, token: str, was_held: object) -> Literal[True]:
-        """Ends an extension. The lease of this process would end too early, so it is given up."""
-        if not was_held:
+    def _is_changed_by_library(self, action: str) -> bool:
+        """Whether the library's script changes the expiry, as in the installed version.
+
+        Only a `client` of fencelock needs the engine, as it may have another server or prefix.
+        """
+        return not self._has_own_client or self._has_own_script(action)
+
+    def _may_be_lease(self) -> bool:
+        """Whether the token may be that of a lease, such as one of an earlier release's drop-in.
+
+        The server cuts a lease to its TTL, also after the library has extended it. So the engine
+        first adds 0 s, which turns a lease into a lock with a fixed expiry.
+        """
+        token = self._encoded(self.local.token)
+        return not self._is_fake and token.startswith(_TOKEN_PREFIX) and not self._holding(token)
+
+    def _refuse_renewed(self) -> None:
+        """Refuses to extend a renewed lock, as the library does for a key without an expiry."""
+        holding = self._holding(self._encoded(self.local.token))
+        if holding is not None and holding.is_renewed:
+            raise self._no_expiry()
+
+    def _no_expiry(self) -> Exception:
+        text = f"lock {self.name!r}: can't extend it, as it has no timeout"
+        return self._error("LockNotOwnedError", text)
+
+    def _extension(self, left: float | None, given: object, replaces: bool) -> tuple[int, float]:
+        """Returns the engine's action for `extend`, on a lock that lasts `left` seconds."""
+        if left is None:
             raise self._not_owned("extend")
-        if (holding := holdings.find(token.encode())) is not None:
-            holding.leave_to_expire()
+        if left == math.inf:
+            raise self._no_expiry()
+        time = int(self._seconds(given, "additional_time") * 1000) / 1000
+        # As in redis-py 8.2, a time that would end the lock changes nothing.
+        if (time if replaces else left + time) <= 0:
+            return CHECK, 0
+        return SET if replaces else ADD, time
+
+    def _confirmed(self, left: float | None, action: str) -> Literal[True]:
+        if left is None:
+            raise self._not_owned(action)
         return True
-
-    def _is_owned(self, seen: Inspection) -> bool:
-        token, holder = _bytes(self.local.token), seen.holder
-        if holder is None or not token:
-            return False
-        if (holding := holdings.find(token)) is not None:
-            return holder.fence == holding.native.fence
-        # PostgreSQL has another hash than the other backends.
-        hashes = hashlib.sha1(token, usedforsecurity=False), hashlib.sha256(token)
-        return any(one.hexdigest().startswith(holder.id) for one in hashes)
-
-
-def remaining(seen: Inspection) -> float:
-    """Returns how many seconds the server keeps a lock."""
-    return (seen.holder and seen.holder.remaining) or 0
-
-
-def _bytes(token: object) -> bytes:
-    if isinstance(token, str):
-        return token.encode(errors="replace")
-    return bytes(token) if isinstance(token, (bytes, bytearray, memoryview)) else b""

@@ -5,5 +5,6 @@
 - Django's own cache: `"BACKEND": "fencelock.django.cache.RedisCache"`
 
 Locks use the cache's server, and the keys of the cache's own locks. For other options, set
-`"FENCELOCK_CLIENT": fencelock.connect(..., lazy=True)` beside `"BACKEND"`.
+`"FENCELOCK_CLIENT": fencelock.connect(..., lazy=True)` beside `"BACKEND"`. There,
+`"FENCELOCK_RENEW": True` renews locks without a timeout, so that they end with their process.
 """

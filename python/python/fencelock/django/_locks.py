@@ -9,8 +9,6 @@ from fencelock._drop_in.base import Base
 
 LockT = TypeVar("LockT", bound=Base[Any])
 
-SETTING: Final = "FENCELOCK_CLIENT"
-
 _OPTIONS: Final = (
     "timeout",
     "sleep",
@@ -21,7 +19,15 @@ _OPTIONS: Final = (
 )
 
 
+def keywords(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the lock's keywords that a cache's settings give."""
+    return {
+        "client": settings.get("FENCELOCK_CLIENT"),
+        "renew": settings.get("FENCELOCK_RENEW", False),
+    }
+
+
 def replaced(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
     """Returns a lock of this class with the same client, name and options."""
     options = {name: getattr(lock, name) for name in _OPTIONS if hasattr(lock, name)}
-    return kind(getattr(lock, kind._library), lock.name, client=settings.get(SETTING), **options)
+    return kind(getattr(lock, kind._library), lock.name, **keywords(settings), **options)

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.core.cache.backends import redis
 
-from fencelock.django._locks import SETTING
+from fencelock.django._locks import keywords
 from fencelock.redis import Lock
 
 __all__ = ["RedisCache"]
@@ -18,7 +18,7 @@ class RedisCache(redis.RedisCache):
     def __init__(self, server: str | list[str], params: dict[str, Any]) -> None:
         """Takes the cache's `LOCATION` and settings. Django calls it."""
         super().__init__(server, params)
-        self._fencelock = params.get(SETTING)
+        self._fencelock = keywords(params)
 
     def lock(self, key: str, version: int | None = None, *args: Any, **options: Any) -> Lock:
         """Describes a lock on the cache's first server. Nothing is sent.
@@ -31,4 +31,4 @@ class RedisCache(redis.RedisCache):
         """
         key = self.make_and_validate_key(key, version=version)
         theirs = self._cache.get_client(key, write=True)
-        return Lock(theirs, key, *args, client=self._fencelock, **options)
+        return Lock(theirs, key, *args, **(self._fencelock | options))

@@ -14,8 +14,9 @@ class Lock(Blocking, _Theirs):
     Arguments, methods and errors are those of valkey-py. The key is the same, so the two locks
     exclude each other. Locks with the same server and login share one client of fencelock.
 
-    A lock with a `timeout` of up to 24 h is not renewed, and outlasts its process. A lock without
-    one is renewed until its release or the end of the process. It ends 30 s after a crash.
+    A lock is not renewed, and outlasts its process. Without a `timeout`, it has no expiry. With the
+    keyword `renew=True`, a lock without a timeout is renewed instead: it ends with its process, or
+    30 s after the start of a crash, a pause or an outage.
 
     On fakeredis, valkey-py's own lock takes the key, and `fence` still grows.
 
