@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import gc
 import logging
 import pickle
 import sys
@@ -45,6 +46,33 @@ def test_acquire_takes_and_keeps(name: str, raw: redis.Redis) -> None:
     assert lock.release() is True
     assert raw.get(name) is None
     assert lock.lease is None
+
+
+def test_the_lock_outlasts_its_object(name: str, client: fencelock.Client) -> None:
+    assert DistributedLock(name, ttl=0.6).acquire()
+    gc.collect()
+    with pytest.raises(fencelock.AcquireTimeoutError):
+        in_thread(lambda: client.lock(name).acquire(timeout=1))
+    assert DistributedLock(name).release()
+    assert not client.inspect(name).holders
+    assert all(key[2] != name for key in _distributed._acquired)
+
+
+def test_only_its_holder_releases_a_lock_whose_object_is_gone(name: str) -> None:
+    lock, failed = DistributedLock(name), DistributedLock(name)
+    assert lock.acquire()
+    with pytest.raises(fencelock.NotHeldError):
+        DistributedLock(name).release()
+    del lock
+    gc.collect()
+    assert not failed.acquire(blocking=False)
+    for release in (failed.release, lambda: in_thread(DistributedLock(name).release)):
+        with pytest.raises(fencelock.NotHeldError):
+            release()
+    assert DistributedLock(name).release()
+    assert DistributedLock(name, thread_local=False).acquire()
+    gc.collect()
+    assert in_thread(DistributedLock(name, thread_local=False).release)
 
 
 def test_acquire_raises_after_the_blocking_timeout(name: str) -> None:

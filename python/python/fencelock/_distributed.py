@@ -7,13 +7,13 @@ import sys
 import threading
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from fencelock import _events, _green, _hints, _native, _servers
 from fencelock._no_gil import NO_GIL
 from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, seconds, url_text
 from fencelock._redis_clients import RedisClient, Server, library_of
-from fencelock._scopes import Entries, Origin, Place, here, surrounding, would_deadlock
+from fencelock._scopes import Entries, Key, Origin, Place, here, surrounding, would_deadlock
 from fencelock.client import Client
 from fencelock.errors import (
     InvalidArgumentError,
@@ -48,6 +48,35 @@ class _PerThread(threading.local):
     place: Place | None = None
 
 
+class _Owners:
+    """The leases of one `DistributedLock`. That of a thread or greenlet is dropped at its end."""
+
+    __slots__ = ("_of_greenlets", "_of_thread", "_thread_local")
+
+    def __init__(self, thread_local: bool) -> None:
+        self._thread_local = thread_local
+        self._of_thread: _PerThread | _Own = _PerThread() if thread_local else _Own()
+        self._of_greenlets: WeakKeyDictionary[object, _Own] = WeakKeyDictionary()
+
+    def of_caller(self) -> _PerThread | _Own:
+        greenlet = _green.greenlet() if self._thread_local else None
+        if greenlet is None:
+            return self._of_thread
+        return self._of_greenlets.setdefault(greenlet, _Own())
+
+
+_acquired: dict[Key, tuple[int, ref[DistributedLock], _Owners]] = {}
+"""The fence, the object and the leases of each held lock, so that a lease outlasts its object."""
+
+
+def _release(lease: Lease) -> None:
+    key = lease._lock._key
+    # After a loss, the entry may be that of a later holder.
+    if (entry := _acquired.get(key)) is not None and entry[0] == lease.fence:
+        _acquired.pop(key, None)
+    lease._leave()
+
+
 class _Entered:
     """The lease of a `with`, and its place."""
 
@@ -65,7 +94,8 @@ class DistributedLock:
     """A lock with the methods of `threading.Lock`, for all processes and hosts that use its name.
 
     `acquire()` holds the lock until `release()`, and renews the lease in the background. After a
-    wait without success, `acquire()` raises an error and never returns False.
+    wait without success, `acquire()` raises an error and never returns False. The object need not
+    be kept: once it is gone, the same thread or task can release by a new one of the same name.
 
     Only the thread that acquired can release. So a `finally: release()` after a timeout can't
     release the lock of another thread. A `with` releases its own lease in any thread. With gevent
@@ -141,17 +171,14 @@ class DistributedLock:
         """Makes the state that belongs to this process."""
         self._used = self._client or _servers.shared(Client, self._server or _server(self._url))
         self._lock = self._describe()
-        self._of_thread: _PerThread | _Own = _PerThread() if self._thread_local else _Own()
-        self._of_greenlets: WeakKeyDictionary[object, _Own] = WeakKeyDictionary()
+        self._owners = _Owners(self._thread_local)
+        self._has_tried = False
         self._entries: Entries[_Entered] = Entries(self.lock_name)
 
     @property
     def _own(self) -> _PerThread | _Own:
         """The place of the caller's lease."""
-        greenlet = _green.greenlet() if self._thread_local else None
-        if greenlet is None:
-            return self._of_thread
-        return self._of_greenlets.setdefault(greenlet, _Own())
+        return self._owners.of_caller()
 
     def _describe(self) -> Lock:
         return self._used.lock(self.lock_name, ttl=self._ttl, group=self._group)
@@ -232,7 +259,8 @@ class DistributedLock:
         limit = self._limit
         if blocking is not True or timeout is not None or blocking_timeout is not None:
             limit = self._chosen_limit(blocking, timeout, blocking_timeout)
-        own, caller, lock = self._own, here(), self._current()
+        own, caller, lock, this = self._own, here(), self._current(), ref(self)
+        self._has_tried = True
         # A web framework may have entered for another request on this thread, which can wait.
         # A lease that any thread may release is no reason not to wait.
         if self._thread_local and own.lease is not None and own.lease in surrounding():
@@ -249,6 +277,7 @@ class DistributedLock:
         else:
             return False
         own.lease, own.place = lease, caller
+        _acquired[lock._key] = lease._native.fence, this, self._owners
         return True
 
     def _chosen_limit(
@@ -298,10 +327,23 @@ class DistributedLock:
             UnavailableError: The server did not confirm the release. It is repeated in the
                 background until the lease ends.
         """
-        own, lease = self._own, self._held("release once")
+        own = self._own if self._has_tried else self._of_discarded() or self._own
+        lease = own.lease or self._held("release once")
         own.lease = None
-        lease._leave()
+        _release(lease)
         return True
+
+    def _of_discarded(self) -> _PerThread | _Own | None:
+        """Returns the place of a lease that the caller acquired by an object which is gone.
+
+        Only an object that has never tried to acquire may release it. Otherwise, a
+        `finally: release()` after a timeout would release the lock of an outer caller.
+        """
+        entry = _acquired.get(self._current()._key)
+        if entry is None or entry[1]() is not None:
+            return None
+        own, is_shared = entry[2].of_caller(), not (self._thread_local or entry[2]._thread_local)
+        return own if is_shared or own.place == here() else None
 
     def __enter__(self) -> Self:
         """Acquires the lock, as `acquire()`."""
@@ -346,7 +388,7 @@ class DistributedLock:
         if own.lease is entered.lease or self._is_taken_anew(own, entered):
             self.release()
         elif entered.lease is not None:
-            entered.lease._leave()
+            _release(entered.lease)
 
     def _is_taken_anew(self, own: _PerThread | _Own, entered: _Entered) -> bool:
         """Whether the body of a `with` has released the lock and acquired it again."""
@@ -368,7 +410,7 @@ class DistributedLock:
     def __getstate__(self) -> dict[str, Any]:
         """Pickles the options (the URL with its password), never the lease."""
         state = self.__dict__.copy()
-        for key in ("_used", "_lock", "_of_thread", "_of_greenlets", "_entries"):
+        for key in ("_used", "_lock", "_owners", "_has_tried", "_entries"):
             del state[key]
         return state
 
