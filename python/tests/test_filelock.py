@@ -150,6 +150,36 @@ def test_a_cancelled_task_leaves_nothing(path: Path, client: fencelock.Client) -
     asyncio.run(asyncio.wait_for(main(), LIMIT))
 
 
+@pytest.mark.parametrize("store", ["a.txt/locks.db", "a.txt", "."])
+def test_without_a_store_the_systems_lock_excludes(
+    store: str, path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def in_asyncio() -> None:
+        async with AsyncFileLock(path):
+            with pytest.raises(filelock.Timeout):
+                filelock.FileLock(path).acquire(timeout=0)
+
+    (tmp_path / "a.txt").write_text("no store" * 1000)
+    monkeypatch.setenv("FENCELOCK_URL", f"file:{tmp_path / store}")
+    with FileLock(path) as lock:
+        for kind in (FileLock, filelock.FileLock):
+            with pytest.raises(filelock.Timeout):
+                kind(path).acquire(timeout=0.01)
+        with pytest.raises(fencelock.UnsupportedError, match="FENCELOCK_URL"):
+            _ = lock.fence
+        assert not hasattr(lock, "fence")
+    asyncio.run(in_asyncio())
+    FileLock(path).acquire(timeout=0)
+    gc.collect()
+    filelock.FileLock(path).acquire(timeout=0)
+
+
+def test_the_errors_of_a_given_client_are_raised(path: Path, client: fencelock.Client) -> None:
+    client.close()
+    with pytest.raises(fencelock.ClosedError):
+        FileLock(path, client=client).acquire()
+
+
 FORK = """
 import os, sys
 sys.modules["filelock"] = None

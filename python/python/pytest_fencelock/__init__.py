@@ -113,7 +113,7 @@ def fencelock_url(pytestconfig: pytest.Config, _fencelock_operator: Client) -> I
     # A `FileLock` also has the system's lock, which the store can't free.
     if (files := sys.modules.get("fencelock.filelock._holds")) is not None:
         for hold in files.held.copy().values():
-            if hold.lease._lock._key[1] + hold.lease.name in names:
+            if hold.lease and hold.lease._lock._key[1] + hold.lease.name in names:
                 hold.unlock()
     for name in sorted(names):
         _fencelock_operator.force_release(name)

@@ -4,7 +4,8 @@ A holder has two locks: a lease in a `file:` store, and then the system's lock o
 which filelock takes, too. So both packages exclude each other, as do users of different stores.
 Waiters of one store are served in turn, without polling.
 
-The store is the user's own, unless `FENCELOCK_URL` is a `file:` or `memory:` URL.
+The store is the user's own, unless `FENCELOCK_URL` is a `file:` or `memory:` URL. If it can't
+be used, as without a home, a holder has only the system's lock, and no fencing token.
 """
 
 from typing import TYPE_CHECKING

@@ -88,23 +88,32 @@ class AsyncFileLock(BaseFileLock):
 
     async def _take(self, wait: Wait) -> None:
         path = self._path(wait)
-        client = cast("Client", self._client or _holds.default_client(Client))
-        lock = client.lock(_holds.lock_name(path))
         while True:
+            lease = await self._queue(path, wait)
             try:
-                lease = await lock.acquire(wait.in_queue())
-            except AcquireTimeoutError:
-                wait.check()
-                continue
-            try:
-                while lease.is_held():
+                while lease is None or lease.is_held():
                     if self._try_file(path, lease):
                         return
                     wait.check()
                     await asyncio.sleep(wait.pause())
             finally:
-                if not self.is_locked:
+                if lease is not None and not self.is_locked:
                     await _release(lease)
+
+    async def _queue(self, path: str, wait: Wait) -> Lease | None:
+        """Waits for the lease of a path. Returns None if the default store can't be used."""
+        name = _holds.lock_name(path)
+        while True:
+            try:
+                if self._client is not None:
+                    return await cast("Client", self._client).lock(name).acquire(wait.in_queue())
+                lock = _holds.without_retries(_holds.default_client(Client).lock(name))
+                return await lock.acquire(wait.in_queue())
+            except AcquireTimeoutError:
+                wait.check()
+            except FencelockError as error:
+                self._do_without_store(error)
+                return None
 
     async def release(self, force: bool = False) -> None:
         """Releases the lock, as `FileLock.release` does. A cancelled call still frees it."""

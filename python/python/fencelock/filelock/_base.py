@@ -16,7 +16,13 @@ from weakref import WeakValueDictionary, finalize
 from fencelock import _forks
 from fencelock._scopes import here
 from fencelock._shared import ClientBase, LeaseBase
-from fencelock.errors import InvalidArgumentError, NotHeldError, WouldDeadlockError
+from fencelock.errors import (
+    FencelockError,
+    InvalidArgumentError,
+    NotHeldError,
+    UnsupportedError,
+    WouldDeadlockError,
+)
 from fencelock.filelock import _holds, _system
 from fencelock.filelock._holds import Hold
 from fencelock.filelock._waits import Wait, flag, interval, number
@@ -109,7 +115,8 @@ class BaseFileLock(metaclass=_Singletons):
         fallback_to_soft: Without effect: a file system without locks raises an `OSError`.
         preserve_lock_file: Without effect: the file is always kept.
         on_acquired: A function that is called with the descriptor of the locked file.
-        client: The client whose store has the queue and the fencing tokens.
+        client: The client whose store has the queue and the fencing tokens. Its errors are raised,
+            while a default store that can't be used leaves the system's lock alone.
 
     Raises:
         TypeError: An argument has a wrong type.
@@ -234,10 +241,16 @@ class BaseFileLock(metaclass=_Singletons):
 
         Raises:
             NotHeldError: The lock is not held.
+            UnsupportedError: The store could not be used, so only the system's lock is held.
         """
         hold = self._state.hold
         if hold is None or not hold.count:
             raise _NotLockedError(f"lock {self._lock_file!r}: read its fence while it is held")
+        if hold.lease is None:
+            raise _NoStoreError(
+                f"lock {self._lock_file!r}: it has no fencing token, as the store can't be used; "
+                "set FENCELOCK_URL to a file: URL in a writable folder on a local disk"
+            )
         return hold.lease.fence
 
     def _is_for(self, path: str) -> bool:
@@ -280,19 +293,25 @@ class BaseFileLock(metaclass=_Singletons):
             raise WouldDeadlockError(
                 f"Deadlock: this thread or task holds {self._lock_file!r} by another object; "
                 "use one object, or is_singleton=True",
-                lock=hold.lease.name,
+                lock=_holds.lock_name(path),
             )
         folder = os.path.dirname(path)
         if folder and not os.path.isdir(folder):
             os.makedirs(folder, exist_ok=True)
         return path
 
-    def _try_file(self, path: str, lease: LeaseBase) -> bool:
-        """Locks the file under a lease. Returns whether the lock is now held."""
+    def _do_without_store(self, error: FencelockError) -> None:
+        """Raises the store's error, unless the system's lock alone may serve."""
+        if self._client is not None or isinstance(error, WouldDeadlockError):
+            raise error
+        _holds.log_failure(error)
+
+    def _try_file(self, path: str, lease: LeaseBase | None) -> bool:
+        """Locks the file, under a lease if there is one. Returns whether the lock is now held."""
         descriptor = _system.try_lock(path, self._mode)
         if descriptor is None:
             return False
-        if not lease.is_held():
+        if lease is not None and not lease.is_held():
             # A later lease may have had the file meanwhile, and fencing tokens must not fall.
             _system.unlock(descriptor)
             return False
@@ -324,6 +343,10 @@ class BaseFileLock(metaclass=_Singletons):
 
 class _NotLockedError(NotHeldError, AttributeError):
     """It is an `AttributeError`, too, as mocks and debuggers read all attributes of a lock."""
+
+
+class _NoStoreError(UnsupportedError, AttributeError):
+    """It is an `AttributeError` for the same reason."""
 
 
 def count_as_filelocks(kind: type) -> None:

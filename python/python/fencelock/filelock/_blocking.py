@@ -65,7 +65,7 @@ class FileLock(BaseFileLock, contextlib.ContextDecorator):
             WouldDeadlockError: This thread holds the file by another object. It is a
                 `RuntimeError`.
             OSError: The file can't be opened or locked.
-            FencelockError: The store can't be used.
+            FencelockError: The store of the given `client` can't be used.
         """
         if poll_intervall is not None:
             warnings.warn("use poll_interval instead of poll_intervall", DeprecationWarning, 2)
@@ -88,23 +88,32 @@ class FileLock(BaseFileLock, contextlib.ContextDecorator):
 
     def _take(self, wait: Wait) -> None:
         path = self._path(wait)
-        client = cast("Client", self._client or _holds.default_client(Client))
-        lock = client.lock(_holds.lock_name(path))
         while True:
+            lease = self._queue(path, wait)
             try:
-                lease = lock.acquire(wait.in_queue())
-            except AcquireTimeoutError:
-                wait.check()
-                continue
-            try:
-                while lease.is_held():
+                while lease is None or lease.is_held():
                     if self._try_file(path, lease):
                         return
                     wait.check()
                     time.sleep(wait.pause())
             finally:
-                if not self.is_locked:
+                if lease is not None and not self.is_locked:
                     _release(lease)
+
+    def _queue(self, path: str, wait: Wait) -> Lease | None:
+        """Waits for the lease of a path. Returns None if the default store can't be used."""
+        name = _holds.lock_name(path)
+        while True:
+            try:
+                if self._client is not None:
+                    return cast("Client", self._client).lock(name).acquire(wait.in_queue())
+                lock = _holds.without_retries(_holds.default_client(Client).lock(name))
+                return lock.acquire(wait.in_queue())
+            except AcquireTimeoutError:
+                wait.check()
+            except FencelockError as error:
+                self._do_without_store(error)
+                return None
 
     def release(self, force: bool = False) -> None:
         """Counts a release, and frees the lock at the last one. Without a hold, it does nothing.

@@ -1,30 +1,58 @@
-"""A lock file that this process holds: by a lease, and by the system's lock."""
+"""A lock file that this process holds: by the system's lock, and by a lease if it has a store."""
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
+import logging
 import os
 import threading
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from fencelock import _native, _servers
+from fencelock import _events, _native, _servers
 from fencelock._redis_clients import Server
 from fencelock._scopes import Place
-from fencelock._shared import ClientBase, LeaseBase
+from fencelock._shared import ClientBase, LeaseBase, LockBase
 from fencelock.errors import FencelockError
 from fencelock.filelock import _system
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
+LockT = TypeVar("LockT", bound=LockBase[Any])
 
 held: dict[str, Hold] = {}
 """The holds of this process, by their paths."""
 
+_logged: set[str] = set()
+"""The URLs of the stores whose failure the log has."""
+
+
+def _store_url() -> str:
+    """A server is not used, as a path belongs to one machine."""
+    url = os.environ.get(_native.URL_VARIABLE, "")
+    return url if url.startswith(("file:", "memory:")) else "file:"
+
 
 def default_client(kind: type[ClientT]) -> ClientT:
-    """Returns the client of the store. A server is not used, as a path belongs to one machine."""
-    url = os.environ.get(_native.URL_VARIABLE, "")
-    return _servers.shared(kind, Server(url if url.startswith(("file:", "memory:")) else "file:"))
+    """Returns the client of the store."""
+    return _servers.shared(kind, Server(_store_url()))
+
+
+def without_retries(lock: LockT) -> LockT:
+    """Makes a new lock fail at once if its store can't be used."""
+    lock._native = lock._native.for_drop_in(None, None, 0, None)
+    return lock
+
+
+def log_failure(error: FencelockError) -> None:
+    """Logs once that the store can't be used. It is a warning only if the user chose the store."""
+    if (url := _store_url()) not in _logged:
+        _logged.add(url)
+        _events.logger.log(
+            logging.INFO if url == "file:" else logging.WARNING,
+            "FileLock uses the system's lock alone, without a queue and fencing tokens: %s",
+            error,
+            extra=_events.about(error.lock),
+        )
 
 
 def resolve(lock_file: str) -> str:
@@ -43,7 +71,7 @@ def lock_name(path: str) -> str:
 class Hold:
     """The system's lock keeps others out, also after a long pause has ended the lease."""
 
-    def __init__(self, path: str, lease: LeaseBase, descriptor: int, place: Place) -> None:
+    def __init__(self, path: str, lease: LeaseBase | None, descriptor: int, place: Place) -> None:
         self.path = path
         self.lease = lease
         self.descriptor = descriptor
@@ -61,7 +89,8 @@ class Hold:
             _system.unlock(self.descriptor)
         except BaseException:
             # After Ctrl-C, the caller does not get to release the lease.
-            self.lease._native.give_back()
+            if self.lease is not None:
+                self.lease._native.give_back()
             raise
 
 
@@ -74,7 +103,8 @@ def free(holds: set[Hold], *, of_live_threads: bool) -> None:
                 holds.remove(hold)
                 if hold.count:
                     hold.unlock()
-                    hold.lease._native.release()
+                    if hold.lease is not None:
+                        hold.lease._native.release()
 
 
 def _forget() -> None:
