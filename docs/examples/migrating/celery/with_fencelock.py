@@ -86,6 +86,15 @@ class WithoutServer(unittest.TestCase):
         self.assertEqual([task.delay(1).get() for task in self.tasks], [True, True])
         self.assertEqual([task.delay(1, True).get() for task in self.tasks], [True, True])
 
+    def test_a_backend_without_redis_runs_the_task_without_a_lease(self) -> None:
+        self.backend.redis = None
+        for task in self.tasks:
+            # A worker's request is neither direct nor eager.
+            task.push_request(called_directly=False)
+            self.addCleanup(task.pop_request)
+            with self.assertLogs("fencelock", "WARNING"):
+                self.assertFalse(task(1))
+
     def test_fakeredis_and_arguments_that_are_no_json(self) -> None:
         self.backend.redis = fakeredis.FakeRedis()
         for task in self.tasks:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 
-from fencelock import _native, _servers
+from fencelock import _events, _native, _servers
 from fencelock._redis_clients import Server, is_fake
 from fencelock.celery import LockedTask, WhenLocked
 from fencelock.client import Client
+from fencelock.errors import InvalidArgumentError
 
 
 class QueuedTask(LockedTask):
@@ -19,6 +20,7 @@ class QueuedTask(LockedTask):
 
     when_locked: WhenLocked = "wait"
     _refused_options = ()
+    _has_warned = False
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
@@ -30,8 +32,20 @@ class QueuedTask(LockedTask):
         # library's backend may be a mock or a file, so they lock only on a server that is named.
         if self.request.called_directly or self._is_nested():
             return False
-        has_server = self.lock_client is not None or os.environ.get(_native.URL_VARIABLE)
-        return bool(has_server) or not self.request.is_eager
+        if self.lock_client is not None or os.environ.get(_native.URL_VARIABLE):
+            return True
+        return not self.request.is_eager and self._has_usable_backend()
+
+    def _has_usable_backend(self) -> bool:
+        """Whether the library's backend can keep a lease. Otherwise its own key protects alone."""
+        try:
+            self._default_client()
+        except InvalidArgumentError as error:
+            if not self._has_warned:
+                self._has_warned = True
+                _events.logger.warning("task %s runs without a lease: %s", self.name, error)
+            return False
+        return True
 
     def _text_without_json(
         self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception
