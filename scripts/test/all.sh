@@ -104,6 +104,7 @@ run "fuzzing, ten seconds a target" scripts/test/fuzz.sh 10
 run "the fuzzer: clippy" cargo clippy --quiet --locked -p fencelock-fuzz --features fuzzer -- -D warnings
 run "the C library's handles, every interleaving" cargo test --locked -p fencelock-interleavings
 run "an idle client on PostgreSQL" cargo test --locked --workspace --test engine -- --ignored postgres::
+run "Python with celery-redbeat and dogpile.cache" scripts/test/python-applications.sh
 run "Ruby with Rails and Sidekiq" scripts/test/ruby-drop-ins.sh
 run "the JVM packages with other libraries" scripts/test/jvm-libraries.sh
 run "migrating: the examples, and other libraries' tests" "$VENV/bin/python" -m pytest -q conformance/docs/test_migrating.py
