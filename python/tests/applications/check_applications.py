@@ -61,6 +61,7 @@ def test_dogpile_creates_a_value_once(timeout: int | None, url: str, raw: Any) -
     def get(_number: int) -> object:
         # Each caller has a region of its own, as each process has, so only Redis excludes them.
         options = {"url": url, "distributed_lock": True, "lock_timeout": timeout}
+        options["thread_local_lock"] = False
         region = make_region().configure("dogpile.cache.redis", arguments=options)
         client = region.backend.writer_client
         client.lock = functools.partial(client.lock, lock_class=fencelock.redis.Lock)
