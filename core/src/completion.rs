@@ -117,16 +117,29 @@ fn begin_acquire(
     begun.map(|call| Doing::Call(call).into()).map_err(|error| error.at(wanted.name()))
 }
 
+/// The terms for what is left of an acquire's timeout.
+fn remaining_terms(timeout: Option<Duration>, began: Moment) -> Terms {
+    // Zero would make a single attempt, which has all the time of an answer.
+    let left = |time: Duration| {
+        time.saturating_sub(Moment::now().since(began)).max(time.min(Duration::from_millis(1)))
+    };
+    terms(lock::patience(timeout.map(left)), Counted::Rest(began))
+}
+
 /// Makes a single attempt again that took too long for its thread. The first one may hold the lock
 /// until the server has its withdrawal, and this one would find the lock taken.
-async fn attempt_behind_withdrawal(wanted: Lock, began: Moment) -> Result<Lease> {
+async fn attempt_behind_withdrawal(
+    wanted: Lock,
+    timeout: Option<Duration>,
+    began: Moment,
+) -> Result<Lease> {
     let description = &wanted.0.description;
     if let Ok(session) = description.shared.session() {
         let limit = session.response_timeout / 2;
         // A server that is silent for so long fails the attempt, too.
         let _ = tokio::time::timeout(limit, session.backend.until_withdrawn()).await;
     }
-    let lease = acquire_one(description, terms(machine::ONCE, Counted::Rest(began))).await;
+    let lease = acquire_one(description, remaining_terms(timeout, began)).await;
     lease
         .and_then(|lease| lease.map(Lease).ok_or_else(busy))
         .map_err(|error| error.at(wanted.name()))
@@ -255,6 +268,7 @@ impl Lock {
         let description = &self.0.description;
         let at = |error: Error| error.at(&description.lock.name);
         let (since, patience) = (Moment::now(), lock::patience(timeout));
+        let queues_at_once = patience.waits() && !description.lock.options.tries_first();
         if self.0.can_attempt_on_thread() {
             match begin_here(description, patience, &mut a_moment_passed()).map_err(at)? {
                 Ok(Ok(Some(lease))) if lease.accept() => return Ok(Started::Done(Lease(lease))),
@@ -264,9 +278,9 @@ impl Lock {
                         .map(Started::Begun);
                 }
                 Ok(Ok(None)) => return Err(at(busy())),
-                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && patience.waits() => {}
+                Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && queues_at_once => {}
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {
-                    return begin(attempt_behind_withdrawal(self.clone(), since), done())
+                    return begin(attempt_behind_withdrawal(self.clone(), timeout, since), done())
                         .map(Started::Begun);
                 }
                 Ok(Err(error)) => return Err(at(error)),
@@ -280,12 +294,7 @@ impl Lock {
                 }
             }
         }
-        // Zero would make a single attempt, which has all the time of an answer.
-        let left = |time: Duration| {
-            time.saturating_sub(Moment::now().since(since)).max(time.min(Duration::from_millis(1)))
-        };
-        let terms = terms(lock::patience(timeout.map(left)), Counted::Rest(since));
-        self.begin_on_terms(event_loop, terms, done()).map(Started::Begun)
+        self.begin_on_terms(event_loop, remaining_terms(timeout, since), done()).map(Started::Begun)
     }
 
     /// The lock, if it lingers in this client and nobody uses it at the moment: for callers to whom even a turn of
