@@ -23,7 +23,7 @@ fn start(
 ) -> Result<(Arc<Session>, Option<Own>)> {
     check_name(shared.prefix(), request.name)?;
     let request = TokenRequest { min_replicas: shared.min_replicas, ..request };
-    let session = shared.session()?;
+    let session = shared.session_even_if_closing()?;
     let mut state = session.state();
     let call = state.next_call();
     state.machine.act_on_token(call, request, Moment::now()).map_err(|e| e.at(request.name))?;

@@ -550,7 +550,7 @@ impl Lease {
     /// stays taken even if the process ends. This is for a job that must not begin again sooner.
     ///
     /// The lock never becomes free before the lease would have ended. On `ZooKeeper` it becomes
-    /// free exactly then.
+    /// free exactly then. Zero does not renew the lease, and leaves its expiry as it is.
     ///
     /// # Errors
     ///

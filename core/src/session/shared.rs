@@ -76,6 +76,11 @@ impl Shared {
         }
     }
 
+    /// As [`session`](Self::session), for a call that the machine allows during the grace.
+    pub(crate) fn session_even_if_closing(&self) -> Result<Arc<Session>> {
+        self.session().or_else(|error| self.session.load().get().cloned().ok_or(error))
+    }
+
     pub(crate) fn prefix(&self) -> &str {
         self.options.prefix.as_deref().unwrap_or("")
     }

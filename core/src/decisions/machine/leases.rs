@@ -596,8 +596,10 @@ impl Machine {
     /// Ends a held lease, and leaves its lock taken for so long: [`Event::Done`] or [`Event::Failed`].
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn let_lapse_for(&mut self, lease: u32, call: u32, keep: Duration, now: Moment) {
+        // Zero sends no renewal, which would undo a shorter expiry that the owner token has set.
+        let keep = (!keep.is_zero()).then(|| keep.min(MAX_TTL));
         match self.check(lease, now) {
-            Ok(()) => self.let_lapse(lease, Some(call), Some(keep.min(MAX_TTL))),
+            Ok(()) => self.let_lapse(lease, Some(call), keep),
             Err(error) => self.fail(call, error),
         }
     }

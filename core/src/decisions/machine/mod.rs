@@ -285,8 +285,16 @@ impl Machine {
 
     /// The same for this caller: while leases may go on, their jobs may be noted as done.
     fn check_open_for(&self, caller: Caller) -> Result<()> {
+        match caller {
+            Caller::Mark(_) => self.check_open_for_holders(),
+            _ => self.check_open(),
+        }
+    }
+
+    /// As [`check_open`](Self::check_open), but passes during the grace, in which holders finish their work.
+    fn check_open_for_holders(&self) -> Result<()> {
         let may_go_on = self.closing.as_ref().is_some_and(Closing::lets_leases_go_on);
-        if may_go_on && matches!(caller, Caller::Mark(_)) { Ok(()) } else { self.check_open() }
+        if may_go_on { Ok(()) } else { self.check_open() }
     }
 
     fn fail(&mut self, call: u32, error: Error) {

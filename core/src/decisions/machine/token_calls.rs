@@ -185,7 +185,7 @@ impl Machine {
         now: Moment,
     ) -> Result<()> {
         self.now = now;
-        self.check_open()?;
+        self.check_open_for_holders()?;
         if self.expiries == ExpirySupport::Session {
             return Err(Error::new(
                 ErrorKind::Unsupported,
