@@ -50,7 +50,7 @@ public object Fencelock {
      */
     @JvmSynthetic
     public suspend fun connect(redis: Any?, options: ClientOptions = ClientOptions()): Client =
-        targetOf(redis, options).let { (url, completed) -> connect(url, completed) }
+        endpointOf(redis, options).let { connect(it.url, it.loadOptions()) }
 
     /** Connects to the server of another library's client as [connect], and blocks the thread. */
     @JvmStatic

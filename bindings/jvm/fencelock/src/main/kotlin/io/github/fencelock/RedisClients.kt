@@ -1,6 +1,7 @@
 package io.github.fencelock
 
 import io.github.fencelock.clients.RedisServer
+import io.github.fencelock.clients.Stores
 import io.github.fencelock.clients.isA
 import io.github.fencelock.clients.jedisServer
 import io.github.fencelock.clients.lettuceServer
@@ -10,17 +11,26 @@ import io.github.fencelock.generated.ClientSettings
 import java.time.Duration
 import java.util.concurrent.ConcurrentHashMap
 
+/** A server, and how to connect to it. */
+internal class Endpoint(val url: String, private val given: ClientOptions, private val stores: Stores = Stores()) {
+    /** Equal for endpoints that may share a client. */
+    val key: Triple<String, ClientSettings, Stores> get() = Triple(url, given.settings, stores)
+
+    /** Loads the stores, which takes tens of ms. */
+    fun loadOptions(): ClientOptions = stores.addTo(given)
+}
+
 /**
  * Makes a URL and options of another library's Redis client. It does so by reflection: fencelock then needs none of
  * these libraries, and works with versions whose classes have moved.
  */
-internal fun targetOf(redis: Any?, options: ClientOptions): Pair<String, ClientOptions> {
-    if (redis is String) return redis to options
+internal fun endpointOf(redis: Any?, options: ClientOptions): Endpoint {
+    if (redis is String) return Endpoint(redis, options)
     val server = redis?.let(::serverOf) ?: throw InvalidArgumentException(
         "fencelock can't connect by ${redis?.javaClass?.name}; pass a URL, a client of Lettuce, Jedis or Redisson, " +
             "or Spring's RedisConnectionFactory",
     )
-    return server.url() to server.complete(options)
+    return Endpoint(server.url(), server.withPrefix(options), server.tls?.storesFor(options) ?: Stores())
 }
 
 private fun serverOf(redis: Any): RedisServer? = when {
@@ -31,14 +41,15 @@ private fun serverOf(redis: Any): RedisServer? = when {
     else -> null
 }
 
-private val sharedClients = ConcurrentHashMap<Pair<String, ClientSettings>, Client>()
+private val sharedClients = ConcurrentHashMap<Triple<String, ClientSettings, Stores>, Client>()
 
 /** Returns the process's one client for this server, login and options. */
 internal fun sharedClient(redis: Any?, options: ClientOptions): Client {
     if (redis is Client) return redis
-    val (url, completed) = targetOf(redis, options.lazy())
-    return sharedClients.computeIfAbsent(url to completed.settings) {
-        SharedClient(uninterruptibly { open(url, completed) }, namesZooKeeper(url))
+    val endpoint = endpointOf(redis, options.lazy())
+    return sharedClients.computeIfAbsent(endpoint.key) {
+        val loaded = endpoint.loadOptions()
+        SharedClient(uninterruptibly { open(endpoint.url, loaded) }, namesZooKeeper(endpoint.url))
     }
 }
 

@@ -24,19 +24,42 @@ internal fun refuseAddressMapper(): Nothing =
 internal fun refuseKeyMapper(): Nothing = refuse("a client that maps keys", "give the option prefix")
 
 /** A key store or trust store that is not read yet, as options may replace it. */
-internal class Store(private val type: String?, val password: CharArray?, private val open: () -> InputStream) {
-    fun load(): KeyStore = try {
+internal class Store(private val type: String?, private val password: CharArray?, private val open: () -> InputStream) {
+    fun read(): StoreFile = readingStore { StoreFile(type, password, open().use(InputStream::readAllBytes)) }
+}
+
+/** The bytes of a store. To compare them takes microseconds, whereas [load] derives a key from the password. */
+internal class StoreFile(private val type: String?, val password: CharArray?, private val bytes: ByteArray) {
+    fun load(): KeyStore = readingStore {
         val store = KeyStore.getInstance(type ?: KeyStore.getDefaultType())
-        open().use { store.load(it, password?.takeIf(CharArray::isNotEmpty)) }
-        store
-    } catch (failed: IOException) {
-        unreadable(failed)
-    } catch (failed: GeneralSecurityException) {
-        unreadable(failed)
+        store.apply { load(bytes.inputStream(), password?.takeIf(CharArray::isNotEmpty)) }
     }
 
-    private fun unreadable(cause: Exception): Nothing =
-        refuse("a client whose key store can't be read (${cause.message})", "give the options tlsCa and tlsCert")
+    override fun equals(other: Any?): Boolean = other is StoreFile &&
+        type == other.type &&
+        password.contentEquals(other.password) &&
+        bytes.contentEquals(other.bytes)
+
+    override fun hashCode(): Int = bytes.size
+}
+
+private fun <T> readingStore(read: () -> T): T = try {
+    read()
+} catch (failed: IOException) {
+    refuseStore(failed)
+} catch (failed: GeneralSecurityException) {
+    refuseStore(failed)
+}
+
+private fun refuseStore(cause: Exception): Nothing =
+    refuse("a client whose key store can't be read (${cause.message})", "give the options tlsCa and tlsCert")
+
+/** The stores of a client that the options don't replace. */
+internal data class Stores(private val trust: StoreFile? = null, private val keys: StoreFile? = null) {
+    fun addTo(options: ClientOptions): ClientOptions {
+        val trusting = trust?.let { options.tlsTrustStore(it.load()) } ?: options
+        return keys?.let { trusting.tlsKeyStore(it.load(), it.password) } ?: trusting
+    }
 }
 
 /** Returns a store that a system property names, which Java's clients use by default. */
@@ -55,8 +78,8 @@ internal class Tls(
     val trust: Store? = null,
     val keys: Store? = null,
 ) {
-    /** Adds the client's certificates to options that have none. */
-    fun complete(options: ClientOptions): ClientOptions {
+    /** Reads the client's stores for the certificates that the options lack. */
+    fun storesFor(options: ClientOptions): Stores {
         val given = options.settings
         if (!given.dangerAcceptInvalidCerts) {
             if (!checksCertificate) {
@@ -69,15 +92,11 @@ internal class Tls(
                 refuse("a client with a ready TLS context", "give its certificates as the options tlsCa and tlsCert")
             }
         }
-        var completed = options
-        if (given.tlsCa == null && !given.dangerAcceptInvalidCerts) {
-            (trust ?: storeOfJvm("javax.net.ssl.trustStore"))?.let { completed = completed.tlsTrustStore(it.load()) }
-        }
-        if (given.tlsCert == null) {
-            val store = keys ?: storeOfJvm("javax.net.ssl.keyStore")
-            store?.let { completed = completed.tlsKeyStore(it.load(), it.password) }
-        }
-        return completed
+        val needsTrust = given.tlsCa == null && !given.dangerAcceptInvalidCerts
+        return Stores(
+            trust = if (needsTrust) (trust ?: storeOfJvm("javax.net.ssl.trustStore"))?.read() else null,
+            keys = if (given.tlsCert == null) (keys ?: storeOfJvm("javax.net.ssl.keyStore"))?.read() else null,
+        )
     }
 }
 
@@ -117,11 +136,9 @@ internal class RedisServer(
         return pairs.joinToString("&", prefix = "$base?")
     }
 
-    /** Adds what the client has to the options, which win. */
-    fun complete(options: ClientOptions): ClientOptions {
-        val prefixed = if (options.settings.prefix == null) prefix()?.let(options::prefix) ?: options else options
-        return tls?.complete(prefixed) ?: prefixed
-    }
+    /** Adds the client's prefix to options that have none. */
+    fun withPrefix(options: ClientOptions): ClientOptions =
+        if (options.settings.prefix == null) prefix()?.let(options::prefix) ?: options else options
 }
 
 internal fun hostAndPort(host: String, port: Int): String =

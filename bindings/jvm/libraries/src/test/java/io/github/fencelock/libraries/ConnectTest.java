@@ -24,10 +24,15 @@ import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.security.KeyStore;
+import java.security.Provider;
+import java.security.Security;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
 import javax.net.ssl.SSLContext;
 import org.apache.commons.pool2.impl.GenericObjectPoolConfig;
@@ -213,6 +218,37 @@ class ConnectTest {
       reaches(stores, secure, 0);
       isRefused(ready, "tlsCa");
       reaches(ready, withPems(), secure, 0, "a");
+    }
+  }
+
+  @Test
+  void aSharedClientLoadsItsTrustStoreOnce(@TempDir Path own) throws Exception {
+    AtomicInteger loads = new AtomicInteger();
+    Provider real = KeyStore.getInstance("PKCS12").getProvider();
+    Provider counting = new Provider("counting", "1", "counts the key stores that are made") {
+      @Override
+      public Service getService(String type, String algorithm) {
+        if (!type.equals("KeyStore") || !algorithm.equals("counted")) {
+          return null;
+        }
+        loads.incrementAndGet();
+        return real.getService(type, "PKCS12");
+      }
+    };
+    Path store = Files.copy(files.trustStore(), own.resolve("trust"));
+    Map<String, String> properties = Map.of("", "" + store, "Type", "counted", "Password", Certificates.PASSWORD);
+    RedisURI uri = RedisURI.create("rediss://" + secure.address());
+    Security.addProvider(counting);
+    properties.forEach((name, value) -> System.setProperty("javax.net.ssl.trustStore" + name, value));
+    try {
+      Client first = Fencelock.shared(uri);
+      assertThat(Fencelock.shared(uri)).isSameAs(first);
+      assertThat(loads).hasValue(1);
+      Files.copy(files.keyStore(), store, StandardCopyOption.REPLACE_EXISTING);
+      assertThat(Fencelock.shared(uri)).isNotSameAs(first);
+    } finally {
+      properties.keySet().forEach(name -> System.clearProperty("javax.net.ssl.trustStore" + name));
+      Security.removeProvider(counting.getName());
     }
   }
 
