@@ -111,6 +111,8 @@ private val KINDS: List<(String) -> FencelockException> = listOf(
     ::InvalidArgumentException, ::UnsupportedException, ::BackendException, ::InternalException,
 )
 
+internal fun <E : FencelockException> E.at(name: String): E = apply { lock = name }
+
 /** Makes the exception for an error of the C library. */
 internal fun taken(error: LongArray): FencelockException = takeError(error[0]).toException()
 
@@ -134,6 +136,18 @@ internal fun utf8(text: String, what: String): ByteArray = try {
 } catch (_: CharacterCodingException) {
     throw notWellFormed(what)
 }
+
+/** Escapes the control characters of a lock's name, so that the name can't forge a line of a log. */
+internal fun printable(name: String): String = UNPRINTABLE.replace(name) {
+    when (it.value) {
+        "\n" -> "\\n"
+        "\r" -> "\\r"
+        "\t" -> "\\t"
+        else -> "\\u{${it.value.codePointAt(0).toString(16)}}"
+    }
+}
+
+private val UNPRINTABLE = Regex("""[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]""")
 
 internal fun notWellFormed(what: String): FencelockException =
     InvalidArgumentException("$what has a lone surrogate; give a text that UTF-8 can write")

@@ -1,10 +1,9 @@
 package io.github.fencelock
 
 import java.time.Duration
-import java.util.concurrent.atomic.AtomicLong
-
-/** The shortest TTL that fencelock accepts. */
-internal val SHORTEST_TTL: Duration = Duration.ofMillis(50)
+import java.util.concurrent.TimeUnit.NANOSECONDS
+import java.util.concurrent.locks.ReentrantLock
+import kotlin.concurrent.withLock
 
 /** A thread forgets its lost holds when it has this many holds, or twice as many as were left the last time. */
 private const val FIRST_SWEEP = 64
@@ -17,11 +16,11 @@ public sealed interface Hold {
     /** The lease, for [Lease.onLost] for example; null if the lock expires at a fixed time. Don't release it. */
     public val lease: Lease?
 
-    /** Whether the lock is held at this moment. It needs no round trip. */
+    /** Whether the lock is held as far as this client knows. It needs no round trip. */
     public val isHeld: Boolean
 
     /**
-     * Does nothing while the lock is held.
+     * Does nothing while the lock is held. For a fixed expiry it asks the server, which reports no loss by itself.
      *
      * @throws LockLostException if the lock was lost, or has expired
      * @throws NotHeldException if the lock was released
@@ -33,12 +32,35 @@ public sealed interface Hold {
      * the background is renewed for its own TTL. The errors are those of [check] and [Lease.renew].
      */
     public fun renew(time: Duration)
+
+    /**
+     * Does the same as [renew]. For an exclusive lock on Redis, the time may also be earlier than the present expiry,
+     * or more than 24 h.
+     */
+    public fun expireAfter(time: Duration)
 }
 
 /** A hold with what only its thread uses. */
 internal sealed class OwnHold : Hold {
     /** How often the thread has locked for each way of sharing: a writer may also read. */
     val counts = HashMap<Sharing, Int>(2)
+
+    /** Does what [check] does, without a round trip. */
+    abstract fun checkLocally()
+
+    /** Asks the server whether the lock is held. Without an answer, [isHeld] decides. */
+    fun isConfirmed(): Boolean {
+        if (!isHeld) return false
+        try {
+            askServer()
+        } catch (_: FencelockException) {
+            // A loss shows in isHeld. Any other error must not keep `if (held) unlock()` from unlocking.
+        }
+        return isHeld
+    }
+
+    /** Makes a request after which [isHeld] is false if the server no longer has the lock. */
+    protected abstract fun askServer()
 
     /** Releases the lock, and throws a [LockLostException] if it was lost before. */
     abstract fun release()
@@ -59,7 +81,13 @@ internal class RenewedHold(override val lease: Lease) : OwnHold() {
 
     override fun check() = lease.check()
 
+    override fun checkLocally() = lease.check()
+
+    override fun askServer() = lease.renew()
+
     override fun renew(time: Duration) = lease.renew()
+
+    override fun expireAfter(time: Duration) = lease.renew()
 
     override fun release() = lease.close()
 
@@ -70,12 +98,15 @@ internal class RenewedHold(override val lease: Lease) : OwnHold() {
  * A lock that expires at a fixed time. Programs rely on that expiry without ever unlocking, so the lease is abandoned
  * at once: neither the end of the process nor the expiry concerns the engine then. The owner token releases the lock.
  */
-internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHold() {
+internal class ExpiringHold(granted: Lease) : OwnHold() {
     private val name = granted.name
-    private val nameBytes = utf8(name, "the name")
-    private val nameLength = nameBytes.size.toLong()
     private val token = granted.ownerToken()
-    private val end = AtomicLong(System.nanoTime() + granted.remaining.toNanos())
+
+    /** Orders the changes of the expiry, so that [validity] is that of the server's last one. */
+    private val changing = ReentrantLock()
+
+    @Volatile
+    private var validity = Validity(System.nanoTime(), granted.remaining.toMillis())
 
     @Volatile
     private var isRefused = false
@@ -85,8 +116,7 @@ internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHol
 
     override val fence: Long = granted.fence
     override val lease: Lease? get() = null
-    override val isHeld: Boolean get() = !isReleased && !isRefused && !isOver
-    private val isOver: Boolean get() = end.get() - System.nanoTime() <= 0
+    override val isHeld: Boolean get() = !isReleased && !isRefused && validity.left > 0
 
     init {
         granted.abandon()
@@ -94,29 +124,49 @@ internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHol
     }
 
     override fun check() {
-        if (isReleased) throw NotHeldException("the lock $name was released before").also { it.lock = name }
+        if (!isConfirmed()) checkLocally()
+    }
+
+    override fun checkLocally() {
+        if (isReleased) throw NotHeldException("the lock ${printable(name)} was released before").at(name)
         if (!isHeld) throw loss()
     }
 
-    override fun renew(time: Duration) {
-        check()
-        val (begun, ttl) = System.nanoTime() to maxOf(time, SHORTEST_TTL)
-        isRefused = !byToken { held, error ->
-            Native.fencelock_renew_by_token(client.handle, nameBytes, nameLength, token, wholeMillis(ttl), held, error)
+    override fun askServer() {
+        if (!token.holdsLock()) isRefused = true
+    }
+
+    override fun renew(time: Duration) = changing.withLock {
+        val renewed = change { token.keepAtLeast(time) }
+        if (renewed.left > validity.left) validity = renewed
+    }
+
+    override fun expireAfter(time: Duration) = changing.withLock {
+        val asked = Validity(System.nanoTime(), expiryMillis(time))
+        try {
+            validity = change { token.setExpiry(time) }
+        } catch (_: UnsupportedException) {
+            renew(time)
+        } catch (unanswered: UnavailableException) {
+            // The server may have shortened the lock.
+            if (asked.left < validity.left) validity = asked
+            throw unanswered
         }
-        if (isRefused) throw loss()
-        // The server's clock may be faster than this one.
-        val next = begun + ttl.minus(ttl.dividedBy(100)).minusMillis(2).toNanos()
-        end.updateAndGet { if (next - it > 0) next else it }
+    }
+
+    private inline fun change(request: () -> Long?): Validity {
+        checkLocally()
+        val begun = System.nanoTime()
+        request()?.let { return Validity(begun, it) }
+        isRefused = true
+        throw loss()
     }
 
     override fun release() {
         val wasHeld = isHeld
         isReleased = true
         val isConfirmed = try {
-            byToken { held, error ->
-                Native.fencelock_release_by_token(client.handle, nameBytes, nameLength, token, held, error)
-            }
+            token.release()
         } catch (failed: FencelockException) {
             if (failed !is UnavailableException && failed !is ClosedException) throw failed
             val line = "a release was not confirmed, so the lock may stay taken until it expires: ${failed.message}"
@@ -127,16 +177,16 @@ internal class ExpiringHold(private val client: Client, granted: Lease) : OwnHol
     }
 
     private fun loss(): LockLostException {
+        val isOver = validity.left <= 0
         val (reason, what) = if (isOver) LossReason.EXPIRED to "has expired" else LossReason.REFUSED to "was taken away"
-        return LockLostException("the lock $name $what, and another client may hold it", reason).also { it.lock = name }
+        return LockLostException("the lock ${printable(name)} $what, and another client may hold it", reason).at(name)
     }
+}
 
-    /** Makes a call with the owner token, and returns whether the token held the lock. */
-    private fun byToken(call: (IntArray, LongArray) -> Int): Boolean = blocking {
-        val (held, error) = IntArray(1) to LongArray(1)
-        ensure(call(held, error), error)
-        held[0] != 0
-    }
+/** A lock is held for `millis` from `since`, a value of `System.nanoTime`. The engine has allowed for drift. */
+private class Validity(private val since: Long, private val millis: Long) {
+    /** The remaining time in ms. */
+    val left: Long get() = millis - NANOSECONDS.toMillis(System.nanoTime() - since)
 }
 
 /**

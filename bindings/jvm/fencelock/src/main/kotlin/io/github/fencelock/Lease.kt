@@ -103,9 +103,13 @@ public class Lease internal constructor(
     @JvmName("release")
     public fun releaseBlocking(): Unit = join(beginRelease(mayBlock()))
 
-    /** Releases the lock as [releaseBlocking], without blocking. */
+    /** Releases the lock as [releaseBlocking], without blocking. Each error fails the future. */
     public fun releaseAsync(): CompletableFuture<Void> {
-        val number = beginRelease(false) ?: return CompletableFuture.completedFuture(null)
+        val number = try {
+            beginRelease(false) ?: return CompletableFuture.completedFuture(null)
+        } catch (failed: FencelockException) {
+            return CompletableFuture.failedFuture(failed)
+        }
         return client.events.outcome(number)
             .thenAcceptAsync({ it.failure?.let { failure -> throw failure } }, callbacks)
     }
@@ -143,7 +147,18 @@ public class Lease internal constructor(
     public fun abandon(keep: Duration): Unit =
         blocking { ask { handle, error -> Native.fencelock_lease_abandon_for(handle, wholeMillis(keep), error) } }
 
-    override fun toString(): String = "Lease($name, fence $fence)"
+    /**
+     * Ends the lease, and has the lock expire after exactly this time. The errors are those of [abandon].
+     *
+     * @throws UnsupportedException if the server can't set this expiry. The lease is then still held
+     */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun expireAfter(time: Duration) {
+        if (ownerToken().setExpiry(time) == null) close() else abandon(Duration.ZERO)
+    }
+
+    override fun toString(): String = "Lease(${printable(name)}, fence $fence)"
 
     /** The lease of the next lock that was taken together with this one's. */
     internal fun next(name: String): Lease {
@@ -153,9 +168,11 @@ public class Lease internal constructor(
         return Lease(client, name, next[0], fence[0], mayHaveWaited = true)
     }
 
-    /** The secret by which the server knows this lease, with a NUL at its end. */
-    internal fun ownerToken(): ByteArray =
-        ByteArray(32).also { ask { handle, error -> Native.fencelock_lease_owner_token(handle, it, error) } }
+    internal fun ownerToken(): OwnerToken {
+        val text = ByteArray(32)
+        ask { handle, error -> Native.fencelock_lease_owner_token(handle, text, error) }
+        return OwnerToken(client, name, text.copyOf(text.indexOf(0)))
+    }
 
     /** Records that the job of this lease is done. */
     internal fun markDone() = blocking { ask { handle, error -> Native.fencelock_lease_mark_done(handle, error) } }

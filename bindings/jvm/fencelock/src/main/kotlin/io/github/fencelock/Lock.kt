@@ -124,12 +124,32 @@ public class Lock private constructor(
 
     internal val sharing: Sharing get() = Sharing(options.shared, options.slots)
 
-    internal val wantsReplicas: Boolean get() = options.minReplicas > 0
-
     internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: USUAL_TTL
 
     /** The time after which a lease ends; null if it is renewed. */
     internal val expiry: Duration? get() = ttl.takeUnless { options.renew }
+
+    /** This lock with a timeout that only limits the wait for a taken lock, and never cuts the first attempt short. */
+    internal val tryingFirst: Lock by lazy {
+        Lock(client, name, options) { kept ->
+            val error = LongArray(1)
+            ensure(Native.fencelock_options_set_outage_ms(kept, 0, error), error)
+        }
+    }
+
+    /**
+     * Makes this lock expire at a fixed time, or at its [maxHold] if that is earlier. Call it after all other options,
+     * and abandon the lease. More than 24 h needs an exclusive lock on Redis.
+     */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun expireAfter(time: Duration): Lock {
+        val expiry = minOf(expiryMillis(time), options.maxHold ?: Long.MAX_VALUE).coerceAtLeast(0)
+        return Lock(client, name, options.copy(ttl = null, maxHold = null)) { kept ->
+            val error = LongArray(1)
+            ensure(Native.fencelock_options_set_expiry_ms(kept, expiry, error), error)
+        }
+    }
 
     /** Joins this lock with others. Its lease has theirs ([Lease.next]). */
     internal fun together(others: List<Lock>): Lock = Lock(client, name, options) { kept ->
@@ -260,7 +280,7 @@ public class Lock private constructor(
     /** Acquires the lock without blocking, and waits in the queue up to the timeout. */
     public fun acquireAsync(timeout: Duration): CompletableFuture<Lease> = future(millis(timeout))
 
-    override fun toString(): String = "Lock($name)"
+    override fun toString(): String = "Lock(${printable(name)})"
 
     /** Waits in the queue despite interrupts. The thread stays interrupted. */
     internal fun awaitUninterruptibly(timeout: Long): Lease = lease(begin(timeout, mayBlock()))

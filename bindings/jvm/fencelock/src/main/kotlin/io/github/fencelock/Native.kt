@@ -91,22 +91,17 @@ internal object Native {
 
     external fun fencelock_lease_owner_token(lease: Long, token: ByteArray, error: LongArray): Int
 
-    external fun fencelock_release_by_token(
+    external fun fencelock_token_action(
         client: Long,
         name: ByteArray,
         nameLength: Long,
         token: ByteArray,
+        tokenLength: Long,
+        action: Int,
+        time: Long,
+        outage: Long,
         wasHeld: IntArray,
-        error: LongArray,
-    ): Int
-
-    external fun fencelock_renew_by_token(
-        client: Long,
-        name: ByteArray,
-        nameLength: Long,
-        token: ByteArray,
-        ttl: Long,
-        wasHeld: IntArray,
+        valid: LongArray,
         error: LongArray,
     ): Int
 
@@ -134,6 +129,10 @@ internal object Native {
         keep: Long,
         error: LongArray,
     ): Int
+
+    external fun fencelock_options_set_expiry_ms(options: Long, expiry: Long, error: LongArray): Int
+
+    external fun fencelock_options_set_outage_ms(options: Long, outage: Long, error: LongArray): Int
 
     external fun fencelock_options_free(options: Long): Int
 

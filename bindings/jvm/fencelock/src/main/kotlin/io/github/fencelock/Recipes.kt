@@ -62,7 +62,7 @@ public class Locks internal constructor(private val locks: List<Lock>) {
 
     private fun withOthers(lease: Lease) = Leases(listOf(lease) + locks.drop(1).map { lease.next(it.name) })
 
-    override fun toString(): String = "Locks(${locks.joinToString { it.name }})"
+    override fun toString(): String = "Locks(${locks.joinToString { printable(it.name) }})"
 }
 
 /** The leases of several locks, in the order of the locks. Closing this list releases each. */

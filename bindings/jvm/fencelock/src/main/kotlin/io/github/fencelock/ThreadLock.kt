@@ -19,11 +19,15 @@ private val releases = AtomicLong()
  * A lock can be lost. [isHeldByCurrentThread] is then false, [unlock] throws, and locking acquires it anew.
  *
  * The functions with a `leaseTime` are those of Redisson's `RLock`. The lock is then not renewed, and stays taken until
- * it is unlocked or expires, also if the process ends. A `leaseTime` is 24 h at most, and is rounded up to 50 ms. Zero
- * or less means none. ZooKeeper refuses one with an [UnsupportedException].
+ * it is unlocked or expires, also if the process ends. A `leaseTime` is rounded up to 50 ms, and zero or less means
+ * none. More than 24 h needs an exclusive lock on Redis, and ZooKeeper has none: an [UnsupportedException] says so.
  */
-public class ThreadLock internal constructor(private val lock: Lock, private val holds: Holds) :
-    java.util.concurrent.locks.Lock {
+public class ThreadLock internal constructor(
+    private val lock: Lock,
+    private val holds: Holds,
+    /** Whether locking again may shorten a lease time. It does in Redisson, except for a read-write lock. */
+    private val mayShorten: Boolean = lock.sharing.isAlone,
+) : java.util.concurrent.locks.Lock {
     private val client = lock.client
     private val sharing = lock.sharing
 
@@ -42,10 +46,13 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
      */
     public val fence: Long get() = (own ?: throw notOwner()).fence
 
-    /** How often this thread has locked without unlocking; 0 if the lock was lost. */
-    public val holdCount: Int get() = own?.takeIf { it.isHeld }?.counts?.get(sharing) ?: 0
+    /** How often this thread has locked without unlocking; 0 if the lock was lost. It asks the server. */
+    public val holdCount: Int get() = own?.takeIf { it.isConfirmed() }?.counts?.get(sharing) ?: 0
 
-    /** Whether this thread holds the lock at this moment. It needs no round trip. */
+    /**
+     * Whether this thread holds the lock at this moment. If the thread has locked, it asks the server. Without an
+     * answer the result is that of [Hold.isHeld], which needs no round trip.
+     */
     public val isHeldByCurrentThread: Boolean get() = holdCount > 0
 
     /** Whether any client holds a lock of this name, as a reader or a writer. It asks the server. */
@@ -92,7 +99,7 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
         val hold = own ?: throw notOwner()
         hold.counts.compute(sharing) { _, count -> count?.minus(1)?.takeIf { it > 0 } }
         try {
-            if (hold.counts.isNotEmpty()) return hold.check()
+            if (hold.counts.isNotEmpty()) return hold.checkLocally()
             holds.remove(client, name)
             releases.incrementAndGet()
             hold.release()
@@ -114,12 +121,12 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
     override fun newCondition(): Condition =
         throw UnsupportedOperationException("a distributed lock has no conditions; wait on a queue or a topic instead")
 
-    override fun toString(): String = "ThreadLock($name)"
+    override fun toString(): String = "ThreadLock(${printable(name)})"
 
-    private fun notOwner() = IllegalMonitorStateException("this thread does not hold the lock $name")
+    private fun notOwner() = IllegalMonitorStateException("this thread does not hold the lock ${printable(name)}")
 
     private fun expiry(leaseTime: Long, unit: TimeUnit): Duration? =
-        if (leaseTime > 0) Duration.ofNanos(unit.toNanos(leaseTime)) else null
+        if (leaseTime > 0) Duration.ofMillis(unit.toMillis(leaseTime)) else null
 
     private fun enter(timeout: Long, leaseTime: Duration?, isInterruptible: Boolean): Boolean {
         if (isInterruptible && Thread.interrupted()) throw InterruptedException()
@@ -128,7 +135,7 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
         if (held != null && held.isHeld && !permits(held)) {
             if (timeout != FOREVER) return false
             val advice = "as a reader or in a slot, and would wait for itself; unlock that first"
-            throw WouldDeadlockException("this thread holds the lock $name $advice").also { it.lock = name }
+            throw WouldDeadlockException("this thread holds the lock ${printable(name)} $advice").at(name)
         }
         val hold = held?.takeIf { staysHeld(it, expiry) } ?: acquire(timeout, expiry, isInterruptible) ?: return false
         hold.counts.merge(sharing, 1, Math::addExact)
@@ -138,9 +145,9 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
     /** Whether a thread with this hold may enter: it has entered in the same way before, or is the writer. */
     private fun permits(hold: OwnHold) = sharing in hold.counts || hold.counts.keys.any { it.isAlone }
 
-    /** Starts a fixed time anew, as Redisson and Spring do when a thread locks again. A lost hold is forgotten. */
+    /** Asks the server and starts a fixed time anew, as Redisson does at a re-entry. Forgets a lost hold. */
     private fun staysHeld(hold: OwnHold, expiry: Duration?): Boolean = try {
-        if (hold is ExpiringHold) hold.renew(expiry ?: lock.ttl) else hold.check()
+        if (expiry != null && mayShorten) hold.expireAfter(expiry) else hold.renew(expiry ?: lock.ttl)
         true
     } catch (ended: FencelockException) {
         if (ended !is LockLostException && ended !is NotHeldException) throw ended
@@ -149,11 +156,18 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
         false
     }
 
+    @OptIn(InternalFencelockApi::class)
     private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): OwnHold? {
         if (expiry != null && client.isOnZooKeeper) {
             throw UnsupportedException("ZooKeeper has no locks that expire at a fixed time; use the option maxHold")
         }
-        val hold = Acquisition(lock, timeout, expiry, isInterruptible).run() ?: return null
+        val wanted = if (expiry == null) lock.tryingFirst else lock.expireAfter(expiry)
+        val lease = try {
+            if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)
+        } catch (_: AcquireTimeoutException) {
+            return null
+        }
+        val hold = if (expiry == null) RenewedHold(lease) else ExpiringHold(lease)
         releases.get()
         holds.add(client, name, hold)
         return hold
@@ -169,7 +183,7 @@ public class ThreadLock internal constructor(private val lock: Lock, private val
  */
 public class ThreadReadWriteLock internal constructor(lock: Lock) : ReadWriteLock {
     private val reading = lock.shared(true).reentrant()
-    private val writing = lock.shared(false).reentrant()
+    private val writing = ThreadLock(lock.shared(false), lock.client.holds, mayShorten = false)
 
     override fun readLock(): ThreadLock = reading
 

@@ -56,6 +56,19 @@ class JavaTest {
   }
 
   @Test
+  void anAsynchronousReleaseFailsItsFuture() throws InterruptedException {
+    Lease lease = client.lock("a").acquire();
+    CompletableFuture<LossReason> lost = new CompletableFuture<>();
+    lease.onLost(lost::complete);
+    client.forceRelease("a");
+    lost.join();
+    CompletableFuture<Void> first = lease.releaseAsync();
+    CompletableFuture<Void> second = lease.releaseAsync();
+    assertEquals(LockLostException.class, assertThrows(CompletionException.class, first::join).getCause().getClass());
+    assertEquals(NotHeldException.class, assertThrows(CompletionException.class, second::join).getCause().getClass());
+  }
+
+  @Test
   void anInterruptLeavesTheLine() throws InterruptedException {
     try (Lease held = client.lock("a").acquire()) {
       AtomicReference<Throwable> ended = new AtomicReference<>();

@@ -14,7 +14,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collections;
+import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
@@ -180,6 +183,39 @@ class ThreadLockTest {
     client.close();
     client = Fencelock.connect(url);
     assertTrue(client.lock("a").reentrant().remainTimeToLive() > MINUTES.toMillis(5));
+  }
+
+  @Test
+  void theLossOfALockWithALeaseTimeIsNoticed() throws Exception {
+    try (Client other = Fencelock.connect(url)) {
+      lock.lock(10, MINUTES);
+      other.forceRelease("a");
+      assertFalse(lock.isHeldByCurrentThread(), "[broken promise] the thread believes in a lock that was taken away");
+      lock.lock(10, MINUTES);
+      other.forceRelease("a");
+      assertEquals(LossReason.REFUSED, assertThrows(LockLostException.class, lock.getHold()::check).getReason());
+    }
+  }
+
+  @Test
+  void maxHoldLimitsALeaseTime() {
+    client.lock("a").maxHold(Duration.ofMinutes(1)).reentrant().lock(10, MINUTES);
+    assertTrue(lock.isHeldByCurrentThread() && lock.remainTimeToLive() <= MINUTES.toMillis(1));
+  }
+
+  @Test
+  void messagesEscapeControlCharacters() throws Exception {
+    Lock odd = client.lock("a\n\033[2J");
+    ThreadLock forged = odd.reentrant();
+    List<String> texts = new ArrayList<>(List.of(odd.toString(), forged.toString()));
+    texts.add(assertThrows(IllegalMonitorStateException.class, forged::unlock).getMessage());
+    odd.shared(true).reentrant().lock(1, MINUTES);
+    texts.add(assertThrows(WouldDeadlockException.class, forged::lock).getMessage());
+    Hold hold = odd.shared(true).reentrant().getHold();
+    forged.forceUnlock();
+    texts.add(assertThrows(IllegalMonitorStateException.class, odd.shared(true).reentrant()::unlock).getMessage());
+    texts.add(assertThrows(NotHeldException.class, hold::check).getMessage());
+    texts.forEach(text -> assertTrue(text.contains("a\\n\\u{1b}[2J"), text));
   }
 
   @Test
