@@ -1,9 +1,12 @@
 package io.github.fencelock.libraries;
 
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ConcurrentModificationException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.integration.support.locks.DistributedLock;
@@ -21,6 +24,20 @@ class DistributedLockTest {
       assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1000L, 1200L);
       registry.renewLock("a", Duration.ofMinutes(30));
       assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1600L, 1800L);
+      registry.renewLock("a", Duration.ofMinutes(2));
+      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1L, 120L);
+    }
+  }
+
+  @Test
+  void aTimeInTheCallIsAnExpiryAlsoWithoutExpireAfter(@TempDir Path folder) throws Exception {
+    try (Redis redis = new Redis(folder)) {
+      var registry = Version.registry("redis://" + redis.address());
+      assertThat(registry.obtain("a").tryLock(Duration.ZERO, Duration.ofSeconds(1))).isTrue();
+      assertThat(Version.registry("redis://" + redis.address()).obtain("a").tryLock(30, SECONDS)).isTrue();
+      assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(ConcurrentModificationException.class);
+      registry.obtain("b").lock(Duration.ofDays(30));
+      assertThat(Long.parseLong(redis.ask("ttl", "shop:b"))).isGreaterThan(Duration.ofDays(29).toSeconds());
     }
   }
 }

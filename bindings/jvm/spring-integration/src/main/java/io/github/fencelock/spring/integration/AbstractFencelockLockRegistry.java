@@ -9,8 +9,6 @@ import io.github.fencelock.LockLostException;
 import io.github.fencelock.NotHeldException;
 import io.github.fencelock.ThreadLock;
 import java.time.Duration;
-import java.util.Map;
-import java.util.concurrent.ConcurrentHashMap;
 import org.springframework.dao.DataAccessResourceFailureException;
 import org.springframework.scheduling.TaskScheduler;
 import org.springframework.util.Assert;
@@ -20,10 +18,12 @@ import org.springframework.util.Assert;
  * much for one class.
  *
  * <p>A lock has the key of {@code RedisLockRegistry}, {@code registryKey:lockKey}, so both exclude
- * each other. It belongs to a thread, which may lock it again.
+ * each other. It belongs to a thread, which may lock it again. Other threads of the registry stay
+ * out until that thread unlocks, even if the lock has expired.
  *
- * <p>With an {@code expireAfter}, a lock expires after that time, which starts anew when its thread
- * locks again. Without one, or with a scheduler for renewal, it is renewed until it is unlocked.
+ * <p>With an {@code expireAfter}, or with a time in the call, a lock expires after that time, which
+ * starts anew when its thread locks again. Without either, or with a scheduler for renewal, it is
+ * renewed until it is unlocked. An expiry of more than 24 h needs Redis.
  */
 public abstract class AbstractFencelockLockRegistry {
   /** The default expiry of {@code RedisLockRegistry}. */
@@ -31,29 +31,28 @@ public abstract class AbstractFencelockLockRegistry {
 
   private static final Duration SHORTEST_TTL = Duration.ofMillis(50);
   private static final Duration LONGEST_RENEWED_TTL = Duration.ofHours(1);
-  private static final Duration LONGEST_TTL = Duration.ofHours(24);
-  private static final int FIRST_SWEEP = 64;
 
   private final Client client;
   private final String registryKey;
   private final Holds holds = new Holds();
+  private volatile boolean hasScheduler;
 
-  /** The holds of all threads by their locks' names, as any thread may renew a lock. */
-  private final Map<String, Hold> held = new ConcurrentHashMap<>();
+  final LocalLocks localLocks = new LocalLocks();
 
-  private volatile int sweepAt = FIRST_SWEEP;
-  private volatile boolean renews;
-
-  final Duration ttl;
+  /** Null if only calls with a time of their own make a lock expire. */
+  private final Duration expireAfter;
 
   AbstractFencelockLockRegistry(Object redis, String registryKey) {
-    this(redis, registryKey, USUAL_TTL);
-    renews = true;
+    this(null, redis, registryKey);
   }
 
   AbstractFencelockLockRegistry(Object redis, String registryKey, Duration expireAfter) {
+    this(checked(expireAfter), redis, registryKey);
+  }
+
+  private AbstractFencelockLockRegistry(Duration expireAfter, Object redis, String registryKey) {
     Assert.notNull(registryKey, "the registryKey is null; give the text before each lock's key");
-    this.ttl = checked(expireAfter);
+    this.expireAfter = expireAfter;
     this.client = Fencelock.shared(redis);
     this.registryKey = registryKey;
   }
@@ -64,12 +63,12 @@ public abstract class AbstractFencelockLockRegistry {
    * @throws IllegalMonitorStateException if this thread has not locked it
    */
   public long getFence(Object lockKey) {
-    return threadLock(nameOf(lockKey), ttl).getFence();
+    return threadLock(nameOf(lockKey)).getFence();
   }
 
   /** Has locks renewed from now on. fencelock does so by itself, and leaves the scheduler idle. */
   public void setRenewalTaskScheduler(TaskScheduler renewalTaskScheduler) {
-    renews = renewalTaskScheduler != null || renews;
+    hasScheduler = renewalTaskScheduler != null || hasScheduler;
   }
 
   /**
@@ -78,16 +77,16 @@ public abstract class AbstractFencelockLockRegistry {
    * @throws IllegalStateException if no thread holds it
    */
   public void renewLock(Object lockKey) {
-    renewLock(lockKey, ttl);
+    renewLock(lockKey, ttl());
   }
 
-  /** Renews a lock for this time, 24 h at most. Its expiry never moves to an earlier time. */
+  /** Has a lock expire after this time. Only Redis moves an expiry to an earlier time. */
   public void renewLock(Object lockKey, Duration ttl) {
     String name = nameOf(lockKey);
-    Hold hold = held.get(name);
-    Assert.state(hold != null, () -> "the lock " + name + " can't be renewed, as it is not held");
+    Hold hold = localLocks.holdOf(name);
+    Assert.state(hold != null, () -> threadLock(name) + " can't be renewed, as it is not held");
     try {
-      hold.renew(checked(ttl));
+      hold.expireAfter(checked(ttl));
     } catch (LockLostException | NotHeldException ended) {
       throw new IllegalStateException(ended.getMessage(), ended);
     } catch (FencelockException failed) {
@@ -95,11 +94,8 @@ public abstract class AbstractFencelockLockRegistry {
     }
   }
 
-  /** Forgets expired locks that were never unlocked. Unused locks need no memory at any age. */
-  public void expireUnusedOlderThan(long age) {
-    held.values().removeIf(hold -> !hold.isHeld());
-    sweepAt = Math.max(FIRST_SWEEP, 2 * held.size());
-  }
+  /** Does nothing, as unused locks need no memory at any age. */
+  public void expireUnusedOlderThan(long age) {}
 
   @Override
   public String toString() {
@@ -111,27 +107,28 @@ public abstract class AbstractFencelockLockRegistry {
     return registryKey + ":" + lockKey;
   }
 
+  /** The time of calls that give none. */
+  Duration ttl() {
+    return expireAfter == null ? USUAL_TTL : expireAfter;
+  }
+
+  /** Returns the lock for calls that give no time. */
+  ThreadLock threadLock(String name) {
+    return expireAfter == null ? renewed(name, USUAL_TTL) : threadLock(name, expireAfter);
+  }
+
   ThreadLock threadLock(String name, Duration ttl) {
-    boolean isRenewed = renews;
     Duration time = checked(ttl);
-    boolean isTooLong = isRenewed && time.compareTo(LONGEST_RENEWED_TTL) > 0;
-    return client.lock(name).renew(isRenewed).ttl(isTooLong ? LONGEST_RENEWED_TTL : time).reentrant(holds);
+    return hasScheduler ? renewed(name, time) : client.lock(name).renew(false).ttl(time).reentrant(holds);
   }
 
-  void locked(String name, Hold hold) {
-    if (held.size() >= sweepAt) {
-      expireUnusedOlderThan(0);
-    }
-    held.put(name, hold);
-  }
-
-  void unlocked(String name, Hold hold) {
-    held.remove(name, hold);
+  private ThreadLock renewed(String name, Duration ttl) {
+    boolean isTooLong = ttl.compareTo(LONGEST_RENEWED_TTL) > 0;
+    return client.lock(name).ttl(isTooLong ? LONGEST_RENEWED_TTL : ttl).reentrant(holds);
   }
 
   private static Duration checked(Duration ttl) {
-    boolean fits = ttl.compareTo(Duration.ZERO) > 0 && ttl.compareTo(LONGEST_TTL) <= 0;
-    Assert.isTrue(fits, () -> "the expiry is " + ttl + "; give more than zero, and 24 h at most");
+    Assert.isTrue(ttl.compareTo(Duration.ZERO) > 0, () -> "the expiry is " + ttl + "; give more than zero");
     return ttl.compareTo(SHORTEST_TTL) < 0 ? SHORTEST_TTL : ttl;
   }
 }

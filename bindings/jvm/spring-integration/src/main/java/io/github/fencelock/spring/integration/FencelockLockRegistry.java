@@ -22,12 +22,12 @@ public final class FencelockLockRegistry extends AbstractFencelockLockRegistry
     super(redis, registryKey);
   }
 
-  /** Makes a registry whose locks expire after this time in ms: 24 h at most. */
+  /** Makes a registry whose locks expire after this time in ms. */
   public FencelockLockRegistry(Object redis, String registryKey, long expireAfter) {
     super(redis, registryKey, Duration.ofMillis(expireAfter));
   }
 
-  /** Makes a registry whose locks expire after this time: 24 h at most. */
+  /** Makes a registry whose locks expire after this time. */
   public FencelockLockRegistry(Object redis, String registryKey, Duration expireAfter) {
     super(redis, registryKey, expireAfter);
   }

@@ -23,12 +23,12 @@ public final class FencelockLockRegistry6 extends AbstractFencelockLockRegistry
     super(redis, registryKey);
   }
 
-  /** Makes a registry whose locks expire after this time in ms: 24 h at most. */
+  /** Makes a registry whose locks expire after this time in ms. */
   public FencelockLockRegistry6(Object redis, String registryKey, long expireAfter) {
     super(redis, registryKey, Duration.ofMillis(expireAfter));
   }
 
-  /** Makes a registry whose locks expire after this time: 24 h at most. */
+  /** Makes a registry whose locks expire after this time. */
   public FencelockLockRegistry6(Object redis, String registryKey, Duration expireAfter) {
     super(redis, registryKey, expireAfter);
   }

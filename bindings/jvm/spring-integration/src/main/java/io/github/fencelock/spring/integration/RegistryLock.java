@@ -1,7 +1,7 @@
 package io.github.fencelock.spring.integration;
 
 import io.github.fencelock.FencelockException;
-import io.github.fencelock.Hold;
+import io.github.fencelock.LockLostException;
 import io.github.fencelock.ThreadLock;
 import java.time.Duration;
 import java.util.ConcurrentModificationException;
@@ -10,27 +10,34 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 import org.springframework.dao.CannotAcquireLockException;
 
-/** A {@link ThreadLock} with the exceptions of {@code RedisLockRegistry}. It has no state. */
+/**
+ * A local lock, and under it a {@link ThreadLock}, with the exceptions of {@code
+ * RedisLockRegistry}. The local lock counts how often its thread has locked. This class has no state.
+ */
 class RegistryLock implements Lock {
   private final AbstractFencelockLockRegistry registry;
   private final String name;
 
-  /** The lock with the registry's expiry, by which the thread's hold is found. */
+  /** The lock by which the thread's hold is found, whatever its expiry. */
   private final ThreadLock usual;
 
   RegistryLock(AbstractFencelockLockRegistry registry, Object lockKey) {
     this.registry = registry;
     this.name = registry.nameOf(lockKey);
-    this.usual = registry.threadLock(name, registry.ttl);
+    this.usual = registry.threadLock(name);
   }
 
   @Override
   public void lock() {
-    lock(registry.ttl);
+    lock(registry.threadLock(name), registry.ttl());
   }
 
   public void lock(Duration ttl) {
-    enter(ttl, lock -> {
+    lock(registry.threadLock(name, ttl), ttl);
+  }
+
+  private void lock(ThreadLock remote, Duration ttl) {
+    enter(remote, ttl, lock -> {
       lock.lock();
       return true;
     });
@@ -38,7 +45,7 @@ class RegistryLock implements Lock {
 
   @Override
   public void lockInterruptibly() throws InterruptedException {
-    enter(registry.ttl, lock -> {
+    enter(registry.threadLock(name), registry.ttl(), lock -> {
       lock.lockInterruptibly();
       return true;
     });
@@ -46,32 +53,37 @@ class RegistryLock implements Lock {
 
   @Override
   public boolean tryLock() {
-    return enter(registry.ttl, ThreadLock::tryLock);
+    return enter(registry.threadLock(name), registry.ttl(), Lock::tryLock);
   }
 
   @Override
   public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-    return enter(registry.ttl, lock -> lock.tryLock(time, unit));
+    return enter(registry.threadLock(name), registry.ttl(), within(unit.toNanos(time)));
   }
 
   public boolean tryLock(Duration waitTime, Duration ttl) throws InterruptedException {
-    return enter(ttl, lock -> lock.tryLock(TimeUnit.NANOSECONDS.convert(waitTime), TimeUnit.NANOSECONDS));
+    return enter(registry.threadLock(name, ttl), ttl, within(TimeUnit.NANOSECONDS.convert(waitTime)));
   }
 
   @Override
   public void unlock() {
-    Hold hold = usual.getHold();
-    if (hold == null) {
-      throw new IllegalStateException("this thread does not own the lock " + name);
+    LocalLocks.Entry local = registry.localLocks.owned(name);
+    if (local == null) {
+      throw new IllegalStateException("this thread does not own " + usual);
     }
     try {
-      usual.unlock();
+      if (local.hold == null) {
+        throw new ConcurrentModificationException("this thread has lost " + usual + ", and another may have held it");
+      }
+      if (local.mutex.getHoldCount() == local.depth) {
+        local.hold = null;
+        usual.unlock();
+      }
     } catch (IllegalMonitorStateException lost) {
       throw new ConcurrentModificationException(lost.getMessage(), lost.getCause());
     } finally {
-      if (usual.getHold() == null) {
-        registry.unlocked(name, hold);
-      }
+      local.mutex.unlock();
+      registry.localLocks.release(name);
     }
   }
 
@@ -95,27 +107,56 @@ class RegistryLock implements Lock {
     return usual.toString();
   }
 
+  /** A way to lock, which is applied to the local lock and then to the server's. */
   private interface Attempt<E extends Exception> {
-    boolean on(ThreadLock lock) throws E;
+    boolean on(Lock lock) throws E;
   }
 
-  private <E extends Exception> boolean enter(Duration ttl, Attempt<E> attempt) throws E {
-    Hold before = usual.getHold();
+  /** Returns an attempt whose waits together take this time at most. */
+  private static Attempt<InterruptedException> within(long nanos) {
+    long begun = System.nanoTime();
+    return lock -> lock.tryLock(Math.max(0, nanos) - (System.nanoTime() - begun), TimeUnit.NANOSECONDS);
+  }
+
+  private <E extends Exception> boolean enter(ThreadLock remote, Duration ttl, Attempt<E> attempt) throws E {
+    LocalLocks.Entry local = registry.localLocks.retain(name);
+    boolean hasMutex = false;
+    boolean hasEntered = false;
     try {
-      if (!attempt.on(registry.threadLock(name, ttl))) {
-        return false;
+      hasMutex = attempt.on(local.mutex);
+      if (hasMutex && local.hold != null) {
+        reenter(local, ttl);
+        hasEntered = true;
+      } else if (hasMutex && attempt.on(remote)) {
+        local.depth = local.mutex.getHoldCount();
+        local.hold = remote.getHold();
+        hasEntered = true;
       }
+      return hasEntered;
     } catch (FencelockException failed) {
       throw new CannotAcquireLockException(failed.getMessage(), failed);
+    } finally {
+      if (!hasEntered) {
+        if (hasMutex) {
+          local.mutex.unlock();
+        }
+        registry.localLocks.release(name);
+      }
     }
-    Hold hold = usual.getHold();
-    if (before == null) {
-      registry.locked(name, hold);
-    } else if (hold != before) {
-      // A leader locks again to learn whether it still leads. A new grant would hide the gap.
-      unlock();
-      throw new CannotAcquireLockException("this thread has lost the lock " + name + "; lock it anew");
+  }
+
+  /** Asks the server. A leader locks again to learn whether it still leads, so a new grant would hide a gap. */
+  private void reenter(LocalLocks.Entry local, Duration ttl) {
+    try {
+      local.hold.expireAfter(ttl);
+    } catch (LockLostException lost) {
+      local.hold = null;
+      try {
+        usual.unlock();
+      } catch (IllegalMonitorStateException sameLoss) {
+        // The call only frees what is left of the hold.
+      }
+      throw lost;
     }
-    return true;
   }
 }

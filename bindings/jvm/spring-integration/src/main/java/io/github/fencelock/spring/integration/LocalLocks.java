@@ -1,0 +1,51 @@
+package io.github.fencelock.spring.integration;
+
+import io.github.fencelock.Hold;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.ReentrantLock;
+
+/**
+ * The locks by which the threads of one registry exclude each other, whatever the server does. An
+ * entry exists only while a thread holds its lock or waits for it.
+ */
+final class LocalLocks {
+  static final class Entry {
+    final ReentrantLock mutex = new ReentrantLock(true);
+
+    /** The owner's lock on the server; null if it has none, or was notified of its loss. */
+    volatile Hold hold;
+
+    /** The mutex's hold count when {@link #hold} was acquired. Only the owner uses it. */
+    int depth;
+
+    /** The calls of {@link #retain} that were not undone. The map's lock for the name guards it. */
+    private int users;
+  }
+
+  private final Map<String, Entry> entries = new ConcurrentHashMap<>();
+
+  Entry retain(String name) {
+    return entries.compute(name, (key, found) -> {
+      Entry entry = found == null ? new Entry() : found;
+      entry.users++;
+      return entry;
+    });
+  }
+
+  void release(String name) {
+    entries.computeIfPresent(name, (key, entry) -> --entry.users == 0 ? null : entry);
+  }
+
+  /** Returns null unless this thread has locked the entry's mutex. */
+  Entry owned(String name) {
+    Entry entry = entries.get(name);
+    return entry != null && entry.mutex.isHeldByCurrentThread() ? entry : null;
+  }
+
+  /** Returns the hold of any thread, or null. */
+  Hold holdOf(String name) {
+    Entry entry = entries.get(name);
+    return entry == null ? null : entry.hold;
+  }
+}
