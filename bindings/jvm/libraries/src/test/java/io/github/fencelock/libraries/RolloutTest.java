@@ -1,11 +1,13 @@
 package io.github.fencelock.libraries;
 
+import static java.util.concurrent.TimeUnit.DAYS;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
 
 import io.github.fencelock.Client;
+import io.github.fencelock.ClosedException;
 import io.github.fencelock.Fencelock;
 import io.github.fencelock.FencelockException;
 import io.github.fencelock.ThreadLock;
@@ -98,6 +100,60 @@ class RolloutTest {
   }
 
   @Test
+  void otherThreadsOfARegistryStayOutUntilTheUnlock() {
+    var registry = Version.registry(factory, Duration.ofMinutes(5));
+    Lock lock = registry.obtain("a");
+    lock.lock();
+    redis.ask("del", "shop:a");
+    assertThat(CompletableFuture.supplyAsync(registry.obtain("a")::tryLock).join())
+        .as("[broken promise] a second thread has entered").isFalse();
+    assertThatThrownBy(lock::unlock).isInstanceOf(ConcurrentModificationException.class);
+    assertThat(CompletableFuture.supplyAsync(registry.obtain("a")::tryLock).join()).isTrue();
+  }
+
+  @Test
+  void lockingAgainNoticesAKeyThatHasVanished() {
+    for (var registry : List.of(Version.registry(factory), Version.registry(factory, Duration.ofMinutes(5)))) {
+      Lock lock = registry.obtain("a");
+      lock.lock();
+      redis.ask("set", "shop:a", "another");
+      assertThatThrownBy(lock::tryLock).isInstanceOf(CannotAcquireLockException.class);
+      redis.ask("del", "shop:a");
+      excludes(lock, Version.registry(factory).obtain("a"));
+      assertThatThrownBy(lock::unlock).isInstanceOf(ConcurrentModificationException.class);
+      assertThatThrownBy(lock::unlock).isInstanceOf(IllegalStateException.class);
+    }
+  }
+
+  @Test
+  void isHeldByCurrentThreadAsksTheServer() {
+    ThreadLock lock = Fencelock.shared(factory).lock("a").ttl(Duration.ofHours(1)).reentrant();
+    for (long leaseTime : new long[] {0, 10}) {
+      lock.lock(leaseTime, MINUTES);
+      assertThat(lock.isHeldByCurrentThread()).isTrue();
+      redis.ask("del", "a");
+      assertThat(lock.isHeldByCurrentThread()).isFalse();
+    }
+    lock.lock();
+    redis.close();
+    assertThat(lock.isHeldByCurrentThread()).as("a guarded unlock must still end the renewal").isTrue();
+  }
+
+  @Test
+  void aLeaseTimeMayBeLongAndIsSetAnewAsInRedisson() {
+    ThreadLock lock = Fencelock.shared(factory).lock("a").reentrant();
+    lock.lock(30, DAYS);
+    assertThat(secondsOf("a")).isGreaterThan(DAYS.toSeconds(29));
+    lock.lock(2, MINUTES);
+    assertThat(secondsOf("a")).isBetween(1L, 120L);
+    ThreadReadWriteLock both = Fencelock.shared(factory).lock("b").reentrantReadWrite();
+    both.writeLock().lock(30, MINUTES);
+    both.writeLock().lock(1, MINUTES);
+    both.readLock().lock(1, MINUTES);
+    assertThat(secondsOf("b")).isGreaterThan(1000);
+  }
+
+  @Test
   void anyThreadRenewsALockThatExpires() {
     var registry = Version.registry(factory, Duration.ofMinutes(5));
     registry.obtain("a").lock();
@@ -181,6 +237,42 @@ class RolloutTest {
     }
     assertThat(new RedisLockProvider(factory).lock(job("finished", Duration.ZERO))).isEmpty();
     assertThat(new RedisLockProvider(factory).lock(job("running", Duration.ZERO))).isEmpty();
+    assertThat(List.of(secondsOf("job-lock:default:finished"), secondsOf("job-lock:default:running")))
+        .allMatch(seconds -> seconds <= 180);
+  }
+
+  @Test
+  void aJobExtendsAndEndsWhileItsClientCloses() throws Exception {
+    Client client = Fencelock.connect(factory);
+    var ours = new FencelockLockProvider(client, Duration.ofHours(1));
+    SimpleLock running = ours.lock(job("a", Duration.ZERO)).orElseThrow();
+    ours.close();
+    CompletableFuture<Void> closed = CompletableFuture.runAsync(() -> client.close(Duration.ofMinutes(2)));
+    await().atMost(Redis.PATIENCE).untilAsserted(() ->
+        assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
+    running.extend(Duration.ofHours(2), Duration.ofMinutes(3)).orElseThrow().unlock();
+    closed.join();
+    assertThat(List.of(secondsOf("job-lock:default:a"), secondsOf("a"))).allMatch(left -> left > 0 && left <= 180);
+  }
+
+  @Test
+  void aLockAtLeastForOfDaysIsKept() {
+    var weekly = new LockConfiguration(Instant.now(), "a", Duration.ofDays(6), Duration.ofDays(6));
+    new FencelockLockProvider(factory).lock(weekly).orElseThrow().unlock();
+    assertThat(List.of(secondsOf("job-lock:default:a"), secondsOf("job-lock:default:a:lockAtLeastFor")))
+        .allMatch(seconds -> seconds > DAYS.toSeconds(5));
+  }
+
+  @Test
+  void aJobRunsIfItsBareNameIsNotALockOrIsForbidden() {
+    redis.ask("set", "text", "data");
+    redis.ask("hset", "hash", "field", "data");
+    redis.ask("acl", "setuser", "jobs", "on", ">word", "~*job-lock:*", "&*", "+@all");
+    for (String name : List.of("text", "hash")) {
+      excludes(new FencelockLockProvider(factory), new RedisLockProvider(factory), name);
+    }
+    excludes(new FencelockLockProvider("redis://jobs:word@" + redis.address()), new RedisLockProvider(factory), "a");
+    assertThat(List.of(redis.ask("get", "text"), redis.ask("hget", "hash", "field"))).containsOnly("data");
   }
 
   @Test

@@ -1,9 +1,16 @@
 package io.github.fencelock.shedlock
 
+import io.github.fencelock.BackendException
 import io.github.fencelock.Client
+import io.github.fencelock.ClosedException
+import io.github.fencelock.DeniedException
 import io.github.fencelock.Fencelock
 import io.github.fencelock.FencelockException
+import io.github.fencelock.InternalFencelockApi
 import io.github.fencelock.Lease
+import io.github.fencelock.LockLostException
+import io.github.fencelock.NotHeldException
+import io.github.fencelock.UnsupportedException
 import net.javacrumbs.shedlock.core.AbstractSimpleLock
 import net.javacrumbs.shedlock.core.ClockProvider
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider
@@ -14,24 +21,27 @@ import java.nio.CharBuffer
 import java.time.Duration
 import java.time.Instant
 import java.util.Optional
-import java.util.concurrent.ConcurrentHashMap
-import java.util.concurrent.Executors
-import java.util.concurrent.RejectedExecutionException
-import java.util.concurrent.ScheduledFuture
+import java.util.concurrent.ScheduledThreadPoolExecutor
 import java.util.concurrent.TimeUnit.MILLISECONDS
+import java.util.concurrent.TimeUnit.SECONDS
 
 /** The longest time that a dead host blocks a job, however long `lockAtMostFor` is. */
 private val USUAL_TTL: Duration = Duration.ofMinutes(1)
 
-/** The shortest and the longest TTL that fencelock accepts. */
+/** The shortest TTL that fencelock accepts. */
 private val SHORTEST_TTL: Duration = Duration.ofMillis(50)
-private val LONGEST_TTL: Duration = Duration.ofHours(24)
 
 /** The longest TTL of a lease that is renewed. */
 private val LONGEST_RENEWED_TTL: Duration = Duration.ofHours(1)
 
 /** The longest group that fencelock accepts, in bytes. */
 private const val LONGEST_GROUP = 64
+
+/** The start of each key by default, as with ShedLock's providers for Redis. */
+private const val USUAL_PREFIX = "job-lock:default:"
+
+/** The group in which all but the job's own lock are measured. */
+private const val SIDE_GROUP = "lockAtLeastFor"
 
 /**
  * Runs each of ShedLock's jobs on one host, with fencelock's locks:
@@ -46,11 +56,16 @@ private const val LONGEST_GROUP = 64
  * `lockAtMostFor` and `lockAtLeastFor` work as with every provider, with one difference. If a host dies, stands still
  * or is cut off from the server, another host may run the job after the `ttl`, and not only after `lockAtMostFor`.
  *
- * Two locks keep `lockAtLeastFor`, which is 24 h at most: `<name>:lockAtLeastFor`, which outlives the service, and the
- * job's own lock, which ShedLock's provider for Redis checks.
+ * Two locks keep `lockAtLeastFor`: the job's own lock, `job-lock:default:<name>`, which ShedLock's provider for Redis
+ * checks, and a guard, `job-lock:default:<name>:lockAtLeastFor`, which also outlasts a crash. More than 24 h needs
+ * Redis. Elsewhere [lock] throws an [UnsupportedException] before the job runs.
  *
- * A job's lock is measured in a group with the job's name, and all second locks in the group `lockAtLeastFor`.
+ * With the default prefix and environment, the provider also takes both locks under the job's bare name. Earlier
+ * versions used these keys if they were given only a [Client].
+ *
+ * A job's lock is measured in a group with the job's name, and all further locks in the group `lockAtLeastFor`.
  */
+@OptIn(InternalFencelockApi::class)
 public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration,
@@ -58,12 +73,12 @@ public class FencelockLockProvider private constructor(
 ) : ExtensibleLockProvider,
     AutoCloseable {
     /**
-     * Makes a provider whose locks have the jobs' names.
+     * Makes a provider with the default keys.
      *
      * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default 1 min.
      */
     @JvmOverloads
-    public constructor(client: Client, ttl: Duration = USUAL_TTL) : this("", ttl, client)
+    public constructor(client: Client, ttl: Duration = USUAL_TTL) : this(USUAL_PREFIX, ttl, client)
 
     /**
      * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
@@ -84,54 +99,66 @@ public class FencelockLockProvider private constructor(
         require(ttl in SHORTEST_TTL..LONGEST_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
     }
 
-    private val timer = Executors.newSingleThreadScheduledExecutor { work ->
+    /** Ends jobs' leases at `lockAtMostUntil`. It is never shut down, as jobs may outlast the provider's bean. */
+    private val timer = ScheduledThreadPoolExecutor(1) { work ->
         Thread(work, "fencelock-shedlock").apply { isDaemon = true }
+    }.apply {
+        removeOnCancelPolicy = true
+        setKeepAliveTime(1, SECONDS)
+        allowCoreThreadTimeOut(true)
     }
-
-    /** The leases of finished jobs that wait for `lockAtLeastUntil`. */
-    private val kept = ConcurrentHashMap.newKeySet<Lease>()
 
     private val log = System.getLogger("io.github.fencelock")
 
     override fun lock(configuration: LockConfiguration): Optional<SimpleLock> {
-        val lease = try {
-            take(configuration)
+        val leases = ArrayList<Lease>(2)
+        var held: Held? = null
+        try {
+            if (take(configuration, leases)) held = Held(configuration, leases, configuration.lockAtLeastUntil)
         } catch (_: InterruptedException) {
             // The service is being stopped, so another host runs the job.
             Thread.currentThread().interrupt()
-            null
+        } finally {
+            if (held == null) release(leases)
         }
-        return Optional.ofNullable(lease).map { Held(configuration, it) }
+        return Optional.ofNullable(held)
     }
 
-    private fun take(configuration: LockConfiguration): Lease? {
+    /** Adds the job's locks to `leases`, and sets their guards. Returns whether this host may run the job. */
+    private fun take(configuration: LockConfiguration, leases: MutableList<Lease>): Boolean {
+        val name = configuration.name
         val ttl = minOf(ttl, maxOf(SHORTEST_TTL, configuration.lockAtMostFor))
-        val lock = client.lock(prefix + configuration.name).group(groupOf(configuration.name)).ttl(ttl)
-        val lease = lock.tryAcquireBlocking().orElse(null) ?: return null
-        val isFree = try {
-            guard(configuration)
-        } catch (failed: Throwable) {
-            lease.close()
-            throw failed
-        }
-        if (isFree) return lease
-        lease.close()
-        return null
+        leases += client.lock(prefix + name).group(groupOf(name)).ttl(ttl).tryAcquireBlocking().orElse(null)
+            ?: return false
+        if (prefix == USUAL_PREFIX && !takeBareName(name, ttl, leases)) return false
+        // No guard is set before all are known to be free: it would delay a job that did not run.
+        return leases.none(::isGuarded) && leases.all { guard(it, configuration.lockAtLeastUntil) }
     }
 
     /**
-     * Keeps all hosts from the job until `lockAtLeastUntil`, even after a crash. Returns false if it is too early now.
+     * Excludes hosts of earlier versions, and returns false if one has the job. The service may use this key for data
+     * of its own, or have no right to it. No such host can lock it then, so the job runs without it.
      */
-    private fun guard(configuration: LockConfiguration): Boolean {
-        val least = minOf(LONGEST_TTL, untilNow(configuration.lockAtLeastUntil))
-        val isToStay = least > SHORTEST_TTL
-        // A short TTL would also limit the server's time to answer.
-        val guard = client.lock(guardOf(configuration)).group("lockAtLeastFor").renew(false)
-            .ttl(if (isToStay) least else USUAL_TTL)
-        return guard.tryAcquireBlocking().map { if (isToStay) it.abandon() else it.close() }.isPresent
+    private fun takeBareName(name: String, ttl: Duration, leases: MutableList<Lease>): Boolean = try {
+        val lease = client.lock(name).group(SIDE_GROUP).ttl(ttl).tryAcquireBlocking().orElse(null)
+        lease?.let(leases::add) ?: client.inspectBlocking(name).holders.any { it.isForeign && it.remaining.isEmpty }
+    } catch (_: BackendException) {
+        true
+    } catch (_: DeniedException) {
+        true
     }
 
-    private fun guardOf(configuration: LockConfiguration) = "$prefix${configuration.name}:lockAtLeastFor"
+    private fun guardOf(lease: Lease) = "${lease.name}:lockAtLeastFor"
+
+    private fun isGuarded(lease: Lease) = client.inspectBlocking(guardOf(lease)).holders.isNotEmpty()
+
+    /** Keeps all hosts from the job until this time, even after a crash. Returns false if the guard is taken. */
+    private fun guard(lease: Lease, until: Instant): Boolean {
+        val least = untilNow(until)
+        if (least <= Duration.ZERO) return true
+        val guard = client.lock(guardOf(lease)).group(SIDE_GROUP).expireAfter(least)
+        return guard.tryAcquireBlocking().map(Lease::abandon).isPresent
+    }
 
     /** Returns the whole characters of a job's name that fit into a group. */
     private fun groupOf(name: String): String {
@@ -143,64 +170,77 @@ public class FencelockLockProvider private constructor(
     /** The time from now, by ShedLock's clock, which tests can set. */
     private fun untilNow(time: Instant): Duration = Duration.between(ClockProvider.now(), time)
 
-    /** Stops the timer. The locks of finished jobs stay taken for `lockAtLeastFor`, and at most for the `ttl` more. */
-    override fun close() {
-        timer.shutdownNow()
-        kept.forEach(::leaveTaken)
-    }
+    /** Does nothing. Running jobs can still extend and unlock, and the server keeps `lockAtLeastFor`. */
+    override fun close() {}
 
-    private fun leaveTaken(lease: Lease) {
-        if (kept.remove(lease)) logging { lease.abandon(SHORTEST_TTL) }
-    }
-
-    private fun keepUntil(time: Instant, lease: Lease) {
-        kept += lease
-        try {
-            timer.schedule({ if (kept.remove(lease)) release(lease) }, untilNow(time).toMillis(), MILLISECONDS)
-        } catch (_: RejectedExecutionException) {
-            // The job has ended after the provider was closed.
-            leaveTaken(lease)
-        }
-    }
-
-    private fun release(lease: Lease) = logging { lease.close() }
+    private fun release(leases: List<Lease>) = leases.asReversed().forEach { logging(it::close) }
 
     private fun logging(end: () -> Unit) {
         try {
             end()
-        } catch (lost: FencelockException) {
+        } catch (lost: LockLostException) {
             log.log(System.Logger.Level.WARNING, "a job lost its lock, and may have run on two hosts: ${lost.message}")
+        } catch (failed: FencelockException) {
+            log.log(System.Logger.Level.WARNING, "the lock of a job did not end as planned: ${failed.message}")
         }
     }
 
-    private fun releaseAt(time: Instant, lease: Lease): ScheduledFuture<*> =
-        timer.schedule({ release(lease) }, untilNow(time).toMillis(), MILLISECONDS)
-
-    private inner class Held(configuration: LockConfiguration, private val lease: Lease) :
-        AbstractSimpleLock(configuration) {
-        private val latest = releaseAt(configuration.lockAtMostUntil, lease)
+    /** A running job. Its guards end at `guardedUntil`. */
+    private inner class Held(
+        configuration: LockConfiguration,
+        private val leases: List<Lease>,
+        private val guardedUntil: Instant,
+    ) : AbstractSimpleLock(configuration) {
+        private val latest =
+            timer.schedule({ release(leases) }, untilNow(configuration.lockAtMostUntil).toMillis(), MILLISECONDS)
 
         override fun doUnlock() {
             latest.cancel(false)
+            leases.asReversed().forEach { logging { end(it) } }
+        }
+
+        private fun end(lease: Lease) {
             val earliest = lockConfiguration.lockAtLeastUntil
             val least = untilNow(earliest)
-            when {
-                least <= Duration.ZERO -> release(lease)
-
-                // The lock can't stay taken for less time than the lease lasts.
-                least <= lease.remaining -> keepUntil(earliest, lease)
-
-                else -> logging { lease.abandon(least) }
+            if (least <= Duration.ZERO) return lease.close()
+            try {
+                lease.expireAfter(least)
+            } catch (_: UnsupportedException) {
+                // This is not Redis, so every host checks the guard.
+                if (guardedUntil >= earliest) lease.close() else lease.abandon(least)
+            } catch (failed: FencelockException) {
+                // A lease that is left alone would be renewed without end.
+                lease.abandon()
+                throw failed
             }
         }
 
         override fun doExtend(newConfiguration: LockConfiguration): Optional<SimpleLock> {
-            if (!lease.isHeld || !latest.cancel(false)) return Optional.empty()
-            if (newConfiguration.lockAtLeastUntil.isBefore(lockConfiguration.lockAtLeastUntil)) {
-                client.forceReleaseBlocking(guardOf(lockConfiguration))
-                guard(newConfiguration)
+            try {
+                leases.forEach(Lease::renew)
+            } catch (_: LockLostException) {
+                return Optional.empty()
+            } catch (_: NotHeldException) {
+                return Optional.empty()
             }
-            return Optional.of(Held(newConfiguration, lease))
+            val guarded = moveGuards(newConfiguration.lockAtLeastUntil)
+            return if (latest.cancel(false)) Optional.of(Held(newConfiguration, leases, guarded)) else Optional.empty()
+        }
+
+        /** Returns when the guards end now. */
+        private fun moveGuards(until: Instant): Instant = try {
+            val isSet = untilNow(guardedUntil) > Duration.ZERO
+            for (lease in leases) {
+                // The first attempt refuses a time that the server can't keep, while the old guard still stands.
+                val isDone = if (untilNow(until) > Duration.ZERO) guard(lease, until) else !isSet
+                if (isDone) continue
+                client.forceReleaseBlocking(guardOf(lease))
+                guard(lease, until)
+            }
+            until
+        } catch (_: ClosedException) {
+            // A closing client renews its leases, but takes no lock. The job's own locks keep the time then.
+            minOf(guardedUntil, until)
         }
     }
 }

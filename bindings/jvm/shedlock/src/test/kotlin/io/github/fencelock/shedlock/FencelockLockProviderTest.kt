@@ -3,6 +3,7 @@ package io.github.fencelock.shedlock
 import io.github.fencelock.Fencelock
 import io.github.fencelock.Measurements
 import io.github.fencelock.Series
+import io.github.fencelock.UnsupportedException
 import net.javacrumbs.shedlock.core.ClockProvider
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider
 import net.javacrumbs.shedlock.core.LockConfiguration
@@ -40,7 +41,10 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     override fun assertLocked(lockName: String) = assertTrue(holders(lockName) > 0)
 
     private fun holders(name: String) =
-        listOf(name, "$name:lockAtLeastFor").sumOf { client.inspectBlocking(it).holders.size }
+        listOf(name, "$name:lockAtLeastFor").sumOf { client.inspectBlocking("job-lock:default:$it").holders.size }
+
+    private fun job(least: Duration = Duration.ZERO) =
+        LockConfiguration(Instant.now(), "report", Duration.ofDays(7), least)
 
     @Test
     fun `a job is measured under as much of its name as fits`() {
@@ -75,6 +79,45 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow().unlock()
         val job = client.inspectBlocking("report").holders.single()
         assertTrue(job.remaining.orElseThrow() > Duration.ofMinutes(4))
+    }
+
+    @Test
+    fun `both forms of key are taken and respected, whichever constructor is used`() {
+        for (ours in listOf(provider, FencelockLockProvider(client, "default"))) {
+            for (key in listOf("report", "job-lock:default:report")) {
+                for (taken in listOf(key, "$key:lockAtLeastFor")) {
+                    client.lock(taken).acquireBlocking().use {
+                        assertTrue(ours.lock(job(Duration.ofHours(1))).isEmpty, "[broken promise] beside $taken")
+                    }
+                }
+                val running = ours.lock(job()).orElseThrow()
+                assertTrue(client.lock(key).tryAcquireBlocking().isEmpty, "[broken promise] $key is free")
+                running.unlock()
+            }
+        }
+        provider.lock(job()).orElseThrow()
+        assertTrue(FencelockLockProvider(client, "staging").lock(job()).isPresent)
+    }
+
+    @Test
+    fun `a lockAtLeastFor that the store can't keep is refused`() {
+        assertThrows<UnsupportedException> { provider.lock(job(Duration.ofDays(6))) }
+        assertUnlocked("report")
+        val running = provider.lock(job(Duration.ofHours(1))).orElseThrow()
+        assertThrows<UnsupportedException> { running.extend(Duration.ofDays(7), Duration.ofDays(6)) }
+        assertEquals(2, holders("report"))
+    }
+
+    @Test
+    fun `a job extends after the provider is closed, and a stop adds nothing to lockAtLeastFor`() {
+        val running = FencelockLockProvider(client, Duration.ofHours(1)).use { it.lock(job()).orElseThrow() }
+        running.extend(Duration.ofHours(2), Duration.ofMinutes(5)).orElseThrow().unlock()
+        client.close()
+        Fencelock.connectBlocking("file:${folder.resolve("locks")}").use { other ->
+            val keys = listOf("report", "job-lock:default:report").flatMap { listOf(it, "$it:lockAtLeastFor") }
+            val longest = keys.flatMap { other.inspectBlocking(it).holders }.maxOf { it.remaining.orElseThrow() }
+            assertTrue(longest in Duration.ofMinutes(3)..Duration.ofMinutes(5), "$longest")
+        }
     }
 
     @Test
