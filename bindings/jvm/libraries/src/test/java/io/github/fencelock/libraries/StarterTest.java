@@ -1,11 +1,13 @@
 package io.github.fencelock.libraries;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
 
 import io.github.fencelock.Client;
 import io.github.fencelock.ClosedException;
+import io.github.fencelock.DeniedException;
 import io.github.fencelock.Fencelock;
 import io.github.fencelock.Lease;
 import io.github.fencelock.micrometer.FencelockTracing;
@@ -13,13 +15,22 @@ import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
 import io.github.fencelock.spring.integration.AbstractFencelockLockRegistry;
 import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.tracing.Tracer;
+import java.io.DataInputStream;
+import java.io.DataOutputStream;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.function.UnaryOperator;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.AfterEach;
@@ -141,7 +152,61 @@ class StarterTest {
   }
 
   @Test
+  void withoutRedisTheLoginOfTheDataSourceIsUsed() throws Exception {
+    try (ServerSocket database = new ServerSocket(0, 5, InetAddress.getByName(Redis.HOST))) {
+      database.setSoTimeout((int) Redis.PATIENCE.toMillis());
+      String url = "jdbc:postgresql://" + Redis.HOST + ":" + database.getLocalPort() + "/shop";
+      var settings = alone.withPropertyValues("spring.datasource.url=" + url, "spring.datasource.username=a+b",
+          "spring.datasource.password=" + Redis.PASSWORD, "fencelock.lazy=false",
+          "spring.datasource.hikari.data-source-properties.sslmode=disable");
+      for (var runner : List.of(settings, service.withPropertyValues("fencelock.url=${spring.datasource.url}",
+          "spring.datasource.url=" + url + "?sslmode=disable&user=a%2Bb", "spring.datasource.username=other",
+          "spring.datasource.password=" + Redis.PASSWORD, "fencelock.lazy=false"))) {
+        FutureTask<String> login = new FutureTask<>(() -> readLogin(database));
+        new Thread(login).start();
+        runner.run(context -> assertThat(context).getFailure().hasRootCauseInstanceOf(DeniedException.class));
+        assertThat(login.get()).contains("user\0a+b\0", "database\0shop\0").endsWith(Redis.PASSWORD + "\0");
+      }
+    }
+    alone.withPropertyValues("spring.datasource.url=jdbc:mysql://" + Redis.HOST + "/shop")
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("set fencelock.url"));
+  }
+
+  /** Acts as a PostgreSQL that refuses a login. Returns the client's startup message and password. */
+  private static String readLogin(ServerSocket database) throws IOException {
+    try (Socket client = database.accept()) {
+      var in = new DataInputStream(client.getInputStream());
+      var out = new DataOutputStream(client.getOutputStream());
+      String startup = new String(in.readNBytes(in.readInt() - 4), UTF_8);
+      out.write(new byte[] {'R', 0, 0, 0, 8, 0, 0, 0, 3});
+      in.readByte();
+      String password = new String(in.readNBytes(in.readInt() - 4), UTF_8);
+      String refusal = "SFATAL\0C28P01\0Mpassword authentication failed\0\0";
+      out.write('E');
+      out.writeInt(4 + refusal.length());
+      out.writeBytes(refusal);
+      return startup + password;
+    }
+  }
+
+  @Test
+  void redisIsPreferredToTheDataSource() {
+    service.withPropertyValues("spring.datasource.url=jdbc:postgresql://" + Redis.HOST + ":" + Redis.freePort() + "/a")
+        .run(context -> assertThat(Version.health(context)).isEqualTo("UP"));
+  }
+
+  @Test
   void executorsEndBeforeTheClient() {
+    executorsEndFirst(runner -> runner.withPropertyValues("fencelock.url=memory:"));
+  }
+
+  @Test
+  void executorsEndBeforeTheServicesOwnClient() throws Exception {
+    Client own = Fencelock.connect("memory:");
+    executorsEndFirst(runner -> runner.withBean(Client.class, () -> own));
+  }
+
+  private void executorsEndFirst(UnaryOperator<ApplicationContextRunner> addClient) {
     CountDownLatch stopping = new CountDownLatch(1);
     ThreadPoolTaskExecutor executor = new ThreadPoolTaskExecutor() {
       @Override
@@ -152,7 +217,7 @@ class StarterTest {
     };
     executor.setWaitForTasksToCompleteOnShutdown(true);
     executor.setAwaitTerminationSeconds(120);
-    alone.withBean(ThreadPoolTaskExecutor.class, () -> executor).withPropertyValues("fencelock.url=memory:")
+    addClient.apply(alone.withBean(ThreadPoolTaskExecutor.class, () -> executor))
         .run(context -> {
           Client client = context.getBean(Client.class);
           Future<Void> late = executor.submit(() -> {

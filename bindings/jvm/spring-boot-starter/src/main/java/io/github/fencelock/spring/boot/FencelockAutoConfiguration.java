@@ -24,12 +24,13 @@ import org.springframework.core.env.Environment;
   MonitoringBeans.HealthOfBoot3.class,
   MonitoringBeans.HealthOfBoot4.class,
   MonitoringBeans.Metrics.class,
-  MonitoringBeans.Tracing.class
+  MonitoringBeans.Tracing.class,
+  ShutdownOrder.class
 })
 public class FencelockAutoConfiguration {
   FencelockAutoConfiguration() {}
 
-  @Bean(ManagedClient.BEAN)
+  @Bean
   @ConditionalOnMissingBean(Client.class)
   ManagedClient fencelockManagedClient(
       FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment)

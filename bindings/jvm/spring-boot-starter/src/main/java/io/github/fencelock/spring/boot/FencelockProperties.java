@@ -8,7 +8,9 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * The properties that begin with {@code fencelock}.
  *
  * @param url URL of the server, also from the environment variable FENCELOCK_URL. Default: the
- *     server of the RedisConnectionFactory bean, or of the RedissonClient bean.
+ *     server of the RedisConnectionFactory bean, or of the RedissonClient bean, or else the
+ *     PostgreSQL of spring.datasource.url. For that database, the login is also that of
+ *     spring.datasource.
  * @param prefix Text before every lock's name.
  * @param connectTimeout How long connecting may take. Default 5 s.
  * @param responseTimeout How long an answer of the server may take. Default 5 s.
@@ -51,7 +53,7 @@ public record FencelockProperties(
    * The properties of the {@code LockRegistry}.
    *
    * @param key Text before each lock's key, as the registryKey of RedisLockRegistry.
-   * @param expireAfter Time after which a lock expires, 24 h at most. Default: locks are renewed.
+   * @param expireAfter Time after which a lock expires. Default: locks are renewed.
    */
   public record Registry(@DefaultValue("locks") String key, Duration expireAfter) {}
 

@@ -6,34 +6,28 @@ import io.github.fencelock.Fencelock;
 import java.security.KeyStore;
 import java.time.Duration;
 import java.util.List;
-import java.util.concurrent.Executor;
 import org.springframework.beans.factory.DisposableBean;
-import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.ssl.SslBundle;
 import org.springframework.boot.ssl.SslBundles;
 import org.springframework.core.env.Environment;
-import org.springframework.scheduling.TaskScheduler;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.StringUtils;
 
 /** Makes the {@link Client} bean, and closes it after everything that may hold a lock. */
-final class ManagedClient implements DisposableBean, SmartInitializingSingleton {
-  static final String BEAN = "fencelockManagedClient";
-
+final class ManagedClient implements DisposableBean {
   /** The kinds of beans that name a server, the preferred one first. */
   private static final List<String> REDIS_TYPES = List.of(
       "org.springframework.data.redis.connection.RedisConnectionFactory", "org.redisson.api.RedissonClient");
 
   final Client client;
   private final Duration grace;
-  private final ConfigurableListableBeanFactory beans;
 
   ManagedClient(FencelockProperties properties, ConfigurableListableBeanFactory beans, Environment environment)
       throws InterruptedException {
     this.grace = properties.shutdownGrace();
-    this.beans = beans;
-    boolean hasUrl = StringUtils.hasText(properties.url());
+    Object server = serverOf(properties, beans, new DataSourceUrl(environment));
+    boolean hasUrl = server instanceof String;
     String bundle = properties.tls().bundle();
     if (bundle == null && !hasUrl && environment.getProperty("spring.data.redis.ssl.enabled", Boolean.class, true)) {
       bundle = environment.getProperty("spring.data.redis.ssl.bundle");
@@ -42,17 +36,7 @@ final class ManagedClient implements DisposableBean, SmartInitializingSingleton 
     if (StringUtils.hasText(bundle)) {
       options = withBundle(options, beans.getBean(SslBundles.class).getBundle(bundle));
     }
-    this.client = Fencelock.connect(hasUrl ? properties.url() : redisBean(beans), options);
-  }
-
-  /** Has Spring stop executors before the client, as their tasks may use it without being beans. */
-  @Override
-  public void afterSingletonsInstantiated() {
-    for (Class<?> type : List.of(Executor.class, TaskScheduler.class)) {
-      for (String name : beans.getBeanNamesForType(type, false, false)) {
-        beans.registerDependentBean(BEAN, name);
-      }
-    }
+    this.client = Fencelock.connect(server, options);
   }
 
   @Override
@@ -60,7 +44,12 @@ final class ManagedClient implements DisposableBean, SmartInitializingSingleton 
     client.close(grace);
   }
 
-  private static Object redisBean(ConfigurableListableBeanFactory beans) {
+  /** Returns a URL, or a bean for Redis. */
+  private static Object serverOf(
+      FencelockProperties properties, ConfigurableListableBeanFactory beans, DataSourceUrl database) {
+    if (StringUtils.hasText(properties.url())) {
+      return database.complete(properties.url());
+    }
     ClassLoader loader = beans.getBeanClassLoader();
     for (String type : REDIS_TYPES) {
       if (ClassUtils.isPresent(type, loader)) {
@@ -70,8 +59,12 @@ final class ManagedClient implements DisposableBean, SmartInitializingSingleton 
         }
       }
     }
-    throw new IllegalStateException(
-        "fencelock has no server; set fencelock.url or FENCELOCK_URL, or add spring-boot-starter-data-redis");
+    String url = database.get();
+    if (url != null) {
+      return url;
+    }
+    throw new IllegalStateException("fencelock has no server; set fencelock.url or FENCELOCK_URL, "
+        + "set spring.datasource.url to a PostgreSQL, or add spring-boot-starter-data-redis");
   }
 
   private static ClientOptions optionsOf(FencelockProperties properties) {
