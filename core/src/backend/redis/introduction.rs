@@ -13,6 +13,8 @@ pub(crate) struct Introduction<'a> {
     pub(crate) mode: Option<&'a str>,
     /// `master` or `replica`.
     pub(crate) role: Option<&'a str>,
+    /// The server's product, such as `redis`.
+    pub(crate) server: Option<&'a str>,
 }
 
 impl<'a> Introduction<'a> {
@@ -21,11 +23,11 @@ impl<'a> Introduction<'a> {
             // `redis_mode:`, and with Valkey `server_mode:`.
             let mode = |line: &'a str| Some(line.split_once("_mode:")?.1);
             let mode = said.text().and_then(|info| info.lines().find_map(mode));
-            return Self { mode, role: None };
+            return Self { mode, ..Self::default() };
         };
         let field =
             |name| parts.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1].text();
-        Self { mode: field("mode"), role: field("role") }
+        Self { mode: field("mode"), role: field("role"), server: field("server") }
     }
 }
 

@@ -423,6 +423,12 @@ impl<T> Wire<T> {
                 self.end(refusal::read(&error).maybe_done());
                 None
             }
+            // miniredis accepts RESP3, but refuses requests on a subscribed connection, as in RESP2.
+            (Kind::Greeting, reply) if Introduction::read(&reply).server == Some("miniredis") => {
+                self.doubt = Some(Doubt::NoMessages);
+                self.end(broken("miniredis needs a second connection for messages"));
+                None
+            }
             (Kind::Login, Reply::Error(error)) => {
                 self.login_refused(&error);
                 None
