@@ -7,6 +7,8 @@ package dropin
 import (
 	"context"
 	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
 var (
@@ -18,6 +20,14 @@ var (
 	Release func(ctx context.Context, client any, name, token string) (bool, error)
 	// Renew keeps the lock of an owner token taken for ttl at least, and returns whether the token held it.
 	Renew func(ctx context.Context, client any, name, token string, ttl time.Duration) (bool, error)
+	// ActOnToken checks or releases the lock, or changes its expiry, if this token holds it. On Redis, the token may be
+	// any value of the lock's key.
+	ActOnToken func(
+		ctx context.Context, client any, name, token string, action engine.TokenAction, expiry time.Duration,
+	) (engine.Validity, error)
+	// FixedExpiry makes the fencelock.LockOption of a lock that only the server ends, once its lease is abandoned. token
+	// is the value of its key; nil for a random one.
+	FixedExpiry func(expiry time.Duration, token *string) any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error
 )

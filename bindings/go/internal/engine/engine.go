@@ -51,13 +51,34 @@ type Client interface {
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
 	Inspect(ctx context.Context, name string) (Inspection, error)
 	ForceRelease(ctx context.Context, name string) (bool, error)
-	// ByToken renews the lease that has this owner token for ttl, or releases it if that is nil. It returns whether the
-	// token held the lock.
-	ByToken(ctx context.Context, name, token string, ttl *time.Duration) (bool, error)
+	// ActOnToken acts on the lock if this token holds it. expiry is for [TokenSet] and [TokenAtLeast].
+	ActOnToken(ctx context.Context, name, token string, action TokenAction, expiry time.Duration) (Validity, error)
 	// Close lets leases go on for so long at most, releases them, and waits for that.
 	Close(grace time.Duration) error
 	// Free ends a client that nobody has any more.
 	Free()
+}
+
+// TokenAction is what [Client.ActOnToken] does. The numbers are those of the C library and of the WebAssembly module.
+type TokenAction int32
+
+const (
+	// TokenCheck changes nothing.
+	TokenCheck TokenAction = 0
+	// TokenRelease releases the lock, and hands it to the first waiter.
+	TokenRelease TokenAction = 1
+	// TokenSet sets the expiry, also to a shorter one. 0 releases the lock.
+	TokenSet TokenAction = 2
+	// TokenAtLeast renews a lease, and never shortens it.
+	TokenAtLeast TokenAction = 4
+)
+
+// Validity is the result of a [TokenAction].
+type Validity struct {
+	// WasHeld says whether the token held the lock.
+	WasHeld bool
+	// Remaining is how long the lock is safe, counted from the start of the call. It allows for clock drift.
+	Remaining time.Duration
 }
 
 // Lease is one holding of a lock.
@@ -116,6 +137,10 @@ type Lock struct {
 	// Tick makes it the lock of a job that runs once for each; it is remembered for Keep, 0 for the default.
 	Tick *string
 	Keep time.Duration
+	// Expiry is a fixed expiry, in place of TTL and Renew.
+	Expiry *time.Duration
+	// Token is the value to store in the key of a lock with an Expiry.
+	Token *string
 }
 
 // Inspection is what a lock was like at a moment.

@@ -7,8 +7,8 @@ import "C"
 
 import (
 	"context"
+	"math"
 	"runtime"
-	"strings"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -196,20 +196,18 @@ func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
 	})
 }
 
-func (c *client) ByToken(ctx context.Context, name, token string, ttl *time.Duration) (bool, error) {
-	if strings.ContainsRune(token, 0) {
-		return false, &engine.Failure{Code: engine.InvalidArgument, Message: "the owner token has a NUL byte; pass it as it is"}
-	}
-	return await(ctx, func() (bool, error) {
-		var status, wasHeld C.int32_t
+func (c *client) ActOnToken(
+	ctx context.Context, name, token string, action engine.TokenAction, expiry time.Duration,
+) (engine.Validity, error) {
+	return await(ctx, func() (engine.Validity, error) {
+		var wasHeld C.int32_t
+		var remaining C.uint64_t
 		var failed *C.fencelock_error
-		bytes, length := text(name)
-		if ttl == nil {
-			status = C.fencelock_release_by_token(c.native, bytes, length, withNul(token), &wasHeld, &failed)
-		} else {
-			status = C.fencelock_renew_by_token(c.native, bytes, length, withNul(token), millis(*ttl), &wasHeld, &failed)
-		}
-		return wasHeld != 0, taken(status, failed)
+		nameBytes, nameLength := text(name)
+		tokenBytes, tokenLength := text(token)
+		status := C.fencelock_token_action(c.native, nameBytes, nameLength, tokenBytes, tokenLength, C.int32_t(action),
+			C.int64_t(min(millis(expiry), math.MaxInt64)), 0, &wasHeld, &remaining, &failed)
+		return engine.Validity{WasHeld: wasHeld != 0, Remaining: duration(remaining)}, taken(status, failed)
 	})
 }
 

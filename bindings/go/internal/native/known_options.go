@@ -23,7 +23,7 @@ type knownOptions struct {
 
 // optionValues are the options of a lock in a form that can be compared.
 type optionValues struct {
-	ttl, maxHold, linger          given[time.Duration]
+	ttl, maxHold, linger, expiry  given[time.Duration]
 	renew, shared, confirmRelease given[bool]
 	minReplicas, slots            given[int]
 	label, group                  given[string]
@@ -44,14 +44,15 @@ func valueOf[T comparable](option *T) given[T] {
 
 func valuesOf(lock *engine.Lock) optionValues {
 	return optionValues{
-		valueOf(lock.TTL), valueOf(lock.MaxHold), valueOf(lock.Linger),
+		valueOf(lock.TTL), valueOf(lock.MaxHold), valueOf(lock.Linger), valueOf(lock.Expiry),
 		valueOf(lock.Renew), valueOf(lock.Shared), valueOf(lock.ConfirmRelease),
 		valueOf(lock.MinReplicas), valueOf(lock.Slots),
 		valueOf(lock.Label), valueOf(lock.Group),
 	}
 }
 
-// of returns C's options for a lock without a tick; nil for the defaults. The caller frees them if they are its own.
+// of returns C's options for a lock without a tick or a token; nil for the defaults. The caller frees them if they are
+// its own.
 func (k *knownOptions) of(lock *engine.Lock) (options *C.fencelock_options, isOwn bool, err error) {
 	values := valuesOf(lock)
 	if values == (optionValues{}) {

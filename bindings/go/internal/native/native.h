@@ -72,6 +72,7 @@
 #pragma weak fencelock_options_free
 #pragma weak fencelock_options_new
 #pragma weak fencelock_options_set_confirm_release
+#pragma weak fencelock_options_set_expiry_ms
 #pragma weak fencelock_options_set_group
 #pragma weak fencelock_options_set_label
 #pragma weak fencelock_options_set_linger_ms
@@ -81,12 +82,12 @@
 #pragma weak fencelock_options_set_renew
 #pragma weak fencelock_options_set_shared
 #pragma weak fencelock_options_set_slots
+#pragma weak fencelock_options_set_token
 #pragma weak fencelock_options_set_ttl_ms
-#pragma weak fencelock_release_by_token
 #pragma weak fencelock_release_or_begin
-#pragma weak fencelock_renew_by_token
 #pragma weak fencelock_set_log_records
 #pragma weak fencelock_take_measurements
+#pragma weak fencelock_token_action
 #pragma weak fencelock_wait_event
 #endif
 
@@ -116,7 +117,7 @@ static inline int32_t fencelock_go_watch(fencelock_lease *lease, uintptr_t call,
 static inline int32_t fencelock_go_is_there(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_renew_by_token)
+  if (!fencelock_abi_version || !fencelock_token_action)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

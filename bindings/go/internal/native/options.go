@@ -72,7 +72,7 @@ func clientOptions(to *C.fencelock_client_options, from *engine.ClientOptions) e
 // lockOptions makes C's options of a lock, and of those that are taken together with it; nil for the defaults. The
 // caller frees them if they are its own.
 func (c *client) lockOptions(locks []engine.Lock) (options *C.fencelock_options, isOwn bool, err error) {
-	if len(locks) == 1 && locks[0].Tick == nil {
+	if len(locks) == 1 && locks[0].Tick == nil && locks[0].Token == nil {
 		return c.known.of(&locks[0])
 	}
 	options, err = newOptions(&locks[0])
@@ -131,6 +131,13 @@ func newOptions(from *engine.Lock) (*C.fencelock_options, error) {
 	set(&s, from.Tick, func(tick string, e **C.fencelock_error) C.int32_t {
 		bytes, length := text(tick)
 		return C.fencelock_options_set_once(to, bytes, length, millis(from.Keep), e)
+	})
+	set(&s, from.Expiry, func(expiry time.Duration, e **C.fencelock_error) C.int32_t {
+		return C.fencelock_options_set_expiry_ms(to, millis(expiry), e)
+	})
+	set(&s, from.Token, func(token string, e **C.fencelock_error) C.int32_t {
+		bytes, length := text(token)
+		return C.fencelock_options_set_token(to, bytes, length, e)
 	})
 	if s.status != C.FENCELOCK_OK {
 		C.fencelock_options_free(to)

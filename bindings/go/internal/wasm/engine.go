@@ -118,6 +118,23 @@ func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
 	return told.detail == 1, err
 }
 
+func (c *client) ActOnToken(
+	ctx context.Context, name, token string, action engine.TokenAction, expiry time.Duration,
+) (engine.Validity, error) {
+	s, err := c.of(name)
+	if err != nil {
+		return engine.Validity{}, err
+	}
+	result, err := s.call(ctx, func(call uint32, now float64) {
+		s.put([]byte(name + token))
+		s.module.Xtoken_action(int32(call), int32(len(name)), int32(len(token)), int32(action), millis(expiry), missing, now)
+	})
+	if err != nil {
+		return engine.Validity{}, err
+	}
+	return engine.Validity{WasHeld: result.detail == 1, Remaining: duration(result.number)}, nil
+}
+
 func (c *client) Close(grace time.Duration) error {
 	s := c.session.Load()
 	if s.hasEnded() {

@@ -21,6 +21,10 @@ func (s *session) lockNumber(lock *engine.Lock) (int32, error) {
 		return int32(number), nil
 	}
 	number := s.module.Xlock(s.putLock(lock))
+	if base := number; base != 0 && lock.Expiry != nil {
+		number = s.module.Xdrop_in(base, s.putFixedExpiry(lock))
+		defer s.module.Xforget_lock(base)
+	}
 	if number == 0 {
 		return 0, s.record(s.module.Xfailure()).err
 	}
@@ -69,6 +73,14 @@ func (s *session) describeAll(locks []engine.Lock) (int32, error) {
 }
 
 func (s *session) acquire(ctx context.Context, wait time.Duration, locks []engine.Lock) ([]engine.Lease, error) {
+	call, err := s.beginAcquire(wait, locks)
+	if err != nil {
+		return nil, err
+	}
+	return s.awaitAcquire(ctx, wait, locks, call)
+}
+
+func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending, error) {
 	var refused error
 	call := s.begin(func(call uint32, now float64) {
 		lock, err := s.describeAll(locks)
@@ -93,28 +105,47 @@ func (s *session) acquire(ctx context.Context, wait time.Duration, locks []engin
 			s.forgetLock(&locks[0], lock)
 		}
 	})
-	if refused != nil {
-		return nil, refused
-	}
-	call.wait(ctx)
-	cancel := func() told {
-		s.run(func(now float64) {
-			// Otherwise the result came at the last moment.
-			if _, isWaiting := s.calls[call.number]; isWaiting {
-				delete(s.calls, call.number)
-				what := fmt.Sprintf("lock %q: the wait was cancelled; acquire again if still wanted", locks[0].Name)
-				call.done <- told{err: &engine.Failure{Code: engine.Cancelled, Message: what, Lock: locks[0].Name}}
-				s.module.Xgive_up(int32(call.number), now)
-			}
-		})
-		return <-call.done
-	}
-	return engine.AwaitAcquire(ctx, wait, call.done, cancel, func(result told) ([]engine.Lease, error) {
+	return call, refused
+}
+
+// awaitAcquire waits for an acquire on its caller's goroutine, which may run long after the grant. If the module doesn't
+// accept the lease then, because it is only an offer or has ended, the acquire is resumed within its time limit.
+func (s *session) awaitAcquire(
+	ctx context.Context, wait time.Duration, locks []engine.Lock, call pending,
+) ([]engine.Lease, error) {
+	var finish func(result told) ([]engine.Lease, error)
+	finish = func(result told) ([]engine.Lease, error) {
 		if result.err != nil {
 			return nil, result.err
 		}
-		return s.granted(result, locks), nil
+		lease, isAccepted := int32(result.detail), false
+		s.run(func(now float64) { isAccepted = s.module.Xaccept(lease, now) != 0 })
+		if isAccepted {
+			return s.granted(result, locks), nil
+		}
+		resumed := s.begin(func(call uint32, now float64) { s.module.Xresume(lease, int32(call), now) })
+		if ctx.Err() != nil {
+			// An overdue acquire is finished only once, so its resumption must not become overdue too.
+			return finish(s.cancelAcquire(resumed, locks[0].Name))
+		}
+		return s.awaitAcquire(ctx, wait, locks, resumed)
+	}
+	call.wait(ctx)
+	return engine.AwaitAcquire(ctx, wait, call.done, func() told { return s.cancelAcquire(call, locks[0].Name) }, finish)
+}
+
+// cancelAcquire ends an acquire at once, and returns its result.
+func (s *session) cancelAcquire(call pending, name string) told {
+	s.run(func(now float64) {
+		// Otherwise the result came at the last moment.
+		if _, isWaiting := s.calls[call.number]; isWaiting {
+			delete(s.calls, call.number)
+			what := fmt.Sprintf("lock %q: the wait was cancelled; acquire again if still wanted", name)
+			call.done <- told{err: &engine.Failure{Code: engine.Cancelled, Message: what, Lock: name}}
+			s.module.Xgive_up(int32(call.number), now)
+		}
 	})
+	return <-call.done
 }
 
 // granted gives the leases of locks that were taken together, given the event of the first one.
@@ -139,7 +170,7 @@ func (s *session) granted(first told, locks []engine.Lock) []engine.Lease {
 
 // waited is asked at the grant, as the module forgets a lease at its release.
 func (s *session) waited(lease int32) time.Duration {
-	return time.Duration(s.module.Xwaited(lease) * float64(time.Millisecond))
+	return duration(s.module.Xwaited(lease))
 }
 
 type lease struct {
@@ -185,7 +216,7 @@ func (l *lease) IsHeld() bool {
 	}
 	asked := time.Now()
 	return look(s, false, func(now float64) bool {
-		remaining := time.Duration(s.module.Xremaining(l.number, now) * float64(time.Millisecond))
+		remaining := duration(s.module.Xremaining(l.number, now))
 		l.seen.Store(&validity{turn: s.turns.Load(), expiry: asked.Add(remaining)})
 		return s.module.Xis_held(l.number, now) != 0
 	})
@@ -193,7 +224,7 @@ func (l *lease) IsHeld() bool {
 
 func (l *lease) Remaining() time.Duration {
 	return look(l.session, 0, func(now float64) time.Duration {
-		return time.Duration(l.session.module.Xremaining(l.number, now) * float64(time.Millisecond))
+		return duration(l.session.module.Xremaining(l.number, now))
 	})
 }
 

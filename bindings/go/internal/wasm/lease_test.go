@@ -37,3 +37,32 @@ func TestRepeatedChecksOfALeaseDoNotLockTheSession(t *testing.T) {
 	}
 	testredis.Must(t, answer())
 }
+
+func TestALeaseThatEndsBeforeItsCallerRunsIsNotReturned(t *testing.T) {
+	url := testredis.Start(t).URL()
+	connect := func() *session {
+		s, err := newSession(&engine.ClientOptions{URL: url})
+		testredis.Must(t, err)
+		t.Cleanup(s.stop)
+		return s
+	}
+	slow, other := connect(), connect()
+	ttl, renews := 500*time.Millisecond, false
+	for _, lock := range []engine.Lock{{Name: "lease", TTL: &ttl, Renew: &renews}, {Name: "fixed", Expiry: &ttl}} {
+		locks := []engine.Lock{lock}
+		call, err := slow.beginAcquire(engine.Forever, locks)
+		testredis.Must(t, err)
+		testredis.Eventually(t, "the grant arrives", func() bool { return len(call.done) == 1 })
+
+		// This acquire waits for the expiry of that grant.
+		between, err := other.acquire(t.Context(), engine.Forever, []engine.Lock{{Name: lock.Name}})
+		testredis.Must(t, err)
+		testredis.Must(t, between[0].Release(t.Context())())
+
+		leases, err := slow.awaitAcquire(t.Context(), engine.Forever, locks, call)
+		testredis.Must(t, err)
+		if leases[0].Fence() <= between[0].Fence() {
+			t.Errorf("[broken promise] %s: fence %d was returned after %d", lock.Name, leases[0].Fence(), between[0].Fence())
+		}
+	}
+}

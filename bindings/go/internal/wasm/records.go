@@ -166,6 +166,14 @@ func millis(time_ time.Duration) float64 {
 	return float64(time_) / float64(time.Millisecond)
 }
 
+// duration is the inverse of millis. A time that doesn't fit is [engine.Forever].
+func duration(ms float64) time.Duration {
+	if nanos := ms * float64(time.Millisecond); nanos < float64(engine.Forever) {
+		return time.Duration(nanos)
+	}
+	return engine.Forever
+}
+
 func count(number int) float64 { return float64(number) }
 
 func (s *session) putClient(options *engine.ClientOptions) int32 {
@@ -215,6 +223,14 @@ func (s *session) putLock(lock *engine.Lock) int32 {
 	return s.describe(&d)
 }
 
+// putFixedExpiry writes the input of the module's drop_in. The outage and the replaced holder keep their defaults.
+func (s *session) putFixedExpiry(lock *engine.Lock) int32 {
+	d := description{numbers: []float64{millis(*lock.Expiry), missing}}
+	d.text(lock.Token)
+	d.text(nil)
+	return s.describe(&d)
+}
+
 func readInspection(text []byte) (engine.Inspection, error) {
 	var seen struct {
 		Holders []struct {
@@ -231,10 +247,10 @@ func readInspection(text []byte) (engine.Inspection, error) {
 		return engine.Inspection{}, internal("what the module tells of a lock can't be read: " + err.Error())
 	}
 	inspection := engine.Inspection{Waiters: seen.Waiters}
-	ms := func(time_ float64) time.Duration { return time.Duration(time_ * float64(time.Millisecond)) }
 	for _, h := range seen.Holders {
 		inspection.Holders = append(inspection.Holders, engine.Holder{
-			ID: h.ID, Label: h.Label, Fence: h.Fence, TTL: ms(h.TTL), Remaining: ms(h.Remaining), Slot: h.Slot, Foreign: h.Foreign,
+			ID: h.ID, Label: h.Label, Fence: h.Fence, TTL: duration(h.TTL), Remaining: duration(h.Remaining),
+			Slot: h.Slot, Foreign: h.Foreign,
 		})
 	}
 	return inspection, nil
