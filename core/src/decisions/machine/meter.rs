@@ -261,7 +261,9 @@ impl Machine {
     /// A caller has to wait for the lock that it takes now.
     pub(super) fn note_wait(&mut self, caller: Caller) {
         let Some(wish) = self.wishes.get_mut(&caller) else { return };
-        if wish.wait.0.is_none() && wish.patience.waits() {
+        // A replacement joins the queue even as a single attempt.
+        let queues = wish.patience.waits() || wish.lock.options.replaces.is_some();
+        if wish.wait.0.is_none() && queues {
             let is_counted = self.meter.0.is_on;
             wish.wait.0 = Some(Wait { since: self.now, is_counted });
             if is_counted {
