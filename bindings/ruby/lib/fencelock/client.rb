@@ -130,6 +130,20 @@ module Fencelock
       Fencelock.calling { FencelockCalls.force_release(@handle, name) }
     end
 
+    # As {#force_release}, but only if the {Holder} with this id still holds the lock.
+    # @api private
+    def release_holder(name, holder_id)
+      name = Fencelock.utf8(name)
+      results = Native.results
+      status = Native.fencelock_token_action(
+        @handle, name, name.bytesize, holder_id, holder_id.bytesize, Native::TOKEN_RELEASE_HOLDER, 0, 0,
+        results.done, FFI::MemoryPointer.new(:uint64), results.error
+      )
+      raise Fencelock.taken(results.error) unless status.zero?
+
+      results.done.read_int32 != 0
+    end
+
     # Ends every wait with {ClosedError}, releases every lease and closes the connections, in 1 s at most.
     #
     # `grace` is how many seconds running work may take to finish before that. Meanwhile, no new lock is acquired, and

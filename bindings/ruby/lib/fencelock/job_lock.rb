@@ -1,6 +1,5 @@
 # frozen_string_literal: true
 
-require "zlib"
 require_relative "../fencelock"
 require_relative "job_reservation"
 
@@ -17,7 +16,7 @@ module Fencelock
   #
   # An owner token can't travel in the job instead, as Sidekiq repeats a failed job with its first payload.
   #
-  # To replace a lease takes several requests. A short second lock, the guard, keeps other processes out meanwhile.
+  # The engine replaces a lease without a gap, and only if that lease still holds the lock.
   # @api private
   class JobLock
     STRATEGIES = %i[until_executed until_executing until_and_while_executing until_expired while_executing].freeze
@@ -27,10 +26,6 @@ module Fencelock
     RUNNING = 30
     # The longest wait for a lock of a process that is ending or has crashed.
     PATIENCE = 2 * RUNNING
-    # The errors of an outage. A guard may be lost in it, or stay taken for a while.
-    OUTAGE = [UnavailableError, LockLostError, AcquireTimeoutError].freeze
-    # The server remembers each lock's name for days, so jobs share this many guards.
-    GUARDS = 256
 
     class << self
       def current = Thread.current[:fencelock_job]
@@ -83,7 +78,7 @@ module Fencelock
         raise Fencelock.invalid("the unique job #{@name} is due in more than 24 h, and no lock lasts so long; " \
                                 "schedule a plain job that enqueues it")
       end
-      asking { guarded { !reserve(delay, push).nil? } }
+      asking { !reserve(delay) { |seconds| queued_lock(seconds, push).try_acquire }.nil? }
     end
 
     # Takes the lock anew for a job that was accepted before: a retry, or a scheduled job that is due. Such a job is
@@ -99,15 +94,13 @@ module Fencelock
       @settled = true
       @reservation = nil
       logging_failure do
-        guarded do |guard|
-          release_running || evict(guard, "queued", "running")
-          reserve(delay, push)
-        end
+        abandon_running
+        reserve(delay) { |seconds| replace_own { queued_lock(seconds, push) } }
       end
     end
 
     # Frees the lock of a job that has left the queue without a run. The lock of another job stays.
-    def dequeue = logging_failure { guarded { |guard| evict(guard, queued_state) } }
+    def dequeue = logging_failure { release_holder(own_holder([queued_state])) }
 
     # Runs the block as the job, and returns true. Returns false instead if another job is running under the lock
     # `exclusive` for more than `timeout` seconds. {#finish} must follow.
@@ -118,7 +111,7 @@ module Fencelock
       outer = JobLock.current
       @settled = false
       attempt = -> { begin_run(exclusive, timeout, foreign, options) }
-      return false unless fetched ? JobLock.outlasting(@id, *OUTAGE, &attempt) : asking(&attempt)
+      return false unless fetched ? JobLock.outlasting(@id, UnavailableError, &attempt) : asking(&attempt)
 
       Thread.current[:fencelock_job] = self
       yield
@@ -134,8 +127,7 @@ module Fencelock
       return again || dequeue unless @taken_over
       return release_running unless again && @running
 
-      # After a loss, another worker may have finished this job already. No run would then free a new lease.
-      logging_failure { guarded { reserve(0, JobReservation::PUSH)&.confirm if release_running } }
+      logging_failure { keep_for_retry }
     end
 
     private
@@ -147,28 +139,49 @@ module Fencelock
 
     def label(state) = "#{state} job #{@id}"
 
-    def guarded
-      guard = @client.lock("fencelock:job-guard:#{Zlib.crc32(@name) % GUARDS}", group: "job guards")
-      # The try fails at once without a server. A wait would last through the outage.
-      lease = guard.try_acquire || guard.acquire(timeout: PATIENCE)
-      yield lease
-    ensure
-      lease&.give_back
-    end
-
-    def reserve(delay, push)
+    # Makes the job's reservation of the lease that the block returns. The block gets the lock's time in seconds.
+    def reserve(delay)
       seconds = (@ttl + [delay, 0].max).clamp(0.05, LONGEST)
-      lock = @client.lock(@name, ttl: [seconds, push].min, renew: false, label: label(queued_state), group: "jobs")
-      @reservation = lock.try_acquire&.then { |lease| JobReservation.new(@client, lease, seconds) }
+      @reservation = yield(seconds)&.then { |lease| JobReservation.new(@client, lease, seconds) }
     end
 
-    # Frees the lock if this job has it in one of these states.
-    def evict(guard, *states, foreign: false)
-      holder = @client.inspect_lock(@name).holders.first or return
-      return unless holder.foreign ? foreign : states.any? { |state| holder.label == label(state) }
+    def queued_lock(seconds, push)
+      @client.lock(@name, ttl: [seconds, push].min, renew: false, label: label(queued_state), group: "jobs")
+    end
 
-      guard.check
-      @client.force_release(@name)
+    # Returns the lock's holder if it is this job in one of these states. With `foreign`, another library counts too.
+    def own_holder(states = %w[queued running], foreign: false)
+      @client.inspect_lock(@name).holders.find do |holder|
+        holder.foreign ? foreign : states.any? { |state| holder.label == label(state) }
+      end
+    end
+
+    # Acquires the lock that the block describes, in place of this job's lease if there is one. Returns nil if another
+    # job has the lock.
+    def replace_own(foreign: false)
+      replaced = own_holder(foreign:)&.id
+      until (lease = yield.replacing(replaced).try_acquire)
+        # A worker that stops and the next one have the same job at once, and the other may have replaced the lease.
+        current = own_holder(foreign:)&.id
+        return if current.nil? || current == replaced
+
+        replaced = current
+      end
+      lease
+    end
+
+    def release_holder(holder) = holder && @client.release_holder(@name, holder.id)
+
+    # Replaces the running lease by that of a queued job. After a loss, another worker may have finished this job
+    # already. No run would then free a new lease.
+    def keep_for_retry
+      holder = own_holder
+      return release_running unless holder&.fence == @running.fence && abandon_running
+
+      lease = nil
+      reserve(0) { |seconds| lease = queued_lock(seconds, JobReservation::PUSH).replacing(holder.id).try_acquire }
+      # Without a wait, the lock was free: the lease was lost just now.
+      lease&.waited&.positive? ? @reservation.confirm : @reservation&.withdraw
     end
 
     # Returns whether the job may run.
@@ -183,11 +196,12 @@ module Fencelock
     end
 
     def take_over(foreign)
-      guarded do |guard|
-        evict(guard, "queued", "running", foreign:)
-        @running = running_lock(@name).try_acquire if @strategy == :until_executed
-        @taken_over = true
+      if @strategy == :until_executed
+        @running = replace_own(foreign:) { running_lock(@name) }
+      else
+        release_holder(own_holder(foreign:))
       end
+      @taken_over = true
     end
 
     def exclude(name, timeout, options)
@@ -211,11 +225,21 @@ module Fencelock
       nil
     end
 
-    # Returns whether the job held its lock until now.
     def release_running
       running = @running
       @running = nil
       release(running)
+    end
+
+    # Ends the running lease and leaves its lock taken, so that its replacement doesn't count as a loss. Returns whether
+    # the job held its lock until now.
+    def abandon_running
+      running = @running or return false
+      @running = nil
+      running.abandon_for(JobReservation::PUSH)
+      true
+    rescue LockLostError
+      false
     end
 
     def release_exclusive
@@ -225,10 +249,8 @@ module Fencelock
 
     def release(lease)
       lease&.release
-      !lease.nil?
     rescue Error
       # An error would have a finished job run again. The engine logs a loss, and repeats a release without an answer.
-      false
     end
 
     def asking

@@ -114,6 +114,14 @@ module Fencelock
       give_back
     end
 
+    # Ends the lease, and leaves the lock taken for at least so many seconds. Raises as {#renew}.
+    # @api private
+    def abandon_for(seconds)
+      ask(:fencelock_lease_abandon_for, Fencelock.millis(:seconds, seconds))
+    ensure
+      give_back
+    end
+
     # @api private
     def lost(reason)
       # This thread can't be interrupted, but those of the blocks can.

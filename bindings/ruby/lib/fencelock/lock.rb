@@ -35,6 +35,18 @@ module Fencelock
       end
     end
 
+    # Makes a lock whose acquire takes the place of the {Holder} with this id, if that one still holds the lock. No
+    # newcomer gets in between. Nil replaces no holder.
+    # @api private
+    def replacing(holder_id)
+      return self unless holder_id
+
+      Lock.new(@client, @name, @described).complete do |options, error|
+        status = Native.fencelock_options_set_replaces(options, holder_id, holder_id.bytesize, error)
+        raise Fencelock.taken(error) unless status.zero?
+      end
+    end
+
     # @api private
     def self.free(options) = proc { Native.fencelock_options_free(options) }
 

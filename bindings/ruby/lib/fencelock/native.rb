@@ -29,6 +29,7 @@ module Fencelock
     ffi_lib LIBRARY
 
     FOREVER = (2**64) - 1
+    TOKEN_RELEASE_HOLDER = 5
 
     # Other threads of Ruby run during these functions.
     blocking = {blocking: true}
@@ -38,9 +39,13 @@ module Fencelock
     attach_function :fencelock_leave_or_begin, %i[uint64 int32 uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_lease_renew, %i[uint64 pointer], :int32, blocking
     attach_function :fencelock_lease_mark_done, %i[uint64 pointer], :int32, blocking
+    attach_function :fencelock_lease_abandon_for, %i[uint64 uint64 pointer], :int32, blocking
     attach_function :fencelock_release_by_token, %i[uint64 buffer_in size_t string pointer pointer], :int32, blocking
     attach_function :fencelock_renew_by_token,
                     %i[uint64 buffer_in size_t string uint64 pointer pointer], :int32, blocking
+    attach_function :fencelock_token_action,
+                    %i[uint64 buffer_in size_t buffer_in size_t int32 int64 uint64 pointer pointer pointer], :int32,
+                    blocking
 
     attach_function :fencelock_wait_event, %i[uint64 uint64 pointer pointer], :int32
     attach_function :fencelock_client_fd, %i[uint64 pointer pointer], :int32
@@ -62,6 +67,7 @@ module Fencelock
     attach_function :fencelock_cancel_free, %i[uint64], :int32
     attach_function :fencelock_options_add_lock, %i[uint64 uint64 buffer_in size_t uint64 pointer], :int32
     attach_function :fencelock_options_set_once, %i[uint64 buffer_in size_t uint64 pointer], :int32
+    attach_function :fencelock_options_set_replaces, %i[uint64 buffer_in size_t pointer], :int32
     attach_function :fencelock_options_free, %i[uint64], :int32
     attach_function :fencelock_client_free, %i[uint64], :int32
 

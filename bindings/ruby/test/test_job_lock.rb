@@ -1,0 +1,79 @@
+# frozen_string_literal: true
+
+require "stringio"
+require_relative "servers"
+require "fencelock/job_lock"
+
+# The lock of a unique job, while other processes act between its requests.
+class TestJobLock < Minitest::Test
+  include Servers
+
+  JOB_LOCK = Fencelock.const_get(:JobLock)
+
+  def setup
+    @client, @other = Array.new(2) { Fencelock.connect(Servers.url) }
+    Fencelock.logger = nil
+  end
+
+  def teardown = [@client, @other].each(&:close)
+
+  def job(id, client = @client, **options) = JOB_LOCK.new(client, name, id, **options)
+
+  def enqueue(lock) = lock.enqueue(0) && lock.reservation.confirm
+
+  def holder = @other.inspect_lock(name).holders.first
+
+  # Runs the block once, between the next inspection of @client and the request that follows it.
+  def after_inspection(&action)
+    pending = [action]
+    @client.define_singleton_method(:inspect_lock) { |lock| super(lock).tap { pending.pop&.call } }
+  end
+
+  # Gives the lock to another job, as after an expiry.
+  def pass_to_newer_job
+    @other.force_release(name)
+    @other.lock(name, label: "queued job newer", renew: false).acquire.abandon_to_token
+  end
+
+  def test_a_deleted_job_leaves_the_lock_that_a_newer_job_has_just_taken
+    assert enqueue(job("older"))
+    after_inspection { pass_to_newer_job }
+    job("older").dequeue
+    assert_equal "queued job newer", holder&.label, "[broken promise] the lock of another job was released"
+  end
+
+  def test_a_worker_leaves_the_lock_that_a_newer_job_has_just_taken
+    assert enqueue(job("older"))
+    after_inspection { pass_to_newer_job }
+    assert job("older").run(nil, fetched: true) { assert_nil Fencelock.job_lease, "[broken promise] it took the lock" }
+    assert_equal "queued job newer", holder.label
+  end
+
+  def test_a_worker_takes_the_lock_that_a_stopping_worker_has_just_returned
+    assert enqueue(job("a"))
+    stopping = job("a", @other).tap { |lock| lock.run(nil, fetched: true) { nil } }
+    after_inspection { stopping.finish(again: true) }
+    worker = job("a")
+    assert worker.run(nil, fetched: true) { assert_predicate Fencelock.job_lease, :held? }
+    worker.finish(again: false)
+    assert_nil holder
+  end
+
+  def test_a_failed_job_keeps_its_lock_without_a_loss
+    assert enqueue(job("a"))
+    Fencelock.logger = Logger.new(log = StringIO.new, level: :warn)
+    job("a").tap { |lock| lock.run(nil, fetched: true) { nil } }.finish(again: true)
+    assert_equal "queued job a", holder.label
+    assert_operator holder.remaining, :>, 86_000
+    assert_empty log.string
+  end
+
+  def test_a_stopping_worker_leaves_no_lock_for_a_job_that_another_has_just_finished
+    assert enqueue(job("a"))
+    stopping = job("a").tap { |lock| lock.run(nil, fetched: true) { nil } }
+    finish_elsewhere = -> { job("a", @other).tap { |lock| lock.run(nil, fetched: true) { nil } }.finish(again: false) }
+    stopping.lease.define_singleton_method(:abandon_for) { |seconds| super(seconds).tap { finish_elsewhere.call } }
+    stopping.finish(again: true)
+    assert_nil holder
+  end
+end
