@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
 require "stringio"
+require "zlib"
 require_relative "servers"
 require "fencelock/job_lock"
 
@@ -57,6 +58,19 @@ class TestJobLock < Minitest::Test
     assert worker.run(nil, fetched: true) { assert_predicate Fencelock.job_lease, :held? }
     worker.finish(again: false)
     assert_nil holder
+  end
+
+  def test_no_duplicate_slips_in_while_a_worker_of_an_earlier_release_takes_the_lock_over
+    assert enqueue(job("a"))
+    guard = "fencelock:job-guard:#{Zlib.crc32(name) % 256}"
+    duplicate = @other.lock(guard).synchronize do
+      @other.force_release(name)
+      Thread.new { job("b").enqueue(0) }.tap do |thread|
+        eventually { !thread.alive? || @other.inspect_lock(guard).waiters == 1 }
+        @running = @other.lock(name, label: "running job a").try_acquire
+      end
+    end
+    refute duplicate.value, "[broken promise] a duplicate of a running job was accepted"
   end
 
   def test_a_failed_job_keeps_its_lock_without_a_loss

@@ -1,5 +1,6 @@
 # frozen_string_literal: true
 
+require "zlib"
 require_relative "../fencelock"
 require_relative "job_reservation"
 
@@ -78,7 +79,7 @@ module Fencelock
         raise Fencelock.invalid("the unique job #{@name} is due in more than 24 h, and no lock lasts so long; " \
                                 "schedule a plain job that enqueues it")
       end
-      asking { !reserve(delay) { |seconds| queued_lock(seconds, push).try_acquire }.nil? }
+      asking { !reserve(delay) { |seconds| outside_old_take_over { queued_lock(seconds, push).try_acquire } }.nil? }
     end
 
     # Takes the lock anew for a job that was accepted before: a retry, or a scheduled job that is due. Such a job is
@@ -138,6 +139,18 @@ module Fencelock
     def queued_state = @strategy == :until_expired ? "expiring" : "queued"
 
     def label(state) = "#{state} job #{@id}"
+
+    # Workers of earlier releases free a job's lock before they take it again, and a duplicate could get in between.
+    # They hold one of 256 other locks meanwhile. Processes of this release share that lock, so only those workers
+    # make them wait.
+    def outside_old_take_over
+      guard = @client.lock("fencelock:job-guard:#{Zlib.crc32(@name) % 256}", shared: true, group: "job guards")
+      # The try fails at once without a server. A wait would last through the outage.
+      lease = guard.try_acquire || guard.acquire(timeout: PATIENCE)
+      yield
+    ensure
+      lease&.give_back
+    end
 
     # Makes the job's reservation of the lease that the block returns. The block gets the lock's time in seconds.
     def reserve(delay)
