@@ -36,7 +36,7 @@ func isTaken(err error) bool {
 // mayPass says whether another try may get the lock after this error.
 func mayPass(err error) bool {
 	var ours *fencelock.Error
-	return isTaken(err) || err == ErrFailed || errors.As(err, &ours) && ours.Retryable
+	return isTaken(err) || errors.As(err, &ours) && ours.Retryable
 }
 
 // failed makes redsync's error of fencelock's. A wrong argument is no fault of the server.

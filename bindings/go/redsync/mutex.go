@@ -2,24 +2,36 @@ package redsync
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
+	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 	"github.com/fencelock/fencelock/bindings/go/redsync/internal/pool"
-	original "github.com/go-redsync/redsync/v4"
 )
 
 // Mutex is a lock that expires unless it is extended. [Redsync.NewMutex] makes it.
 type Mutex struct {
-	pool                        *pool.Pool
-	name                        string
-	expiry, delay               time.Duration
-	tries                       int
-	delayFunc                   DelayFunc
-	driftFactor, timeoutFactor  float64
-	locksOnExtend, choosesValue bool
-	latest                      atomic.Pointer[holding]
+	pool          *pool.Pool
+	name          string
+	expiry, delay time.Duration
+	tries         int
+	delayFunc     DelayFunc
+	genValue      func() (string, error)
+	// extraDrift is the part of WithDriftFactor above the default, for which the engine allows itself.
+	extraDrift    float64
+	timeoutFactor float64
+	locksOnExtend bool
+	latest        atomic.Pointer[holding]
+}
+
+// holding is what a mutex knows of its latest lock. It never changes, as goroutines may share a mutex.
+type holding struct {
+	value string
+	// Both are zero for a value from WithValue.
+	fence uint64
+	until time.Time
 }
 
 // Name is the lock's key.
@@ -42,51 +54,41 @@ func (m *Mutex) Unlock() (bool, error) { return m.UnlockContext(context.Backgrou
 // lock is free, with *ErrTaken if another client holds it, and with *RedisError if an outage lasts for the client's
 // response timeout.
 func (m *Mutex) UnlockContext(ctx context.Context) (bool, error) {
-	ctx, held := orBackground(ctx), m.holding()
-	if m.pool.Err != nil {
-		return false, m.pool.Err
+	ctx = orBackground(ctx)
+	_, err := m.act(ctx, m.Value(), engine.TokenRelease)
+	if isTaken(err) && !m.hasHolder(ctx) {
+		return false, ErrLockAlreadyExpired
 	}
-	if held.isForeign() {
-		return m.original(held).UnlockContext(ctx)
-	}
-	if wasHeld, err := m.release(ctx, held); err != nil {
-		return false, failed(err)
-	} else if wasHeld {
-		return true, nil
-	}
-	if seen, err := m.pool.Client.Inspect(ctx, m.name); err == nil && len(seen.Holders) > 0 {
-		return false, taken()
-	}
-	return false, ErrLockAlreadyExpired
+	return err == nil, err
 }
 
-func (m *Mutex) release(ctx context.Context, held *holding) (bool, error) {
-	if held.value == "" {
-		return false, nil
+func (m *Mutex) hasHolder(ctx context.Context) bool {
+	client, done, err := m.pool.Borrow()
+	if err != nil {
+		return false
 	}
-	return dropin.Release(ctx, m.pool.Client, m.name, held.value)
+	defer done()
+	seen, err := client.Inspect(ctx, m.name)
+	return err == nil && len(seen.Holders) > 0
 }
 
 // Extend is [Mutex.ExtendContext] without a context.
 func (m *Mutex) Extend() (bool, error) { return m.ExtendContext(context.Background()) }
 
-// ExtendContext lets the lock last for the expiry from now on, and returns whether it did. It never shortens the lock.
-// It fails with *ErrTaken if the mutex doesn't hold the lock, with ErrExtendFailed if the answer took the whole expiry,
-// and with *RedisError without an answer.
+// ExtendContext lets the lock last for the expiry from now on, and returns whether it did. It fails with *ErrTaken if the
+// mutex doesn't hold the lock, with ErrExtendFailed if the answer took the whole expiry, and with *RedisError without an
+// answer. Only Redis can shorten a lock this way.
 func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 	ctx, held, begun := orBackground(ctx), m.holding(), time.Now()
-	if m.pool.Err != nil {
-		return false, m.pool.Err
-	}
-	err := m.renew(ctx, held)
+	remaining, err := m.act(ctx, held.value, engine.TokenSet)
 	if m.locksOnExtend && isTaken(err) {
-		err = m.lock(ctx, 1)
+		err = m.acquire(ctx, reusable(held.value), 1, 0)
 		return err == nil, err
 	}
 	if err != nil {
 		return false, err
 	}
-	until := m.untilFrom(begun)
+	until := m.until(begun, remaining)
 	if time.Until(until) <= 0 {
 		return false, ErrExtendFailed
 	}
@@ -94,51 +96,47 @@ func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// renew returns redsync's errors.
-func (m *Mutex) renew(ctx context.Context, held *holding) error {
-	if held.value == "" {
-		return taken()
+// reusable returns a value that a new lock may have again; nil for one of fencelock's own, which serves one lock only.
+func reusable(value string) *string {
+	if value == "" || strings.HasPrefix(value, "fl1-") {
+		return nil
 	}
-	if held.isForeign() {
-		_, err := m.original(held).ExtendContext(ctx)
-		return err
-	}
-	if wasHeld, err := dropin.Renew(ctx, m.pool.Client, m.name, held.value, m.expiry); err != nil {
-		return failed(err)
-	} else if !wasHeld {
-		return taken()
-	}
-	return nil
+	return &value
 }
 
 // Valid is [Mutex.ValidContext] without a context.
 func (m *Mutex) Valid() (bool, error) { return m.ValidContext(context.Background()) }
 
 // ValidContext asks the server whether the mutex holds the lock. It fails with *ErrTaken if not, and with *RedisError
-// without an answer. After [WithValue], it needs a pool of goredis.NewPool.
+// without an answer.
 func (m *Mutex) ValidContext(ctx context.Context) (bool, error) {
-	ctx, held := orBackground(ctx), m.holding()
-	switch {
-	case m.pool.Err != nil:
-		return false, m.pool.Err
-	case held.value == "":
-		return false, taken()
-	case held.fence == 0:
-		return m.original(held).ValidContext(ctx)
-	}
-	seen, err := m.pool.Client.Inspect(ctx, m.name)
-	if err != nil {
-		return false, failed(err)
-	}
-	if len(seen.Holders) == 0 || seen.Holders[0].Fence != held.fence {
+	value := m.Value()
+	if value == "" {
 		return false, taken()
 	}
-	return true, nil
+	_, err := m.act(orBackground(ctx), value, engine.TokenCheck)
+	return err == nil, err
 }
 
-// original is redsync's own mutex with this value.
-func (m *Mutex) original(held *holding) *original.Mutex {
-	return original.New(m.pool).NewMutex(m.name, original.WithValue(held.value), original.WithExpiry(m.expiry))
+// act acts on the lock if it has this value, and returns redsync's errors. The lock is then safe for the returned time,
+// counted from the start of the call.
+func (m *Mutex) act(ctx context.Context, value string, action engine.TokenAction) (time.Duration, error) {
+	client, done, err := m.pool.Borrow()
+	if err != nil {
+		return 0, err
+	}
+	defer done()
+	if ctx.Err() != nil {
+		return 0, failed(ctx.Err())
+	}
+	valid, err := dropin.ActOnToken(ctx, client, m.name, value, action, max(m.expiry, 0))
+	switch {
+	case err != nil:
+		return 0, failed(err)
+	case !valid.WasHeld:
+		return 0, taken()
+	}
+	return valid.Remaining, nil
 }
 
 func (m *Mutex) holding() *holding {
@@ -148,9 +146,9 @@ func (m *Mutex) holding() *holding {
 	return &holding{}
 }
 
-// untilFrom is the end of a lock whose extension was sent at this time.
-func (m *Mutex) untilFrom(sent time.Time) time.Time {
-	return sent.Add(m.expiry - m.share(m.driftFactor))
+// until is the engine's deadline, less the margin that the program has asked for by WithDriftFactor.
+func (m *Mutex) until(from time.Time, remaining time.Duration) time.Time {
+	return from.Add(remaining - m.share(m.extraDrift))
 }
 
 // share is a part of the expiry.

@@ -221,6 +221,27 @@ func TestAValueLetsAnotherMutexExtendAndUnlock(t *testing.T) {
 	same(t, []string{answer(original.New(goredis.NewPool(s.rdb)).NewMutex("a", original.WithValue(holder.Value())).Unlock())}, "nil")
 }
 
+func TestAChosenValueIsStoredAndASecondLockWithItWaits(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	const value = "\xff\x00 a value of more than the 31 bytes of an owner token"
+	newMutex := func() *redsync.Mutex {
+		return s.ours.NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithTries(2), redsync.WithRetryDelay(20*time.Millisecond),
+			redsync.WithGenValueFunc(func() (string, error) { return value, nil }))
+	}
+	holder := newMutex()
+	must(t, holder.Lock())
+	if got := kind(newMutex().Lock()); got != "taken" {
+		t.Fatal("[broken promise] a second Lock with the holder's value:", got)
+	}
+	if stored := s.rdb.Get(t.Context(), "a").Val(); stored != value || holder.Value() != value {
+		t.Errorf("the key has %q, and the mutex %q", stored, holder.Value())
+	}
+	same(t, []string{answer(holder.Valid()), answer(holder.Extend()), answer(holder.Unlock())}, "nil nil nil")
+	failing := redsync.WithGenValueFunc(func() (string, error) { return "", errors.New("broken") })
+	same(t, []string{kind(s.ours.NewMutex("a", failing).Lock())}, "broken")
+}
+
 func TestAMutexOutlastsItsCollectionAndItsProcess(t *testing.T) {
 	if address := os.Getenv("CHILD_REDIS"); address != "" {
 		rs := redsync.New(goredis.NewPool(redis.NewClient(&redis.Options{Addr: address, DB: 1})))
@@ -246,13 +267,13 @@ func TestWhatFencelockCannotDoIsRefused(t *testing.T) {
 	failover := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "locks", SentinelAddrs: []string{s.server.Address}})
 	defer failover.Close()
 	for says, m := range map[string]*redsync.Mutex{
-		"majority":         redsync.New(pool, pool, pool).NewMutex("a"),
-		"one pool":         redsync.New().NewMutex("a"),
-		"import goredis":   redsync.New(originalgoredis.NewPool(s.rdb)).NewMutex("a"),
-		"FailoverOptions":  redsync.New(goredis.NewPool(failover)).NewMutex("a"),
-		"nil":              redsync.New(redsync.NewPool(nil)).NewMutex("a"),
-		"WithGenValueFunc": s.ours.NewMutex("a", redsync.WithGenValueFunc(nil)),
-		"24 h":             s.ours.NewMutex("a", redsync.WithExpiry(25*time.Hour)),
+		"majority":        redsync.New(pool, pool, pool).NewMutex("a"),
+		"one pool":        redsync.New().NewMutex("a"),
+		"import goredis":  redsync.New(originalgoredis.NewPool(s.rdb)).NewMutex("a"),
+		"FailoverOptions": redsync.New(goredis.NewPool(failover)).NewMutex("a"),
+		"nil":             redsync.New(redsync.NewPool(nil)).NewMutex("a"),
+		"fl1-":            s.ours.NewMutex("a", redsync.WithGenValueFunc(func() (string, error) { return "fl1-mine", nil })),
+		"expiry":          s.ours.NewMutex("a", redsync.WithExpiry(0)),
 	} {
 		if err := m.Lock(); !errors.Is(err, fencelock.ErrInvalidArgument) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", says, err)

@@ -20,7 +20,8 @@ func (f OptionFunc) Apply(mutex *Mutex) { f(mutex) }
 // DelayFunc returns the pause before a try. Its argument is 1 for the second try.
 type DelayFunc = original.DelayFunc
 
-// WithExpiry is how long the lock lasts after Lock or Extend: 50 ms to 24 h. Default 8 s.
+// WithExpiry is how long the lock lasts after Lock or Extend. Lock makes 50 ms of a shorter time. Only Redis takes more
+// than 24 h. Default 8 s.
 func WithExpiry(expiry time.Duration) Option {
 	return OptionFunc(func(m *Mutex) { m.expiry = expiry })
 }
@@ -42,26 +43,27 @@ func WithRetryDelayFunc(delayFunc DelayFunc) Option {
 	return OptionFunc(func(m *Mutex) { m.delayFunc = delayFunc })
 }
 
-// WithSetNXOnExtend lets Extend acquire the lock again if it has expired and is free. The mutex then has a new Value and
-// a new Fence, as another client may have held the lock in between.
+// WithSetNXOnExtend lets Extend acquire the lock again if it has expired and is free. The mutex then has a new Fence, as
+// another client may have held the lock in between. It also has a new Value, if fencelock chose the old one.
 func WithSetNXOnExtend() Option {
 	return OptionFunc(func(m *Mutex) { m.locksOnExtend = true })
 }
 
 // WithDriftFactor is the share of the expiry by which Until is early. Default and minimum 0.01.
 func WithDriftFactor(factor float64) Option {
-	return OptionFunc(func(m *Mutex) { m.driftFactor = max(factor, engineDrift) })
+	return OptionFunc(func(m *Mutex) { m.extraDrift = max(factor-0.01, 0) })
 }
 
-// WithTimeoutFactor is the share of the expiry in which the server must answer a single try, with 0.3 s of grace.
-// The first try of Lock has the time of all tries. Default 0.05.
+// WithTimeoutFactor is the share of the expiry in which the server must answer a try, and 50 ms at least. Lock has this
+// time for each of its tries, beside the delays. Default 0.05.
 func WithTimeoutFactor(factor float64) Option {
 	return OptionFunc(func(m *Mutex) { m.timeoutFactor = factor })
 }
 
-// WithGenValueFunc makes Lock fail with fencelock.ErrInvalidArgument, as fencelock chooses the value itself.
-func WithGenValueFunc(func() (string, error)) Option {
-	return OptionFunc(func(m *Mutex) { m.choosesValue = true })
+// WithGenValueFunc has each Lock call this function for the value of the key. It needs Redis. Lock fails with
+// fencelock.ErrInvalidArgument for a value that begins with "fl1-". By default, the value is random.
+func WithGenValueFunc(genValueFunc func() (string, error)) Option {
+	return OptionFunc(func(m *Mutex) { m.genValue = genValueFunc })
 }
 
 // WithValue gives the mutex the [Mutex.Value] of another one, so that it can unlock or extend that lock. The other mutex

@@ -38,7 +38,7 @@ func New(pools ...redis.Pool) *Redsync {
 	return &Redsync{ours}
 }
 
-func refused(why string) *Redsync { return &Redsync{&pool.Pool{Err: dropin.Invalid(why)}} }
+func refused(why string) *Redsync { return &Redsync{pool.Of(nil, dropin.Invalid(why))} }
 
 // NewPool returns a pool for a fencelock client, which may have any options. With a client of ZooKeeper, each call of a
 // mutex fails with fencelock.ErrInvalidArgument.
@@ -47,17 +47,17 @@ func NewPool(client *fencelock.Client) redis.Pool {
 		return refused("redsync.NewPool was given nil; pass a fencelock client").pool
 	}
 	// No request is sent for an empty token. ZooKeeper's client refuses the call before it looks at the token.
-	if _, err := dropin.Release(context.Background(), client, "-", ""); errors.Is(err, fencelock.ErrUnsupported) {
+	_, err := dropin.Renew(context.Background(), client, "-", "", time.Second)
+	if errors.Is(err, fencelock.ErrUnsupported) {
 		return refused("ZooKeeper has no locks that expire at a fixed time; use Client.Lock, or another server").pool
 	}
-	return &pool.Pool{Client: client}
+	return pool.Of(client, nil)
 }
 
 // NewMutex describes a mutex. The name is its key.
 func (r *Redsync) NewMutex(name string, options ...Option) *Mutex {
 	mutex := &Mutex{
-		pool: r.pool, name: name, expiry: 8 * time.Second, tries: 32, delay: 150 * time.Millisecond,
-		driftFactor: engineDrift, timeoutFactor: 0.05,
+		pool: r.pool, name: name, expiry: 8 * time.Second, tries: 32, delay: 150 * time.Millisecond, timeoutFactor: 0.05,
 	}
 	for _, option := range options {
 		option.Apply(mutex)

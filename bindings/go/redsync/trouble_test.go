@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,6 +24,8 @@ type link struct {
 	delay   atomic.Int64
 	// A link that is cut drops all answers.
 	isCut atomic.Bool
+	// While it is locked, answers wait.
+	held sync.RWMutex
 }
 
 func linkTo(t *testing.T, server *testredis.Server) *link {
@@ -48,14 +51,20 @@ func (l *link) serve(near net.Conn, address string) {
 	answer := make([]byte, 1<<16)
 	for length, err := far.Read(answer); err == nil; length, err = far.Read(answer) {
 		time.Sleep(time.Duration(l.delay.Load()))
+		l.held.RLock()
 		if !l.isCut.Load() {
 			_, _ = near.Write(answer[:length])
 		}
+		l.held.RUnlock()
 	}
 }
 
 func connect(t *testing.T, address string) (*fencelock.Client, *redsync.Redsync) {
-	client, err := fencelock.Connect(t.Context(), "redis://"+address+"/1")
+	return connectTo(t, "redis://"+address+"/1")
+}
+
+func connectTo(t *testing.T, url string) (*fencelock.Client, *redsync.Redsync) {
+	client, err := fencelock.Connect(t.Context(), url)
 	must(t, err)
 	t.Cleanup(func() { client.Close() })
 	return client, redsync.New(redsync.NewPool(client))
@@ -147,6 +156,59 @@ func TestASilentServerIsNotCalledACancellation(t *testing.T) {
 	if kind(err) != "redis" || !errors.Is(err, context.DeadlineExceeded) ||
 		!strings.Contains(err.Error(), "did not answer") || !strings.Contains(err.Error(), "WithTimeoutFactor") {
 		t.Fatal(err)
+	}
+}
+
+func TestAWaiterWhoseOfferLapsesGoesOnWaiting(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	far := linkTo(t, s.server)
+	direct, near := connect(t, s.server.Address)
+	_, rs := connect(t, far.address)
+	holder, done := near.NewMutex("a", redsync.WithExpiry(time.Hour)), make(chan error, 1)
+	waiter := rs.NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Minute))
+	hasWaiter := func() bool {
+		seen, _ := direct.Inspect(t.Context(), "a")
+		return seen.Waiters == 1
+	}
+	must(t, holder.Lock())
+	go func() { done <- waiter.LockContext(t.Context()) }()
+	testredis.Eventually(t, "a waiter", hasWaiter)
+
+	// The offer ends, and another client takes the lock, before the waiter hears of the offer.
+	far.held.Lock()
+	same(t, []string{answer(holder.Unlock())}, "nil")
+	must(t, s.rdb.Set(t.Context(), "a", "another", time.Hour).Err())
+	far.held.Unlock()
+	testredis.Eventually(t, "the waiter is back in the queue", func() bool { return len(done) > 0 || hasWaiter() })
+	if len(done) > 0 {
+		t.Fatal("the wait has ended with:", <-done)
+	}
+	same(t, []string{answer(near.NewMutex("a", redsync.WithValue("another")).Unlock()), kind(<-done)}, "nil nil")
+	if left := s.rdb.PTTL(t.Context(), "a").Val(); left < 59*time.Minute {
+		t.Error("the lock expires in", left)
+	}
+}
+
+func TestAFileKeepsUsualMutexesAndRefusesWhatNeedsRedis(t *testing.T) {
+	t.Parallel()
+	client, err := fencelock.Connect(t.Context(), "file:"+t.TempDir()+"/locks")
+	if errors.Is(err, fencelock.ErrUnsupported) {
+		// Only the native library keeps locks in a file.
+		return
+	}
+	must(t, err)
+	defer client.Close()
+	rs := redsync.New(redsync.NewPool(client))
+	holder, other := rs.NewMutex("a", redsync.WithExpiry(time.Hour)), rs.NewMutex("a", redsync.WithExpiry(time.Hour))
+	same(t, []string{kind(holder.Lock()), kind(other.TryLock()), answer(holder.Extend()), answer(holder.Valid())}, "nil taken nil nil")
+	same(t, []string{answer(other.Unlock()), answer(holder.Unlock()), answer(holder.Unlock())}, "taken nil expired")
+	for _, option := range []redsync.Option{
+		redsync.WithExpiry(25 * time.Hour), redsync.WithGenValueFunc(func() (string, error) { return "mine", nil }),
+	} {
+		if err := rs.NewMutex("a", option).Lock(); !errors.Is(err, fencelock.ErrUnsupported) {
+			t.Error(err)
+		}
 	}
 }
 

@@ -11,11 +11,15 @@ import (
 
 // Pool is a fencelock client in the form of redsync's pool.
 type Pool struct {
-	// Client is nil if Err says why there is none.
-	Client *fencelock.Client
-	Err    error
+	// Borrow returns the client for one call, and a function to call at its end.
+	Borrow func() (client *fencelock.Client, done func(), err error)
 	// Original is redsync's pool for the same server; nil if the program gave only a fencelock client.
 	Original redis.Pool
+}
+
+// Of makes a pool that always lends this client, or always fails with err.
+func Of(client *fencelock.Client, err error) *Pool {
+	return &Pool{Borrow: func() (*fencelock.Client, func(), error) { return client, func() {}, err }}
 }
 
 // Get serves the parts of a program that still use redsync itself.

@@ -2,16 +2,20 @@
 package goredis
 
 import (
-	"github.com/fencelock/fencelock/bindings/go/goredisfencelock"
+	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/redsync/internal/pool"
 	redsyncredis "github.com/go-redsync/redsync/v4/redis"
 	original "github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/redis/go-redis/v9"
 )
 
-// NewPool returns a pool for the server of this client, by [goredisfencelock.Shared]. If the client's settings can't
-// be read, each call of a mutex fails with that error. The pool also works with redsync itself.
+// NewPool returns a pool for the server of this client. If goredisfencelock.Connect can't read the client's settings,
+// each call of a mutex fails with that error. The pool also works with redsync itself.
+//
+// fencelock has a connection of its own for each go-redis client, and closes it within 0.1 s after that client.
 func NewPool(delegate redis.UniversalClient) redsyncredis.Pool {
-	client, err := goredisfencelock.Shared(delegate)
-	return &pool.Pool{Client: client, Err: err, Original: original.NewPool(delegate)}
+	return &pool.Pool{
+		Borrow:   func() (*fencelock.Client, func(), error) { return borrow(delegate) },
+		Original: original.NewPool(delegate),
+	}
 }

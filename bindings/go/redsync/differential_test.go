@@ -1,0 +1,220 @@
+package redsync_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/redsync"
+	original "github.com/go-redsync/redsync/v4"
+)
+
+const (
+	seeds, stepsPerSeed = 24, 80
+	// tolerance allows for the time between the two libraries' steps. It is far below the gaps between the expiries, and
+	// below the drift of the shortest.
+	tolerance = 20 * time.Second
+)
+
+var expiries = []time.Duration{time.Hour, 3 * time.Hour, 25 * time.Hour, 400 * 24 * time.Hour}
+
+// fullMutex has all calls that a step can make.
+type fullMutex interface {
+	mutex
+	TryLockContext(context.Context) error
+	UnlockContext(context.Context) (bool, error)
+	ExtendContext(context.Context) (bool, error)
+	ValidContext(context.Context) (bool, error)
+}
+
+// settings are the options of a mutex, for either library.
+type settings struct {
+	expiry        time.Duration
+	drift         float64
+	tries         int
+	choosesValue  bool
+	locksOnExtend bool
+}
+
+func randomSettings(random *rand.Rand) settings {
+	chooses := random.IntN(2) == 0
+	return settings{
+		expiry: expiries[random.IntN(len(expiries))], drift: []float64{0.01, 0.2}[random.IntN(2)], tries: random.IntN(4),
+		// With one of fencelock's own values, WithSetNXOnExtend differs as docs/drop-ins.md says.
+		choosesValue: chooses, locksOnExtend: chooses && random.IntN(2) == 0,
+	}
+}
+
+// world is one library with a key of its own.
+type world struct {
+	stage
+	key     string
+	isOurs  bool
+	mutexes [3]fullMutex
+	values  int
+}
+
+func (w *world) nextValue() (string, error) {
+	w.values++
+	return fmt.Sprint("chosen ", w.values), nil
+}
+
+func (w *world) newMutex(with settings, value string) fullMutex {
+	const delay = 2 * time.Millisecond
+	if with.locksOnExtend {
+		value, _ = w.nextValue()
+	}
+	ours := []redsync.Option{
+		redsync.WithExpiry(with.expiry), redsync.WithDriftFactor(with.drift), redsync.WithTries(with.tries),
+		redsync.WithRetryDelay(delay), redsync.WithValue(value),
+	}
+	theirs := []original.Option{
+		original.WithExpiry(with.expiry), original.WithDriftFactor(with.drift), original.WithTries(with.tries),
+		original.WithRetryDelay(delay), original.WithValue(value),
+	}
+	if with.choosesValue {
+		ours, theirs = append(ours, redsync.WithGenValueFunc(w.nextValue)), append(theirs, original.WithGenValueFunc(w.nextValue))
+	}
+	if with.locksOnExtend {
+		ours, theirs = append(ours, redsync.WithSetNXOnExtend()), append(theirs, original.WithSetNXOnExtend())
+	}
+	if w.isOurs {
+		return w.ours.NewMutex(w.key, ours...)
+	}
+	return w.theirs.NewMutex(w.key, theirs...)
+}
+
+// step is one action, with random arguments that it may use.
+type step struct {
+	action       string
+	mutex, other int
+	with         settings
+}
+
+// An action that stands here twice is twice as likely.
+var actions = strings.Fields(`lock lock try try unlock unlock extend extend extend valid new inherit wait
+	cancelled-lock cancelled-try cancelled-unlock cancelled-extend cancelled-valid
+	pause-until-expiry delete overwrite pexpire persist redsync-try redsync-extend redsync-unlock`)
+
+// run carries out a step, and returns its result.
+func (w *world) run(t *testing.T, s step) string {
+	ctx, m := t.Context(), w.mutexes[s.mutex]
+	cancelled, cancel := context.WithCancel(ctx)
+	cancel()
+	// A program that still uses redsync, and has the key's value.
+	old := w.theirs.NewMutex(w.key, original.WithExpiry(s.with.expiry), original.WithValue(w.rdb.Get(ctx, w.key).Val()))
+	switch s.action {
+	case "lock":
+		return kind(m.Lock())
+	case "try":
+		return kind(m.TryLock())
+	case "unlock":
+		return answer(m.Unlock())
+	case "extend":
+		return answer(m.Extend())
+	case "valid":
+		return answer(m.Valid())
+	case "new":
+		w.mutexes[s.mutex] = w.newMutex(s.with, "")
+	case "inherit":
+		w.mutexes[s.mutex] = w.newMutex(s.with, w.mutexes[s.other].Value())
+	case "wait":
+		return w.waitForExpiry(t, s)
+	case "cancelled-lock":
+		return kind(m.LockContext(cancelled))
+	case "cancelled-try":
+		return kind(m.TryLockContext(cancelled))
+	case "cancelled-unlock":
+		return answer(m.UnlockContext(cancelled))
+	case "cancelled-extend":
+		return answer(m.ExtendContext(cancelled))
+	case "cancelled-valid":
+		return answer(m.ValidContext(cancelled))
+	case "pause-until-expiry":
+		must(t, w.rdb.PExpire(ctx, w.key, 5*time.Millisecond).Err())
+		w.awaitExpiry(t, w.key)
+	case "delete":
+		must(t, w.rdb.Del(ctx, w.key).Err())
+	case "overwrite":
+		value, _ := w.nextValue()
+		must(t, w.rdb.Set(ctx, w.key, value, s.with.expiry).Err())
+	case "pexpire":
+		must(t, w.rdb.PExpire(ctx, w.key, s.with.expiry).Err())
+	case "persist":
+		must(t, w.rdb.Persist(ctx, w.key).Err())
+	case "redsync-try":
+		return kind(old.TryLock())
+	case "redsync-extend":
+		return answer(old.Extend())
+	case "redsync-unlock":
+		return answer(old.Unlock())
+	default:
+		t.Fatal("unknown action", s.action)
+	}
+	return ""
+}
+
+// waitForExpiry has a patient mutex wait for a lock that is about to expire. A usual mutex then inherits its value.
+func (w *world) waitForExpiry(t *testing.T, s step) string {
+	patient := s.with
+	patient.tries = 10_000
+	waiter := w.newMutex(patient, "")
+	must(t, w.rdb.PExpire(t.Context(), w.key, 20*time.Millisecond).Err())
+	err := waiter.Lock()
+	w.mutexes[s.mutex] = w.newMutex(s.with, waiter.Value())
+	return fmt.Sprint(kind(err), ", valid for ", time.Until(waiter.Until()).Round(time.Minute))
+}
+
+// observe describes what must be equal in both worlds, and returns the times that must be close.
+func (w *world) observe(t *testing.T) (state string, times []time.Duration) {
+	value, left := w.rdb.Get(t.Context(), w.key).Val(), w.rdb.PTTL(t.Context(), w.key).Val()
+	// PTTL is -1 without an expiry, and -2 without a key.
+	state, times = fmt.Sprint("key ", int(min(left, 0))), []time.Duration{left}
+	if strings.HasPrefix(value, "chosen") {
+		state += ", " + value
+	}
+	for i, m := range w.mutexes {
+		state += fmt.Sprintf("; mutex %d: value %t, holds %t", i, m.Value() != "", value != "" && m.Value() == value)
+		times = append(times, max(time.Until(m.Until()), 0))
+	}
+	return state, times
+}
+
+func TestRandomSequencesEndAsWithRedsync(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	for seed := range uint64(seeds) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+			compareSequence(t, s, seed)
+		})
+	}
+}
+
+func compareSequence(t *testing.T, s stage, seed uint64) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	ours, theirs := &world{stage: s, key: fmt.Sprint("ours ", seed), isOurs: true}, &world{stage: s, key: fmt.Sprint("theirs ", seed)}
+	for i := range ours.mutexes {
+		with := randomSettings(random)
+		ours.mutexes[i], theirs.mutexes[i] = ours.newMutex(with, ""), theirs.newMutex(with, "")
+		t.Logf("mutex %d: %+v", i, with)
+	}
+	for range stepsPerSeed {
+		next := step{actions[random.IntN(len(actions))], random.IntN(3), random.IntN(3), randomSettings(random)}
+		got, want := ours.run(t, next), theirs.run(t, next)
+		t.Logf("%+v: %s", next, want)
+		gotState, gotTimes := ours.observe(t)
+		wantState, wantTimes := theirs.observe(t)
+		if got != want || gotState != wantState {
+			t.Fatalf("the drop-in: %s; %s\nredsync: %s; %s", got, gotState, want, wantState)
+		}
+		for i := range gotTimes {
+			if (gotTimes[i] - wantTimes[i]).Abs() > tolerance {
+				t.Fatalf("the key's expiry, and each mutex's Until: the drop-in has %v, and redsync %v", gotTimes, wantTimes)
+			}
+		}
+	}
+}

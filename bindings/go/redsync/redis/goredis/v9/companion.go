@@ -1,0 +1,79 @@
+package goredis
+
+import (
+	"context"
+	"reflect"
+	"sync"
+	"time"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/goredisfencelock"
+	"github.com/redis/go-redis/v9"
+)
+
+// checkInterval is short enough for goleak, which waits 0.4 s for goroutines to end.
+const checkInterval = 100 * time.Millisecond
+
+// companion is the fencelock client of one go-redis client. A program can only close the latter, and go-redis has no hook
+// for that. So a companion stays open while it is in use or go-redis has a connection. A later call makes a new one.
+type companion struct {
+	delegate redis.UniversalClient
+	client   *fencelock.Client
+	// The number of calls that use the client. companionsMutex guards it.
+	calls int
+}
+
+var (
+	companionsMutex sync.Mutex
+	companions      = map[redis.UniversalClient]*companion{}
+)
+
+// borrow returns the companion's client, which stays open until done is called.
+func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func(), err error) {
+	companionsMutex.Lock()
+	defer companionsMutex.Unlock()
+	var c *companion
+	// Other types would panic as a key. Connect refuses them.
+	if reflect.ValueOf(delegate).Kind() == reflect.Pointer {
+		c = companions[delegate]
+	}
+	if c == nil {
+		client, err := goredisfencelock.Connect(context.Background(), delegate, fencelock.Lazy())
+		if err != nil {
+			return nil, nil, err
+		}
+		c = &companion{delegate: delegate, client: client}
+		companions[delegate] = c
+		go c.watch()
+	}
+	c.calls++
+	return c.client, c.giveBack, nil
+}
+
+func (c *companion) giveBack() {
+	companionsMutex.Lock()
+	defer companionsMutex.Unlock()
+	c.calls--
+}
+
+// watch closes the client once it is unused and go-redis has no connection.
+func (c *companion) watch() {
+	// A program may use go-redis only for its locks. The ping opens the connection that redsync would have opened.
+	c.delegate.Ping(context.Background())
+	for range time.Tick(checkInterval) {
+		if c.delegate.PoolStats().TotalConns == 0 && c.removeIfUnused() {
+			// The client holds no lease, so a failure loses nothing.
+			_ = c.client.Close()
+			return
+		}
+	}
+}
+
+func (c *companion) removeIfUnused() bool {
+	companionsMutex.Lock()
+	defer companionsMutex.Unlock()
+	if c.calls == 0 {
+		delete(companions, c.delegate)
+	}
+	return c.calls == 0
+}

@@ -1,0 +1,75 @@
+package redsync_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
+	"github.com/fencelock/fencelock/bindings/go/redsync"
+	"github.com/fencelock/fencelock/bindings/go/redsync/redis/goredis/v9"
+	"github.com/redis/go-redis/v9"
+	"go.uber.org/goleak"
+)
+
+func TestAMutexWorksOnMiniredis(t *testing.T) {
+	t.Parallel()
+	fake := miniredis.RunT(t)
+	rdb := redis.NewClient(&redis.Options{Addr: fake.Addr()})
+	defer rdb.Close()
+	newMutex := func() *redsync.Mutex {
+		return redsync.New(goredis.NewPool(rdb)).NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Second))
+	}
+	holder, waiter, done := newMutex(), newMutex(), make(chan error)
+	same(t, []string{kind(holder.Lock()), kind(waiter.TryLock()), answer(holder.Extend()), answer(holder.Valid())}, "nil taken nil nil")
+	go func() { done <- waiter.Lock() }()
+	client, _ := connectTo(t, "redis://"+fake.Addr())
+	testredis.Eventually(t, "a waiter", func() bool {
+		seen, _ := client.Inspect(t.Context(), "a")
+		return seen.Waiters == 1
+	})
+	same(t, []string{answer(holder.Unlock()), kind(<-done), answer(holder.Unlock())}, "nil nil taken")
+	if left := fake.TTL("a"); left != time.Hour || waiter.Fence() <= holder.Fence() {
+		t.Error(left, holder.Fence(), waiter.Fence())
+	}
+	fake.FastForward(time.Hour)
+	same(t, []string{answer(waiter.Unlock()), kind(holder.TryLock())}, "expired nil")
+}
+
+// The test is not parallel, as it looks at all goroutines of the process.
+func TestClosingGoRedisLeavesNoGoroutineAndNoConnection(t *testing.T) {
+	s := start(t)
+	connections := func() int { return strings.Count(s.rdb.ClientList(t.Context()).Val(), "\n") }
+	before, known := connections(), goleak.IgnoreCurrent()
+	rdb := redis.NewClient(&redis.Options{Addr: s.server.Address, DB: 1})
+	for _, name := range []string{"a", "b"} {
+		must(t, redsync.New(goredis.NewPool(rdb)).NewMutex(name, redsync.WithExpiry(time.Hour)).Lock())
+	}
+	must(t, rdb.Close())
+	if err := goleak.Find(known); err != nil {
+		t.Error("[timing]", err)
+	}
+	testredis.Eventually(t, "the connections are closed", func() bool { return connections() == before })
+	if held := s.rdb.Exists(t.Context(), "a", "b").Val(); held != 2 {
+		t.Error("[broken promise] locks that have outlasted their client:", held)
+	}
+}
+
+func TestPoolsOfAnOpenGoRedisClientKeepOneConnection(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	rdb := redis.NewClient(&redis.Options{Addr: s.server.Address})
+	defer rdb.Close()
+	acceptedAfterLock := func(name string) string {
+		must(t, redsync.New(goredis.NewPool(rdb)).NewMutex(name, redsync.WithExpiry(time.Hour)).Lock())
+		testredis.Eventually(t, "go-redis has connected", func() bool { return rdb.PoolStats().IdleConns == 1 })
+		return s.rdb.InfoMap(t.Context(), "stats").Item("Stats", "total_connections_received")
+	}
+	first := acceptedAfterLock("a")
+	// No event shows that a connection stays open.
+	time.Sleep(300 * time.Millisecond)
+	if second := acceptedAfterLock("b"); first == "" || second != first {
+		t.Errorf("the server had accepted %s connections, and then %s", first, second)
+	}
+}
