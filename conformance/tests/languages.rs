@@ -30,8 +30,9 @@ fn options() -> BTreeSet<String> {
     let setters = header.split("int32_t fencelock_options_set_").skip(1);
     let names =
         setters.map(|rest| rest.split('(').next().unwrap().trim_end_matches("_ms").to_owned());
-    // Elsewhere these are calls, or arguments of one.
-    names.filter(|name| !["cancel", "once", "try_within"].contains(&name.as_str())).collect()
+    // Elsewhere the first three are calls, or arguments of one. The others serve the drop-ins.
+    let apart = ["cancel", "once", "try_within", "expiry", "token", "outage", "replaces"];
+    names.filter(|name| !apart.contains(&name.as_str())).collect()
 }
 
 #[test]

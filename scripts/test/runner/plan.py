@@ -142,8 +142,8 @@ _BUILDS = [
 _NEEDS_SERVER = "postgres or zookeeper"
 _PYTHON_SUITES = [_pytest("python", "python", "tests", "setup-redis build-python", workers=6)]
 _ABOUT_LOCKS = "deadlock,diagnostics,distributed,error,lock,log,lost,measurements,options,otel"
-_ABOUT_LOCKS += ",second-acquire,steps"
-_ABOUT_LOCKS += ",redis-clients,redis-semaphore,redlock" if _LONG else ""
+_ABOUT_LOCKS += ",resume,second-acquire,steps"
+_ABOUT_LOCKS += ",redis-clients,redis-semaphore,redlock,redlock-differential" if _LONG else ""
 _NODE_SUITES = [
     _node("node", "*"),
     _node("node-wasm", f"{{{_ABOUT_LOCKS}}}", "FENCELOCK_MODULE=wasm"),
@@ -210,6 +210,7 @@ _RUBY_SUITES = [
     # These load libraries that would change the other tests.
     _ruby("ruby-measurements", "test_measurements.rb"),
     _ruby("ruby-redis-clients", "test_redis_clients.rb"),
+    _ruby("ruby-job-lock", "test_job_lock.rb"),
     _script("ruby-api", "scripts/lint/api.sh ruby", "build-ruby"),
 ]
 
