@@ -226,7 +226,7 @@ import atexit, os, sys, redis
 def late():
     from fencelock.filelock import FileLock
     os.environ["FENCELOCK_URL"] = "memory:"
-    with FileLock(__file__ + ".lock") as lock:
+    with FileLock(sys.argv[0] + ".lock") as lock:
         print(lock.fence > 0, [one.owned() for one in locks])
     for one in locks:
         one.release()
