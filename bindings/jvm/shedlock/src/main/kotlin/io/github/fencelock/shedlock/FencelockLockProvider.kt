@@ -23,6 +23,7 @@ import java.time.Instant
 import java.util.Optional
 import java.util.concurrent.ScheduledThreadPoolExecutor
 import java.util.concurrent.TimeUnit.MILLISECONDS
+import java.util.concurrent.TimeUnit.NANOSECONDS
 import java.util.concurrent.TimeUnit.SECONDS
 
 /** The longest time that a dead host blocks a job, however long `lockAtMostFor` is. */
@@ -173,7 +174,10 @@ public class FencelockLockProvider private constructor(
     /** Does nothing. Running jobs can still extend and unlock, and the server keeps `lockAtLeastFor`. */
     override fun close() {}
 
-    private fun release(leases: List<Lease>) = leases.asReversed().forEach { logging(it::close) }
+    /** Returns when the leases are released, also if another thread has begun to release them. */
+    private fun release(leases: List<Lease>) = synchronized(leases) {
+        leases.asReversed().forEach { logging(it::close) }
+    }
 
     private fun logging(end: () -> Unit) {
         try {
@@ -193,6 +197,9 @@ public class FencelockLockProvider private constructor(
     ) : AbstractSimpleLock(configuration) {
         private val latest =
             timer.schedule({ release(leases) }, untilNow(configuration.lockAtMostUntil).toMillis(), MILLISECONDS)
+
+        /** Whether the timer is due. `cancel` can't tell: it also succeeds while the task runs. */
+        private val isOver: Boolean get() = latest.getDelay(NANOSECONDS) <= 0
 
         override fun doUnlock() {
             latest.cancel(false)
@@ -216,15 +223,23 @@ public class FencelockLockProvider private constructor(
         }
 
         override fun doExtend(newConfiguration: LockConfiguration): Optional<SimpleLock> {
-            try {
-                leases.forEach(Lease::renew)
-            } catch (_: LockLostException) {
-                return Optional.empty()
-            } catch (_: NotHeldException) {
-                return Optional.empty()
+            if (!isOver && renew()) {
+                val guarded = moveGuards(newConfiguration.lockAtLeastUntil)
+                latest.cancel(false)
+                if (!isOver) return Optional.of(Held(newConfiguration, leases, guarded))
             }
-            val guarded = moveGuards(newConfiguration.lockAtLeastUntil)
-            return if (latest.cancel(false)) Optional.of(Held(newConfiguration, leases, guarded)) else Optional.empty()
+            if (isOver) release(leases)
+            return Optional.empty()
+        }
+
+        /** Returns whether the server still has all leases. */
+        private fun renew(): Boolean = try {
+            leases.forEach(Lease::renew)
+            true
+        } catch (_: LockLostException) {
+            false
+        } catch (_: NotHeldException) {
+            false
         }
 
         /** Returns when the guards end now. */
