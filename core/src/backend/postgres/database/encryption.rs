@@ -67,11 +67,13 @@ pub(super) fn choose(
     choose_identity(url, &mut tls, default);
     tls.min_version = url.min_version.or(tls.min_version);
     let is_checked = trust != Trust::Everybody && !is_system;
+    let authorities = url.root_cert.clone().or_else(|| default("root.crt"));
+    let authorities = authorities.filter(|file| tls.ca == Some(Pem::file(file)));
     let options = LibpqOptions {
         options: tls,
         trust,
         checks_name: mode == SslMode::VerifyFull,
-        lists: list_files(url, is_checked, default("root.crl")),
+        lists: ListFiles { authorities, ..list_files(url, is_checked, default("root.crl")) },
         max_version: url.max_version,
         sends_name: url.sni != Some(false),
         is_direct: url.is_direct,
@@ -159,7 +161,7 @@ fn list_files(url: &PostgresUrl, is_checked: bool, default: Option<PathBuf>) -> 
         );
     }
     let file = if is_named { url.crl.clone() } else { default };
-    ListFiles { file, folder: url.crl_dir.clone() }
+    ListFiles { file, folder: url.crl_dir.clone(), authorities: None }
 }
 
 fn is_missing(path: &Path) -> bool {

@@ -56,6 +56,8 @@ pub(crate) enum CertMode {
 pub(crate) struct PostgresUrl {
     /// The parameters that the URL itself sets.
     in_url: Vec<&'static str>,
+    /// The parameters of [`TRUST_FILES`] to which the URL gives an empty value.
+    emptied: Vec<&'static str>,
     service: Option<String>,
     /// A name that begins with `/` is the directory of a Unix socket. Port 0 is the usual one.
     pub(crate) hosts: Vec<Host>,
@@ -111,6 +113,9 @@ impl fmt::Display for PostgresUrl {
     }
 }
 
+/// With an empty value for one of these, libpq reads its default file and not the variable's.
+const TRUST_FILES: [&str; 3] = ["sslrootcert", "sslcrl", "sslcrldir"];
+
 const FORM: &str = "write postgres://user:password@host:5432/database, with / ? # @ : % in user and \
     password as %2F %3F %23 %40 %3A %25";
 
@@ -146,6 +151,8 @@ pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
         ("dbname", decode(path)?),
     ]);
     read_query(query, is_jdbc, &mut values, &mut parsed.tls)?;
+    let is_emptied = |name: &&str| values.get(name).is_some_and(String::is_empty);
+    parsed.emptied = TRUST_FILES.into_iter().filter(is_emptied).collect();
     values.retain(|_, value| !value.is_empty());
     // The parameter `host` replaces the host before the /, and so does PGHOST if that has no name.
     if values.contains_key("host") || matches!(&*parsed.hosts, [(name, _)] if name.is_empty()) {
@@ -246,6 +253,11 @@ impl PostgresUrl {
         }
         let service = self.service.as_deref().map(|name| environment.service(name)).transpose()?;
         let service = service.unwrap_or_default();
+        // libpq has no `ssl=false`, so that flag must not undo a demand for TLS in libpq's settings.
+        let is_flag_off = !self.has("sslmode") && self.ssl_mode == Some(SslMode::Disable);
+        if is_flag_off {
+            self.ssl_mode = None;
+        }
         for &(name, variable, rule) in LIBPQ {
             let is_replaced = name == "password" && self.password_file.is_some();
             if self.has(name) || is_replaced || matches!(rule, Rule::Harmless) {
@@ -254,6 +266,10 @@ impl PostgresUrl {
             // In a service, the first of two counts.
             match service.iter().find(|(known, _)| *known == name) {
                 Some((_, value)) if value.is_empty() => {}
+                // The row of `sslmode` came first, and may have taken a weaker mode from a variable.
+                Some(("requiressl", value)) if value.starts_with('1') && !self.has("sslmode") => {
+                    self.ssl_mode = self.ssl_mode.max(Some(SslMode::Require));
+                }
                 Some((_, value)) => {
                     rule.apply(&mut self, value, &format!("the service's {name}"))?;
                 }
@@ -265,8 +281,27 @@ impl PostgresUrl {
                 }
             }
         }
+        if is_flag_off && self.ssl_mode.replace(SslMode::Disable) >= Some(SslMode::Require) {
+            return Err(Error::invalid(
+                "the URL has ssl=false, but PGSSLMODE, PGREQUIRESSL or the service demands TLS",
+                "leave ssl=false out, or write sslmode=disable",
+            ));
+        }
+        self.check_emptied()?;
         self.complete_hosts()?;
         Ok(self)
+    }
+
+    /// Refuses an empty parameter that a variable or the service fills: libpq would trust other files.
+    fn check_emptied(&self) -> Result<()> {
+        let mut files = TRUST_FILES.into_iter().zip([&self.root_cert, &self.crl, &self.crl_dir]);
+        match files.find(|(name, file)| file.is_some() && self.emptied.contains(name)) {
+            Some((name, _)) => Err(Error::invalid(
+                format!("the URL's {name} is empty, but its variable or the service has a value"),
+                "leave the parameter out of the URL, or give it a value",
+            )),
+            None => Ok(()),
+        }
     }
 
     fn complete_hosts(&mut self) -> Result<()> {

@@ -225,3 +225,29 @@ fn the_docs_show_the_table() {
         assert!(page.contains(&format!("`{name}")), "{name}");
     }
 }
+
+#[test]
+fn a_demand_for_tls_is_not_undone_by_a_setting_that_libpq_lacks() {
+    for demand in [("PGSSLMODE", "require"), ("PGSSLMODE", "verify-full"), ("PGREQUIRESSL", "1")] {
+        for flag in ["ssl=false", "ssl=0"] {
+            let refused = try_read(&format!("postgres://h/d?{flag}"), &[demand]).unwrap_err();
+            assert!(refused.to_string().contains("ssl=false"), "{refused}");
+        }
+    }
+    assert!(try_service("postgres://h/d?ssl=false", "sslmode=verify-full", &[]).is_err());
+    let off = read_with("postgres://h/d?ssl=false", &[("PGSSLMODE", "prefer")]);
+    assert_eq!(off.ssl_mode, Some(SslMode::Disable));
+    let required = try_service("postgres://h/d", "requiressl=1", &[("PGSSLMODE", "disable")]);
+    assert_eq!(required.unwrap().ssl_mode, Some(SslMode::Require));
+}
+
+#[test]
+fn an_empty_file_of_trust_is_refused_beside_its_variable() {
+    for name in TRUST_FILES {
+        let (url, variable) =
+            (format!("postgres://h/d?{name}="), format!("PG{}", name.to_uppercase()));
+        let refused = try_read(&url, &[(&variable, "file")]).unwrap_err();
+        assert!(refused.to_string().contains(name), "{refused}");
+        assert!(try_read(&url, &[]).is_ok());
+    }
+}

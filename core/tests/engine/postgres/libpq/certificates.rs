@@ -186,6 +186,10 @@ fn a_revoked_certificate_is_refused_wherever_the_list_is_named() {
         test.write(".postgresql/root.crl", &test.read("root.crl"));
         test.both(FULL, "", verdict);
     }
+    // A list in the file of the CAs counts beside the others.
+    test.write("both.crt", &test.read("root.crt root.crl"));
+    test.revoke("root", &[], "-crl_lastupdate 20200101000000Z");
+    test.both("sslmode=verify-full&sslrootcert=both.crt&sslcrl=root.crl", "", Refuses("revoked"));
 }
 
 #[test]

@@ -33,6 +33,8 @@ pub(in crate::backend) struct ListFiles {
     pub(in crate::backend) file: Option<PathBuf>,
     /// A folder that `openssl rehash` has prepared.
     pub(in crate::backend) folder: Option<PathBuf>,
+    /// The file of the CAs. OpenSSL also uses the lists in there, but they don't turn the check on.
+    pub(in crate::backend) authorities: Option<PathBuf>,
 }
 
 impl ListFiles {
@@ -80,6 +82,7 @@ impl ListFiles {
         } else if paths.is_empty() {
             return Ok(None);
         }
+        paths.extend(self.authorities.clone());
         let mut lists = Vec::new();
         for path in paths {
             let text = small_file::read(&path).map_err(|why| unreadable(&path, &why))?;
