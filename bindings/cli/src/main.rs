@@ -73,9 +73,6 @@ enum Command {
 const URL_HELP: &str = "The server, such as redis://host:6379/0, postgres://user@host/database or \
     file:PATH. Other users can see a password here, so set FENCELOCK_URL instead";
 
-/// How long connecting takes at most.
-const CONNECT_TIME: Duration = Duration::from_secs(5);
-
 /// Where the locks are.
 #[derive(Args, Debug)]
 struct Server {
@@ -84,13 +81,17 @@ struct Server {
     /// Log to standard error what happens to the lock
     #[arg(short, long)]
     verbose: bool,
-}
-
-fn observer() -> ClientOptions {
-    ClientOptions::new().connect_timeout(CONNECT_TIME).observer()
+    /// How long connecting, and each response of the server, may take
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "5s")]
+    server_timeout: Duration,
 }
 
 impl Server {
+    fn options(&self) -> ClientOptions {
+        let timeout = self.server_timeout;
+        ClientOptions::new().connect_timeout(timeout).response_timeout(timeout)
+    }
+
     fn connect(&self) -> Result<Client, Error> {
         self.connect_within(None)
     }
@@ -98,14 +99,17 @@ impl Server {
     /// Connects a client that leaves the store as it is: it creates and migrates none.
     fn observe(&self) -> Result<Client, Error> {
         self.log();
-        Client::connect_with(&fencelock::resolve_url(self.url.as_deref())?, observer())
+        Client::connect_with(
+            &fencelock::resolve_url(self.url.as_deref())?,
+            self.options().observer(),
+        )
     }
 
     /// As [`Self::observe`], but it connects at its first use, so that the server may be away for
     /// now.
     fn observe_lazily(&self) -> Result<Client, Error> {
         self.log();
-        Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, observer())
+        Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options().observer())
     }
 
     /// Refuses a store without other clients, in which an observer would always see that all is well.
@@ -142,8 +146,8 @@ impl Server {
     fn connect_within(&self, limit: Option<Duration>) -> Result<Client, Error> {
         self.log();
         let url = fencelock::resolve_url(self.url.as_deref())?;
-        let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(CONNECT_TIME);
-        let options = ClientOptions::new().connect_timeout(limit.min(CONNECT_TIME));
+        let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(self.server_timeout);
+        let options = self.options().connect_timeout(limit.min(self.server_timeout));
         Client::connect_with(&url, options)
     }
 }

@@ -26,14 +26,16 @@ pub(crate) const NOBODY_HOLDS: &str = "nobody holds the lock";
 pub(crate) const NOBODY_HELD: &str = "nobody held the lock";
 pub(crate) const RELEASE_QUESTION: &str = "Release the lock by force?";
 
-/// What a list tells of a lock. The `keeper` stands in for a missing holder.
+/// What a list tells of a lock. The `keeper` is named beside its holders, or in their place.
 pub(crate) fn row(lock: &Inspection, keeper: Option<&Transaction>) -> [String; 5] {
     let first = lock.holders.first();
     [
         visible(&lock.name).into_owned(),
-        keeper
-            .filter(|_| first.is_none())
-            .map_or_else(|| who_all(&lock.holders), Transaction::name),
+        match (first, keeper) {
+            (_, None) => who_all(&lock.holders),
+            (None, Some(keeper)) => keeper.name(),
+            (Some(_), Some(keeper)) => format!("{}, {}", keeper.name(), who_all(&lock.holders)),
+        },
         first.and_then(held_for).unwrap_or_default(),
         first.map(fence).unwrap_or_default(),
         lock.waiters.to_string(),

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -133,6 +135,23 @@ def test_a_lock_that_only_a_transaction_keeps_is_reported(
         assert fencelock("ls", "--json", "b*", "--url", app).stdout == ""
         top_shows(terminal, app, rf"^a +transaction {pid}")
     assert not any(f"transaction {pid}" in said for said in outputs(app))
+
+
+def test_a_kept_slot_is_listed_beside_a_holder(url: str) -> None:
+    app = as_app(url)
+    take = "SELECT fencelock.acquire('a', '{}:2', 600000, '', 0, NULL, NULL)".format
+    psql(url, f"SELECT fencelock.use(30000); {take(TOKEN)}")
+    with transaction(url, "SELECT fencelock.check(name, fence) FROM fencelock.lock") as pid:
+        psql(url, f"{take(TOKEN[:-1] + 'y')}; SELECT fencelock.release('a', '{TOKEN}:2', 0)")
+        assert f"transaction {pid}, lease " in fencelock("ls", "--url", app).stdout
+
+
+def test_the_server_timeout_can_be_raised() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"postgres://app@127.0.0.1:{silent.getsockname()[1]}/shop"
+        began = time.monotonic()
+        assert fencelock("ls", "--url", url, "--server-timeout", "6s").returncode == 69
+        assert time.monotonic() - began >= 6
 
 
 def test_the_pause_is_reported_before_and_after_it_has_begun(url: str, terminal: Terminal) -> None:
