@@ -261,6 +261,49 @@ static void freeing_the_client_gives_everything_up(void) {
   CHECK(fencelock_client_free(other) == FENCELOCK_OK);
 }
 
+static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
+  fencelock_options *fixed = NULL;
+  OK(fencelock_options_new(&fixed, &error));
+  OK(fencelock_options_set_expiry_ms(fixed, FENCELOCK_FOREVER, &error));
+  OK(fencelock_options_set_token(fixed, "job\0", 4, &error));
+  fencelock_lease *holder = taken(client, "e");
+  begin("e", FENCELOCK_FOREVER, fixed, fixed);
+  await_waiters(client, 1);
+  OK(fencelock_release(holder, &error));
+  int32_t was_held = 1;
+  uint64_t valid_ms = 0;
+  // The waiter has only an offer so far.
+  OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_CHECK, 0, 0, &was_held,
+                            &valid_ms, &error));
+  CHECK(!was_held);
+  fencelock_lease *lease = granted(fixed);
+  OK(fencelock_lease_abandon(lease, &error));
+  OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_CHECK, 0, 0, &was_held,
+                            &valid_ms, &error));
+  CHECK(was_held && valid_ms == FENCELOCK_FOREVER);
+  OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_SET, 100000, 0, &was_held,
+                            &valid_ms, &error));
+  CHECK(was_held && valid_ms > 90000 && valid_ms < 110000);
+
+  // A cancel between the offer and its claim ends the acquire.
+  fencelock_cancel *cancel = NULL;
+  OK(fencelock_cancel_new(&cancel, &error));
+  OK(fencelock_options_set_cancel(fixed, cancel, &error));
+  begin("e", FENCELOCK_FOREVER, fixed, cancel);
+  await_waiters(client, 1);
+  OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_RELEASE, 0, 0, &was_held,
+                            &valid_ms, &error));
+  OK(fencelock_cancel_fire(cancel, &error));
+  refused(FENCELOCK_CANCELLED, cancel);
+  fencelock_lease *last = NULL;
+  OK(fencelock_acquire(client, "e", 1, 20000, NULL, &last, &error));
+  OK(fencelock_release(last, &error));
+  CHECK(fencelock_lease_free(last) == FENCELOCK_OK && fencelock_lease_free(lease) == FENCELOCK_OK);
+  CHECK(fencelock_lease_free(holder) == FENCELOCK_OK);
+  CHECK(fencelock_cancel_free(cancel) == FENCELOCK_OK);
+  CHECK(fencelock_options_free(fixed) == FENCELOCK_OK);
+}
+
 int main(void) {
   client = connected();
   OK(fencelock_client_fd(client, &descriptor, &error));
@@ -270,6 +313,7 @@ int main(void) {
   a_token_decides_what_was_begun();
   a_cancel_races_a_grant();
   a_loss_is_an_event();
+  a_fixed_expiry_is_claimed_when_its_event_is_fetched();
   a_freed_lock_is_free_for_the_next_request();
   closing_right_after_cancelled_waits_leaves_nothing();
   freeing_the_client_gives_everything_up();

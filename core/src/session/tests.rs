@@ -307,15 +307,20 @@ async fn a_lease_that_ends_while_it_is_renewed_by_hand_is_lost() {
 }
 
 #[tokio::test]
-async fn a_lease_that_was_ended_before_its_grant_was_heard_of_is_lost_at_once() {
+async fn an_acquire_goes_on_if_its_lease_was_ended_before_the_grant_arrived() {
     let mut stage = Stage::new();
     let (token, acquiring) = wait(&mut stage, Duration::ZERO).await;
     stage.signal(Signal::Ended { token, reason: LossReason::Refused });
     stage.signal(granted(token, 5));
-    let lease = acquiring.await.unwrap().unwrap();
-    // Its renewal would be due after a third of the TTL.
-    let lost = tokio::time::timeout(TTL / 4, lease.lost()).await;
-    assert_eq!(lost, Ok(LossReason::Refused));
+    let next_attempt = async {
+        loop {
+            if let Asked::Attempt(next, _) = stage.next().await {
+                return next;
+            }
+        }
+    };
+    assert_ne!(tokio::time::timeout(TTL / 4, next_attempt).await.unwrap(), token);
+    assert!(!acquiring.is_finished());
 }
 
 #[tokio::test]

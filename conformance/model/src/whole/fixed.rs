@@ -177,6 +177,10 @@ impl World {
             let acts = |doing| matches!(doing, Doing::Acts { kept, .. } if kept.attempt == holder);
             is_open && callers.clone().count() == 1 && callers.any(|caller| acts(caller.doing))
         };
-        self.ledger.beyond |= is_hit && !self.server.holder().is_some_and(is_own);
+        if is_hit && !self.server.holder().is_some_and(is_own) {
+            self.ledger.beyond = true;
+            // The holder is not notified of that.
+            self.ledger.saw_replaced.clear();
+        }
     }
 }
