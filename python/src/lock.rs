@@ -122,7 +122,7 @@ impl Lock {
         checked: Option<Py<PyAny>>,
     ) -> PyResult<Lease> {
         let timeout = timeout.map(|time| seconds(py, time)).transpose()?;
-        let checked = || checked.as_ref().map(|lock| lock.clone_ref(py));
+        let checked = move || checked.as_ref().map(|lock| lock.clone_ref(py));
         let mut lease = waiting_checked(py, checked(), |interrupt| {
             self.inner.acquire_with(timeout, interrupt)
         })?;

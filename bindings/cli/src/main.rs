@@ -82,13 +82,13 @@ struct Server {
     #[arg(short, long)]
     verbose: bool,
     /// How long connecting, and each response of the server, may take
-    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "5s")]
-    server_timeout: Duration,
+    #[arg(id = "server-timeout", long = "server-timeout", value_name = "TIME", value_parser = duration::parse, default_value = "5s")]
+    timeout: Duration,
 }
 
 impl Server {
     fn options(&self) -> ClientOptions {
-        let timeout = self.server_timeout;
+        let timeout = self.timeout;
         ClientOptions::new().connect_timeout(timeout).response_timeout(timeout)
     }
 
@@ -146,8 +146,8 @@ impl Server {
     fn connect_within(&self, limit: Option<Duration>) -> Result<Client, Error> {
         self.log();
         let url = fencelock::resolve_url(self.url.as_deref())?;
-        let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(self.server_timeout);
-        let options = self.options().connect_timeout(limit.min(self.server_timeout));
+        let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(self.timeout);
+        let options = self.options().connect_timeout(limit.min(self.timeout));
         Client::connect_with(&url, options)
     }
 }

@@ -21,14 +21,8 @@ const OFFER: Duration = Duration::from_secs(10);
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
 
 impl World {
-    /// Looks at what a script has done to the server.
-    pub(crate) fn look(
-        &mut self,
-        before: &Server,
-        call: &ScriptCall,
-        reply: &Reply,
-        lab: &mut Lab,
-    ) {
+    /// Adds the new grants to the ledger, and checks their fencing tokens.
+    fn record_grants(&mut self, before: &Server, lab: &mut Lab) {
         let known = before.grants();
         for record in self.server.grants().into_iter().filter(|grant| !known.contains(grant)) {
             if record.fence <= self.ledger.fence && !self.ledger.fence_may_repeat() {
@@ -42,6 +36,17 @@ impl World {
                 self.replica = Some(before.keyspace().clone());
             }
         }
+    }
+
+    /// Looks at what a script has done to the server.
+    pub(crate) fn look(
+        &mut self,
+        before: &Server,
+        call: &ScriptCall,
+        reply: &Reply,
+        lab: &mut Lab,
+    ) {
+        self.record_grants(before, lab);
         for token in told_to_hold(call, reply) {
             self.ledger.said(&token, self.now);
         }

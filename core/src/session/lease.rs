@@ -31,6 +31,7 @@ use crate::process::fork::{self, Native};
 /// Dropping a lease releases it without waiting for the answer. The release is sent before the next
 /// request of this thread or runtime. [`release`](Self::release) returns the result.
 #[must_use = "dropping it releases the lock: keep it in a variable, as in `let _lease = …`"]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Lease {
     session: Native<Arc<Session>>,
     /// The machine knows the lease by it, until the lease is over.

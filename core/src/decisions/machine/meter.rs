@@ -203,13 +203,12 @@ impl Machine {
             Ask::Poll { .. } => &"poll",
             Ask::Withdraw { .. } => &"withdraw",
             Ask::Release { .. } => &"release",
-            Ask::Extend { .. } => &"renew",
+            Ask::Expire(request) if request.change == Change::Release => &"release",
+            Ask::Extend { .. } | Ask::Expire(_) => &"renew",
             Ask::Replicate { .. } => &"replicate",
             Ask::Turn { .. } => &"turn",
             Ask::Inspect { .. } => &"inspect",
             Ask::ForceRelease { .. } | Ask::ReleaseHolder { .. } => &"force_release",
-            Ask::Expire(request) if request.change == Change::Release => &"release",
-            Ask::Expire(_) => &"renew",
             // Most servers never hear of it.
             Ask::LetLapse { .. } => return None,
         };

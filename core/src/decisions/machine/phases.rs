@@ -61,8 +61,8 @@ pub(super) struct Phases {
 }
 
 impl Phases {
-    pub(super) fn new(phase: Phase, earlier: Vec<Earlier>, is_last: bool) -> Box<Self> {
-        Box::new(Self {
+    pub(super) fn new(phase: Phase, earlier: Vec<Earlier>, is_last: bool) -> Self {
+        Self {
             phase,
             earlier,
             value: None,
@@ -70,7 +70,7 @@ impl Phases {
             has_replaced: false,
             failing_since: Moment::NEVER,
             is_last,
-        })
+        }
     }
 }
 

@@ -85,7 +85,7 @@ impl Wish {
     pub(super) fn new(lock: Arc<Lock>, terms: Terms, job: u32) -> Self {
         let tries_first = job == 0 && lock.options.tries_first();
         Self {
-            phases: tries_first.then(|| Phases::new(Phase::Try, Vec::new(), false)),
+            phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
             lock,
             patience: terms.patience,
             since: terms.since,

@@ -107,7 +107,7 @@ impl Machine {
         let has_time = wish.has_time(now);
         let tries_first = wish.lock.options.tries_first() || !has_time;
         let phase = if tries_first { Phase::Try } else { Phase::Wait };
-        wish.phases = Some(Phases::new(phase, earlier, !has_time && !is_offer));
+        wish.phases = Some(Box::new(Phases::new(phase, earlier, !has_time && !is_offer)));
         wish.wait = wait;
         if is_last && !is_offer {
             self.tell(Caller::Call(call), &wish, Ok(None));
