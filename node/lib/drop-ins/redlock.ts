@@ -138,7 +138,8 @@ export class Lock {
 
     /** As {@link Redlock5.extend}. */
     extend(duration: number): Promise<Lock> {
-        return this.redlock.extend(this, duration, this.settings);
+        // Only the fork extends with the settings of the acquire.
+        return this.redlock.extend(this, duration, this.redlock instanceof Redlock ? this.settings : undefined);
     }
 }
 
