@@ -261,6 +261,19 @@ static void freeing_the_client_gives_everything_up(void) {
   CHECK(fencelock_client_free(other) == FENCELOCK_OK);
 }
 
+// The first attempt at a fixed expiry joins no queue, so the loop has to read its reply.
+static void turn_until_queued(void) {
+  uint64_t waiters = 0;
+  for (int tries = 0; waiters == 0; tries++) {
+    fencelock_inspection *seen = NULL;
+    CHECK(tries < 20000);
+    nothing_more();
+    OK(fencelock_inspect(client, "e", 1, &seen, &error));
+    OK(fencelock_inspection_waiters(seen, &waiters, &error));
+    CHECK(fencelock_inspection_free(seen) == FENCELOCK_OK);
+  }
+}
+
 static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   fencelock_options *fixed = NULL;
   OK(fencelock_options_new(&fixed, &error));
@@ -268,7 +281,7 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   OK(fencelock_options_set_token(fixed, "job\0", 4, &error));
   fencelock_lease *holder = taken(client, "e");
   begin("e", FENCELOCK_FOREVER, fixed, fixed);
-  await_waiters(client, 1);
+  turn_until_queued();
   OK(fencelock_release(holder, &error));
   int32_t was_held = 1;
   uint64_t valid_ms = 0;
@@ -290,7 +303,7 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   OK(fencelock_cancel_new(&cancel, &error));
   OK(fencelock_options_set_cancel(fixed, cancel, &error));
   begin("e", FENCELOCK_FOREVER, fixed, cancel);
-  await_waiters(client, 1);
+  turn_until_queued();
   OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_RELEASE, 0, 0, &was_held,
                             &valid_ms, &error));
   OK(fencelock_cancel_fire(cancel, &error));

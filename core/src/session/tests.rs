@@ -279,9 +279,9 @@ async fn an_extension_refused_after_the_release_is_no_loss() {
 #[tokio::test]
 async fn a_refused_extension_is_a_loss() {
     let mut stage = Stage::new();
-    stage.extend_answers(None);
     let (token, lease) = lease(&mut stage, Duration::from_secs(4)).await;
     assert_eq!(stage.next().await, Asked::Extend(token));
+    stage.extend_answers(None);
     assert_eq!(lease.lost().await, LossReason::Refused);
 }
 
@@ -307,20 +307,16 @@ async fn a_lease_that_ends_while_it_is_renewed_by_hand_is_lost() {
 }
 
 #[tokio::test]
-async fn an_acquire_goes_on_if_its_lease_was_ended_before_the_grant_arrived() {
+async fn a_wait_goes_on_if_its_lease_was_ended_before_the_grant_was_heard_of() {
     let mut stage = Stage::new();
     let (token, acquiring) = wait(&mut stage, Duration::ZERO).await;
     stage.signal(Signal::Ended { token, reason: LossReason::Refused });
     stage.signal(granted(token, 5));
-    let next_attempt = async {
-        loop {
-            if let Asked::Attempt(next, _) = stage.next().await {
-                return next;
-            }
-        }
-    };
-    assert_ne!(tokio::time::timeout(TTL / 4, next_attempt).await.unwrap(), token);
-    assert!(!acquiring.is_finished());
+    let asked = [stage.next().await, stage.next().await];
+    let is_back = |asked: &Asked| matches!(asked, Asked::Attempt(new, 7) if *new != token);
+    assert!(asked.contains(&Asked::Release(token)) && asked.iter().any(is_back), "{asked:?}");
+    stage.attempt_answers(Ok(grant(6)));
+    assert_eq!(acquiring.await.unwrap().unwrap().fence(), 6);
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
 //! Where a lease stands for a fixed expiry: what works there, and what is refused by name.
 
 use fencelock::TokenAction::{Add, Check, Release, Set};
-use fencelock::{ErrorKind, Expiry, LockSettings, Result};
+use fencelock::{ErrorDetail, ErrorKind, Expiry, LockSettings, Result};
 use fencelock_testserver::{TestEnsemble, TestPostgres, create_dir};
 
 use super::{
-    HOUR, MINUTE, chosen, endless, finish, fixed, minutes, minutes_left, queue,
+    HOUR, MINUTE, SECOND, chosen, endless, finish, fixed, minutes, minutes_left, queue,
     replaces_only_the_named_holder, set, take,
 };
 use crate::common::Stage;
@@ -64,6 +64,13 @@ fn works_at(url: &str) {
 fn on_postgres() {
     let server = TestPostgres::start_with(&[]);
     works_at(&server.url());
+    let (client, mut session) =
+        (Kind::Native.connect(&server.url()).unwrap(), server.session("postgres"));
+    let lease = client.acquire("checked", &fixed(HOUR)).unwrap();
+    session.run(&format!("BEGIN; SELECT fencelock.check('checked', {})", lease.fence()));
+    lease.release().unwrap();
+    let error = client.acquire_within("checked", &fixed(HOUR), Some(2 * SECOND)).err().unwrap();
+    assert_eq!(error.detail(), Some(ErrorDetail::OpenTransaction), "{error}");
 }
 
 #[test]
