@@ -442,12 +442,22 @@ pub(crate) async fn start(
     description: Arc<LockDescription>,
     patience: Patience,
 ) -> Result<Option<Lease>> {
-    let mut outcome = if tokio::runtime::Handle::try_current().is_ok() {
+    let outcome = if tokio::runtime::Handle::try_current().is_ok() {
         acquire(description, patience).await?
     } else {
         engine::run(acquire(description, patience)).await??
     };
     // The task may run long after the grant.
+    match &outcome {
+        Some(lease) if !lease.accept() => Box::pin(resume_until_accepted(outcome, patience)).await,
+        _ => Ok(outcome),
+    }
+}
+
+async fn resume_until_accepted(
+    mut outcome: Option<Lease>,
+    patience: Patience,
+) -> Result<Option<Lease>> {
     while let Some(lease) = outcome.take_if(|lease| !lease.accept()) {
         let resumed = resume(&lease)?;
         drop(lease);

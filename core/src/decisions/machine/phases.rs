@@ -90,13 +90,20 @@ impl Wish {
     }
 
     /// Takes the leases of the offers that were not claimed.
-    pub(super) fn take_offers(&mut self) -> Vec<u32> {
-        let earlier = self.phases.iter_mut().flat_map(|phases| &mut phases.earlier);
-        earlier.filter_map(|earlier| earlier.offer.take()).collect()
+    fn take_offers(&mut self) -> Vec<u32> {
+        let Some(phases) = &mut self.phases else { return Vec::new() };
+        phases.earlier.iter_mut().filter_map(|earlier| earlier.offer.take()).collect()
     }
 }
 
 impl Machine {
+    /// Releases the offers that an acquire has not claimed.
+    pub(super) fn release_offers(&mut self, wish: &mut Wish) {
+        if wish.phases.is_some() {
+            wish.take_offers().into_iter().for_each(|offer| self.release_unwanted(offer));
+        }
+    }
+
     /// Whether a wait for this lock ends with an offer. A session's lease can't be prolonged later.
     fn is_offered(&self, options: &LockOptions) -> bool {
         options.waits_for_offer()

@@ -161,7 +161,7 @@ impl Machine {
 impl Machine {
     pub(super) fn wish(&mut self, caller: Caller, mut wish: Wish) {
         if let Err(error) = self.check_open_for(caller) {
-            wish.take_offers().into_iter().for_each(|offer| self.release_unwanted(offer));
+            self.release_offers(&mut wish);
             return self.tell(caller, &wish, Err(error.at(&wish.lock.name)));
         }
         let lingers =
@@ -403,7 +403,7 @@ impl Machine {
     /// A wish is over: it has all that it wanted, or somebody else has a lock, or it failed.
     pub(super) fn conclude(&mut self, caller: Caller, outcome: Result<Option<u32>>) {
         let Some(mut wish) = self.wishes.remove(&caller) else { return };
-        wish.take_offers().into_iter().for_each(|offer| self.release_unwanted(offer));
+        self.release_offers(&mut wish);
         if !matches!(outcome, Ok(Some(_))) {
             wish.taken.iter().for_each(|&lease| self.release_unwanted(lease));
         }
@@ -465,8 +465,8 @@ impl Machine {
             Stage::Lingers(lock, waiter) => self.give_up_lingering(lock, waiter),
             _ => {}
         }
-        let offers = wish.take_offers();
-        for lease in wish.lease().into_iter().chain(wish.taken.iter().copied()).chain(offers) {
+        self.release_offers(&mut wish);
+        for lease in wish.lease().into_iter().chain(wish.taken.iter().copied()) {
             self.release_unwanted(lease);
         }
         Some(wish)

@@ -71,11 +71,16 @@ impl Machine {
         if found.origin.is_none() {
             return true;
         }
-        let (is_offer, others) = (found.is_offer, found.others.clone());
-        let mut all = std::iter::once(lease).chain(others);
-        !is_offer
-            && (planted_bug::is_active(PlantedBug::EndedLeaseAccepted)
-                || all.all(|lease| self.is_held(lease, now)))
+        if found.is_offer || planted_bug::is_active(PlantedBug::EndedLeaseAccepted) {
+            return !found.is_offer;
+        }
+        if found.others.is_empty() {
+            // The common case needs no second lookup.
+            let is_held = found.is_held() && self.leases.state(found).overdue(now).is_none();
+            return is_held || self.is_held(lease, now);
+        }
+        let others = found.others.clone();
+        std::iter::once(lease).chain(others).all(|lease| self.is_held(lease, now))
     }
 
     /// Notes that the lease's acquire has returned, and can't be resumed any more.
