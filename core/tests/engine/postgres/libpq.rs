@@ -162,7 +162,7 @@ fn openssl(folder: &Path, line: &str) {
 }
 
 #[test]
-#[ignore = "the other tests run it as a process"]
+#[ignore = "the others run it as a process"]
 fn client() {
     let Ok(url) = std::env::var(URL) else { return };
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
