@@ -39,6 +39,8 @@ library="$(native_folder)/libfencelock_uniffi.so"
 stamp="$CARGO_TARGET_DIR/jvm/installed"
 if is_stale "$stamp" bindings/jvm "$library"; then
     say "building fencelock for the JVM (mvn install)"
+    # The Kotlin compiler would find the declarations of deleted files in their old classes.
+    rm -rf bindings/jvm/*/target/{classes,test-classes}
     maven --file bindings/jvm -Dnative.profile="$FENCELOCK_PROFILE" -DskipTests install
     mkdir -p "$(dirname "$stamp")"
     touch "$stamp"
