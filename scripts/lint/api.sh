@@ -31,6 +31,9 @@ go_breaks() {
 
 node_breaks() {
     declare_node node/build/released || return
+    # Code for redlock makes objects without these members, so they are optional. Reading one compiles as before.
+    sed -Ei 's/^( *(start|fence|fences|attemptsRemaining))\?:/\1:/; s/Pick<Settings, "db">/Required<&>/' \
+        node/build/released/drop-ins/redlock{,4}.d.ts
     node/node_modules/.bin/tsc -p scripts/lint/api/tsconfig.json
 }
 

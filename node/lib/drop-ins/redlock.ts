@@ -97,12 +97,12 @@ export type Routine<T> = (signal: RedlockAbortSignal, context: RedlockUsingConte
 
 /** Another holder has a resource. It is emitted as `error`, and is a vote in the attempts of an {@link ExecutionError}. */
 export class ResourceLockedError extends Error {
-    override name = "ResourceLockedError";
+    override name: Untyped = "ResourceLockedError";
 }
 
 /** An acquire, an extension or a release has failed. `cause` says why. */
 export class ExecutionError extends Error {
-    override name = "ExecutionError";
+    override name: Untyped = "ExecutionError";
 
     constructor(
         message: string,
@@ -121,7 +121,7 @@ export class Lock {
     fence?: number | undefined;
 
     constructor(
-        readonly redlock: Redlock5,
+        readonly redlock: Untyped,
         readonly resources: string[],
         /** The value of the resources' keys. Where each has its own, as in a `using`, they are joined by commas. */
         readonly value: string,

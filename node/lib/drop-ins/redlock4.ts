@@ -89,7 +89,7 @@ class Lock {
     attemptsRemaining?: Untyped;
 
     constructor(
-        public redlock: Redlock,
+        public redlock: Untyped,
         /** One resource, or a list of them. */
         public resource: Untyped,
         /** The value of the resources' keys. Where each has its own, they are joined by commas. */
