@@ -266,7 +266,9 @@ impl World {
     /// Whoever believes to hold the lock has asked the server that took over.
     fn check_confirmed(&self, lab: &mut Lab) {
         let runs = |c: &&usize| self.clients[**c].is_alive() && !self.clients[**c].is_stalled();
-        for &c in self.ledger.saw_replaced.iter().filter(runs) {
+        // An offer is checked by its claim, and a lock with a fixed expiry is not watched at all.
+        let is_watched = |c: &&usize| self.setting.parties[**c].expiry.is_none();
+        for &c in self.ledger.saw_replaced.iter().filter(runs).filter(is_watched) {
             let held = self.held(c).into_iter();
             for lease in held.filter(|lease| !self.server.is_held_by(&lease.token)) {
                 let name = token_name(&lease.token);
