@@ -1,6 +1,6 @@
 # Each target is a line or two; the longer work is in scripts/.
 PARTS := test-core test-python test-node test-c test-cli test-go test-jvm test-ruby
-.PHONY: help check demo setup test test-rest $(PARTS) test-all model torture fuzz lint fmt bench docs install dist build-node gem clean
+.PHONY: help check demo setup test test-rest $(PARTS) test-all model sim torture fuzz lint fmt bench docs install dist build-node gem clean
 
 help:
 	@echo "make check       the core's format, clippy and unit tests, in less than a minute"
@@ -10,6 +10,7 @@ help:
 	@echo "make test-all    both, and the long checks before a release"
 	@echo "make test-PART   one part alone: $(PARTS:test-%=%)"
 	@echo "make model       ten million states of the scripts and the client's logic, and random paths"
+	@echo "make sim         the client under simulated faults, for a minute: SECONDS=60 BACKEND=; SEED= repeats one run"
 	@echo "make torture     random faults on many processes for a minute: SECONDS=60 SEED= BACKEND=redis|postgres|file|… FAULTS= REPORT="
 	@echo "make fuzz        parsers and the C interface: SECONDS=60 for each target, TARGETS=all"
 	@echo "make docs        docs/ as a site with search, in target/site"
@@ -36,7 +37,7 @@ build-node:
 gem:
 	@TARGET="$(TARGET)" scripts/release/dist.sh gem
 
-# An incremental build costs a fresh clone time, and saves it none.
+# Incremental compilation only slows down a build in a fresh clone.
 test test-rest: export CARGO_INCREMENTAL ?= 0
 test test-rest $(PARTS):
 	@scripts/test/run.sh $(if $(SEED),--seed $(SEED)) $(if $(filter-out 0,$(KEEP_GOING)),--keep-going) $(if $(TALLY),--tally $(TALLY)) $@
@@ -47,6 +48,10 @@ test-all:
 
 model:
 	@cargo run --locked -p fencelock-model
+
+sim:
+	@cargo run --locked --profile sim -p fencelock-sim -- $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) \
+		$(if $(BACKEND),--backend $(BACKEND))
 
 torture: setup
 	@SECONDS_="$(SECONDS)" SEED="$(SEED)" BACKEND="$(BACKEND)" FAULTS="$(FAULTS)" REPORT="$(REPORT)" scripts/test/torture.sh

@@ -1,6 +1,6 @@
-"""Ours, redsync and Redisson on a cluster of three beside one server: bench/cluster.py [ROUNDS].
+"""Compares a cluster of three with one server, for several locks: bench/cluster.py [ROUNDS].
 
-All servers are on one core, the clients on another; for the uncontended pair on the same.
+All servers share one core. The clients run on another, except for the uncontended pair.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from cluster_messages import join, start
+from cluster_messages import form_cluster, start
+from harness.connection import Connection
 from harness.contenders import CONTENDERS, build
-from harness.entrant import Entrant, enter
-from harness.figures import head, row
+from harness.figures import row, table_header
+from harness.participant import Participant, start_participant
 from harness.server import Server
-from harness.wire import Wire
 
 SERVER_CORE, CLIENT_CORE = 0, 1
 SHARDS = 3
@@ -32,41 +32,41 @@ NAMES = [
 ]
 
 
-def pair(entrant: Entrant) -> float:
-    """Acquire and release by one process, in µs."""
-    entrant.place(SERVER_CORE)
-    entrant.one.ask(f"pair {entrant.lock} 50")
-    nanos = [int(word) for word in entrant.one.ask(f"pair {entrant.lock} {PAIRS}")]
-    entrant.place(CLIENT_CORE)
+def pair(participant: Participant) -> float:
+    """Returns the median time of an uncontended acquire and release, in µs."""
+    participant.pin_to(SERVER_CORE)
+    participant.first.request(f"pair {participant.lock} 50")
+    nanos = [int(word) for word in participant.first.request(f"pair {participant.lock} {PAIRS}")]
+    participant.pin_to(CLIENT_CORE)
     return statistics.median(nanos) / 1e3
 
 
-def hand_off(entrant: Entrant) -> float:
-    """From the call of release to the return of acquire in another process, in µs."""
+def hand_off(participant: Participant) -> float:
+    """Returns the median time from a release to the acquire in another process, in µs."""
     took = []
-    holder, waiter = entrant.one, entrant.other
-    holder.ask(f"hold {entrant.lock}")
+    holder, waiter = participant.first, participant.second
+    holder.request(f"hold {participant.lock}")
     period_s = int(waiter.features["poll_ms"]) / 1000
     for turn in range(HANDOFFS):
-        waiter.send(f"wait {entrant.lock}")
-        waiter.answer("waiting")
-        # At any moment of a poller's period alike.
+        waiter.send(f"wait {participant.lock}")
+        waiter.read_reply("waiting")
+        # Spread the releases evenly over a polling waiter's period.
         time.sleep(0.01 + period_s * turn / HANDOFFS)
-        released = int(holder.ask(f"free {entrant.lock}")[0])
-        took.append((int(waiter.answer()[0]) - released) / 1e3)
+        released = int(holder.request(f"free {participant.lock}")[0])
+        took.append((int(waiter.read_reply()[0]) - released) / 1e3)
         holder, waiter = waiter, holder
-    holder.ask(f"free {entrant.lock}")
+    holder.request(f"free {participant.lock}")
     return statistics.median(took)
 
 
-def flight(entrant: Entrant) -> float:
-    """1,000 locks of one process at once, in pairs per second."""
-    entrant.one.ask(f"flight {entrant.lock} {LOCKS} 1")
-    took = int(entrant.one.ask(f"flight {entrant.lock} {LOCKS} {SECTIONS}")[0])
+def flight(participant: Participant) -> float:
+    """Returns the pairs per second of one process that uses 1,000 locks at once."""
+    participant.first.request(f"flight {participant.lock} {LOCKS} 1")
+    took = int(participant.first.request(f"flight {participant.lock} {LOCKS} {SECTIONS}")[0])
     return LOCKS * SECTIONS * 1e9 / took
 
 
-MEASURES: dict[str, tuple[str, Callable[[Entrant], float]]] = {
+MEASURES: dict[str, tuple[str, Callable[[Participant], float]]] = {
     "M1, a pair, µs": ("pair", pair),
     "M2, a hand-off, µs": ("handoff", hand_off),
     "M4, 1,000 in flight, pairs per s": ("flight", flight),
@@ -75,8 +75,8 @@ MEASURES: dict[str, tuple[str, Callable[[Entrant], float]]] = {
 
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 9
-    chosen = [contender for contender in CONTENDERS if contender.name in NAMES]
-    failed = build(chosen)
+    selected = [contender for contender in CONTENDERS if contender.name in NAMES]
+    failed = build(selected)
     with ExitStack() as stack:
         alone = Server("redis-server", SERVER_CORE)
         stack.callback(alone.stop)
@@ -84,22 +84,24 @@ def main() -> None:
         for _ in range(SHARDS):
             nodes.append(start("redis-server", SERVER_CORE))
             stack.callback(nodes[-1].stop)
-            wires.append(Wire(nodes[-1].port))
+            wires.append(Connection(nodes[-1].port))
             stack.callback(wires[-1].close)
-        join(nodes, wires)
+        form_cluster(nodes, wires)
         cluster = nodes[0].url.replace("redis:", "redis+cluster:")
         entered = []
-        for contender in chosen:
+        for contender in selected:
             if contender.name not in failed:
-                pairs = [enter(contender, url, CLIENT_CORE) for url in (alone.url, cluster)]
+                pairs = [
+                    start_participant(contender, url, CLIENT_CORE) for url in (alone.url, cluster)
+                ]
                 entered.append(pairs)
-                for entrant in pairs:
-                    stack.callback(entrant.shrink, 0)
-        for about, (operation, measure) in MEASURES.items():
-            takes = [both for both in entered if both[0].can(operation)]
-            # In turn, so that noise hits all alike.
+                for participant in pairs:
+                    stack.callback(participant.shrink, 0)
+        for description, (operation, measure) in MEASURES.items():
+            takes = [both for both in entered if both[0].supports(operation)]
+            # Contenders take turns, so that noise affects all alike.
             turns = [[[measure(one) for one in both] for both in takes] for _ in range(rounds)]
-            print("\n".join(head(about, "one server", "a cluster of three", "ratio")))
+            print("\n".join(table_header(description, "one server", "a cluster of three", "ratio")))
             for both, own in zip(takes, zip(*turns, strict=True), strict=True):
                 medians = [statistics.median(turn[where] for turn in own) for where in (0, 1)]
                 ratio = statistics.median(turn[1] / turn[0] for turn in own)

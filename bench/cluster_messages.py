@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""What a message to a waiter costs a cluster: PUBLISH, which goes to all nodes, and SPUBLISH.
+"""Measures the cost of notifying a waiter in a cluster, by PUBLISH (a broadcast) and SPUBLISH.
 
     bench/cluster_messages.py --nodes 3,6 --server redis-server
 
-Processor time of the node where it is published, and of each other node; and whether our scripts'
-mode S hands a lock on there: docs/bench/costs.md.
+Prints the CPU time of the publishing node and of each other node, and whether the scripts' mode S
+hands a lock over there (docs/design.md).
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ import socket
 import time
 from contextlib import ExitStack
 
-from harness.figures import head, row
+from harness.connection import Connection, encode_command
+from harness.figures import row, table_header
 from harness.script_cases import Scripts, acquire, client, release, token
 from harness.server import Server
-from harness.wire import Wire, packed
 
 SLOTS = 16384
 MESSAGE = f"G {token(0)} 1764158886000000 10000 bench:invoice:00000000"
@@ -28,66 +28,68 @@ JOIN_LIMIT_S = 30.0
 def start(program: str, core: int) -> Server:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         bus = str(probe.getsockname()[1])
-    # Nobody is to be elected while a loaded machine lets them wait.
+    # A long node timeout prevents fail-overs on a busy machine.
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "60000"]
     return Server(program, core, [*options, "--cluster-port", bus])
 
 
-def join(nodes: list[Server], wires: list[Wire]) -> None:
+def form_cluster(nodes: list[Server], wires: list[Connection]) -> None:
     first = wires[0]
     for number, (node, wire) in enumerate(zip(nodes, wires, strict=True)):
         low, high = (SLOTS * part // len(nodes) for part in (number, number + 1))
-        wire.ask("CLUSTER", "ADDSLOTSRANGE", str(low), str(high - 1))
-        bus = wire.ask("CONFIG", "GET", "cluster-port")[1]
-        first.ask("CLUSTER", "MEET", "127.0.0.1", str(node.port), bus)
-    give_up = time.monotonic() + JOIN_LIMIT_S
+        wire.request("CLUSTER", "ADDSLOTSRANGE", str(low), str(high - 1))
+        bus = wire.request("CONFIG", "GET", "cluster-port")[1]
+        first.request("CLUSTER", "MEET", "127.0.0.1", str(node.port), bus)
+    deadline = time.monotonic() + JOIN_LIMIT_S
     while not all(
-        "cluster_state:ok" in (info := wire.ask("CLUSTER", "INFO"))
+        "cluster_state:ok" in (info := wire.request("CLUSTER", "INFO"))
         and f"cluster_known_nodes:{len(nodes)}\r" in info
         for wire in wires
     ):
-        if time.monotonic() > give_up:
+        if time.monotonic() > deadline:
             raise RuntimeError(f"no cluster after {JOIN_LIMIT_S:.0f} s: {info}")
         time.sleep(0.1)
 
 
-def owner(wires: list[Wire], key: str) -> int:
-    slot = wires[0].ask("CLUSTER", "KEYSLOT", key)
+def find_owner(wires: list[Connection], key: str) -> int:
+    slot = wires[0].request("CLUSTER", "KEYSLOT", key)
     return next(n for n in range(len(wires)) if slot < SLOTS * (n + 1) // len(wires))
 
 
-def cost(nodes: list[Server], wires: list[Wire], words: list[str], at: int, count: int) -> str:
-    """µs per message where it is published, and at each other node."""
+def cost(
+    nodes: list[Server], wires: list[Connection], words: list[str], at: int, count: int
+) -> str:
+    """Returns a cell with the µs per message on the publishing node, and on each other node."""
 
     def busy(send: bytes, replies: int) -> list[float]:
-        start = [node.processor_s() for node in nodes]
+        start = [node.cpu_seconds() for node in nodes]
         began = time.monotonic()
         wires[at].socket.sendall(send)
         for _ in range(replies):
             wires[at].reply()
-        # What goes on between the nodes anyway is the same in the same time.
+        # Each run lasts a second, so that the nodes' background traffic can be subtracted.
         time.sleep(max(0.0, began + 1.0 - time.monotonic()))
-        return [node.processor_s() - was for node, was in zip(nodes, start, strict=True)]
+        return [node.cpu_seconds() - was for node, was in zip(nodes, start, strict=True)]
 
     quiet = busy(b"", 0)
-    used = busy(packed(words) * count, count)
+    used = busy(encode_command(words) * count, count)
     each = [(spent - rest) * 1e6 / count for spent, rest in zip(used, quiet, strict=True)]
     others = [us for number, us in enumerate(each) if number != at]
     return f"{each[at]:.1f} / {sum(others) / len(others):.1f}"
 
 
-def hands_on(wires: list[Wire], port: int, at: int, name: str) -> bool:
+def is_handed_over(wires: list[Connection], port: int, at: int, name: str) -> bool:
     """Whether a waiter in mode S is granted the lock, by a message."""
-    scripts, listener = Scripts(wires[at]), Wire(port)
+    scripts, listener = Scripts(wires[at]), Connection(port)
     try:
-        # Its id has a hash tag, so that its channel is where the lock is.
+        # The hash tag in the client's id puts its channel in the lock's slot.
         tagged = f"{client(1)}{{{name}}}"
-        listener.ask("SSUBSCRIBE", f"fl:c:{tagged}")
-        wires[at].ask(*scripts.words(acquire(name, 0, 0)))
+        listener.request("SSUBSCRIBE", f"fl:c:{tagged}")
+        wires[at].request(*scripts.command(acquire(name, 0, 0)))
         script, lock, arguments = acquire(name, 1, 1, wait=True, mode="S")
         arguments = tuple(text.replace(client(1), tagged) for text in arguments)
-        wires[at].ask(*scripts.words((script, lock, arguments)))
-        handed = wires[at].ask(*scripts.words(release(name, 0))) == 2
+        wires[at].request(*scripts.command((script, lock, arguments)))
+        handed = wires[at].request(*scripts.command(release(name, 0))) == 2
         return handed and token(1) in listener.reply()[2]
     finally:
         listener.close()
@@ -99,26 +101,28 @@ def main() -> None:
     add("--nodes", type=lambda text: [int(part) for part in text.split(",")], default=[3, 6])
     add("--messages", type=int, default=5000)
     add("--server", default="redis-server", help="a Redis 7.0, a Valkey 8 or later")
-    add("--core", type=int, default=max(os.sched_getaffinity(0)), help="the nodes'")
-    chosen = parser.parse_args()
+    add("--core", type=int, default=max(os.sched_getaffinity(0)), help="the nodes' core")
+    args = parser.parse_args()
     name = "bench:invoice:00000000"
-    lines = head("nodes", "PUBLISH, µs there / at each other node", "SPUBLISH", "mode S hands on")
-    for count in chosen.nodes:
+    lines = table_header(
+        "nodes", "PUBLISH, µs there / at each other node", "SPUBLISH", "mode S hands on"
+    )
+    for count in args.nodes:
         with ExitStack() as stack:
             nodes, wires = [], []
             for _ in range(count):
-                nodes.append(start(chosen.server, chosen.core))
+                nodes.append(start(args.server, args.core))
                 stack.callback(nodes[-1].stop)
-                wires.append(Wire(nodes[-1].port))
+                wires.append(Connection(nodes[-1].port))
                 stack.callback(wires[-1].close)
-            join(nodes, wires)
-            at = owner(wires, name)
+            form_cluster(nodes, wires)
+            at = find_owner(wires, name)
             version = f"{nodes[0].kind} {nodes[0].version}"
             words = [f"fl:c:{client(0)}", MESSAGE]
-            published = cost(nodes, wires, ["PUBLISH", *words], at, chosen.messages)
+            published = cost(nodes, wires, ["PUBLISH", *words], at, args.messages)
             words[0] += f":{{{name}}}"
-            sharded = cost(nodes, wires, ["SPUBLISH", *words], at, chosen.messages)
-            handed = "yes" if hands_on(wires, nodes[at].port, at, name) else "no"
+            sharded = cost(nodes, wires, ["SPUBLISH", *words], at, args.messages)
+            handed = "yes" if is_handed_over(wires, nodes[at].port, at, name) else "no"
             lines.append(row(f"{count}, {version}", published, sharded, handed))
     print("\n".join(lines))
 

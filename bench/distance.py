@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A critical section with a network between client and server, in round trips.
+"""Measures a critical section over a delayed network, in round trips.
 
 A proxy delays each byte, and has a core for itself. The server and the clients share another one.
 The unit is `trip`: one GET through the same proxy, in the same round.
@@ -16,35 +16,42 @@ import sys
 from contextlib import ExitStack
 
 from harness import pinned
-from harness.contenders import BENCH, CC, CONTENDERS, OUT, TRIP, build, not_installed
-from harness.entrant import Entrant
-from harness.figures import head, row
+from harness.contenders import BENCH, CC, CONTENDERS, OUT, TRIP, build, find_missing_toolchains
+from harness.figures import row, table_header
 from harness.measures.pair import samples
+from harness.participant import Participant
 from harness.server import Server
 
 PEERS = ("floor", "rslock", "redis-py", "redis-semaphore", "redislock", "redis-rb")
-USUAL = [c.name for c in CONTENDERS if (c.kind == "ours" and not c.local) or c.name in PEERS]
+DEFAULT_CONTENDERS = [
+    c.name for c in CONTENDERS if (c.is_fencelock and not c.local) or c.name in PEERS
+]
 Row = tuple[str, str]
-"""A contender's name, and what it is asked for: pairs or scopes."""
+"""A contender's name, and the request that is timed: `pair` or `scope`."""
 
 
-def arguments() -> argparse.Namespace:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--only", type=lambda text: text.split(","), default=USUAL, help=",".join(USUAL))
-    add("--ms", type=float, nargs="+", default=[0.2, 0.5, 1.0], help="what a round trip gains")
+    add(
+        "--only",
+        type=lambda text: text.split(","),
+        default=DEFAULT_CONTENDERS,
+        help=",".join(DEFAULT_CONTENDERS),
+    )
+    add("--ms", type=float, nargs="+", default=[0.2, 0.5, 1.0], help="delay per round trip")
     add("--rounds", type=int, default=15)
     add("--sections", type=int, default=50, help="per turn")
-    chosen = parser.parse_args()
-    if unknown := set(chosen.only) - {c.name for c in CONTENDERS}:
+    args = parser.parse_args()
+    if unknown := set(args.only) - {c.name for c in CONTENDERS}:
         parser.error(f"no such contender: {', '.join(sorted(unknown))}")
     if len(pinned.ALLOWED) < 2:
         parser.error("the proxy needs a core of its own, and this process has only one")
-    return chosen
+    return args
 
 
 class Proxy:
-    """The network between the clients and the server. It adds no time at first."""
+    """A delaying proxy between the clients and the server. Its initial delay is 0."""
 
     def __init__(self, server: Server) -> None:
         command = [str(OUT / "delay"), str(server.port)]
@@ -63,27 +70,32 @@ class Proxy:
         self._process.communicate()
 
 
-def measure(entrants: list[Entrant], chosen: argparse.Namespace) -> dict[Row, list[float]]:
-    """The median time of a section in each round, in ns."""
-    turns = [(one, what) for one in entrants for what in ("pair", "scope") if one.can(what)]
+def measure(participants: list[Participant], args: argparse.Namespace) -> dict[Row, list[float]]:
+    """Returns the median time of a section in each round, in ns."""
+    turns = [
+        (one, operation)
+        for one in participants
+        for operation in ("pair", "scope")
+        if one.supports(operation)
+    ]
     medians: dict[Row, list[float]] = {(one.name, request): [] for one, request in turns}
-    for _ in range(chosen.rounds):
-        for entrant, request in random.sample(turns, len(turns)):
-            times = samples(entrant, request, chosen.sections)
-            medians[entrant.name, request].append(statistics.median(times))
+    for _ in range(args.rounds):
+        for participant, request in random.sample(turns, len(turns)):
+            times = samples(participant, request, args.sections)
+            medians[participant.name, request].append(statistics.median(times))
     return medians
 
 
-def cell(medians: dict[Row, list[float]], of: Row) -> str:
-    own, trips = medians[of], medians[TRIP, "pair"]
+def cell(medians: dict[Row, list[float]], row_key: Row) -> str:
+    own, trips = medians[row_key], medians[TRIP, "pair"]
     ratio = statistics.median(time / trip for time, trip in zip(own, trips, strict=True))
     return f"{ratio:.2f} ({statistics.median(own) / 1000:.0f} µs)"
 
 
 def main() -> int:
-    chosen = arguments()
-    contenders = [c for c in CONTENDERS if c.name in (TRIP, *chosen.only)]
-    absent = not_installed(contenders)
+    args = parse_arguments()
+    contenders = [c for c in CONTENDERS if c.name in (TRIP, *args.only)]
+    absent = find_missing_toolchains(contenders)
     failed = absent | build([c for c in contenders if c.name not in absent])
     subprocess.run([*CC, str(BENCH / "harness/delay.c"), "-o", str(OUT / "delay")], check=True)
     contenders = [c for c in contenders if c.name not in failed]
@@ -95,15 +107,15 @@ def main() -> int:
         proxy = Proxy(server)
         stack.callback(proxy.stop)
         core = max(pinned.ALLOWED)
-        entrants = [Entrant(c, [*c.command, proxy.url], core, []) for c in contenders]
+        participants = [Participant(c, [*c.command, proxy.url], core, []) for c in contenders]
         # A warm-up has thousands of round trips, so it comes before the delay.
-        for entrant in entrants:
-            stack.callback(entrant.shrink, 0)
-            entrant.grow(1)
-        for ms in chosen.ms:
+        for participant in participants:
+            stack.callback(participant.shrink, 0)
+            participant.grow(1)
+        for ms in args.ms:
             proxy.set_delay(ms)
-            columns.append(measure(entrants, chosen))
-    print(*head("round trips", *(f"{ms:g} ms" for ms in chosen.ms)), sep="\n")
+            columns.append(measure(participants, args))
+    print(*table_header("round trips", *(f"{ms:g} ms" for ms in args.ms)), sep="\n")
     for name, request in columns[0]:
         title = name if request == "pair" else f"{name}, scope without confirmation"
         print(row(title, *(cell(column, (name, request)) for column in columns)))

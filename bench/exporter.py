@@ -1,6 +1,6 @@
-"""What one scrape of `fencelock exporter` costs, on a Redis with many locks.
+"""Measures the cost of one scrape of `fencelock exporter`, on a Redis with many locks.
 
-bench/exporter.py [PROFILE]: by default release, which is built first; debug takes what is there.
+bench/exporter.py [PROFILE]: `release`, the default, is built first; `debug` must be built already.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def scrape(address: str) -> str:
 
 
 def longest_ping(url: str, pool: ThreadPoolExecutor, address: str | None, seconds: float) -> float:
-    """Another client's longest wait during a scrape, or without an address in so many seconds."""
+    """Returns the slowest PING during a scrape, or during `seconds` if `address` is None."""
     meanwhile = pool.submit(scrape, address) if address else pool.submit(time.sleep, seconds)
     longest = 0.0
     with socket.create_connection(("127.0.0.1", urlsplit(url).port)) as other:
@@ -106,7 +106,7 @@ async def case(profile: str, url: str, held: int, others: int) -> list[str]:
 
 def main() -> None:
     profile = sys.argv[1] if sys.argv[1:] else "release"
-    # The waiters wait for their own process, of which each would warn.
+    # Each waiter would warn that its own process holds the lock.
     logging.getLogger("fencelock").setLevel(logging.ERROR)
     if profile == "release":
         cargo_build("--release", "-p", "fencelock-cli", "-p", "fencelock-testserver")

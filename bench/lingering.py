@@ -1,12 +1,11 @@
-"""A lock that lingers (`linger`), beside those of the standard libraries.
+"""Compares a lock with `linger` with the standard libraries' mutexes: bench/lingering.py [SECONDS].
 
-bench/lingering.py [SECONDS]. M8: one process takes and releases a free lock again and again; the
-middle of the times. M9: eight processes with eight threads each want one lock for sections of
-10 µs, for so many seconds (default 5); beside them eight threads on a lock of their own process.
+M8: the median time of an uncontended acquire and release in one process.
+M9: eight processes with eight threads each contend for sections of 10 µs, for SECONDS (default 5).
+For comparison, eight threads contend within one process.
 
-Each program reads commands, `pairs COUNT` or `sections THREADS UNTIL`, until a moment of
-CLOCK_MONOTONIC in ns. It answers with the middle time in ns, or with how many sections there were
-and the longest wait in ns.
+Each adapter reads commands. To `pairs COUNT` it replies with the median time. To `sections THREADS
+UNTIL` it replies with the number of sections and the longest wait. Times are ns of CLOCK_MONOTONIC.
 """
 
 from __future__ import annotations
@@ -53,11 +52,11 @@ class Program:
         pipe = subprocess.PIPE
         self._process = subprocess.Popen([*command, url], stdin=pipe, stdout=pipe, text=True)
 
-    def ask(self, command: str) -> None:
+    def send(self, command: str) -> None:
         assert self._process.stdin
         print(command, file=self._process.stdin, flush=True)
 
-    def answer(self) -> list[int]:
+    def read_reply(self) -> list[int]:
         assert self._process.stdout
         return [int(number) for number in self._process.stdout.readline().split()]
 
@@ -67,28 +66,30 @@ class Program:
         self._process.wait(timeout=30)
 
 
-def m8(url: str) -> None:
+def measure_pairs(url: str) -> None:
     print("| M8: a free lock, taken and released | µs |\n| --- | ---: |")
     for name, command in PAIRS.items():
         program = Program(command, url)
         figures = []
         for _ in range(5):
-            program.ask("pairs 20000")
-            figures += program.answer()
+            program.send("pairs 20000")
+            figures += program.read_reply()
         program.end()
         print(f"| {name} | {sorted(figures)[2] / 1000:.2f} |", flush=True)
 
 
-def m9(name: str, command: list[str], url: str, processes: int, seconds: float) -> None:
+def measure_contention(
+    name: str, command: list[str], url: str, processes: int, seconds: float
+) -> None:
     programs = [Program(command, url) for _ in range(processes)]
     for program in programs:
-        program.ask("pairs 10")
+        program.send("pairs 10")
     for program in programs:
-        program.answer()
+        program.read_reply()
     until = time.monotonic_ns() + int(seconds * 1e9)
     for program in programs:
-        program.ask(f"sections {THREADS} {until}")
-    counts, waits = zip(*(program.answer() for program in programs), strict=True)
+        program.send(f"sections {THREADS} {until}")
+    counts, waits = zip(*(program.read_reply() for program in programs), strict=True)
     for program in programs:
         program.end()
     jain = sum(counts) ** 2 / (len(counts) * sum(count * count for count in counts))
@@ -100,14 +101,14 @@ def main() -> None:
     seconds = float(sys.argv[1]) if len(sys.argv) > 1 else 5
     build()
     with private_server("release") as url:
-        m8(url)
+        measure_pairs(url)
         print("\n| M9: eight threads each | processes | sections per s | Jain | longest wait |")
         print("| --- | ---: | ---: | ---: | ---: |")
         for name in ("Rust", "Python"):
-            m9(name, PAIRS[name], url, PROCESSES, seconds)
-            m9(name, PAIRS[name], url, 1, seconds)
+            measure_contention(name, PAIRS[name], url, PROCESSES, seconds)
+            measure_contention(name, PAIRS[name], url, 1, seconds)
         for name in ("std::sync::Mutex", "threading.Lock"):
-            m9(name, PAIRS[name], url, 1, seconds)
+            measure_contention(name, PAIRS[name], url, 1, seconds)
 
 
 if __name__ == "__main__":

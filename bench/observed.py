@@ -1,11 +1,11 @@
-"""What metrics and traces cost a Python program: instructions and time of a pair on a free lock.
+"""Measures what metrics and traces add to an uncontended pair in Python.
 
-bench/observed.py [ROUNDS]. Each way has its turn in each round, and the table has the medians.
-Every figure is of the whole process, with the threads that take, record and export.
+bench/observed.py [ROUNDS]. The setups take turns, and the table has the medians. Figures cover the
+whole process, including the threads that record and export.
 
-Instructions are callgrind's count. A second has few pairs there, so every value is recorded. At
-full speed a histogram passes on at most 2,000 values a second, so "time" is that of a busy program,
-and "processor, paced" that of one with 1,000 pairs a second.
+Callgrind counts the instructions. It runs so slowly that every value is recorded, while at full
+speed a histogram passes on at most 2,000 values a second. So "time" is that of a busy program, and
+"processor, paced" that of a program with 1,000 pairs a second.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "scripts"))
 import fencelock
 from private_server import cargo_build, private_server
 
-WAYS = {
-    "nobody": "nobody listens",
+SETUPS = {
+    "nobody": "no subscriber",
     "subscriber": "a bare subscriber",
     "metrics": "OpenTelemetry's metrics",
     "traces": "metrics and traces",
@@ -34,7 +34,7 @@ PACE_S = 0.001
 
 
 def with_opentelemetry(*, spans: bool) -> Callable[[], object]:
-    """Instruments as a service does, without an exporter's encoding. Returns the last export."""
+    """Sets OpenTelemetry up, without an exporter's encoding. Returns a function that flushes."""
     from opentelemetry.sdk.metrics import MeterProvider
     from opentelemetry.sdk.metrics.export import InMemoryMetricReader
     from opentelemetry.sdk.trace import TracerProvider
@@ -51,19 +51,19 @@ def with_opentelemetry(*, spans: bool) -> Callable[[], object]:
     return lambda: (reader.collect(), tracers.force_flush())
 
 
-def listen(way: str) -> Callable[[], object]:
-    """Begins a way to listen. Returns the function that finishes its work."""
-    if way == "nobody":
+def listen(setup: str) -> Callable[[], object]:
+    """Starts one of the SETUPS, and returns a function that flushes it."""
+    if setup == "nobody":
         return lambda: None
-    if way == "subscriber":
+    if setup == "subscriber":
         fencelock.measurements.subscribe(lambda _: None)
         return fencelock.measurements.flush
-    return with_opentelemetry(spans=way == "traces")
+    return with_opentelemetry(spans=setup == "traces")
 
 
-def work(way: str, url: str, pairs: int, pace: float) -> None:
-    """Makes pairs, and prints the time and the processor time of one in µs."""
-    finish = listen(way)
+def work(setup: str, url: str, pairs: int, pace: float) -> None:
+    """Runs pairs, and prints the wall time and the CPU time per pair in µs."""
+    finish = listen(setup)
     lock = fencelock.connect(url, response_timeout=60).lock("observed", ttl=600, group="bench")
     for count in (100, pairs):
         begun, used = time.perf_counter(), time.process_time()
@@ -76,36 +76,38 @@ def work(way: str, url: str, pairs: int, pace: float) -> None:
     print((time.perf_counter() - begun) / pairs * 1e6, (time.process_time() - used) / pairs * 1e6)
 
 
-def run(way: str, url: str, pairs: int, pace: float = 0, *tool: str) -> list[float]:
-    command = [*tool, sys.executable, __file__, "work", way, url, str(pairs), str(pace)]
-    # With other hashes, the start of Python takes other instructions.
-    said = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "0"})
-    return [float(word) for word in said.split()]
+def run(setup: str, url: str, pairs: int, pace: float = 0, *tool: str) -> list[float]:
+    command = [*tool, sys.executable, __file__, "work", setup, url, str(pairs), str(pace)]
+    # A fixed hash seed makes the instruction count of Python's startup repeatable.
+    output = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "0"})
+    return [float(word) for word in output.split()]
 
 
-def instructions(way: str, url: str) -> int:
+def instructions(setup: str, url: str) -> int:
     def counted(pairs: int) -> int:
         with tempfile.NamedTemporaryFile("r") as file:
             tool = "valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={file.name}"
-            run(way, url, pairs, 0, *tool)
+            run(setup, url, pairs, 0, *tool)
             return next(int(line.split()[1]) for line in file if line.startswith("summary:"))
 
-    # The cost of starting and ending falls out.
+    # Subtracting a shorter run cancels the cost of startup and exit.
     return (counted(100 + COUNTED_PAIRS) - counted(100)) // COUNTED_PAIRS
 
 
 def main(rounds: int) -> None:
     cargo_build("--workspace", "--bin", "fencelock-testserver")
-    figures: dict[str, list[list[float]]] = {way: [] for way in WAYS}
+    figures: dict[str, list[list[float]]] = {setup: [] for setup in SETUPS}
     with private_server("debug") as url:
         for _ in range(rounds):
-            for way, found in figures.items():
-                found.append([*run(way, url, BUSY_PAIRS), run(way, url, PACED_PAIRS, PACE_S)[1]])
+            for setup, found in figures.items():
+                found.append(
+                    [*run(setup, url, BUSY_PAIRS), run(setup, url, PACED_PAIRS, PACE_S)[1]]
+                )
         print("| a pair | instructions | time, µs | processor, µs | processor, paced, µs |")
         print("| --- | ---: | ---: | ---: | ---: |")
-        for way, found in figures.items():
+        for setup, found in figures.items():
             medians = (f"{statistics.median(one):.1f}" for one in zip(*found, strict=True))
-            print(f"| {WAYS[way]} | {instructions(way, url):,} | {' | '.join(medians)} |")
+            print(f"| {SETUPS[setup]} | {instructions(setup, url):,} | {' | '.join(medians)} |")
 
 
 if __name__ == "__main__":

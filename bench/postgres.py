@@ -1,4 +1,4 @@
-"""Ours beside advisory locks and ShedLock on one PostgreSQL, as Markdown tables.
+"""Compares fencelock with advisory locks and ShedLock on PostgreSQL, and prints Markdown tables.
 
 It takes 5 minutes at most, and runs no cargo: see "On PostgreSQL" in bench/README.md.
 """
@@ -15,10 +15,10 @@ from statistics import median
 from typing import TypeVar
 
 from harness import pinned
-from harness.child import Failed
-from harness.contenders import Contender, build, not_installed
-from harness.entrant import Entrant
-from harness.figures import head, percentile, row
+from harness.adapter_process import ContenderError
+from harness.contenders import Contender, build, find_missing_toolchains
+from harness.figures import percentile, row, table_header
+from harness.participant import Participant
 from harness.postgres import contenders, long_transaction, turns
 from harness.postgres.contenders import ADVISORY, CHECKS, FLOOR, PYTHON, RUST
 from harness.postgres.server import Postgres
@@ -28,46 +28,46 @@ SERVER_CORE, CLIENT_CORE = min(pinned.ALLOWED), max(pinned.ALLOWED)
 LIMIT_S = 295
 LEAST_ROUNDS = 3
 # Twenty processes of Java or of ActiveRecord take too long to start and to warm up.
-SPREAD = (RUST, PYTHON, ADVISORY)
+MULTI_PROCESS = (RUST, PYTHON, ADVISORY)
 LEASES = ((RUST, 10_000), (PYTHON, 10_000), (RUST, 100_000))
 
 Turn = TypeVar("Turn")
 
 
 class Run:
-    """The contenders that take part, and why others don't."""
+    """The running contenders, and the reason why each failed one dropped out."""
 
     def __init__(self, server: Postgres, quick: bool, failed: dict[str, str]) -> None:
         self.server = server
         self.quick = quick
         self.failed = failed
         self.end = time.monotonic() + LIMIT_S
-        self.entrants: dict[str, Entrant] = {}
+        self.participants: dict[str, Participant] = {}
 
     def enter(self, contender: Contender, url: str, processes: int) -> None:
-        entrant = Entrant(contender, [*contender.command, url], CLIENT_CORE, [])
-        self.entrants[contender.name] = entrant
-        self.attempt(contender.name, lambda entrant: entrant.grow(processes))
+        participant = Participant(contender, [*contender.command, url], CLIENT_CORE, [])
+        self.participants[contender.name] = participant
+        self.attempt(contender.name, lambda participant: participant.grow(processes))
 
     def leave(self, names: Iterable[str]) -> None:
         for name in list(names):
-            self.entrants.pop(name).shrink(0)
+            self.participants.pop(name).shrink(0)
 
-    def attempt(self, name: str, turn: Callable[[Entrant], Turn]) -> Turn | None:
-        """A contender that fails leaves the run, and the others go on."""
-        if name not in self.entrants:
+    def attempt(self, name: str, turn: Callable[[Participant], Turn]) -> Turn | None:
+        """Runs one turn. A contender that fails leaves the run, and the others continue."""
+        if name not in self.participants:
             return None
         try:
-            return turn(self.entrants[name])
-        except Failed as failure:
+            return turn(self.participants[name])
+        except ContenderError as failure:
             self.failed[name] = str(failure)
             self.leave([name])
             return None
 
-    def by_turns(
-        self, names: Iterable[str], turn: Callable[[Entrant], Turn], seconds: float
+    def run_rounds(
+        self, names: Iterable[str], turn: Callable[[Participant], Turn], seconds: float
     ) -> dict[str, list[Turn]]:
-        """As many rounds as fit, each in a new order, so that noise hits all alike."""
+        """Runs as many rounds as fit, each shuffled so that noise affects all alike."""
         done: dict[str, list[Turn]] = {name: [] for name in names}
         start, rounds = time.monotonic(), 0
         least, seconds = (1, 0) if self.quick else (LEAST_ROUNDS, seconds)
@@ -79,55 +79,62 @@ class Run:
             if time.monotonic() > self.end:
                 sys.exit(f"this machine is too slow or too busy for a run of {LIMIT_S} s")
         print(f"{rounds} rounds; {self.end - time.monotonic():.0f} s are left", file=sys.stderr)
-        return {name: results for name, results in done.items() if name in self.entrants}
+        return {name: results for name, results in done.items() if name in self.participants}
 
     def locks(self) -> list[str]:
-        return [name for name in self.entrants if name != FLOOR]
+        return [name for name in self.participants if name != FLOOR]
 
-    def about(self, name: str) -> str:
-        return self.entrants[name].contender.about
+    def description(self, name: str) -> str:
+        return self.participants[name].contender.description
 
 
 def ms(nanos: float) -> str:
-    """Milliseconds, with fewer decimals the more there are."""
+    """Formats ns as milliseconds, with fewer decimals for larger values."""
     return f"{nanos / 1e6:.{3 if nanos < 1e6 else 2 if nanos < 1e7 else 0}f}"
 
 
-def middle(rounds: Sequence[list[int]]) -> float:
+def median_of_rounds(rounds: Sequence[list[int]]) -> float:
     return median(median(samples) for samples in rounds)
 
 
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-    print("", *head(*heads), *(row(*cells) for cells in rows), sep="\n", flush=True)
+    print("", *table_header(*heads), *(row(*cells) for cells in rows), sep="\n", flush=True)
 
 
-def pairs_on(core: int) -> Callable[[Entrant], list[int]]:
-    def turn(entrant: Entrant) -> list[int]:
-        entrant.place(core)
-        return turns.pairs(entrant)
+def pairs_on(core: int) -> Callable[[Participant], list[int]]:
+    def turn(participant: Participant) -> list[int]:
+        participant.pin_to(core)
+        return turns.pairs(participant)
 
     return turn
 
 
 def pairs(run: Run) -> None:
-    together = run.by_turns(run.entrants, pairs_on(SERVER_CORE), 4)
-    apart = run.by_turns(run.entrants, pairs_on(CLIENT_CORE), 4)
+    together = run.run_rounds(run.participants, pairs_on(SERVER_CORE), 4)
+    apart = run.run_rounds(run.participants, pairs_on(CLIENT_CORE), 4)
     table(
         ["acquire and release, ms", "on the server's core", "on another core"],
-        ([run.about(name), ms(middle(together[name])), ms(middle(apart[name]))] for name in apart),
+        (
+            [
+                run.description(name),
+                ms(median_of_rounds(together[name])),
+                ms(median_of_rounds(apart[name])),
+            ]
+            for name in apart
+        ),
     )
 
 
 def hand_offs(run: Run) -> None:
     rows = []
-    for name, rounds in run.by_turns(run.locks(), turns.hand_offs, 14).items():
+    for name, rounds in run.run_rounds(run.locks(), turns.hand_offs, 14).items():
         samples = [sample for samples in rounds for sample in samples]
         p50, p95 = (ms(percentile(samples, percent)) for percent in (50, 95))
-        rows.append([run.about(name), p50, p95, str(len(samples))])
+        rows.append([run.description(name), p50, p95, str(len(samples))])
     table(["hand-off to another process, ms", "median", "p95", "samples"], rows)
 
 
-def drained_cells(rounds: Sequence[turns.Drained] | None) -> list[str]:
+def drained_cells(rounds: Sequence[turns.DrainResult] | None) -> list[str]:
     if rounds is None:
         return ["-", "-"]
     counts = sorted(drained.overtaken for drained in rounds)
@@ -135,27 +142,29 @@ def drained_cells(rounds: Sequence[turns.Drained] | None) -> list[str]:
     return [ms(median(drained.hand_off for drained in rounds)), order]
 
 
-def spread_out(entrant: Entrant) -> None:
-    """A new process opens its connections when it first waits, which is not to be timed."""
-    entrant.grow(PROCESSES + 1)
-    turns.drain(entrant, PROCESSES)
+def start_waiter_processes(participant: Participant) -> None:
+    """Starts more processes, and runs an untimed turn in which they open their connections."""
+    participant.grow(PROCESSES + 1)
+    turns.drain(participant, PROCESSES)
 
 
 def waiters(run: Run) -> None:
-    in_one = run.by_turns(run.locks(), lambda entrant: turns.drain(entrant, 1), 20)
-    abouts = {name: run.about(name) for name in in_one}
-    run.leave(run.entrants.keys() - set(SPREAD))
-    for name in SPREAD:
-        run.attempt(name, spread_out)
-    spread = run.by_turns(run.entrants, lambda entrant: turns.drain(entrant, PROCESSES), 8)
-    for entrant in run.entrants.values():
-        entrant.shrink(1)
+    in_one = run.run_rounds(run.locks(), lambda participant: turns.drain(participant, 1), 20)
+    descriptions = {name: run.description(name) for name in in_one}
+    run.leave(run.participants.keys() - set(MULTI_PROCESS))
+    for name in MULTI_PROCESS:
+        run.attempt(name, start_waiter_processes)
+    spread = run.run_rounds(
+        run.participants, lambda participant: turns.drain(participant, PROCESSES), 8
+    )
+    for participant in run.participants.values():
+        participant.shrink(1)
     heads = ["in one process", "out of order", f"in {PROCESSES} processes", "out of order"]
     table(
         [f"{WAITERS} waiters, ms for each hand-off", *heads],
         (
-            [about, *drained_cells(in_one[name]), *drained_cells(spread.get(name))]
-            for name, about in abouts.items()
+            [description, *drained_cells(in_one[name]), *drained_cells(spread.get(name))]
+            for name, description in descriptions.items()
         ),
     )
 
@@ -165,7 +174,7 @@ def checks(run: Run) -> None:
     url = run.server.new_database()
     for writer in writers:
         run.enter(writer, url, processes=1)
-    done = run.by_turns((writer.name for writer in writers), turns.pairs, 5)
+    done = run.run_rounds((writer.name for writer in writers), turns.pairs, 5)
     run.leave(done)
 
     def cells(check: str, synchronous: str) -> list[str]:
@@ -174,21 +183,24 @@ def checks(run: Run) -> None:
             return ["-", "-"]
         # The difference is taken round by round, so that a slow stretch of the disk cancels out.
         added = median(median(a) - median(b) for a, b in zip(own, plain, strict=True))
-        return [ms(middle(own)), "" if own is plain else f"{added / 1e6:+.3f}"]
+        return [ms(median_of_rounds(own)), "" if own is plain else f"{added / 1e6:+.3f}"]
 
     heads = ["commit waits for the disk", "added", "`synchronous_commit=off`", "added"]
     table(
         ["transaction with one `UPDATE`, ms", *heads],
-        ([about, *cells(check, "on"), *cells(check, "off")] for check, about in CHECKS.items()),
+        (
+            [description, *cells(check, "on"), *cells(check, "off")]
+            for check, description in CHECKS.items()
+        ),
     )
 
 
 def long_transactions(run: Run) -> None:
     timed, between = (20, 20) if run.quick else (400, 3_000)
     rows = []
-    for about, workload in long_transaction.WORKLOADS.items():
+    for description, workload in long_transaction.WORKLOADS.items():
         usual, late = long_transaction.measure(run.server, workload, timed, between)
-        rows.append([about, ms(usual), ms(late), f"{late / usual:.2f}"])
+        rows.append([description, ms(usual), ms(late), f"{late / usual:.2f}"])
     heads = ["as usual", f"after {between:,} rounds in a long transaction", "ratio"]
     table(["the server's processor time for an acquire and release, ms", *heads], rows)
 
@@ -196,12 +208,12 @@ def long_transactions(run: Run) -> None:
 def renewals(run: Run) -> None:
     rows = []
     for name, leases in [(RUST, 1_000)] if run.quick else LEASES:
-        if name not in run.entrants:
+        if name not in run.participants:
             continue
-        what = f"{leases:,} leases, {run.about(name)}"
+        what = f"{leases:,} leases, {run.description(name)}"
         try:
-            renewed = turns.renew(run.entrants[name], run.server, leases, run.end)
-        except Failed as failure:
+            renewed = turns.renew(run.participants[name], run.server, leases, run.end)
+        except ContenderError as failure:
             run.failed[what] = str(failure)
             continue
         shares = (f"{share * 100:.1f} %" for share in (renewed.server, renewed.client))
@@ -233,12 +245,12 @@ def main() -> None:
     options = parser.parse_args()
 
     how = "cargo build -p fencelock-testserver"
-    testserver = contenders.last_built("fencelock-testserver", how, ("debug", "release"))
+    testserver = contenders.find_latest_build("fencelock-testserver", how, ("debug", "release"))
     locks = contenders.locks(options.quick)
     if unknown := set(options.only or ()) - {lock.name for lock in locks}:
         parser.error(f"{min(unknown)} is none of {', '.join(lock.name for lock in locks)}")
     locks = [lock for lock in locks if not options.only or lock.name in options.only]
-    lacking = not_installed(locks)
+    lacking = find_missing_toolchains(locks)
     locks = [lock for lock in locks if lock.name not in lacking]
     failed = {} if options.no_build else build([*locks, *contenders.writers()])
 
@@ -251,13 +263,14 @@ def main() -> None:
             if lock.name not in failed:
                 run.enter(lock, server.new_database(), processes=2)
         server.make_durable()
-        print(f"{server.about()}, over TCP. Cores: {len(pinned.ALLOWED)}, load before: {load:.1f}.")
+        cores = len(pinned.ALLOWED)
+        print(f"{server.description()}, over TCP. Cores: {cores}, load before: {load:.1f}.")
         print("Cargo's profile is in parentheses." + " A quick run: no figures." * options.quick)
         for name, measure in MEASURES.items():
             if name in options.measure:
                 measure(run)
     finally:
-        run.leave(run.entrants)
+        run.leave(run.participants)
         server.stop()
         for name, why in (lacking | failed).items():
             print(f"\n{'Failed' if name in failed else 'Not measured'}: {name}: {why}")

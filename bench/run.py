@@ -1,51 +1,42 @@
 #!/usr/bin/env python3
-"""Measure fencelock beside its peers and the floors. What is measured and how: bench/README.md."""
+"""Benchmarks fencelock beside other locks and baselines in C. See bench/README.md."""
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import random
 import shutil
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
-from harness.child import Failed
-from harness.contenders import CONTENDERS, YARDSTICKS, Contender, build, not_installed
-from harness.entrant import Entrant, enter
-from harness.measure import Measure, RoundLimits
-from harness.measures.crowd import OneCrowd
+from harness.adapter_process import ContenderError
+from harness.contenders import BASELINES, CONTENDERS, Contender, build, find_missing_toolchains
+from harness.measure import Measure, Results, RoundLimits
+from harness.measures.contention import Contention
 from harness.measures.cycles import Cycles
-from harness.measures.flight import InFlight
 from harness.measures.handoff import HandOff, Pause
-from harness.measures.keep import Keep, Load
 from harness.measures.pair import Pair
-from harness.measures.queue import OneLock
-from harness.measures.scope import Scope, ScopeApart
+from harness.measures.renewal import Load, Renewal
+from harness.measures.scope import Scope, ScopeOnOtherCore
+from harness.measures.throughput import Throughput
+from harness.measures.waiters import ManyWaiters
+from harness.participant import Participant, start_participant
 from harness.pipelined import pipelined
-from harness.report import environment, write
+from harness.report import MEASURE_TYPES, environment, publish, render, save
 from harness.server import Server
 
-KINDS: list[type[Measure[Any]]] = [
-    Pair,
-    HandOff,
-    OneLock,
-    InFlight,
-    OneCrowd,
-    Keep,
-    Cycles,
-    Scope,
-    ScopeApart,
-]
-MEASURES = [kind.key for kind in KINDS]
+MEASURES = [measure.key for measure in MEASURE_TYPES]
 
 
-def names(text: str) -> list[str]:
+def parse_names(text: str) -> list[str]:
     return text.split(",")
 
 
-def limits(text: str) -> tuple[float, float]:
+def parse_range(text: str) -> tuple[float, float]:
     low, high = map(float, text.split(","))
     return low, high
 
@@ -55,140 +46,159 @@ def loads(text: str) -> list[Load]:
     return [Load(int(leases), float(ttl_s)) for leases, ttl_s in parts]
 
 
-def arguments() -> argparse.Namespace:
+def parse_arguments() -> argparse.Namespace:
     known = ", ".join(c.name for c in CONTENDERS)
-    always = ", ".join(YARDSTICKS)
+    always = ", ".join(BASELINES)
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--only", type=names, help=f"some of: {known} ({always} always run)")
-    add("--measure", type=names, default=MEASURES, help=",".join(MEASURES))
-    add("--minutes", type=float, default=10, help="for all measures together, about")
-    add("--rounds", type=int, default=60, help="at most, if the time is enough; at least five")
-    add("--pairs", type=int, default=500, help="M1, M10, M11: per turn")
-    add("--handoffs", type=int, default=10, help="M2: per turn")
-    pause = "M2: from waiting to the release, between so many ms"
-    add("--pause", type=limits, default=(5.0, 30.0), metavar="LOW,HIGH", help=pause)
+    add("--only", type=parse_names, help=f"some of: {known} ({always} always run)")
+    add("--measure", type=parse_names, default=MEASURES, help=",".join(MEASURES))
+    add("--minutes", type=float, default=10, help="approximate duration of all measures")
+    add("--rounds", type=int, default=60, help="maximum rounds per measure")
+    add("--pairs", type=int, default=500, help="M1, M10, M11: pairs per turn")
+    add("--handoffs", type=int, default=10, help="M2: hand-offs per turn")
+    pause = "M2: range of the delay before a release, in ms"
+    add("--pause", type=parse_range, default=(5.0, 30.0), metavar="LOW,HIGH", help=pause)
     add("--section-s", type=float, default=0.6, help="M3: seconds per turn")
     add("--in-flight", type=int, default=1000, help="M4: locks at once")
-    add("--sections", type=int, default=20, help="M4: of each lock, per turn")
-    add("--waiters", type=int, default=200, help="M5: at once")
+    add("--sections", type=int, default=20, help="M4: pairs per lock and turn")
+    add("--waiters", type=int, default=200, help="M5: number of waiters")
     default = [Load(10_000, 3), Load(100_000, 12)]
-    kept = "M6: kept at once, and their TTL (default: 10000:3,100000:12)"
-    add("--leases", type=loads, default=default, metavar="N:TTL_S,…", help=kept)
-    add("--keep-s", type=float, default=4, help="M6: for so many seconds at least")
-    add("--cycles", type=int, help="M7: so many, instead of what the time allows (30 s at most)")
-    add("--quick", action="store_true", help="seconds instead of minutes")
+    leases_help = "M6: number of leases, and their TTL (default: 10000:3,100000:12)"
+    add("--leases", type=loads, default=default, metavar="N:TTL_S,…", help=leases_help)
+    add("--keep-s", type=float, default=4, help="M6: minimum duration in seconds")
+    add("--cycles", type=int, help="M7: number of cycles (default: as many as fit, up to 30 s)")
+    add("--quick", action="store_true", help="a short run with rough figures")
     add("--together", action="store_true", help="all processes on the server's core")
-    add("--publish", action="store_true", help="write table and pictures to docs/bench, too")
-    add("--core", type=int, default=max(os.sched_getaffinity(0)), help="the server's")
+    published = "write bench/results and docs/performance.md, from this run or from a saved one"
+    add("--publish", nargs="?", const=True, type=Path, metavar="RESULTS.JSON", help=published)
+    add("--core", type=int, default=max(os.sched_getaffinity(0)), help="the server's core")
     add("--seed", type=int, default=random.randrange(1 << 32))
     add("--server", default="redis-server", help="the server's program")
-    chosen = parser.parse_args()
-    if chosen.quick:
-        chosen.minutes, chosen.pairs, chosen.handoffs, chosen.section_s = 0.5, 200, 5, 0.5
-        chosen.leases, chosen.keep_s, chosen.waiters = [Load(1000, 3)], 3, 50
-    least = 2 if chosen.quick else 5
-    chosen.rounds = RoundLimits(min(least, chosen.rounds), chosen.rounds)
-    if unknown := set(chosen.measure) - set(MEASURES):
+    args = parser.parse_args()
+    if isinstance(args.publish, Path):
+        if not args.publish.is_file():
+            parser.error(f"no such file: {args.publish}")
+        return args
+    if args.quick:
+        args.minutes, args.pairs, args.handoffs, args.section_s = 0.5, 200, 5, 0.5
+        args.leases, args.keep_s, args.waiters = [Load(1000, 3)], 3, 50
+    least = 2 if args.quick else 5
+    args.rounds = RoundLimits(min(least, args.rounds), args.rounds)
+    if unknown := set(args.measure) - set(MEASURES):
         parser.error(f"no such measure: {', '.join(sorted(unknown))}")
-    if unknown := set(chosen.only or ()) - {c.name for c in CONTENDERS}:
+    if unknown := set(args.only or ()) - {c.name for c in CONTENDERS}:
         parser.error(f"no such contender: {', '.join(sorted(unknown))}; there are {known}")
-    if shutil.which(chosen.server) is None:
-        parser.error(f"{chosen.server} is not installed")
-    return chosen
+    if shutil.which(args.server) is None:
+        parser.error(f"{args.server} is not installed")
+    return args
 
 
 def start_all(
     contenders: list[Contender], server: Server, core: int, failed: dict[str, str]
-) -> list[Entrant]:
-    entrants = []
+) -> list[Participant]:
+    participants = []
     for contender in contenders:
         if contender.name not in failed:
             try:
-                entrants.append(enter(contender, server.url, core))
-            except Failed as failure:
+                participants.append(start_participant(contender, server.url, core))
+            except ContenderError as failure:
                 failed[contender.name] = str(failure)
-    return entrants
+    return participants
 
 
-def described(
-    chosen: argparse.Namespace, server: Server, dice: random.Random
+def create_measures(
+    args: argparse.Namespace, server: Server, rng: random.Random
 ) -> list[Measure[Any]]:
-    every: list[Measure[Any]] = [
-        Pair(chosen.pairs),
-        HandOff(chosen.handoffs, Pause(dice, *chosen.pause), server),
-        OneLock(chosen.section_s, server),
-        InFlight(chosen.in_flight, chosen.sections),
-        OneCrowd(chosen.waiters, server),
-        Keep(chosen.leases, chosen.keep_s, server),
-        Cycles(chosen.cycles),
-        Scope(chosen.pairs),
-        ScopeApart(chosen.pairs),
+    measures: list[Measure[Any]] = [
+        Pair(args.pairs),
+        HandOff(args.handoffs, Pause(rng, *args.pause), server),
+        Contention(args.section_s, server),
+        Throughput(args.in_flight, args.sections),
+        ManyWaiters(args.waiters, server),
+        Renewal(args.leases, args.keep_s, server),
+        Cycles(args.cycles),
+        Scope(args.pairs),
+        ScopeOnOtherCore(args.pairs),
     ]
-    return [measure for measure in every if measure.key in chosen.measure]
+    return [measure for measure in measures if measure.key in args.measure]
 
 
 def measure_all(
     measures: list[Measure[Any]],
-    entrants: list[Entrant],
-    chosen: argparse.Namespace,
-    dice: random.Random,
-    apart: int,
+    participants: list[Participant],
+    args: argparse.Namespace,
+    rng: random.Random,
+    client_core: int,
 ) -> None:
-    """Each measure has its share of the time that the earlier ones left."""
-    end = time.monotonic() + chosen.minutes * 60
-    # Leases have to be kept for longer than a TTL, whatever that leaves for the others.
-    order = sorted(measures, key=lambda measure: not isinstance(measure, Keep))
+    """Runs the measures, giving each its share of the remaining time."""
+    end = time.monotonic() + args.minutes * 60
+    # M6 runs first, because its duration is fixed by the TTL of its leases.
+    order = sorted(measures, key=lambda measure: not isinstance(measure, Renewal))
     for number, measure in enumerate(order):
         share = measure.minutes / sum(later.minutes for later in order[number:])
         seconds = max(0.0, end - time.monotonic()) * share
-        about = f"measuring {measure.key.upper()}, {measure.name}: about {seconds:.0f} s"
-        print(about, file=sys.stderr)
-        together = chosen.together or measure.beside_server
-        measure.core = chosen.core if together else apart
-        for entrant in entrants:
-            entrant.place(measure.core)
+        description = f"measuring {measure.key.upper()}, {measure.name}: about {seconds:.0f} s"
+        print(description, file=sys.stderr)
+        together = args.together or measure.shares_server_core
+        measure.core = args.core if together else client_core
+        for participant in participants:
+            participant.pin_to(measure.core)
         begun = time.monotonic()
-        measure.run(entrants, chosen.rounds, seconds, dice)
+        measure.run(participants, args.rounds, seconds, rng)
         rounds = max(map(len, measure.turns.values()), default=0)
-        print(f"took {time.monotonic() - begun:.0f} s, rounds: {rounds}", file=sys.stderr)
+        took = time.monotonic() - begun
+        print(f"took {took:.0f} s, rounds: {rounds}", file=sys.stderr)
+        if isinstance(measure, Renewal):
+            # With all contenders, M6 takes longer than all the time there is for the others.
+            end += max(0.0, took - seconds)
 
 
 def main() -> int:
-    chosen = arguments()
-    wanted = {*YARDSTICKS, *(chosen.only or ())}
-    contenders = [c for c in CONTENDERS if not chosen.only or c.name in wanted]
-    absent = not_installed(contenders)
+    args = parse_arguments()
+    if isinstance(args.publish, Path):
+        publish(json.loads(args.publish.read_text(encoding="utf-8")))
+        return 0
+    wanted = {*BASELINES, *(args.only or ())}
+    contenders = [c for c in CONTENDERS if not args.only or c.name in wanted]
+    absent = find_missing_toolchains(contenders)
     failed = absent | build([c for c in contenders if c.name not in absent])
     allowed = sorted(os.sched_getaffinity(0))
-    apart = min(set(allowed) - {chosen.core} or {chosen.core})
-    # The runner itself keeps off the measured cores where it can.
-    rest = set(allowed) - {chosen.core, apart} or {apart}
+    client_core = min(set(allowed) - {args.core} or {args.core})
+    # The runner stays off the measured cores if the machine has enough.
+    rest = set(allowed) - {args.core, client_core} or {client_core}
     os.sched_setaffinity(0, rest)
-    dice = random.Random(chosen.seed)
-    server = Server(chosen.server, chosen.core)
-    entrants: list[Entrant] = []
+    rng = random.Random(args.seed)
+    server = Server(args.server, args.core)
+    participants: list[Participant] = []
     try:
-        run = {"environment": environment(server.version, chosen.core)}
-        entrants = start_all(contenders, server, apart, failed)
-        measures = described(chosen, server, dice)
-        measure_all(measures, entrants, chosen, dice, apart)
+        run: Results = {"environment": environment(server.version, args.core)}
+        participants = start_all(contenders, server, client_core, failed)
+        measures = create_measures(args, server, rng)
+        measure_all(measures, participants, args, rng, client_core)
         for measure in measures:
-            if isinstance(measure, InFlight):
-                calls = 50_000 if chosen.quick else 200_000
-                measure.benchmark = pipelined(server.port, measure.core, calls)
+            if isinstance(measure, Throughput):
+                calls = 50_000 if args.quick else 200_000
+                run["redis_benchmark"] = pipelined(server.port, measure.core, calls)
     finally:
-        for entrant in entrants:
-            entrant.shrink(0)
+        for participant in participants:
+            participant.shrink(0)
         server.stop()
     run["environment"]["load_after"] = [round(n, 2) for n in os.getloadavg()]
     for measure in measures:
         for name, reason in measure.failed.items():
             failed[f"{name}, {measure.key.upper()}"] = reason
-    failed |= {entrant.name: entrant.out for entrant in entrants if entrant.out}
-    run["settings"] = {name: str(value) for name, value in vars(chosen).items()}
+    failed |= {
+        participant.name: participant.dropout_reason
+        for participant in participants
+        if participant.dropout_reason
+    }
+    run["settings"] = vars(args) | {"leases": [vars(load) for load in args.leases]}
     run["failed"] = failed
-    print(write(measures, entrants, run, chosen.publish))
+    save(measures, run)
+    print(render(run))
+    if args.publish:
+        publish(run)
     rows = [row for figures in run["measures"].values() for row in figures.values()]
     failures = failed.keys() - absent.keys()
     return 1 if failures or any(row.get("violations") for row in rows) else 0

@@ -1,8 +1,8 @@
-"""Readers and slots beside their peers, in sections per second.
+"""Compares shared locks and semaphores with other libraries', in sections per second.
 
-bench/sharing.py [ROUNDS]. In one process 1,000 readers in and out of one lock, and 100 callers on
-ten slots: each contender has its turn in each round, and the table has the medians. Then 100
-processes with a caller each on ten slots.
+bench/sharing.py [ROUNDS]. One process runs 1,000 readers on one lock, or 100 callers on ten slots.
+Contenders take turns, and the table has the medians. Then 100 processes, with one caller each,
+share ten slots.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ def _java(*what: str) -> list[str]:
     return java("", "", "Sharing", *what).command
 
 
-def _node(who: str) -> list[str]:
-    return ["node", str(NODE / "sharing.mjs"), who]
+def _node(library: str) -> list[str]:
+    return ["node", str(NODE / "sharing.mjs"), library]
 
 
 READERS = "1000 10"
@@ -41,17 +41,17 @@ CONTENDERS = {
 }
 
 
-def of_processes(who: str, url: str) -> float:
-    """100 processes, each with one caller, on ten slots."""
+def measure_across_processes(library: str, url: str) -> float:
+    """Returns the sections per second of 100 processes that share ten slots."""
     count, rounds = 100, 40
     running = [
         subprocess.Popen(
-            [*_node(who), url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+            [*_node(library), url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
         for _ in range(count)
     ]
 
-    def all_do(sections: int) -> float:
+    def run_in_all(sections: int) -> float:
         begun = time.monotonic()
         for process in running:
             assert process.stdin
@@ -62,8 +62,8 @@ def of_processes(who: str, url: str) -> float:
             process.stdout.readline()
         return time.monotonic() - begun
 
-    all_do(1)  # All are connected.
-    taken = all_do(rounds)
+    run_in_all(1)  # Waits until all processes have connected.
+    taken = run_in_all(rounds)
     for process in running:
         assert process.stdin
         process.stdin.close()
@@ -86,7 +86,7 @@ def main() -> None:
             for name, (command, _) in CONTENDERS.items()
         }
         figures: dict[str, list[int]] = {name: [] for name in running}
-        # The first two rounds are for the compilers.
+        # The first two rounds warm up the JIT compilers.
         for turn in range(rounds + 2):
             for name, process in running.items():
                 assert process.stdin and process.stdout
@@ -100,12 +100,13 @@ def main() -> None:
             process.stdin.close()
             process.wait(timeout=30)
     print("| sections per second | median | all |\n| --- | ---: | ---: |")
-    for name, all_of_them in figures.items():
-        low, high = min(all_of_them), max(all_of_them)
-        print(f"| {name} | {statistics.median(all_of_them):.0f} | {low} to {high} |")
+    for name, rates in figures.items():
+        low, high = min(rates), max(rates)
+        print(f"| {name} | {statistics.median(rates):.0f} | {low} to {high} |")
     with private_server("debug") as url:
-        for who in ("fencelock", "redis-semaphore"):
-            print(f"| ten slots under 100 processes, {who} | {of_processes(who, url):.0f} | |")
+        for library in ("fencelock", "redis-semaphore"):
+            rate = measure_across_processes(library, url)
+            print(f"| ten slots under 100 processes, {library} | {rate:.0f} | |")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""`fencelock run` beside `flock`; how long before the next grant a command is gone.
+"""Compares the startup of `fencelock run` with `flock`, and times how early it stops a command.
 
-bench/shell.py [ROUNDS]. The command loses its lock as the server can't be reached any more. Half of
-the commands are deaf to SIGTERM, and are killed.
+bench/shell.py [ROUNDS]. The command loses its lock because the server becomes unreachable, and must
+exit before the next grant. Half of the commands ignore SIGTERM, and are killed.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ CLOCK = ["date", "+%s%N"]
 LOST_AT_A_TIME = 20
 
 
-def first_instruction(command: list[str]) -> float:
-    """Milliseconds from the start to the command's own first."""
+def time_startup(command: list[str]) -> float:
+    """Returns the milliseconds from the launch until the wrapped command reads the clock."""
     begun = time.time_ns()
     return (int(subprocess.check_output(command)) - begun) / 1e6
 
 
-class Link:
-    """A way to the server that can be cut."""
+class CuttableProxy:
+    """A proxy to the server whose connections can be cut."""
 
     def __init__(self, port: int) -> None:
         self.server = port
@@ -68,16 +68,16 @@ def _copy(source: socket.socket, target: socket.socket) -> None:
         pass
 
 
-def margins(port: int, turn: int) -> list[float]:
-    """For each of some lost locks: how many ms its command was gone before the next grant."""
-    link = Link(port)
+def measure_exit_margins(port: int, turn: int) -> list[float]:
+    """Loses several locks, and returns how many ms before the next grant each command exited."""
+    link = CuttableProxy(port)
     found: list[float] = []
 
     def lose(number: int) -> None:
         name = f"lost-{turn}-{number}"
-        deaf = "trap '' TERM; " if number % 2 else ""
+        ignore_sigterm = "trap '' TERM; " if number % 2 else ""
         run = [PROGRAM, "run", name, "--ttl", "2s"]
-        body = ["--", "sh", "-c", f"{deaf}echo $$; while :; do sleep 0.01; done"]
+        body = ["--", "sh", "-c", f"{ignore_sigterm}echo $$; while :; do sleep 0.01; done"]
         holder = subprocess.Popen(
             [*run, "--url", f"redis://127.0.0.1:{link.port}", *body],
             stdout=subprocess.PIPE,
@@ -118,12 +118,12 @@ def main() -> None:
         figures: dict[str, list[float]] = {name: [] for name in contenders}
         for _ in range(20 * rounds):
             for name, command in contenders.items():
-                figures[name].append(first_instruction(command))
+                figures[name].append(time_startup(command))
         print("| from the start to the first instruction | median, ms |\n| --- | ---: |")
         for name, times in figures.items():
             print(f"| {name} | {statistics.median(times):.1f} |")
         port = int(url.rsplit(":", 1)[1].split("/")[0])
-        gone = [margin for turn in range(rounds) for margin in margins(port, turn)]
+        gone = [margin for turn in range(rounds) for margin in measure_exit_margins(port, turn)]
     late = sum(margin < 0 for margin in gone)
     least, median = min(gone), statistics.median(gone)
     print(f"\n{len(gone)} lost locks: the command was gone {least:.0f} ms before the next grant")

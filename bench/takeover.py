@@ -1,8 +1,8 @@
-"""From the end of a killed primary to the next grant, beside the time in which it is replaced.
+"""Measures the time from killing a primary to its replacement, and to the next grant.
 
-bench/takeover.py [ROUNDS]. Three Sentinels that take a server for dead after 0.5 s, and a cluster
-with as long a `node-timeout`. `a new primary` is when a replica says that it is one; `a grant` when
-somebody in Python who waited for a free lock has it.
+bench/takeover.py [ROUNDS]. It uses three Sentinels, and then a cluster; both detect a failure after
+0.5 s. `a new primary` is when a replica reports that role, and `a grant` is when a Python client
+has acquired a free lock.
 """
 
 from __future__ import annotations
@@ -44,8 +44,8 @@ def primary_of(kind: str, url: str, lock: str) -> Any:
     raise SystemExit("no server has the lock")
 
 
-def once(kind: str) -> tuple[float, float]:
-    """When a replica was the primary, and when the lock was had; in s since the kill."""
+def measure_takeover(kind: str) -> tuple[float, float]:
+    """Returns the seconds from the kill to the promotion of a replica, and to the grant."""
     with private_server("debug", kind) as url, fencelock.connect(url) as client:
         client.lock("warm").acquire().release()
         primary = primary_of(kind, url, "warm")
@@ -54,9 +54,9 @@ def once(kind: str) -> tuple[float, float]:
         moments: dict[str, float] = {}
 
         def watch() -> None:
-            give_up = time.monotonic() + LIMIT_S
+            deadline = time.monotonic() + LIMIT_S
             while not any(other.execute_command("ROLE")[0] == b"master" for other in others):
-                if time.monotonic() > give_up:
+                if time.monotonic() > deadline:
                     return
                 time.sleep(0.002)
             moments["replaced"] = time.monotonic()
@@ -68,9 +68,9 @@ def once(kind: str) -> tuple[float, float]:
         os.kill(process, signal.SIGKILL)
         watcher.start()
         client.lock("warm").acquire(timeout=LIMIT_S).release()
-        had = time.monotonic()
+        granted = time.monotonic()
         watcher.join()
-        return moments["replaced"] - begun, had - begun
+        return moments["replaced"] - begun, granted - begun
 
 
 def main() -> None:
@@ -79,9 +79,9 @@ def main() -> None:
     print("| s, median (all) | a new primary | a grant | later by |")
     print("| --- | ---: | ---: | ---: |")
     for kind in ("sentinel", "cluster"):
-        turns = [once(kind) for _ in range(rounds)]
+        turns = [measure_takeover(kind) for _ in range(rounds)]
         cells = []
-        for own in (*zip(*turns, strict=True), [had - new for new, had in turns]):
+        for own in (*zip(*turns, strict=True), [granted - new for new, granted in turns]):
             low, high = min(own), max(own)
             cells.append(f"{statistics.median(own):.2f} ({low:.2f} to {high:.2f})")
         print(f"| {kind} | {' | '.join(cells)} |", flush=True)

@@ -1,4 +1,7 @@
-"""An uncontended pair from Rust by TCP, Unix socket and TLS, side by side: bench/via.py."""
+"""Compares an uncontended pair in Rust over TCP, a Unix socket and TLS.
+
+Run bench/via.py after `cargo build --release -p fencelock-bench`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from socket import create_server
 
 import trustme
 from harness import pinned
-from harness.child import Child
+from harness.adapter_process import AdapterProcess
 
 PROGRAM = Path(__file__).parent.parent / "target" / "release" / "fencelock-bench"
 ANY_PORT = ("127.0.0.1", 0)
@@ -52,13 +55,14 @@ def main() -> None:
 
 def compare(urls: dict[str, str]) -> None:
     children = {
-        via: Child([str(PROGRAM), "--mode", "blocking", url], CORE) for via, url in urls.items()
+        via: AdapterProcess([str(PROGRAM), "--mode", "blocking", url], CORE)
+        for via, url in urls.items()
     }
     medians: dict[str, list[float]] = {via: [] for via in urls}
     for _ in range(ROUNDS):
         for via, child in children.items():
-            child.ask("pair warm 20")
-            nanos = [int(word) for word in child.ask(f"pair x {PAIRS}")]
+            child.request("pair warm 20")
+            nanos = [int(word) for word in child.request(f"pair x {PAIRS}")]
             medians[via].append(statistics.median(nanos) / 1000)
     for via, child in children.items():
         child.stop()

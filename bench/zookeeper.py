@@ -1,4 +1,4 @@
-"""Ours beside kazoo and Curator on one ZooKeeper: bench/zookeeper.py [ROUNDS].
+"""Compares fencelock with kazoo and Curator on one ZooKeeper: bench/zookeeper.py [ROUNDS].
 
 The server is on one core, the clients on another. It writes to the disk as it does by default.
 """
@@ -17,65 +17,65 @@ from pathlib import Path
 
 from harness import pinned
 from harness.contenders import BENCH, build, java, python, rust
-from harness.entrant import Entrant, enter
+from harness.participant import Participant, start_participant
 
 SERVER_CORE, CLIENT_CORE = 0, 1
 CLASS_PATH = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar"
 PAIRS, HANDOFFS, WAITERS = 100, 10, 200
 
 CONTENDERS = [
-    rust("blocking", "ours, Rust"),
-    python("fencelock-python", "ours, Python", "fencelock_py.py"),
+    rust("blocking", "fencelock, Rust"),
+    python("fencelock-python", "fencelock, Python", "fencelock_py.py"),
     java("curator", "Curator's InterProcessMutex", "Serve"),
     python("kazoo", "kazoo's Lock", "kazoo_py.py"),
 ]
 
 
-def pair(entrant: Entrant) -> float:
-    """Acquire and release by one process, in ms."""
-    entrant.one.ask(f"pair {entrant.lock} 20")
-    nanos = [int(word) for word in entrant.one.ask(f"pair {entrant.lock} {PAIRS}")]
+def pair(participant: Participant) -> float:
+    """Returns the median time of an uncontended acquire and release, in ms."""
+    participant.first.request(f"pair {participant.lock} 20")
+    nanos = [int(word) for word in participant.first.request(f"pair {participant.lock} {PAIRS}")]
     return statistics.median(nanos) / 1e6
 
 
-def hand_off(entrant: Entrant) -> float:
-    """From the call of release to the return of acquire in another process, in ms."""
+def hand_off(participant: Participant) -> float:
+    """Returns the median time from a release to the acquire in another process, in ms."""
     took = []
-    holder, waiter = entrant.one, entrant.other
-    holder.ask(f"hold {entrant.lock}")
+    holder, waiter = participant.first, participant.second
+    holder.request(f"hold {participant.lock}")
     for _ in range(HANDOFFS):
-        waiter.send(f"wait {entrant.lock}")
-        waiter.answer("waiting")
+        waiter.send(f"wait {participant.lock}")
+        waiter.read_reply("waiting")
         time.sleep(0.02)
-        released = int(holder.ask(f"free {entrant.lock}")[0])
-        took.append((int(waiter.answer()[0]) - released) / 1e6)
+        released = int(holder.request(f"free {participant.lock}")[0])
+        took.append((int(waiter.read_reply()[0]) - released) / 1e6)
         holder, waiter = waiter, holder
-    holder.ask(f"free {entrant.lock}")
+    holder.request(f"free {participant.lock}")
     return statistics.median(took)
 
 
-def crowd(entrant: Entrant) -> float:
-    """From the release to the last of 200 waiters in another process, in ms."""
-    entrant.other.ask(f"hold {entrant.lock}")
-    entrant.one.send(f"crowd {entrant.lock} {WAITERS}")
-    entrant.one.answer("waiting")
+def crowd(participant: Participant) -> float:
+    """Returns the ms from a release until the last of 200 waiters has had the lock."""
+    participant.second.request(f"hold {participant.lock}")
+    participant.first.send(f"crowd {participant.lock} {WAITERS}")
+    participant.first.read_reply("waiting")
     time.sleep(1.5)
-    released = int(entrant.other.ask(f"free {entrant.lock}")[0])
-    acquired = [int(word) for word in entrant.one.answer()[1::3]]
+    released = int(participant.second.request(f"free {participant.lock}")[0])
+    acquired = [int(word) for word in participant.first.read_reply()[1::3]]
     assert len(acquired) == WAITERS and min(acquired) > released
     return (max(acquired) - released) / 1e6
 
 
-def killed(entrant: Entrant) -> float:
-    """From the end of a killed holder to the next in line, in ms."""
-    entrant.other.ask(f"hold {entrant.lock}")
-    entrant.one.send(f"wait {entrant.lock}")
-    entrant.one.answer("waiting")
+def killed(participant: Participant) -> float:
+    """Returns the ms from killing the holder until the next waiter has the lock."""
+    participant.second.request(f"hold {participant.lock}")
+    participant.first.send(f"wait {participant.lock}")
+    participant.first.read_reply("waiting")
     time.sleep(0.5)
     begun = time.monotonic_ns()
-    entrant.other.kill()
-    took = (int(entrant.one.answer()[0]) - begun) / 1e6
-    entrant.restart()
+    participant.second.kill()
+    took = (int(participant.first.read_reply()[0]) - begun) / 1e6
+    participant.restart()
     return took
 
 
@@ -90,8 +90,8 @@ def start(folder: str) -> tuple[subprocess.Popen[bytes], str]:
     main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
     command = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-cp", CLASS_PATH, main, str(settings)]
     server = pinned.start(command, SERVER_CORE, subprocess.DEVNULL, pipes=False)
-    give_up = time.monotonic() + 30
-    while time.monotonic() < give_up:
+    deadline = time.monotonic() + 30
+    while time.monotonic() < deadline:
         try:
             socket.create_connection(("127.0.0.1", port)).close()
             return server, f"zookeeper://127.0.0.1:{port}"
@@ -100,11 +100,11 @@ def start(folder: str) -> tuple[subprocess.Popen[bytes], str]:
     raise RuntimeError("ZooKeeper did not start; is Debian's package zookeeper installed?")
 
 
-MEASURES: dict[str, tuple[Callable[[Entrant], float], int]] = {
+MEASURES: dict[str, tuple[Callable[[Participant], float], int]] = {
     "pair": (pair, 1),
     "hand-off": (hand_off, 1),
     f"{WAITERS} waiters": (crowd, 1),
-    # It takes ten seconds each.
+    # Each turn takes ten seconds, so this runs a quarter of the rounds.
     "killed holder": (killed, 4),
 }
 
@@ -115,22 +115,22 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="fencelock-bench-", dir=BENCH / "out") as folder:
         server, url = start(folder)
         try:
-            entrants = [
-                enter(contender, url, CLIENT_CORE)
+            participants = [
+                start_participant(contender, url, CLIENT_CORE)
                 for contender in CONTENDERS
                 if contender.name not in failed
             ]
-            print("median ms       ", *(f"{entrant.name:>24}" for entrant in entrants))
+            print("median ms       ", *(f"{participant.name:>24}" for participant in participants))
             for name, (measure, share) in MEASURES.items():
-                # In turn, so that noise hits all alike.
+                # Contenders take turns, so that noise affects all alike.
                 turns: list[list[float]] = [
-                    [measure(entrant) for entrant in entrants]
+                    [measure(participant) for participant in participants]
                     for _ in range(max(1, rounds // share))
                 ]
                 medians = (statistics.median(own) for own in zip(*turns, strict=True))
                 print(f"{name:16}", *(f"{median:24.2f}" for median in medians), flush=True)
-            for entrant in entrants:
-                entrant.shrink(0)
+            for participant in participants:
+                participant.shrink(0)
         finally:
             server.send_signal(signal.SIGKILL)
             server.wait()

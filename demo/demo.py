@@ -1,7 +1,7 @@
-"""Eight processes increase one counter in a file under one lock, and one of them is killed.
+"""Eight processes increment one counter in a file under one lock, and one of them is killed.
 
-They lock in a file (the embedded store), or on FENCELOCK_URL. Exit status 1 means that a promise
-was broken.
+The lock is in a file (the embedded store), or on the server at FENCELOCK_URL. Exit status 1 means
+that a guarantee was violated.
 """
 
 from __future__ import annotations
@@ -18,24 +18,24 @@ import time
 from pathlib import Path
 
 import fencelock
-from demo_verdict import Holding, Process, Run, Step, percentile
+from demo_verdict import Hold, Process, Run, Step, percentile
 
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 ROUNDS = 50
-# What the workers ask for.
+# The TTL that the workers request.
 TTL_S = 1.0
-# ZooKeeper gives no less than two of its ticks (2 s each, unless configured), and looks for dead
-# sessions once in a tick.
+# ZooKeeper's shortest session is two ticks (2 s each by default), and it looks for expired sessions
+# once per tick.
 ZOOKEEPER_TTL_S = 6.0
 LANGUAGES = ("Python", "Rust") * 4
-# Which process is killed, and in which of its rounds.
+# The index of the process that is killed, and the round in which it stalls for that.
 VICTIM, STALL = 2, 10
-GIVE_UP_S = 60.0
+TIMEOUT_S = 60.0
 
 
 class Worker(Process):
-    """A running process, and a thread that reads what it prints."""
+    """A worker process, and a thread that parses its output."""
 
     def __init__(self, number: int, url: str, lock: str, counter: Path) -> None:
         language = LANGUAGES[number]
@@ -68,9 +68,9 @@ class Worker(Process):
         self.killed_at = time.monotonic_ns()
         self.child.kill()
 
-    def finish(self, give_up: float) -> None:
+    def finish(self, deadline: float) -> None:
         try:
-            self.status = self.child.wait(max(0.0, give_up - time.monotonic()))
+            self.status = self.child.wait(max(0.0, deadline - time.monotonic()))
         except subprocess.TimeoutExpired:
             self.child.kill()
             self.child.wait()
@@ -83,13 +83,13 @@ class Worker(Process):
             match what, [int(number) for number in numbers]:
                 case "ready", []:
                     self.ready.set()
-                case "got", [asked, got, fence]:
-                    self.holdings.append(Holding(asked, got, fence))
-                    if len(self.holdings) == self._stall:
+                case "got", [requested_at, acquired_at, fence]:
+                    self.holds.append(Hold(requested_at, acquired_at, fence))
+                    if len(self.holds) == self._stall:
                         self.stalled.set()
-                case "done", [done, number]:
-                    self.holdings[-1].done, self.holdings[-1].number = done, number
-        # It ended, so nobody needs to wait for it any longer.
+                case "done", [released_at, number]:
+                    self.holds[-1].released_at, self.holds[-1].number = released_at, number
+        # The process has ended, so wake any thread that still waits for it.
         self.ready.set()
         self.stalled.set()
 
@@ -102,21 +102,21 @@ def run(url: str, folder: Path) -> Run:
     counter = folder / "counter"
     counter.write_text("0\n")
     lock = f"fencelock-demo-{secrets.token_hex(4)}"
-    give_up = time.monotonic() + GIVE_UP_S
+    deadline = time.monotonic() + TIMEOUT_S
     workers: list[Worker] = []
     try:
         for number in range(len(LANGUAGES)):
             workers.append(Worker(number, url, lock, counter))
         for worker in workers:
-            worker.ready.wait(GIVE_UP_S)
+            worker.ready.wait(TIMEOUT_S)
         for worker in workers:
             worker.start()
         victim = workers[VICTIM]
-        if victim.stalled.wait(GIVE_UP_S) and len(victim.holdings) == STALL:
+        if victim.stalled.wait(TIMEOUT_S) and len(victim.holds) == STALL:
             victim.kill()
             print(f"  kill -9 {victim.pid} ({victim.label}), which holds the lock\n", flush=True)
         for worker in workers:
-            worker.finish(give_up)
+            worker.finish(deadline)
     finally:
         for worker in workers:
             worker.child.kill()
@@ -127,25 +127,25 @@ def run(url: str, folder: Path) -> Run:
 def show_processes(run: Run) -> None:
     print(f"  {'process':<10} {'pid':>8} {'increments':>10}  {'first fence':<17} last fence")
     for process in run.processes:
-        made = sum(h.number is not None for h in process.holdings)
-        fences = [h.fence for h in process.holdings] or [0]
+        made = sum(h.number is not None for h in process.holds)
+        fences = [h.fence for h in process.holds] or [0]
         note = "  killed while it held this one" if process.killed_at else ""
         row = f"{process.label:<10} {process.pid:>8} {made:>10}  {fences[0]:<17} {fences[-1]}{note}"
         print(f"  {row}")
 
 
 def show_around_the_kill(run: Run) -> None:
-    at = next((i for i, step in enumerate(run.steps) if step.holding.done is None), None)
+    at = next((i for i, step in enumerate(run.steps) if step.hold.released_at is None), None)
     if at is None:
         return
-    start = run.steps[at].holding.got
+    start = run.steps[at].hold.acquired_at
     print("\n  who held, around the kill:")
     print(f"  {'time':>11}  {'process':<10} {'fence':<17} counter")
 
     def row(step: Step) -> str:
-        when = f"{(step.holding.got - start) / 1e6:+.1f} ms"
-        wrote = "killed" if step.holding.number is None else str(step.holding.number)
-        return f"{when:>11}  {step.process.label:<10} {step.holding.fence:<17} {wrote}"
+        when = f"{(step.hold.acquired_at - start) / 1e6:+.1f} ms"
+        wrote = "killed" if step.hold.number is None else str(step.hold.number)
+        return f"{when:>11}  {step.process.label:<10} {step.hold.fence:<17} {wrote}"
 
     for step in run.steps[max(0, at - 4) : at + 5]:
         print(f"  {row(step)}")
@@ -171,19 +171,19 @@ def verdict(run: Run) -> int:
 
 @functools.cache
 def profile() -> str:
-    """The profile that the Python package was built with, so that little is left to build."""
+    """The Cargo profile of the Python package. Reusing it leaves little to build."""
     return (ROOT / ".venv/.package-stamp").read_text().split()[0]
 
 
 @functools.cache
 def host() -> str:
-    """The target that it was built for."""
+    """The host's target triple, for which the Python package was built."""
     command = ["rustc", "--print", "host-tuple"]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
 
 def main() -> int:
-    given = os.environ.get("FENCELOCK_URL")  # empty: not given
+    given = os.environ.get("FENCELOCK_URL")  # An empty value counts as unset.
     print("building the Rust process of the demo", flush=True)
     build = ["cargo", "build", "--locked", "--quiet", "--profile", profile(), "--target", host()]
     subprocess.run([*build, "-p", "fencelock-demo"], cwd=ROOT, check=True)
@@ -197,11 +197,11 @@ def main() -> int:
             raise SystemExit(f"error: {error}") from None
         lease = f"lease {ttl_s(url):g} s"
         print(f"  {len(LANGUAGES)} processes, {ROUNDS} increments each, {lease}", flush=True)
-        seen = run(url, folder)
-    show_processes(seen)
-    show_around_the_kill(seen)
-    show_times(seen)
-    return verdict(seen)
+        result = run(url, folder)
+    show_processes(result)
+    show_around_the_kill(result)
+    show_times(result)
+    return verdict(result)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What `make demo` saw, and whether it is what a lock owes its users."""
+"""The record of a run of `make demo`, and the checks of the lock's guarantees against it."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 MS = 1_000_000
-# A process that waits looks after its lock at least so often (docs/protocol.md: a third of the
-# window, which is 3 s at least), so a dead holder costs its lease and this at most.
+# A waiter polls the lock at least this often (docs/protocol.md: a third of the window, which is at
+# least 3 s). So a dead holder blocks others for at most its TTL plus this.
 HEARTBEAT_S = 1.0
 SLACK_S = 0.5
 
 
 @dataclass
-class Holding:
-    """One process's time with the lock; times are nanoseconds of CLOCK_MONOTONIC."""
+class Hold:
+    """One hold of the lock by one process. Times are nanoseconds of CLOCK_MONOTONIC."""
 
-    asked: int
-    got: int
+    requested_at: int
+    acquired_at: int
     fence: int
-    done: int | None = None
+    released_at: int | None = None
     number: int | None = None
 
 
@@ -31,20 +31,20 @@ class Process:
     pid: int
     killed_at: int | None = None
     status: int | None = None
-    holdings: list[Holding] = field(default_factory=list)
+    holds: list[Hold] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
 class Step:
-    """A holding in the order of all processes' holdings."""
+    """A hold together with its process: one step in the run's timeline."""
 
     process: Process
-    holding: Holding
+    hold: Hold
 
     @property
     def end(self) -> int:
-        """When it was given back, or its process died."""
-        return self.holding.done or self.process.killed_at or 0
+        """The time at which the lock was released, or its holder was killed."""
+        return self.hold.released_at or self.process.killed_at or 0
 
 
 @dataclass
@@ -55,50 +55,50 @@ class Run:
     counter: int
 
     def __post_init__(self) -> None:
-        steps = [Step(process, h) for process in self.processes for h in process.holdings]
-        self.steps = sorted(steps, key=lambda step: step.holding.got)
+        steps = [Step(process, h) for process in self.processes for h in process.holds]
+        self.steps = sorted(steps, key=lambda step: step.hold.acquired_at)
 
     @property
     def increments(self) -> int:
-        return sum(step.holding.number is not None for step in self.steps)
+        return sum(step.hold.number is not None for step in self.steps)
 
     def pairs(self) -> Iterator[tuple[Step, Step]]:
         return zip(self.steps, self.steps[1:], strict=False)
 
     def handoffs_ms(self) -> list[float]:
-        """From just before a release to the acquire's return in another process that waited."""
+        """The times from just before a release until a waiter in another process has acquired."""
         return [
-            (after.holding.got - before.end) / MS
+            (after.hold.acquired_at - before.end) / MS
             for before, after in self.pairs()
             if before.process is not after.process
             and before.process.killed_at != before.end
-            and after.holding.asked < before.end
+            and after.hold.requested_at < before.end
         ]
 
     def recovery_s(self) -> float | None:
-        """From the kill to the next holder."""
+        """The time from the kill until the next holder has acquired; None without one."""
         for before, after in self.pairs():
-            if before.holding.done is None:
-                return (after.holding.got - before.end) / 1e9
+            if before.hold.released_at is None:
+                return (after.hold.acquired_at - before.end) / 1e9
         return None
 
     def checks(self) -> Iterator[tuple[bool, str]]:
-        """Each promise, and whether it was kept."""
+        """Yields for each guarantee whether it was kept, and its description."""
         living = [p for p in self.processes if p.killed_at is None]
-        whole = all(p.status == 0 and len(p.holdings) == self.rounds for p in living)
+        whole = all(p.status == 0 and len(p.holds) == self.rounds for p in living)
         yield whole, f"the {len(living)} living processes made all their {self.rounds} increments"
 
         killed = [p for p in self.processes if p.killed_at is not None]
-        held = [p for p in killed if p.holdings and p.holdings[-1].done is None]
+        held = [p for p in killed if p.holds and p.holds[-1].released_at is None]
         yield len(killed) == len(held) == 1, "one process was killed while it held the lock"
 
-        apart = all(before.end <= after.holding.got for before, after in self.pairs())
+        apart = all(before.end <= after.hold.acquired_at for before, after in self.pairs())
         yield apart, f"never two holders at a time, in {len(self.steps)} holdings"
 
-        growing = all(a.holding.fence < b.holding.fence for a, b in self.pairs())
+        growing = all(a.hold.fence < b.hold.fence for a, b in self.pairs())
         yield growing, "every holding got a larger fence than the one before"
 
-        numbers = [step.holding.number for step in self.steps if step.holding.number is not None]
+        numbers = [step.hold.number for step in self.steps if step.hold.number is not None]
         in_order = numbers == list(range(1, self.increments + 1))
         yield (
             in_order and self.counter == self.increments,

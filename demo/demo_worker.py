@@ -1,6 +1,7 @@
 """One Python process of `make demo`; demo_worker.rs is the same in Rust.
 
-Arguments: LOCK FILE ROUNDS [STALL]; the server is FENCELOCK_URL. What is printed is told there.
+Arguments: LOCK FILE ROUNDS [STALL]; the server is FENCELOCK_URL. demo_worker.rs describes the
+output.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from pathlib import Path
 
 from fencelock import DistributedLock
 
-# How long the number is kept in memory: without a lock, time enough to lose increments.
-THINK_S = 0.003
+# The pause between read and write: long enough to lose increments if the lock failed.
+PAUSE_S = 0.003
 TTL_S = 1
 
 
 def write(file: Path, number: int) -> None:
-    """By renaming, so that a process killed here leaves the old number or the new one."""
+    """Writes atomically by renaming, so that a killed process leaves the old or the new number."""
     draft = file.with_suffix(f".{os.getpid()}")
     draft.write_text(f"{number}\n")
     draft.rename(file)
@@ -31,12 +32,12 @@ def main() -> None:
     print("ready", flush=True)
     sys.stdin.readline()
     for number_of_round in range(1, rounds + 1):
-        asked = time.monotonic_ns()
+        requested_at = time.monotonic_ns()
         lock.acquire()
         assert lock.lease
-        print("got", asked, time.monotonic_ns(), lock.lease.fence, flush=True)
+        print("got", requested_at, time.monotonic_ns(), lock.lease.fence, flush=True)
         number = int(file.read_text()) + 1
-        time.sleep(60 if number_of_round == stall else THINK_S)
+        time.sleep(60 if number_of_round == stall else PAUSE_S)
         write(file, number)
         print("done", time.monotonic_ns(), number, flush=True)
         lock.release()

@@ -1,13 +1,14 @@
-//! Increases a number in a file, many times, under a lock: run it as often and wherever you like
-//! at the same time, and no increase is lost. `make demo` does that, beside Python processes.
+//! Increments a number in a file repeatedly, under a lock. Any number of copies may run at the
+//! same time, and no increment is lost. `make demo` runs it together with Python processes.
 //!
 //! ```text
 //! cargo run -p fencelock-demo -- URL LOCK FILE ROUNDS [STALL]
 //! ```
 //!
-//! Prints one line when it may start (and waits for a line of input), one when it got the lock,
-//! and one before it gives it back; times are nanoseconds of `CLOCK_MONOTONIC`. In round STALL it
-//! hangs between reading and writing, so that it can be killed there.
+//! Prints `ready` and waits for a line of input. In each round it then prints
+//! `got REQUESTED_AT ACQUIRED_AT FENCE` after the acquire, and `done TIME NUMBER` before the
+//! release; times are nanoseconds of `CLOCK_MONOTONIC`. In round STALL it hangs between reading
+//! and writing, so that it can be killed there.
 #![expect(clippy::print_stdout, reason = "the lines on standard output are the interface")]
 
 use std::fs;
@@ -21,9 +22,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 type Failure = Box<dyn std::error::Error>;
 
-/// How long the number is kept in memory: without a lock, time enough to lose increases.
-const THINK: Duration = Duration::from_millis(3);
-/// Short, so that the demo can show how a dead holder's lock comes free.
+/// The pause between read and write: long enough to lose increments if the lock failed.
+const PAUSE: Duration = Duration::from_millis(3);
+/// A short TTL, so that the demo soon shows a killed holder's lease expiring.
 const TTL: Duration = Duration::from_secs(1);
 
 fn main() -> Result<(), Failure> {
@@ -39,11 +40,11 @@ fn main() -> Result<(), Failure> {
     println!("ready");
     io::stdin().read_line(&mut String::new())?;
     for round in 1..=rounds {
-        let asked = now();
+        let requested_at = now();
         let lease = lock.acquire()?;
-        println!("got {asked} {} {}", now(), lease.fence());
+        println!("got {requested_at} {} {}", now(), lease.fence());
         let number = read(&file)? + 1;
-        sleep(if stall == Some(round) { Duration::from_secs(60) } else { THINK });
+        sleep(if stall == Some(round) { Duration::from_secs(60) } else { PAUSE });
         write(&file, number)?;
         println!("done {} {number}", now());
         lease.release()?;
@@ -55,7 +56,7 @@ fn read(file: &Path) -> Result<u64, Failure> {
     Ok(fs::read_to_string(file)?.trim().parse()?)
 }
 
-/// By renaming, so that a process killed here leaves the old number or the new one.
+/// Writes atomically by renaming, so that a killed process leaves the old or the new number.
 fn write(file: &Path, number: u64) -> io::Result<()> {
     let draft = file.with_extension(std::process::id().to_string());
     fs::write(&draft, format!("{number}\n"))?;

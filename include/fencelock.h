@@ -28,7 +28,7 @@
 //   their end.
 // Callbacks for losses and the log run on a thread of fencelock, one at a time. There, functions
 //   that block fail with FENCELOCK_WOULD_DEADLOCK. No callback may throw.
-// Fork. A child can use the parent's clients and options: its clients connect anew. Leases stay
+// Fork. A child can use the parent's clients and options: its clients reconnect. Leases stay
 //   with the parent. In the child they are lost (FENCELOCK_LOSS_FORKED), and freeing them leaves
 //   the lock as it is. Events, callbacks and running operations also stay with the parent.
 
@@ -45,7 +45,7 @@
 #define FENCELOCK_OK 0
 
 /**
- * The time to wait was over, and another client still held the lock.
+ * The timeout elapsed while another client still held the lock.
  */
 #define FENCELOCK_ACQUIRE_TIMEOUT 1
 
@@ -55,7 +55,7 @@
 #define FENCELOCK_WOULD_DEADLOCK 2
 
 /**
- * There is nothing to release: it was released before.
+ * The lease has already been released.
  */
 #define FENCELOCK_NOT_HELD 3
 
@@ -90,12 +90,12 @@
 #define FENCELOCK_INVALID_ARGUMENT 9
 
 /**
- * This build or this server lacks what was asked for.
+ * This build or this server does not support the request.
  */
 #define FENCELOCK_UNSUPPORTED 10
 
 /**
- * The server answered with an error.
+ * The server responded with an error.
  */
 #define FENCELOCK_BACKEND 11
 
@@ -176,7 +176,8 @@
 #define FENCELOCK_TOKEN_SET 2
 
 /**
- * Adds `time_ms` to the expiry, which may be negative. A lock without an expiry stays as it is.
+ * Adds `time_ms` to the expiry, which may be negative. A lock without an expiry stays as it is,
+ * and so does one that would have no time left.
  */
 #define FENCELOCK_TOKEN_ADD 3
 
@@ -189,6 +190,11 @@
  * Releases the lock by force if its holder has the id that is given as the token.
  */
 #define FENCELOCK_TOKEN_RELEASE_HOLDER 5
+
+/**
+ * Sets the expiry to `time_ms` from now, which is above 0. A lock without an expiry stays as it is.
+ */
+#define FENCELOCK_TOKEN_REPLACE 6
 
 /**
  * A timeout without a limit.
@@ -246,12 +252,12 @@
 #define FENCELOCK_ABI_VERSION 0
 
 /**
- * An instrument whose series has one value: its growth since the last take, which may be 0.
+ * An instrument whose series has one value: its increase since the last take, which may be 0.
  */
 #define FENCELOCK_INSTRUMENT_COUNTER 1
 
 /**
- * An instrument whose series has one value, in every take: its present height.
+ * An instrument whose series has one value in every take: its current value.
  */
 #define FENCELOCK_INSTRUMENT_LEVEL 2
 
@@ -266,7 +272,7 @@
 typedef struct fencelock_cancel fencelock_cancel;
 
 /**
- * A client of one server or store, which gives locks.
+ * A client of one server or store, through which locks are acquired.
  */
 typedef struct fencelock_client fencelock_client;
 
@@ -318,11 +324,11 @@ typedef void (*fencelock_log_callback)(void *userdata, int32_t level, const char
  */
 typedef struct {
   /**
-   * Its name, such as `lock` or `fencelock.group`. It ends in NUL.
+   * The field's name, such as `lock` or `fencelock.group`. It ends in NUL.
    */
   const char *name;
   /**
-   * Its value as a text. It ends in NUL, and contains one if the lock's name or group does.
+   * The value as text. It ends in NUL, and also contains one if the lock's name or group does.
    */
   const char *text;
   /**
@@ -362,12 +368,12 @@ typedef struct {
 } fencelock_log_record;
 
 /**
- * Called for each entry of the log. All that it points to is valid during the call.
+ * Called for each log record. The record and its strings are valid only during the call.
  */
 typedef void (*fencelock_record_callback)(void *userdata, const fencelock_log_record *record);
 
 /**
- * Something that fencelock measures. Its texts end in NUL. Later versions may add members at the
+ * A metric that fencelock records. Its texts end in NUL. Later versions may add members at the
  * end.
  */
 typedef struct {
@@ -376,15 +382,15 @@ typedef struct {
    */
   int32_t kind;
   /**
-   * Its name by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
+   * The name, by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
    */
   const char *name;
   /**
-   * `s` for seconds, `1` for a share, or what is counted, in braces.
+   * `s` for seconds, `1` for a ratio, or the counted thing in braces.
    */
   const char *unit;
   /**
-   * One sentence for people.
+   * A human-readable description, one sentence long.
    */
   const char *description;
   /**
@@ -398,16 +404,16 @@ typedef struct {
 } fencelock_instrument;
 
 /**
- * What was measured of one instrument with the same attributes. Later versions may add members at
+ * The measurements of one instrument with one set of attributes. Later versions may add members at
  * the end.
  */
 typedef struct {
   /**
-   * What was measured.
+   * The instrument that the series belongs to.
    */
   const fencelock_instrument *instrument;
   /**
-   * Its attributes, such as `fencelock.group`. An instrument always has the same names.
+   * The attributes, such as `fencelock.group`. All series of an instrument have the same names.
    */
   const fencelock_field *attributes;
   /**
@@ -415,7 +421,7 @@ typedef struct {
    */
   size_t attribute_count;
   /**
-   * Its values, in the instrument's unit. The instrument's kind says what they mean.
+   * The values, in the instrument's unit. Their meaning depends on the instrument's kind.
    */
   const double *values;
   /**
@@ -425,12 +431,12 @@ typedef struct {
 } fencelock_series;
 
 /**
- * Called for each series. All that it points to is valid during the call.
+ * Called for each series, which is valid only during the call.
  */
 typedef void (*fencelock_series_callback)(void *userdata, const fencelock_series *series);
 
 /**
- * Called for each instrument. All that it points to is valid during the call.
+ * Called for each instrument, which is valid only during the call.
  */
 typedef void (*fencelock_instrument_callback)(void *userdata, const fencelock_instrument *instrument);
 
@@ -445,19 +451,19 @@ typedef struct {
 } fencelock_owner_token;
 
 /**
- * The result of a call, all at once: for languages in which each call of C is slow.
+ * The whole result of a call in one struct, for languages in which each call into C is slow.
  */
 typedef struct {
   /**
-   * Of an event, one of `FENCELOCK_EVENT_…`; 0 if there is none.
+   * For an event, one of `FENCELOCK_EVENT_…`; 0 if there is no event.
    */
   int32_t kind;
   /**
-   * Of an event, the status of the operation that it reports.
+   * For an event, the status of the operation that it reports.
    */
   int32_t status;
   /**
-   * Of an event, the `userdata` of the call that it answers.
+   * For an event, the `userdata` of the call that began the operation.
    */
   void *userdata;
   /**
@@ -474,7 +480,7 @@ typedef struct {
    */
   fencelock_cancel *cancel;
   /**
-   * Of an event whose status is not `FENCELOCK_OK`, the error, to be freed with
+   * For an event whose status is not `FENCELOCK_OK`, the error, to be freed with
    * `fencelock_error_free`.
    */
   fencelock_error *error;
@@ -519,7 +525,7 @@ int32_t fencelock_cancel_free(fencelock_cancel *cancel);
  * When the process ends by a return from `main` or by `exit`, its clients are closed as by
  * `fencelock_client_close`, and callbacks are no longer called.
  *
- * After a `fork`, the child's copy connects anew at its first use. Leases stay with the parent.
+ * After a `fork`, the child's copy reconnects at its first use. Leases stay with the parent.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` for a URL that can't be read or options out of range,
  * `FENCELOCK_UNAVAILABLE`, `FENCELOCK_DENIED`, `FENCELOCK_CANCELLED`; `FENCELOCK_WOULD_DEADLOCK`
@@ -555,7 +561,7 @@ int32_t fencelock_client_close_within(fencelock_client *client,
                                       fencelock_error **error);
 
 /**
- * Gives the descriptor for an event loop. It is readable (poll, epoll, kqueue) when
+ * Gets the descriptor for an event loop. It is readable (poll, epoll, kqueue) when
  * `fencelock_next_event` has an event. Don't read from it. The client owns the descriptor, and
  * closes it when the client is freed, so remove it from the loop before. A forked child has
  * another descriptor. On Windows it is a `SOCKET`, for `WSAPoll` and `select`. Any thread.
@@ -604,7 +610,7 @@ int32_t fencelock_client_options_set_connect_timeout_ms(fencelock_client_options
                                                         fencelock_error **error);
 
 /**
- * Limits how long an answer may take, in ms: 1 to 3,600,000. For a lease, it is never longer than
+ * Limits how long a response may take, in ms: 1 to 3,600,000. For a lease, it is never longer than
  * the lease allows. Default 5,000. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -698,8 +704,8 @@ int32_t fencelock_client_options_set_tls_min_version(fencelock_client_options *o
                                                      fencelock_error **error);
 
 /**
- * Not 0 accepts any certificate of the server. Anybody on the way can then read the password and
- * grant locks, so only use it to try things out. Default 0. Any thread.
+ * A non-zero value accepts any server certificate. An attacker on the network path can then read
+ * the password and grant locks, so use it only for testing. Default 0. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -708,8 +714,8 @@ int32_t fencelock_client_options_set_danger_accept_invalid_certs(fencelock_clien
                                                                  fencelock_error **error);
 
 /**
- * Not 0 makes `fencelock_connect` only check URL and options; the client connects at its first
- * use. Default 0. Any thread.
+ * A non-zero value makes `fencelock_connect` only validate the URL and the options; the client
+ * connects at its first use. Default 0. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -748,9 +754,9 @@ int32_t fencelock_error_code(const fencelock_error *error);
 const char *fencelock_error_message(const fencelock_error *error);
 
 /**
- * Gives the name of the lock that the error is about: UTF-8 of this length, without a NUL at its
- * end. If it is about none, NULL and 0. The error owns the text, which is valid until the error is
- * freed. Any thread.
+ * Gets the name of the lock that the error is about: `*name_len` bytes of UTF-8, without a NUL at
+ * the end. For an error without a lock, NULL and 0. The error owns the text, which is valid until
+ * the error is freed. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -764,7 +770,7 @@ int32_t fencelock_error_lock(const fencelock_error *error, const char **name, si
 int32_t fencelock_error_retryable(const fencelock_error *error, int32_t *retryable);
 
 /**
- * Whether the server may have carried out the command, although its answer never came: 1 or 0. Any
+ * Whether the server may have executed the command, although no response arrived: 1 or 0. Any
  * thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -821,7 +827,8 @@ int32_t fencelock_event_userdata(const fencelock_event *event,
                                  fencelock_error **error);
 
 /**
- * Returns what the call that the event is about would have returned, and gives its lease: once.
+ * Returns the status of the operation that the event reports, and gets its lease. It can be called
+ * once for each event.
  *
  * `FENCELOCK_EVENT_ACQUIRE`: as `fencelock_acquire`; on success, free `*lease` with
  * `fencelock_lease_free`. `FENCELOCK_EVENT_RELEASE`: as `fencelock_release`.
@@ -843,7 +850,8 @@ int32_t fencelock_event_outcome(fencelock_event *event,
 int32_t fencelock_event_free(fencelock_event *event);
 
 /**
- * Whether anybody held it: 1 or 0. `fencelock_inspection_holders` says how many. Any thread.
+ * Whether the lock was held: 1 or 0. `fencelock_inspection_holders` counts the holders. Any
+ * thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -854,7 +862,7 @@ int32_t fencelock_inspection_held(const fencelock_inspection *inspection,
 /**
  * The former name of `fencelock_inspection_holder_id`, for the first holder. Any thread.
  *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if nobody held it.
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if the lock was free.
  */
 int32_t fencelock_inspection_holder(const fencelock_inspection *inspection,
                                     const char **id,
@@ -872,7 +880,8 @@ int32_t fencelock_inspection_slot(const fencelock_inspection *inspection,
                                   fencelock_error **error);
 
 /**
- * The former name of `fencelock_inspection_holder_fence`. Without `index` it tells of the first holder. Any thread.
+ * The former name of `fencelock_inspection_holder_fence`. Without `index` it reads the first
+ * holder. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
  */
@@ -882,7 +891,8 @@ int32_t fencelock_inspection_fence(const fencelock_inspection *inspection,
                                    fencelock_error **error);
 
 /**
- * The former name of `fencelock_inspection_holder_foreign`. Without `index` it tells of the first holder. Any thread.
+ * The former name of `fencelock_inspection_holder_foreign`. Without `index` it reads the first
+ * holder. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
  */
@@ -892,7 +902,8 @@ int32_t fencelock_inspection_foreign(const fencelock_inspection *inspection,
                                      fencelock_error **error);
 
 /**
- * The former name of `fencelock_inspection_holder_ttl_ms`. Without `index` it tells of the first holder. Any thread.
+ * The former name of `fencelock_inspection_holder_ttl_ms`. Without `index` it reads the first
+ * holder. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
  */
@@ -902,7 +913,8 @@ int32_t fencelock_inspection_ttl_ms(const fencelock_inspection *inspection,
                                     fencelock_error **error);
 
 /**
- * The former name of `fencelock_inspection_holder_remaining_ms`. Without `index` it tells of the first holder. Any thread.
+ * The former name of `fencelock_inspection_holder_remaining_ms`. Without `index` it reads the
+ * first holder. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
  */
@@ -912,7 +924,8 @@ int32_t fencelock_inspection_remaining_ms(const fencelock_inspection *inspection
                                           fencelock_error **error);
 
 /**
- * The former name of `fencelock_inspection_holder_label`. Without `index` it tells of the first holder. Any thread.
+ * The former name of `fencelock_inspection_holder_label`. Without `index` it reads the first
+ * holder. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
  */
@@ -923,9 +936,9 @@ int32_t fencelock_inspection_label(const fencelock_inspection *inspection,
                                    fencelock_error **error);
 
 /**
- * Shows the holders of a lock and the number of its waiters, without taking part. Blocks for the
- * response timeout at most (5 s by default). `name` is as with `fencelock_acquire`. On success,
- * free `*inspection` with `fencelock_inspection_free`. Any thread.
+ * Gets the holders of a lock and the number of its waiters, without joining the queue. Blocks for
+ * the response timeout at most (5 s by default). `name` is as with `fencelock_acquire`. On
+ * success, free `*inspection` with `fencelock_inspection_free`. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_UNAVAILABLE`, `FENCELOCK_DENIED`,
  * `FENCELOCK_CLOSED`, `FENCELOCK_BACKEND`; `FENCELOCK_WOULD_DEADLOCK` from a callback.
@@ -1080,7 +1093,7 @@ int32_t fencelock_lease_waited_us(const fencelock_lease *lease,
 
 /**
  * How many replicas had the lease when the lock was acquired, if
- * `fencelock_options_set_min_replicas` asked for some. Otherwise 0. Any thread.
+ * `fencelock_options_set_min_replicas` required some. Otherwise 0. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1130,7 +1143,7 @@ int32_t fencelock_lease_is_done(const fencelock_lease *lease,
 int32_t fencelock_lease_mark_done(fencelock_lease *lease, fencelock_error **error);
 
 /**
- * Whether the lock is held at this moment: 1 or 0. The call reads the clock, and asks no server.
+ * Whether the lock is held at this moment: 1 or 0. The call reads the clock, and sends no request.
  * Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`. A lost or released lease is no error here; for that, see
@@ -1161,8 +1174,8 @@ int32_t fencelock_lease_lost_reason(const fencelock_lease *lease,
                                     fencelock_error **error);
 
 /**
- * Succeeds while the lock is held. Call it before each step of the protected work. The call asks
- * no server. Any thread.
+ * Succeeds while the lock is held. Call it before each step of the protected work. The call sends
+ * no request. Any thread.
  *
  * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD` after a release, `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1192,7 +1205,7 @@ int32_t fencelock_release(fencelock_lease *lease, fencelock_error **error);
 
 /**
  * Ends the lease's scope. That is `fencelock_release`, unless
- * `fencelock_options_set_confirm_release` has turned the wait for the answer off. Then the release
+ * `fencelock_options_set_confirm_release` has turned off the wait for the reply. Then the release
  * is sent, and repeated in the background until the server has it. The lease still has to be
  * freed. Any thread.
  *
@@ -1335,8 +1348,8 @@ int32_t fencelock_set_log(int32_t level,
 
 /**
  * As `fencelock_set_log`, for a structured log: the callback gets the message and its fields
- * apart. A process has one callback for its log, so each of the two functions replaces that of the
- * other. Any thread.
+ * separately. A process has one log callback, so each of the two functions replaces the other's.
+ * Any thread.
  *
  * Errors: as `fencelock_set_log`.
  */
@@ -1346,18 +1359,19 @@ int32_t fencelock_set_log_records(int32_t level,
                                   fencelock_error **error);
 
 /**
- * Begins (not 0) or ends (0) measuring, for all clients of this process. Default 0. Beginning
- * drops what was not taken before. The memory is bounded, also if the program never takes. A
- * forked child goes on measuring, and has none of its parent's measurements. Any thread.
+ * Starts (non-zero) or stops (0, the default) recording measurements for all clients of this
+ * process. Starting drops measurements that were not taken. Memory is bounded, even if the program
+ * never takes any. A forked child keeps recording, without its parent's measurements. Any thread.
  *
- * Errors: none but `FENCELOCK_INTERNAL`.
+ * Errors: only `FENCELOCK_INTERNAL`.
  */
 int32_t fencelock_measure(int32_t on, fencelock_error **error);
 
 /**
- * Takes what was measured since the last take, and every level. Take about once a second, in one
- * place of the program: a measurement is given once. The callback runs for each series on the
- * calling thread, before this call returns. It may call any function of fencelock. Any thread.
+ * Takes the measurements since the last take, and the current value of every level. Call it about
+ * once a second, from one place in the program: each measurement is returned once. The callback
+ * runs for each series on the calling thread, before this call returns. It may call any function
+ * of fencelock. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if `callback` is NULL.
  */
@@ -1366,7 +1380,7 @@ int32_t fencelock_take_measurements(fencelock_series_callback callback,
                                     fencelock_error **error);
 
 /**
- * Lists all that fencelock can measure. The callback runs for each instrument on the calling
+ * Lists every instrument that fencelock has. The callback runs for each instrument on the calling
  * thread, before this call returns. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` if `callback` is NULL.
@@ -1439,9 +1453,9 @@ int32_t fencelock_options_set_label(fencelock_options *options,
                                     fencelock_error **error);
 
 /**
- * Sets the kind of lock under which it is measured, such as "orders": UTF-8 of 1 to 64 bytes,
- * copied. It should contain no id, as a process tells 100 groups apart. The length is checked when
- * a lock is acquired. Default "default". Any thread.
+ * Sets the group under which the lock is measured, such as "orders": UTF-8 of 1 to 64 bytes,
+ * copied. It should contain no id, as a process distinguishes only 100 groups. The length is
+ * checked when a lock is acquired. Default "default". Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1451,8 +1465,8 @@ int32_t fencelock_options_set_group(fencelock_options *options,
                                     fencelock_error **error);
 
 /**
- * Sets whether `fencelock_leave` waits for the server's answer: 1, the default, or 0. Without that
- * wait, a critical section takes one round trip instead of two. A loss that only the answer shows
+ * Sets whether `fencelock_leave` waits for the server's reply: 1, the default, or 0. Without that
+ * wait, a critical section takes one round trip instead of two. A loss that only the reply shows
  * is then logged as a warning. `fencelock_release` always waits. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -1462,9 +1476,9 @@ int32_t fencelock_options_set_confirm_release(fencelock_options *options,
                                               fencelock_error **error);
 
 /**
- * Sets how many of a Redis' replicas must have the lock before an acquire returns. If fewer answer
- * in time, the lock is released, and the error `FENCELOCK_UNAVAILABLE` gives their number. The
- * lease is also renewed only while so many replicas have it. Default 0. Any thread.
+ * Sets how many Redis replicas must have the lock before an acquire returns. If fewer confirm in
+ * time, the lock is released, and the error `FENCELOCK_UNAVAILABLE` gives their number. The lease
+ * is also renewed only while that many replicas have it. Default 0. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1662,7 +1676,7 @@ int32_t fencelock_token_action(fencelock_client *client,
                                fencelock_error **error);
 
 /**
- * Acquires a lock on the calling thread if that takes a moment, and otherwise continues in the
+ * Acquires a lock on the calling thread if that is quick, and otherwise continues in the
  * background. This is for languages in which many callers share few threads. Blocks for 0.3 s at
  * most. If `may_block` is 0, the call never blocks, and always continues in the background.
  *
@@ -1681,6 +1695,24 @@ int32_t fencelock_acquire_or_begin(fencelock_client *client,
                                    int32_t may_block,
                                    void *userdata,
                                    fencelock_outcome *outcome,
+                                   fencelock_error **error);
+
+/**
+ * The last step of an acquire whose caller may run long after the lease was handed out, as a
+ * coroutine or a thread of an interpreter does. Call it when the caller runs, before any other use
+ * of the lease. Does not block. Any thread.
+ *
+ * If the acquire may return the lease, `*cancel` is NULL. Otherwise the lease has ended meanwhile,
+ * and the acquire continues within its time limit: free the lease. `*cancel` is then a token that
+ * ends the wait, to be freed with `fencelock_cancel_free`. The result comes as one event
+ * `FENCELOCK_EVENT_ACQUIRE` with this `userdata`.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_CLOSED` if the lease has ended and its client
+ * was closed. After an error, there is no event.
+ */
+int32_t fencelock_accept_or_resume(fencelock_lease *lease,
+                                   void *userdata,
+                                   fencelock_cancel **cancel,
                                    fencelock_error **error);
 
 /**
@@ -1745,7 +1777,7 @@ uint32_t fencelock_abi_version(void);
 #if !defined(__cplusplus) || __cplusplus >= 201103L
 #define FENCELOCK_WITH_INDEX_(function, ...) function(__VA_ARGS__)
 #define FENCELOCK_OF_FIRST_(function, inspection, ...) function(inspection, 0, __VA_ARGS__)
-// The sixth argument: the fewer stand before the last ones, the later it is of those.
+// Selects a macro by argument count: fewer arguments shift a later candidate into sixth place.
 #define FENCELOCK_SIXTH_(a, b, c, d, e, sixth, ...) sixth
 #define FENCELOCK_OF_HOLDER_(function, ...) \
   FENCELOCK_SIXTH_(__VA_ARGS__, FENCELOCK_WITH_INDEX_, FENCELOCK_WITH_INDEX_, \

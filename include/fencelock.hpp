@@ -1,5 +1,5 @@
-// fencelock for C++17: owners for the handles of fencelock.h, with exceptions or std::error_code.
-// Header only; link with -lfencelock. Times are std::chrono durations, whole ms.
+// fencelock for C++17: RAII wrappers for the handles of fencelock.h, with exceptions or
+// std::error_code. Header only; link with -lfencelock. Times are std::chrono durations, whole ms.
 //
 // A call throws fencelock::error. Calls that connect, acquire, check, renew and release have a
 // second form with a std::error_code& at the end, which throws nothing except std::bad_alloc.
@@ -108,7 +108,7 @@ public:
   fencelock::loss loss() const noexcept { return loss_; }
   /// Whether the same call may succeed later.
   bool retryable() const noexcept { return retryable_; }
-  /// Whether the server may have carried out the command, although its answer never came.
+  /// Whether the server may have executed the command, although no response arrived.
   bool ambiguous() const noexcept { return ambiguous_; }
 
 private:
@@ -127,7 +127,7 @@ template <class T, std::int32_t (*Free)(T *)> using owned = std::unique_ptr<T, f
 
 using error_handle = owned<fencelock_error, fencelock_error_free>;
 
-// Makes an exception of a status and what describes it.
+// Throws an error unless the status is FENCELOCK_OK. Takes ownership of `described`.
 inline void check(std::int32_t status, fencelock_error *described) {
   if (status == FENCELOCK_OK)
     return;
@@ -146,7 +146,7 @@ inline void check(std::int32_t status, fencelock_error *described) {
               retryable != 0, ambiguous != 0);
 }
 
-// Calls with a place for the error, and throws it.
+// Runs `call` with an out-parameter for the error, and throws on failure.
 template <class Call> void throwing(Call call) {
   fencelock_error *described = nullptr;
   const std::int32_t status = call(&described);
@@ -229,19 +229,19 @@ public:
       return fencelock_options_set_label(handle(), label.data(), label.size(), error);
     });
   }
-  /// The kind of lock under which it is measured, without an id; 1 to 64 bytes. Default "default".
+  /// The group under which the lock is measured, without an id; 1 to 64 bytes. Default "default".
   Options &group(std::string_view group) {
     return set([&](auto error) {
       return fencelock_options_set_group(handle(), group.data(), group.size(), error);
     });
   }
-  /// Whether Lease::leave waits for the server's answer. Default true.
+  /// Whether Lease::leave waits for the server's reply. Default true.
   Options &confirm_release(bool confirm) {
     return set([&](auto error) {
       return fencelock_options_set_confirm_release(handle(), confirm ? 1 : 0, error);
     });
   }
-  /// How many of a Redis' replicas must have the lock before an acquire returns. Default 0.
+  /// How many Redis replicas must have the lock before an acquire returns. Default 0.
   Options &min_replicas(std::uint32_t count) {
     return set(
         [&](auto error) { return fencelock_options_set_min_replicas(handle(), count, error); });
@@ -299,13 +299,13 @@ public:
       return fencelock_client_options_set_prefix(handle(), prefix.data(), prefix.size(), error);
     });
   }
-  /// Default 5 s.
+  /// How long connecting may take. Default 5 s.
   ClientOptions &connect_timeout(std::chrono::milliseconds time) {
     return set([&](auto error) {
       return fencelock_client_options_set_connect_timeout_ms(handle(), detail::ms(time), error);
     });
   }
-  /// Default 5 s.
+  /// How long a response may take. Default 5 s.
   ClientOptions &response_timeout(std::chrono::milliseconds time) {
     return set([&](auto error) {
       return fencelock_client_options_set_response_timeout_ms(handle(), detail::ms(time), error);
@@ -316,7 +316,7 @@ public:
     return set(
         [&](auto error) { return fencelock_client_options_set_lazy(handle(), lazy, error); });
   }
-  /// The token that ends connecting.
+  /// The token that cancels connecting.
   ClientOptions &cancel(const CancelToken &token) {
     return set([&](auto error) {
       return fencelock_client_options_set_cancel(handle(), token.handle(), error);
@@ -340,7 +340,7 @@ private:
 class Lease {
 public:
   Lease() = default;
-  /// Owns a lease of fencelock.h.
+  /// Takes ownership of a lease handle of fencelock.h.
   explicit Lease(fencelock_lease *handle) noexcept : handle_(handle) {}
 
   explicit operator bool() const noexcept { return is_held(); }
@@ -409,7 +409,7 @@ public:
   bool release(std::error_code &code) noexcept {
     return detail::coded(code, [&] { return fencelock_release(handle(), nullptr); });
   }
-  /// As release(), without the wait for the answer if Options::confirm_release is off. Unlike the
+  /// As release(), but doesn't wait for the reply if Options::confirm_release is off. Unlike the
   /// destructor, it reports a loss that the client knows of.
   void leave() {
     detail::throwing([&](auto error) { return fencelock_leave(handle(), error); });
@@ -424,7 +424,7 @@ private:
   detail::owned<fencelock_lease, fencelock_lease_free> handle_;
 };
 
-/// A client of one server or store, which gives locks. It is move-only, and works from any thread.
+/// A client of one server or store. It is move-only, and works from any thread.
 /// Its destructor leaves leases as they are; close() releases them.
 class Client {
 public:
@@ -483,7 +483,7 @@ public:
   void close() {
     detail::throwing([&](auto error) { return fencelock_client_close(handle(), error); });
   }
-  /// The same, but lets running work finish first: for this time, holders may release their leases.
+  /// As close(), but lets running work finish first: holders have `grace` to release their leases.
   void close(std::chrono::milliseconds grace) {
     detail::throwing([&](auto error) {
       return fencelock_client_close_within(handle(), detail::ms(grace), error);
@@ -558,20 +558,20 @@ private:
 };
 
 /// Measurements of all clients of this process. They have a namespace of their own, so that their
-/// common names meet none of a program that uses the namespace fencelock.
+/// common names don't clash with those of a program that has `using namespace fencelock`.
 namespace measurements {
 
 /// What the values of a series mean.
 enum class kind : int {
-  /// One value: the growth since the last take, which may be 0.
+  /// One value: the increase since the last take, which may be 0.
   counter = FENCELOCK_INSTRUMENT_COUNTER,
-  /// One value, in every take: the present height.
+  /// One value in every take: the current value.
   level = FENCELOCK_INSTRUMENT_LEVEL,
   /// The values since the last take, or a random 2,000 of them.
   histogram = FENCELOCK_INSTRUMENT_HISTOGRAM,
 };
 
-/// Something that fencelock measures, as fencelock_instrument describes it.
+/// A metric that fencelock records; an owned copy of a fencelock_instrument.
 struct Instrument {
   explicit Instrument(const fencelock_instrument &from)
       : kind(static_cast<measurements::kind>(from.kind)), name(from.name), unit(from.unit),
@@ -582,7 +582,7 @@ struct Instrument {
   std::vector<double> buckets;
 };
 
-/// What was measured of one instrument with the same attributes.
+/// The measurements of one instrument with one set of attributes.
 struct Series {
   explicit Series(const fencelock_series &from)
       : instrument(*from.instrument), values(from.values, from.values + from.value_count) {
@@ -601,7 +601,7 @@ struct Series {
 
 namespace detail {
 
-// Copies all that a function of C lends to its callback. No exception passes through that function.
+// Copies every item that a C function passes to its callback. No exception unwinds through C.
 template <class Owned, class Lent>
 std::vector<Owned> collect(std::int32_t (*lend)(void (*)(void *, const Lent *), void *,
                                                 fencelock_error **)) {
@@ -626,14 +626,14 @@ std::vector<Owned> collect(std::int32_t (*lend)(void (*)(void *, const Lent *), 
 
 namespace measurements {
 
-/// Begins or ends measuring. Default false. Beginning drops what was not taken before.
+/// Starts or stops recording. Default false. Starting drops measurements that were not taken.
 inline void measure(bool on) noexcept { fencelock_measure(on, nullptr); }
 
-/// What was measured since the last take, and every level. Take about once a second, in one place
-/// of the program: a measurement is given once.
+/// Returns the measurements since the last take, and the current value of every level. Call it
+/// about once a second, from one place in the program: each measurement is returned once.
 inline std::vector<Series> take() { return detail::collect<Series>(fencelock_take_measurements); }
 
-/// All that fencelock can measure.
+/// Lists every instrument that fencelock has.
 inline std::vector<Instrument> instruments() {
   return detail::collect<Instrument>(fencelock_list_instruments);
 }

@@ -3,23 +3,23 @@
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 cd "$ROOT" || exit
-# shellcheck disable=SC2034 # for those who source this
+# shellcheck disable=SC2034 # Used by the scripts that source this file.
 VENV="$ROOT/.venv"
-# Everything that cargo builds goes to one place, also what pip builds through maturin.
+# All cargo builds share one folder, including those that pip starts through maturin.
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$ROOT/target}"
 TOOLS="$CARGO_TARGET_DIR/tools"
 # A virtual environment or import path of the caller's must not leak into ours.
 unset VIRTUAL_ENV PYTHONPATH PYTHONHOME
-# rustup puts cargo there, and a shell that was open before does not know it yet.
+# rustup installs cargo here, and a shell that was opened earlier lacks the folder.
 PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin"
 
-# What hangs is to be seen as failed, not as a CI that never ended; at a terminal Ctrl-C does that.
-ended_by_hand=
-[[ ! -t 0 ]] || ended_by_hand=1
+# In CI, a hanging command must fail by a timeout. At a terminal, the user can press Ctrl-C instead.
+is_interactive=
+[[ ! -t 0 ]] || is_interactive=1
 
-# Runs a command for so many seconds at most.
+# limited SECONDS COMMAND…: runs a command with a timeout, except at a terminal.
 limited() {
-    if [[ -n "$ended_by_hand" ]]; then "${@:2}"; else timeout --kill-after=10 "$@"; fi
+    if [[ -n "$is_interactive" ]]; then "${@:2}"; else timeout --kill-after=10 "$@"; fi
 }
 
 say() { printf '== %s\n' "$*"; }
@@ -46,11 +46,11 @@ as_root() {
     fi
 }
 
-# Installs packages of Debian.
+# Installs Debian packages.
 debian() {
     command -v apt-get >/dev/null || fail "please install these (Debian's names) and try again: $*"
     say "installing Debian packages: $*" >&2
-    # Debian starts a packaged server at once, on its usual port; ours are private ones.
+    # Keep Debian from starting a packaged server on its usual port; the tests start private ones.
     local policy=/usr/sbin/policy-rc.d wrote_policy='' status=0
     if [[ ! -e "$policy" ]]; then
         printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
@@ -59,13 +59,13 @@ debian() {
     fi
     local apt=(quiet as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300)
     local install=("${apt[@]}" install -y --no-install-recommends "$@")
-    # The package lists may be missing or old: fetch them only if it does not go without.
+    # The package lists may be missing or old. Update them only if the first attempt fails.
     "${install[@]}" 2>/dev/null || { "${apt[@]}" update && "${install[@]}"; } || status=1
     [[ -z "$wrote_policy" ]] || as_root rm -f "$policy"
     [[ "$status" == 0 ]] || fail "apt-get could not install $*"
-    # Nor may a packaged server start at the next boot.
+    # Also keep packaged servers from starting at the next boot.
     local server
-    for server in redis-server postgresql pgbouncer prometheus prometheus-node-exporter; do
+    for server in redis-server nutcracker postgresql pgbouncer prometheus prometheus-node-exporter; do
         [[ " $* " != *" $server "* ]] || as_root systemctl disable "$server" >/dev/null 2>&1 || true
     done
 }
@@ -83,7 +83,7 @@ conda_forge() {
     "$installer" create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >&2 || fail "$installer could not install ${*:2}"
 }
 
-# Go, and where the C library is installed that its tests link.
+# The Go toolchain, and the location of the C library that Go's tests link.
 export GO="$TOOLS/go/bin/go"
 [[ -x "$GO" ]] || GO=go
 export PKG_CONFIG_PATH="$CARGO_TARGET_DIR/installed/lib/pkgconfig${PKG_CONFIG_PATH:+:$PKG_CONFIG_PATH}"
@@ -117,12 +117,12 @@ cannot_run() {
     echo "NOT RUN: $*"
 }
 
-# Some of what is generated takes long to generate. It is committed with the hashes of its sources, which tell whether it is
-# current.
+# Succeeds if the files in a checksum list are unchanged. Slow generated files are committed with such a list of their
+# sources.
 is_current() { sha256sum --check --quiet --strict "$1" >/dev/null 2>&1; }
 
-# Builds what other languages load, as it is published but for the profile (FENCELOCK_PROFILE). All name the target: so what
-# they share is built once.
+# Builds a native library for another language, with the profile FENCELOCK_PROFILE. All such builds name the target, so
+# that they share compiled dependencies.
 cargo_native() {
     cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$(rustc --print host-tuple)" "$@"
 }
@@ -130,7 +130,7 @@ native_folder() { echo "$CARGO_TARGET_DIR/$(rustc --print host-tuple)/${FENCELOC
 
 has_wasm_target() { [[ -d "$(rustc --print sysroot)/lib/rustlib/wasm32-unknown-unknown" ]]; }
 
-# Go does not see that the C library is another one, and would not link a program anew.
+# Makes Go relink when the C library has changed, which its build cache does not notice.
 have_go_link_anew() {
     GOFLAGS="-ldflags=-X=main.library=$(stat -c %Y "$CARGO_TARGET_DIR/installed/lib/libfencelock.a")"
     export GOFLAGS
@@ -143,5 +143,5 @@ vet_go() {
     "$GO" vet "$@" "${packages[@]}"
 }
 
-# Maven ends before HotSpot's second compiler has paid for itself.
+# Maven exits before HotSpot's optimising compiler would pay off.
 export MAVEN_OPTS="${MAVEN_OPTS:--XX:TieredStopAtLevel=1 -XX:+UseSerialGC}"

@@ -1,4 +1,4 @@
-"""A private server on a free port of 127.0.0.1, which ends with the program that asked for it."""
+"""Starts a private server on a free port of 127.0.0.1, which exits with the calling program."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ def cargo_build(*arguments: str) -> None:
 
 @contextlib.contextmanager
 def private_server(profile: str, *arguments: str) -> Iterator[str]:
-    """Yields the server's URL: a Redis', or with the argument `zookeeper` one of those.
+    """Yields the URL of a Redis, or of the server that `arguments` name, such as `zookeeper`.
 
     `profile` is cargo's folder: debug or release.
     """
-    # It stops its server when its standard input closes, so also when we are killed.
+    # The helper stops its server when its stdin closes, which also happens if we are killed.
     process = subprocess.Popen(
         [TARGET / profile / "fencelock-testserver", *arguments],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
-        # Ctrl-C at the terminal is for us alone: the server is to outlive what uses it.
+        # Keep Ctrl-C away from the server, which must outlive its clients.
         start_new_session=True,
     )
     assert process.stdin and process.stdout

@@ -1,6 +1,6 @@
-# Builds each package on each platform, tries it there, and publishes when a tag v* is pushed. Started by hand, it is a dry run.
-# NOTE: this has not run on GitHub yet; `make test-all` runs its scripts on Linux. CONTRIBUTING.md says what each registry
-# has to know first.
+# Builds and tests each package on each platform, and publishes when a tag v* is pushed. A manual run is a dry run.
+# NOTE: this has not run on GitHub yet; `make test-all` runs its scripts on Linux. CONTRIBUTING.md says how to set up each
+# registry first.
 name: release
 on:
   push:
@@ -72,7 +72,7 @@ jobs:
         with: { name: "${{ matrix.part }}-${{ matrix.platform.target }}", path: dist }
       - uses: actions/download-artifact@v8
         with: { name: common, path: dist }
-      # The job `alpine` tries the others.
+      # The job `alpine` tests the packages for musl.
       - if: ${{ !endsWith(matrix.platform.target, 'musl') }}
         run: scripts/release/test-dist.sh "${PART/free-threaded/python}"
 
@@ -120,8 +120,8 @@ jobs:
         with: { node-version: 24 }
       - run: scripts/release/release.sh dry-run --complete
 
-  # Each registry has a job, so that one that failed can be run again alone. With `id-token`, this run's identity shows who
-  # publishes, and no token is stored.
+  # Each registry has its own job, so that a failed one can be rerun alone. With `id-token`, the registry trusts this run's
+  # identity, and no token is stored.
   pypi:
     if: github.event_name == 'push'
     needs: [ci, dry-run]
@@ -144,7 +144,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with: { path: dist, merge-multiple: true }
-      # Its npm is new enough for trusted publishing: 11.5.1.
+      # Node 24 comes with npm 11.5.1 or later, which trusted publishing needs.
       - uses: actions/setup-node@v6
         with: { node-version: 24, registry-url: "https://registry.npmjs.org" }
       # The platforms' packages come first, as the others name them.

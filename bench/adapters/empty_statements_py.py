@@ -1,4 +1,4 @@
-"""The floor on PostgreSQL, and not a lock: an empty statement in the place of each call."""
+"""The baseline on PostgreSQL, which is not a lock: each call sends an empty statement."""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ static void *one_section(void *argument) {
   return NULL;
 }
 
-// A thread each, as a program in C would have.
+// Runs each waiter on its own thread, as a C program would.
 static void crowd(const char *lock, int waiters, struct section *sections) {
   struct waiter *all = calloc((size_t)waiters, sizeof *all);
   if (all == NULL)

@@ -11,8 +11,8 @@ import fencelock
 import fencelock.aio
 
 AT_ONCE = 20
-# A busy machine may be slow; that is not what is asked here.
-PATIENCE_S = 60
+# A generous timeout, since this benchmark does not measure latency.
+TIMEOUT_S = 60
 
 
 async def in_turns(work: Iterable[Awaitable[object]]) -> None:
@@ -36,7 +36,7 @@ class Clients:
     async def connect(self, first: int, active: int, idle: int) -> None:
         async def one(number: int) -> None:
             self._active[number] = await fencelock.aio.connect(
-                self._url, connect_timeout=PATIENCE_S, response_timeout=PATIENCE_S
+                self._url, connect_timeout=TIMEOUT_S, response_timeout=TIMEOUT_S
             )
 
         await in_turns(one(number) for number in range(first, first + active))
@@ -51,14 +51,14 @@ class Clients:
         await in_turns(one(number, client) for number, client in self._active.items())
 
     async def free(self) -> int:
-        """How many were still held."""
+        """Releases all leases, and returns how many were still held."""
         held = [lease for lease in self._leases if lease.is_held()]
         await in_turns(lease.release() for lease in held)
         self._leases.clear()
         return len(held)
 
     def queue(self, locks: int, ttl_s: float) -> None:
-        """Each client waits for one of the locks, and lets it go at once."""
+        """Makes each client wait for one of the locks, and release it at once."""
 
         async def one(client: fencelock.aio.Client, name: str) -> int:
             lease = await client.lock(name, ttl=ttl_s).acquire()
@@ -77,7 +77,7 @@ class Clients:
 
 async def main() -> None:
     clients = Clients(sys.argv[1])
-    # Waiting and renewal go on meanwhile.
+    # Read on a thread, so that the event loop keeps waiting and renewing.
     while line := await asyncio.to_thread(sys.stdin.readline):
         answers: list[int] = []
         match line.split():

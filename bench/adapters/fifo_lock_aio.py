@@ -1,4 +1,4 @@
-"""redis-fifo-lock's FifoLock: in line, with a fence, renewed in the background; a lease of 10 s.
+"""redis-fifo-lock's FifoLock: a queue, fencing tokens, and a renewed lease of 10 s.
 
 Its requirements can't be locked beside the other contenders', so it has an environment of its own.
 """

@@ -9,7 +9,7 @@ from pathlib import Path
 from filelock import FileLock
 from py_serve import serve
 
-# Its default: a waiter sleeps this long between two attempts.
+# filelock's default sleep between two attempts.
 POLL_MS = 50
 
 

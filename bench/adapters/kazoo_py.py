@@ -17,7 +17,7 @@ def main() -> None:
     client = KazooClient(hosts=url.netloc + url.path)
     client.start()
 
-    # Each thread has its own: one that is held refuses to be acquired again.
+    # One lock object per thread, because a held one can't be acquired again.
     @functools.cache
     def described(name: str, _thread: int) -> Lock:
         return client.Lock(f"/{name}")

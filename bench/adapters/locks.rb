@@ -6,7 +6,7 @@ require "securerandom"
 
 def now = Process.clock_gettime(Process::CLOCK_MONOTONIC, :nanosecond)
 
-# The answer that says how long each of so many calls of the block took.
+# Calls the block `count` times, and returns the reply with each call's duration.
 def samples(count)
   times = Array.new(count) do
     start = now
@@ -16,7 +16,7 @@ def samples(count)
   "ok #{times.join(" ")}"
 end
 
-# redis-rb with the usual two commands: SET NX PX, and a script that compares and deletes. Asked each 10 ms.
+# redis-rb with the usual two commands: SET NX PX, and a script that compares and deletes. Polls every 10 ms.
 class Bare
   RELEASE = 'return redis.call("get", KEYS[1]) == ARGV[1] and redis.call("del", KEYS[1])'
 
@@ -33,7 +33,7 @@ class Bare
   end
 end
 
-# The gem with_advisory_lock on ActiveRecord, at its defaults: its waiters ask after a random 50 to 150 ms.
+# The gem with_advisory_lock on ActiveRecord, at its defaults: its waiters retry after a random 50 to 150 ms.
 class Advisory
   def initialize(url)
     # ActiveSupport before 7.1 uses Logger without loading it.
@@ -54,7 +54,7 @@ class Advisory
   end
 end
 
-# Ours.
+# fencelock's gem.
 class Ours
   def initialize(url)
     $LOAD_PATH.unshift(File.expand_path("../../bindings/ruby/lib", __dir__))

@@ -15,18 +15,18 @@ from mithril.backends import RedisBackend  # type: ignore[import-not-found]
 from py_serve import serve
 from redis.utils import HIREDIS_AVAILABLE
 
-# Its documented defaults: a waiter sleeps this long between two attempts, and a random while more.
+# mithril's default sleep between two attempts, to which it adds random jitter.
 POLL_MS = 100
 
 
 def main() -> None:
     if not HIREDIS_AVAILABLE:
         sys.exit("hiredis is missing; without it redis-py would be shown slower than it is")
-    # It would write a line for each lock, where the runner reads answers.
+    # mithril would log each lock to stdout, where the runner reads replies.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     backend = RedisBackend(redis.Redis.from_url(sys.argv[1], max_connections=10_000))
 
-    # Each can be acquired once.
+    # A Lock object can be acquired only once.
     def acquire(name: str) -> Lock:
         lock = Lock(name, backend=backend, ttl=10, timeout=3600)
         lock.acquire()

@@ -1,5 +1,5 @@
-"""portalocker's Lock at its defaults, but without an end to the wait: flock on a file that is
-opened and closed each time, tried again while it is taken."""
+"""portalocker's Lock at its defaults, but without a timeout. Each acquire opens the file, and polls
+with flock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from portalocker import Lock
 from py_serve import serve
 
-# Its default: a waiter sleeps this long between two attempts.
+# portalocker's default sleep between two attempts.
 POLL_MS = 250
 
 

@@ -22,7 +22,7 @@ def main() -> None:
     # The default pool refuses a 101st connection, and a thread that waits takes one.
     client = redis.Redis.from_url(sys.argv[1], max_connections=10_000)
 
-    # Each thread has its own: an attempt of one would take the other's token away.
+    # One lock object per thread, because an attempt overwrites the object's token.
     @functools.cache
     def described(name: str, thread: int) -> Redlock:
         return Redlock(key=name, masters={client})

@@ -16,12 +16,12 @@ Section = tuple[int, int, int]
 
 @dataclass(frozen=True)
 class Keep(Generic[Held]):
-    """How a lease of its own TTL (in s) is taken that is renewed, and whether it is held yet."""
+    """Functions that acquire a renewed lease with a TTL in s, and check that it is still held."""
 
     take: Callable[[str, float], Held]
     is_held: Callable[[Held], bool]
     most: int | None = None
-    """How many it can keep at all, about."""
+    """Roughly the most leases that the library can keep."""
 
 
 def now_ns() -> int:
@@ -49,8 +49,8 @@ def serve(
     """Answer the runner until it closes our standard input. ``acquire`` waits without limit.
 
     ``threads``: whether many threads may call ``acquire`` for one lock.
-    ``scopes``: how long each of so many scopes takes that don't wait for their release.
-    ``connections``: opens or closes some until there are so many, if each waiter needs its own.
+    ``scopes``: times a number of scopes that don't wait for their release.
+    ``connections``: sets the number of open connections, if each waiter needs its own.
     """
     held: dict[str, Held] = {}
     ops = "pair,handoff,loop,cycle" + ",crowd,trickle" * threads + ",keep" * (keep is not None)

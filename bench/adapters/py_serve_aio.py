@@ -17,7 +17,7 @@ AT_ONCE = 1000
 
 @dataclass(frozen=True)
 class Keep(Generic[Held]):
-    """How a lease of its own TTL (in s) is taken that is renewed, and whether it is held yet."""
+    """Functions that acquire a renewed lease with a TTL in s, and check that it is still held."""
 
     take: Callable[[str, float], Awaitable[Held]]
     is_held: Callable[[Held], bool]
@@ -45,7 +45,7 @@ async def serve(
         lease = await acquire(lock)
         acquired = now_ns()
         if hold_s:
-            # Not asyncio's, whose timers count in whole milliseconds.
+            # Block the thread, because asyncio's timers count in whole milliseconds.
             time.sleep(hold_s)
         released = now_ns()
         await release(lease)

@@ -1,7 +1,7 @@
 """redis.asyncio's own Lock, with its C parser (hiredis).
 
-Everything else is at its defaults, but for the pool of connections: the default one refuses a
-101st command at a time, so this one lets it wait.
+Everything is at its defaults except the connection pool: the default one refuses a 101st concurrent
+command, and this one makes it wait.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""python-redis-lock's Lock, with redis-py's C parser (hiredis): a lapse of 10 s, not renewed but
-where leases are to be kept (``auto_renewal``: a thread for each).
+"""python-redis-lock's Lock, with redis-py's C parser (hiredis) and a TTL of 10 s.
 
-Its own default is a lock that never lapses.
+By default its locks never expire. Only `keep` renews them (``auto_renewal``, a thread per lock).
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ def main() -> None:
         sys.exit("hiredis is missing; without it redis-py would be shown slower than it is")
     # The default pool refuses a 101st connection, and a thread that waits takes one.
     client = redis.Redis.from_url(sys.argv[1], max_connections=10_000)
-    # Thousands of threads that renew are to wait for a connection, not to open one each.
+    # Thousands of renewing threads should wait for a connection, not open one each.
     pool = redis.BlockingConnectionPool.from_url(sys.argv[1], max_connections=100, timeout=None)
     renewing = redis.Redis(connection_pool=pool)
 
-    # Each thread has its own: one that is held refuses to be acquired again.
+    # One lock object per thread, because a held one can't be acquired again.
     @functools.cache
     def described(name: str, thread: int) -> Lock:
         return Lock(client, name, expire=10)

@@ -102,7 +102,7 @@ static void keep(const struct contender *c, const char *lock, int leases, int tt
   printf("ok %lld %lld %d\n", wall, busy, c->drop());
 }
 
-// What takes time as a whole: its answer is how long it took.
+// Handles a request whose reply is its total duration.
 static void timed(const struct contender *c, const char *op, const char *lock, int n, int times) {
   long long start = now_ns();
   if (strcmp(op, "flight") == 0) {

@@ -11,16 +11,16 @@ struct section {
 struct contender {
   const char *name, *operations;
   void (*hold)(const char *), (*wait)(const char *), (*release)(const char *);
-  // NULL where `operations` does not name it.
-  // One scope that does not wait for its release.
+  // The functions below are NULL unless `operations` names them.
+  // Runs one scope that does not wait for its release.
   void (*scope)(const char *lock);
-  // So many locks at once, each acquired and released so often.
+  // Runs `sections` pairs on each of `tasks` locks, concurrently.
   void (*flight)(const char *lock, int tasks, int sections);
-  // So many waiters for one lock, each for one section; calls say_waiting when all are on the way.
+  // Runs waiters on one lock, each for one section. Calls say_waiting when all have started.
   void (*crowd)(const char *lock, int waiters, struct section *sections);
-  // Acquires so many leases of this TTL, which are renewed until `drop`.
+  // Acquires `leases` leases, which are renewed until `drop`.
   void (*keep)(const char *lock, int leases, int ttl_ms);
-  // Releases them; how many were lost.
+  // Releases the kept leases, and returns how many were lost.
   int (*drop)(void);
 };
 

@@ -1,7 +1,7 @@
-// A network between clients and a server on this machine: delay SERVER_PORT. It prints its own
-// port, and passes each byte on half the round trip after it came. The round trip is 0 at first.
-// Each line of input sets it in µs, and is answered. While bytes are on their way it does not
-// sleep, as timers are too coarse for that: give it a core of its own.
+// A proxy that simulates network delay: delay SERVER_PORT. It prints its own port, and forwards
+// each byte after half the round-trip time, which is 0 at first. Each input line sets that time in
+// µs, and is acknowledged. The proxy spins while bytes are in flight, because timers are too
+// coarse, so give it a core of its own.
 #include <arpa/inet.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -13,7 +13,7 @@
 
 enum { DESCRIPTORS = 1024, PIECE = 1 << 16, EVENTS = 64 };
 
-// Bytes on their way to a descriptor. A piece without any is the end of the connection.
+// Bytes in flight to a descriptor. An empty piece marks the end of the stream.
 struct piece {
   struct piece *next;
   long long due;
@@ -78,7 +78,7 @@ static void take(int from, long long due) {
   last = &piece->next;
 }
 
-// Ends one way of a connection. Its descriptors are closed when nothing is on its way to either.
+// Shuts one direction of a connection down, and closes both descriptors after the second.
 static void end_way(int to) {
   int from = other_end[to];
   shutdown(to, SHUT_WR);
@@ -100,7 +100,7 @@ static void pass_on(void) {
   free(piece);
 }
 
-// Half of the round trip that the input asks for. The program ends with its input.
+// Reads a round-trip time from stdin, and returns half of it. Exits at the end of the input.
 static long long read_one_way_ns(void) {
   char line[32];
   if (fgets(line, sizeof line, stdin) == NULL)

@@ -1,37 +1,25 @@
-"""From samples to figures, and from figures to cells of a table."""
+"""Computes statistics from samples, and formats them as Markdown table cells."""
 
 from __future__ import annotations
 
 import math
 import statistics
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 Rounds = list[list[int]]
 
 
-@dataclass(frozen=True)
-class Panel:
-    """A number of each contender, to be drawn."""
-
-    about: str
-    values: dict[str, float]
-    tails: dict[str, float] = field(default_factory=dict)
-    most_first: bool = False
-    log: bool = True
-
-
 def percentile(samples: Sequence[int], percent: float) -> int:
-    """The nearest rank: always a value that was really measured."""
+    """Returns the nearest-rank percentile, which is always one of the samples."""
     ordered = sorted(samples)
     return ordered[max(0, math.ceil(len(ordered) * percent / 100) - 1)]
 
 
-def summary(rounds: Rounds, yardstick: Rounds | None) -> dict[str, Any]:
+def summary(rounds: Rounds, baseline: Rounds | None) -> dict[str, Any]:
     samples = [sample for round_ in rounds for sample in round_]
     times = [percentile(round_, 50) for round_ in rounds]
-    floor = [percentile(round_, 50) for round_ in yardstick] if yardstick else None
+    floor = [percentile(round_, 50) for round_ in baseline] if baseline else None
     return {
         "samples": len(samples),
         "p50_ns": percentile(samples, 50),
@@ -40,11 +28,11 @@ def summary(rounds: Rounds, yardstick: Rounds | None) -> dict[str, Any]:
     } | ratio(times, floor)
 
 
-def ratio(ours: Sequence[float], yardstick: Sequence[float] | None) -> dict[str, Any]:
-    """Round by round, so that a slow stretch of the machine divides out; then the middle one."""
-    if not yardstick:
+def ratio(ours: Sequence[float], baseline: Sequence[float] | None) -> dict[str, Any]:
+    """Returns the median of the per-round ratios, so that the machine's slow periods cancel."""
+    if not baseline:
         return {"ratio": None}
-    ratios = sorted(own / other for own, other in zip(ours, yardstick, strict=True))
+    ratios = sorted(own / other for own, other in zip(ours, baseline, strict=True))
     return {
         "ratio": round(statistics.median(ratios), 3),
         "ratio_range": [round(ratios[0], 3), round(ratios[-1], 3)],
@@ -55,8 +43,8 @@ def row(*cells: str) -> str:
     return "| " + " | ".join(cells) + " |"
 
 
-def head(*cells: str) -> list[str]:
-    """The first column is a name, the others are numbers."""
+def table_header(*cells: str) -> list[str]:
+    """Returns a table's header: a column of names, then right-aligned columns of numbers."""
     return [row(*cells), row("---", *["---:"] * (len(cells) - 1))]
 
 

@@ -1,4 +1,4 @@
-"""What locks, waiters and connections take of the server's memory, and connections of its time."""
+"""Measures the server's memory per lock, waiter and connection, and its CPU per connection."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from harness.connection import Connection
 from harness.script_cases import HOLDER, Call, Scripts, acquire, channel, lock, release
 from harness.server import Server
-from harness.wire import Wire
 
 LENGTHS = (1, 10, 100, 1_000, 10_000)
-# The server gives back what a connection had for buffers some seconds after its last use.
+# The server frees a connection's buffers some seconds after their last use.
 SETTLE_S = 10.0
 IDLE_S = 5.0
 
@@ -21,24 +21,24 @@ class Footprint:
     held: float
     record: float
     waiter: dict[int, float]
-    """By the length of the queue, each waiter of a client of its own."""
+    """Bytes per waiter by queue length, where each waiter belongs to a different client."""
     connection: float
     used_connection: float
     subscription: float
     cron_us: float
-    """Processor time for each idle connection, per second."""
+    """CPU time per idle connection and second."""
 
 
 def footprint(server: Server, keys: int, connections: int) -> Footprint:
-    control = Wire(server.port)
+    control = Connection(server.port)
     scripts = Scripts(control)
 
     def grown(calls: Iterable[Call], than: int) -> int:
-        control.ask_all(scripts.words(call) for call in calls)
+        control.request_all(scripts.command(call) for call in calls)
         return server.memory_bytes() - than
 
     try:
-        server.empty()
+        server.flush_all()
         empty = server.memory_bytes()
         held = grown((acquire(lock(n), HOLDER, 0) for n in range(keys)), empty)
         record = grown((release(lock(n), HOLDER) for n in range(keys)), empty)
@@ -47,32 +47,32 @@ def footprint(server: Server, keys: int, connections: int) -> Footprint:
             if length > keys:
                 continue
             locks = keys // length
-            server.empty()
+            server.flush_all()
             before = grown((acquire(lock(n), HOLDER, 0) for n in range(locks)), 0)
-            # In mode P the next to join would remove a head that does not listen.
+            # Not mode P, in which a new waiter would remove a queue head that has no subscriber.
             waiting = (acquire(lock(n % locks), n, n, True, "-") for n in range(keys))
             waiter[length] = grown(waiting, before) / keys
-        server.empty()
+        server.flush_all()
         return Footprint(held / keys, record / keys, waiter, *_connections(server, connections))
     finally:
         control.close()
 
 
 def _connections(server: Server, count: int) -> tuple[float, float, float, float]:
-    """Idle, just used, subscribed; and µs per second."""
+    """Returns bytes per idle, recently used and subscribed connection, and CPU µs per second."""
     time.sleep(SETTLE_S)
     empty, quiet = server.memory_bytes(), _busy_s(server)
-    crowd = [Wire(server.port) for _ in range(count)]
+    crowd = [Connection(server.port) for _ in range(count)]
     try:
         for wire in crowd:
-            wire.ask("HELLO", "3")
+            wire.request("HELLO", "3")
         time.sleep(SETTLE_S)
         idle, busy = server.memory_bytes(), _busy_s(server)
         for wire in crowd:
-            wire.ask("PING")
+            wire.request("PING")
         used = server.memory_bytes()
         for number, wire in enumerate(crowd):
-            wire.ask("SUBSCRIBE", channel(number))
+            wire.request("SUBSCRIBE", channel(number))
         time.sleep(SETTLE_S)
         subscribed = server.memory_bytes()
     finally:
@@ -83,6 +83,6 @@ def _connections(server: Server, count: int) -> tuple[float, float, float, float
 
 
 def _busy_s(server: Server) -> float:
-    start = server.processor_s()
+    start = server.cpu_seconds()
     time.sleep(IDLE_S)
-    return server.processor_s() - start
+    return server.cpu_seconds() - start

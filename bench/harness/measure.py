@@ -1,4 +1,4 @@
-"""What all measures have in common: rounds of short turns, and a time for them."""
+"""The base class of all measures, which runs rounds of short turns within a time budget."""
 
 from __future__ import annotations
 
@@ -8,82 +8,83 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 
-from harness.child import Failed
-from harness.entrant import Entrant
-from harness.figures import Panel
+from harness.adapter_process import ContenderError
+from harness.participant import Participant
 
 Turn = TypeVar("Turn")
+# Everything that a run found: the content of results.json.
+Results = dict[str, Any]
 
 
 class RoundLimits(NamedTuple):
-    least: int
-    """Whatever time they take."""
-    most: int
+    minimum: int
+    """Run even if they exceed the time budget."""
+    maximum: int
 
 
 class Measure(ABC, Generic[Turn]):
-    """One measure: every turn's result is kept, so that ratios compare the same moments."""
+    """One benchmark. It keeps each turn's result, so that ratios compare turns of one round."""
 
     key: ClassVar[str]
-    """As it is called on the command line, such as ``m1``."""
+    """The name on the command line, such as ``m1``."""
     name: ClassVar[str]
     operation: ClassVar[str]
-    """What an adapter must offer."""
+    """The request that an adapter must support to take part."""
     minutes: ClassVar[float]
-    """About how much of a whole run it takes."""
-    least_rounds: ClassVar[int] = 5
-    """Whatever time they take, unless fewer are asked for."""
-    beside_server: ClassVar[bool] = False
-    """Whether the clients are on the server's core, or on one of their own."""
+    """The measure's weight when the run's time is divided."""
+    min_rounds: ClassVar[int] = 5
+    """Run even if they exceed the time budget, unless the command line asks for fewer."""
+    shares_server_core: ClassVar[bool] = False
+    """Whether the clients run on the server's core instead of their own."""
 
     def __init__(self) -> None:
         self.turns: dict[str, list[Turn]] = {}
-        self.about: dict[str, str] = {}
         self.failed: dict[str, str] = {}
         self.core = 0
-        """The clients'."""
+        """The core that the clients run on."""
 
     @abstractmethod
-    def turn(self, entrant: Entrant) -> Turn: ...
+    def turn(self, participant: Participant) -> Turn: ...
 
     @abstractmethod
     def figures(self) -> dict[str, dict[str, Any]]:
-        """By contender."""
+        """Returns the figures by contender."""
 
+    @staticmethod
     @abstractmethod
-    def panels(self, figures: dict[str, dict[str, Any]]) -> list[Panel]:
-        """What of them to draw, in one picture."""
+    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+        """Returns the Markdown lines of the measure's section, from saved results alone."""
 
-    @abstractmethod
-    def table(self, figures: dict[str, dict[str, Any]]) -> list[str]:
-        """The lines of markdown below the heading."""
-
-    def takes(self, entrant: Entrant) -> bool:
-        return entrant.can(self.operation)
+    def is_eligible(self, participant: Participant) -> bool:
+        return participant.supports(self.operation)
 
     def run(
-        self, entrants: Sequence[Entrant], rounds: RoundLimits, seconds: float, dice: random.Random
+        self,
+        participants: Sequence[Participant],
+        rounds: RoundLimits,
+        seconds: float,
+        rng: random.Random,
     ) -> None:
-        """Each takes a short turn per round, in a new order, so that noise hits all alike.
+        """Gives each contender a short turn per round, shuffled so that noise affects all alike.
 
-        Begins no round when the time is over, but for the least number of them.
+        Starts no new round after `seconds`, once the minimum number of rounds has run.
         """
-        order = [entrant for entrant in entrants if self.takes(entrant)]
+        order = [participant for participant in participants if self.is_eligible(participant)]
         end = time.monotonic() + seconds
-        least = min(rounds.least, self.least_rounds)
-        for number in range(rounds.most):
-            if number >= least and time.monotonic() >= end:
+        minimum = min(rounds.minimum, self.min_rounds)
+        for number in range(rounds.maximum):
+            if number >= minimum and time.monotonic() >= end:
                 break
-            dice.shuffle(order)
-            for entrant in order:
-                if entrant.name not in self.failed:
-                    self._take_turn(entrant)
+            rng.shuffle(order)
+            for participant in order:
+                if participant.name not in self.failed:
+                    self._take_turn(participant)
 
-    def _take_turn(self, entrant: Entrant) -> None:
+    def _take_turn(self, participant: Participant) -> None:
         try:
-            self.turns.setdefault(entrant.name, []).append(self.turn(entrant))
-        except Failed as failure:
-            self.failed[entrant.name] = str(failure)
+            self.turns.setdefault(participant.name, []).append(self.turn(participant))
+        except ContenderError as failure:
+            self.failed[participant.name] = str(failure)
             # A ratio needs all rounds.
-            del self.turns[entrant.name]
-            entrant.restart()
+            del self.turns[participant.name]
+            participant.restart()

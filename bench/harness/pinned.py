@@ -1,4 +1,4 @@
-"""Processes that run on one core and end with us."""
+"""Starts processes that are pinned to one core and exit with the runner."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO
 
 PR_SET_PDEATHSIG = 1
-# Asked at the start: the runner itself keeps off the measured core later.
+# Read at import, because the runner later restricts its own affinity.
 ALLOWED = frozenset(os.sched_getaffinity(0))
 
 
@@ -43,7 +43,7 @@ def start(
 
 
 def move(pid: int, cores: Collection[int]) -> None:
-    """All threads of a process that runs already; those that they start inherit it."""
+    """Pins all threads of a running process. New threads inherit the affinity."""
     for thread in Path(f"/proc/{pid}/task").iterdir():
         with suppress(ProcessLookupError):
             os.sched_setaffinity(int(thread.name), cores)

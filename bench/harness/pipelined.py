@@ -1,4 +1,4 @@
-"""What redis-benchmark makes of our acquire script: the most that the server can do."""
+"""Measures the server's peak rate for fencelock's acquire script, with redis-benchmark."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ import socket
 import subprocess
 
 from harness import scripts
-from harness.child import Failed
+from harness.adapter_process import ContenderError
 
-# Connections, and commands that each sends before it reads an answer.
+# The number of connections, and each connection's pipeline depth.
 SHAPES = [(50, 1), (50, 16), (1, 64)]
 
 
 def _load(port: int) -> str:
     text = scripts.source("acquire")
     with socket.create_connection(("127.0.0.1", port)) as connection:
-        head = b"*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n"
-        connection.sendall(head + b"$%d\r\n%s\r\n" % (len(text), text))
+        prefix = b"*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n"
+        connection.sendall(prefix + b"$%d\r\n%s\r\n" % (len(text), text))
         replies = connection.makefile("rb")
         sha = (replies.readline() and replies.readline()).decode().strip()
     if sha != hashlib.sha1(text).hexdigest():
-        raise Failed(f"SCRIPT LOAD: {sha}")
+        raise ContenderError(f"SCRIPT LOAD: {sha}")
     return sha
 
 
 def pipelined(port: int, core: int, calls: int) -> dict[str, float]:
-    """Script calls per second, each a grant of one of 100,000 locks for 1 ms, by shape."""
+    """Returns calls per second for each shape. A call grants one of 100,000 locks for 1 ms."""
     sha, figures = _load(port), {}
     locks = "__rand_int__"
     keys = [f"b:{locks}", f"{{b:{locks}}}:fl:f", f"{{b:{locks}}}:fl:q", f"{{b:{locks}}}:fl:w"]
@@ -46,7 +46,7 @@ def pipelined(port: int, core: int, calls: int) -> dict[str, float]:
         )
         found = re.findall(r"([0-9.]+) requests per second", done.stdout)
         if not found:
-            raise Failed(f"redis-benchmark: {done.stdout[-300:]}{done.stderr[-300:]}")
-        about = f"{connections} connections, {pipeline} in a pipeline each"
-        figures[about] = float(found[-1])
+            raise ContenderError(f"redis-benchmark: {done.stdout[-300:]}{done.stderr[-300:]}")
+        description = f"{connections} connections, {pipeline} in a pipeline each"
+        figures[description] = float(found[-1])
     return figures

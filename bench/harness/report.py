@@ -1,23 +1,37 @@
-"""What a run found: figures for programs, a table and pictures for people."""
+"""Saves a run's results, renders them as a page, and publishes them."""
 
 from __future__ import annotations
 
 import json
 import os
 import platform
-import shutil
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from harness import overview
 from harness.contenders import CONTENDERS, OUT, ROOT
-from harness.entrant import Entrant
-from harness.measure import Measure
-from harness.plot import draw
+from harness.measure import Measure, Results
+from harness.measures.contention import Contention
+from harness.measures.cycles import Cycles
+from harness.measures.handoff import HandOff
+from harness.measures.pair import Pair
+from harness.measures.renewal import Renewal
+from harness.measures.scope import Scope, ScopeOnOtherCore
+from harness.measures.throughput import Throughput
+from harness.measures.waiters import ManyWaiters
 
-PUBLISHED = ROOT / "docs/bench"
+MEASURE_TYPES: list[type[Measure[Any]]] = [
+    Pair, HandOff, Contention, Throughput, ManyWaiters, Renewal, Cycles, Scope, ScopeOnOtherCore,
+]  # fmt: skip
+METHOD = (
+    "Contenders take short turns in a shuffled order, against one private server without "
+    "persistence. A ratio compares a contender with a baseline in C: it is the median of the "
+    "rounds' ratios, with their range in brackets. [The contenders](#contenders) are listed at the "
+    "end, and [the method](../README.md) describes each measure."
+)
 
 
 def environment(server_version: str, server_core: int) -> dict[str, Any]:
@@ -37,65 +51,60 @@ def environment(server_version: str, server_core: int) -> dict[str, Any]:
     }
 
 
-def write(
-    measures: Sequence[Measure[Any]],
-    entrants: Iterable[Entrant],
-    run: dict[str, Any],
-    publish: bool,
-) -> str:
-    """Write everything to bench/out, and with ``publish`` to docs/bench too. The table."""
-    contenders = {entrant.name: entrant.contender for entrant in entrants}
-    order = list(contenders)
-    pictures = []
-    run["measures"] = {}
+def save(measures: Sequence[Measure[Any]], results: Results) -> None:
+    """Adds the measures' figures to `results`, and writes it to bench/out as JSON and Markdown."""
+    results["measures"] = {}
     for measure in measures:
         figures = measure.figures()
-        run["measures"][measure.key] = {
-            name: {"about": contenders[name].about, "kind": contenders[name].kind} | figures[name]
-            for name in sorted(figures, key=order.index)
+        results["measures"][measure.key] = {
+            c.name: figures[c.name] for c in CONTENDERS if c.name in figures
         }
-        if figures:
-            kinds = {name: contenders[name].kind for name in figures}
-            pictures.append(OUT / f"{measure.key}.png")
-            title = f"{measure.key.upper()}: {measure.name}"
-            draw(title, measure.panels(figures), kinds, pictures[-1])
-    (OUT / "results.json").write_text(json.dumps(run, indent=2, ensure_ascii=False) + "\n")
-    (OUT / "results.md").write_text(table := markdown(measures, run))
-    if publish:
-        PUBLISHED.mkdir(exist_ok=True)
-        for file in (*pictures, OUT / "results.md"):
-            shutil.copy(file, PUBLISHED / file.name)
-    return table
+    results["client_cores"] = {measure.key: measure.core for measure in measures}
+    (OUT / "results.json").write_text(json.dumps(results, indent=2) + "\n")
+    (OUT / "results.md").write_text(render(results), encoding="utf-8")
 
 
-def markdown(measures: Sequence[Measure[Any]], run: dict[str, Any]) -> str:
-    env = run["environment"]
-    about = f"""\
-{env["at"]}, commit {env["commit"]}, {env["cpu"]}, Redis {env["redis"]} on core
-{env["core_of_server"]} of {env["cores"]} (from 0);
-load {env["load_before"][0]} before and {env["load_after"][0]} after.
-A ratio is the median of each round's median over the yardstick's of the same round (in brackets
-the extremes). [What is measured, and how to measure it again](../../bench/README.md)."""
-    lines = ["# fencelock's figures", "", about.replace("\n", " ")]
-    for measure in measures:
-        figures = run["measures"][measure.key]
-        if figures:
-            title = f"{measure.key.upper()}: {measure.name}"
-            lines += ["", f"## {title}", "", f"![{title}]({measure.key}.png)", ""]
-            together = measure.core == env["core_of_server"]
-            where = "the server's core" if together else f"core {measure.core}"
-            lines += [f"All clients on {where}.", ""]
-            lines += measure.table(figures)
-    if failed := run["failed"]:
+def publish(results: Results) -> None:
+    """Writes the results page, its chart, and the overview in docs/performance.md."""
+    # Imported here, so that only publishing needs matplotlib.
+    from harness import chart
+
+    page = render(results, with_chart=True)
+    performance_page = overview.updated_performance_page(page)
+    chart.draw(page, overview.RESULTS_PAGE.with_name("chart.png"))
+    overview.RESULTS_PAGE.write_text(page, encoding="utf-8")
+    overview.PERFORMANCE_PAGE.write_text(performance_page, encoding="utf-8")
+
+
+def render(results: Results, with_chart: bool = False) -> str:
+    """Returns the results page in Markdown."""
+    env = results["environment"]
+    setup = (
+        f"Measured on {env['at'][:10]} at commit {env['commit']}, on {env['cores']} cores "
+        f"({env['cpu']}) with Redis {env['redis']} on the same machine."
+    )
+    if results["settings"]["quick"]:
+        setup += " This was a `--quick` run, so the figures are rough."
+    load = f"The load average was {env['load_before'][0]} before and {env['load_after'][0]} after."
+    lines = ["# Benchmark results", "", setup, "", f"{METHOD} {load}"]
+    if with_chart:
+        lines += ["", f"![{overview.CHART_DESCRIPTION}](chart.png)"]
+    for measure in MEASURE_TYPES:
+        if figures := results["measures"].get(measure.key):
+            core = results["client_cores"][measure.key]
+            where = "the server's core" if core == env["core_of_server"] else "a separate core"
+            lines += ["", f"## {measure.key.upper()}: {measure.name}", ""]
+            lines += [f"All clients on {where}.", "", *measure.table(figures, results)]
+    if failed := results["failed"]:
         lines += ["", "## Not measured", ""]
-        lines += [f"- {name}: {_short(reason)}" for name, reason in failed.items()]
-    lines += ["", "## Who is who", ""]
-    measured = {name for figures in run["measures"].values() for name in figures}
-    lines += [f"- `{c.name}`: {c.about}" for c in CONTENDERS if c.name in measured]
+        lines += [f"- {name}: {_shorten(reason)}" for name, reason in failed.items()]
+    lines += ["", "## Contenders", ""]
+    measured = {name for figures in results["measures"].values() for name in figures}
+    lines += [f"- `{c.name}`: {c.description}" for c in CONTENDERS if c.name in measured]
     return "\n".join(lines) + "\n"
 
 
-def _short(reason: str) -> str:
-    """The whole of it is in results.json."""
+def _shorten(reason: str) -> str:
+    """Returns the first and last line of a failure. results.json has the whole text."""
     lines = [line.strip() for line in reason.splitlines()]
     return lines[0] if len(lines) == 1 else f"{lines[0]} … {lines[-1]}"

@@ -1,4 +1,4 @@
-"""The formulas of docs/bench/costs.md, and the costs that they are made of."""
+"""The formulas for sizing a server, and the measured costs that they use."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-from harness.script_cases import EXTEND, HANDED, POLL_LINE
+from harness.script_cases import EXTEND, HANDED_OVER, POLL_LONG_QUEUE
 
 # Renewals come each third of the TTL, heartbeats each third of the window or up to 10 % sooner.
-SHARE = 3
-JITTER = 0.95
-# Until Redis 7.0 gives back the buffer of a connection that is not used: at its first look, one a
-# second, that finds it idle for more than two whole seconds.
+RENEWALS_PER_TTL = 3
+HEARTBEAT_JITTER = 0.95
+# Redis 7.0 checks once a second, and frees the buffer of a connection that has been idle for more
+# than two whole seconds.
 BUFFER_S = 3.0
 
 
 @dataclass(frozen=True)
 class Range:
-    """Between a server that always has work and one that wakes up for each call."""
+    """A cost's range: `low` on a saturated server, `high` on one that wakes up for each call."""
 
     low: float
     high: float
@@ -48,7 +48,7 @@ class Costs:
         return cls(call, figures["memory"])
 
     def waiter(self, queue: float) -> float:
-        """By the nearest length that was measured."""
+        """Returns the bytes per waiter, for the measured queue length nearest to `queue`."""
         lengths = {int(length): size for length, size in self.memory["waiter"].items()}
         return float(lengths[min(lengths, key=lambda length: abs(length - queue))])
 
@@ -57,7 +57,7 @@ class Costs:
 class Load:
     clients: int
     active: int
-    """Use locks from one event loop or thread; the others have only connected."""
+    """Clients that use locks from one event loop or thread. The others have only connected."""
     ttl_s: float
 
     @property
@@ -71,11 +71,11 @@ class Load:
         return self.clients
 
     def renewals_per_s(self, leases: int) -> float:
-        return leases * SHARE / self.ttl_s
+        return leases * RENEWALS_PER_TTL / self.ttl_s
 
     def heartbeats_per_s(self, waiting: int) -> float:
-        """`waiting`: clients and locks, however many tasks of a client wait for one."""
-        return waiting * SHARE / self.window_s / JITTER
+        """`waiting` counts (client, lock) pairs: the tasks of a client share one heartbeat."""
+        return waiting * RENEWALS_PER_TTL / self.window_s / HEARTBEAT_JITTER
 
     def connected_bytes(self, costs: Costs) -> float:
         each = float(costs.memory["connection"])
@@ -83,19 +83,19 @@ class Load:
         return self.connections() * each + self.subscriptions() * listening
 
     def buffers_bytes(self, costs: Costs, per_s: float) -> float:
-        """What connections in use have on top; `per_s` uses of `active` connections."""
+        """Returns the extra buffer memory if the active connections get `per_s` calls a second."""
         each = float(costs.memory["used_connection"]) - float(costs.memory["connection"])
         return min(float(self.active), per_s * BUFFER_S) * each
 
-    def renewing(self, costs: Costs, leases: int) -> Range:
-        """Of the server's core."""
+    def renewal_cost(self, costs: Costs, leases: int) -> Range:
+        """Returns the share of the server's core that renewing these leases takes."""
         cron = self.connections() * costs.memory["cron_us"] / 1e6
         return costs.call[EXTEND].times(self.renewals_per_s(leases)).plus(cron)
 
-    def waiting(self, costs: Costs, waiting: int) -> Range:
+    def waiting_cost(self, costs: Costs, waiting: int) -> Range:
         cron = self.connections() * costs.memory["cron_us"] / 1e6
-        return costs.call[POLL_LINE].times(self.heartbeats_per_s(waiting)).plus(cron)
+        return costs.call[POLL_LONG_QUEUE].times(self.heartbeats_per_s(waiting)).plus(cron)
 
-    def handing_on(self, costs: Costs) -> Range:
-        """Of the server's core, per hand-off."""
-        return costs.call[HANDED]
+    def handoff_cost(self, costs: Costs) -> Range:
+        """Returns the server's CPU seconds per hand-off."""
+        return costs.call[HANDED_OVER]

@@ -1,4 +1,4 @@
-"""What each script can meet: the calls that make it so, and the calls whose cost is asked for."""
+"""The cases in which each Lua script is timed: the calls that set one up, and the timed calls."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from harness import scripts
-from harness.wire import Wire, Word
+from harness.connection import Connection, Word
 
-# Longer than a batch takes, on however busy a machine.
+# Longer than a batch takes, even on a busy machine.
 TTL_MS = 600_000
 WINDOW_MS = "30000"
 NAMES = ("acquire", "release", "poll", "extend", "cancel", "inspect")
-# Seven strings as acquire sends them; what is left is what any script call costs.
-NOTHING = b"return 1"
+# An empty script. With acquire's seven arguments, it shows the fixed cost of a script call.
+EMPTY_SCRIPT = b"return 1"
 
 Call = tuple[str, str, tuple[str, ...]]
 """A script, a lock, and the arguments."""
@@ -39,29 +39,36 @@ HOLDER = 9_999_999_999
 
 
 def acquire(
-    name: str, who: int, of: int, wait: bool = False, mode: str = "P", ttl_ms: int = TTL_MS
+    name: str,
+    owner_id: int,
+    client_id: int,
+    wait: bool = False,
+    mode: str = "P",
+    ttl_ms: int = TTL_MS,
 ) -> Call:
-    place = f"{client(of)} {mode} {WINDOW_MS} 0" if wait else ""
-    return "acquire", name, (token(who), str(ttl_ms), place)
+    place = f"{client(client_id)} {mode} {WINDOW_MS} 0" if wait else ""
+    return "acquire", name, (token(owner_id), str(ttl_ms), place)
 
 
-def release(name: str, who: int) -> Call:
-    return "release", name, (token(who),)
+def release(name: str, owner_id: int) -> Call:
+    return "release", name, (token(owner_id),)
 
 
-def poll(name: str, of: int, waiters: Sequence[int]) -> Call:
-    each = [word for who in waiters for word in (token(who), str(TTL_MS))]
-    return "poll", name, (client(of), WINDOW_MS, *each)
+def poll(name: str, client_id: int, waiters: Sequence[int]) -> Call:
+    each = [word for owner_id in waiters for word in (token(owner_id), str(TTL_MS))]
+    return "poll", name, (client(client_id), WINDOW_MS, *each)
 
 
 class Scripts:
-    """The scripts as one server knows them."""
+    """Loads the scripts into a server, and builds the commands that call them."""
 
-    def __init__(self, wire: Wire) -> None:
-        self._hashes = {name: wire.ask("SCRIPT", "LOAD", scripts.source(name)) for name in NAMES}
-        self._hashes["nothing"] = wire.ask("SCRIPT", "LOAD", NOTHING)
+    def __init__(self, wire: Connection) -> None:
+        self._hashes = {
+            name: wire.request("SCRIPT", "LOAD", scripts.source(name)) for name in NAMES
+        }
+        self._hashes["nothing"] = wire.request("SCRIPT", "LOAD", EMPTY_SCRIPT)
 
-    def words(self, call: Call) -> list[Word]:
+    def command(self, call: Call) -> list[Word]:
         script, name, arguments = call
         keys = [name, *(f"{{{name}}}:fl:{side}" for side in "fqw")]
         if script == "extend":
@@ -74,41 +81,41 @@ class Case:
     name: str
     before: Callable[[int], list[Call]]
     timed: Callable[[int], list[Call]]
-    answers: Callable[[object], bool]
+    is_expected: Callable[[object], bool]
 
 
 def _held(count: int) -> list[Call]:
     return [acquire(lock(n), HOLDER, 0) for n in range(count)]
 
 
-def _known(count: int) -> list[Call]:
-    """Locks that were held before, as most are."""
+def _previously_held(count: int) -> list[Call]:
+    """Returns calls that acquire and release each lock, since most locks have been held before."""
     return [call for n in range(count) for call in (acquire(lock(n), n, n), release(lock(n), n))]
 
 
-def _one_waits(count: int) -> list[Call]:
-    """Each lock is held, and another client waits for it."""
+def _held_with_one_waiter(count: int) -> list[Call]:
+    """Returns calls after which each lock is held, and has one waiter."""
     return _held(count) + [acquire(lock(n), n, n, wait=True) for n in range(count)]
 
 
-def _line(length: int) -> list[Call]:
-    """The first lock is held, and so many clients wait for it."""
+def _held_with_queue(length: int) -> list[Call]:
+    """Returns calls after which the first lock is held, and has `length` waiters."""
     return [*_held(1), *(acquire(lock(0), n, n, wait=True) for n in range(length))]
 
 
-def _hundred_of_one(_count: int) -> list[Call]:
+def _hundred_waiters_of_one_client(_count: int) -> list[Call]:
     return [*_held(1), *(acquire(lock(0), n, 0, wait=True) for n in range(100))]
 
 
-def _begins(word: str) -> Callable[[object], bool]:
+def _starts_with(word: str) -> Callable[[object], bool]:
     return lambda answer: isinstance(answer, list) and answer[0] == word
 
 
-def _is(number: int) -> Callable[[object], bool]:
+def _equals(number: int) -> Callable[[object], bool]:
     return lambda answer: answer == number
 
 
-def _waits(states: int) -> Callable[[object], bool]:
+def _all_queued(states: int) -> Callable[[object], bool]:
     def check(answer: object) -> bool:
         return (
             isinstance(answer, list)
@@ -119,10 +126,10 @@ def _waits(states: int) -> Callable[[object], bool]:
     return check
 
 
-FREE, BUSY, FREED, HANDED, EXTEND = (
+FREE, BUSY, FREED, HANDED_OVER, EXTEND = (
     "acquire, free", "acquire, taken", "release, nobody waits", "release, handed on", "extend",
 )  # fmt: skip
-JOIN, JOIN_LINE, POLL, POLL_LINE, POLL_MANY = (
+JOIN, JOIN_LONG_QUEUE, POLL, POLL_LONG_QUEUE, POLL_MANY = (
     "acquire, first in the queue", "acquire, behind 99 or more", "poll, the only waiter",
     "poll, in a queue of 200", "poll for 100 waiters",
 )  # fmt: skip
@@ -133,47 +140,58 @@ CASES = [
         FIXED,
         lambda count: [],
         lambda count: [("nothing", call[1], call[2]) for call in _held(count)],
-        _is(1),
+        _equals(1),
     ),
-    Case(FREE, _known, _held, lambda answer: isinstance(answer, str)),
+    Case(FREE, _previously_held, _held, lambda answer: isinstance(answer, str)),
     Case(
-        BUSY, _held, lambda count: [acquire(lock(n), n, n) for n in range(count)], _begins("busy")
+        BUSY,
+        _held,
+        lambda count: [acquire(lock(n), n, n) for n in range(count)],
+        _starts_with("busy"),
     ),
-    Case(JOIN, _held, lambda count: _one_waits(count)[count:], _begins("queued")),
+    Case(JOIN, _held, lambda count: _held_with_one_waiter(count)[count:], _starts_with("queued")),
     Case(
-        JOIN_LINE,
-        lambda count: _line(99),
+        JOIN_LONG_QUEUE,
+        lambda count: _held_with_queue(99),
         lambda count: [acquire(lock(0), 99 + n, n, wait=True) for n in range(count)],
-        _begins("queued"),
+        _starts_with("queued"),
     ),
-    Case(FREED, _held, lambda count: [release(lock(n), HOLDER) for n in range(count)], _is(1)),
+    Case(FREED, _held, lambda count: [release(lock(n), HOLDER) for n in range(count)], _equals(1)),
     Case(
-        HANDED, _one_waits, lambda count: [release(lock(n), HOLDER) for n in range(count)], _is(2)
+        HANDED_OVER,
+        _held_with_one_waiter,
+        lambda count: [release(lock(n), HOLDER) for n in range(count)],
+        _equals(2),
     ),
-    Case(POLL, _one_waits, lambda count: [poll(lock(n), n, [n]) for n in range(count)], _waits(1)),
     Case(
-        POLL_LINE,
-        lambda count: _line(200),
+        POLL,
+        _held_with_one_waiter,
+        lambda count: [poll(lock(n), n, [n]) for n in range(count)],
+        _all_queued(1),
+    ),
+    Case(
+        POLL_LONG_QUEUE,
+        lambda count: _held_with_queue(200),
         lambda count: [poll(lock(0), n % 200, [n % 200]) for n in range(count)],
-        _waits(1),
+        _all_queued(1),
     ),
     Case(
         POLL_MANY,
-        _hundred_of_one,
+        _hundred_waiters_of_one_client,
         lambda count: [poll(lock(0), 0, range(100)) for _ in range(count)],
-        _waits(100),
+        _all_queued(100),
     ),
     Case(
         EXTEND,
         _held,
         lambda count: [("extend", lock(n), (token(HOLDER), str(TTL_MS))) for n in range(count)],
-        _is(1),
+        _equals(1),
     ),
     Case(
         CANCEL,
-        _one_waits,
+        _held_with_one_waiter,
         lambda count: [("cancel", lock(n), (token(n),)) for n in range(count)],
-        _is(1),
+        _equals(1),
     ),
     Case(
         INSPECT,

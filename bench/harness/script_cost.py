@@ -1,34 +1,34 @@
-"""How much of the server's processor each script takes."""
+"""Measures the server's CPU time for each script."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from harness.connection import Connection, encode_command
 from harness.script_cases import CASES, Case, Scripts, channel
 from harness.server import Server
-from harness.wire import Wire, packed
 
 
 @dataclass(frozen=True)
 class Cost:
     case: str
     pipelined_us: float
-    """Many calls by one connection: the script and its command alone."""
+    """Calls pipelined on one connection: the cost of the script alone."""
     own_us: float
-    """Each call by a connection of its own, all at once: reading and writing, too."""
+    """Concurrent calls on separate connections: includes socket reads and writes."""
     alone_us: float
-    """One call after the other: waking up for it, too."""
+    """Sequential calls: also includes the server's wake-up."""
 
 
 def script_costs(server: Server, calls: int, rounds: int) -> list[Cost]:
-    control = Wire(server.port)
+    control = Connection(server.port)
     scripts = Scripts(control)
-    crowd = [Wire(server.port) for _ in range(calls)]
-    # Each waiting client is told on a connection of its own.
-    listeners = [Wire(server.port) for _ in range(calls)]
+    crowd = [Connection(server.port) for _ in range(calls)]
+    # Each waiting client is notified on a separate connection.
+    listeners = [Connection(server.port) for _ in range(calls)]
     for number, listener in enumerate(listeners):
-        listener.ask("SUBSCRIBE", channel(number))
+        listener.request("SUBSCRIBE", channel(number))
     try:
         return [_cost(server, control, scripts, crowd, case, rounds) for case in CASES]
     finally:
@@ -37,18 +37,23 @@ def script_costs(server: Server, calls: int, rounds: int) -> list[Cost]:
 
 
 def _cost(
-    server: Server, control: Wire, scripts: Scripts, crowd: list[Wire], case: Case, rounds: int
+    server: Server,
+    control: Connection,
+    scripts: Scripts,
+    crowd: list[Connection],
+    case: Case,
+    rounds: int,
 ) -> Cost:
-    before = [scripts.words(call) for call in case.before(len(crowd))]
-    timed = [packed(scripts.words(call)) for call in case.timed(len(crowd))]
+    before = [scripts.command(call) for call in case.before(len(crowd))]
+    timed = [encode_command(scripts.command(call)) for call in case.timed(len(crowd))]
 
     def busy_s(run: Callable[[], list[object]]) -> float:
-        server.empty()
-        control.ask_all(before)
-        start = server.processor_s()
-        answers = run()
-        used = server.processor_s() - start
-        if wrong := [answer for answer in answers if not case.answers(answer)]:
+        server.flush_all()
+        control.request_all(before)
+        start = server.cpu_seconds()
+        replies = run()
+        used = server.cpu_seconds() - start
+        if wrong := [answer for answer in replies if not case.is_expected(answer)]:
             raise RuntimeError(f"{case.name}: {wrong[0]!r}")
         return used
 
@@ -63,11 +68,11 @@ def _cost(
         return [wire.reply() for wire in crowd]
 
     def alone() -> list[object]:
-        answers = []
+        replies = []
         for wire, call in zip(crowd, timed, strict=True):
             wire.socket.sendall(call)
-            answers.append(wire.reply())
-        return answers
+            replies.append(wire.reply())
+        return replies
 
     least = [min(busy_s(run) for _ in range(rounds)) for run in (list, pipelined, own, alone)]
     return Cost(case.name, *((used - least[0]) * 1e6 / len(timed) for used in least[1:]))

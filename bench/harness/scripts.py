@@ -1,10 +1,10 @@
-"""Our scripts as the core sends them: with the shared parts put in."""
+"""Assembles the Lua scripts as the core does, with their shared parts inserted."""
 
 from __future__ import annotations
 
 from harness.contenders import ROOT
 
-LUA = ROOT / "core/src/backend/redis/lua"
+LUA = ROOT / "core/src/protocol/redis/lua"
 
 
 def source(name: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Sections under a lock, as the adapters tell of them, and what they say about the lock."""
+"""Parses the critical sections that adapters report, and checks them for overlap and fairness."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def parse(words: Sequence[str]) -> list[Section]:
 
 
 def overlaps(sections: Iterable[Section]) -> int:
-    """How many began before an earlier one had ended: each is a violation of exclusion."""
+    """Counts sections that began before an earlier one had ended, which violates exclusion."""
     count, ended = 0, 0
     for section in sorted(sections):
         count += section.acquired < ended

@@ -1,4 +1,4 @@
-"""A private redis-server on one core, without persistence, and what it counts."""
+"""A private redis-server on one core, without persistence, and access to its counters."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,12 +15,12 @@ from pathlib import Path
 from harness import pinned
 
 START_LIMIT_S = 10.0
-REQUESTS_OF_A_LOOK = 2
+REQUESTS_PER_READING = 2
 
 
 @dataclass(frozen=True)
 class Counts:
-    """What the server did between two looks."""
+    """The server's request and command counters, or the difference between two readings."""
 
     requests: int
     calls: dict[str, int]
@@ -29,12 +29,12 @@ class Counts:
         calls = {name: n - earlier.calls.get(name, 0) for name, n in self.calls.items()}
         del calls["info"]
         return Counts(
-            self.requests - earlier.requests - REQUESTS_OF_A_LOOK,
+            self.requests - earlier.requests - REQUESTS_PER_READING,
             {name: n for name, n in calls.items() if n > 0},
         )
 
     def scripts(self) -> int:
-        """Script calls, without what the scripts called in their turn."""
+        """Returns the number of script calls, without the commands that the scripts ran."""
         return sum(self.calls.get(name, 0) for name in ("eval", "evalsha", "fcall"))
 
 
@@ -55,7 +55,7 @@ class Server:
             raise
         self._replies = self._socket.makefile("rb")
         self.kind, self.version = "Redis", self._field("server", "redis_version")
-        # Valkey says so, and calls itself the Redis that it can stand in for.
+        # Valkey reports a compatible `redis_version`, and its own version in `valkey_version`.
         if "\nvalkey_version:" in self._info("server"):
             self.kind, self.version = "Valkey", self._field("server", "valkey_version")
 
@@ -74,43 +74,54 @@ class Server:
             name, _, fields = line.removeprefix("cmdstat_").partition(":calls=")
             if fields:
                 calls[name] = int(fields.partition(",")[0])
-        # For one thing at a time a read is a request: unlike the count of commands, this one
-        # leaves out what scripts call.
+        # Without pipelining, one read is one request. Unlike the count of commands, this count
+        # excludes the commands that scripts run.
         return Counts(int(self._field("stats", "total_reads_processed")), calls)
 
-    def processor_s(self) -> float:
-        """Processor time that the server has used."""
+    def cpu_seconds(self) -> float:
+        """Returns the CPU time that the server has used."""
         return sum(float(self._field("cpu", f"used_cpu_{kind}")) for kind in ("sys", "user"))
 
     def connections(self) -> int:
         return int(self._field("clients", "connected_clients"))
 
     def subscriptions(self) -> int:
-        """Channels that are listened to."""
+        """Returns the number of channels that have a subscriber."""
         return int(self._field("stats", "pubsub_channels"))
 
     def memory_bytes(self) -> int:
         return int(self._field("memory", "used_memory"))
+
+    def connection_bytes(self) -> dict[str, int]:
+        """Returns the memory of each open connection, by the connection's id."""
+        lines = self._request_text("CLIENT LIST").split("\n")
+        clients = [dict(word.split("=", 1) for word in line.split()) for line in lines]
+        return {client["id"]: int(client["tot-mem"]) for client in clients if client}
+
+    def memory_bytes_without(self, connection_ids: Collection[str]) -> int:
+        """Returns the used memory, less that of those of these connections that are still open."""
+        sizes = self.connection_bytes()
+        return self.memory_bytes() - sum(sizes.get(id_, 0) for id_ in connection_ids)
 
     def descriptors(self) -> int:
         return len(list(Path(f"/proc/{self._process.pid}/fd").iterdir()))
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """What is sent meanwhile is all there when it goes on, as under full load."""
+        """Suspends the server, so that requests pile up in its sockets as under full load."""
         self._process.send_signal(signal.SIGSTOP)
         try:
             yield
         finally:
             self._process.send_signal(signal.SIGCONT)
 
-    def empty(self) -> None:
+    def flush_all(self) -> None:
         self._socket.sendall(b"FLUSHALL SYNC\r\n")
         self._replies.readline()
 
     def _connect(self, log: Path) -> socket.socket:
-        give_up = time.monotonic() + START_LIMIT_S
-        while time.monotonic() < give_up and self._process.poll() is None:
+        deadline = time.monotonic() + START_LIMIT_S
+        while time.monotonic() < deadline and self._process.poll() is None:
             try:
                 return socket.create_connection(("127.0.0.1", self.port), timeout=START_LIMIT_S)
             except ConnectionRefusedError:
@@ -125,8 +136,11 @@ class Server:
         raise RuntimeError(f"INFO {section} of this server has no {field}")
 
     def _info(self, section: str) -> str:
-        self._socket.sendall(f"INFO {section}\r\n".encode())
+        return self._request_text(f"INFO {section}")
+
+    def _request_text(self, command: str) -> str:
+        self._socket.sendall(f"{command}\r\n".encode())
         header = self._replies.readline()
         if not header.startswith(b"$"):
-            raise RuntimeError(f"INFO {section}: {header!r}")
+            raise RuntimeError(f"{command}: {header!r}")
         return self._replies.read(int(header[1:]) + 2).decode()

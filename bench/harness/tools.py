@@ -1,4 +1,4 @@
-"""Toolchains that setup does not install, and whether this machine has them."""
+"""Detects the toolchains that `make setup` does not install."""
 
 from __future__ import annotations
 
@@ -14,39 +14,40 @@ Version = tuple[int, ...]
 @dataclass(frozen=True)
 class Tool:
     program: str
-    tell: tuple[str, ...] = ()
-    """The arguments to ask it for its version with."""
-    least: Version = ()
+    version_args: tuple[str, ...] = ()
+    """The arguments that make the program print its version."""
+    min_version: Version = ()
 
-    def lack(self) -> str | None:
-        """Why this machine cannot build with it."""
+    def unavailable_reason(self) -> str | None:
+        """Returns why this machine can't build with the tool, or None if it can."""
         if shutil.which(self.program) is None:
             return f"{self.program} is not installed"
         found = self._version()
-        if found < self.least:
-            return f"{self.program} {dotted(self.least)} is not installed, only {dotted(found)}"
+        if found < self.min_version:
+            required, installed = format_version(self.min_version), format_version(found)
+            return f"{self.program} {required} is not installed, only {installed}"
         return None
 
     def _version(self) -> Version:
-        if not self.tell:
+        if not self.version_args:
             return ()
-        # Outside of any project: Go would read go.mod, and fetch what it asks for.
-        told = subprocess.run(
-            [self.program, *self.tell],
+        # Run outside any project: Go would read go.mod, and download the toolchain that it names.
+        result = subprocess.run(
+            [self.program, *self.version_args],
             cwd="/",
             env=os.environ | {"GOTOOLCHAIN": "local"},
             capture_output=True,
             text=True,
             check=False,
         )
-        return parse(told.stdout)
+        return parse(result.stdout)
 
 
 def parse(text: str) -> Version:
-    """The first version in it; none is older than all."""
+    """Returns the first version in `text`, or (), which sorts before every version."""
     found = re.search(r"\d+(\.\d+)*", text)
     return tuple(map(int, found[0].split("."))) if found else ()
 
 
-def dotted(version: Version) -> str:
+def format_version(version: Version) -> str:
     return ".".join(map(str, version)) or "an older one"

@@ -4,9 +4,9 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let target = std::env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
     if target == "linux" {
-        // Its number is that of `fencelock_abi_version`.
+        // The soname's number is that of `fencelock_abi_version`.
         println!("cargo::rustc-cdylib-link-arg=-Wl,-soname,libfencelock.so.0");
-        // A library whose threads run can't be unloaded.
+        // The library must not be unloaded while its threads run.
         println!("cargo::rustc-cdylib-link-arg=-Wl,-z,nodelete");
     } else if target == "macos" {
         // Programs would otherwise look for it in the folder in which it was built.

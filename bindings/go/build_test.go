@@ -66,7 +66,7 @@ func TestARefusedBackendSaysHowToGetTheLibrary(t *testing.T) {
 	if engine.Native != nil {
 		advice = "unset " + moduleVariable
 	}
-	for _, url := range []string{"file:locks", "postgres://127.0.0.1:1/shop", "zookeeper://127.0.0.1:1"} {
+	for _, url := range []string{"file:locks", "postgres://app@127.0.0.1:" + testredis.FreePort(t) + "/shop?sslrootcert=ca.pem&sslcrl=revoked.pem"} {
 		for want, option := range map[string]ClientOption{advice: Lazy(), "leave TLSConfig out": TLSConfig(&tls.Config{})} {
 			_, err := Connect(t.Context(), url, option)
 			expect(t, err, ErrUnsupported)

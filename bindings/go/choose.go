@@ -8,14 +8,14 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/wasm"
 )
 
-// moduleVariable is the environment variable that chooses what runs the clients, for tests.
+// moduleVariable is the environment variable by which tests force an engine: "native" or "wasm".
 const moduleVariable = "FENCELOCK_MODULE"
 
 // buildAdvice says how a program gets the C library. Without the tag, a build succeeds even if it finds no library.
 const buildAdvice = "install the C library (`make install` in a clone of fencelock), and build with cgo and " +
 	"`-tags fencelock_native`; if its PREFIX is not /usr/local, set PKG_CONFIG_PATH to PREFIX/lib/pkgconfig"
 
-// engines are all that this program has, the native one first.
+// engines returns the engines that are linked into this program, the native one first.
 func engines() []engine.Engine {
 	if engine.Native == nil {
 		return []engine.Engine{wasm.Engine}
@@ -23,27 +23,27 @@ func engines() []engine.Engine {
 	return []engine.Engine{engine.Native, wasm.Engine}
 }
 
-// choose gives what runs a new client, and its name.
-func choose(options *engine.ClientOptions) (engine.Engine, string, error) {
+// chooseEngine returns the engine for a new client, and the engine's name.
+func chooseEngine(options *engine.ClientOptions) (engine.Engine, string, error) {
 	switch wanted := os.Getenv(moduleVariable); {
 	case wanted == "wasm", wanted == "" && (engine.Native == nil || options.TLSConfig != nil):
 		return wasm.Engine, "wasm", nil
 	case wanted == "native" && options.TLSConfig != nil:
-		return nil, "", invalid(moduleVariable + " is native, but the C library can't use a tls.Config; " +
+		return nil, "", invalidArgument(moduleVariable + " is native, but the C library can't use a tls.Config; " +
 			"leave the variable out, or pass TLSCA and TLSCert")
 	case wanted == "", wanted == "native" && engine.Native != nil:
 		return engine.Native, "native", nil
 	case wanted == "native":
-		return nil, "", invalid(moduleVariable + " is native, but this program was built without the C library; " + buildAdvice)
+		return nil, "", invalidArgument(moduleVariable + " is native, but this program was built without the C library; " + buildAdvice)
 	default:
-		return nil, "", invalid(moduleVariable + " is neither native nor wasm; set one of them, or leave it out")
+		return nil, "", invalidArgument(moduleVariable + " is neither native nor wasm; set one of them, or leave it out")
 	}
 }
 
-// adviseNative adds to the WebAssembly module's refusal of a URL how this client gets the C library.
+// adviseNative extends the error for a URL that needs the C library with advice on how to get that library.
 func adviseNative(err error, options *engine.ClientOptions) error {
-	var refusal *engine.Failure
-	if !errors.As(err, &refusal) || !refusal.NeedsNative {
+	var failure *engine.Failure
+	if !errors.As(err, &failure) || !failure.NeedsNative {
 		return err
 	}
 	advice := buildAdvice
@@ -53,6 +53,6 @@ func adviseNative(err error, options *engine.ClientOptions) error {
 	case engine.Native != nil:
 		advice = "unset " + moduleVariable
 	}
-	refusal.Message += ". In Go, " + advice
-	return refusal
+	failure.Message += ". In Go, " + advice
+	return failure
 }

@@ -11,92 +11,104 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// Client is the connection to one server, or to a group of them, and the source of locks. Any number of goroutines
-// may use it. Make one for the whole program, and close it at the end.
+// Client is a connection to a lock server, or to a group of servers. [Connect] creates it.
+//
+// Acquire locks with [Client.WithLock], which releases the lock when a function returns, or with [Client.Lock] and
+// [Client.TryLock], which return a [Lease]. The client renews its leases in the background, and reconnects by itself.
+//
+// A Client is safe for concurrent use, and must not be copied. Create one for the whole program, and call
+// [Client.Close] or [Client.Shutdown] at the end. Failed calls return an [*Error]; test its kind with [errors.Is].
 type Client struct {
 	_      noCopy
 	engine engine.Client
 	module string
 }
 
-// noCopy makes go vet report copies of a value. The first copy that is collected would free all of them.
+// noCopy makes go vet report copies of a struct. Collecting one copy would free the handle that all copies share.
 type noCopy struct{}
 
 func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}
 
-// Connect connects to a server, such as redis://localhost:6379/0. For an empty URL, it uses the environment
-// variable FENCELOCK_URL.
+// Connect connects to the server at url, such as redis://localhost:6379/0. If url is empty, the environment variable
+// FENCELOCK_URL is used. With [Lazy], the connection is opened at the first use of a lock.
 //
-// Connect fails with ErrInvalidArgument, ErrUnavailable or ErrDenied, and with ErrCancelled when ctx is done first.
-// It fails with ErrUnsupported for a URL that needs the native library ([Client.Module]).
+// Connect fails with [ErrInvalidArgument], [ErrUnavailable] or [ErrDenied]. If ctx ends first, it fails with
+// [ErrCancelled], or with [ErrTimeout] for a deadline. It fails with [ErrUnsupported] for a URL that needs the C library
+// if the program lacks that library (see [Client.Module]).
 func Connect(ctx context.Context, url string, options ...ClientOption) (*Client, error) {
 	startLog()
 	if ctx.Err() != nil {
-		return nil, gaveUp(ctx, "the context was done before the call; pass one that is not")
+		return nil, contextDoneError(ctx, "the context was done before the call; pass one that is not")
 	}
 	if strings.ContainsRune(url, 0) {
-		return nil, invalid("the URL has a NUL byte; give one like redis://localhost:6379/0")
+		return nil, invalidArgument("the URL has a NUL byte; give one like redis://localhost:6379/0")
 	}
-	described := engine.ClientOptions{URL: url}
+	clientOptions := engine.ClientOptions{URL: url}
 	for _, option := range options {
 		if option.set != nil {
-			option.set(&described)
+			option.set(&clientOptions)
 		}
 	}
-	if err := applyTLSConfig(&described); err != nil {
+	if err := applyTLSConfig(&clientOptions); err != nil {
 		return nil, err
 	}
-	chosen, module, err := choose(&described)
+	chosen, module, err := chooseEngine(&clientOptions)
 	if err != nil {
 		return nil, err
 	}
-	connected, err := chosen.Connect(ctx, &described)
+	connected, err := chosen.Connect(ctx, &clientOptions)
 	if err != nil {
-		return nil, because(ctx, shown(adviseNative(err, &described)))
+		return nil, withContextCause(ctx, publicError(adviseNative(err, &clientOptions)))
 	}
 	client := &Client{engine: connected, module: module}
-	// Leases keep the client, too.
+	// Each lease refers to its client, so this cleanup can't run while a lease is in use.
 	runtime.AddCleanup(client, func(connected engine.Client) { connected.Free() }, connected)
 	return client, nil
 }
 
-// Module says what runs this client: "native" for the C library, "wasm" for the module that is part of this package. The
-// module serves Redis and Valkey, and needs neither cgo nor a library. Locks in files, on PostgreSQL and on
-// ZooKeeper need the library.
+// Module returns the engine of this client: "native" for the C library, or "wasm" for the WebAssembly module that is
+// built into this package. The module needs neither cgo nor a library, and supports every URL scheme except file:.
 func (c *Client) Module() string { return c.module }
 
-// Close ends every wait with ErrClosed, releases every lease and closes the connections. It takes 1 s at most.
-// Call it before main returns, and note that log.Fatal and os.Exit skip deferred calls. Without Close, locks stay
+// Close fails every waiting call with [ErrClosed], releases every lease and closes the connections. It takes 1 s at
+// most. Call it before main returns, and note that log.Fatal and os.Exit skip deferred calls. Without Close, locks stay
 // taken for their TTL.
 func (c *Client) Close() error {
 	defer runtime.KeepAlive(c)
-	return shown(c.engine.Close(0))
+	return publicError(c.engine.Close(0))
 }
 
-// Shutdown is a Close that lets running work finish. No new lock is acquired, and leases are renewed until they are
-// unlocked or ctx is done. The remaining leases are then released, which takes 1 s at most, and Shutdown returns the
-// context's error.
+// Shutdown closes the client gracefully. No new lock is acquired, and leases are renewed until they are unlocked.
+//
+// If ctx is done first, the remaining leases are released, and Shutdown returns the context's error. It waits 20 ms at
+// most for these releases, which continue in the background. Call [Client.Close] afterwards to wait for them.
 func (c *Client) Shutdown(ctx context.Context) error {
-	defer runtime.KeepAlive(c)
-	// A second call shortens the first one's time.
-	stop := context.AfterFunc(ctx, func() { _ = c.engine.Close(0) })
-	err := shown(c.engine.Close(engine.Forever))
-	if !stop() && err == nil {
-		return ctx.Err()
+	closed := make(chan error, 1)
+	go func() {
+		defer runtime.KeepAlive(c)
+		closed <- c.engine.Close(engine.Forever)
+	}()
+	select {
+	case err := <-closed:
+		return withContextCause(ctx, publicError(err))
+	case <-ctx.Done():
 	}
-	return because(ctx, err)
+	// Closing again ends the grace period of the first call.
+	go func() { _ = c.Close() }()
+	engine.Await(ctx, closed)
+	return ctx.Err()
 }
 
-// Holder is a client that holds a lock.
+// Holder describes a client that holds a lock, as [Client.Inspect] reports it.
 type Holder struct {
-	// ID differs between leases. It is no secret.
+	// ID identifies the lease. Unlike the owner token, it is not a secret.
 	ID string
 	// Label is the label that the holder set.
 	Label string
 	// Fence is the fencing token; 0 for a client of another library.
 	Fence uint64
-	// TTL is that of the lease; 0 for a client of another library.
+	// TTL is the lease's full TTL; 0 for a client of another library.
 	TTL time.Duration
 	// Remaining is how long the lease lasts without renewal.
 	Remaining time.Duration
@@ -106,7 +118,7 @@ type Holder struct {
 	Foreign bool
 }
 
-// Inspection has the holders and waiters of a lock.
+// Inspection is a snapshot of the holders and waiters of a lock.
 type Inspection struct {
 	// Holders is empty if the lock was free.
 	Holders []Holder
@@ -114,12 +126,13 @@ type Inspection struct {
 	Waiters int
 }
 
-// Inspect shows the holders of a lock and the number of waiters. The lock stays as it is.
+// Inspect returns the holders of a lock and the number of waiters, without changing the lock. Use it for diagnostics
+// only, as the result may be out of date when it arrives.
 func (c *Client) Inspect(ctx context.Context, name string) (Inspection, error) {
 	defer runtime.KeepAlive(c)
 	seen, err := c.engine.Inspect(ctx, name)
 	if err != nil {
-		return Inspection{}, because(ctx, shown(err))
+		return Inspection{}, withContextCause(ctx, publicError(err))
 	}
 	inspection := Inspection{Waiters: seen.Waiters}
 	for _, holder := range seen.Holders {
@@ -128,48 +141,50 @@ func (c *Client) Inspect(ctx context.Context, name string) (Inspection, error) {
 	return inspection, nil
 }
 
-// ForceRelease takes a lock away from its holder, and hands it to the first waiter. It returns whether the lock was
-// held. The holder loses its lease at once, but its work goes on. Only a check of the fencing token rejects its late
-// writes.
+// ForceRelease takes a lock away from its holder, and hands it to the first waiter. It reports whether the lock was
+// held. The holder loses its lease at once, but its code keeps running. Only a check of the fencing token rejects the
+// holder's late writes.
 func (c *Client) ForceRelease(ctx context.Context, name string) (bool, error) {
 	defer runtime.KeepAlive(c)
 	wasHeld, err := c.engine.ForceRelease(ctx, name)
-	return wasHeld, because(ctx, shown(err))
+	return wasHeld, withContextCause(ctx, publicError(err))
 }
 
-// because adds to an error that the context was done.
-func because(ctx context.Context, err error) error {
-	var ours *Error
-	if !errors.As(err, &ours) {
+// withContextCause makes an [*Error] wrap the error and cause of ctx, if ctx is done. A cancellation by the context's
+// deadline becomes ErrTimeout.
+func withContextCause(ctx context.Context, err error) error {
+	var lockErr *Error
+	if !errors.As(err, &lockErr) {
 		return err
 	}
 	ended := contextError(ctx)
 	if ended == nil {
 		return err
 	}
-	if ours.Kind == ErrCancelled && errors.Is(ended, context.DeadlineExceeded) {
-		ours.Kind, ours.Code, ours.Retryable = ErrTimeout, engine.Timeout, true
+	if lockErr.Kind == ErrCancelled && errors.Is(ended, context.DeadlineExceeded) {
+		lockErr.Kind, lockErr.Code, lockErr.Retryable = ErrTimeout, engine.Timeout, true
 	}
-	ours.causes = []error{ended, cmp.Or(context.Cause(ctx), ended)}
-	return ours
+	lockErr.causes = []error{ended, cmp.Or(context.Cause(ctx), ended)}
+	return lockErr
 }
 
-// clockSkew is how much earlier than a context's deadline the engine's limit may end, as they use different clocks.
+// clockSkew is how much earlier than a context's deadline the engine's timeout may fire, as they use different clocks.
 const clockSkew = 2 * time.Millisecond
 
-// contextError is ctx.Err, which doesn't depend on whether the context's timer or the engine's has fired first.
+// contextError returns ctx.Err. If the deadline is imminent, it first waits for the context's timer, so that the result
+// doesn't depend on whether that timer or the engine's fires first.
 func contextError(ctx context.Context) error {
 	if deadline, has := ctx.Deadline(); has && time.Until(deadline) < clockSkew {
 		select {
 		case <-ctx.Done():
-		case <-time.After(engine.Grace):
+		case <-time.After(engine.GracePeriod):
 			return context.DeadlineExceeded
 		}
 	}
 	return ctx.Err()
 }
 
-// gaveUp makes the error of a call that its context has ended before it began, or without its answer.
-func gaveUp(ctx context.Context, what string) error {
-	return because(ctx, &Error{Kind: ErrCancelled, Code: engine.Cancelled, Message: what})
+// contextDoneError returns the error for a call whose context ended before the call began or before its response came.
+func contextDoneError(ctx context.Context, what string) error {
+	return withContextCause(ctx, &Error{Kind: ErrCancelled, Code: engine.Cancelled, Message: what})
 }

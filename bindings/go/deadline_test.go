@@ -4,7 +4,12 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"reflect"
+	"runtime"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,7 +17,7 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
-// pausable is a client whose own limits are too long to end a call, and its server.
+// pausable is a client and its private server, which a test can pause. The client's own timeouts never fire.
 type pausable struct {
 	*Client
 	t     *testing.T
@@ -20,12 +25,17 @@ type pausable struct {
 }
 
 func connectPausable(t *testing.T) pausable {
+	return connectClosedBy(t, func(closeClient func()) { closeClient() })
+}
+
+// connectClosedBy is connectPausable, but passes the final Close to run. Close takes up to 1 s, as the server is stopped.
+func connectClosedBy(t *testing.T, run func(func())) pausable {
 	redis := testredis.Start(t)
 	client, err := Connect(t.Context(), redis.URL(), ResponseTimeout(time.Hour))
 	expect(t, err, nil)
 	t.Cleanup(func() {
 		redis.Stop()
-		_ = client.Close()
+		run(func() { _ = client.Close() })
 	})
 	return pausable{client, t, redis}
 }
@@ -61,26 +71,174 @@ func withDeadline(t *testing.T, name string, call func(context.Context) error) e
 	}
 }
 
-func TestEveryCallEndsByItsDeadlineWhileTheServerStalls(t *testing.T) {
-	client, long := connectPausable(t), TTL(time.Hour)
-	renewed, released := locked(t, client.Client, "renewed", long), locked(t, client.Client, "released", long)
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
+// contextCall is a call that takes a context.
+type contextCall = func(context.Context) error
+
+// silence stops the server from responding to any command.
+func (p pausable) silence() { p.command("CLIENT PAUSE 120000 ALL") }
+
+// silenceAfter returns work for WithLock or Once that silences the server, and then waits for its context to end.
+func (p pausable) silenceAfter(result contextCall) func(context.Context, *Lease) error {
+	return func(ctx context.Context, _ *Lease) error {
+		p.silence()
+		<-ctx.Done()
+		return result(ctx)
+	}
+}
+
+func onlyError[T any](_ T, err error) error { return err }
+
+// contextCalls has every exported call that takes a context. Each entry prepares its call, and silences the server.
+var contextCalls = map[string]func(p pausable) contextCall{
+	"Connect": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error {
+			return onlyError(Connect(ctx, p.redis.URL(), ConnectTimeout(time.Hour), ResponseTimeout(time.Hour)))
+		}
+	},
+	"Client.Lock": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.Lock(ctx, "a")) }
+	},
+	"Client.LockAll": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.LockAll(ctx, []string{"a", "b"})) }
+	},
+	"Client.TryLock": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { _, _, err := p.TryLock(ctx, "a"); return err }
+	},
+	"Client.Inspect": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.Inspect(ctx, "a")) }
+	},
+	"Client.ForceRelease": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.ForceRelease(ctx, "a")) }
+	},
+	"Client.Shutdown": func(p pausable) contextCall {
+		lease := mustLock(p.t, p.Client, "a")
+		p.silence()
+		return func(ctx context.Context) error { defer runtime.KeepAlive(lease); return p.Shutdown(ctx) }
+	},
+	"Client.WithLock": func(p pausable) contextCall {
+		return func(ctx context.Context) error { return p.WithLock(ctx, "a", p.silenceAfter(context.Context.Err)) }
+	},
+	"Client.Once": func(p pausable) contextCall {
+		finished := p.silenceAfter(func(context.Context) error { return nil })
+		return func(ctx context.Context) error { return onlyError(p.Once(ctx, "a", "1", finished)) }
+	},
+	"Election.Campaign": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.Election("a").Campaign(ctx)) }
+	},
+	"Election.Leader": func(p pausable) contextCall {
+		p.silence()
+		return func(ctx context.Context) error { return onlyError(p.Election("a").Leader(ctx)) }
+	},
+	"Lease.Renew": func(p pausable) contextCall {
+		defer p.silence()
+		return mustLock(p.t, p.Client, "a").Renew
+	},
+	"Lease.Unlock": func(p pausable) contextCall {
+		defer p.silence()
+		return mustLock(p.t, p.Client, "a").Unlock
+	},
+	// FlushMeasurements sends no request, but waits for listeners.
+	"FlushMeasurements": func(p pausable) contextCall {
+		p.t.Cleanup(SubscribeMeasurements(func([]Series) { <-p.t.Context().Done() }))
+		expect(p.t, mustLock(p.t, p.Client, "a").Close(), nil)
+		return FlushMeasurements
+	},
+}
+
+func TestEveryCallEndsWithItsContextWhileTheServerIsSilent(t *testing.T) {
+	const end, slack, tries = 50 * time.Millisecond, 200 * time.Millisecond, 5
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	inBackground := func(closeClient func()) {
+		closing.Add(1)
+		go func() { defer closing.Done(); closeClient() }()
+	}
+	for name, prepare := range contextCalls {
+		for _, want := range []error{context.DeadlineExceeded, context.Canceled} {
+			took := engine.Forever
+			// A busy machine delays some runs of a call, but a bug delays all of them.
+			for try := 0; try < tries && took > end+slack; try++ {
+				t.Run(fmt.Sprint(name, "/", want), func(t *testing.T) {
+					call := prepare(connectClosedBy(t, inBackground))
+					ctx, cancel := context.WithCancel(t.Context())
+					if want == context.Canceled {
+						time.AfterFunc(end, cancel)
+					} else {
+						ctx, cancel = context.WithTimeout(t.Context(), end)
+					}
+					defer cancel()
+					begun := time.Now()
+					err := withDeadline(t, name, func(context.Context) error { return call(ctx) })
+					took = time.Since(begun)
+					expect(t, err, want)
+				})
+			}
+			if took > end+slack && took != engine.Forever {
+				t.Errorf("[timing] %s took %v, with %q after %v", name, took, want, end)
+			}
+		}
+	}
+}
+
+func TestContextCallsListsEveryCallWithAContext(t *testing.T) {
+	names := []string{"Connect", "FlushMeasurements"}
+	for _, kind := range []reflect.Type{reflect.TypeFor[*Client](), reflect.TypeFor[*Lease](), reflect.TypeFor[*Election](), reflect.TypeFor[*Locker]()} {
+		for i := range kind.NumMethod() {
+			if method := kind.Method(i); method.Type.NumIn() > 1 && method.Type.In(1) == reflect.TypeFor[context.Context]() {
+				names = append(names, kind.Elem().Name()+"."+method.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	if tested := slices.Sorted(maps.Keys(contextCalls)); !slices.Equal(tested, names) {
+		t.Fatal("the table has", tested, "and the package has", names)
+	}
+}
+
+func TestOnceKeepsItsLockUntilALateRecordIsWritten(t *testing.T) {
+	client := connectPausable(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var held *Lease
+	err := withDeadline(t, "Once", func(context.Context) error {
+		return onlyError(client.Once(ctx, "a", "1", func(_ context.Context, lease *Lease) error {
+			held = lease
+			client.pause()
+			cancel()
+			return nil
+		}, TTL(time.Hour)))
+	})
+	expect(t, err, context.Canceled)
+	expect(t, held.Err(), nil)
+	// The job must still be recorded if the program closes its client now.
+	time.AfterFunc(100*time.Millisecond, client.resume)
+	expect(t, client.Close(), nil)
+	other, err := Connect(t.Context(), client.redis.URL())
 	expect(t, err, nil)
-	defer silent.Close()
+	defer other.Close()
+	ran, err := other.Once(t.Context(), "a", "1", func(context.Context, *Lease) error { return nil })
+	if ran || err != nil {
+		t.Fatal("[broken promise] the finished job was not skipped:", ran, err)
+	}
+}
+
+func TestCloseWaitsForTheReleasesOfAShutdown(t *testing.T) {
+	client := connectPausable(t)
+	lease := mustLock(t, client.Client, "a", TTL(time.Hour))
 	client.pause()
-	for name, call := range map[string]func(context.Context) error{
-		"Connect": func(ctx context.Context) error {
-			_, err := Connect(ctx, "redis://"+silent.Addr().String(), ConnectTimeout(time.Hour))
-			return err
-		},
-		"Lock":         func(ctx context.Context) error { _, err := client.Lock(ctx, "a", long); return err },
-		"LockAll":      func(ctx context.Context) error { _, err := client.LockAll(ctx, []string{"b", "c"}, long); return err },
-		"TryLock":      func(ctx context.Context) error { _, _, err := client.TryLock(ctx, "d", long); return err },
-		"ForceRelease": func(ctx context.Context) error { _, err := client.ForceRelease(ctx, "e"); return err },
-		"Renew":        renewed.Renew,
-		"Unlock":       released.Unlock,
-	} {
-		expect(t, withDeadline(t, name, call), context.DeadlineExceeded)
+	expect(t, withDeadline(t, "Shutdown", client.Shutdown), context.DeadlineExceeded)
+	<-lease.Context().Done()
+	client.resume()
+	expect(t, client.Close(), nil)
+	if reply := client.command("EXISTS a"); reply != ":0\r\n" {
+		t.Fatal("the lock is still taken:", reply)
 	}
 }
 
@@ -116,7 +274,7 @@ func TestAnOutageIsDeadlineExceededEvenIfTheEnginesTimerFiresFirst(t *testing.T)
 	expect(t, err, ErrUnavailable, context.DeadlineExceeded)
 }
 
-// slowGrants is a client that gets each lock only after its caller has left.
+// slowGrants is a client that gets each lock only after its caller has returned.
 type slowGrants struct {
 	engine.Client
 	endContext func()

@@ -1,4 +1,4 @@
-// Package fencelock has distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file. Processes on all hosts
+// Package fencelock provides distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file. Processes on all hosts
 // and in all languages can share a lock.
 //
 //	client, err := fencelock.Connect(ctx, "redis://localhost:6379/0")
@@ -10,11 +10,11 @@
 //	defer lease.Unlock(ctx)
 //	write(lease.Context(), lease.Fence())
 //
-// A lease is renewed in the background until it is unlocked. If it is lost, its Context is cancelled before another
-// client can get the lock. Its fencing token, Fence, is larger than that of every earlier lease. Pass it to the
-// resource, and have the resource reject smaller ones.
+// A [Lease] is renewed in the background until it is unlocked. If it is lost, [Lease.Context] is cancelled before another
+// client can get the lock. Its fencing token, [Lease.Fence], is larger than that of every earlier lease. Pass the token
+// to the resource, and have the resource reject smaller ones.
 //
-// Locks on files, PostgreSQL and ZooKeeper need cgo and fencelock's C library. This command says what is missing:
+// Locks in files need cgo and fencelock's C library. This command reports what is missing:
 //
 //	go run github.com/fencelock/fencelock/bindings/go/cmd/fencelock-check
 package fencelock

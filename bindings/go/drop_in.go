@@ -16,11 +16,12 @@ func init() {
 	}
 	dropin.Abandon = func(lease any) {
 		lease.(*Lease).engine.Abandon()
-		lease.(*Lease).end()
+		lease.(*Lease).cancelContexts()
 	}
 	dropin.Release = func(ctx context.Context, client any, name, token string) (bool, error) {
 		if token == "" {
-			// Older drop-ins probe for ZooKeeper this way. A renewal refuses the token too, without a request.
+			// Older drop-ins detect ZooKeeper by the error of releasing an empty token. Renew returns the same error, and
+			// sends no request for such a token.
 			return dropin.Renew(ctx, client, name, token, time.Second)
 		}
 		valid, err := dropin.ActOnToken(ctx, client, name, token, engine.TokenRelease, 0)
@@ -35,10 +36,10 @@ func init() {
 	) (engine.Validity, error) {
 		defer runtime.KeepAlive(client)
 		valid, err := client.(*Client).engine.ActOnToken(ctx, name, token, action, expiry)
-		return valid, because(ctx, shown(err))
+		return valid, withContextCause(ctx, publicError(err))
 	}
 	dropin.FixedExpiry = func(expiry time.Duration, token *string) any {
 		return LockOption{set: func(o *engine.Lock) { o.Expiry, o.Token = &expiry, token }}
 	}
-	dropin.Invalid = invalid
+	dropin.Invalid = invalidArgument
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// The kinds of errors, for errors.Is.
+// The kinds of errors. Compare an error to them with [errors.Is].
 var (
-	// ErrTimeout: the time to wait was over, and another client still held the lock.
+	// ErrTimeout: the timeout expired while another client still held the lock.
 	ErrTimeout = errors.New("the lock was not acquired in time")
 	// ErrWouldDeadlock: the caller holds this lock already, and would wait for itself.
 	ErrWouldDeadlock = errors.New("the call would wait for itself")
@@ -27,9 +27,9 @@ var (
 	ErrClosed = errors.New("the client was closed")
 	// ErrInvalidArgument: an argument, an option or the URL is wrong. Nothing was sent.
 	ErrInvalidArgument = errors.New("an argument is wrong")
-	// ErrUnsupported: this build or this server lacks what was asked for.
+	// ErrUnsupported: this build or this server lacks the requested feature.
 	ErrUnsupported = errors.New("this server does not support the call")
-	// ErrBackend: the server answered with an error.
+	// ErrBackend: the server responded with an error.
 	ErrBackend = errors.New("the server answered with an error")
 	// ErrInternal: a bug in fencelock.
 	ErrInternal = errors.New("a bug in fencelock")
@@ -58,7 +58,7 @@ const (
 	LossNone LossReason = 0
 	// LossExpired: the lease ended before it could be renewed.
 	LossExpired LossReason = 1
-	// LossRefused: the server no longer has the lease: released by ForceRelease, deleted or forgotten.
+	// LossRefused: the server no longer has the lease, after ForceRelease, a deleted key or a loss of data.
 	LossRefused LossReason = 2
 	// LossMaxHold: the lease was held for MaxHold.
 	LossMaxHold LossReason = 3
@@ -83,11 +83,11 @@ func (r LossReason) String() string {
 	return lossNames[r]
 }
 
-// Error is the error of every call. It never shows a password.
+// Error is the type of the errors that fencelock returns. It never contains a password.
 type Error struct {
 	// Kind is one of the Err… values; errors.Is finds it.
 	Kind error
-	// Code is the number that the kind has in every language.
+	// Code is the kind's numeric code, which is the same in every language.
 	Code int
 	// Message says what happened, to which lock, and what to do.
 	Message string
@@ -97,13 +97,14 @@ type Error struct {
 	Loss LossReason
 	// Retryable says whether the same call may succeed later.
 	Retryable bool
-	// Ambiguous says whether the server may have carried out the command, without an answer.
+	// Ambiguous says whether the server may have executed the command although no response arrived.
 	Ambiguous bool
 	causes    []error
-	// Whether a single attempt found the lock taken.
+	// isBusy is true if a single attempt found the lock taken, which TryLock doesn't report as an error.
 	isBusy bool
-	// The code by which the engine has measured an acquire; 0 if it has not. A context's deadline may change Code later.
-	measuredAs int
+	// measuredCode is the code under which the engine counted a failed acquire, or 0. It differs from Code if a context's
+	// deadline turned a cancellation into a timeout.
+	measuredCode int
 }
 
 func (e *Error) Error() string { return "fencelock: " + e.Message }
@@ -111,15 +112,15 @@ func (e *Error) Error() string { return "fencelock: " + e.Message }
 // Unwrap returns the kind, and the errors of a context that was done.
 func (e *Error) Unwrap() []error { return append([]error{e.Kind}, e.causes...) }
 
-// invalid makes the error of an argument that nobody has seen but this package.
-func invalid(message string) error {
+// invalidArgument returns the error for an argument that this package rejects without calling the engine.
+func invalidArgument(message string) error {
 	return &Error{Kind: ErrInvalidArgument, Code: engine.InvalidArgument, Message: message}
 }
 
-// shown makes an error of the engine's.
-func shown(err error) error {
-	failure, isOurs := err.(*engine.Failure)
-	if !isOurs {
+// publicError converts an [engine.Failure] to an [*Error]. Other errors, and nil, are returned unchanged.
+func publicError(err error) error {
+	failure, isFailure := err.(*engine.Failure)
+	if !isFailure {
 		return err
 	}
 	e := &Error{

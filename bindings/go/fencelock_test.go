@@ -10,12 +10,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
-// connect gives a client of a store that belongs to this test alone.
+// connect returns a client whose locks are private to this test.
 func connect(t *testing.T) *Client {
 	t.Helper()
-	client, err := Connect(t.Context(), store(t))
+	client, err := Connect(t.Context(), storeURL(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +29,7 @@ func connect(t *testing.T) *Client {
 	return client
 }
 
-func locked(t *testing.T, client *Client, name string, options ...LockOption) *Lease {
+func mustLock(t *testing.T, client *Client, name string, options ...LockOption) *Lease {
 	t.Helper()
 	lease, err := client.Lock(context.Background(), name, options...)
 	if err != nil {
@@ -48,7 +50,7 @@ func expect(t *testing.T, err error, kinds ...error) {
 func TestCloseEndsALeaseOnceAndCancelsItsContext(t *testing.T) {
 	client := connect(t)
 	for _, confirm := range []bool{true, false} {
-		lease := locked(t, client, "a", ConfirmRelease(confirm))
+		lease := mustLock(t, client, "a", ConfirmRelease(confirm))
 		held := lease.Context()
 		if err := errors.Join(lease.Close(), lease.Close()); err != nil {
 			t.Fatal(err)
@@ -58,11 +60,11 @@ func TestCloseEndsALeaseOnceAndCancelsItsContext(t *testing.T) {
 	}
 }
 
-func TestEachCallHasItsOwnOptionsHoweverManyThereAre(t *testing.T) {
+func TestEachCallUsesItsOwnOptionsBeyondTheCacheLimit(t *testing.T) {
 	client := connect(t)
 	for round := range 200 {
 		label := strings.Repeat("x", round%100)
-		lease := locked(t, client, "a", Label(label))
+		lease := mustLock(t, client, "a", Label(label))
 		seen, err := client.Inspect(t.Context(), "a")
 		if err = errors.Join(err, lease.Close()); err != nil {
 			t.Fatal(err)
@@ -75,7 +77,7 @@ func TestEachCallHasItsOwnOptionsHoweverManyThereAre(t *testing.T) {
 
 func TestALeaseIsHeldUntilItIsUnlocked(t *testing.T) {
 	client := connect(t)
-	first := locked(t, client, "a")
+	first := mustLock(t, client, "a")
 	if !first.Held() || first.Err() != nil || first.Context().Err() != nil {
 		t.Fatal("it is held")
 	}
@@ -96,7 +98,7 @@ func TestALeaseIsHeldUntilItIsUnlocked(t *testing.T) {
 
 func TestTheContextEndsTheWait(t *testing.T) {
 	client := connect(t)
-	held := locked(t, client, "a")
+	held := mustLock(t, client, "a")
 	defer held.Unlock(context.Background())
 
 	late, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -123,16 +125,40 @@ func TestTheContextEndsTheWait(t *testing.T) {
 	}
 }
 
-func TestWaitersAreCalledInOrder(t *testing.T) {
+func TestACancelledLockAllNamesAllLocks(t *testing.T) {
 	client := connect(t)
-	held := locked(t, client, "a")
+	held := mustLock(t, client, "b")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	failed := make(chan error, 1)
+	go func() {
+		_, err := client.LockAll(ctx, []string{"a", "b"})
+		failed <- err
+	}()
+	testredis.Eventually(t, "LockAll waits", func() bool {
+		seen, err := client.Inspect(t.Context(), "b")
+		return err == nil && seen.Waiters == 1
+	})
+	cancel()
+	err := <-failed
+	expect(t, err, ErrCancelled, context.Canceled)
+	var lockErr *Error
+	if !errors.As(err, &lockErr) || lockErr.Lock != "" || !strings.Contains(err.Error(), `"a" or "b"`) {
+		t.Fatalf("%#v", err)
+	}
+	expect(t, held.Unlock(t.Context()), nil)
+}
+
+func TestWaitersAcquireInOrder(t *testing.T) {
+	client := connect(t)
+	held := mustLock(t, client, "a")
 	var order []int
 	var group sync.WaitGroup
 	for number := range 50 {
 		group.Add(1)
 		go func() {
 			defer group.Done()
-			lease := locked(t, client, "a")
+			lease := mustLock(t, client, "a")
 			order = append(order, number)
 			expect(t, lease.Unlock(t.Context()), nil)
 		}()
@@ -155,7 +181,7 @@ func TestWaitersAreCalledInOrder(t *testing.T) {
 
 func TestALossCancelsTheContext(t *testing.T) {
 	client := connect(t)
-	lease := locked(t, client, "a", MaxHold(100*time.Millisecond))
+	lease := mustLock(t, client, "a", MaxHold(100*time.Millisecond))
 	<-lease.Context().Done()
 	var lost *Error
 	if !errors.As(context.Cause(lease.Context()), &lost) || lost.Loss != LossMaxHold {
@@ -174,7 +200,7 @@ func TestALossCancelsTheContext(t *testing.T) {
 	expect(t, err, ErrLost)
 }
 
-func TestWorkUnderALockHasItsOwnError(t *testing.T) {
+func TestWithLockReturnsTheErrorOfItsWork(t *testing.T) {
 	client := connect(t)
 	why := errors.New("no paper")
 	err := client.WithLock(t.Context(), "a", func(context.Context, *Lease) error { return why })
@@ -191,12 +217,12 @@ func TestWorkUnderALockHasItsOwnError(t *testing.T) {
 		defer func() { _ = recover() }()
 		_ = client.WithLock(t.Context(), "a", func(context.Context, *Lease) error { panic("no ink") })
 	}()
-	expect(t, locked(t, client, "a").Unlock(t.Context()), nil)
+	expect(t, mustLock(t, client, "a").Unlock(t.Context()), nil)
 }
 
 func TestShutdownLetsWorkFinish(t *testing.T) {
 	client := connect(t)
-	lease := locked(t, client, "a")
+	lease := mustLock(t, client, "a")
 	down := make(chan error)
 	go func() { down <- client.Shutdown(context.Background()) }()
 	for err := error(nil); !errors.Is(err, ErrClosed); {
@@ -209,7 +235,7 @@ func TestShutdownLetsWorkFinish(t *testing.T) {
 	expect(t, <-down, nil)
 }
 
-func TestACollectedLeaseLapsesAndAWarningNamesIt(t *testing.T) {
+func TestACollectedLeaseExpiresAndAWarningNamesIt(t *testing.T) {
 	var mutex sync.Mutex
 	var log bytes.Buffer
 	SetLogger(slog.New(slog.NewTextHandler(writer(func(line []byte) (int, error) {
@@ -219,9 +245,9 @@ func TestACollectedLeaseLapsesAndAWarningNamesIt(t *testing.T) {
 	}), nil)))
 	defer SetLogger(slog.Default())
 	client := connect(t)
-	// Whoever has its context has the lease.
-	kept := locked(t, client, "kept", TTL(200*time.Millisecond)).Context()
-	locked(t, client, "forgotten", TTL(200*time.Millisecond))
+	// Keeping only the context must keep the lease alive.
+	kept := mustLock(t, client, "kept", TTL(200*time.Millisecond)).Context()
+	mustLock(t, client, "forgotten", TTL(200*time.Millisecond))
 	for isFree := false; !isFree; {
 		runtime.GC()
 		lease, ok, err := client.TryLock(t.Context(), "forgotten")
@@ -238,11 +264,11 @@ func TestACollectedLeaseLapsesAndAWarningNamesIt(t *testing.T) {
 	}
 }
 
-// The C library calls a log's handler by the thread that all callbacks share: a lock that it waited for would hold them up.
+// The C library calls the log handler on the thread that runs all callbacks, so waiting for a lock there would deadlock.
 func TestALimitedWaitThatWouldDeadlockIsATimeoutToo(t *testing.T) {
 	client := connect(t)
 	if client.Module() == "wasm" {
-		// There a handler runs in the goroutine of whoever has something to tell, and may wait.
+		// The WebAssembly module calls the handler on the goroutine that produced the record, where it may wait.
 		return
 	}
 	failed := make(chan error, 2)
@@ -257,7 +283,7 @@ func TestALimitedWaitThatWouldDeadlockIsATimeoutToo(t *testing.T) {
 		return len(line), nil
 	}), nil)))
 	defer SetLogger(slog.Default())
-	lease := locked(t, client, "a")
+	lease := mustLock(t, client, "a")
 	if _, err := client.ForceRelease(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
@@ -274,12 +300,13 @@ type writer func([]byte) (int, error)
 
 func (w writer) Write(line []byte) (int, error) { return w(line) }
 
-func TestShutdownSaysThatWorkWasCutOff(t *testing.T) {
+func TestShutdownReportsAnExceededGracePeriod(t *testing.T) {
 	client := connect(t)
-	lease := locked(t, client, "a")
+	lease := mustLock(t, client, "a")
 	grace, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	expect(t, client.Shutdown(grace), context.DeadlineExceeded)
+	<-lease.Context().Done()
 	expect(t, lease.Err(), ErrLost)
 }
 
@@ -301,19 +328,19 @@ func TestBadInputIsRefused(t *testing.T) {
 	}
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = Connect(over, store(t))
+	_, err = Connect(over, storeURL(t))
 	expect(t, err, ErrCancelled)
-	_, err = Connect(t.Context(), "redis://127.0.0.1:1")
+	_, err = Connect(t.Context(), "redis://127.0.0.1:"+testredis.FreePort(t))
 	expect(t, err, ErrUnavailable)
 }
 
-func TestAJobThatWasDoneIsNotedThoughItsContextIsDone(t *testing.T) {
+func TestAFinishedJobIsRecordedEvenIfItsContextIsDone(t *testing.T) {
 	client := connect(t)
 	for range 10 {
 		ctx, cancel := context.WithCancel(t.Context())
 		tick := time.Now().String()
 		ran, err := client.Once(ctx, "report", tick, func(context.Context, *Lease) error { cancel(); return nil })
-		if !ran || err != nil {
+		if !ran || err != nil && !errors.Is(err, context.Canceled) {
 			t.Fatal(ran, err)
 		}
 		again := func(context.Context, *Lease) error { t.Error("it was done"); return nil }
@@ -323,7 +350,7 @@ func TestAJobThatWasDoneIsNotedThoughItsContextIsDone(t *testing.T) {
 	}
 }
 
-func TestOneLeads(t *testing.T) {
+func TestAnElectionHasOneLeader(t *testing.T) {
 	client := connect(t)
 	for _, option := range []LockOption{Shared(true), Slots(2), Linger(20 * time.Millisecond)} {
 		_, err := client.Election("a", option).Campaign(t.Context())

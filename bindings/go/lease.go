@@ -11,36 +11,39 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// Lease is a lock that is held, from its grant until it is unlocked or lost. It is renewed in the background. Any
-// number of goroutines may use it.
+// Lease is one grant of a lock, from [Client.Lock] or a related call until it is unlocked or lost. By default it is
+// renewed in the background. It is safe for concurrent use, and must not be copied.
 //
-// Unlock every lease. If the garbage collector finds a forgotten one, its renewal stops, a warning names the lock, and
-// the lease expires. [Lease.Context] says when a lease is not collected.
+// A lease can be lost while it is in use, for example if the server is unreachable for longer than the [TTL]. Do the work
+// under [Lease.Context], which is cancelled then, and pass [Lease.Fence] to the resource to reject late writes.
+//
+// End every lease with [Lease.Unlock] or [Lease.Close]. If a forgotten lease is garbage-collected, its renewal stops, a
+// warning names the lock, and the lock expires. See [Lease.Context] for what keeps a lease from being collected.
 type Lease struct {
 	_ noCopy
-	*holding
+	*leaseState
 	name string
-	// The context whose values the lease's context has.
+	// values supplies the values of [Lease.Context]. It is the acquire's context without its cancellation.
 	values context.Context
 }
 
-// holding is the part of a lease that its clean-up needs after the collection.
-type holding struct {
+// leaseState is the part of a lease that its cleanup needs after the Lease was garbage-collected.
+type leaseState struct {
 	engine engine.Lease
-	// A client that was collected first would release the lock, on which the program may still rely.
+	// client keeps the client alive. Collecting the client would release a lock on which the program may still rely.
 	client *Client
-	// Guards the fields below.
+	// mutex guards the fields below.
 	mutex sync.Mutex
-	// The context of [Lease.Context], without its reference to the lease; nil until it is needed.
+	// ctx backs [Lease.Context], but has no reference to the Lease. It is nil until the first call.
 	ctx context.Context
-	// Set with the first context, and never changed.
+	// contexts is set when the first context is derived, and never changes afterwards.
 	contexts *leaseContexts
 }
 
 func newLease(ctx context.Context, client *Client, name string, granted engine.Lease) *Lease {
-	held := &holding{engine: granted, client: client}
-	lease := &Lease{holding: held, name: name, values: context.WithoutCancel(ctx)}
-	runtime.AddCleanup(lease, func(held *holding) {
+	held := &leaseState{engine: granted, client: client}
+	lease := &Lease{leaseState: held, name: name, values: context.WithoutCancel(ctx)}
+	runtime.AddCleanup(lease, func(held *leaseState) {
 		held.engine.Forget()
 		held.mutex.Lock()
 		defer held.mutex.Unlock()
@@ -51,104 +54,104 @@ func newLease(ctx context.Context, client *Client, name string, granted engine.L
 	return lease
 }
 
-// String names the lock and the fencing token.
+// String returns the lock's name and the fencing token, for logs.
 func (l *Lease) String() string { return fmt.Sprintf("lease of %q with fence %d", l.name, l.Fence()) }
 
-// Name is the lock's name, without the client's prefix.
+// Name returns the lock's name, without the client's [Prefix].
 func (l *Lease) Name() string { return l.name }
 
-// Fence is the fencing token: larger than that of every earlier lease of this lock, and below 2^53. Pass it to the
-// resource, and have the resource reject smaller ones.
+// Fence returns the fencing token, which is larger than that of every earlier lease of this lock, and below 2^53. Pass
+// it to the resource with each write, and have the resource reject a token that is smaller than one it has seen.
 func (l *Lease) Fence() uint64 { return l.engine.Fence() }
 
-// Slot is this holder's slot, from 0 on. No other holder has the same slot.
+// Slot returns this holder's slot of a lock with [Slots], counted from 0. No other holder has the same slot.
 func (l *Lease) Slot() int {
 	defer runtime.KeepAlive(l)
 	return l.engine.Slot()
 }
 
-// Replicas is how many replicas had the lock when it was granted; 0 without MinReplicas.
+// Replicas returns how many replicas had the lock when it was granted; 0 without [MinReplicas].
 func (l *Lease) Replicas() int {
 	defer runtime.KeepAlive(l)
 	return l.engine.Replicas()
 }
 
-// Waited is the time that the acquire spent in the queue; 0 if its first attempt got the lock.
+// Waited returns the time that the acquire spent in the queue; 0 if its first attempt got the lock.
 func (l *Lease) Waited() time.Duration {
 	defer runtime.KeepAlive(l)
 	return l.engine.Waited()
 }
 
-// Held says whether the lock is held at this moment. It needs no round trip.
+// Held reports whether the lease is held at this moment. It sends no request to the server.
 func (l *Lease) Held() bool {
 	defer runtime.KeepAlive(l)
 	return l.engine.IsHeld()
 }
 
-// Err is nil while the lock is held. Otherwise it is ErrLost with the reason, or ErrNotHeld after Unlock. Call it
-// before each step of the protected work.
+// Err returns nil while the lease is held, [ErrLost] after a loss, and [ErrNotHeld] after Unlock. [Error.Loss] has the
+// reason for a loss. Err sends no request, so it is cheap to call before each step of the protected work.
 func (l *Lease) Err() error {
 	defer runtime.KeepAlive(l)
-	return shown(l.engine.Check())
+	return publicError(l.engine.Check())
 }
 
-// Remaining is how long the lease lasts without renewal; 0 if it is not held.
+// Remaining returns how long the lease would last without another renewal; 0 if it is not held.
 func (l *Lease) Remaining() time.Duration {
 	defer runtime.KeepAlive(l)
 	return l.engine.Remaining()
 }
 
-// Renew renews the lease now, for its full TTL. Background renewal goes on as before. Renew fails with ErrLost,
-// ErrNotHeld or ErrUnavailable. After ErrUnavailable, the lease is still held until its deadline.
+// Renew renews the lease now, for its full TTL. Background renewal is not affected. Renew fails with [ErrLost],
+// [ErrNotHeld] or [ErrUnavailable]. After ErrUnavailable, the lease is still held until its deadline.
 func (l *Lease) Renew(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	return because(ctx, shown(l.engine.Renew(ctx)))
+	return withContextCause(ctx, publicError(l.engine.Renew(ctx)))
 }
 
-// Unlock releases the lock. The first waiter gets it at once. Unlock also releases if ctx is done, as ctx only limits
-// the wait for the server's answer.
+// Unlock releases the lock, which the first waiter gets at once. ctx only limits the wait for the server's response, so
+// the lock is released even if ctx is done.
 //
-// Unlock fails with ErrLost if the lease was lost before, with ErrNotHeld if it was unlocked before, and with
-// ErrUnavailable if the server did not confirm. After ErrUnavailable, the release is repeated in the background.
+// Unlock fails with [ErrLost] if the lease was lost, with [ErrNotHeld] if it was already unlocked, and with
+// [ErrUnavailable] if the server did not confirm. After ErrUnavailable, the release is retried in the background.
 func (l *Lease) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	return l.released(ctx, l.engine.Release(ctx))
+	return l.awaitRelease(ctx, l.engine.Release(ctx))
 }
 
-// Close ends the lease's scope, as in `defer lease.Close()`. It is Unlock without a context, and does not wait for the
-// server's answer if [ConfirmRelease] is off. After Unlock or Close it does nothing.
+// Close releases the lock at the end of a scope, as in "defer lease.Close()". Unlike [Lease.Unlock], it does nothing for
+// a lease that is already unlocked, and does not wait for the server's response if [ConfirmRelease] is off.
 //
-// Close fails with ErrLost if the lease was lost, and with ErrUnavailable if it has waited for the server in vain.
-func (l *Lease) Close() error { return l.leave(context.Background()) }
+// Close fails with [ErrLost] if the lease was lost, and with [ErrUnavailable] if the server did not confirm in time.
+func (l *Lease) Close() error { return l.leaveScope(context.Background()) }
 
-// leave is Close with a context that limits the wait for the server's answer.
-func (l *Lease) leave(ctx context.Context) error {
+// leaveScope is Close with a context that limits the wait for the server's response.
+func (l *Lease) leaveScope(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	err := l.released(ctx, l.engine.Leave(ctx))
+	err := l.awaitRelease(ctx, l.engine.Leave(ctx))
 	if err != nil && errors.Is(err, ErrNotHeld) {
 		return nil
 	}
 	return err
 }
 
-// released ends a lease whose release has begun, and waits for the answer.
-func (l *Lease) released(ctx context.Context, answer func() error) error {
-	l.end()
-	err := answer()
+// awaitRelease cancels the contexts of a lease whose release has started, and waits for the server's response.
+func (l *Lease) awaitRelease(ctx context.Context, awaitResponse func() error) error {
+	l.cancelContexts()
+	err := awaitResponse()
 	if err == nil {
 		return nil
 	}
-	if failure, isOurs := err.(*engine.Failure); isOurs && failure.ByContext {
+	if failure, isFailure := err.(*engine.Failure); isFailure && failure.ByContext {
 		if lost := l.Err(); errors.Is(lost, ErrLost) {
-			return because(ctx, lost)
+			return withContextCause(ctx, lost)
 		}
-		return gaveUp(ctx, fmt.Sprintf("lock %q: %s", l.name, failure.Message))
+		return contextDoneError(ctx, fmt.Sprintf("lock %q: %s", l.name, failure.Message))
 	}
-	return because(ctx, shown(err))
+	return withContextCause(ctx, publicError(err))
 }
 
-// end cancels the lease's contexts, if it has any.
-func (l *Lease) end() {
+// cancelContexts cancels the lease's contexts, if any were created.
+func (l *Lease) cancelContexts() {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	if l.contexts != nil {

@@ -11,14 +11,14 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// Context is cancelled when the lease is lost, before another client can get the lock, and when it is unlocked.
-// context.Cause says which. It has the values of the context that the lock was acquired with, but not its time limit,
-// which is only for the wait.
+// Context returns a context that is cancelled when the lease is unlocked or lost. After a loss, it is cancelled before
+// another client can get the lock. [context.Cause] returns [ErrNotHeld] or [ErrLost]. The context has the values of the
+// acquire's context, but not its deadline, which only limits the wait for the lock.
 //
-// Its Err and Done methods look at the clock, so they are right even if the program is too busy to run a timer.
+// Its Err and Done methods read the clock, so they are correct even if the program is too busy to run a timer.
 //
-// The context keeps the lease from being collected. After a call of its Done method, which deriving a context also
-// makes, the lease is renewed until it is unlocked or lost: a goroutine may be waiting only for that channel.
+// The context keeps the lease from being garbage-collected. Once Done has been called, which deriving a context also
+// does, the lease is renewed until it is unlocked or lost, because a goroutine may hold nothing except that channel.
 func (l *Lease) Context() context.Context {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -42,7 +42,7 @@ func (l *Lease) derive(parent context.Context) (context.Context, context.CancelC
 	if l.contexts == nil {
 		contexts := newLeaseContexts(l)
 		l.contexts = contexts
-		l.engine.Watch(func(loss error) { contexts.end(shown(loss)) })
+		l.engine.Watch(func(loss error) { contexts.end(publicError(loss)) })
 	}
 	ctx, cancel := context.WithCancelCause(parent)
 	l.contexts.add(cancel)
@@ -51,9 +51,9 @@ func (l *Lease) derive(parent context.Context) (context.Context, context.CancelC
 	return ctx, cancel
 }
 
-// refreshExpiry asks the engine how long the lease lasts, and cancels its contexts if it has ended.
+// refreshExpiry reads the lease's remaining time from the engine, and cancels the lease's contexts if it has ended.
 func (l *Lease) refreshExpiry() {
-	asked := time.Now()
+	queriedAt := time.Now()
 	remaining := l.Remaining()
 	if remaining == 0 {
 		if err := l.Err(); err != nil {
@@ -61,7 +61,7 @@ func (l *Lease) refreshExpiry() {
 			return
 		}
 	}
-	l.contexts.setExpiry(asked.Add(remaining))
+	l.contexts.setExpiry(queriedAt.Add(remaining))
 }
 
 // leaseContext is a context that ends with a lease, and keeps the lease from being collected.
@@ -84,18 +84,18 @@ func (c leaseContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// leaseContexts cancels the contexts of one lease. The engine's notice of a loss is not enough for that: in a busy
-// program, the goroutine that brings it may not run for seconds.
+// leaseContexts cancels the contexts of one lease when the lease expires. The engine's loss notification is not enough:
+// in a busy program, the goroutine that delivers it may not run for seconds.
 type leaseContexts struct {
-	// The lease lasts until then at least. Reading it takes no lock, which a preempted goroutine might hold.
+	// expiry is the earliest time at which the lease can expire. It is atomic, as a preempted goroutine might hold a mutex.
 	expiry atomic.Pointer[time.Time]
-	// The lease, once a Done channel is in use. The lease's clean-up refers to this, so the lease is not collected.
+	// pinned keeps the lease alive once a Done channel is in use: the lease's cleanup, a GC root, refers to this struct.
 	pinned atomic.Pointer[Lease]
-	// Guards the fields below. It is never held during a call of the engine or of a context.
+	// mutex guards the fields below. It is never held during a call of the engine or of a context.
 	mutex   sync.Mutex
 	timer   *engine.Alarm
 	cancels []context.CancelCauseFunc
-	// Why the lease has ended; nil before.
+	// cause is why the lease has ended; nil while it is held.
 	cause error
 }
 
@@ -139,7 +139,8 @@ func (c *leaseContexts) pin(lease *Lease) {
 	}
 }
 
-// end cancels all contexts with the first cause. Every caller does that itself, as an earlier one may be preempted.
+// end cancels all contexts, with the cause of the first call. Later calls cancel them too, as the first caller may be
+// preempted before it is done.
 func (c *leaseContexts) end(cause error) {
 	c.mutex.Lock()
 	if c.cause == nil {

@@ -49,7 +49,7 @@ func TestAContextHasEndedAsSoonAsItsLeaseHas(t *testing.T) {
 	} {
 		err := client.WithLock(t.Context(), name, func(ctx context.Context, lease *Lease) error {
 			held := lease.Context()
-			// The timer is starved, too.
+			// Simulate a timer that never gets to run.
 			lease.contexts.mutex.Lock()
 			lease.contexts.timer.Stop()
 			lease.contexts.mutex.Unlock()
@@ -64,9 +64,9 @@ func TestAContextHasEndedAsSoonAsItsLeaseHas(t *testing.T) {
 	}
 }
 
-func TestADerivedContextEndsWithoutTheEnginesNotice(t *testing.T) {
-	// The lease's first expiry moves by a renewal.
-	lease := locked(t, connectStarved(t), "a", TTL(300*time.Millisecond), MaxHold(500*time.Millisecond))
+func TestADerivedContextEndsWithoutALossNotification(t *testing.T) {
+	// MaxHold exceeds the TTL, so a renewal moves the first expiry.
+	lease := mustLock(t, connectStarved(t), "a", TTL(300*time.Millisecond), MaxHold(500*time.Millisecond))
 	derived, cancel := context.WithCancel(lease.Context())
 	defer cancel()
 	testredis.Eventually(t, "the context has ended", func() bool { return derived.Err() != nil })
@@ -76,7 +76,7 @@ func TestADerivedContextEndsWithoutTheEnginesNotice(t *testing.T) {
 
 func TestALossEndsAContextWithinThatOfAnotherLease(t *testing.T) {
 	client := connect(t)
-	outer := locked(t, client, "outer", TTL(time.Hour))
+	outer := mustLock(t, client, "outer", TTL(time.Hour))
 	err := client.WithLock(outer.Context(), "inner", func(ctx context.Context, _ *Lease) error {
 		// Cancelling ctx calls the outer context, which now has to ask the engine.
 		outer.contexts.expiry.Store(nil)
@@ -91,7 +91,7 @@ func TestALossEndsAContextWithinThatOfAnotherLease(t *testing.T) {
 func TestALeaseIsKeptForItsDoneChannelUntilItEnds(t *testing.T) {
 	client := connect(t)
 	lead := func(name string, done func(context.Context) <-chan struct{}) (weak.Pointer[Lease], <-chan struct{}) {
-		lease := locked(t, client, name, TTL(time.Hour))
+		lease := mustLock(t, client, name, TTL(time.Hour))
 		return weak.Make(lease), done(lease.Context())
 	}
 	leader, ended := lead("leader", context.Context.Done)

@@ -12,25 +12,28 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// Lock acquires a lock, and waits in the queue until ctx is done if it is taken. The name has 1 to 512 bytes, with the
-// client's prefix. Locks are not reentrant: a goroutine that holds the lock already waits for itself.
+// Lock acquires the lock with this name. If the lock is taken, Lock waits in a first-come, first-served queue until ctx is
+// done or the time of [WaitAtMost] is over. The caller must unlock the returned [Lease]; ctx has no effect on the lease.
 //
-// Lock fails with ErrTimeout when ctx's deadline is over, and with ErrCancelled when ctx was cancelled. Nothing is left
-// behind then. If the server can't be reached until the deadline, or for 30 s without one, Lock fails with
-// ErrUnavailable. Other errors are ErrDenied, ErrClosed, ErrInvalidArgument and ErrBackend.
+// The name has 1 to 512 bytes, including the client's [Prefix]. Locks are not reentrant: a goroutine that already holds
+// the lock waits for itself.
 //
-// At the deadline, Lock waits 20 ms at most for the server's last answer. Without that, errors.Is finds both ErrTimeout
-// and ErrUnavailable. It finds context.DeadlineExceeded in either case.
+// Lock fails with [ErrTimeout] at ctx's deadline, and with [ErrCancelled] if ctx is cancelled. In both cases the caller
+// leaves the queue, and holds no lock. If the server can't be reached until the deadline, or for 30 s without one, Lock
+// fails with [ErrUnavailable]. Other errors are [ErrDenied], [ErrClosed], [ErrInvalidArgument] and [ErrBackend].
+//
+// At the deadline, Lock waits up to 20 ms for the server's last response. If none comes, the error matches both
+// ErrTimeout and ErrUnavailable. It matches [context.DeadlineExceeded] in either case.
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Lease, error) {
-	leases, err := c.acquire(ctx, limitOf(ctx, options), options, name)
+	leases, err := c.acquire(ctx, waitLimit(ctx, options), options, name)
 	if err != nil {
 		return nil, err
 	}
 	return leases[0], nil
 }
 
-// limitOf is how long a call may wait.
-func limitOf(ctx context.Context, options []LockOption) time.Duration {
+// waitLimit returns how long an acquire may wait, by WaitAtMost and the deadline of ctx.
+func waitLimit(ctx context.Context, options []LockOption) time.Duration {
 	limit := engine.Forever
 	for _, option := range options {
 		if option.limitsWait {
@@ -43,14 +46,14 @@ func limitOf(ctx context.Context, options []LockOption) time.Duration {
 	return limit
 }
 
-// TryLock acquires a lock if it is free at this moment, and returns whether it did. ctx limits how long the server may
-// take to answer.
+// TryLock acquires a lock if it is free at this moment, and reports whether it did. ctx limits the wait for the server's
+// response.
 //
-// Errors are those of [Client.Lock]. A lock that is taken is no error.
+// For a taken lock, TryLock returns nil, false and no error. Other errors are those of [Client.Lock].
 func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption) (*Lease, bool, error) {
 	leases, err := c.acquire(ctx, 0, options, name)
 	if err != nil {
-		if ours := (*Error)(nil); errors.As(err, &ours) && ours.isBusy {
+		if lockErr := (*Error)(nil); errors.As(err, &lockErr) && lockErr.isBusy {
 			err = nil
 		}
 		return nil, false, err
@@ -58,9 +61,11 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption
 	return leases[0], true, nil
 }
 
-// WithLock acquires a lock, runs a function, and always releases the lock. The function's context is cancelled with
-// ctx, and when the lease is lost. After a loss, WithLock fails with ErrLost, joined with the function's own error.
-// Once ctx is done, the release continues in the background, as with [Lease.Unlock].
+// WithLock acquires a lock as [Client.Lock] does, calls work, and releases the lock, even if work panics. It returns the
+// error of the acquire or of work.
+//
+// The context of work is cancelled with ctx, and when the lease is lost. After a loss, WithLock fails with [ErrLost],
+// joined with the error of work. Once ctx is done, the release continues in the background, as with [Lease.Unlock].
 func (c *Client) WithLock(
 	ctx context.Context, name string, work func(context.Context, *Lease) error, options ...LockOption,
 ) (err error) {
@@ -68,20 +73,23 @@ func (c *Client) WithLock(
 	if err != nil {
 		return err
 	}
-	defer func() {
-		released := lease.leave(ctx)
-		// A release without confirmation is no reason to do the work again.
-		if errors.Is(released, ErrLost) {
-			err = errors.Join(err, released)
-		}
-	}()
+	defer func() { err = lease.leaveScopeAfter(ctx, err) }()
 	held, cancel := lease.contextWithin(ctx)
 	defer cancel(nil)
 	return work(held, lease)
 }
 
-// describe sets the options of a lock.
-func describe(lock *engine.Lock, options []LockOption) {
+// leaveScopeAfter releases the lease after work that returned err. It returns err, joined with ErrLost after a loss.
+func (l *Lease) leaveScopeAfter(ctx context.Context, err error) error {
+	// Other errors of the release are dropped, as they would make the caller repeat work that has succeeded.
+	if released := l.leaveScope(ctx); errors.Is(released, ErrLost) {
+		return errors.Join(err, released)
+	}
+	return err
+}
+
+// applyLockOptions applies options to the engine's description of a lock.
+func applyLockOptions(lock *engine.Lock, options []LockOption) {
 	for _, option := range options {
 		if option.set != nil {
 			option.set(lock)
@@ -89,28 +97,28 @@ func describe(lock *engine.Lock, options []LockOption) {
 	}
 }
 
-// acquire takes all of these locks, or none.
+// acquire acquires all of these locks or none, and calls the hooks of TraceAcquires.
 func (c *Client) acquire(
 	ctx context.Context, limit time.Duration, options []LockOption, names ...string,
 ) ([]*Lease, error) {
-	var described engine.Lock
-	describe(&described, options)
+	var template engine.Lock
+	applyLockOptions(&template, options)
 	locks := make([]engine.Lock, len(names))
 	for i, name := range names {
-		locks[i] = described
+		locks[i] = template
 		locks[i].Name = name
 	}
-	if hooks := tracers.all(); hooks != nil {
-		return c.traced(ctx, hooks, limit, locks)
+	if hooks := acquireHooks.all(); hooks != nil {
+		return c.acquireTraced(ctx, hooks, limit, locks)
 	}
-	return c.take(ctx, limit, locks)
+	return c.acquireUntraced(ctx, limit, locks)
 }
 
-// take has the engine acquire the locks.
-func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.Lock) ([]*Lease, error) {
+// acquireUntraced acquires the locks through the engine, and converts the result to the public types.
+func (c *Client) acquireUntraced(ctx context.Context, limit time.Duration, locks []engine.Lock) ([]*Lease, error) {
 	defer runtime.KeepAlive(c)
 	if ctx.Err() != nil {
-		return nil, gaveUp(ctx, "the context was done before the call; pass one that is not")
+		return nil, contextDoneError(ctx, "the context was done before the call; pass one that is not")
 	}
 	granted, err := c.engine.Acquire(ctx, limit, locks)
 	if overdue, isOverdue := err.(*engine.Overdue); isOverdue {
@@ -118,22 +126,27 @@ func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.L
 		return nil, overdueError(ctx, locks)
 	}
 	if err != nil {
-		err = shown(err)
-		var ours *Error
-		if errors.As(err, &ours) {
-			ours.measuredAs = ours.Code
-			ours.isBusy = limit == 0 && ours.Kind == ErrTimeout
-			if ours.Kind == ErrCancelled && ctx.Err() == context.DeadlineExceeded {
-				// The engine only knows that the call was given up.
-				ours.Message = fmt.Sprintf("lock %q: the server did not answer before the deadline; "+
-					"check the server, or allow more time", locks[0].Name)
+		err = publicError(err)
+		var lockErr *Error
+		if errors.As(err, &lockErr) {
+			lockErr.measuredCode = lockErr.Code
+			lockErr.isBusy = limit == 0 && lockErr.Kind == ErrTimeout
+			if lockErr.Kind == ErrCancelled && len(locks) > 1 {
+				// A cancellation doesn't say for which lock the call waited.
+				lockErr.Lock = ""
+				lockErr.Message = fmt.Sprintf("lock %s: the wait was cancelled; acquire again if still wanted", anyOf(locks))
 			}
-			if limit > 0 && limit != engine.Forever && ours.Kind == ErrWouldDeadlock {
-				// It would have waited until its time was over.
-				ours.causes = []error{ErrTimeout, context.DeadlineExceeded}
+			if lockErr.Kind == ErrCancelled && ctx.Err() == context.DeadlineExceeded {
+				// The engine reports a cancellation, as it doesn't know that the context's deadline caused it.
+				lockErr.Message = fmt.Sprintf("lock %s: the server did not answer before the deadline; "+
+					"check the server, or allow more time", anyOf(locks))
+			}
+			if limit > 0 && limit != engine.Forever && lockErr.Kind == ErrWouldDeadlock {
+				// A deadlocked wait with a time limit would have timed out, so the error also matches ErrTimeout.
+				lockErr.causes = []error{ErrTimeout, context.DeadlineExceeded}
 			}
 		}
-		return nil, because(ctx, err)
+		return nil, withContextCause(ctx, err)
 	}
 	leases := make([]*Lease, len(locks))
 	for i := range locks {
@@ -142,27 +155,37 @@ func (c *Client) take(ctx context.Context, limit time.Duration, locks []engine.L
 	return leases, nil
 }
 
-// releaseLate ends an acquire whose caller has left, and releases what it got.
+// releaseLate finishes an acquire whose caller has already returned, and releases any leases that it got.
 func (c *Client) releaseLate(overdue *engine.Overdue) {
 	defer runtime.KeepAlive(c)
 	late, _ := overdue.Finish()
 	for _, lease := range late {
-		// The engine repeats a release that is not confirmed.
+		// The error is ignored, as the engine retries an unconfirmed release.
 		_ = lease.Release(context.Background())()
 		lease.Forget()
 	}
 }
 
-// overdueError is the error of a wait whose end the server has not confirmed: the lock may be taken, or the server gone.
-func overdueError(ctx context.Context, locks []engine.Lock) error {
+// anyOf lists the locks' names for an error message.
+func anyOf(locks []engine.Lock) string {
 	names := make([]string, len(locks))
 	for i, lock := range locks {
 		names[i] = strconv.Quote(lock.Name)
 	}
+	return strings.Join(names, " or ")
+}
+
+// overdueError returns the error for a timeout that the server has not confirmed. Either the lock is still taken, or
+// the server is unreachable.
+func overdueError(ctx context.Context, locks []engine.Lock) error {
+	name := ""
+	if len(locks) == 1 {
+		name = locks[0].Name
+	}
 	return &Error{
-		Kind: ErrTimeout, Code: engine.Timeout, Lock: locks[0].Name, Retryable: true,
+		Kind: ErrTimeout, Code: engine.Timeout, Lock: name, Retryable: true,
 		Message: fmt.Sprintf("lock %s: not acquired before the deadline, as it is still held or the server did not answer; "+
-			"allow more time, or check the server", strings.Join(names, " or ")),
+			"allow more time, or check the server", anyOf(locks)),
 		causes: []error{ErrUnavailable, ctx.Err(), context.Cause(ctx)},
 	}
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// lockerPause is the time between a failed acquire of a Locker and the next one.
-const lockerPause = 250 * time.Millisecond
+// lockerRetryDelay is how long a Locker pauses after a failed acquire before it retries.
+const lockerRetryDelay = 250 * time.Millisecond
 
-// Locker is a lock as a [sync.Locker], for code that takes one, such as [sync.Cond]. [Client.Locker] makes it. Any
-// number of goroutines may use it.
+// Locker adapts a lock to [sync.Locker], for code such as [sync.Cond]. [Client.Locker] creates it. It is safe for
+// concurrent use.
 //
 // Its methods can't return an error, so prefer [Client.Lock] in new code. If the lease is lost, the goroutines of one
 // Locker still exclude each other, but another client may get the lock. [Locker.Lease] shows a loss.
@@ -23,36 +23,37 @@ type Locker struct {
 	client  *Client
 	name    string
 	options []LockOption
-	// Whether several goroutines may hold the lock at a time.
+	// isShared is true if several goroutines may hold the lock at a time: readers, or a lock with slots.
 	isShared bool
-	// It keeps goroutines apart after a loss, and orders their memory as a sync.Mutex does.
+	// local excludes this process's goroutines even after a loss, and gives them the memory ordering of a sync.Mutex.
 	local *sync.RWMutex
-	// Guards the leases, of which the oldest is first.
+	// mutex guards leases, which are ordered from oldest to newest.
 	mutex  sync.Mutex
 	leases []*Lease
 }
 
-// Locker describes a lock as a [sync.Locker]. Name and options are those of [Client.Lock].
+// Locker returns a [sync.Locker] for a lock, without acquiring it. Name and options are those of [Client.Lock].
 func (c *Client) Locker(name string, options ...LockOption) *Locker {
 	var lock engine.Lock
-	describe(&lock, options)
+	applyLockOptions(&lock, options)
 	isShared := lock.Shared != nil && *lock.Shared || lock.Slots != nil && *lock.Slots > 1
 	return &Locker{client: c, name: name, options: slices.Clone(options), isShared: isShared, local: &sync.RWMutex{}}
 }
 
-// RLocker returns a Locker for the readers of this lock, as [sync.RWMutex.RLocker] does. Lock and unlock the same one.
+// RLocker returns a Locker for the readers of this lock, as [sync.RWMutex.RLocker] does. Each call returns a new Locker,
+// so call Unlock on the one that was locked.
 func (l *Locker) RLocker() *Locker {
 	readers := l.client.Locker(l.name, append(slices.Clone(l.options), Shared(true))...)
 	readers.local = l.local
 	return readers
 }
 
-// Lock waits for the lock without limit, and never returns without it. During an outage it logs warnings, and goes on
-// trying. After the time of [WaitAtMost], it only joins the queue again.
+// Lock waits for the lock without limit, and never returns without it. During an outage it logs warnings, and keeps
+// retrying. When the time of [WaitAtMost] is over, it joins the queue again.
 //
 // Lock panics with an [*Error] if trying again can't help, such as for ErrClosed, ErrDenied or ErrInvalidArgument.
 func (l *Locker) Lock() {
-	local := l.inProcess()
+	local := l.localLocker()
 	local.Lock()
 	lease, err := l.acquire()
 	if err != nil {
@@ -65,13 +66,13 @@ func (l *Locker) Lock() {
 }
 
 func (l *Locker) acquire() (*Lease, error) {
-	for ; ; time.Sleep(lockerPause) {
+	for ; ; time.Sleep(lockerRetryDelay) {
 		lease, err := l.client.Lock(context.Background(), l.name, l.options...)
-		var ours *Error
-		if !errors.As(err, &ours) || !ours.Retryable {
+		var lockErr *Error
+		if !errors.As(err, &lockErr) || !lockErr.Retryable {
 			return lease, err
 		}
-		if ours.Kind != ErrTimeout {
+		if lockErr.Kind != ErrTimeout {
 			logger().Warn("fencelock: a Locker could not acquire its lock, and tries again", "lock", l.name, "error", err)
 		}
 	}
@@ -87,15 +88,15 @@ func (l *Locker) Unlock() {
 		message := fmt.Sprintf("lock %q: Unlock of a Locker that is not locked; call Lock first", l.name)
 		panic(&Error{Kind: ErrNotHeld, Code: engine.NotHeld, Message: message, Lock: l.name})
 	}
-	defer l.inProcess().Unlock()
-	// The engine has logged a loss.
+	defer l.localLocker().Unlock()
+	// A loss needs no warning here, as the engine has logged it.
 	if err := lease.Close(); err != nil && !errors.Is(err, ErrLost) {
 		logger().Warn("fencelock: the release of a Locker was not confirmed", "lock", l.name, "error", err)
 	}
 }
 
-// takeLease removes a lease; nil if there is none. Unlock can't tell readers apart, so a lost lease goes first: the
-// remaining readers then keep one that is held.
+// takeLease removes and returns a lease; nil if there is none. Unlock can't identify its reader, so a lost lease is
+// removed first, which leaves the held ones to the remaining readers.
 func (l *Locker) takeLease() *Lease {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -122,7 +123,7 @@ func (l *Locker) Lease() *Lease {
 	return l.leases[0]
 }
 
-func (l *Locker) inProcess() sync.Locker {
+func (l *Locker) localLocker() sync.Locker {
 	if l.isShared {
 		return l.local.RLocker()
 	}

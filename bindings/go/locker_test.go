@@ -26,7 +26,7 @@ func panicOf(call func()) (err error) {
 	return nil
 }
 
-// logWatch notes whether the log has had a text.
+// logWatch records whether a log line has contained a text.
 type logWatch struct {
 	text    string
 	hasSeen atomic.Bool
@@ -77,7 +77,7 @@ func TestACondReleasesTheLockWhileItWaits(t *testing.T) {
 	locker.Lock()
 	first := locker.Lease().Fence()
 	go func() {
-		expect(t, locked(t, client, "a").Close(), nil)
+		expect(t, mustLock(t, client, "a").Close(), nil)
 		locker.Lock()
 		defer locker.Unlock()
 		isReady = true

@@ -9,72 +9,72 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-func init() { engine.Log = record }
+func init() { engine.Log = writeEngineLog }
 
-// Ranks of the log, as every engine has them.
+// The values of [engine.Engine.SetLog].
 const (
-	rankOff = iota
-	rankError
-	rankWarn
-	rankInfo
-	rankDebug
+	verbosityOff = iota
+	verbosityError
+	verbosityWarn
+	verbosityInfo
+	verbosityDebug
 )
 
 var (
-	chosen   atomic.Pointer[slog.Logger]
-	startLog = sync.OnceFunc(func() {
-		if chosen.Load() == nil {
-			forward(rankWarn)
+	customLogger atomic.Pointer[slog.Logger]
+	startLog     = sync.OnceFunc(func() {
+		if customLogger.Load() == nil {
+			setEngineVerbosity(verbosityWarn)
 		}
 	})
 )
 
-// SetLogger sends fencelock's log to a logger, from the lowest level that it has enabled at this moment. By default,
+// SetLogger sends fencelock's log to a logger, at the levels that the logger has enabled at this moment. By default,
 // warnings and errors go to slog.Default(): lost and discarded leases, failed renewals. With nil, nothing is logged.
-// Records have the attributes lock and reason as texts, and fence, held_ms and waited_ms as numbers, where they apply.
+// Where they apply, records have the string attributes lock and reason, and the numbers fence, held_ms and waited_ms.
 func SetLogger(to *slog.Logger) {
 	if to == nil {
 		to = slog.New(slog.DiscardHandler)
 	}
-	chosen.Store(to)
+	customLogger.Store(to)
 	for _, level := range []struct {
-		level slog.Level
-		rank  int
+		level     slog.Level
+		verbosity int
 	}{
-		{slog.LevelDebug, rankDebug},
-		{slog.LevelInfo, rankInfo},
-		{slog.LevelWarn, rankWarn},
-		{slog.LevelError, rankError},
+		{slog.LevelDebug, verbosityDebug},
+		{slog.LevelInfo, verbosityInfo},
+		{slog.LevelWarn, verbosityWarn},
+		{slog.LevelError, verbosityError},
 	} {
 		if to.Enabled(context.Background(), level.level) {
-			forward(level.rank)
+			setEngineVerbosity(level.verbosity)
 			return
 		}
 	}
-	forward(rankOff)
+	setEngineVerbosity(verbosityOff)
 }
 
-func forward(rank int) {
+func setEngineVerbosity(verbosity int) {
 	for _, engine := range engines() {
-		if err := engine.SetLog(rank); err != nil {
+		if err := engine.SetLog(verbosity); err != nil {
 			logger().Error("fencelock can't write its log", "error", err)
 		}
 	}
 }
 
 func logger() *slog.Logger {
-	if to := chosen.Load(); to != nil {
+	if to := customLogger.Load(); to != nil {
 		return to
 	}
 	return slog.Default()
 }
 
-// record writes a line of an engine's log.
-func record(rank int, message string, fields ...any) {
+// writeEngineLog forwards an engine's log record to slog.
+func writeEngineLog(verbosity int, message string, fields ...any) {
 	levels := [...]slog.Level{slog.LevelError, slog.LevelError, slog.LevelWarn, slog.LevelInfo}
 	to := slog.LevelDebug
-	if rank < len(levels) {
-		to = levels[rank]
+	if verbosity < len(levels) {
+		to = levels[verbosity]
 	}
 	logger().Log(context.Background(), to, "fencelock: "+message, fields...)
 }

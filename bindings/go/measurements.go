@@ -14,44 +14,44 @@ import (
 type InstrumentKind string
 
 const (
-	// Counter is a total that only grows. Its series has one value: the growth since the last take, which may be 0.
+	// Counter is a total that only grows. Its series has one value: the growth since the last collection, which may be 0.
 	Counter InstrumentKind = engine.Counter
-	// Level is a number that rises and falls. Its series is in every take, and has one value: the present height.
+	// Level is a number that rises and falls. Its series is in every collection, and has one value: the current level.
 	Level InstrumentKind = engine.Level
-	// Histogram is a distribution. Its series has the values since the last take, or a random 2,000 of them.
+	// Histogram is a distribution. Its series has the values since the last collection, or a random sample of 2,000.
 	Histogram InstrumentKind = engine.Histogram
 )
 
-// Instrument is something that fencelock measures.
+// Instrument describes a metric that fencelock measures.
 type Instrument struct {
 	// Name follows OpenTelemetry's conventions, such as fencelock.wait.duration.
 	Name string
 	// Kind says what its values mean.
 	Kind InstrumentKind
-	// Unit is "s" for seconds, "1" for a share, or what is counted, in braces.
+	// Unit is "s" for seconds, "1" for a ratio, or the counted thing in braces.
 	Unit string
-	// Description is one sentence for people.
+	// Description explains the metric in one sentence.
 	Description string
 	// Buckets are the upper bounds that suit a histogram, in its unit; empty for other kinds.
 	Buckets []float64
 }
 
-// Series is what was measured of one instrument with the same attributes, by all clients of this process.
+// Series holds the values of one instrument for one set of attributes, from all clients of this process.
 type Series struct {
-	// Name is that of its [Instrument].
+	// Name is the name of the series' [Instrument].
 	Name string
-	// Attributes are such as fencelock.group and fencelock.outcome. An instrument always has the same keys.
+	// Attributes has keys such as fencelock.group and fencelock.outcome. An instrument always has the same keys.
 	Attributes map[string]string
 	// Values are in the instrument's unit. Its [InstrumentKind] says what they mean.
 	Values []float64
 }
 
-// takeEvery is the time between two takes.
-const takeEvery = time.Second
+// collectInterval is how often measurements are collected and passed to the listeners.
+const collectInterval = time.Second
 
 var instruments = sync.OnceValue(func() []engine.Instrument { return engines()[0].Instruments() })
 
-// Instruments lists all that fencelock can measure.
+// Instruments lists every metric that fencelock can measure.
 func Instruments() []Instrument {
 	var all []Instrument
 	for _, one := range instruments() {
@@ -62,39 +62,40 @@ func Instruments() []Instrument {
 
 var (
 	listeners hooks[func([]Series)]
-	// switching guards stopTaker, and keeps the engines' switch in step with the listeners.
-	switching sync.Mutex
-	stopTaker context.CancelFunc
-	// A take has the one place in this channel until every listener has returned, so that levels arrive in order.
-	taking = make(chan struct{}, 1)
-	// The take that has the place owns this.
+	// measuringMutex guards stopCollector, and keeps measuring on exactly while there are listeners.
+	measuringMutex sync.Mutex
+	stopCollector  context.CancelFunc
+	// collectSlot is a mutex that a context can interrupt. A collection holds it until every listener has returned, so
+	// that levels arrive in order.
+	collectSlot = make(chan struct{}, 1)
+	// totals is guarded by collectSlot.
 	totals tally.Tally
 )
 
-// SubscribeMeasurements passes what all clients of this process measure to a function, every second and at each
-// [FlushMeasurements]. Nothing is measured without a subscriber, so subscribe before the first lock. For OpenTelemetry,
+// SubscribeMeasurements passes the measurements of all clients in this process to a listener, every second and at each
+// [FlushMeasurements]. Nothing is measured without a listener, so subscribe before the first lock. For OpenTelemetry,
 // use the module otelfencelock.
 //
 // Listeners run one at a time, and share the series: they must not change them. A listener's panic is logged. After
-// unsubscribe, only a take that is under way can still call the listener.
+// unsubscribe, only a collection that is already running can still call the listener.
 func SubscribeMeasurements(listener func([]Series)) (unsubscribe func()) {
 	if listener == nil {
 		panic("fencelock: SubscribeMeasurements was given nil; pass a function")
 	}
-	defer switchMeasuring()
+	defer updateMeasuring()
 	remove := listeners.add(listener)
 	return func() {
 		remove()
-		switchMeasuring()
+		updateMeasuring()
 	}
 }
 
-// switchMeasuring has the engines measure, and the taker run, for as long as there are listeners.
-func switchMeasuring() {
-	switching.Lock()
-	defer switching.Unlock()
+// updateMeasuring starts measuring and the collector goroutine for the first listener, and stops both after the last.
+func updateMeasuring() {
+	measuringMutex.Lock()
+	defer measuringMutex.Unlock()
 	isWanted := listeners.all() != nil
-	if isWanted == (stopTaker != nil) {
+	if isWanted == (stopCollector != nil) {
 		return
 	}
 	for _, engine := range engines() {
@@ -102,16 +103,16 @@ func switchMeasuring() {
 	}
 	if isWanted {
 		var ctx context.Context
-		ctx, stopTaker = context.WithCancel(context.Background())
-		go takeUntil(ctx)
+		ctx, stopCollector = context.WithCancel(context.Background())
+		go collectUntil(ctx)
 	} else {
-		stopTaker()
-		stopTaker = nil
+		stopCollector()
+		stopCollector = nil
 	}
 }
 
-func takeUntil(ctx context.Context) {
-	ticker := time.NewTicker(takeEvery)
+func collectUntil(ctx context.Context) {
+	ticker := time.NewTicker(collectInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -123,21 +124,35 @@ func takeUntil(ctx context.Context) {
 	}
 }
 
-// FlushMeasurements passes all that was measured so far to the listeners, and returns when they have. Call it before
+// FlushMeasurements passes all pending measurements to the listeners, and waits until they have returned. Call it before
 // the program ends, and before a scrape that has to be current.
 //
-// It first waits for a take that is under way, and fails with ctx's error if ctx is done meanwhile. So a listener must
-// not call it.
+// It first waits for a collection that is already running, so a listener must not call it. If ctx is done before the
+// listeners have returned, it fails with ctx's error.
 func FlushMeasurements(ctx context.Context) error {
 	select {
-	case taking <- struct{}{}:
-		defer func() { <-taking }()
+	case collectSlot <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	taken := make(chan struct{})
+	go func() {
+		defer close(taken)
+		defer func() { <-collectSlot }()
+		collectMeasurements()
+	}()
+	select {
+	case <-taken:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func collectMeasurements() {
 	all := listeners.all()
 	if all == nil {
-		return nil
+		return
 	}
 	var parts []engine.Series
 	for _, engine := range engines() {
@@ -149,8 +164,7 @@ func FlushMeasurements(ctx context.Context) error {
 	}
 	if len(taken) > 0 {
 		for _, listener := range all {
-			survive(func() { (*listener)(taken) })
+			callLoggingPanic(func() { (*listener)(taken) })
 		}
 	}
-	return nil
 }

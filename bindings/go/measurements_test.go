@@ -14,12 +14,12 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
-// meter is a listener that adds up what it hears.
+// meter is a listener that stores the series that it receives.
 type meter struct {
-	t     *testing.T
-	mutex sync.Mutex
-	heard []Series
-	last  []Series
+	t        *testing.T
+	mutex    sync.Mutex
+	received []Series
+	last     []Series
 }
 
 func listen(t *testing.T) *meter {
@@ -27,17 +27,17 @@ func listen(t *testing.T) *meter {
 	t.Cleanup(SubscribeMeasurements(func(all []Series) {
 		m.mutex.Lock()
 		defer m.mutex.Unlock()
-		m.heard, m.last = append(m.heard, all...), all
+		m.received, m.last = append(m.received, all...), all
 	}))
 	return m
 }
 
-// values flushes, and returns those of the group of this test: all of a counter, and the last take's of a level.
+// values flushes, and returns a metric's values for this test's group: all of them, or for a level only the latest.
 func (m *meter) values(name, outcome string) (values []float64) {
 	expect(m.t, FlushMeasurements(m.t.Context()), nil)
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	from := m.heard
+	from := m.received
 	if strings.HasSuffix(name, ".active") {
 		from = m.last
 	}
@@ -50,7 +50,7 @@ func (m *meter) values(name, outcome string) (values []float64) {
 	return values
 }
 
-// await waits until the values add up to this.
+// await waits until the metric's values add up to want.
 func (m *meter) await(name, outcome string, want float64) {
 	m.t.Helper()
 	for begun := time.Now(); ; time.Sleep(5 * time.Millisecond) {
@@ -66,7 +66,7 @@ func (m *meter) await(name, outcome string, want float64) {
 	}
 }
 
-// outcomes returns a function that says how acquires have ended.
+// outcomes traces acquires, and returns a function that lists the name and outcome of each.
 func outcomes(t *testing.T) func() []string {
 	var mutex sync.Mutex
 	var all []string
@@ -100,7 +100,7 @@ func TestEveryEngineListsTheSameInstruments(t *testing.T) {
 
 func TestMetricsAndSpansAgreeOnHowAContextEnds(t *testing.T) {
 	m, ended, client, group := listen(t), outcomes(t), connect(t), Group(t.Name())
-	defer locked(t, client, "a", group).Close()
+	defer mustLock(t, client, "a", group).Close()
 	_, _, _ = client.TryLock(t.Context(), "a", group)
 	_, err := client.Lock(t.Context(), "a", group, WaitAtMost(0))
 	expect(t, err, ErrTimeout)
@@ -108,7 +108,7 @@ func TestMetricsAndSpansAgreeOnHowAContextEnds(t *testing.T) {
 	defer cancel()
 	_, err = client.Lock(late, "a", group)
 	expect(t, err, ErrTimeout)
-	// The wait may end after its call, and must not pass for the next one.
+	// The engine may end the wait after Lock has returned. Await that, so that it isn't mistaken for the next waiter.
 	m.await("fencelock.acquires", "acquire_timeout", 1)
 	unwanted, cancel := context.WithTimeout(t.Context(), time.Hour)
 	done := make(chan error, 1)
@@ -164,11 +164,11 @@ func TestEveryWayToAcquireIsTracedOnceAndHasItsGroup(t *testing.T) {
 	m.await("fencelock.acquires", "acquired", 4)
 }
 
-func TestALeaseKnowsItsWaitAlsoAfterItsRelease(t *testing.T) {
+func TestWaitedIsAvailableAfterRelease(t *testing.T) {
 	m, client := listen(t), connect(t)
-	first := locked(t, client, "a")
+	first := mustLock(t, client, "a")
 	next := make(chan *Lease, 1)
-	go func() { next <- locked(t, client, "a", Group(t.Name())) }()
+	go func() { next <- mustLock(t, client, "a", Group(t.Name())) }()
 	m.await("fencelock.waiter.active", "", 1)
 	expect(t, first.Close(), nil)
 	second := <-next
@@ -183,7 +183,7 @@ func TestEarlierAndLaterClientsAreAddedUp(t *testing.T) {
 	earlier := connect(t)
 	m, group := listen(t), Group(t.Name())
 	later := connect(t)
-	leases := []*Lease{locked(t, earlier, "a", group), locked(t, later, "b", group)}
+	leases := []*Lease{mustLock(t, earlier, "a", group), mustLock(t, later, "b", group)}
 	if levels := m.values("fencelock.lease.active", ""); !slices.Equal(levels, []float64{2}) {
 		t.Fatal(levels)
 	}
@@ -195,7 +195,7 @@ func TestEarlierAndLaterClientsAreAddedUp(t *testing.T) {
 	}
 }
 
-func TestListenersGetTakesUnaskedThoughOthersPanicOrLeave(t *testing.T) {
+func TestListenersAreCalledPeriodicallyEvenIfOthersPanicOrUnsubscribe(t *testing.T) {
 	SetLogger(nil)
 	defer SetLogger(slog.Default())
 	defer SubscribeMeasurements(func([]Series) { panic("a listener") })()
@@ -203,14 +203,14 @@ func TestListenersGetTakesUnaskedThoughOthersPanicOrLeave(t *testing.T) {
 	defer TraceAcquires(func(context.Context, AcquireStart) func(AcquireEnd) {
 		return func(AcquireEnd) { panic("an end") }
 	})()
-	leave, heard := make(chan func(), 1), make(chan struct{})
+	leave, received := make(chan func(), 1), make(chan struct{})
 	leave <- SubscribeMeasurements(func([]Series) {
 		(<-leave)()
-		close(heard)
+		close(received)
 	})
-	expect(t, locked(t, connect(t), "a").Close(), nil)
+	expect(t, mustLock(t, connect(t), "a").Close(), nil)
 	select {
-	case <-heard:
+	case <-received:
 	case <-time.After(time.Minute):
 		t.Fatal("[timing] there was no take")
 	}
@@ -221,16 +221,16 @@ func TestNothingIsMeasuredAfterTheLastListener(t *testing.T) {
 	unsubscribe := SubscribeMeasurements(func([]Series) {})
 	unsubscribe()
 	unsubscribe()
-	expect(t, locked(t, client, "a", group).Close(), nil)
+	expect(t, mustLock(t, client, "a", group).Close(), nil)
 	m := listen(t)
 	if acquires := m.values("fencelock.acquires", "acquired"); acquires != nil {
 		t.Fatal(acquires)
 	}
-	expect(t, locked(t, client, "a", group).Close(), nil)
+	expect(t, mustLock(t, client, "a", group).Close(), nil)
 	m.await("fencelock.acquires", "acquired", 1)
 }
 
-// records is a handler that passes on the records about one lock.
+// records is a slog handler that sends the loss records of one lock to a channel.
 type records struct {
 	slog.Handler
 	lock string
@@ -255,10 +255,10 @@ func TestALossIsLoggedWithAttributes(t *testing.T) {
 	logged := make(chan map[string]any, 10)
 	SetLogger(slog.New(records{slog.DiscardHandler, "7", logged}))
 	defer SetLogger(slog.Default())
-	client, err := Connect(t.Context(), strings.Split(store(t), "?")[0])
+	client, err := Connect(t.Context(), strings.Split(storeURL(t), "?")[0])
 	expect(t, err, nil)
 	defer client.Close()
-	lease := locked(t, client, "7", MaxHold(300*time.Millisecond))
+	lease := mustLock(t, client, "7", MaxHold(300*time.Millisecond))
 	select {
 	case fields := <-logged:
 		if held, _ := fields["held_ms"].(int64); fields["reason"] != "max_hold" || fields["fence"] != int64(lease.Fence()) || held == 0 {

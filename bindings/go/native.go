@@ -2,6 +2,6 @@
 
 package fencelock
 
-// The C library runs the clients if the linker finds it. Any package with C code makes a program need the system's
-// libc, so a build with netgo, which is meant to be static, leaves this one out.
+// Clients use the C library if the linker finds it. Any cgo package makes a program depend on the system's libc, so a
+// netgo build, which is meant to be static, omits this import unless it also has the tag fencelock_native.
 import _ "github.com/fencelock/fencelock/bindings/go/internal/native"

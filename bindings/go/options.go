@@ -14,13 +14,13 @@ type ClientOption struct {
 // LockOption is an option of [Client.Lock], [Client.TryLock] and [Client.WithLock].
 type LockOption struct {
 	set func(*engine.Lock)
-	// How long to wait, if it limits that.
+	// wait is the value of WaitAtMost, if limitsWait is true.
 	wait       time.Duration
 	limitsWait bool
-	// How long to remember a finished job; 0 for other options.
+	// keep is the value of Keep; 0 for other options.
 	keep time.Duration
-	// Whether an election refuses it.
-	notToLead bool
+	// isInvalidForElection is true for the options that Election.Campaign rejects.
+	isInvalidForElection bool
 }
 
 // WaitAtMost limits how long [Client.Lock] and [Client.WithLock] wait for the lock. It does not limit the work under
@@ -48,8 +48,8 @@ func MaxHold(limit time.Duration) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.MaxHold = &limit }}
 }
 
-// ConfirmRelease is whether [Client.WithLock] and [Lease.Close] wait for the server's answer. Without that wait, a
-// section takes one round trip instead of two. A loss that only the answer shows is then logged, not returned.
+// ConfirmRelease is whether [Client.WithLock] and [Lease.Close] wait for the server's response. Without that wait, a
+// critical section takes one round trip instead of two. A loss that only the response shows is then logged, not returned.
 // [Lease.Unlock] always waits. Default true.
 func ConfirmRelease(confirm bool) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.ConfirmRelease = &confirm }}
@@ -63,13 +63,13 @@ func MinReplicas(count int) LockOption {
 // Shared says whether others may hold the lock too if they also set Shared: a read-write lock. Without Shared, one
 // writer holds it alone.
 func Shared(shared bool) LockOption {
-	return LockOption{notToLead: shared, set: func(o *engine.Lock) { o.Shared = &shared }}
+	return LockOption{isInvalidForElection: shared, set: func(o *engine.Lock) { o.Shared = &shared }}
 }
 
-// Slots is how many may hold the lock at a time, 1 to 1024: a semaphore. [Lease.Slot] is a holder's slot. By default,
-// one client holds the lock alone.
+// Slots is how many holders the lock may have at a time, 1 to 1024: a semaphore. [Lease.Slot] is a holder's slot.
+// By default, one client holds the lock alone.
 func Slots(count int) LockOption {
-	return LockOption{notToLead: true, set: func(o *engine.Lock) { o.Slots = &count }}
+	return LockOption{isInvalidForElection: true, set: func(o *engine.Lock) { o.Slots = &count }}
 }
 
 // Linger is how long this client may keep the lock for its own goroutines while another client waits: 1 ms to 1 s, such
@@ -77,7 +77,7 @@ func Slots(count int) LockOption {
 //
 // Close the client before the program ends. Otherwise other clients may have to wait for the [TTL].
 func Linger(limit time.Duration) LockOption {
-	return LockOption{notToLead: true, set: func(o *engine.Lock) { o.Linger = &limit }}
+	return LockOption{isInvalidForElection: true, set: func(o *engine.Lock) { o.Linger = &limit }}
 }
 
 // Label is a text about the holder that [Client.Inspect] shows, such as a host's name: 128 bytes at most.
@@ -85,13 +85,13 @@ func Label(label string) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.Label = &label }}
 }
 
-// Group is the kind of lock under which it is measured, such as "invoices": 1 to 64 bytes. Leave ids out of it, as a
-// process tells 100 groups apart. Default "default".
+// Group is the name under which the lock appears in metrics, such as "invoices": 1 to 64 bytes. Leave IDs out of it, as
+// a process tracks at most 100 groups. Default "default".
 func Group(group string) LockOption {
 	return LockOption{set: func(o *engine.Lock) { o.Group = &group }}
 }
 
-// Prefix is a text before every lock's name. Clients with different prefixes don't exclude each other.
+// Prefix is prepended to every lock's name. Clients with different prefixes don't exclude each other.
 func Prefix(prefix string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.Prefix = &prefix }}
 }
@@ -101,7 +101,7 @@ func ConnectTimeout(limit time.Duration) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.ConnectTimeout = &limit }}
 }
 
-// ResponseTimeout is how long an answer of the server may take. Default 5 s.
+// ResponseTimeout is how long the server may take to respond to a request. Default 5 s.
 func ResponseTimeout(limit time.Duration) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.ResponseTimeout = &limit }}
 }
@@ -111,13 +111,13 @@ func Lazy() ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.IsLazy = true }}
 }
 
-// TLSCA has the CA certificates to trust instead of the system's, as a text in PEM. TLS options need a rediss://,
+// TLSCA sets the CA certificates to trust instead of the system's, as PEM text. TLS options need a rediss://,
 // postgres:// or zookeeper+tls:// URL.
 func TLSCA(pem string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSCA = &pem }}
 }
 
-// TLSCert is the client certificate with its chain, and the key: texts in PEM.
+// TLSCert sets the client certificate with its chain, and the private key, both as PEM text.
 func TLSCert(cert, key string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSCert, o.TLSKey = &cert, &key }}
 }
@@ -127,13 +127,13 @@ func TLSServerName(name string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSServerName = &name }}
 }
 
-// TLSMinVersion is the oldest version of TLS to speak: "1.2" or "1.3". Default "1.2".
+// TLSMinVersion is the oldest TLS version to accept: "1.2" or "1.3". Default "1.2".
 func TLSMinVersion(version string) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSMinVersion = &version }}
 }
 
-// DangerAcceptInvalidCerts accepts any certificate. Anybody on the way can then read the password and grant locks, so
-// only use it to try things out.
+// DangerAcceptInvalidCerts accepts any certificate. An attacker on the network can then read the password and grant
+// locks, so use it only for experiments.
 func DangerAcceptInvalidCerts() ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.AcceptInvalidCerts = true }}
 }

@@ -2,6 +2,7 @@ package fencelock
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"time"
 
@@ -11,23 +12,24 @@ import (
 // LockAll acquires 1 to 100 different locks, all of them or none, and returns their leases in the order of the names.
 // Unlock each. The options are for every lock. Callers can't deadlock, in whatever order they name the locks.
 //
-// LockAll fails as [Client.Lock] does. The error names the lock that was taken, and no lock is held.
+// LockAll fails as [Client.Lock] does. The error names the lock that was unavailable, and no lock is held afterwards.
+// If ctx ends the call before that lock is known, the message lists all names, and [Error.Lock] is empty.
 func (c *Client) LockAll(ctx context.Context, names []string, options ...LockOption) ([]*Lease, error) {
 	if len(names) == 0 {
-		return nil, invalid("LockAll was given no names; give at least one")
+		return nil, invalidArgument("LockAll was given no names; give at least one")
 	}
-	return c.acquire(ctx, limitOf(ctx, options), options, names...)
+	return c.acquire(ctx, waitLimit(ctx, options), options, names...)
 }
 
-// Election is an election. The holder of its lock leads. [Client.Election] makes it.
+// Election elects one leader among its candidates: the holder of a lock. [Client.Election] creates it.
 type Election struct {
 	client  *Client
 	name    string
 	options []LockOption
 }
 
-// Election describes an election. One candidate at a time leads: the holder of this lock. Set a [Label], which
-// [Election.Leader] shows.
+// Election returns an election for the lock with this name, without campaigning. Set a [Label] to identify this
+// candidate in [Election.Leader].
 func (c *Client) Election(name string, options ...LockOption) *Election {
 	return &Election{client: c, name: name, options: options}
 }
@@ -36,8 +38,8 @@ func (c *Client) Election(name string, options ...LockOption) *Election {
 // it. After a loss, [Lease.Context] is cancelled before another candidate leads. Campaign fails as [Client.Lock] does.
 func (e *Election) Campaign(ctx context.Context) (*Lease, error) {
 	for _, option := range e.options {
-		if option.notToLead {
-			return nil, invalid("one candidate leads an election at a time; leave Shared, Slots and Linger out")
+		if option.isInvalidForElection {
+			return nil, invalidArgument("one candidate leads an election at a time; leave Shared, Slots and Linger out")
 		}
 	}
 	return e.client.Lock(ctx, e.name, e.options...)
@@ -55,12 +57,15 @@ func (e *Election) Leader(ctx context.Context) (*Holder, error) {
 // Keep is how long [Client.Once] remembers a finished job, counted from its start: at most 366 days. Default 7 days.
 func Keep(keep time.Duration) LockOption { return LockOption{keep: max(keep, time.Millisecond)} }
 
-// Once runs a job on one host of many, once for each tick, and returns whether the job ran here. The tick is a text
-// that is the same on all hosts, such as the planned time of the run.
+// Once runs a job on only one host for each tick, and reports whether the job ran here. The tick is a string that is
+// the same on all hosts, such as the scheduled time of the run.
 //
 // All hosts may call it, at any time. One host runs the job, and the others wait until the job is done. If that host
 // dies, or the job fails, the next host runs it. The job's context and the errors are those of [Client.WithLock]. After
-// ErrLost, another host may run the job again. Once records a finished job even if ctx is done by then, and waits for that.
+// ErrLost, another host may run the job again.
+//
+// A finished job is recorded even if ctx is done by then. If the server takes more than 20 ms for that, Once returns true
+// with the context's error, and continues in the background. [Client.Close] waits for the record.
 func (c *Client) Once(
 	ctx context.Context, name, tick string, job func(context.Context, *Lease) error, options ...LockOption,
 ) (ran bool, err error) {
@@ -69,21 +74,45 @@ func (c *Client) Once(
 		keep = max(keep, option.keep)
 	}
 	once := LockOption{set: func(o *engine.Lock) { o.Tick, o.Keep = &tick, keep }}
-	err = c.WithLock(ctx, name, func(ctx context.Context, lease *Lease) error {
-		if lease.engine.IsDone() {
-			return nil
+	lease, err := c.Lock(ctx, name, append(append([]LockOption{}, options...), once)...)
+	if err != nil {
+		return false, err
+	}
+	isFinished := false
+	defer func() {
+		if isFinished {
+			err = lease.finishJob(ctx)
+		} else {
+			err = lease.leaveScopeAfter(ctx, err)
 		}
-		ran = true
-		if err := job(ctx, lease); err != nil {
-			return err
-		}
-		// The job is done, even if ctx is done by now.
-		return lease.markDone(context.WithoutCancel(ctx))
-	}, append(append([]LockOption{}, options...), once)...)
-	return ran, err
+	}()
+	if lease.engine.IsDone() {
+		return false, nil
+	}
+	held, cancel := lease.contextWithin(ctx)
+	defer cancel(nil)
+	err = job(held, lease)
+	isFinished = err == nil
+	return true, err
 }
 
-func (l *Lease) markDone(ctx context.Context) error {
-	defer runtime.KeepAlive(l)
-	return because(ctx, shown(l.engine.MarkDone(ctx)))
+// finishJob records that the job is done, and only then releases the lock, or the next host would run the job again.
+// ctx limits the wait for both steps, but stops neither.
+func (l *Lease) finishJob(ctx context.Context) error {
+	recorded := make(chan error, 1)
+	go func() {
+		defer runtime.KeepAlive(l)
+		recorded <- l.engine.MarkDone(context.Background())
+	}()
+	if err, ok := engine.Await(ctx, recorded); ok {
+		return l.leaveScopeAfter(ctx, withContextCause(ctx, publicError(err)))
+	}
+	go func() {
+		defer l.Close()
+		if err := publicError(<-recorded); err != nil {
+			logger().Warn("fencelock: a finished job was not recorded, and may run again", "lock", l.name, "error", err)
+		}
+	}()
+	return contextDoneError(ctx, fmt.Sprintf("lock %q: the job has finished, and is being recorded in the background; "+
+		"call Close before the program ends", l.name))
 }

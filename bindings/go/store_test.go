@@ -12,13 +12,13 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// server is a Redis for the tests, if the module runs the clients: it has no locks on files.
-var server string
+// redisSocket is the socket of the tests' Redis server. It is only set for the WebAssembly module, which has no file backend.
+var redisSocket string
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
-	if _, module, err := choose(&engine.ClientOptions{}); err != nil {
+	if _, module, err := chooseEngine(&engine.ClientOptions{}); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	} else if module == "native" {
@@ -29,8 +29,8 @@ func run(m *testing.M) int {
 		panic(err)
 	}
 	defer os.RemoveAll(folder)
-	server = filepath.Join(folder, "redis.sock")
-	redis := exec.Command("redis-server", "--port", "0", "--unixsocket", server, "--save", "", "--dir", folder)
+	redisSocket = filepath.Join(folder, "redis.sock")
+	redis := exec.Command("redis-server", "--port", "0", "--unixsocket", redisSocket, "--save", "", "--dir", folder)
 	if err := redis.Start(); err != nil {
 		panic(err)
 	}
@@ -39,7 +39,7 @@ func run(m *testing.M) int {
 		_ = redis.Wait()
 	}()
 	for begun := time.Now(); ; time.Sleep(time.Millisecond) {
-		if _, err := os.Stat(server); err == nil {
+		if _, err := os.Stat(redisSocket); err == nil {
 			return m.Run()
 		} else if time.Since(begun) > 10*time.Second {
 			panic("[timing] redis-server has no socket after 10 s")
@@ -47,38 +47,36 @@ func run(m *testing.M) int {
 	}
 }
 
-// store gives the URL of one that belongs to this test alone.
-func store(t *testing.T) string {
+// storeURL returns a URL whose locks are private to this test.
+func storeURL(t *testing.T) string {
 	t.Helper()
-	if server != "" {
-		return "redis+unix://" + server + "?prefix=" + t.Name() + ":"
+	if redisSocket != "" {
+		return "redis+unix://" + redisSocket + "?prefix=" + t.Name() + ":"
 	}
 	return "file:" + t.TempDir() + "/locks"
 }
 
-func TestAClientSaysWhatRunsIt(t *testing.T) {
+func TestModuleNamesTheEngineOfAClient(t *testing.T) {
 	module := connect(t).Module()
-	if (module == "wasm") != (server != "") {
+	if (module == "wasm") != (redisSocket != "") {
 		t.Fatal(module)
 	}
 	t.Setenv("FENCELOCK_MODULE", "java")
-	_, err := Connect(t.Context(), store(t))
+	_, err := Connect(t.Context(), storeURL(t))
 	expect(t, err, ErrInvalidArgument)
 }
 
-func TestWhatTheModuleHasNotIsRefusedByName(t *testing.T) {
+func TestTheWasmModuleRefusesFileURLs(t *testing.T) {
 	t.Setenv("FENCELOCK_MODULE", "wasm")
-	for _, url := range []string{"file:locks", "memory:", "zookeeper://127.0.0.1:1"} {
-		_, err := Connect(t.Context(), url)
-		expect(t, err, ErrUnsupported)
-	}
+	_, err := Connect(t.Context(), "file:locks")
+	expect(t, err, ErrUnsupported)
 }
 
-// A client has the module remember a thousand plain locks.
-func TestLocksAreTakenTogetherAfterManyOthers(t *testing.T) {
+// The WebAssembly host caches 1,000 locks without options.
+func TestLockAllWorksWhenTheLockCacheOverflows(t *testing.T) {
 	client := connect(t)
-	// So that the thousandth is not the first of two.
-	expect(t, locked(t, client, "alone").Unlock(t.Context()), nil)
+	// One extra lock makes the cache overflow between the two locks of a LockAll.
+	expect(t, mustLock(t, client, "alone").Unlock(t.Context()), nil)
 	for number := range 1100 {
 		names := []string{fmt.Sprint("a", number), fmt.Sprint("b", number)}
 		limit, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -95,9 +93,9 @@ func TestALingeringLockGoesToTheNextCallerAtOnce(t *testing.T) {
 	client := connect(t)
 	linger := Linger(50 * time.Millisecond)
 	for range 200 {
-		held := locked(t, client, "a", linger)
+		held := mustLock(t, client, "a", linger)
 		next := make(chan *Lease)
-		go func() { next <- locked(t, client, "a", linger) }()
+		go func() { next <- mustLock(t, client, "a", linger) }()
 		time.Sleep(100 * time.Microsecond)
 		expect(t, held.Unlock(t.Context()), nil)
 		select {

@@ -6,8 +6,8 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// TLSConfig makes connections to Redis by a copy of this configuration, with its CAs, certificates and callbacks. It
-// needs a rediss:// URL. The other TLS options win over it, and nil stands for no configuration.
+// TLSConfig opens connections with a copy of this configuration, including its CAs, certificates and callbacks. It needs
+// a URL with TLS, such as rediss://. The other TLS options override it, and nil means no configuration.
 //
 // InsecureSkipVerify is refused without [DangerAcceptInvalidCerts]. The C library can't use a tls.Config, so the client
 // runs without it ([Client.Module]).
@@ -16,14 +16,14 @@ func TLSConfig(config *tls.Config) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.TLSConfig = config }}
 }
 
-// applyTLSConfig sets the options that the engine has to know of a tls.Config.
+// applyTLSConfig validates a tls.Config, and copies the settings that the engine needs into the other options.
 func applyTLSConfig(options *engine.ClientOptions) error {
 	config := options.TLSConfig
 	if config == nil {
 		return nil
 	}
 	if config.InsecureSkipVerify && !options.AcceptInvalidCerts {
-		return invalid("the tls.Config has InsecureSkipVerify; give the server's CA in RootCAs, " +
+		return invalidArgument("the tls.Config has InsecureSkipVerify; give the server's CA in RootCAs, " +
 			"or pass the option DangerAcceptInvalidCerts")
 	}
 	if options.TLSServerName == nil && config.ServerName != "" {

@@ -11,7 +11,7 @@ import (
 
 // AcquireStart describes an acquire that begins.
 type AcquireStart struct {
-	// Name is the lock's name, without the client's prefix. Of several locks, it is the first.
+	// Name is the lock's name, without the client's prefix. For [Client.LockAll], it is the first name.
 	Name string
 	// Group is the lock's [Group], or "default".
 	Group string
@@ -34,19 +34,19 @@ type AcquireEnd struct {
 // nil, is called when the acquire ends. Both run on the caller's goroutine. A panic in them is logged.
 type AcquireHook func(context.Context, AcquireStart) func(AcquireEnd)
 
-var tracers hooks[AcquireHook]
+var acquireHooks hooks[AcquireHook]
 
-// TraceAcquires calls a hook for each acquire of every client, until remove is called. Tracers make their spans by it;
-// the module otelfencelock does so for OpenTelemetry.
+// TraceAcquires calls a hook for each acquire of every client, until remove is called. Use it to create tracing spans, as
+// the module otelfencelock does for OpenTelemetry.
 func TraceAcquires(hook AcquireHook) (remove func()) {
 	if hook == nil {
 		panic("fencelock: TraceAcquires was given nil; pass a function")
 	}
-	return tracers.add(hook)
+	return acquireHooks.add(hook)
 }
 
-// traced is take between the calls of these hooks.
-func (c *Client) traced(
+// acquireTraced is acquireUntraced, surrounded by the calls of these hooks.
+func (c *Client) acquireTraced(
 	ctx context.Context, hooks []*AcquireHook, limit time.Duration, locks []engine.Lock,
 ) ([]*Lease, error) {
 	start := AcquireStart{Name: locks[0].Name, Group: engine.DefaultGroup}
@@ -55,23 +55,23 @@ func (c *Client) traced(
 	}
 	ends := make([]func(AcquireEnd), len(hooks))
 	for i, hook := range hooks {
-		survive(func() { ends[i] = (*hook)(ctx, start) })
+		callLoggingPanic(func() { ends[i] = (*hook)(ctx, start) })
 	}
-	leases, err := c.take(ctx, limit, locks)
+	leases, err := c.acquireUntraced(ctx, limit, locks)
 	end := AcquireEnd{Outcome: "internal", Err: err}
-	var ours *Error
+	var lockErr *Error
 	switch {
 	case err == nil:
 		end = AcquireEnd{Outcome: "acquired", Fence: leases[0].Fence(), Waited: leases[0].Waited()}
-	case !errors.As(err, &ours):
-	case ours.isBusy:
+	case !errors.As(err, &lockErr):
+	case lockErr.isBusy:
 		end = AcquireEnd{Outcome: "busy"}
 	default:
-		end.Outcome = engine.NameOf(cmp.Or(ours.measuredAs, ours.Code))
+		end.Outcome = engine.CodeName(cmp.Or(lockErr.measuredCode, lockErr.Code))
 	}
-	for _, tell := range ends {
-		if tell != nil {
-			survive(func() { tell(end) })
+	for _, onEnd := range ends {
+		if onEnd != nil {
+			callLoggingPanic(func() { onEnd(end) })
 		}
 	}
 	return leases, err

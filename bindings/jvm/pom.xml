@@ -43,7 +43,7 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>17</maven.compiler.release>
-    <!-- As Spring Boot 3 has them: what is built with them runs with later ones, and not the other way round. -->
+    <!-- The versions of Spring Boot 3. Code built with them runs on later versions, but not vice versa. -->
     <kotlin.version>1.9.25</kotlin.version>
     <coroutines.version>1.8.1</coroutines.version>
     <kotlin.compiler.jvmTarget>17</kotlin.compiler.jvmTarget>
@@ -64,7 +64,7 @@
 
   <build>
     <sourceDirectory>src/main/kotlin</sourceDirectory>
-    <!-- What is written in Java is a test: that the API suits it. -->
+    <!-- The tests in Java check that the Kotlin API is usable from Java. -->
     <testSourceDirectory>src/test/java</testSourceDirectory>
     <plugins>
       <plugin>
@@ -108,7 +108,7 @@
           <!-- Spring binds properties by the names of parameters. -->
           <parameters>true</parameters>
           <compilerArgs>
-            <!-- Three of these are about libraries, and a lease in a `try` need not be used. -->
+            <!-- Three exclusions are warnings about libraries. The last allows an unused lease in a `try`. -->
             <arg>-Xlint:all,-processing,-classfile,-path,-try</arg>
             <arg>-Werror</arg>
           </compilerArgs>

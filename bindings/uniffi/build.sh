@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the native library of Java, Kotlin and Ruby: build.sh PROFILE FOLDER
-# It is put below FOLDER where JNA looks for it, by the platform's name. CARGO_BUILD_TARGET names another platform.
+# It goes into the platform's subfolder of FOLDER, where JNA looks for it. CARGO_BUILD_TARGET selects another platform.
 set -euo pipefail
 profile="$1"
 mkdir -p "$2"
@@ -22,7 +22,7 @@ x86_64-*linux-musl | aarch64-*linux-musl) to="$folder/linux-${cpu/_/-}/${name}_m
     exit 1
     ;;
 esac
-# For the target that the Python and Node packages are built for, too: what all use is built once.
+# Name the target as the Python and Node builds do, so that they share the compiled dependencies.
 cargo build --quiet --locked -p fencelock-uniffi --profile "$profile" --target "$target"
 built="${CARGO_TARGET_DIR:-target}/$target/${profile/#dev/debug}/$name.${to##*.}"
 mkdir -p "$(dirname "$to")"

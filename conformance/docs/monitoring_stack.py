@@ -19,9 +19,9 @@ from programs import rust_program
 
 SHIPPED = ROOT / "docs/monitoring"
 GROUPS = ["--group=orders=order-*", "--group=carts=cart-*"]
-# The shipped limits of a minute or more become this one, in seconds.
+# The shipped alert thresholds of a minute or more are shortened to this many seconds.
 LIMIT = 15
-# What Grafana fills in.
+# Values for the dashboard's variables, which Grafana would fill in.
 VARIABLES = {"$exporter": ".*", "$service": ".*", "$group": ".*", "$__rate_interval": "15s"}
 
 

@@ -15,9 +15,9 @@ from programs import PYTHON, ExitError, build, interrupt_worker, run
 C = ROOT / "bindings/c"
 INSTALL = ROOT / "scripts/install/c-library.sh"
 CLAIMED = {f"examples/{name}" for name in marked("examples/") if name.endswith((".c", ".cpp"))}
-# This one runs until it is stopped.
+# This example runs until it is stopped.
 WORKER = "examples/stopping.c"
-# Those that a page shows, and those that it only links to.
+# The examples that a page shows or links to.
 PROGRAMS = sorted(
     {f"examples/{file.name}" for file in C.glob("examples/*") if file.suffix in (".c", ".cpp")}
     - {WORKER}

@@ -1,4 +1,4 @@
-"""Runs the examples in Go, Java and Ruby. Each is a file, whose path is its name in the page."""
+"""Runs the examples in Go, Java and Ruby. Each is a file, which a page shows or links to."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 
 import fencelock
 import pytest
+from pages import marked
 from private_server import ROOT, TARGET
 from programs import GO, JAVA, Command, Program, build, free_port, run
 
@@ -21,7 +22,7 @@ PROGRAMS = [
     "bindings/ruby/examples/metrics.rb",
 ]
 GO_SERVICE = "bindings/go/examples/service/main.go"
-CLAIMED = {*PROGRAMS, GO_SERVICE}
+CLAIMED = {*PROGRAMS, GO_SERVICE} & marked().keys()
 
 
 def prepare(name: str, folder: Path) -> Command:

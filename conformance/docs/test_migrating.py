@@ -1,4 +1,4 @@
-"""Checks what docs/migrating.md says: its examples, and the test suites of other libraries.
+"""Checks what docs/migrating*.md say: their examples, and the test suites of other libraries.
 
 An example is a project in docs/examples/migrating. Its script `run` tests it `before` and `after`
 its `change.diff`, whose changed lines stand in the docs.
@@ -21,7 +21,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from pages import examples_of
+from pages import all_examples
 from private_server import ROOT, TARGET
 from programs import run, server
 
@@ -88,8 +88,8 @@ def documented_counts(suite: Path) -> tuple[int, int]:
 
 @each_example
 def test_page_shows_the_change(example: Path) -> None:
-    """The page need not show the lines that add fencelock as a dependency."""
-    diffs = [block.code for block in examples_of(PAGE) if block.language == "diff"]
+    """The pages need not show the lines that add fencelock as a dependency."""
+    diffs = [block.code for block in all_examples() if block.language == "diff"]
     shown = changed_lines("\n".join(diffs))
     files = re.split(r"^(?=--- )", (example / "change.diff").read_text(), flags=re.MULTILINE)
     changed = [line for part in files if not MANIFEST.search(part) for line in changed_lines(part)]

@@ -1,9 +1,7 @@
-"""Makes trouble, and checks that each shipped alert fires and each query of the dashboard has data.
+"""Injects faults, and checks that each shipped alert fires and each dashboard query has data.
 
 Redis, Prometheus, the node exporter and the OpenTelemetry Collector are the real ones, and this
 program is the instrumented service. scripts/test/monitoring.sh runs it.
-
-If FENCELOCK_DASHBOARD_PICTURE names a file, the dashboard's graphs are plotted into it.
 """
 
 from __future__ import annotations
@@ -198,15 +196,9 @@ def test_each_alert_fires_and_each_query_has_data(tmp_path: Path) -> None:
         url = backend.enter_context(server())
         with stack(tmp_path, url) as on:
             wait_until(lambda: len(on.query("up == 1")) != 3, "Prometheus scrapes all targets")
-            begun = time.time()
             with service(on, url) as client:
                 calm(on, client)
                 trouble(on, client, url, tmp_path)
-                if picture := os.environ.get("FENCELOCK_DASHBOARD_PICTURE"):
-                    # Importing matplotlib takes seconds, which each collection would pay.
-                    from plot_dashboard import plot
-
-                    plot(on, begun, Path(picture))
             documented_service(on, url)
             backend.close()
             expect(on, "ServerDown")

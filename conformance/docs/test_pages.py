@@ -12,6 +12,7 @@ import test_postgres
 import test_postgres_schema
 import test_services
 from pages import ROOT, all_examples, marked
+from programs import PYTHON, run
 
 MODULES = [
     test_c,
@@ -26,14 +27,12 @@ COMPARED_ONLY = {
     # KotlinTest.kt runs it.
     "bindings/jvm/examples/kotlin/Invoice.kt",
     # Parts of an application in Spring or Rails, which can't run alone.
-    "bindings/jvm/examples/spring/Monitoring.java",
     "bindings/jvm/examples/spring/Scheduling.java",
     "bindings/ruby/examples/report_job.rb",
 }
 FILES = {
     **{name: name for name in marked() if name.startswith("bindings/")},
     **{name: f"bindings/c/{name}" for name in marked() if name.startswith("examples/")},
-    **{name: f"docs/examples/{name}" for name in marked() if name.endswith(".rs")},
 }
 
 
@@ -51,3 +50,7 @@ def test_no_two_examples_have_one_name() -> None:
 @pytest.mark.parametrize("name", FILES)
 def test_example_is_the_same_as_its_file(name: str) -> None:
     assert marked()[name] == (ROOT / FILES[name]).read_text()
+
+
+def test_performance_page_shows_the_published_run() -> None:
+    run([*PYTHON, ROOT / "bench/harness/overview.py"])

@@ -77,7 +77,7 @@ COMMANDS = {
 
 EXAMPLES = marked("postgres/")
 SETUP = ["install.sh", "guard.sql"]
-# These assert by themselves.
+# These examples contain their own assertions.
 SELF_CHECKING = ["django_tests.py", "BothProviders.java"]
 WITH_OWN_TEST = ["grants.sql", "job.py", "stuck.sql", "shorten.sql"]
 # The examples that use an ORM: the text that reads again under the lock, and the text without it.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -58,4 +59,6 @@ def test_example_runs(
 def test_readme_example_runs_on_zookeeper(
     example: Example, zookeeper_url: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    run_example(example, zookeeper_url, tmp_path, request)
+    assert "file:locks.db" in example.code
+    code = example.code.replace("file:locks.db", zookeeper_url)
+    run_example(replace(example, code=code), zookeeper_url, tmp_path, request)

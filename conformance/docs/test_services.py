@@ -1,6 +1,7 @@
 """Starts the web services and workers of the manual, uses them, and stops them by SIGTERM.
 
-A program is one marked example, or several whose names begin with one folder.
+A program is one marked example, or several whose names begin with one folder. Those in Rust are
+files in docs/examples.
 """
 
 from __future__ import annotations

@@ -18,34 +18,34 @@ static const char *const KINDS[] = {"ok",      "acquire_timeout",  "would_deadlo
 static const char *const LOSSES[] = {"none",   "expired", "refused", "max_hold",
                                      "closed", "forked",  "session", "failed_over"};
 
-// What the runner has given names to.
+// An entry in a list of objects that the runner refers to by name.
 struct named {
   struct named *next;
   char *name;
-  void *thing;
+  void *object;
 };
 
 static pthread_mutex_t registry = PTHREAD_MUTEX_INITIALIZER;
 static struct named *clients, *leases, *tokens, *jobs;
 
-static void put(struct named **list, const char *name, void *thing) {
-  struct named *entry = must(malloc(sizeof *entry));
-  *entry = (struct named){*list, must(strdup(name)), thing};
+static void put(struct named **list, const char *name, void *object) {
+  struct named *entry = non_null(malloc(sizeof *entry));
+  *entry = (struct named){*list, non_null(strdup(name)), object};
   pthread_mutex_lock(&registry);
   entry->next = *list;
   *list = entry;
   pthread_mutex_unlock(&registry);
 }
 
-// NULL for what there is not: the library answers that.
+// Returns NULL for an unknown name, which the library then reports. `take` removes the entry.
 static void *get(struct named **list, const char *name, int take) {
-  void *thing = NULL;
+  void *object = NULL;
   pthread_mutex_lock(&registry);
   for (struct named **at = list; *at != NULL; at = &(*at)->next) {
     if (strcmp((*at)->name, name) != 0)
       continue;
     struct named *entry = *at;
-    thing = entry->thing;
+    object = entry->object;
     if (take) {
       *at = entry->next;
       free(entry->name);
@@ -54,10 +54,10 @@ static void *get(struct named **list, const char *name, int take) {
     break;
   }
   pthread_mutex_unlock(&registry);
-  return thing;
+  return object;
 }
 
-static void failed(struct text *out, int32_t status, fencelock_error *error) {
+static void append_error(struct text *out, int32_t status, fencelock_error *error) {
   int32_t loss = 0, retryable = 0, ambiguous = 0;
   fencelock_error_loss(error, &loss);
   fencelock_error_retryable(error, &retryable);
@@ -70,7 +70,7 @@ static void failed(struct text *out, int32_t status, fencelock_error *error) {
   fencelock_error_free(error);
 }
 
-static fencelock_options *describe(const struct request *request) {
+static fencelock_options *build_options(const struct request *request) {
   fencelock_options *options = NULL;
   const struct field *label = field(request, "label"), *group = field(request, "group");
   fencelock_options_new(&options, NULL);
@@ -99,14 +99,14 @@ static fencelock_options *describe(const struct request *request) {
   return options;
 }
 
-static uint64_t patience(const struct request *request) {
+static uint64_t timeout_ms(const struct request *request) {
   return field(request, "timeout") != NULL ? number(request, "timeout") : FENCELOCK_FOREVER;
 }
 
 static void on_lost(void *name, int32_t reason) {
   struct text line = {0};
   append(&line, "! lost lease=%s reason=%s at=%llu", (char *)name, LOSSES[reason], boot_ns());
-  say(&line);
+  write_line(&line);
 }
 
 static unsigned long long waited_ns(const fencelock_lease *lease) {
@@ -115,7 +115,7 @@ static unsigned long long waited_ns(const fencelock_lease *lease) {
   return waited * 1000;
 }
 
-static void claim(struct text *out, fencelock_lease *lease) {
+static void append_lease(struct text *out, fencelock_lease *lease) {
   unsigned long long at = boot_ns();
   uint64_t fence = 0, remaining = 0;
   uint32_t replicas = 0, slot = 0;
@@ -128,35 +128,35 @@ static void claim(struct text *out, fencelock_lease *lease) {
          (unsigned)slot, waited_ns(lease));
 }
 
-// Keeps a lease, and has its loss told.
-static void keep(const char *name, fencelock_lease *lease) {
+// Stores a lease, and registers a callback that reports its loss.
+static void store_lease(const char *name, fencelock_lease *lease) {
   put(&leases, name, lease);
-  // Kept for ever: the callback may come at any time.
-  fencelock_lease_on_lost(lease, on_lost, must(strdup(name)), NULL);
+  // The name is never freed, as the callback may run at any time.
+  fencelock_lease_on_lost(lease, on_lost, non_null(strdup(name)), NULL);
 }
 
-static int32_t take(const struct request *request, fencelock_lease **lease,
-                    fencelock_error **error) {
+static int32_t acquire_lease(const struct request *request, fencelock_lease **lease,
+                             fencelock_error **error) {
   const struct field *name = field(request, "name");
   fencelock_client *client = get(&clients, value(request, "client"), 0);
-  fencelock_options *options = describe(request);
+  fencelock_options *options = build_options(request);
   int32_t status =
       strcmp(request->op, "try") == 0
           ? fencelock_try_acquire(client, name->value, name->length, options, lease, error)
-          : fencelock_acquire(client, name->value, name->length, patience(request), options, lease,
-                              error);
+          : fencelock_acquire(client, name->value, name->length, timeout_ms(request), options,
+                              lease, error);
   fencelock_options_free(options);
   return status;
 }
 
 static int32_t acquire(const struct request *request, struct text *out, fencelock_error **error) {
   fencelock_lease *lease = NULL;
-  int32_t status = take(request, &lease, error);
+  int32_t status = acquire_lease(request, &lease, error);
   if (status == FENCELOCK_OK && lease == NULL) {
     append(out, "ok busy=1");
   } else if (status == FENCELOCK_OK) {
-    claim(out, lease);
-    keep(value(request, "lease"), lease);
+    append_lease(out, lease);
+    store_lease(value(request, "lease"), lease);
   }
   return status;
 }
@@ -164,23 +164,23 @@ static int32_t acquire(const struct request *request, struct text *out, fenceloc
 static int32_t together(const struct request *request, struct text *out, fencelock_error **error) {
   const struct field *name = field(request, "name"), *with = field(request, "with");
   fencelock_client *client = get(&clients, value(request, "client"), 0);
-  fencelock_options *options = describe(request);
+  fencelock_options *options = build_options(request);
   fencelock_lease *lease = NULL, *other = NULL;
   fencelock_options_add_lock(options, client, with->value, with->length, NULL, NULL);
-  int32_t status = fencelock_acquire(client, name->value, name->length, patience(request), options,
-                                     &lease, error);
+  int32_t status = fencelock_acquire(client, name->value, name->length, timeout_ms(request),
+                                     options, &lease, error);
   fencelock_options_free(options);
   if (status == FENCELOCK_OK) {
     append(out, "ok waited=%llu", waited_ns(lease));
     fencelock_lease_next(lease, &other, NULL);
-    keep(value(request, "lease"), lease);
-    keep(value(request, "other"), other);
+    store_lease(value(request, "lease"), lease);
+    store_lease(value(request, "other"), other);
   }
   return status;
 }
 
-// Does the job: it ends when it is told how.
-static int work(const struct request *request, fencelock_lease *lease) {
+// Runs a `once` job, which blocks until `finish`. Returns whether the job failed.
+static int run_job(const struct request *request, fencelock_lease *lease) {
   int ends[2];
   char failed = 1;
   uint64_t fence = 0;
@@ -191,7 +191,7 @@ static int work(const struct request *request, fencelock_lease *lease) {
   fencelock_lease_fence(lease, &fence, NULL);
   append(&line, "! working lease=%s fence=%llu", value(request, "lease"),
          (unsigned long long)fence);
-  say(&line);
+  write_line(&line);
   if (read(ends[0], &failed, 1) != 1)
     abort();
   close(ends[0]);
@@ -201,18 +201,18 @@ static int work(const struct request *request, fencelock_lease *lease) {
 
 static int32_t once(const struct request *request, struct text *out, fencelock_error **error) {
   const struct field *name = field(request, "name"), *tick = field(request, "tick");
-  fencelock_options *options = describe(request);
+  fencelock_options *options = build_options(request);
   fencelock_lease *lease = NULL;
   int32_t is_done = 0, failed = 0;
   fencelock_options_set_once(options, tick->value, tick->length, 0, NULL);
   int32_t status = fencelock_acquire(get(&clients, value(request, "client"), 0), name->value,
-                                     name->length, patience(request), options, &lease, error);
+                                     name->length, timeout_ms(request), options, &lease, error);
   fencelock_options_free(options);
   if (status != FENCELOCK_OK)
     return status;
   fencelock_lease_is_done(lease, &is_done, NULL);
   if (!is_done) {
-    failed = work(request, lease);
+    failed = run_job(request, lease);
     if (!failed)
       status = fencelock_lease_mark_done(lease, error);
   }
@@ -235,7 +235,7 @@ static void finish(const struct request *request) {
 static int32_t held(const struct request *request, struct text *out, fencelock_error **error) {
   fencelock_lease *lease = get(&leases, value(request, "lease"), 0);
   int32_t is_held = 0;
-  claim(out, lease);
+  append_lease(out, lease);
   int32_t status = fencelock_lease_is_held(lease, &is_held, error);
   append(out, " held=%d", is_held);
   return status;
@@ -262,30 +262,30 @@ static int32_t connect_to(const struct request *request, fencelock_error **error
 
 static int32_t inspect(const struct request *request, struct text *out, fencelock_error **error) {
   const struct field *name = field(request, "name");
-  fencelock_inspection *seen = NULL;
+  fencelock_inspection *inspection = NULL;
   int32_t status = fencelock_inspect(get(&clients, value(request, "client"), 0), name->value,
-                                     name->length, &seen, error);
+                                     name->length, &inspection, error);
   if (status != FENCELOCK_OK)
     return status;
   int32_t foreign = 0;
   uint64_t waiters = 0, fence = 0;
   const char *label = "";
   size_t holders = 0, length = 0;
-  fencelock_inspection_holders(seen, &holders, NULL);
-  fencelock_inspection_waiters(seen, &waiters, NULL);
+  fencelock_inspection_holders(inspection, &holders, NULL);
+  fencelock_inspection_waiters(inspection, &waiters, NULL);
   append(out, "ok holders=%zu waiters=%llu", holders, (unsigned long long)waiters);
   if (holders > 0) {
-    fencelock_inspection_holder_foreign(seen, 0, &foreign, NULL);
-    fencelock_inspection_holder_fence(seen, 0, &fence, NULL);
-    fencelock_inspection_holder_label(seen, 0, &label, &length, NULL);
+    fencelock_inspection_holder_foreign(inspection, 0, &foreign, NULL);
+    fencelock_inspection_holder_fence(inspection, 0, &fence, NULL);
+    fencelock_inspection_holder_label(inspection, 0, &label, &length, NULL);
     uint32_t slot = 0;
-    fencelock_inspection_holder_slot(seen, 0, &slot, NULL);
+    fencelock_inspection_holder_slot(inspection, 0, &slot, NULL);
     append(out, " foreign=%d slot=%u label=", foreign, (unsigned)slot);
     append_encoded(out, label, length);
     if (fence != 0)
       append(out, " fence=%llu", (unsigned long long)fence);
   }
-  fencelock_inspection_free(seen);
+  fencelock_inspection_free(inspection);
   return FENCELOCK_OK;
 }
 
@@ -299,13 +299,13 @@ static int32_t force_release(const struct request *request, struct text *out,
   return status;
 }
 
-// Takes and gives back the lock so often, as fast as it can.
+// Acquires and releases the lock `n` times, as fast as possible.
 static int32_t sections(const struct request *request, struct text *out, fencelock_error **error) {
   append(out, "ok spans=");
   for (uint64_t n = number(request, "n"), i = 0; i < n; i++) {
     fencelock_lease *lease = NULL;
     uint64_t fence = 0;
-    int32_t status = take(request, &lease, error);
+    int32_t status = acquire_lease(request, &lease, error);
     if (status != FENCELOCK_OK)
       return status;
     fencelock_lease_fence(lease, &fence, NULL);
@@ -336,27 +336,27 @@ static int32_t measurements(struct text *out, fencelock_error **error) {
   return status;
 }
 
-static void told(struct text *out, const char *what, fencelock_error *error) {
+static void append_loss(struct text *out, const char *what, fencelock_error *error) {
   int32_t loss = 0;
   fencelock_error_loss(error, &loss);
   append(out, " %s=%s", what, LOSSES[loss]);
   fencelock_error_free(error);
 }
 
-// What a forked child finds: the parent's lease is dead, the client works.
+// Runs in a forked child, where the parent's lease must be lost and the client must still work.
 static int32_t in_child(const struct request *request, struct text *out, fencelock_error **error) {
   fencelock_lease *parents = get(&leases, value(request, "lease"), 0), *own = NULL;
-  fencelock_error *said = NULL;
+  fencelock_error *reported = NULL;
   int32_t is_held = 1;
   uint64_t fence = 0;
   fencelock_lease_is_held(parents, &is_held, NULL);
   append(out, "ok held=%d", is_held);
-  fencelock_lease_check(parents, &said);
-  told(out, "check", said);
-  fencelock_release(parents, &said);
-  told(out, "release", said);
+  fencelock_lease_check(parents, &reported);
+  append_loss(out, "check", reported);
+  fencelock_release(parents, &reported);
+  append_loss(out, "release", reported);
   fencelock_lease_free(parents);
-  int32_t status = take(request, &own, error);
+  int32_t status = acquire_lease(request, &own, error);
   if (status != FENCELOCK_OK)
     return status;
   fencelock_lease_fence(own, &fence, NULL);
@@ -364,7 +364,7 @@ static int32_t in_child(const struct request *request, struct text *out, fencelo
   return fencelock_release(own, error);
 }
 
-static void carry_out(const struct request *request, struct text *out);
+static void execute(const struct request *request, struct text *out);
 
 #ifndef _WIN32
 static void forked(const struct request *request, struct text *out) {
@@ -374,10 +374,10 @@ static void forked(const struct request *request, struct text *out) {
   pid_t child = fork();
   if (child == 0) {
     struct request inside = *request;
-    struct text said = {0};
+    struct text response = {0};
     inside.op = "in_child";
-    carry_out(&inside, &said);
-    _exit(write(ends[1], said.bytes, said.length) < 0);
+    execute(&inside, &response);
+    _exit(write(ends[1], response.bytes, response.length) < 0);
   }
   close(ends[1]);
   char bytes[4096];
@@ -388,7 +388,7 @@ static void forked(const struct request *request, struct text *out) {
 }
 #endif
 
-static void carry_out(const struct request *request, struct text *out) {
+static void execute(const struct request *request, struct text *out) {
   const char *op = request->op;
   const size_t before = out->length;
   fencelock_error *error = NULL;
@@ -409,7 +409,7 @@ static void carry_out(const struct request *request, struct text *out) {
   } else if (strcmp(op, "finish") == 0) {
     finish(request);
   } else if (strcmp(op, "cancel") == 0) {
-    // There is no token any more if the wait is over.
+    // The token is NULL if the acquire has already finished.
     fencelock_cancel_fire(get(&tokens, value(request, "request"), 0), NULL);
   } else if (strcmp(op, "held") == 0) {
     status = held(request, out, &error);
@@ -447,19 +447,19 @@ static void carry_out(const struct request *request, struct text *out) {
   }
   if (status != FENCELOCK_OK) {
     out->length = before;
-    failed(out, status, error);
+    append_error(out, status, error);
   } else if (out->length == before) {
     append(out, "ok");
   }
 }
 
-static void *answer(void *argument) {
+static void *respond(void *argument) {
   struct request *request = argument;
   struct text line = {0};
   append(&line, "%s ", request->id);
-  carry_out(request, &line);
+  execute(request, &line);
   fencelock_cancel_free(get(&tokens, request->id, 1));
-  say(&line);
+  write_line(&line);
   free_request(request);
   return NULL;
 }
@@ -481,18 +481,18 @@ int main(void) {
   while (getline(&line, &size, stdin) > 0) {
     struct request *request = read_request(line);
     if (strcmp(request->op, "exit") == 0) {
-      struct text said = {0};
-      append(&said, "%s ok", request->id);
-      say(&said);
+      struct text response = {0};
+      append(&response, "%s ok", request->id);
+      write_line(&response);
       free_request(request);
       break;
     }
-    // Before its thread starts, so that a cancel behind it finds it.
+    // Registered before the thread starts, so that a `cancel` on the next line finds it.
     fencelock_cancel *token = NULL;
     fencelock_cancel_new(&token, NULL);
     put(&tokens, request->id, token);
     pthread_t thread;
-    if (pthread_create(&thread, &detached, answer, request) != 0)
+    if (pthread_create(&thread, &detached, respond, request) != 0)
       abort();
   }
   free(line);

@@ -4,11 +4,11 @@
 #include <unistd.h>
 
 #ifdef _WIN32
-// MinGW makes it of the performance counter.
+// MinGW derives this clock from the performance counter.
 #define CLOCK_BOOTTIME CLOCK_MONOTONIC
 #endif
 
-void *must(void *pointer) {
+void *non_null(void *pointer) {
   if (pointer == NULL)
     abort();
   return pointer;
@@ -20,11 +20,11 @@ unsigned long long boot_ns(void) {
   return now.tv_sec * 1000000000ULL + (unsigned long long)now.tv_nsec;
 }
 
-static void make_room(struct text *text, size_t more) {
-  if (text->length + more < text->room)
+static void reserve(struct text *text, size_t more) {
+  if (text->length + more < text->capacity)
     return;
-  text->room = (text->length + more) * 2;
-  text->bytes = must(realloc(text->bytes, text->room));
+  text->capacity = (text->length + more) * 2;
+  text->bytes = non_null(realloc(text->bytes, text->capacity));
 }
 
 void append(struct text *text, const char *format, ...) {
@@ -32,7 +32,7 @@ void append(struct text *text, const char *format, ...) {
   va_start(args, format);
   int length = vsnprintf(NULL, 0, format, args);
   va_end(args);
-  make_room(text, (size_t)length + 1);
+  reserve(text, (size_t)length + 1);
   va_start(args, format);
   vsnprintf(text->bytes + text->length, (size_t)length + 1, format, args);
   va_end(args);
@@ -48,9 +48,9 @@ void append_encoded(struct text *text, const char *bytes, size_t length) {
   }
 }
 
-void say(struct text *text) {
+void write_line(struct text *text) {
   append(text, "\n");
-  // One call: lines of other threads must not fall into it.
+  // Write the line in one call, so that other threads' lines can't interleave with it.
   for (size_t done = 0; done < text->length;) {
     ssize_t written = write(1, text->bytes + done, text->length - done);
     if (written < 0)
@@ -77,9 +77,9 @@ static size_t decode(char *value) {
 }
 
 struct request *read_request(const char *line) {
-  struct request *request = must(calloc(1, sizeof *request));
+  struct request *request = non_null(calloc(1, sizeof *request));
   char *rest = NULL;
-  request->line = must(strdup(line));
+  request->line = non_null(strdup(line));
   request->id = strtok_r(request->line, " \n", &rest);
   request->op = strtok_r(NULL, " \n", &rest);
   if (request->id == NULL || request->op == NULL)

@@ -1,4 +1,4 @@
-// The drivers' line protocol in C: requests, answers, texts that grow. See ../README.md.
+// The drivers' line protocol in C. See ../README.md.
 #ifndef C_LINE_H
 #define C_LINE_H
 
@@ -8,13 +8,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-// A text that grows.
+// A growable string.
 struct text {
   char *bytes;
-  size_t length, room;
+  size_t length, capacity;
 };
 
-// A decoded key=value; a NUL stands behind the value.
+// A decoded key=value pair. The value is NUL-terminated, and may also contain NULs.
 struct field {
   char *key, *value;
   size_t length;
@@ -28,17 +28,17 @@ struct request {
   char *line;
 };
 
-void *must(void *pointer);
+void *non_null(void *pointer);
 unsigned long long boot_ns(void);
 __attribute__((format(printf, 2, 3))) void append(struct text *text, const char *format, ...);
 void append_encoded(struct text *text, const char *bytes, size_t length);
-// Writes it whole, as a line, and frees it.
-void say(struct text *text);
+// Writes the text as one line to standard output, and frees it.
+void write_line(struct text *text);
 struct request *read_request(const char *line);
 void free_request(struct request *request);
-// NULL if it is not given.
+// Returns NULL if the key is missing.
 const struct field *field(const struct request *request, const char *key);
-// Empty if it is not given.
+// Returns an empty string if the key is missing.
 const char *value(const struct request *request, const char *key);
 uint64_t number(const struct request *request, const char *key);
 

@@ -13,7 +13,7 @@ from redis_py import Fields, now, serve, unknown
 clients: dict[str, KazooClient] = {}
 leases: dict[str, Lock] = {}
 
-# A session lasts as long as this process lives.
+# The remaining time to report, in ns. A kazoo lock has no TTL: it lasts as long as its session.
 REMAINING = 60_000_000_000
 
 
@@ -25,7 +25,7 @@ def connect(args: Fields) -> str:
     return "ok"
 
 
-def take(args: Fields, blocking: bool) -> str:
+def acquire(args: Fields, blocking: bool) -> str:
     held = clients[args["client"]].Lock(f"/{args['name']}", "a kazoo")
     limit = int(args["timeout"]) / 1000 if "timeout" in args else None
     try:
@@ -55,14 +55,14 @@ def sections(args: Fields) -> str:
     return "ok spans=" + ",".join(spans)
 
 
-def carry_out(op: str, args: Fields) -> str:
+def execute(op: str, args: Fields) -> str:
     match op:
         case "hello":
             return "ok name=kazoo can="
         case "connect":
             return connect(args)
         case "acquire" | "try":
-            return take(args, blocking=op == "acquire")
+            return acquire(args, blocking=op == "acquire")
         case "release":
             return release(args)
         case "sections":
@@ -71,4 +71,4 @@ def carry_out(op: str, args: Fields) -> str:
 
 
 if __name__ == "__main__":
-    serve(carry_out)
+    serve(execute)

@@ -1,4 +1,4 @@
-// Drives fencelock's API for Node: every request goes on by itself. See ../README.md.
+// Drives fencelock's Node API: an async call for each request. See ../README.md.
 
 import { read, readFileSync, writeSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -12,28 +12,28 @@ const CANCELLED = Symbol("cancelled");
 const clients = new Map();
 const leases = new Map();
 const waits = new Map();
-// Ends a job, and says whether it fails.
+// A callback for each running job. Calling it with true fails the job, and with false finishes it.
 const jobs = new Map();
 // The series since the last `measurements`.
-const heard = [];
+const pendingSeries = [];
 
 const BOOTTIME = 7;
 
-/** CLOCK_BOOTTIME, in ns. */
+/** Returns a function that reads CLOCK_BOOTTIME, in ns. */
 async function clock() {
     const time = new BigInt64Array(2);
-    const told = (_status) => time[0] * 1_000_000_000n + time[1];
+    const toNanos = (_status) => time[0] * 1_000_000_000n + time[1];
     if (process.versions.bun !== undefined) {
         const { dlopen, ptr } = await import("bun:ffi");
         const { symbols } = dlopen("libc.so.6", { clock_gettime: { args: ["i32", "ptr"], returns: "i32" } });
-        return () => told(symbols.clock_gettime(BOOTTIME, ptr(time)));
+        return () => toNanos(symbols.clock_gettime(BOOTTIME, ptr(time)));
     }
     if (process.versions.deno !== undefined) {
         const clock_gettime = { parameters: ["i32", "buffer"], result: "i32" };
         const { symbols } = globalThis.Deno.dlopen("libc.so.6", { clock_gettime });
-        return () => told(symbols.clock_gettime(BOOTTIME, time));
+        return () => toNanos(symbols.clock_gettime(BOOTTIME, time));
     }
-    // Node has CLOCK_MONOTONIC, which is the same where the machine never slept.
+    // Node has only CLOCK_MONOTONIC, which is the same unless the machine was suspended.
     if (process.platform === "win32") {
         return () => process.hrtime.bigint();
     }
@@ -46,7 +46,7 @@ async function clock() {
 
 const now = await clock();
 
-const say = (line) => writeSync(1, `${line}\n`);
+const writeLine = (line) => writeSync(1, `${line}\n`);
 const ok = (fields = {}) => ["ok", ...Object.entries(fields).map(([key, value]) => `${key}=${quote(value)}`)].join(" ");
 const quote = (value) => encodeURIComponent(String(value));
 const ms = (text) => (text === undefined ? undefined : Number(text));
@@ -58,7 +58,7 @@ function err(error) {
     return `err ${kind} code=${number} message=${quote(message)}${loss} ${marks}`;
 }
 
-const describe = ({ client, name, ttl, renew, max_hold: maxHold, label, min_replicas: replicas, ...kind }) =>
+const buildLock = ({ client, name, ttl, renew, max_hold: maxHold, label, min_replicas: replicas, ...kind }) =>
     clients.get(client).lock(name, {
         ttl: ms(ttl),
         renew: renew !== "0",
@@ -72,7 +72,7 @@ const describe = ({ client, name, ttl, renew, max_hold: maxHold, label, min_repl
         confirmRelease: kind.confirm_release !== "0",
     });
 
-function claim(lease) {
+function leaseFields(lease) {
     const at = now();
     const { fence, replicas, slot } = lease;
     return { at, fence, remaining: Math.floor(lease.remaining() * 1e6), replicas, slot };
@@ -80,16 +80,22 @@ function claim(lease) {
 
 const waited = (lease) => Math.round(lease.waited * 1e6);
 
-function keep(number, lease) {
+function storeLease(number, lease) {
     leases.set(number, lease);
-    const said = ok({ ...claim(lease), waited: waited(lease) });
+    const response = ok({ ...leaseFields(lease), waited: waited(lease) });
     const { signal } = lease;
-    // Nothing here refers to the lease, which may be discarded.
-    signal.addEventListener("abort", () => say(`! lost lease=${number} reason=${signal.reason.reason} at=${now()}`));
-    return said;
+    // The listener must not refer to the lease, so that the lease can be garbage-collected.
+    const report = () => writeLine(`! lost lease=${number} reason=${signal.reason.reason} at=${now()}`);
+    // A signal that has aborted already fires no event.
+    if (signal.aborted) {
+        report();
+    } else {
+        signal.addEventListener("abort", report);
+    }
+    return response;
 }
 
-async function waiting(number, wait) {
+async function withAbortSignal(number, wait) {
     const controller = new AbortController();
     waits.set(number, controller);
     try {
@@ -99,7 +105,7 @@ async function waiting(number, wait) {
     }
 }
 
-/** Throws a lease away, and waits until it has been collected. */
+/** Drops a lease, and waits until it has been garbage-collected. */
 async function discard(number) {
     const known = new WeakRef(leases.get(number));
     leases.delete(number);
@@ -107,7 +113,7 @@ async function discard(number) {
         await pause(1);
         globalThis.gc();
     }
-    // The engine hears of it in a finalizer.
+    // Give the finalizer time to notify the engine.
     await pause(1);
 }
 
@@ -124,26 +130,26 @@ const OPERATIONS = {
     },
     async acquire(args, number) {
         const timeout = ms(args.timeout);
-        const lease = await waiting(number, (signal) => describe(args).acquire({ timeout, signal }));
-        return keep(args.lease, lease);
+        const lease = await withAbortSignal(number, (signal) => buildLock(args).acquire({ timeout, signal }));
+        return storeLease(args.lease, lease);
     },
     async try(args) {
-        const lease = await describe(args).tryAcquire();
-        return lease === null ? ok({ busy: 1 }) : keep(args.lease, lease);
+        const lease = await buildLock(args).tryAcquire();
+        return lease === null ? ok({ busy: 1 }) : storeLease(args.lease, lease);
     },
     async together(args) {
         const client = clients.get(args.client);
-        const both = client.lockAll([describe(args), client.lock(args.with)]);
+        const both = client.lockAll([buildLock(args), client.lock(args.with)]);
         const [lease, other] = await both.acquire({ timeout: ms(args.timeout) });
-        keep(args.lease, lease);
-        keep(args.other, other);
+        storeLease(args.lease, lease);
+        storeLease(args.other, other);
         return ok({ waited: waited(lease) });
     },
     async once({ client, name, tick, ttl, lease: number }) {
         const ran = await clients.get(client).once(name, tick, { ttl: ms(ttl) }, async ({ fence }) => {
             const failed = await new Promise((end) => {
                 jobs.set(number, end);
-                say(`! working lease=${number} fence=${fence}`);
+                writeLine(`! working lease=${number} fence=${fence}`);
             });
             if (failed) {
                 throw new Error("the job has failed");
@@ -161,8 +167,8 @@ const OPERATIONS = {
     },
     async held({ lease: number }) {
         const lease = leases.get(number);
-        const said = claim(lease);
-        return ok({ ...said, held: Number(lease.isHeld()) });
+        const response = leaseFields(lease);
+        return ok({ ...response, held: Number(lease.isHeld()) });
     },
     async check({ lease }) {
         leases.get(lease).check();
@@ -201,19 +207,19 @@ const OPERATIONS = {
         return ok({ was_held: Number(await clients.get(client).forceRelease(name)) });
     },
     async measure() {
-        measurements.subscribe((series) => heard.push(...series));
+        measurements.subscribe((series) => pendingSeries.push(...series));
         return ok();
     },
     async measurements() {
         measurements.flush();
-        const written = heard.splice(0).map(({ name, attributes, values }) => {
+        const written = pendingSeries.splice(0).map(({ name, attributes, values }) => {
             const pairs = Object.entries(attributes).map((pair) => pair.join("="));
             return `${[name, ...pairs].join(",")}:${values.map((value) => value.toFixed(9)).join(",")}`;
         });
         return ok({ series: written.join(";") });
     },
     async sections(args) {
-        const lock = describe(args);
+        const lock = buildLock(args);
         const spans = [];
         for (let i = 0; i < Number(args.n); i++) {
             const lease = await lock.acquire({ timeout: ms(args.timeout) });
@@ -228,17 +234,17 @@ const OPERATIONS = {
     },
 };
 
-async function answer(number, name, args) {
+async function respond(number, name, args) {
     const operation = Object.hasOwn(OPERATIONS, name) ? OPERATIONS[name] : undefined;
     try {
-        say(`${number} ${operation ? await operation(args, number) : `err usage message=${quote(name)}`}`);
+        writeLine(`${number} ${operation ? await operation(args, number) : `err usage message=${quote(name)}`}`);
     } catch (error) {
         if (error === CANCELLED) {
-            say(`${number} err cancelled`);
+            writeLine(`${number} err cancelled`);
         } else if (error instanceof FencelockError) {
-            say(`${number} ${err(error)}`);
+            writeLine(`${number} ${err(error)}`);
         } else {
-            say(`${number} err usage message=${quote(error?.stack ?? error)}`);
+            writeLine(`${number} err usage message=${quote(error?.stack ?? error)}`);
         }
     }
 }
@@ -250,7 +256,7 @@ if (process.env.FENCELOCK_DRIVER_QUIET === undefined) {
     );
 }
 
-/** A read that waits would keep the process, so none follows `exit`. */
+/** Streams standard input. No read starts after `exit`, as a pending one would keep the process alive. */
 function readInput() {
     const stream = new PassThrough();
     const next = (error, count, buffer) => {
@@ -259,14 +265,14 @@ function readInput() {
             return;
         }
         stream.write(buffer.subarray(0, count));
-        // A line may come in pieces. By then it is handled if it is complete, and `exit` has destroyed the stream.
+        // Wait a turn before the next read: by then a complete `exit` line has destroyed the stream.
         setImmediate(() => stream.destroyed || read(0, next));
     };
     read(0, next);
     return stream;
 }
 
-// Node under wine can make no stream of a pipe of Linux.
+// Node under wine can't create a stream from a Linux pipe.
 if (process.platform === "win32") {
     Object.defineProperty(process, "stdin", { value: readInput() });
     Object.defineProperty(process, "stderr", { value: { write: (text) => writeSync(2, text) } });
@@ -277,8 +283,8 @@ lines.on("line", (line) => {
     const [number, name, ...words] = line.split(" ");
     const pairs = words.map((word) => word.split("=", 2).map(decodeURIComponent));
     if (name === "exit") {
-        say(`${number} ok`);
-        // Nothing is left to do: what is held must not keep the process. What is waited for would.
+        writeLine(`${number} ok`);
+        // Held leases must not keep the process alive. Pending acquires do, so those need an explicit exit.
         lines.close();
         process.stdin.destroy();
         if (waits.size > 0) {
@@ -286,7 +292,7 @@ lines.on("line", (line) => {
         }
         return;
     }
-    answer(number, name, Object.fromEntries(pairs));
+    respond(number, name, Object.fromEntries(pairs));
 });
-// At the end of its input a driver ends, whatever it waits for.
+// A driver exits at the end of its input, even with pending acquires.
 lines.on("close", () => process.stdin.readableEnded && process.exit());

@@ -21,9 +21,9 @@ CAN_FORK = "fork," if hasattr(os, "fork") else ""
 
 clients: dict[str, fencelock.aio.Client] = {}
 leases: dict[str, fencelock.aio.Lease] = {}
-heard: deque[fencelock.measurements.Series] = deque()
-subscribed: list[object] = []
-# Whether the job with this number fails, once it ends.
+pending_series: deque[fencelock.measurements.Series] = deque()
+subscriptions: list[object] = []
+# A queue for each running job. Putting True fails the job, and False finishes it.
 jobs: dict[str, asyncio.Queue[bool]] = {}
 tasks: dict[str, asyncio.Task[None]] = {}
 
@@ -34,7 +34,7 @@ def now() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
-def say(line: str) -> None:
+def write_line(line: str) -> None:
     os.write(1, f"{line}\n".encode())
 
 
@@ -50,8 +50,8 @@ def err(error: fencelock.FencelockError) -> str:
     )
 
 
-def describe(args: Fields) -> fencelock.aio.Lock:
-    # The last release does not know it.
+def build_lock(args: Fields) -> fencelock.aio.Lock:
+    # The last release lacks the `group` option, so pass it only if it is given.
     group: dict[str, Any] = {"group": args["group"]} if "group" in args else {}
     return clients[args["client"]].lock(
         args["name"],
@@ -68,7 +68,7 @@ def describe(args: Fields) -> fencelock.aio.Lock:
     )
 
 
-def patience(args: Fields) -> float | None:
+def timeout_seconds(args: Fields) -> float | None:
     return int(args["timeout"]) / 1000 if "timeout" in args else None
 
 
@@ -79,7 +79,7 @@ async def hello(args: Fields) -> str:
 
 async def connect(args: Fields) -> str:
     timeout = int(args.get("response_timeout", "5000")) / 1000
-    # The last release does not know it.
+    # The last release lacks the `lazy` option, so pass it only if it is given.
     lazy: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
     clients[args["client"]] = await fencelock.aio.connect(
         args["url"], prefix=args.get("prefix"), response_timeout=timeout, **lazy
@@ -92,7 +92,7 @@ async def close(args: Fields) -> str:
     return ok()
 
 
-def claim(lease: fencelock.aio.Lease) -> dict[str, int]:
+def lease_fields(lease: fencelock.aio.Lease) -> dict[str, int]:
     at = now()
     return {
         "at": at,
@@ -104,36 +104,38 @@ def claim(lease: fencelock.aio.Lease) -> dict[str, int]:
 
 
 def waited(lease: fencelock.aio.Lease) -> int:
-    # The last release does not know it.
+    # The last release lacks this attribute.
     return int(getattr(lease, "waited", 0) * 1e9)
 
 
-def keep(args: Fields, lease: fencelock.aio.Lease) -> str:
+def store_lease(args: Fields, lease: fencelock.aio.Lease) -> str:
     number = args["lease"]
     leases[number] = lease
-    said = ok(**claim(lease), waited=waited(lease))
+    response = ok(**lease_fields(lease), waited=waited(lease))
 
     def on_lost(lease: fencelock.aio.Lease) -> None:
-        say(f"! lost lease={number} reason={lease.lost_reason()} at={now()}")
+        write_line(f"! lost lease={number} reason={lease.lost_reason()} at={now()}")
 
     lease.on_lost(on_lost)
-    return said
+    return response
 
 
 async def acquire(args: Fields) -> str:
-    return keep(args, await describe(args).acquire(timeout=patience(args)))
+    return store_lease(args, await build_lock(args).acquire(timeout=timeout_seconds(args)))
 
 
 async def try_acquire(args: Fields) -> str:
-    lease = await describe(args).try_acquire()
-    return ok(busy=1) if lease is None else keep(args, lease)
+    lease = await build_lock(args).try_acquire()
+    return ok(busy=1) if lease is None else store_lease(args, lease)
 
 
 async def together(args: Fields) -> str:
     client = clients[args["client"]]
-    both = client.lock_all([describe(args), client.lock(args["with"])])
-    for name, lease in zip(("lease", "other"), await both.acquire(patience(args)), strict=True):
-        keep({"lease": args[name]}, lease)
+    both = client.lock_all([build_lock(args), client.lock(args["with"])])
+    for name, lease in zip(
+        ("lease", "other"), await both.acquire(timeout_seconds(args)), strict=True
+    ):
+        store_lease({"lease": args[name]}, lease)
     return ok(waited=waited(leases[args["lease"]]))
 
 
@@ -142,7 +144,7 @@ async def once(args: Fields) -> str:
 
     async def job(lease: fencelock.aio.Lease) -> None:
         jobs[number] = asyncio.Queue()
-        say(f"! working lease={number} fence={lease.fence}")
+        write_line(f"! working lease={number} fence={lease.fence}")
         if await jobs[number].get():
             raise ValueError("the job has failed")
 
@@ -164,8 +166,8 @@ async def cancel(args: Fields) -> str:
 
 async def held(args: Fields) -> str:
     lease = leases[args["lease"]]
-    said = claim(lease)
-    return ok(**said, held=int(lease.is_held()))
+    fields = lease_fields(lease)
+    return ok(**fields, held=int(lease.is_held()))
 
 
 async def check(args: Fields) -> str:
@@ -198,13 +200,13 @@ async def drop(args: Fields) -> str:
 
 
 async def inspect(args: Fields) -> str:
-    seen = await clients[args["client"]].inspect(args["name"])
-    if not seen.holders:
-        return ok(holders=0, waiters=seen.waiters)
-    first = seen.holders[0]
-    said = {"foreign": int(first.foreign), "label": first.label, "slot": first.slot}
+    inspection = await clients[args["client"]].inspect(args["name"])
+    if not inspection.holders:
+        return ok(holders=0, waiters=inspection.waiters)
+    first = inspection.holders[0]
+    holder = {"foreign": int(first.foreign), "label": first.label, "slot": first.slot}
     fence = {} if first.fence is None else {"fence": first.fence}
-    return ok(holders=len(seen.holders), waiters=seen.waiters, **said, **fence)
+    return ok(holders=len(inspection.holders), waiters=inspection.waiters, **holder, **fence)
 
 
 async def force_release(args: Fields) -> str:
@@ -212,47 +214,47 @@ async def force_release(args: Fields) -> str:
 
 
 async def sections(args: Fields) -> str:
-    lock, spans = describe(args), []
+    lock, spans = build_lock(args), []
     for _ in range(int(args["n"])):
-        lease = await lock.acquire(timeout=patience(args))
+        lease = await lock.acquire(timeout=timeout_seconds(args))
         spans.append(f"{lease.fence}:{now()}:{now()}")
         await lease.release()
     return ok(spans=",".join(spans))
 
 
 async def measure(args: Fields) -> str:
-    if not subscribed:
-        subscribed.append(fencelock.measurements.subscribe(heard.extend))
+    if not subscriptions:
+        subscriptions.append(fencelock.measurements.subscribe(pending_series.extend))
     return ok()
 
 
 async def measurements(args: Fields) -> str:
     fencelock.measurements.flush()
     texts = []
-    while heard:
-        series = heard.popleft()
+    while pending_series:
+        series = pending_series.popleft()
         key = ",".join([series.name, *(f"{k}={v}" for k, v in series.attributes.items())])
         texts.append(key + ":" + ",".join(f"{value:.9f}" for value in series.values))
     return ok(series=";".join(texts))
 
 
 async def block(args: Fields) -> str:
-    # Called with the interpreter's lock held, as a careless extension does.
+    # Sleeps while holding the GIL, as a careless extension would.
     ctypes.PyDLL(None).usleep(int(args["ms"]) * 1000)
     return ok()
 
 
 async def fork(args: Fields) -> str:
-    inside, outside = os.pipe()
+    read_end, write_end = os.pipe()
     child = os.fork()
     if child == 0:
-        os.write(outside, asyncio.run(carry_out(in_child, args)).encode())
+        os.write(write_end, asyncio.run(execute(in_child, args)).encode())
         os._exit(0)
-    os.close(outside)
-    with os.fdopen(inside) as told:
-        said = await asyncio.to_thread(told.read)
+    os.close(write_end)
+    with os.fdopen(read_end) as pipe:
+        response = await asyncio.to_thread(pipe.read)
     os.waitpid(child, 0)
-    return said
+    return response
 
 
 async def in_child(args: Fields) -> str:
@@ -265,7 +267,7 @@ async def in_child(args: Fields) -> str:
         await lease.release()
     except fencelock.LockLostError as error:
         found["release"] = error.reason
-    async with describe(args).acquire(timeout=patience(args)) as own:
+    async with build_lock(args).acquire(timeout=timeout_seconds(args)) as own:
         return ok(held=int(lease.is_held()), fence=own.fence, **found)
 
 
@@ -283,7 +285,7 @@ OPERATIONS: dict[str, Operation] = {
 }
 
 
-async def carry_out(operation: Operation, args: Fields) -> str:
+async def execute(operation: Operation, args: Fields) -> str:
     try:
         return await operation(args)
     except asyncio.CancelledError:
@@ -294,19 +296,19 @@ async def carry_out(operation: Operation, args: Fields) -> str:
         return f"err usage message={quote(repr(error))}"
 
 
-async def answer(number: str, op: str, args: Fields) -> None:
+async def respond(number: str, op: str, args: Fields) -> None:
     operation = OPERATIONS.get(op)
     if operation is None:
-        said = f"err usage message={quote(op)}"
+        response = f"err usage message={quote(op)}"
     else:
-        said = await carry_out(operation, args)
-    say(f"{number} {said}")
+        response = await execute(operation, args)
+    write_line(f"{number} {response}")
     tasks.pop(number, None)
 
 
 async def line_reader() -> Callable[[], Awaitable[bytes]]:
     if sys.platform == "win32":
-        # Its loops can't watch an inherited pipe.
+        # Event loops on Windows can't watch an inherited pipe.
         return lambda: asyncio.to_thread(sys.stdin.buffer.readline)
     lines = asyncio.StreamReader()
     reading = asyncio.StreamReaderProtocol(lines)
@@ -321,12 +323,12 @@ async def main() -> None:
         pairs = (word.split("=", 1) for word in words)
         args = {key: unquote(value) for key, value in pairs}
         if op == "exit":
-            say(f"{number} ok")
+            write_line(f"{number} ok")
             return
-        tasks[number] = asyncio.create_task(answer(number, op, args))
+        tasks[number] = asyncio.create_task(respond(number, op, args))
 
 
 logging.basicConfig(level=logging.CRITICAL if "FENCELOCK_DRIVER_QUIET" in os.environ else 1)
-# asyncio's own log says nothing of interest.
+# asyncio's debug messages are only noise here.
 logging.getLogger("asyncio").setLevel(logging.WARNING)
 asyncio.run(main())

@@ -32,12 +32,12 @@ class Request(NamedTuple):
 
 clients: dict[str, fencelock.Client] = {}
 leases: dict[str, fencelock.Lease] = {}
-heard: deque[fencelock.measurements.Series] = deque()
-subscribed: list[object] = []
-# Whether the job with this number fails, once it ends.
+pending_series: deque[fencelock.measurements.Series] = deque()
+subscriptions: list[object] = []
+# A queue for each running job. Putting True fails the job, and False finishes it.
 jobs: dict[str, queue.SimpleQueue[bool]] = {}
 
-# Python interrupts its main thread only: what may be cancelled runs there.
+# Python interrupts only its main thread, so cancellable requests run there.
 main_thread: queue.SimpleQueue[Request | None] = queue.SimpleQueue()
 cancelled: set[str] = set()
 running: str | None = None
@@ -49,7 +49,7 @@ def now() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
-def say(line: str) -> None:
+def write_line(line: str) -> None:
     # Unbuffered: a buffer's lock must not be held when the interpreter exits.
     os.write(1, f"{line}\n".encode())
 
@@ -66,8 +66,8 @@ def err(error: fencelock.FencelockError) -> str:
     )
 
 
-def describe(args: Fields) -> fencelock.Lock:
-    # The last release, which plays with this driver, too, knows none of these.
+def build_lock(args: Fields) -> fencelock.Lock:
+    # This driver also runs the last release, which lacks these options. Pass only the given ones.
     kind: dict[str, Any] = {"shared": True} if "shared" in args else {}
     if "slots" in args:
         kind["slots"] = int(args["slots"])
@@ -88,13 +88,13 @@ def describe(args: Fields) -> fencelock.Lock:
     )
 
 
-def patience(args: Fields) -> float | None:
+def timeout_seconds(args: Fields) -> float | None:
     return int(args["timeout"]) / 1000 if "timeout" in args else None
 
 
 def connect(args: Fields) -> str:
     timeout = int(args.get("response_timeout", "5000")) / 1000
-    # The last release does not know it.
+    # The last release lacks the `lazy` option, so pass it only if it is given.
     lazy: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
     client = fencelock.connect(
         args["url"], prefix=args.get("prefix"), response_timeout=timeout, **lazy
@@ -108,7 +108,7 @@ def close(args: Fields) -> str:
     return ok()
 
 
-def claim(lease: fencelock.Lease) -> dict[str, int]:
+def lease_fields(lease: fencelock.Lease) -> dict[str, int]:
     at = now()
     return {
         "at": at,
@@ -120,36 +120,36 @@ def claim(lease: fencelock.Lease) -> dict[str, int]:
 
 
 def waited(lease: fencelock.Lease) -> int:
-    # The last release does not know it.
+    # The last release lacks this attribute.
     return int(getattr(lease, "waited", 0) * 1e9)
 
 
-def keep(args: Fields, lease: fencelock.Lease) -> str:
+def store_lease(args: Fields, lease: fencelock.Lease) -> str:
     number = args["lease"]
     leases[number] = lease
-    said = ok(**claim(lease), waited=waited(lease))
+    response = ok(**lease_fields(lease), waited=waited(lease))
 
     def on_lost(lease: fencelock.Lease) -> None:
-        say(f"! lost lease={number} reason={lease.lost_reason()} at={now()}")
+        write_line(f"! lost lease={number} reason={lease.lost_reason()} at={now()}")
 
     lease.on_lost(on_lost)
-    return said
+    return response
 
 
 def acquire(args: Fields) -> str:
-    return keep(args, describe(args).acquire(timeout=patience(args)))
+    return store_lease(args, build_lock(args).acquire(timeout=timeout_seconds(args)))
 
 
 def try_acquire(args: Fields) -> str:
-    lease = describe(args).try_acquire()
-    return ok(busy=1) if lease is None else keep(args, lease)
+    lease = build_lock(args).try_acquire()
+    return ok(busy=1) if lease is None else store_lease(args, lease)
 
 
 def together(args: Fields) -> str:
     client = clients[args["client"]]
-    both = client.lock_all([describe(args), client.lock(args["with"])])
-    for name, lease in zip(("lease", "other"), both.acquire(patience(args)), strict=True):
-        keep({"lease": args[name]}, lease)
+    both = client.lock_all([build_lock(args), client.lock(args["with"])])
+    for name, lease in zip(("lease", "other"), both.acquire(timeout_seconds(args)), strict=True):
+        store_lease({"lease": args[name]}, lease)
     return ok(waited=waited(leases[args["lease"]]))
 
 
@@ -158,7 +158,7 @@ def once(args: Fields) -> str:
 
     def job(lease: fencelock.Lease) -> None:
         jobs[number] = queue.SimpleQueue()
-        say(f"! working lease={number} fence={lease.fence}")
+        write_line(f"! working lease={number} fence={lease.fence}")
         if jobs[number].get():
             raise ValueError("the job has failed")
 
@@ -182,8 +182,8 @@ def cancel(args: Fields) -> str:
 
 def held(args: Fields) -> str:
     lease = leases[args["lease"]]
-    said = claim(lease)
-    return ok(**said, held=int(lease.is_held()))
+    fields = lease_fields(lease)
+    return ok(**fields, held=int(lease.is_held()))
 
 
 def check(args: Fields) -> str:
@@ -215,13 +215,17 @@ def drop(args: Fields) -> str:
 
 
 def inspect(args: Fields) -> str:
-    seen = clients[args["client"]].inspect(args["name"])
-    if not seen.holders:
-        return ok(holders=0, waiters=seen.waiters)
-    first = seen.holders[0]
-    said = {"foreign": int(first.foreign), "label": first.label, "slot": getattr(first, "slot", 0)}
+    inspection = clients[args["client"]].inspect(args["name"])
+    if not inspection.holders:
+        return ok(holders=0, waiters=inspection.waiters)
+    first = inspection.holders[0]
+    holder = {
+        "foreign": int(first.foreign),
+        "label": first.label,
+        "slot": getattr(first, "slot", 0),
+    }
     fence = {} if first.fence is None else {"fence": first.fence}
-    return ok(holders=len(seen.holders), waiters=seen.waiters, **said, **fence)
+    return ok(holders=len(inspection.holders), waiters=inspection.waiters, **holder, **fence)
 
 
 def force_release(args: Fields) -> str:
@@ -229,66 +233,66 @@ def force_release(args: Fields) -> str:
 
 
 def sections(args: Fields) -> str:
-    lock, spans = describe(args), []
+    lock, spans = build_lock(args), []
     for _ in range(int(args["n"])):
-        lease = lock.acquire(timeout=patience(args))
+        lease = lock.acquire(timeout=timeout_seconds(args))
         spans.append(f"{lease.fence}:{now()}:{now()}")
         lease.release()
     return ok(spans=",".join(spans))
 
 
 def measure(args: Fields) -> str:
-    if not subscribed:
-        subscribed.append(fencelock.measurements.subscribe(heard.extend))
+    if not subscriptions:
+        subscriptions.append(fencelock.measurements.subscribe(pending_series.extend))
     return ok()
 
 
 def measurements(args: Fields) -> str:
     fencelock.measurements.flush()
     texts = []
-    while heard:
-        series = heard.popleft()
+    while pending_series:
+        series = pending_series.popleft()
         key = ",".join([series.name, *(f"{k}={v}" for k, v in series.attributes.items())])
         texts.append(key + ":" + ",".join(f"{value:.9f}" for value in series.values))
     return ok(series=";".join(texts))
 
 
 def block(args: Fields) -> str:
-    # Called with the interpreter's lock held, as a careless extension does.
+    # Sleeps while holding the GIL, as a careless extension would.
     ctypes.PyDLL(None).usleep(int(args["ms"]) * 1000)
     return ok()
 
 
 def read_files(args: Fields) -> str:
-    """Reads a directory as a backup does, in this process."""
+    """Reads every file below a directory, as a backup in this process would."""
     for path in Path(args["dir"]).rglob("*"):
-        # Folders and sockets can't be read, and processes come and go.
+        # Folders and sockets can't be read, and other processes delete files.
         with contextlib.suppress(OSError):
             path.read_bytes()
     return ok()
 
 
 def fork(args: Fields) -> str:
-    inside, outside = os.pipe()
+    read_end, write_end = os.pipe()
     child = os.fork()
     if child == 0:
-        os.write(outside, carry_out(Request("0", "in_child", args)).encode())
+        os.write(write_end, execute(Request("0", "in_child", args)).encode())
         os._exit(0)
-    os.close(outside)
-    with os.fdopen(inside) as told:
-        said = told.read()
+    os.close(write_end)
+    with os.fdopen(read_end) as pipe:
+        response = pipe.read()
     os.waitpid(child, 0)
-    return said
+    return response
 
 
 def in_child(args: Fields) -> str:
     lease, found = leases[args["lease"]], {}
-    for what, ask in {"check": lease.check, "release": lease.release}.items():
+    for what, call in {"check": lease.check, "release": lease.release}.items():
         try:
-            ask()
+            call()
         except fencelock.LockLostError as error:
             found[what] = error.reason
-    with describe(args).acquire(timeout=patience(args)) as own:
+    with build_lock(args).acquire(timeout=timeout_seconds(args)) as own:
         return ok(held=int(lease.is_held()), fence=own.fence, **found)
 
 
@@ -310,7 +314,7 @@ OPERATIONS: dict[str, Callable[[Fields], str]] = {
 }
 
 
-def carry_out(request: Request) -> str:
+def execute(request: Request) -> str:
     try:
         return OPERATIONS[request.op](request.args)
     except fencelock.FencelockError as error:
@@ -319,8 +323,8 @@ def carry_out(request: Request) -> str:
         return f"err usage message={quote(repr(error))}"
 
 
-def answer(request: Request) -> None:
-    say(f"{request.number} {carry_out(request)}")
+def respond(request: Request) -> None:
+    write_line(f"{request.number} {execute(request)}")
 
 
 def interrupt(number: int, frame: FrameType | None) -> None:
@@ -328,22 +332,22 @@ def interrupt(number: int, frame: FrameType | None) -> None:
         raise KeyboardInterrupt
 
 
-def answer_here(request: Request) -> None:
-    """Answers a request that may be cancelled."""
+def respond_on_main_thread(request: Request) -> None:
+    """Handles a cancellable request on the main thread."""
     global running
     try:
         running = request.number
         if running in cancelled:
             raise KeyboardInterrupt
-        said = carry_out(request)
+        response = execute(request)
         running = None
     except KeyboardInterrupt:
         running = None
-        said = "err cancelled"
-        # Interrupted with the lease in its hands already, as a `with` would be.
+        response = "err cancelled"
+        # The interrupt may have come after the grant. Release the lease, as a `with` block would.
         if lease := leases.pop(request.args["lease"], None):
             lease.release()
-    say(f"{request.number} {said}")
+    write_line(f"{request.number} {response}")
 
 
 def read() -> None:
@@ -352,12 +356,12 @@ def read() -> None:
         pairs = (word.split("=", 1) for word in words)
         request = Request(number, op, {key: unquote(value) for key, value in pairs})
         if op == "exit":
-            say(f"{number} ok")
+            write_line(f"{number} ok")
             break
         if "cancellable" in request.args:
             main_thread.put(request)
         else:
-            threading.Thread(target=answer, args=(request,), daemon=True).start()
+            threading.Thread(target=respond, args=(request,), daemon=True).start()
     main_thread.put(None)
 
 
@@ -365,4 +369,4 @@ logging.basicConfig(level=logging.CRITICAL if "FENCELOCK_DRIVER_QUIET" in os.env
 signal.signal(signal.SIGINT, interrupt)
 threading.Thread(target=read, daemon=True).start()
 while (request := main_thread.get()) is not None:
-    answer_here(request)
+    respond_on_main_thread(request)

@@ -1,5 +1,6 @@
-"""A lock as many have written it, with two mistakes: it is released by DEL, whoever holds it by
-then, and its fence is counted by INCR. A negative control for torture. See ../README.md.
+"""A negative control for the torture test: a common lock with two bugs. See ../README.md.
+
+It releases with DEL without checking the holder, and counts its fence with INCR.
 """
 
 from __future__ import annotations
@@ -25,20 +26,20 @@ def claim(lease: Lease) -> str:
     return f"ok at={at} fence={lease.fence} remaining={max(0, lease.deadline - at)}"
 
 
-def take(args: Fields, patience: float) -> str:
+def acquire(args: Fields, timeout_seconds: float) -> str:
     client, name, ttl = clients[args["client"]], args["name"], int(args["ttl"])
-    give_up = time.monotonic() + patience
+    give_up = time.monotonic() + timeout_seconds
     while True:
         sent = now()
         if client.set(name, uuid.uuid4().hex, nx=True, px=ttl):
-            # A hundredth and 2 ms are left out, as fencelock does, for the clocks' sake.
+            # Subtract 1 % and 2 ms for clock drift, as fencelock does.
             deadline = sent + (ttl * 99 // 100 - 2) * 1_000_000
             lease = Lease(name, int(client.incr(f"{name}:fl:f")), deadline)
             client.expire(f"{name}:fl:f", 3600)
             leases[args["lease"]] = lease
             return claim(lease)
         if time.monotonic() >= give_up:
-            return "ok busy=1" if patience == 0 else "err acquire_timeout"
+            return "ok busy=1" if timeout_seconds == 0 else "err acquire_timeout"
         time.sleep(0.01)
 
 
@@ -49,16 +50,16 @@ def release(args: Fields) -> str:
     return f"ok at={at}"
 
 
-def carry_out(op: str, args: Fields) -> str:
+def execute(op: str, args: Fields) -> str:
     match op:
         case "hello":
             return "ok name=reckless can=drop"
         case "connect":
             return connect(args)
         case "acquire":
-            return take(args, int(args["timeout"]) / 1000)
+            return acquire(args, int(args["timeout"]) / 1000)
         case "try":
-            return take(args, 0)
+            return acquire(args, 0)
         case "held":
             lease = leases[args["lease"]]
             return f"{claim(lease)} held={int(now() < lease.deadline)}"
@@ -67,4 +68,4 @@ def carry_out(op: str, args: Fields) -> str:
     return unknown(op)
 
 
-serve(carry_out)
+serve(execute)

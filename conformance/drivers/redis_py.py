@@ -18,7 +18,7 @@ leases: dict[str, Lock] = {}
 output = threading.Lock()
 
 
-def say(line: str) -> None:
+def write_line(line: str) -> None:
     with output:
         print(line, flush=True)
 
@@ -29,7 +29,7 @@ def now() -> int:
 
 def lock(args: Fields) -> Lock:
     ttl = int(args["ttl"]) / 1000
-    # The default looks every 100 ms; the runner has not that much time.
+    # Poll faster than the default of 100 ms, to keep the scenarios short.
     return Lock(clients[args["client"]], args["name"], ttl, sleep=0.02, thread_local=False)
 
 
@@ -39,7 +39,7 @@ def claim(args: Fields) -> str:
     return f"ok at={at} remaining={remaining * 1_000_000}"
 
 
-def take(args: Fields, blocking: bool) -> str:
+def acquire(args: Fields, blocking: bool) -> str:
     held = lock(args)
     limit = int(args["timeout"]) / 1000 if "timeout" in args else None
     if not held.acquire(blocking=blocking, blocking_timeout=limit):
@@ -74,14 +74,14 @@ def unknown(op: str) -> str:
     return f"err usage message={quote('no operation ' + op)}"
 
 
-def carry_out(op: str, args: Fields) -> str:
+def execute(op: str, args: Fields) -> str:
     match op:
         case "hello":
             return "ok name=redis-py can="
         case "connect":
             return connect(args)
         case "acquire" | "try":
-            return take(args, blocking=op == "acquire")
+            return acquire(args, blocking=op == "acquire")
         case "release":
             return release(args)
         case "sections":
@@ -89,22 +89,22 @@ def carry_out(op: str, args: Fields) -> str:
     return unknown(op)
 
 
-def serve(carry_out: Callable[[str, Fields], str]) -> None:
-    """Carries out what comes on standard input, a thread for each request."""
+def serve(execute: Callable[[str, Fields], str]) -> None:
+    """Executes the requests on standard input, with a thread for each."""
 
-    def answer(number: str, op: str, args: Fields) -> None:
+    def respond(number: str, op: str, args: Fields) -> None:
         try:
-            said = carry_out(op, args)
+            response = execute(op, args)
         except Exception as error:
-            said = f"err foreign message={quote(repr(error))}"
-        say(f"{number} {said}")
+            response = f"err foreign message={quote(repr(error))}"
+        write_line(f"{number} {response}")
 
     for line in sys.stdin:
         number, op, *words = line.split()
         pairs = (word.split("=", 1) for word in words)
         args = {key: unquote(value) for key, value in pairs}
-        threading.Thread(target=answer, args=(number, op, args), daemon=True).start()
+        threading.Thread(target=respond, args=(number, op, args), daemon=True).start()
 
 
 if __name__ == "__main__":
-    serve(carry_out)
+    serve(execute)

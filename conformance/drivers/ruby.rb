@@ -22,7 +22,7 @@ def fields(pairs) = pairs.map { |key, value| "#{key}=#{encode(value.to_s)}" }.jo
 
 def digit(condition) = condition ? 1 : 0
 
-# AcquireTimeoutError is acquire_timeout; two have a shorter name.
+# Derives an error's kind from its class, such as acquire_timeout from AcquireTimeoutError.
 def kind(error)
   name = error.class.name.delete_prefix("Fencelock::").delete_suffix("Error")
   {"LockLost" => "lost", "AcquireCancelled" => "cancelled"}.fetch(name) do
@@ -30,12 +30,12 @@ def kind(error)
   end
 end
 
-# A request, and what the API is asked for it.
+# One request of the runner. Each operation is a public method.
 class Request
   CLIENTS = {}
   LEASES = {}
   THREADS = {}
-  # Whether a job fails, once it ends.
+  # A queue for each running job. Pushing true fails the job, and false finishes it.
   JOBS = {}
   HEARD = []
 
@@ -47,7 +47,7 @@ class Request
                  .to_h { |key, value| [key.to_sym, URI.decode_www_form_component(value.gsub("+", "%2B"))] }
   end
 
-  # A cancel may come at any moment, and counts only while the API is asked.
+  # Writes the response. A cancel may come at any time, but interrupts only the API call in `outcome`.
   def answer
     say "#{@number} #{outcome}"
   ensure
@@ -105,7 +105,7 @@ class Request
   def finish = JOBS.fetch(@args[:lease]).push(@args.key?(:failed)) && nil
 
   def cancel
-    # Where it is not waiting any more, it has its answer.
+    # A request that has already finished has no thread, and needs no cancel.
     THREADS[@args[:request]]&.raise(Cancelled)
     nil
   end
@@ -131,7 +131,7 @@ class Request
   def drop
     at = now
     LEASES.delete(@args[:lease])
-    # Its last place may be on a stack that is used anew only now.
+    # Collect on a new thread, which overwrites a cached stack that may still refer to the lease.
     Thread.new { GC.start }.join
     "at=#{at}"
   end
@@ -212,7 +212,7 @@ class Request
     said
   end
 
-  # What a forked child finds: the parent's lease is dead, the client works.
+  # Runs in a forked child, where the parent's lease must be lost and the client must still work.
   def in_child
     found = {held: digit(lease.held?)}
     %i[check release].each do |ask|
@@ -232,7 +232,7 @@ $stdin.each_line do |line|
     say "#{request.number} ok"
     break
   end
-  # Listed before it begins, so that a cancel behind it finds it.
+  # The thread waits until it is registered, so that a cancel on the next line finds it.
   listed = Thread::Queue.new
   Request::THREADS[request.number] = Thread.handle_interrupt(Cancelled => :never) do
     Thread.new do

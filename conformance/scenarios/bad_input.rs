@@ -1,12 +1,12 @@
-//! Bad input and bad circumstances: each a typed error that says what to do, and nothing is left
-//! on the server.
+//! Bad input and bad server states. Each must give a typed error that says what to do, and leave
+//! nothing on the server.
 
 use std::net::{Ipv4Addr, TcpListener};
 
 use fencelock::ErrorKind;
-use fencelock_conformance::backend::{Backend, NOBODY};
-use fencelock_conformance::line::{Fault, Fields};
-use fencelock_conformance::party::Wish;
+use fencelock_conformance::backend::{Backend, UNUSED_TOKEN};
+use fencelock_conformance::line::{DriverError, Fields};
+use fencelock_conformance::party::AcquireBuilder;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
 
@@ -14,77 +14,84 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("unreachable_server", unreachable_server).on(Backend::Redis),
     Scenario::solo("a_lazy_client_needs_no_server_yet", a_lazy_client_needs_no_server_yet)
         .on(Backend::Redis),
-    Scenario::solo("wrong_password", wrong_password).on(Backend::Redis),
-    Scenario::solo("missing_permission", missing_permission).on(Backend::Redis),
-    Scenario::solo("malformed_urls", malformed_urls).on(Backend::Redis),
-    Scenario::solo("wrong_type_on_the_key", wrong_type_on_the_key).on(Backend::Redis),
-    Scenario::solo("names_that_are_refused", names_that_are_refused),
-    Scenario::solo("limits_of_ttl_and_label", limits_of_ttl_and_label),
-    Scenario::solo("use_after_close", use_after_close),
-    // A line there has no end.
-    Scenario::solo("full_queue", full_queue).not_on(Backend::ZooKeeper),
-    Scenario::solo("a_server_without_memory", a_server_without_memory).on(Backend::Redis),
+    Scenario::solo("a_wrong_password_is_denied", a_wrong_password_is_denied).on(Backend::Redis),
+    Scenario::solo("a_missing_permission_is_named", a_missing_permission_is_named)
+        .on(Backend::Redis),
+    Scenario::solo("malformed_urls_are_rejected", malformed_urls_are_rejected).on(Backend::Redis),
+    Scenario::solo("a_key_of_another_type_is_left_alone", a_key_of_another_type_is_left_alone)
+        .on(Backend::Redis),
+    Scenario::solo("invalid_names_are_rejected", invalid_names_are_rejected),
+    Scenario::solo("out_of_range_options_are_rejected", out_of_range_options_are_rejected),
+    Scenario::solo("a_closed_client_rejects_calls", a_closed_client_rejects_calls),
+    // Queues on ZooKeeper have no length limit.
+    Scenario::solo("a_full_queue_rejects_new_waiters", a_full_queue_rejects_new_waiters)
+        .not_on(Backend::ZooKeeper),
+    Scenario::solo("a_server_out_of_memory_still_releases", a_server_out_of_memory_still_releases)
+        .on(Backend::Redis),
 ];
 
-/// The fault is of this kind, with its number, and says what happened and what to do.
-pub(crate) fn assert_fault(fault: &Fault, kind: ErrorKind) {
-    assert_eq!(fault.kind, kind.name(), "{fault:?}");
-    assert_eq!(fault.fields.number("code"), Ok(u64::try_from(kind.code()).unwrap()), "{fault:?}");
-    assert!(fault.message().contains("; "), "what happened; what to do: {fault:?}");
+/// Asserts an error's kind and code, and that its message says what happened and what to do.
+pub(crate) fn assert_error(error: &DriverError, kind: ErrorKind) {
+    assert_eq!(error.kind, kind.name(), "{error:?}");
+    assert_eq!(error.fields.number("code"), Ok(u64::try_from(kind.code()).unwrap()), "{error:?}");
+    assert!(
+        error.message().contains("; "),
+        "the error should say what happened and what to do: {error:?}"
+    );
 }
 
-pub(crate) fn refused(stage: &Stage, url: &str) -> Fault {
+pub(crate) fn connect_error(stage: &Stage, url: &str) -> DriverError {
     let options = Fields::default().with("url", url);
     match stage.connect(stage.driver(0), &options) {
-        Ok(_) => panic!("{url} was taken"),
-        Err(fault) => fault,
+        Ok(_) => panic!("{url} was accepted"),
+        Err(error) => error,
     }
 }
 
-/// The wish is refused before anything is sent.
-fn assert_refused(stage: &Stage, wish: Wish) {
+/// Asserts that the acquire is rejected as invalid before anything is sent.
+fn assert_refused(stage: &Stage, acquire: AcquireBuilder) {
     let calls = || match stage.backend {
-        Backend::Redis => stage.calls("evalsha") + stage.calls("eval"),
+        Backend::Redis => stage.command_count("evalsha") + stage.command_count("eval"),
         _ => 0,
     };
     let before = calls();
-    assert_fault(&wish.clone().fault(), ErrorKind::InvalidArgument);
-    let fault = wish.attempt_fault();
-    assert_fault(&fault, ErrorKind::InvalidArgument);
+    assert_error(&acquire.clone().expect_error(), ErrorKind::InvalidArgument);
+    let error = acquire.attempt_error();
+    assert_error(&error, ErrorKind::InvalidArgument);
     assert_eq!(calls(), before);
-    stage.is_untouched();
+    stage.assert_untouched();
 }
 
 fn unreachable_server(stage: &Stage) {
     let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
-    let fault = refused(stage, &format!("redis://{free}/0"));
-    assert_fault(&fault, ErrorKind::Unavailable);
-    assert_eq!(fault.fields.get("retryable"), Some("1"));
+    let error = connect_error(stage, &format!("redis://{free}/0"));
+    assert_error(&error, ErrorKind::Unavailable);
+    assert_eq!(error.fields.get("retryable"), Some("1"));
 
-    // And one that goes away later.
+    // A server that goes down after the client has connected.
     let party = stage.party(0);
     stage.server.kill();
-    assert_fault(&party.acquire("x").timeout(2_000).fault(), ErrorKind::Unavailable);
-    assert_fault(&party.acquire("x").attempt_fault(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").timeout(2_000).expect_error(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
 }
 
-/// As a program has it that makes its client when it is loaded.
+/// Programs that create their client at import time rely on this.
 fn a_lazy_client_needs_no_server_yet(stage: &Stage) {
     let options = |url: &str| Fields::default().with("url", url).with("lazy", 1);
-    let Err(fault) = stage.connect(stage.driver(0), &options("redis://host/none")) else {
-        panic!("a wrong URL was taken");
+    let Err(error) = stage.connect(stage.driver(0), &options("redis://host/none")) else {
+        panic!("an invalid URL was accepted");
     };
-    assert_fault(&fault, ErrorKind::InvalidArgument);
+    assert_error(&error, ErrorKind::InvalidArgument);
 
     stage.server.kill();
     let party = stage.connect(stage.driver(0), &options(stage.url())).unwrap();
-    assert_fault(&party.acquire("x").timeout(500).fault(), ErrorKind::Unavailable);
-    assert_fault(&party.acquire("x").attempt_fault(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").timeout(500).expect_error(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
     stage.server.restart();
     party.acquire("x").timeout(10_000).lease().release().unwrap();
 }
 
-fn wrong_password(stage: &Stage) {
+fn a_wrong_password_is_denied(stage: &Stage) {
     let port = stage.server.port();
     stage.redis::<()>(&["CONFIG", "SET", "requirepass", "right"]);
     for url in [
@@ -92,26 +99,26 @@ fn wrong_password(stage: &Stage) {
         format!("redis://nobody:right@127.0.0.1:{port}/0"),
         format!("redis://127.0.0.1:{port}/0"),
     ] {
-        let fault = refused(stage, &url);
-        assert_fault(&fault, ErrorKind::Denied);
-        assert_eq!(fault.fields.get("retryable"), Some("0"));
+        let error = connect_error(stage, &url);
+        assert_error(&error, ErrorKind::Denied);
+        assert_eq!(error.fields.get("retryable"), Some("0"));
     }
     let party = stage.party_at(0, &format!("redis://:right@127.0.0.1:{port}/0"));
     party.acquire("x").lease().release().unwrap();
 }
 
-fn missing_permission(stage: &Stage) {
+fn a_missing_permission_is_named(stage: &Stage) {
     let rules = ["on", ">pw", "~*", "&*", "+@all", "-evalsha", "-eval"];
     stage.redis::<()>(&[&["ACL", "SETUSER", "poor"], &rules[..]].concat());
     let url = format!("redis://poor:pw@127.0.0.1:{}/0", stage.server.port());
     let party = stage.party_at(0, &url);
-    let fault = party.acquire("x").fault();
-    assert_fault(&fault, ErrorKind::Denied);
-    assert!(fault.message().contains("+eval"), "names what is missing: {fault:?}");
-    stage.nothing_left("x");
+    let error = party.acquire("x").expect_error();
+    assert_error(&error, ErrorKind::Denied);
+    assert!(error.message().contains("+eval"), "the error should name what is missing: {error:?}");
+    stage.assert_nothing_left("x");
 }
 
-fn malformed_urls(stage: &Stage) {
+fn malformed_urls_are_rejected(stage: &Stage) {
     let at = format!("127.0.0.1:{}", stage.server.port());
     for url in [
         String::new(),
@@ -133,34 +140,34 @@ fn malformed_urls(stage: &Stage) {
         format!("redis://a b@{at}/0"),
         format!("redis://:%zz@{at}/0"),
     ] {
-        let fault = refused(stage, &url);
-        assert_fault(&fault, ErrorKind::InvalidArgument);
+        let error = connect_error(stage, &url);
+        assert_error(&error, ErrorKind::InvalidArgument);
     }
     assert_eq!(stage.redis::<u64>(&["DBSIZE"]), 0);
 }
 
-fn wrong_type_on_the_key(stage: &Stage) {
+fn a_key_of_another_type_is_left_alone(stage: &Stage) {
     let party = stage.party(0);
     stage.redis::<()>(&["RPUSH", "x", "mine"]);
-    assert_fault(&party.acquire("x").fault(), ErrorKind::Backend);
-    assert_fault(&party.acquire("x").attempt_fault(), ErrorKind::Backend);
+    assert_error(&party.acquire("x").expect_error(), ErrorKind::Backend);
+    assert_error(&party.acquire("x").attempt_error(), ErrorKind::Backend);
     assert_eq!(stage.redis::<Vec<String>>(&["LRANGE", "x", "0", "-1"]), ["mine"]);
     assert_eq!(stage.redis::<u64>(&["DBSIZE"]), 1);
 }
 
-fn names_that_are_refused(stage: &Stage) {
+fn invalid_names_are_rejected(stage: &Stage) {
     let party = stage.party(0);
     for name in ["", "x:fl:f", "x:fl:q", "x:fl:w", "{x}:flt:h"] {
         assert_refused(stage, party.acquire(name));
     }
     assert_refused(stage, party.acquire(&"n".repeat(513)));
-    // Bytes count, not characters.
+    // The limit is in bytes, not characters.
     assert_refused(stage, party.acquire(&"é".repeat(257)));
 }
 
-fn limits_of_ttl_and_label(stage: &Stage) {
+fn out_of_range_options_are_rejected(stage: &Stage) {
     let party = stage.party(0);
-    for wish in [
+    for acquire in [
         party.acquire("x").ttl(0),
         party.acquire("x").ttl(49),
         // Ten seconds in the wrong unit.
@@ -169,46 +176,49 @@ fn limits_of_ttl_and_label(stage: &Stage) {
         party.acquire("x").max_hold(1),
         party.acquire("x").label(&"l".repeat(129)),
     ] {
-        assert_refused(stage, wish);
+        assert_refused(stage, acquire);
     }
     let longest = party.acquire("x").ttl(24 * 3_600_000).unrenewed().lease();
     longest.release().unwrap();
 }
 
-fn use_after_close(stage: &Stage) {
+fn a_closed_client_rejects_calls(stage: &Stage) {
     let party = stage.party(0);
     let lease = party.acquire("x").lease();
     party.close();
     party.close();
-    assert_fault(&party.acquire("y").fault(), ErrorKind::Closed);
-    assert_fault(&party.acquire("y").attempt_fault(), ErrorKind::Closed);
-    let fault = lease.release().unwrap_err();
-    assert_fault(&fault, ErrorKind::Lost);
-    assert_eq!(fault.loss(), Some("closed"));
-    stage.nothing_left("x");
-    stage.nothing_left("y");
+    assert_error(&party.acquire("y").expect_error(), ErrorKind::Closed);
+    assert_error(&party.acquire("y").attempt_error(), ErrorKind::Closed);
+    let error = lease.release().unwrap_err();
+    assert_error(&error, ErrorKind::Lost);
+    assert_eq!(error.loss(), Some("closed"));
+    stage.assert_nothing_left("x");
+    stage.assert_nothing_left("y");
 }
 
-fn full_queue(stage: &Stage) {
+fn a_full_queue_rejects_new_waiters(stage: &Stage) {
     let party = stage.party(0);
-    stage.plant("x", NOBODY, 60_000);
-    // More than fit: each try first drops a few at the head, which are dead.
-    stage.fill_queue("x", 10_200);
-    let fault = party.acquire("x").timeout(300).fault();
-    assert_fault(&fault, ErrorKind::Backend);
-    assert!(fault.message().contains("10,000"), "{fault:?}");
-    let (filled, others) = stage.filled_queue("x");
-    assert!(filled >= 10_000 && others == 0, "it is not in the queue: {others}");
-    assert_eq!(stage.value("x").as_deref(), Some(NOBODY));
+    stage.plant_holder("x", UNUSED_TOKEN, 60_000);
+    // Overfill the queue, as each attempt first removes a few dead waiters from its head.
+    stage.add_dead_waiters("x", 10_200);
+    let error = party.acquire("x").timeout(300).expect_error();
+    assert_error(&error, ErrorKind::Backend);
+    assert!(error.message().contains("10,000"), "{error:?}");
+    let (filled, others) = stage.count_dead_waiters("x");
+    assert!(
+        filled >= 10_000 && others == 0,
+        "the queue should hold only the dead waiters: {others} others"
+    );
+    assert_eq!(stage.holder_token("x").as_deref(), Some(UNUSED_TOKEN));
 }
 
-fn a_server_without_memory(stage: &Stage) {
+fn a_server_out_of_memory_still_releases(stage: &Stage) {
     let party = stage.party(0);
     let lease = party.acquire("x").ttl(60_000).lease();
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-    assert_fault(&party.acquire("y").attempt_fault(), ErrorKind::Unavailable);
-    assert_fault(&party.acquire("y").timeout(500).fault(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("y").attempt_error(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("y").timeout(500).expect_error(), ErrorKind::Unavailable);
     lease.release().unwrap();
-    stage.nothing_left("x");
-    stage.nothing_left("y");
+    stage.assert_nothing_left("x");
+    stage.assert_nothing_left("y");
 }

@@ -1,4 +1,4 @@
-//! Every language that plays.
+//! The languages that run the scenarios.
 
 use std::process::Command;
 

@@ -1,73 +1,79 @@
-//! What locking costs the server: script calls per critical section, as promised. What the scripts
-//! do in their turn is counted in `core/tests/engine/scripts/cost.rs`.
+//! The documented number of script calls per critical section. The commands inside the scripts are
+//! counted in `core/tests/engine/scripts/cost.rs`.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_conformance::support::boot_nanos;
 
-use crate::{between, millis};
+use crate::{elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("an_uncontended_section_costs_two_calls", an_uncontended_section)
+    Scenario::solo(
+        "an_uncontended_section_costs_two_calls",
+        an_uncontended_section_costs_two_calls,
+    )
+    .on(Backend::Redis),
+    Scenario::pair("a_contended_section_costs_two_calls", a_contended_section_costs_two_calls)
         .on(Backend::Redis),
-    Scenario::pair("a_contended_section_costs_two_calls", a_contended_section).on(Backend::Redis),
-    Scenario::pair("a_crowd_costs_two_calls_each", a_crowd).on(Backend::Redis),
+    Scenario::pair("many_contenders_cost_two_calls_each", many_contenders_cost_two_calls_each)
+        .on(Backend::Redis),
     Scenario::pair("a_wait_costs_nothing", a_wait_costs_nothing).on(Backend::Redis),
     Scenario::solo("a_renewal_costs_one_call", a_renewal_costs_one_call).on(Backend::Redis),
 ];
 
-/// A TTL by which neither a renewal nor a heartbeat is due in between.
-const LONG: u64 = 30_000;
+/// A TTL so long that no renewal or heartbeat falls due during a scenario.
+const LONG_TTL: u64 = 30_000;
 
-fn an_uncontended_section(stage: &Stage) {
+fn an_uncontended_section_costs_two_calls(stage: &Stage) {
     let party = stage.party(0);
-    party.acquire("x").ttl(LONG).sections(5).finish();
+    party.acquire("x").ttl(LONG_TTL).sections(5).finish();
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
-    party.acquire("x").ttl(LONG).sections(100).finish();
-    assert_eq!([stage.calls("evalsha"), stage.calls("eval")], [200, 0]);
+    party.acquire("x").ttl(LONG_TTL).sections(100).finish();
+    assert_eq!([stage.command_count("evalsha"), stage.command_count("eval")], [200, 0]);
 }
 
-fn a_contended_section(stage: &Stage) {
+fn a_contended_section_costs_two_calls(stage: &Stage) {
     let parties = [stage.party(0), stage.party(1)];
     let both = |n| {
-        let running = parties.each_ref().map(|party| party.acquire("x").ttl(LONG).sections(n));
-        running.into_iter().for_each(fencelock_conformance::party::Sections::finish);
+        let running = parties.each_ref().map(|party| party.acquire("x").ttl(LONG_TTL).sections(n));
+        running.into_iter().for_each(fencelock_conformance::party::SectionLoop::finish);
     };
     both(5);
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
     both(100);
-    assert!(stage.calls("publish") > 0, "they met");
-    assert_eq!([stage.calls("evalsha"), stage.calls("eval")], [400, 0]);
+    assert!(stage.command_count("publish") > 0, "the clients never contended for the lock");
+    assert_eq!([stage.command_count("evalsha"), stage.command_count("eval")], [400, 0]);
 }
 
-/// Sixteen in two processes: each hand-off is one message, whoever else waits.
-fn a_crowd(stage: &Stage) {
+/// With sixteen contenders in two processes, each handover still takes one message.
+fn many_contenders_cost_two_calls_each(stage: &Stage) {
     let parties = [stage.party(0), stage.party(1)];
     let all = |n| {
         let crowd = parties.iter().flat_map(|party| std::iter::repeat_n(party, 8));
-        let running: Vec<_> = crowd.map(|party| party.acquire("x").ttl(LONG).sections(n)).collect();
-        running.into_iter().for_each(fencelock_conformance::party::Sections::finish);
+        let running: Vec<_> =
+            crowd.map(|party| party.acquire("x").ttl(LONG_TTL).sections(n)).collect();
+        running.into_iter().for_each(fencelock_conformance::party::SectionLoop::finish);
     };
     all(2);
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
     all(20);
-    assert_eq!([stage.calls("evalsha"), stage.calls("eval")], [640, 0]);
-    let messages = stage.calls("publish");
+    assert_eq!([stage.command_count("evalsha"), stage.command_count("eval")], [640, 0]);
+    let messages = stage.command_count("publish");
     assert!((160..=320).contains(&messages), "{messages} messages for 320 sections");
 }
 
 fn a_wait_costs_nothing(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG).lease();
-    let waiting = waiter.acquire("x").ttl(LONG).start();
+    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
+    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
-    let before = stage.calls("evalsha");
+    let before = stage.command_count("evalsha");
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < millis(700) {
-        assert!(lease.is_held() && !waiting.is_over());
+    while elapsed_between(begun, boot_nanos()) < millis(700) {
+        assert!(lease.is_held() && !waiting.is_finished());
     }
-    assert_eq!(stage.calls("evalsha"), before, "nobody polls");
+    assert_eq!(stage.command_count("evalsha"), before, "no waiter should poll");
     lease.release().unwrap();
     waiting.lease().release().unwrap();
 }
@@ -75,13 +81,13 @@ fn a_wait_costs_nothing(stage: &Stage) {
 fn a_renewal_costs_one_call(stage: &Stage) {
     const TTL: u64 = 3_000;
     let lease = stage.party(0).acquire("x").ttl(TTL).lease();
-    // So that the server knows the script.
+    // Loads the renewal script into the server.
     lease.renew().unwrap();
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < 2 * millis(TTL) {
+    while elapsed_between(begun, boot_nanos()) < 2 * millis(TTL) {
         assert!(lease.is_held());
     }
-    let calls = stage.calls("evalsha");
+    let calls = stage.command_count("evalsha");
     assert!((4..=7).contains(&calls), "{calls} renewals in two TTLs");
 }

@@ -1,5 +1,5 @@
-//! What the embedded store alone has: the end of a process is known at once, and the file may be
-//! anything.
+//! Scenarios for the embedded store, which notices a process's death at once, and whose file may be
+//! damaged or foreign.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -7,70 +7,95 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
-use fencelock_conformance::line::{Fault, Fields};
+use fencelock_conformance::line::{DriverError, Fields};
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, long, millis};
+use crate::{SLACK, elapsed_between, millis, scaled};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("a_killed_holder_is_known_at_once", a_killed_holder).on(Backend::File),
-    Scenario::pair("a_killed_holder_at_the_head_of_many", a_killed_chain).on(Backend::File),
-    Scenario::solo("a_killed_holder_does_not_stop_a_try", a_try_after_a_kill).on(Backend::File),
-    Scenario::pair("a_child_of_a_killed_holder_keeps_nothing", a_child_of_a_killed_holder)
-        .needs("fork")
+    Scenario::pair("a_killed_holder_is_known_at_once", a_killed_holder_is_known_at_once)
         .on(Backend::File),
-    Scenario::pair("a_holder_that_reads_the_store_still_holds", a_backup)
-        .needs("read_files")
+    Scenario::pair("a_killed_holder_at_the_head_of_many", a_killed_holder_at_the_head_of_many)
         .on(Backend::File),
-    Scenario::solo("many_processes_never_overlap", many_processes).on(Backend::File),
-    Scenario::solo("many_processes_that_read_the_store_never_overlap", many_backups)
-        .needs("read_files")
+    Scenario::solo("a_killed_holder_does_not_stop_a_try", a_killed_holder_does_not_stop_a_try)
         .on(Backend::File),
-    Scenario::pair("a_killed_holder_in_another_container", a_killed_holder_elsewhere)
+    Scenario::pair(
+        "a_fork_does_not_keep_a_killed_holders_lock",
+        a_fork_does_not_keep_a_killed_holders_lock,
+    )
+    .needs("fork")
+    .on(Backend::File),
+    Scenario::pair(
+        "a_holder_that_reads_the_store_still_holds",
+        a_holder_that_reads_the_store_still_holds,
+    )
+    .needs("read_files")
+    .on(Backend::File),
+    Scenario::solo("many_processes_never_overlap", many_processes_never_overlap).on(Backend::File),
+    Scenario::solo(
+        "many_processes_that_read_the_store_never_overlap",
+        many_processes_that_read_the_store_never_overlap,
+    )
+    .needs("read_files")
+    .on(Backend::File),
+    Scenario::pair(
+        "a_killed_holder_in_another_container_is_noticed",
+        a_killed_holder_in_another_container_is_noticed,
+    )
+    .on(Backend::File),
+    Scenario::pair("a_wrong_boot_id_does_not_free_locks", a_wrong_boot_id_does_not_free_locks)
         .on(Backend::File),
-    Scenario::pair("a_process_that_sees_no_boot_id", a_hidden_boot_id).on(Backend::File),
-    Scenario::solo("a_file_that_is_mounted_alone_is_refused", a_file_mounted_alone)
+    Scenario::solo(
+        "a_file_that_is_mounted_alone_is_refused",
+        a_file_that_is_mounted_alone_is_refused,
+    )
+    .on(Backend::File),
+    Scenario::solo("a_stalled_transaction_is_waited_for", a_stalled_transaction_is_waited_for)
         .on(Backend::File),
-    Scenario::solo("a_stopped_transaction_is_waited_out", a_stopped_transaction).on(Backend::File),
-    Scenario::solo("a_full_disk_grants_nothing", a_full_disk).on(Backend::File),
-    Scenario::solo("a_damaged_file_grants_nothing", a_damaged_file).on(Backend::File),
-    Scenario::solo("files_that_are_no_store", files_that_are_no_store).on(Backend::File),
+    Scenario::solo("a_full_disk_grants_nothing", a_full_disk_grants_nothing).on(Backend::File),
+    Scenario::solo("a_damaged_file_grants_nothing", a_damaged_file_grants_nothing)
+        .on(Backend::File),
+    Scenario::solo(
+        "files_that_are_not_stores_are_rejected",
+        files_that_are_not_stores_are_rejected,
+    )
+    .on(Backend::File),
 ];
 
-/// With a TTL by which nothing would happen for a minute.
-const LONG: u64 = 60_000;
+/// A TTL so long that no lease expires during a scenario.
+const LONG_TTL: u64 = 60_000;
 
-fn a_killed_holder(stage: &Stage) {
+fn a_killed_holder_is_known_at_once(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG).lease();
-    let waiting = waiter.acquire("x").ttl(LONG).start();
+    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
+    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
     let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    let took = between(begun, next.at);
+    let took = elapsed_between(begun, next.at);
     assert_within(took, SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// The lock is handed on in order, and then each holder is killed: those behind the first have
-/// heard of nothing since they joined.
-fn a_killed_chain(stage: &Stage) {
+/// Each waiter gets the lock in turn and is killed. The later waiters must notice these deaths
+/// although the holder has changed since they joined the queue.
+fn a_killed_holder_at_the_head_of_many(stage: &Stage) {
     let first = stage.party(0);
-    let lease = first.acquire("x").ttl(LONG).lease();
+    let lease = first.acquire("x").ttl(LONG_TTL).lease();
     let mut queue = Vec::new();
     for place in 0..5 {
         let party = stage.party(place % 2);
-        queue.push((party.clone(), party.acquire("x").ttl(LONG).start()));
+        queue.push((party.clone(), party.acquire("x").ttl(LONG_TTL).start()));
         stage.await_queue("x", place as u64 + 1);
     }
-    // Somebody in the middle goes first.
+    // A waiter in the middle of the queue dies first.
     queue.remove(2).0.kill();
     let begun = boot_nanos();
     lease.release().unwrap();
@@ -78,39 +103,44 @@ fn a_killed_chain(stage: &Stage) {
         waiting.lease();
         party.kill();
     }
-    let took = between(begun, boot_nanos());
+    let took = elapsed_between(begun, boot_nanos());
     assert_within(took, 2 * SLACK);
-    let last = stage.party(0).acquire("x").attempt().expect("everybody is dead");
+    let last = stage
+        .party(0)
+        .acquire("x")
+        .attempt()
+        .expect("the lock should be free, as its holder and waiters are dead");
     last.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn a_try_after_a_kill(stage: &Stage) {
+fn a_killed_holder_does_not_stop_a_try(stage: &Stage) {
     let (holder, next) = (stage.party(0), stage.party(0));
-    let lease = holder.acquire("x").ttl(LONG).lease();
+    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
     assert!(next.acquire("x").attempt().is_none());
     holder.kill();
-    let next = next.acquire("x").attempt().expect("its holder has ended");
+    let next =
+        next.acquire("x").attempt().expect("the lock should be free, as its holder has exited");
     assert!(next.fence > lease.fence);
     next.release().unwrap();
 }
 
-/// A child inherits descriptors, but no record lock; nor does its client hold what the parent's
-/// held.
-fn a_child_of_a_killed_holder(stage: &Stage) {
+/// A forked child inherits descriptors but no record locks, and its client holds none of the
+/// parent's leases.
+fn a_fork_does_not_keep_a_killed_holders_lock(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG).lease();
+    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
     lease.fork(holder.acquire("y").timeout(5_000));
-    assert!(lease.is_held(), "the child has come and gone");
+    assert!(lease.is_held(), "the lease should outlive the forked child");
     assert!(waiter.acquire("x").attempt().is_none());
-    let waiting = waiter.acquire("x").ttl(LONG).start();
+    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
     let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    assert_within(between(begun, next.at), SLACK);
+    assert_within(elapsed_between(begun, next.at), SLACK);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn read_store(stage: &Stage, party: &Party) -> u64 {
@@ -118,36 +148,37 @@ fn read_store(stage: &Stage, party: &Party) -> u64 {
     party.driver().send("read_files", &dir)
 }
 
-/// To close any descriptor of a file gives some kinds of locks on it back.
-fn a_backup(stage: &Stage) {
+/// Closing any descriptor of a file drops the process's POSIX record locks on it, so a backup in
+/// the holder's process must not make the holder look dead.
+fn a_holder_that_reads_the_store_still_holds(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let lease = holder.acquire("x").ttl(LONG).lease();
+    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
     let read = read_store(stage, &holder);
-    holder.driver().answer(read).unwrap();
+    holder.driver().response(read).unwrap();
     assert!(waiter.acquire("x").attempt().is_none());
     assert!(lease.is_held());
-    let waiting = waiter.acquire("x").ttl(LONG).start();
+    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
     let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    // The holder's end is still noticed at once.
-    assert_within(between(begun, next.at), SLACK);
+    // The holder's death is still noticed at once.
+    assert_within(elapsed_between(begun, next.at), SLACK);
     next.release().unwrap();
 }
 
-/// Neither are two in the middle of a transaction at a time, nor is the store damaged, while
-/// processes read it, come and go.
-fn many_backups(stage: &Stage) {
+/// Transactions stay exclusive and the store stays intact while processes read its files, start
+/// and exit.
+fn many_processes_that_read_the_store_never_overlap(stage: &Stage) {
     let parties: Vec<_> = (0..4).map(|_| stage.party(0)).collect();
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < millis(long(4_000, 60_000)) {
+    while elapsed_between(begun, boot_nanos()) < millis(scaled(4_000, 60_000)) {
         let running: Vec<_> =
-            parties.iter().map(|party| party.acquire("x").ttl(LONG).sections(200)).collect();
-        while running.iter().any(|sections| !sections.is_over()) {
+            parties.iter().map(|party| party.acquire("x").ttl(LONG_TTL).sections(200)).collect();
+        while running.iter().any(|sections| !sections.is_finished()) {
             let reading: Vec<_> = parties.iter().map(|party| read_store(stage, party)).collect();
             for (party, read) in parties.iter().zip(reading) {
-                party.driver().answer(read).unwrap();
+                party.driver().response(read).unwrap();
             }
         }
         for sections in running {
@@ -155,11 +186,11 @@ fn many_backups(stage: &Stage) {
         }
         stage.party(0).exit();
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// `unshare` with these arguments, to run a program in a container of its own; `None`, and a line that
-/// says so, where this user may make none.
+/// Returns an `unshare` command that runs a program in new namespaces. If this user may not create
+/// them, prints a `NOT RUN` line and returns `None`.
 #[expect(clippy::print_stderr, reason = "the test runner fails CI on this line")]
 fn container<S: AsRef<OsStr>>(arguments: &[S]) -> Option<Command> {
     let tool = || {
@@ -174,7 +205,7 @@ fn container<S: AsRef<OsStr>>(arguments: &[S]) -> Option<Command> {
     works.then(tool)
 }
 
-/// A tool that shows a program this text in the place of the machine's boot id.
+/// Returns a wrapper command under which a program reads `text` as the machine's boot id.
 fn with_boot_id(stage: &Stage, text: &str) -> Option<Command> {
     let shown = stage.store().dir().join("boot_id");
     fs::write(&shown, text).unwrap();
@@ -188,37 +219,40 @@ fn with_boot_id(stage: &Stage, text: &str) -> Option<Command> {
     ])
 }
 
-/// Its process number can't be seen from outside, nor that of others from there.
-fn a_killed_holder_elsewhere(stage: &Stage) {
+/// The holder is in another PID namespace, so neither process can see the other's id.
+fn a_killed_holder_in_another_container_is_noticed(stage: &Stage) {
     let arguments = ["--pid", "--fork", "--kill-child", "--mount-proc"];
     let Some(tool) = container(&arguments) else { return };
     let (inside, outside) =
-        (stage.party_of(stage.driver_under(tool, 0), &stage.url), stage.party(1));
-    let lease = inside.acquire("x").ttl(LONG).lease();
-    let theirs = outside.acquire("y").ttl(LONG).lease();
+        (stage.connect_driver(stage.driver_under(tool, 0), &stage.url), stage.party(1));
+    let lease = inside.acquire("x").ttl(LONG_TTL).lease();
+    let theirs = outside.acquire("y").ttl(LONG_TTL).lease();
     assert!(outside.acquire("x").attempt().is_none());
     assert!(inside.acquire("y").attempt().is_none());
-    let waiting = outside.acquire("x").ttl(LONG).start();
+    let waiting = outside.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
     let begun = boot_nanos();
     inside.kill();
     let next = waiting.lease();
-    assert_within(between(begun, next.at), SLACK);
+    assert_within(elapsed_between(begun, next.at), SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
     theirs.release().unwrap();
 }
 
-/// As in a container, or a service that sees of `/proc` its processes only.
-fn a_hidden_boot_id(stage: &Stage) {
+/// The boot id is empty or wrong in some containers, and in services with a restricted `/proc`.
+fn a_wrong_boot_id_does_not_free_locks(stage: &Stage) {
     let holder = stage.party(0);
-    let lease = holder.acquire("x").ttl(LONG).lease();
+    let lease = holder.acquire("x").ttl(LONG_TTL).lease();
     for shown in ["", "another"] {
         let Some(tool) = with_boot_id(stage, shown) else { break };
-        let other = stage.party_of(stage.driver_under(tool, 1), &stage.url);
-        assert!(other.acquire("x").attempt().is_none(), "it is held");
-        assert!(holder.acquire("x").attempt().is_none(), "whatever the other has written");
-        let theirs = other.acquire("y").ttl(LONG).lease();
+        let other = stage.connect_driver(stage.driver_under(tool, 1), &stage.url);
+        assert!(other.acquire("x").attempt().is_none(), "the lock should be held");
+        assert!(
+            holder.acquire("x").attempt().is_none(),
+            "the lock should stay held after the other process's attempt"
+        );
+        let theirs = other.acquire("y").ttl(LONG_TTL).lease();
         other.kill();
         let next = holder.acquire("y").timeout(5_000).lease();
         assert!(next.fence > theirs.fence);
@@ -228,86 +262,90 @@ fn a_hidden_boot_id(stage: &Stage) {
     lease.release().unwrap();
 }
 
-/// A container that is given the file alone has a log of its own, and would see every lock free.
-fn a_file_mounted_alone(stage: &Stage) {
-    let lease = stage.party(0).acquire("x").ttl(LONG).lease();
+/// A container that mounts only the file gets its own write-ahead log, and would see every lock
+/// free.
+fn a_file_that_is_mounted_alone_is_refused(stage: &Stage) {
+    let lease = stage.party(0).acquire("x").ttl(LONG_TTL).lease();
     let file = stage.store().file();
     let script = "mount --bind \"$0\" \"$0\" && exec \"$@\"";
     let arguments =
         ["--mount".as_ref(), "sh".as_ref(), "-c".as_ref(), script.as_ref(), file.as_os_str()];
     if let Some(tool) = container(&arguments) {
         let url = Fields::default().with("url", &stage.url);
-        let fault = stage.connect(stage.driver_under(tool, 0), &url).expect_err("refused");
-        assert_eq!(fault.kind, "unsupported", "{fault:?}");
+        let error = stage.connect(stage.driver_under(tool, 0), &url).expect_err("refused");
+        assert_eq!(error.kind, "unsupported", "{error:?}");
     }
     lease.release().unwrap();
 }
 
-/// A process in the middle of a transaction keeps everybody out: it is waited for, and named.
-fn a_stopped_transaction(stage: &Stage) {
+/// A process that stalls in a transaction blocks all others. They wait, and a timeout names it.
+fn a_stalled_transaction_is_waited_for(stage: &Stage) {
     let party = stage.party(0);
     let lease = party.acquire("x").lease();
     let quick = Fields::default().with("url", &stage.url).with("response_timeout", 300);
     let quick = stage.connect(stage.driver(0), &quick).unwrap();
     let stopped = rusqlite::Connection::open(stage.store().file()).unwrap();
     stopped.execute_batch("BEGIN IMMEDIATE").unwrap();
-    let fault = quick.acquire("y").attempt_fault();
-    assert_eq!(fault.kind, "unavailable", "{fault:?}");
+    let error = quick.acquire("y").attempt_error();
+    assert_eq!(error.kind, "unavailable", "{error:?}");
     let named = format!("process {} ", std::process::id());
-    assert!(fault.message().contains(&named), "{fault:?}");
+    assert!(error.message().contains(&named), "{error:?}");
     let waiting = party.acquire("y").start();
-    assert!(!waiting.is_over());
+    assert!(!waiting.is_finished());
     stopped.execute_batch("ROLLBACK").unwrap();
     waiting.lease().release().unwrap();
     lease.release().unwrap();
-    stage.nothing_left("y");
+    stage.assert_nothing_left("y");
 }
 
-/// As many as there may be on one machine, for a minute in `make test-all`.
-fn many_processes(stage: &Stage) {
-    let parties: Vec<_> = (0..long(8, 32)).map(|_| stage.party(0)).collect();
+/// Many processes contend on one machine: 32 for a minute in `make test-all`.
+fn many_processes_never_overlap(stage: &Stage) {
+    let parties: Vec<_> = (0..scaled(8, 32)).map(|_| stage.party(0)).collect();
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < millis(long(5_000, 60_000)) {
+    while elapsed_between(begun, boot_nanos()) < millis(scaled(5_000, 60_000)) {
         let running: Vec<_> =
-            parties.iter().map(|party| party.acquire("x").ttl(LONG).sections(10)).collect();
+            parties.iter().map(|party| party.acquire("x").ttl(LONG_TTL).sections(10)).collect();
         for sections in running {
             sections.finish();
         }
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// Whoever holds goes on until its deadline; nobody else is let in.
-fn a_full_disk(stage: &Stage) {
+/// On a full disk, a holder keeps its lease until the deadline, and no new lease is granted.
+fn a_full_disk_grants_nothing(stage: &Stage) {
     let party = stage.party(0);
     let lease = party.acquire("x").ttl(2_000).lease();
-    // As a disk with not one block left: no file of the drivers may grow.
-    party.driver().limit_files(0);
-    let fault = party.acquire("y").attempt_fault();
-    assert_eq!(fault.kind, "unavailable", "{fault:?}");
-    assert!(fault.message().contains("; "), "what happened; what to do: {fault:?}");
+    // Simulates a full disk: none of the driver's files may grow.
+    party.driver().limit_file_size(0);
+    let error = party.acquire("y").attempt_error();
+    assert_eq!(error.kind, "unavailable", "{error:?}");
+    assert!(
+        error.message().contains("; "),
+        "the error should say what happened and what to do: {error:?}"
+    );
     let loss = lease.lost();
     assert_eq!(loss.reason, "expired");
-    assert_within(between(lease.at, loss.at), millis(2_000) + SLACK);
-    party.driver().limit_files(u64::MAX);
+    assert_within(elapsed_between(lease.at, loss.at), millis(2_000) + SLACK);
+    party.driver().limit_file_size(u64::MAX);
     party.acquire("y").timeout(5_000).lease().release().unwrap();
     stage.party(0).acquire("x").timeout(5_000).lease().release().unwrap();
 }
 
-fn refused(stage: &Stage, file: &str) -> Fault {
+fn connect_error(stage: &Stage, file: &str) -> DriverError {
     let url = format!("file:{}/{file}", stage.store().dir().display());
     match stage.connect(stage.driver(0), &Fields::default().with("url", &url)) {
-        Ok(_) => panic!("{file} was taken"),
-        Err(fault) => fault,
+        Ok(_) => panic!("{file} was accepted"),
+        Err(error) => error,
     }
 }
 
-fn a_damaged_file(stage: &Stage) {
+fn a_damaged_file_grants_nothing(stage: &Stage) {
     let party = stage.party(0);
     party.acquire("x").lease().release().unwrap();
     party.close();
     party.exit();
-    // Its log is taken over first, so that the damage is not repaired from it.
+    // Checkpoint first, so that the write-ahead log can't repair the damage.
     stage.store().number("PRAGMA wal_checkpoint(TRUNCATE)", []);
     stage.store().close();
     let file = stage.store().file();
@@ -315,27 +353,27 @@ fn a_damaged_file(stage: &Stage) {
     let length = bytes.len();
     bytes[100..length].fill(0x5A);
     fs::write(&file, bytes).unwrap();
-    let fault = refused(stage, "locks.db");
-    assert_eq!(fault.kind, "backend", "{fault:?}");
+    let error = connect_error(stage, "locks.db");
+    assert_eq!(error.kind, "backend", "{error:?}");
 }
 
-fn files_that_are_no_store(stage: &Stage) {
+fn files_that_are_not_stores_are_rejected(stage: &Stage) {
     let dir = stage.store().dir();
     let put = |name: &str, text: &str| {
         fs::write(dir.join(name), text).unwrap();
         fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o600)).unwrap();
     };
     put("text", &"no store ".repeat(1_000));
-    assert_eq!(refused(stage, "text").kind, "backend");
+    assert_eq!(connect_error(stage, "text").kind, "backend");
     fs::create_dir(dir.join("folder")).unwrap();
-    assert_eq!(refused(stage, "folder").kind, "invalid_argument");
-    assert_eq!(refused(stage, "missing/locks.db").kind, "invalid_argument");
-    assert_eq!(refused(stage, "text/locks.db").kind, "invalid_argument");
-    assert_eq!(refused(stage, "locks.db?db=1").kind, "invalid_argument");
-    assert_eq!(refused(stage, "locks.db?tls_ca=/ca").kind, "invalid_argument");
+    assert_eq!(connect_error(stage, "folder").kind, "invalid_argument");
+    assert_eq!(connect_error(stage, "missing/locks.db").kind, "invalid_argument");
+    assert_eq!(connect_error(stage, "text/locks.db").kind, "invalid_argument");
+    assert_eq!(connect_error(stage, "locks.db?db=1").kind, "invalid_argument");
+    assert_eq!(connect_error(stage, "locks.db?tls_ca=/ca").kind, "invalid_argument");
     stage.party(0).exit();
     stage.store().number("PRAGMA user_version = 99", []);
     stage.store().close();
-    let newer = refused(stage, "locks.db");
+    let newer = connect_error(stage, "locks.db");
     assert_eq!(newer.kind, "unsupported", "{newer:?}");
 }

@@ -1,18 +1,33 @@
-//! One holder at a time, whatever the languages; fences that grow.
+//! Mutual exclusion between any two languages, and growing fencing tokens.
 
-use fencelock_conformance::backend::NOBODY;
+use fencelock_conformance::backend::UNUSED_TOKEN;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("a_holder_excludes_others", a_holder_excludes_others),
-    Scenario::solo("a_lock_is_not_reentrant", a_lock_is_not_reentrant),
-    Scenario::pair("fences_grow_from_hand_to_hand", fences_grow_from_hand_to_hand),
-    Scenario::pair("many_sections_never_overlap", many_sections_never_overlap),
-    Scenario::pair("locks_are_apart", locks_are_apart),
-    Scenario::pair("a_name_and_its_hash_tag_are_apart", a_name_and_its_hash_tag_are_apart),
-    Scenario::pair("prefixes_are_apart", prefixes_are_apart),
-    Scenario::pair("spellings_of_a_url_are_one_place", spellings_of_a_url_are_one_place),
+    Scenario::pair("a_holder_excludes_others", a_holder_excludes_others).also_in_memory(),
+    Scenario::solo("a_lock_is_not_reentrant", a_lock_is_not_reentrant).also_in_memory(),
+    Scenario::pair("fences_grow_with_each_handover", fences_grow_with_each_handover)
+        .also_in_memory(),
+    Scenario::pair("many_sections_never_overlap", many_sections_never_overlap).also_in_memory(),
+    Scenario::pair(
+        "locks_with_different_names_are_independent",
+        locks_with_different_names_are_independent,
+    )
+    .also_in_memory(),
+    Scenario::pair(
+        "a_name_and_its_hash_tag_are_independent",
+        a_name_and_its_hash_tag_are_independent,
+    )
+    .also_in_memory(),
+    Scenario::pair(
+        "locks_with_different_prefixes_are_independent",
+        locks_with_different_prefixes_are_independent,
+    ),
+    Scenario::pair(
+        "spellings_of_a_url_reach_the_same_locks",
+        spellings_of_a_url_reach_the_same_locks,
+    ),
     Scenario::pair("nobody_overtakes_the_queue", nobody_overtakes_the_queue),
 ];
 
@@ -20,27 +35,27 @@ fn a_holder_excludes_others(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let first = a.acquire("x").lease();
     assert!(b.acquire("x").attempt().is_none());
-    b.acquire("x").timeout(0).fault().assert_timed_out();
+    b.acquire("x").timeout(0).expect_error().assert_timed_out();
     assert!(first.is_held());
     first.release().unwrap();
 
-    let second = b.acquire("x").attempt().expect("it is free");
+    let second = b.acquire("x").attempt().expect("the lock should be free");
     assert!(a.acquire("x").attempt().is_none());
     assert!(second.fence > first.fence);
     second.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn a_lock_is_not_reentrant(stage: &Stage) {
     let a = stage.party(0);
     let lease = a.acquire("x").lease();
     assert!(a.acquire("x").attempt().is_none());
-    a.acquire("x").timeout(100).fault().assert_timed_out();
+    a.acquire("x").timeout(100).expect_error().assert_timed_out();
     lease.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn fences_grow_from_hand_to_hand(stage: &Stage) {
+fn fences_grow_with_each_handover(stage: &Stage) {
     let parties = [stage.party(0), stage.party(1)];
     let mut last = 0;
     for round in 0..10 {
@@ -51,7 +66,7 @@ fn fences_grow_from_hand_to_hand(stage: &Stage) {
     }
 }
 
-/// The history of every scenario is checked for overlaps; here there is much of it.
+/// Produces many claims for the overlap check that runs after every scenario.
 fn many_sections_never_overlap(stage: &Stage) {
     let parties = [stage.party(0), stage.party(1), stage.party(0)];
     let running: Vec<_> =
@@ -59,26 +74,26 @@ fn many_sections_never_overlap(stage: &Stage) {
     for sections in running {
         sections.finish();
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn locks_are_apart(stage: &Stage) {
+fn locks_with_different_names_are_independent(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
-    let (longest, json) = ("n".repeat(stage.longest_name()), r#"job:{"month": 1}"#);
+    let (longest, json) = ("n".repeat(stage.max_name_len()), r#"job:{"month": 1}"#);
     let names =
         ["x", "{x}", "x y", "x%\n\u{0}é", "x:fl", "{user}:7", "job:{}", json, "a}b{", &longest];
     let leases: Vec<_> = names.iter().map(|name| a.acquire(name).lease()).collect();
     for (name, lease) in names.iter().zip(leases) {
         assert!(b.acquire(name).attempt().is_none(), "{name:?}");
         lease.release().unwrap();
-        let next = b.acquire(name).attempt().expect("only this one was released");
+        let next = b.acquire(name).attempt().expect("the released lock should be free");
         assert!(next.fence > lease.fence, "{name:?}");
         next.release().unwrap();
     }
 }
 
-/// Named carelessly, `x` and `{x}` would share a queue.
-fn a_name_and_its_hash_tag_are_apart(stage: &Stage) {
+/// With a naive key scheme, `x` and `{x}` would share a queue.
+fn a_name_and_its_hash_tag_are_independent(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let plain = a.acquire("x").lease();
     let tagged = a.acquire("{x}").lease();
@@ -86,12 +101,12 @@ fn a_name_and_its_hash_tag_are_apart(stage: &Stage) {
     stage.await_queue("x", 1);
     tagged.release().unwrap();
     assert!(a.acquire("{x}").attempt().is_some());
-    assert!(!waiting.is_over());
+    assert!(!waiting.is_finished());
     plain.release().unwrap();
     waiting.lease().release().unwrap();
 }
 
-fn prefixes_are_apart(stage: &Stage) {
+fn locks_with_different_prefixes_are_independent(stage: &Stage) {
     // The two parties mean different locks by "x".
     stage.history.ignore("x");
     let a = stage.connect(stage.driver(0), &stage.with_prefix("app:")).unwrap();
@@ -105,8 +120,8 @@ fn prefixes_are_apart(stage: &Stage) {
     waiting.lease().release().unwrap();
 }
 
-/// As secrets, files of variables and other clients have it.
-fn spellings_of_a_url_are_one_place(stage: &Stage) {
+/// URLs from secret stores and `.env` files may have stray whitespace, quotes or a byte order mark.
+fn spellings_of_a_url_reach_the_same_locks(stage: &Stage) {
     let (a, url) = (stage.party(0), stage.url());
     let lease = a.acquire("x").lease();
     let (scheme, rest) = url.split_once(':').unwrap();
@@ -121,12 +136,12 @@ fn spellings_of_a_url_are_one_place(stage: &Stage) {
 
 fn nobody_overtakes_the_queue(stage: &Stage) {
     let (waiter, newcomer) = (stage.party(0), stage.party(1));
-    // As a holder that crashed a moment ago.
-    stage.plant("x", NOBODY, 60_000);
+    // Simulates a holder that has just crashed.
+    stage.plant_holder("x", UNUSED_TOKEN, 60_000);
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
     stage.delete("x");
-    assert!(newcomer.acquire("x").attempt().is_none(), "somebody waits already");
+    assert!(newcomer.acquire("x").attempt().is_none(), "a newcomer should not overtake a waiter");
     waiting.lease().release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }

@@ -1,34 +1,36 @@
-//! What goes wrong between client and server, or with the server's clock; and great numbers.
+//! Lost messages, reordered requests, steps of the server's clock, and very long queues.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::TestServer;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, long, millis};
+use crate::{SLACK, elapsed_between, millis, scaled};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("no_message_arrives", no_message_arrives).on(Backend::Redis),
-    Scenario::pair("requests_overtake_each_other", requests_overtake_each_other).on(Backend::Redis),
+    Scenario::pair("sections_survive_reordered_requests", sections_survive_reordered_requests)
+        .on(Backend::Redis),
     Scenario::pair("the_servers_clock_steps_back", the_servers_clock_steps_back).on(Backend::Redis),
     Scenario::pair("the_servers_clock_steps_forward", the_servers_clock_steps_forward)
         .on(Backend::Redis),
     Scenario::pair("very_many_waiters", very_many_waiters),
 ];
 
-fn behind(stage: &Stage, proxy: &Proxy) -> [Party; 2] {
+fn connect_through(stage: &Stage, proxy: &Proxy) -> [Party; 2] {
     [0, 1].map(|role| stage.party_at(role, &proxy.url()))
 }
 
-/// Each waiter finds its grant at its heartbeat, long before it would lapse.
+/// Without pub/sub messages, each waiter finds its grant at its next heartbeat, long before it
+/// expires.
 fn no_message_arrives(stage: &Stage) {
     const TTL: u64 = 10_000;
     let proxy = Proxy::start(stage.server.port());
-    let parties = behind(stage, &proxy);
+    let parties = connect_through(stage, &proxy);
     proxy.drop_messages();
     let mut last = parties[1].acquire("x").ttl(TTL).lease();
     let mut waiters = Vec::new();
@@ -39,21 +41,21 @@ fn no_message_arrives(stage: &Stage) {
     for waiting in waiters {
         last.release().unwrap();
         let next = waiting.lease();
-        let took = between(last.claimed_until(), next.at);
+        let took = elapsed_between(last.claimed_until(), next.at);
         assert_within(took, millis(TTL / 3) + SLACK);
         last = next;
     }
     last.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn requests_overtake_each_other(stage: &Stage) {
+fn sections_survive_reordered_requests(stage: &Stage) {
     let proxy = Proxy::start(stage.server.port());
-    let parties = behind(stage, &proxy);
+    let parties = connect_through(stage, &proxy);
     proxy.delay_requests(20);
     let running = parties.map(|party| {
         // Two at a time in each process, so that its connections race, too.
-        [(); 2].map(|()| party.acquire("x").timeout(60_000).sections(long(15, 150)))
+        [(); 2].map(|()| party.acquire("x").timeout(60_000).sections(scaled(15, 150)))
     });
     for sections in running.into_iter().flatten() {
         sections.finish();
@@ -65,21 +67,21 @@ const HOUR: i64 = 3_600_000;
 
 fn await_queue(server: &TestServer) {
     let mut connection = server.connection();
-    eventually("one waits", || {
+    eventually("a waiter is in the queue", || {
         let length = redis::cmd("ZCARD").arg("{x}:fl:q").query::<u64>(&mut connection);
         (length.unwrap() == 1).then_some(())
     });
 }
 
-/// Nobody loses anything, and nobody holds for an hour: what the server would keep so long is
-/// cut to the TTL.
+/// The holder keeps its lease, and a dead holder does not block the lock for an hour: an expiry
+/// that is too far away is cut back to the TTL.
 fn the_servers_clock_steps_back(stage: &Stage) {
     const TTL: u64 = 3_000;
     let server = TestServer::start_with_clock();
     let (holder, waiter) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
     let lease = holder.acquire("x").ttl(TTL).lease();
     server.set_clock(-HOUR);
-    while between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
+    while elapsed_between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
         assert!(lease.is_held());
     }
     let waiting = waiter.acquire("x").ttl(TTL).start();
@@ -88,14 +90,14 @@ fn the_servers_clock_steps_back(stage: &Stage) {
     let killed = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    let took = between(killed, next.at);
+    let took = elapsed_between(killed, next.at);
     assert_within(took, millis(TTL + TTL / 3) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
 }
 
-/// Outside the promise: the server lets the lease lapse. The holder is told, and fences grow all
-/// the same, also when the clock is set right again.
+/// The lease expires early on the server, which voids mutual exclusion. The holder is notified, and
+/// fencing tokens still grow, even after the clock is corrected.
 fn the_servers_clock_steps_forward(stage: &Stage) {
     const TTL: u64 = 3_000;
     let server = TestServer::start_with_clock();
@@ -103,12 +105,12 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
     let lease = holder.acquire("x").ttl(TTL).lease();
     let waiting = waiter.acquire("x").ttl(TTL).start();
     await_queue(&server);
-    stage.history.forgive("x");
+    stage.history.allow_overlap("x");
     server.set_clock(HOUR);
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
-    let told = lease.lost();
-    assert!(["refused", "expired"].contains(&told.reason.as_str()), "{told:?}");
+    let loss = lease.lost();
+    assert!(["refused", "expired"].contains(&loss.reason.as_str()), "{loss:?}");
     server.set_clock(0);
     next.renew().unwrap();
     assert!(next.is_held());
@@ -118,22 +120,22 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
     again.release().unwrap();
 }
 
-/// First come, first served, and what each costs does not grow with the queue.
+/// Waiters are served in order, and the cost of each does not grow with the queue.
 fn very_many_waiters(stage: &Stage) {
-    let count = long(60, 1_000);
+    let count = scaled(60, 1_000);
     let holder = stage.party(0);
     let parties = [stage.party(0), stage.party(1)];
     // No heartbeat falls due meanwhile (9 s), unless the machine is very slow.
-    let wish = |party: &Party| party.acquire("x").ttl(60_000);
-    let first = wish(&holder).lease();
+    let acquire = |party: &Party| party.acquire("x").ttl(60_000);
+    let first = acquire(&holder).lease();
     let mut waiters = Vec::new();
     for (place, party) in (1..=count).zip(parties.iter().cycle()) {
-        waiters.push(wish(party).start());
+        waiters.push(acquire(party).start());
         stage.await_queue("x", place);
     }
     let calls = || match stage.backend {
-        Backend::Redis => stage.calls("evalsha") + stage.calls("eval"),
-        // Nobody counts transactions.
+        Backend::Redis => stage.command_count("evalsha") + stage.command_count("eval"),
+        // Script calls are counted only on a private Redis.
         _ => 0,
     };
     let (before, begun) = (calls(), boot_nanos());
@@ -142,15 +144,19 @@ fn very_many_waiters(stage: &Stage) {
     while let Some(waiting) = left.next() {
         last.release().unwrap();
         let next = waiting.lease();
-        assert!(left.peek().is_none_or(|after| !after.is_over()), "one at a time");
+        assert!(
+            left.peek().is_none_or(|after| !after.is_finished()),
+            "only one waiter should get the lock"
+        );
         assert!(next.fence > last.fence);
         last = next;
     }
     last.release().unwrap();
-    // One release each; a heartbeat or renewal of each process about each 9 s, of 200 at most.
-    let turns = between(begun, boot_nanos()).as_secs() / 9 + 1;
+    // One release per lease. About every 9 s, each process also sends heartbeats and renewals, in
+    // batches of up to 200.
+    let turns = elapsed_between(begun, boot_nanos()).as_secs() / 9 + 1;
     let allowed = count + 1 + turns * 2 * (count / 200 + 2);
     let took = calls() - before;
     assert!(took <= allowed, "{took} calls, {allowed} allowed");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }

@@ -8,20 +8,26 @@ use fencelock_conformance::stage::Stage;
 use fencelock_testserver::report::assert_within;
 
 use crate::cast::REDIS_PY;
-use crate::{SLACK, between};
+use crate::{SLACK, elapsed_between};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_foreign_holder_excludes_us", a_foreign_holder_excludes_us)
-        .beside(&REDIS_PY)
+        .with_foreign(&REDIS_PY)
         .on(Backend::Redis),
     Scenario::solo("we_exclude_a_foreign_client", we_exclude_a_foreign_client)
-        .beside(&REDIS_PY)
+        .with_foreign(&REDIS_PY)
         .on(Backend::Redis),
-    Scenario::solo("sections_mixed_with_foreign_ones", sections_mixed_with_foreign_ones)
-        .beside(&REDIS_PY)
-        .on(Backend::Redis),
-    Scenario::solo("a_key_without_an_end_is_told_of", a_key_without_an_end_is_told_of)
-        .on(Backend::Redis),
+    Scenario::solo(
+        "our_sections_never_overlap_foreign_ones",
+        our_sections_never_overlap_foreign_ones,
+    )
+    .with_foreign(&REDIS_PY)
+    .on(Backend::Redis),
+    Scenario::solo(
+        "a_timeout_reports_a_key_without_expiry",
+        a_timeout_reports_a_key_without_expiry,
+    )
+    .on(Backend::Redis),
 ];
 
 fn redis_py(stage: &Stage) -> Party {
@@ -31,7 +37,7 @@ fn redis_py(stage: &Stage) -> Party {
 
 fn a_foreign_holder_excludes_us(stage: &Stage) {
     let (ours, foreign) = (stage.party(0), redis_py(stage));
-    // What the server remembers of us is no measure for others.
+    // The server remembers this short TTL, which must not be applied to the foreign holder.
     ours.acquire("x").ttl(1_000).lease().release().unwrap();
     let lease = foreign.acquire("x").ttl(60_000).lease();
     assert!(ours.acquire("x").attempt().is_none());
@@ -39,14 +45,14 @@ fn a_foreign_holder_excludes_us(stage: &Stage) {
     assert_eq!([seen.get("holders"), seen.get("foreign")], [Some("1"), Some("1")]);
     let waiting = ours.acquire("x").ttl(30_000).start();
     stage.await_queue("x", 1);
-    assert!(stage.remaining("x") > 50_000, "its time is its own");
+    assert!(stage.remaining_ms("x") > 50_000, "the foreign lock should keep its TTL");
     lease.release().unwrap();
     let next = waiting.lease();
-    // Nobody tells us: the head of the queue looks every 100 ms.
-    let took = between(lease.claimed_until(), next.at);
+    // A foreign release sends no message, so the first waiter polls every 100 ms.
+    let took = elapsed_between(lease.claimed_until(), next.at);
     assert_within(took, SLACK);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn we_exclude_a_foreign_client(stage: &Stage) {
@@ -60,10 +66,10 @@ fn we_exclude_a_foreign_client(stage: &Stage) {
     let next = ours.acquire("x").lease();
     assert!(next.fence > lease.fence);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn sections_mixed_with_foreign_ones(stage: &Stage) {
+fn our_sections_never_overlap_foreign_ones(stage: &Stage) {
     let (ours, foreign) = (stage.party(0), redis_py(stage));
     let running = [
         foreign.acquire("x").ttl(10_000).timeout(15_000).sections(30),
@@ -72,13 +78,13 @@ fn sections_mixed_with_foreign_ones(stage: &Stage) {
     for sections in running {
         sections.finish();
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn a_key_without_an_end_is_told_of(stage: &Stage) {
+fn a_timeout_reports_a_key_without_expiry(stage: &Stage) {
     stage.redis::<()>(&["SET", "x", "data, or redis-py's lock without a time-out"]);
-    let fault = stage.party(0).acquire("x").timeout(200).fault();
-    fault.assert_timed_out();
-    assert!(fault.message().contains("no expiry"), "waiting longer does not help: {fault:?}");
+    let error = stage.party(0).acquire("x").timeout(200).expect_error();
+    error.assert_timed_out();
+    assert!(error.message().contains("no expiry"), "waiting longer does not help: {error:?}");
     stage.redis::<()>(&["DEL", "x"]);
 }

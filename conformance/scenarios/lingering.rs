@@ -1,51 +1,73 @@
-//! Locks that stay with a client for a while, and go from caller to caller there.
+//! Lingering: a client keeps a released lock for a while, and hands it between its own callers.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, millis};
+use crate::{SLACK, elapsed_between, millis};
 
-/// Longer than what should happen at once.
+/// The linger time, in ms. It is longer than any step that should be immediate.
 const LINGER: u64 = 1_000;
 
 /// `PostgreSQL` refuses `linger`, which `postgres.rs` tests.
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("a_lingering_lock_goes_to_who_waits", goes_to_who_waits)
+    Scenario::solo("several_locks_share_one_that_lingers", several_locks_share_one_that_lingers)
+        .on(Backend::Redis)
+        .also_in_memory(),
+    Scenario::pair(
+        "a_lingering_lock_goes_to_a_remote_waiter",
+        a_lingering_lock_goes_to_a_remote_waiter,
+    )
+    .also_in_memory()
+    .not_on(Backend::Postgres),
+    Scenario::pair("a_busy_client_does_not_starve_others", a_busy_client_does_not_starve_others)
         .not_on(Backend::Postgres),
-    Scenario::pair("a_busy_client_lets_others_in", a_busy_client_lets_others_in)
+    Scenario::pair(
+        "local_waiters_do_not_starve_other_clients",
+        local_waiters_do_not_starve_other_clients,
+    )
+    .not_on(Backend::Postgres),
+    Scenario::solo("callers_of_a_client_take_turns", callers_of_a_client_take_turns)
+        .also_in_memory()
         .not_on(Backend::Postgres),
-    Scenario::pair("a_client_with_a_line_lets_others_in", a_client_with_a_line_lets_others_in)
-        .not_on(Backend::Postgres),
-    Scenario::solo("callers_of_a_client_take_turns", callers_take_turns).not_on(Backend::Postgres),
-    Scenario::pair("a_killed_client_with_a_lingering_lock", a_killed_client)
-        .not_on(Backend::Postgres),
-    Scenario::pair("a_stopped_client_with_a_lingering_lock", a_stopped_client)
-        .not_on(Backend::Postgres),
-    Scenario::pair("a_closed_client_with_a_lingering_lock", a_closed_client)
+    Scenario::pair(
+        "a_killed_clients_lingering_lock_expires",
+        a_killed_clients_lingering_lock_expires,
+    )
+    .not_on(Backend::Postgres),
+    Scenario::pair(
+        "an_expired_lingering_lock_is_not_handed_over",
+        an_expired_lingering_lock_is_not_handed_over,
+    )
+    .not_on(Backend::Postgres),
+    Scenario::pair("close_releases_a_lingering_lock", close_releases_a_lingering_lock)
+        .also_in_memory()
         .not_on(Backend::Postgres),
     Scenario::pair("a_lingering_lock_is_lost", a_lingering_lock_is_lost).not_on(Backend::Postgres),
-    Scenario::solo("max_hold_of_a_lingering_lock", max_hold).not_on(Backend::Postgres),
-    Scenario::solo("what_does_not_linger", what_does_not_linger),
+    Scenario::solo("max_hold_applies_to_a_lingering_lock", max_hold_applies_to_a_lingering_lock)
+        .also_in_memory()
+        .not_on(Backend::Postgres),
+    Scenario::solo("invalid_linger_options_are_rejected", invalid_linger_options_are_rejected)
+        .also_in_memory(),
 ];
 
-fn goes_to_who_waits(stage: &Stage) {
+fn a_lingering_lock_goes_to_a_remote_waiter(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let first = a.acquire("x").linger(LINGER).lease();
     first.release().unwrap();
     let released = boot_nanos();
     let second = b.acquire("x").lease();
-    let took = between(released, second.at);
+    let took = elapsed_between(released, second.at);
     assert_within(took, millis(LINGER) + SLACK);
     assert!(second.fence > first.fence);
     second.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn a_busy_client_lets_others_in(stage: &Stage) {
-    // On a ZooKeeper each of them asks the servers.
+fn a_busy_client_does_not_starve_others(stage: &Stage) {
+    // On ZooKeeper, every section needs a round trip to the servers.
     let sections = if stage.backend == Backend::ZooKeeper { 200 } else { 4_000 };
     let (busy, other) = (stage.party(0), stage.party(1));
     let sections = busy.acquire("x").linger(20).sections(sections);
@@ -58,11 +80,11 @@ fn a_busy_client_lets_others_in(stage: &Stage) {
     }
     sections.finish();
     stage.await_free("x");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// One of its callers always waits, so that it has a use for the lock at every release.
-fn a_client_with_a_line_lets_others_in(stage: &Stage) {
+/// The busy client always has a local waiter, so it could keep the lock at every release.
+fn local_waiters_do_not_starve_other_clients(stage: &Stage) {
     let (busy, other) = (stage.party(0), stage.party(1));
     let acquire = || busy.acquire("x").linger(20);
     let mut lease = acquire().lease();
@@ -72,28 +94,30 @@ fn a_client_with_a_line_lets_others_in(stage: &Stage) {
     let last = loop {
         let next = acquire().start();
         lease.release().unwrap();
-        eventually("the next holder", || (next.is_over() || waiting.is_over()).then_some(()));
-        if waiting.is_over() {
+        eventually("the next holder", || {
+            (next.is_finished() || waiting.is_finished()).then_some(())
+        });
+        if waiting.is_finished() {
             break next;
         }
         lease = next.lease();
-        let waited = between(begun, boot_nanos());
+        let waited = elapsed_between(begun, boot_nanos());
         assert_within(waited, millis(20) + SLACK);
     };
     waiting.lease().release().unwrap();
     last.lease().release().unwrap();
     stage.await_free("x");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn callers_take_turns(stage: &Stage) {
+fn callers_of_a_client_take_turns(stage: &Stage) {
     let party = stage.party(0);
     let acquire = || party.acquire("x").linger(LINGER);
     let mut lease = acquire().lease();
     for _ in 0..20 {
         let waiting = acquire().start();
-        assert!(acquire().attempt().is_none(), "it is taken");
-        assert!(lease.is_held() && !waiting.is_over());
+        assert!(acquire().attempt().is_none(), "the lock should be held");
+        assert!(lease.is_held() && !waiting.is_finished());
         lease.release().unwrap();
         let next = waiting.lease();
         assert!(next.is_held() && next.fence > lease.fence);
@@ -102,11 +126,11 @@ fn callers_take_turns(stage: &Stage) {
     }
     lease.release().unwrap();
     stage.await_free("x");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// The server knows nothing of its last fences: those that come are larger all the same.
-fn a_killed_client(stage: &Stage) {
+/// The server never saw the fencing tokens of the local handovers, yet later tokens are greater.
+fn a_killed_clients_lingering_lock_expires(stage: &Stage) {
     const TTL: u64 = 600;
     let (killed, other) = (stage.party(0), stage.party(1));
     let acquire = || killed.acquire("x").ttl(TTL).linger(LINGER);
@@ -119,15 +143,15 @@ fn a_killed_client(stage: &Stage) {
     killed.kill();
     let begun = boot_nanos();
     let next = other.acquire("x").lease();
-    let took = between(begun, next.at);
+    let took = elapsed_between(begun, next.at);
     assert_within(took, millis(TTL) + SLACK);
     assert!(next.fence > last.fence);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// Its time is over when it goes on: what it had is not handed to its next caller.
-fn a_stopped_client(stage: &Stage) {
+/// The lease expires while the client is suspended, so its next caller must not inherit the lock.
+fn an_expired_lingering_lock_is_not_handed_over(stage: &Stage) {
     let (stopped, other) = (stage.party(0), stage.party(1));
     let acquire = || stopped.acquire("x").ttl(600).linger(LINGER);
     acquire().lease().release().unwrap();
@@ -136,61 +160,77 @@ fn a_stopped_client(stage: &Stage) {
     let waiting = acquire().start();
     stopped.driver().resume();
     stage.await_queue("x", 1);
-    assert!(next.is_held() && !waiting.is_over());
+    assert!(next.is_held() && !waiting.is_finished());
     next.release().unwrap();
     let last = waiting.lease();
     assert!(last.fence > next.fence);
     last.release().unwrap();
     stage.await_free("x");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn a_closed_client(stage: &Stage) {
+fn close_releases_a_lingering_lock(stage: &Stage) {
     let (closed, other) = (stage.party(0), stage.party(1));
     closed.acquire("x").linger(LINGER).lease().release().unwrap();
     closed.close();
-    let next = other.acquire("x").attempt().expect("the lock was given back");
+    let next = other.acquire("x").attempt().expect("close should release the lingering lock");
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn a_lingering_lock_is_lost(stage: &Stage) {
     let (holder, other) = (stage.party(0), stage.party(1));
     let lease = holder.acquire("x").linger(LINGER).lease();
     let waiting = holder.acquire("x").linger(LINGER).start();
-    // The next one gets in before the holder knows.
-    stage.history.forgive("x");
+    // The next caller may get the lock before the holder learns of the loss.
+    stage.history.allow_overlap("x");
     assert_eq!(other.force_release("x"), Ok(true));
     assert_eq!(lease.lost().reason, "refused");
     let next = waiting.lease();
     assert!(!lease.is_held() && next.is_held() && next.fence > lease.fence);
     next.release().unwrap();
     stage.await_free("x");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn max_hold(stage: &Stage) {
-    const MOST: u64 = 300;
+fn max_hold_applies_to_a_lingering_lock(stage: &Stage) {
+    const MAX_HOLD: u64 = 300;
     let party = stage.party(0);
-    let lease = party.acquire("x").ttl(600).max_hold(MOST).linger(LINGER).lease();
+    let lease = party.acquire("x").ttl(600).max_hold(MAX_HOLD).linger(LINGER).lease();
     let next = party.acquire("x").ttl(600).linger(LINGER).lease();
     assert_eq!(lease.lost().reason, "max_hold");
     assert!(!lease.is_held() && next.is_held() && next.fence > lease.fence);
     next.release().unwrap();
     stage.await_free("x");
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn what_does_not_linger(stage: &Stage) {
+fn invalid_linger_options_are_rejected(stage: &Stage) {
     let party = stage.party(0);
-    for wish in [
+    for acquire in [
         party.acquire("x").linger(0),
         party.acquire("x").linger(5_000),
         party.acquire("x").linger(20).shared(),
         party.acquire("x").linger(20).slots(2),
         party.acquire("x").linger(20).unrenewed(),
     ] {
-        assert_eq!(wish.fault().kind, "invalid_argument");
+        assert_eq!(acquire.expect_error().kind, "invalid_argument");
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
+}
+
+fn several_locks_share_one_that_lingers(stage: &Stage) {
+    let party = stage.party(0);
+    for lingering in ["x", "y"] {
+        party.acquire(lingering).linger(LINGER).lease().release().unwrap();
+        // A caller that queued at the server would wait for the end of `linger`.
+        let both = party.acquire("x").linger(LINGER).timeout(0).together_with("y").unwrap();
+        assert!(both[0].is_held() && both[1].is_held());
+        for lease in both {
+            lease.release().unwrap();
+        }
+    }
+    party.close();
+    stage.await_free("x");
+    stage.await_free("y");
 }

@@ -1,4 +1,5 @@
-//! Which locks there are. Only Rust's client and the program `fencelock` tell, whoever holds them.
+//! Listing locks. Only the Rust client and the command-line tool can list, but holders may be in
+//! any language.
 
 use fencelock::blocking::Client;
 use fencelock_conformance::runner::Scenario;

@@ -1,5 +1,5 @@
-//! The scenarios. `cargo test -p fencelock-conformance` plays them all; a part of a name plays
-//! some: `cargo test -p fencelock-conformance --test scenarios -- fifo`.
+//! The scenarios. `cargo test -p fencelock-conformance` runs them all. Filter them by a part of
+//! their name: `cargo test -p fencelock-conformance --test scenarios -- fifo`.
 #![expect(
     clippy::panic,
     clippy::unwrap_used,
@@ -41,17 +41,17 @@ use std::time::Duration;
 use fencelock_conformance::runner::{self, Scenario};
 use fencelock_conformance::wine;
 
-/// How late something may come that should come at once. Generous, for machines that stand still
-/// for a second; what must not happen takes far longer in every scenario.
+/// The tolerance for something that should be immediate. It is generous, for machines that stall
+/// for a second. In every scenario, the wrong behaviour takes far longer.
 const SLACK: Duration = Duration::from_secs(4);
 
-/// The time from one moment of the boot clock to another, in ns each.
-fn between(earlier: u64, later: u64) -> Duration {
+/// Returns the time between two readings of the boot clock, which are in ns.
+fn elapsed_between(earlier: u64, later: u64) -> Duration {
     Duration::from_nanos(later.saturating_sub(earlier))
 }
 
-/// A count for `make test`, or the greater one for `make test-all` (`FENCELOCK_LONG=1`).
-fn long(count: u64, longer: u64) -> u64 {
+/// Returns `count` in `make test`, and `longer` in `make test-all` (`FENCELOCK_LONG=1`).
+fn scaled(count: u64, longer: u64) -> u64 {
     if runner::is_long() { longer } else { count }
 }
 
@@ -60,7 +60,7 @@ const fn millis(ms: u64) -> Duration {
 }
 
 fn main() -> ExitCode {
-    let about_clients = [
+    let in_pooled_processes = [
         exclusion::ALL,
         waiting::ALL,
         leases::ALL,
@@ -91,8 +91,8 @@ fn main() -> ExitCode {
         measured::ALL,
     ];
     let mut scenarios: Vec<_> =
-        about_clients.concat().into_iter().map(Scenario::with_spares).collect();
+        in_pooled_processes.concat().into_iter().map(Scenario::with_pooled_drivers).collect();
     scenarios.extend(in_new_processes.concat());
-    let languages = if wine::is_on() { wine::LANGUAGES } else { cast::LANGUAGES };
+    let languages = if wine::is_enabled() { wine::LANGUAGES } else { cast::LANGUAGES };
     runner::main(&scenarios, languages)
 }

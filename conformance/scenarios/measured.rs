@@ -1,4 +1,4 @@
-//! Measurements: every language counts the same acts in the same way.
+//! Metrics: every language records the same operations in the same way.
 
 use std::time::Duration;
 
@@ -7,33 +7,36 @@ use fencelock::measurements::Instrument::{
     RenewalMargin, Renewals, RequestDuration, Requests, WaitDuration,
 };
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::meter::Meter;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_conformance::support::boot_nanos;
 
-use crate::between;
+use crate::elapsed_between;
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("measured_acquires_waits_and_losses", acquires_waits_and_losses),
-    Scenario::solo("measured_recipes_renewals_and_reconnects", recipes_renewals_and_reconnects)
-        .on(Backend::Redis),
+    Scenario::solo("measured_acquires_waits_and_losses", measured_acquires_waits_and_losses),
+    Scenario::solo(
+        "measured_recipes_renewals_and_reconnects",
+        measured_recipes_renewals_and_reconnects,
+    )
+    .on(Backend::Redis),
 ];
 
-fn acquires_waits_and_losses(stage: &Stage) {
+fn measured_acquires_waits_and_losses(stage: &Stage) {
     let party = stage.party(0);
     let before = party.acquire("before").group("orders").lease();
     let meter = &mut Meter::of(&party);
     before.release().unwrap();
-    acquires_and_waits(stage, &party, meter);
-    losses(&party, meter);
+    check_acquires_and_waits(stage, &party, meter);
+    check_losses(&party, meter);
     for group in ["", &"x".repeat(65)] {
-        assert_eq!(party.acquire("x").group(group).fault().kind, "invalid_argument");
+        assert_eq!(party.acquire("x").group(group).expect_error().kind, "invalid_argument");
     }
 }
 
-fn acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
+fn check_acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
     let acquire = || party.acquire("x").group("orders");
     let begun = boot_nanos();
     let first = acquire().lease();
@@ -42,27 +45,27 @@ fn acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
     assert_eq!(meter.count(WaitDuration, ""), 0);
 
     assert!(acquire().attempt().is_none());
-    acquire().timeout(0).fault().assert_timed_out();
+    acquire().timeout(0).expect_error().assert_timed_out();
     assert_eq!(meter.count(Acquires, "group=orders,outcome=busy"), 2);
 
     let waiting = acquire().start();
     meter.await_count(ActiveWaiters, "group=orders", 1);
-    acquire().timeout(1_000).fault().assert_timed_out();
+    acquire().timeout(1_000).expect_error().assert_timed_out();
     meter.await_count(Acquires, "group=orders,outcome=acquire_timeout", 1);
-    let cancels = i64::from(stage.can(0, "cancel"));
+    let cancels = i64::from(stage.has_capability(0, "cancel"));
     if cancels == 1 {
         let unwanted = acquire().cancellable().start();
         meter.await_count(ActiveWaiters, "group=orders", 2);
         unwanted.cancel();
-        assert_eq!(unwanted.fault().kind, "cancelled");
+        assert_eq!(unwanted.expect_error().kind, "cancelled");
         meter.await_count(WaitDuration, "group=orders,outcome=cancelled", 1);
     }
     first.release().unwrap();
     let second = waiting.lease();
     second.release().unwrap();
 
-    // Both the wait and the first lease have lasted through the second of the time-out.
-    let likely = 0.9..between(begun, boot_nanos()).as_secs_f64();
+    // Both the wait and the first lease lasted through the one-second timeout above.
+    let likely = 0.9..elapsed_between(begun, boot_nanos()).as_secs_f64();
     let (waits, holds) = (
         meter.values(WaitDuration, "outcome=acquired"),
         meter.values(HoldDuration, "group=orders"),
@@ -71,6 +74,7 @@ fn acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
     assert!((second.waited.as_secs_f64() - waits[0]).abs() < 0.002, "{:?}", second.waited);
     assert!(matches!(holds[..], [hold, _] if likely.contains(&hold)), "{holds:?}");
     let backend = match stage.backend {
+        Backend::Memory => "backend=memory",
         Backend::Redis | Backend::Sentinel | Backend::Cluster => "backend=redis",
         Backend::Postgres => "backend=postgresql",
         Backend::ZooKeeper => "backend=zookeeper",
@@ -89,7 +93,7 @@ fn acquires_and_waits(stage: &Stage, party: &Party, meter: &mut Meter) {
     }
 }
 
-fn losses(party: &Party, meter: &mut Meter) {
+fn check_losses(party: &Party, meter: &mut Meter) {
     let forced = party.acquire("forced").lease();
     let zeros = meter.values(Losses, "group=default,reason=refused");
     assert_eq!(zeros, [0.0], "an alert needs the 0 before the first loss");
@@ -102,7 +106,7 @@ fn losses(party: &Party, meter: &mut Meter) {
     assert_eq!((meter.count(Losses, ""), meter.count(ActiveLeases, "")), (2, 0));
 }
 
-fn recipes_renewals_and_reconnects(stage: &Stage) {
+fn measured_recipes_renewals_and_reconnects(stage: &Stage) {
     let party = stage.party(0);
     let meter = &mut Meter::of(&party);
 
@@ -112,29 +116,33 @@ fn recipes_renewals_and_reconnects(stage: &Stage) {
     assert_eq!(meter.count(Acquires, ""), 2, "each of several locks counts");
     assert_eq!(meter.count(Reconnects, ""), 0, "the first connection does not count");
     let job = party.acquire("job").once("1");
-    job.working();
+    job.await_start();
     job.finish();
     assert!(job.ran().unwrap());
     assert_eq!(meter.count(Acquires, ""), 3, "the mark of a job does not count");
     party.acquire("hot").linger(20).sections(5).finish();
-    assert_eq!(meter.count(Acquires, "outcome=acquired"), 8, "callers count, not their client");
+    assert_eq!(
+        meter.count(Acquires, "outcome=acquired"),
+        8,
+        "each caller's acquire should count, but not the client's own"
+    );
     assert_eq!((meter.count(HoldDuration, ""), meter.count(ActiveLeases, "")), (8, 0));
     assert_eq!(meter.count(WaitDuration, ""), 0);
 
-    // Only the answer to the release shows this loss.
+    // Only the response to the release reveals this loss.
     let deleted = party.acquire("deleted").ttl(600_000).lease();
     stage.delete("deleted");
     deleted.release().unwrap_err();
     assert_eq!(meter.count(Losses, "reason=refused"), 1);
 
-    a_slow_answer(stage, &party, meter);
+    check_slow_response(stage, &party, meter);
 
     let renewed = party.acquire("renewed").group("long").ttl(3_000).lease();
     meter.await_count(Renewals, "group=long,outcome=renewed", 1);
     let margins = meter.values(RenewalMargin, "group=long");
     assert!(margins[0] > 0.0 && margins[0] < 0.85, "{margins:?}");
 
-    // The silence above may have cost a connection already.
+    // The server's pause above may already have caused a reconnect.
     let before = meter.count(Reconnects, "");
     for kind in ["normal", "pubsub"] {
         let _: u64 = stage.redis(&["CLIENT", "KILL", "TYPE", kind]);
@@ -143,13 +151,14 @@ fn recipes_renewals_and_reconnects(stage: &Stage) {
     renewed.release().unwrap();
 }
 
-/// Go, Java and Ruby wait 0.3 s for an answer on the caller's thread, and then ask anew. That is one acquire.
-fn a_slow_answer(stage: &Stage, party: &Party, meter: &mut Meter) {
+/// Go, Java and Ruby wait 0.3 s for a response on the caller's thread, and then retry. That must
+/// count as one acquire.
+fn check_slow_response(stage: &Stage, party: &Party, meter: &mut Meter) {
     let paused = boot_nanos();
     stage.redis::<()>(&["CLIENT", "PAUSE", "1000"]);
     let lease = party.acquire("slow").group("slow").lease();
     assert_eq!(meter.count(Acquires, "group=slow"), 1);
     let times = meter.values(AcquireDuration, "group=slow,outcome=acquired");
-    assert!(times[0] <= between(paused, lease.at).as_secs_f64(), "{times:?}");
+    assert!(times[0] <= elapsed_between(paused, lease.at).as_secs_f64(), "{times:?}");
     lease.release().unwrap();
 }

@@ -1,29 +1,43 @@
-//! Networks and servers as production has them: a fail-over by hand, a firewall that forgets its flows,
-//! a slow link that breaks, a server that comes back without its memory.
+//! Faults that are common in production: a manual failover, a firewall that drops its connection
+//! table, a slow link that breaks, and a server that restarts without its data.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::TestServer;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, millis};
+use crate::{SLACK, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("the_name_leads_to_another_server", the_name_leads_to_another_server)
+    Scenario::solo("a_client_follows_a_manual_failover", a_client_follows_a_manual_failover)
         .on(Backend::Redis),
-    Scenario::solo("renewals_follow_the_name", renewals_follow_the_name).on(Backend::Redis),
-    Scenario::pair("the_old_server_is_met_by_a_release", the_old_server_is_met_by_a_release)
+    Scenario::solo("renewals_follow_a_manual_failover", renewals_follow_a_manual_failover)
         .on(Backend::Redis),
-    Scenario::solo("a_proxy_says_too_much", a_proxy_says_too_much).on(Backend::Redis),
-    Scenario::solo("a_firewall_forgets_its_flows", a_firewall_forgets_its_flows).on(Backend::Redis),
-    Scenario::solo("short_leases_on_a_slow_link", short_leases_on_a_slow_link).on(Backend::Redis),
-    Scenario::solo("short_waits_on_a_slow_link", short_waits_on_a_slow_link).on(Backend::Redis),
-    Scenario::solo("a_server_that_forgot_its_leases", a_server_that_forgot_its_leases)
+    Scenario::pair("a_release_follows_a_manual_failover", a_release_follows_a_manual_failover)
+        .on(Backend::Redis),
+    Scenario::solo(
+        "an_extra_reply_does_not_shift_responses",
+        an_extra_reply_does_not_shift_responses,
+    )
+    .on(Backend::Redis),
+    Scenario::solo(
+        "silently_dropped_connections_are_replaced_together",
+        silently_dropped_connections_are_replaced_together,
+    )
+    .on(Backend::Redis),
+    Scenario::solo("short_leases_survive_a_slow_link", short_leases_survive_a_slow_link)
+        .on(Backend::Redis),
+    Scenario::solo(
+        "short_timeouts_do_not_disturb_renewals",
+        short_timeouts_do_not_disturb_renewals,
+    )
+    .on(Backend::Redis),
+    Scenario::solo("an_empty_restart_is_reported_promptly", an_empty_restart_is_reported_promptly)
         .on(Backend::Redis),
 ];
 
@@ -34,71 +48,75 @@ fn replicate(replica: &TestServer, of: Option<&TestServer>) {
     command.arg(host).arg(port).exec(&mut replica.connection()).unwrap();
 }
 
-/// Another server takes over, with a lease that is held, and the name leads there. The old one goes on answering,
-/// and refuses to write.
-fn take_over(stage: &Stage, proxy: &Proxy, next: &TestServer) {
+/// Fails over to `next` once it has replicated the lock `held`, and redirects new connections as a
+/// DNS change would. The old server keeps responding, but rejects writes.
+fn fail_over(stage: &Stage, proxy: &Proxy, next: &TestServer) {
     replicate(next, Some(&stage.server));
     eventually("the replica has the lease", || {
         redis::cmd("GET").arg("held").query::<Option<String>>(&mut next.connection()).unwrap()
     });
     replicate(next, None);
     replicate(&stage.server, Some(next));
-    proxy.lead_to(next.port());
+    proxy.redirect_to(next.port());
 }
 
-fn the_old_server_is_met_by_a_release(stage: &Stage) {
+fn a_release_follows_a_manual_failover(stage: &Stage) {
     let (proxy, next) = (Proxy::start(stage.server.port()), TestServer::start());
     let party = stage.party_at(0, &proxy.url());
     let held = party.acquire("held").ttl(60_000).lease();
-    take_over(stage, &proxy, &next);
+    fail_over(stage, &proxy, &next);
     let taken = stage.party_at(1, &next.url()).acquire("x").ttl(60_000).lease();
     held.release().unwrap();
     let waiting = party.acquire("x").start();
-    eventually("it waits", || {
+    eventually("a waiter is in the queue", || {
         let waiters = redis::cmd("ZCARD").arg("{x}:fl:q").query::<u64>(&mut next.connection());
         (waiters.unwrap() == 1).then_some(())
     });
     let begun = boot_nanos();
     taken.release().unwrap();
     waiting.lease().release().unwrap();
-    let took = between(begun, boot_nanos());
+    let took = elapsed_between(begun, boot_nanos());
     // A waiter that was passed over would take longer.
     assert_within(took, SLACK);
 }
 
-/// One answer too many, and each later request would get the answer of the one before.
-fn a_proxy_says_too_much(stage: &Stage) {
+/// After one extra reply, a naive client would pair each request with the previous one's reply.
+fn an_extra_reply_does_not_shift_responses(stage: &Stage) {
     let proxy = Proxy::start(stage.server.port());
     let party = stage.party_at(0, &proxy.url());
     stage.redis::<()>(&["SET", "theirs", "somebody", "PX", "60000"]);
     let exists = |lock: &str| stage.redis::<bool>(&["EXISTS", lock]);
     for number in 0..4 {
-        let spoilt = format!("spoilt-{number}");
+        let corrupted = format!("spoilt-{number}");
         let rule = match number % 2 {
-            0 => proxy.repeat_reply(&spoilt),
-            _ => proxy.say_more_than_the_reply(&spoilt),
+            0 => proxy.repeat_reply(&corrupted),
+            _ => proxy.insert_stray_reply(&corrupted),
         };
-        let mut leases = vec![party.acquire(&spoilt).attempt().expect("it is free")];
-        rule.done();
+        let mut leases =
+            vec![party.acquire(&corrupted).attempt().expect("the lock should be free")];
+        rule.await_done();
         for name in ["a", "b", "c"] {
-            leases.push(party.acquire(name).attempt().expect("it is free"));
-            assert!(party.acquire("theirs").attempt().is_none(), "somebody else has it");
+            leases.push(party.acquire(name).attempt().expect("the lock should be free"));
+            assert!(
+                party.acquire("theirs").attempt().is_none(),
+                "another client should hold the lock"
+            );
         }
-        assert!([&*spoilt, "a", "b", "c"].into_iter().all(exists));
+        assert!([&*corrupted, "a", "b", "c"].into_iter().all(exists));
         for lease in leases {
             lease.release().unwrap();
         }
-        assert!(![&*spoilt, "a", "b", "c"].into_iter().any(exists));
+        assert!(![&*corrupted, "a", "b", "c"].into_iter().any(exists));
     }
 }
 
-fn the_name_leads_to_another_server(stage: &Stage) {
+fn a_client_follows_a_manual_failover(stage: &Stage) {
     let (proxy, next) = (Proxy::start(stage.server.port()), TestServer::start());
     let party = stage.party_at(0, &proxy.url());
     let held = party.acquire("held").ttl(60_000).lease();
-    take_over(stage, &proxy, &next);
-    // The first to meet the old server is led on, too.
-    let lease = party.acquire("x").attempt().expect("it is free");
+    fail_over(stage, &proxy, &next);
+    // Even the first request that reaches the old server is retried on the new one.
+    let lease = party.acquire("x").attempt().expect("the lock should be free");
     let held_there =
         |lock: &str| redis::cmd("EXISTS").arg(lock).query::<bool>(&mut next.connection()).unwrap();
     assert!(held_there("x"));
@@ -108,8 +126,8 @@ fn the_name_leads_to_another_server(stage: &Stage) {
     assert!(!held_there("x") && !held_there("held"));
 }
 
-/// Nothing but renewals is asked for, and one request renews several leases.
-fn renewals_follow_the_name(stage: &Stage) {
+/// The failover is noticed although only renewals are sent, several leases to a request.
+fn renewals_follow_a_manual_failover(stage: &Stage) {
     const TTL: u64 = 3_000;
     let (proxy, next) = (Proxy::start(stage.server.port()), TestServer::start());
     let party = stage.party_at(0, &proxy.url());
@@ -122,80 +140,81 @@ fn renewals_follow_the_name(stage: &Stage) {
     });
     replicate(&next, None);
     replicate(&stage.server, Some(&next));
-    proxy.lead_to(next.port());
+    proxy.redirect_to(next.port());
     let begun = boot_nanos();
-    eventually("their TTL is over", || {
-        (between(begun, boot_nanos()) > millis(2 * TTL)).then_some(())
+    eventually("the leases' TTL has passed", || {
+        (elapsed_between(begun, boot_nanos()) > millis(2 * TTL)).then_some(())
     });
     for lease in held {
-        assert!(lease.is_held(), "it was lost");
+        assert!(lease.is_held(), "the lease was lost");
         lease.release().unwrap();
     }
 }
 
-/// Nothing that was open passes anything any more, and nobody says so.
-fn a_firewall_forgets_its_flows(stage: &Stage) {
-    const ANSWER: u64 = 1_500;
-    const MANY: usize = 8;
+/// All open connections silently stop passing traffic.
+fn silently_dropped_connections_are_replaced_together(stage: &Stage) {
+    const RESPONSE_TIMEOUT: u64 = 1_500;
+    const CALLERS: usize = 8;
     let proxy = Proxy::start(stage.server.port());
-    let options = Fields::default().with("url", proxy.url()).with("response_timeout", ANSWER);
+    let options =
+        Fields::default().with("url", proxy.url()).with("response_timeout", RESPONSE_TIMEOUT);
     let party = stage.connect(stage.driver(0), &options).unwrap();
-    // Each on a connection of its own, where callers block.
+    // Concurrent acquires make blocking clients open a connection for each caller.
     let rule = proxy.hold("n0");
     let name = |number: usize| format!("n{number}");
-    let all: Vec<_> = (0..MANY).map(|number| party.acquire(&name(number)).start()).collect();
-    rule.caught();
-    rule.let_go();
+    let all: Vec<_> = (0..CALLERS).map(|number| party.acquire(&name(number)).start()).collect();
+    rule.await_caught();
+    rule.forward();
     for waiting in &all {
         waiting.lease().release().unwrap();
     }
-    proxy.forget_flows();
+    proxy.black_hole_open_connections();
     let begun = boot_nanos();
-    for number in 0..MANY {
+    for number in 0..CALLERS {
         party.acquire(&name(number)).lease().release().unwrap();
     }
-    let took = between(begun, boot_nanos());
+    let took = elapsed_between(begun, boot_nanos());
     // The calls must not wait for a timeout each.
-    assert_within(took, millis(2 * ANSWER) + SLACK);
+    assert_within(took, millis(2 * RESPONSE_TIMEOUT) + SLACK);
 }
 
-fn gets_free_lock(party: &Party) {
+fn assert_acquires_promptly(party: &Party) {
     let begun = boot_nanos();
     party.acquire("free").ttl(300).timeout(20_000).lease().release().unwrap();
-    let took = between(begun, boot_nanos());
+    let took = elapsed_between(begun, boot_nanos());
     assert_within(took, SLACK);
 }
 
-/// 100 ms there and back.
-fn short_leases_on_a_slow_link(stage: &Stage) {
+/// Short TTLs work on a link with a round-trip time of 100 ms.
+fn short_leases_survive_a_slow_link(stage: &Stage) {
     let proxy = Proxy::start(stage.server.port());
-    proxy.slow_down(50);
+    proxy.set_latency(50);
     let party = stage.party_at(0, &proxy.url());
-    gets_free_lock(&party);
+    assert_acquires_promptly(&party);
     let lease = party.acquire("x").ttl(1_000).lease();
     for _ in 0..3 {
         proxy.cut_all();
         let cut = boot_nanos();
-        eventually("its TTL is over", || {
-            (between(cut, boot_nanos()) > millis(1_500)).then_some(())
+        eventually("the lease's TTL has passed", || {
+            (elapsed_between(cut, boot_nanos()) > millis(1_500)).then_some(())
         });
-        assert!(lease.is_held(), "a reset has cost it");
+        assert!(lease.is_held(), "a connection reset ended the lease");
     }
     lease.release().unwrap();
     proxy.cut_all();
-    gets_free_lock(&party);
+    assert_acquires_promptly(&party);
 }
 
-/// Who gives up before an answer can come has not found out that the server is gone. To open the connections
-/// anew would cut off the renewals.
-fn short_waits_on_a_slow_link(stage: &Stage) {
+/// A timeout that is shorter than a round trip does not show that the server is down. Reconnecting
+/// after each one would cut off the renewals.
+fn short_timeouts_do_not_disturb_renewals(stage: &Stage) {
     const TTL: u64 = 2_000;
     let proxy = Proxy::start(stage.server.port());
-    proxy.slow_down(100);
+    proxy.set_latency(100);
     let party = stage.party_at(0, &proxy.url());
     let lease = party.acquire("x").ttl(TTL).lease();
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < millis(2 * TTL) {
+    while elapsed_between(begun, boot_nanos()) < millis(2 * TTL) {
         let names = ["a", "b", "c", "d", "e"];
         let waiting = names.map(|name| party.acquire(name).timeout(40).start());
         for waiting in waiting {
@@ -203,24 +222,25 @@ fn short_waits_on_a_slow_link(stage: &Stage) {
                 lease.release().unwrap();
             }
         }
-        assert!(lease.is_held(), "their hurry has cost it");
+        assert!(lease.is_held(), "the short timeouts of other acquires ended the lease");
     }
     lease.release().unwrap();
 }
 
-/// Others can have the lock from then on, so its holder is to hear at once, and not at the next renewal.
-fn a_server_that_forgot_its_leases(stage: &Stage) {
+/// Others can acquire the lock after the restart, so the holder must learn of the loss at once, and
+/// not at its next renewal.
+fn an_empty_restart_is_reported_promptly(stage: &Stage) {
     const TTL: u64 = 60_000;
     let party = stage.party(0);
     let (renewed, unrenewed) =
         (party.acquire("x").ttl(TTL).lease(), party.acquire("y").ttl(TTL).unrenewed().lease());
-    stage.history.forgive("x");
-    stage.history.forgive("y");
+    stage.history.allow_overlap("x");
+    stage.history.allow_overlap("y");
     stage.server.restart();
     let back = boot_nanos();
     for lease in [renewed, unrenewed] {
         assert_eq!(lease.lost().reason, "refused");
-        let took = between(back, boot_nanos());
+        let took = elapsed_between(back, boot_nanos());
         assert_within(took, millis(TTL / 6));
     }
 }

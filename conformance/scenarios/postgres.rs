@@ -1,55 +1,72 @@
-//! What `PostgreSQL` alone has: a writer's transaction that checks its fence, and a crash that
-//! forgets a grant but lets nobody else in.
+//! Scenarios for `PostgreSQL`, such as a transaction that checks its fencing token, and a crash
+//! that loses a grant without admitting a second holder.
+
+use std::fs;
+use std::process::Command;
 
 use fencelock::ErrorKind;
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::lease::Lease;
+use fencelock_conformance::line::Fields;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
-use fencelock_testserver::TestPostgres;
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
+use fencelock_testserver::{Authority, TestPostgres};
 
-use crate::bad_input::{assert_fault, refused};
-use crate::{SLACK, between, millis};
+use crate::bad_input::{assert_error, connect_error};
+use crate::{SLACK, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("a_checked_write_commits_under_the_lock", a_checked_write).on(Backend::Postgres),
+    Scenario::pair(
+        "a_checked_write_commits_under_the_lock",
+        a_checked_write_commits_under_the_lock,
+    )
+    .on(Backend::Postgres),
     Scenario::pair("a_holder_outlives_a_crash", a_holder_outlives_a_crash).on(Backend::Postgres),
-    Scenario::solo("a_role_with_a_password", a_role_with_a_password).on(Backend::Postgres),
-    Scenario::solo("no_linger_where_fences_are_checked", no_linger).on(Backend::Postgres),
+    Scenario::solo(
+        "a_roles_password_is_checked_and_never_shown",
+        a_roles_password_is_checked_and_never_shown,
+    )
+    .on(Backend::Postgres),
+    Scenario::solo("tls_follows_the_settings_of_libpq", tls_follows_the_settings_of_libpq)
+        .on(Backend::Postgres),
+    Scenario::solo("variables_and_files_of_libpq_are_read", variables_and_files_of_libpq_are_read)
+        .on(Backend::Postgres),
+    Scenario::solo("linger_is_unsupported_on_postgres", linger_is_unsupported_on_postgres)
+        .on(Backend::Postgres),
 ];
 
-/// A TTL by which nothing would happen for a minute.
-const LONG: u64 = 60_000;
+/// A TTL so long that no lease expires during a scenario.
+const LONG_TTL: u64 = 60_000;
 
 fn check(lease: &Lease) -> String {
     format!("SELECT fencelock.check('x', {})", lease.fence)
 }
 
 /// The holder makes the commonest mistake: it releases the lock before its transaction commits.
-fn a_checked_write(stage: &Stage) {
+fn a_checked_write_commits_under_the_lock(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    let tables = stage.tables().unwrap();
-    let mut writer = tables.session();
+    let postgres = stage.postgres().unwrap();
+    let mut writer = postgres.session();
     writer.run("CREATE TABLE invoice AS SELECT 100 AS total");
-    let first = holder.acquire("x").ttl(LONG).lease();
-    let waiting = waiter.acquire("x").ttl(LONG).start();
+    let first = holder.acquire("x").ttl(LONG_TTL).lease();
+    let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
 
     writer.run(&format!("BEGIN; UPDATE invoice SET total = 90; {}", check(&first)));
     first.renew().unwrap();
     first.release().unwrap();
-    // The waiter asks again and again meanwhile.
+    // The waiter keeps retrying during this loop.
     let released = boot_nanos();
-    while between(released, boot_nanos()) < millis(300) {
-        assert!(holder.acquire("x").attempt().is_none() && !waiting.is_over());
-        assert_eq!(stage.value("x"), None, "it was granted before the commit");
+    while elapsed_between(released, boot_nanos()) < millis(300) {
+        assert!(holder.acquire("x").attempt().is_none() && !waiting.is_finished());
+        assert_eq!(stage.holder_token("x"), None, "the lock was granted before the commit");
     }
     let committed = boot_nanos();
     writer.run("COMMIT");
     let second = waiting.lease();
-    assert_within(between(committed, second.at), SLACK);
+    assert_within(elapsed_between(committed, second.at), SLACK);
 
     let late = format!("BEGIN; UPDATE invoice SET total = 80; {}", check(&first));
     assert_eq!(writer.query(&late).unwrap_err().code, "FL001");
@@ -57,7 +74,7 @@ fn a_checked_write(stage: &Stage) {
     assert_eq!(writer.number("SELECT total FROM invoice"), 90);
     writer.run(&check(&second));
     second.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn a_holder_outlives_a_crash(stage: &Stage) {
@@ -70,9 +87,9 @@ fn a_holder_outlives_a_crash(stage: &Stage) {
     server.crash();
     server.start_again();
     let waiting = other.acquire("x").ttl(TTL).start();
-    eventually("the first grant's time is over", || {
-        assert!(lease.is_held() && !waiting.is_over());
-        (between(lease.at, boot_nanos()) > millis(TTL)).then_some(())
+    eventually("the first grant has expired", || {
+        assert!(lease.is_held() && !waiting.is_finished());
+        (elapsed_between(lease.at, boot_nanos()) > millis(TTL)).then_some(())
     });
     server.session("postgres").run(&check(&lease));
     lease.release().unwrap();
@@ -81,11 +98,11 @@ fn a_holder_outlives_a_crash(stage: &Stage) {
     next.release().unwrap();
 }
 
-fn a_role_with_a_password(stage: &Stage) {
+fn a_roles_password_is_checked_and_never_shown(stage: &Stage) {
     const RIGHT: &str = "canary-right-9f2c";
     const WRONG: &str = "canary-wrong-51ab";
-    stage.keep_secret(RIGHT);
-    stage.keep_secret(WRONG);
+    stage.add_secret(RIGHT);
+    stage.add_secret(WRONG);
     let server = TestPostgres::start();
     let mut admin = server.session("postgres");
     admin.run(&format!("CREATE ROLE app LOGIN PASSWORD '{RIGHT}'"));
@@ -93,22 +110,99 @@ fn a_role_with_a_password(stage: &Stage) {
     server.set_hba(&["host shop app 127.0.0.1/32 scram-sha-256"]);
     let url = |password| format!("postgresql://app:{password}@127.0.0.1:{}/shop", server.port());
 
-    assert_fault(&refused(stage, &url(WRONG)), ErrorKind::Denied);
+    assert_error(&connect_error(stage, &url(WRONG)), ErrorKind::Denied);
     let party = stage.party_at(0, &url(RIGHT));
     let lease = party.acquire("x").ttl(600).lease();
     // Broken connections and failed renewals are logged, too.
     server.stop();
     assert_eq!(lease.lost().reason, "expired");
-    assert_fault(&party.acquire("x").attempt_fault(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
 }
 
-/// The callers of a client would share a fence, which `check` could not tell apart.
-fn no_linger(stage: &Stage) {
-    let party = stage.party(0);
-    let wish = || party.acquire("x").linger(20);
-    for fault in [wish().fault(), wish().attempt_fault()] {
-        assert_fault(&fault, ErrorKind::Unsupported);
-        assert!(fault.message().contains("linger"), "{fault:?}");
+/// A WebAssembly host has TLS of its own, which must accept and refuse what the native client does.
+fn tls_follows_the_settings_of_libpq(stage: &Stage) {
+    const PASSWORD: &str = "canary-tls-7d1e";
+    stage.add_secret(PASSWORD);
+    let (authority, other) = (Authority::new(), Authority::new());
+    let shown = authority.issue(&["db.example"]);
+    let server = TestPostgres::start_tls_with(&shown, Some(&authority), &[]);
+    let mut admin = server.session("postgres");
+    admin.run(&format!("CREATE ROLE app LOGIN SUPERUSER PASSWORD '{PASSWORD}'"));
+    admin.run("CREATE ROLE certified LOGIN SUPERUSER");
+    server.set_hba(&[
+        "hostssl all app 127.0.0.1/32 scram-sha-256",
+        "hostssl all certified 127.0.0.1/32 cert",
+    ]);
+    let driver = stage.driver(0);
+    let connect = |user: &str, host: &str, query: &str| {
+        let url = format!("postgres://{user}:{PASSWORD}@{host}:{}/postgres", server.port());
+        let options = Fields::default().with("url", format!("{url}?hostaddr=127.0.0.1&{query}"));
+        stage.connect(driver.clone(), &options)
+    };
+    let [ours, theirs] =
+        [&authority, &other].map(|of| format!("sslrootcert={}", of.ca().display()));
+    let own = authority.issue_to_role("certified");
+    let identity = format!("sslcert={}&sslkey={}", own.cert.display(), own.key.display());
+
+    for (user, host, query) in [
+        ("app", "wrong.example", "sslmode=prefer".to_owned()),
+        ("app", "wrong.example", "sslmode=require&channel_binding=require".to_owned()),
+        ("app", "wrong.example", format!("sslmode=verify-ca&{ours}")),
+        ("app", "db.example", format!("sslmode=verify-full&{ours}")),
+        ("app", "db.example", format!("sslmode=verify-full&sslsni=0&{ours}")),
+        ("certified", "db.example", format!("sslmode=verify-full&{ours}&{identity}")),
+    ] {
+        let party =
+            connect(user, host, &query).unwrap_or_else(|error| panic!("{query}: {error:?}"));
+        party.acquire("x").lease().release().unwrap();
+        party.close();
     }
-    stage.is_untouched();
+    for (host, query) in [
+        ("db.example", format!("sslmode=verify-ca&{theirs}")),
+        ("db.example", format!("sslmode=verify-full&{theirs}")),
+        ("wrong.example", format!("sslmode=verify-full&{ours}")),
+        ("wrong.example", format!("sslmode=verify-full&sslsni=0&{ours}")),
+    ] {
+        let Err(error) = connect("app", host, &query) else { panic!("{query} was accepted") };
+        assert!(error.message().contains("certificate"), "{query}: {error:?}");
+    }
+
+    let query = "sslmode=require&ssl_max_protocol_version=TLSv1.2&application_name=old";
+    let _connected = connect("app", "db.example", query).unwrap();
+    let version = "SELECT DISTINCT version FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
+        WHERE application_name = 'old'";
+    assert_eq!(admin.text(version), "TLSv1.2");
+}
+
+fn variables_and_files_of_libpq_are_read(stage: &Stage) {
+    const PASSWORD: &str = "canary-file-3b8a";
+    stage.add_secret(PASSWORD);
+    let server = TestPostgres::start();
+    server
+        .session("postgres")
+        .run(&format!("CREATE ROLE app LOGIN SUPERUSER PASSWORD '{PASSWORD}'"));
+    server.set_hba(&["host all app 127.0.0.1/32 scram-sha-256"]);
+    let [service, passwords] = ["service", "passwords"].map(|name| server.socket_dir().join(name));
+    fs::write(&service, format!("[shop]\nport={}\ndbname=postgres\n", server.port())).unwrap();
+    fs::write(&passwords, format!("*:*:*:app:{PASSWORD}\n")).unwrap();
+    assert!(Command::new("chmod").arg("600").arg(&passwords).status().unwrap().success());
+
+    let mut env = Command::new("env");
+    env.args(["PGUSER=app", "PGSERVICE=shop"]);
+    env.arg(format!("PGSERVICEFILE={}", service.display()));
+    env.arg(format!("PGPASSFILE={}", passwords.display()));
+    let party = stage.connect_driver(stage.driver_under(env, 0), "postgres://127.0.0.1");
+    party.acquire("x").lease().release().unwrap();
+}
+
+/// With `linger`, a client's callers would share a fencing token, so `check` could not tell them
+/// apart.
+fn linger_is_unsupported_on_postgres(stage: &Stage) {
+    let party = stage.party(0);
+    let acquire = || party.acquire("x").linger(20);
+    for error in [acquire().expect_error(), acquire().attempt_error()] {
+        assert_error(&error, ErrorKind::Unsupported);
+        assert!(error.message().contains("linger"), "{error:?}");
+    }
+    stage.assert_untouched();
 }

@@ -1,18 +1,21 @@
-//! What befalls processes: killed, stopped, forked, ended.
+//! Processes that are killed, suspended or forked, or that exit.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
+use fencelock_conformance::postgres::PostgresFixture;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
-use fencelock_conformance::tables::Tables;
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, millis};
+use crate::{SLACK, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("killed_holder", killed_holder),
-    Scenario::pair("killed_waiter", killed_waiter),
-    Scenario::pair("stopped_waiter", stopped_waiter),
+    Scenario::pair("a_killed_waiter_is_skipped", a_killed_waiter_is_skipped),
+    Scenario::pair(
+        "a_suspended_waiter_does_not_use_an_expired_grant",
+        a_suspended_waiter_does_not_use_an_expired_grant,
+    ),
     Scenario::pair("a_forked_child_has_no_lease", a_forked_child_has_no_lease).needs("fork"),
     Scenario::pair("exit_of_a_holder", exit_of_a_holder),
     Scenario::solo("exit_right_after_a_drop", exit_right_after_a_drop).needs("drop"),
@@ -28,47 +31,50 @@ fn killed_holder(stage: &Stage) {
     let begun = boot_nanos();
     holder.kill();
     let next = waiting.lease();
-    let took = between(begun, next.at);
+    let took = elapsed_between(begun, next.at);
     assert_within(took, millis(TTL) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn killed_waiter(stage: &Stage) {
+fn a_killed_waiter_is_skipped(stage: &Stage) {
     let (holder, killed, next) = (stage.party(0), stage.party(1), stage.party(0));
     let lease = holder.acquire("x").lease();
-    // A ZooKeeper finds out by the end of the session, a PostgreSQL behind a pooler by the waiter's silence.
-    let is_pooled = stage.tables().is_some_and(Tables::is_pooled);
+    // ZooKeeper detects a dead waiter by session expiry, and a pooled PostgreSQL by missed
+    // heartbeats.
+    let is_pooled = stage.postgres().is_some_and(PostgresFixture::is_pooled);
     let ttl = if stage.backend == Backend::ZooKeeper || is_pooled { 1_000 } else { 60_000 };
     killed.acquire("x").ttl(ttl).start();
     stage.await_queue("x", 1);
     let waiting = next.acquire("x").start();
     stage.await_queue("x", 2);
     let listeners =
-        stage.tables().filter(|_| !is_pooled).map(|tables| (tables, tables.listeners()));
+        stage.postgres().filter(|_| !is_pooled).map(|postgres| (postgres, postgres.listeners()));
     killed.kill();
-    if let Some((tables, before)) = listeners {
-        // Each session has a process of its own, which may see the end of its connection late.
-        eventually("its session has ended", || (tables.listeners() < before).then_some(()));
+    if let Some((postgres, before)) = listeners {
+        // Each session has its own server process, which may notice the closed connection late.
+        eventually("the client's session has ended", || {
+            (postgres.listeners() < before).then_some(())
+        });
     }
     if stage.backend == Backend::Redis {
-        // The server may read the release before the end of a connection that ended first. Once it has
-        // answered this, it has seen both.
+        // Redis may process the release before an earlier disconnect. Once it has replied to this
+        // command, it has seen the disconnect.
         stage.redis::<String>(&["PING"]);
     }
     lease.release().unwrap();
     let next = waiting.lease();
-    // Skipped at once, neither its lease nor its heartbeat is waited for.
-    let took = between(lease.claimed_until(), next.at);
+    // The dead waiter is skipped at once, without waiting for its TTL or heartbeat.
+    let took = elapsed_between(lease.claimed_until(), next.at);
     assert_within(took, SLACK);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// A waiter that is stopped is granted the lock, since nobody can know. It does not believe so
-/// when it goes on.
-fn stopped_waiter(stage: &Stage) {
+/// A suspended waiter looks alive, so it is granted the lock. When it resumes, it must not use that
+/// expired grant.
+fn a_suspended_waiter_does_not_use_an_expired_grant(stage: &Stage) {
     const TTL: u64 = 1_500;
     let (holder, stopped, next) = (stage.party(0), stage.party(1), stage.party(0));
     let lease = holder.acquire("x").lease();
@@ -79,17 +85,17 @@ fn stopped_waiter(stage: &Stage) {
     stopped.driver().stop();
     lease.release().unwrap();
     let next = waiting.lease();
-    let took = between(lease.claimed_until(), next.at);
+    let took = elapsed_between(lease.claimed_until(), next.at);
     assert_within(took, millis(TTL) + SLACK);
     stopped.driver().resume();
     assert!(next.is_held());
     stage.await_queue("x", 1);
-    assert!(!late.is_over());
+    assert!(!late.is_finished());
     next.release().unwrap();
     let late = late.lease();
     assert!(late.fence > next.fence);
     late.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn a_forked_child_has_no_lease(stage: &Stage) {
@@ -98,17 +104,17 @@ fn a_forked_child_has_no_lease(stage: &Stage) {
     let found = lease.fork(parent.acquire("y").timeout(5_000));
     let shown = ["held", "check", "release"].map(|key| found.get(key));
     assert_eq!(shown, ["0", "forked", "forked"].map(Some));
-    assert!(found.number("fence").unwrap() > 0, "its client connects anew");
-    // The child has come and gone; the parent has not noticed.
+    assert!(found.number("fence").unwrap() > 0, "the child's client should reconnect");
+    // The child has exited, and the parent's lease is unaffected.
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < millis(3_000) {
+    while elapsed_between(begun, boot_nanos()) < millis(3_000) {
         assert!(lease.is_held());
         assert!(other.acquire("x").attempt().is_none());
     }
     lease.release().unwrap();
     parent.acquire("y").lease().release().unwrap();
-    stage.nothing_left("x");
-    stage.nothing_left("y");
+    stage.assert_nothing_left("x");
+    stage.assert_nothing_left("y");
 }
 
 fn exit_of_a_holder(stage: &Stage) {
@@ -119,22 +125,26 @@ fn exit_of_a_holder(stage: &Stage) {
     let begun = boot_nanos();
     let status = holder.exit();
     assert!(status.success(), "{status}");
-    let ended = between(begun, boot_nanos());
+    let ended = elapsed_between(begun, boot_nanos());
     assert_within(ended, 2 * SLACK);
     let next = waiting.lease();
     // The lock is released at exit, long before its TTL.
-    assert_within(between(begun, next.at), 2 * SLACK);
+    assert_within(elapsed_between(begun, next.at), 2 * SLACK);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn exit_right_after_a_drop(stage: &Stage) {
     for _ in 0..5 {
         let party = stage.party(0);
-        let lease = party.acquire("x").ttl(60_000).attempt().expect("the last one left nothing");
+        let lease = party
+            .acquire("x")
+            .ttl(60_000)
+            .attempt()
+            .expect("the previous process should have released the lock");
         lease.discard();
         party.exit();
-        stage.nothing_left("x");
+        stage.assert_nothing_left("x");
     }
 }
 
@@ -148,7 +158,7 @@ fn exit_of_a_waiter(stage: &Stage) {
     let waiting = holder.acquire("x").start();
     lease.release().unwrap();
     let next = waiting.lease();
-    assert_within(between(lease.claimed_until(), next.at), SLACK);
+    assert_within(elapsed_between(lease.claimed_until(), next.at), SLACK);
     next.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }

@@ -1,5 +1,6 @@
-//! Passwords and tokens are never shown. Every scenario's transcript is searched for tokens; here
-//! are the passwords.
+//! Passwords never appear in errors or logs. The runner checks every scenario for owner tokens.
+
+use std::net::TcpListener;
 
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::line::Fields;
@@ -13,8 +14,8 @@ const RIGHT: &str = "canary-right-9f2c";
 const WRONG: &str = "canary-wrong-51ab";
 
 fn passwords_are_never_shown(stage: &Stage) {
-    stage.keep_secret(RIGHT);
-    stage.keep_secret(WRONG);
+    stage.add_secret(RIGHT);
+    stage.add_secret(WRONG);
     stage.redis::<()>(&[
         "ACL",
         "SETUSER",
@@ -28,10 +29,11 @@ fn passwords_are_never_shown(stage: &Stage) {
     let host = format!("127.0.0.1:{}", stage.server.port());
 
     let driver = stage.driver(0);
+    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let bad = [
         format!("redis://canary:{WRONG}@{host}/0"),
-        format!("redis://canary:{WRONG}@127.0.0.1:1/0"),
-        // Where a password may end up in a part of the URL that is not its place.
+        format!("redis://canary:{WRONG}@{closed}/0"),
+        // In these malformed URLs, a parser may take the password for another component.
         format!("redis://canary:{WRONG}@{host}/zero"),
         format!("redis://canary:{WRONG}@127.0.0.1:port/0"),
         format!("redis://canary:{WRONG}@@{host}/0"),
@@ -57,7 +59,7 @@ fn passwords_are_never_shown(stage: &Stage) {
     party.inspect("x");
     lease.release().unwrap();
     let lease = waiting.lease();
-    // Broken connections and failed renewals are told, too.
+    // Broken connections and failed renewals are logged, too.
     stage.server.kill();
     lease.lost();
     let _ = lease.release();

@@ -1,5 +1,4 @@
-//! What a pair, an acquire and its release that nobody contends, costs its own process: system
-//! calls, counted by strace.
+//! Counts, with strace, the system calls of a *pair*: an uncontended acquire and its release.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,29 +13,29 @@ pub(crate) const ALL: &[Scenario] =
     &[Scenario::solo("a_pair_makes_few_system_calls", a_pair_makes_few_system_calls)
         .on(Backend::Redis)];
 
-/// Enough that what is called once, or by the clock, is less than half a call of each.
+/// Enough pairs that one-time and timer-driven calls average less than half a call per pair.
 const PAIRS: u64 = 200;
-/// Longer than all takes, also on a slow machine: no renewal comes in between.
+/// Longer than the scenario even on a slow machine, so that no renewal is counted.
 const TTL: u64 = 300_000;
 
-/// The most calls of a pair: today's. Who saves some lowers them, and the table in
-/// `docs/bench/costs.md`.
+/// Returns how often a pair may make this system call. These are the current counts: after an
+/// optimization, lower them here and in `docs/performance.md`.
 #[expect(clippy::match_same_arms, reason = "each has a reason of its own")]
 fn allowed(language: &str, call: &str) -> u64 {
     match (language, call) {
-        // These use the language's own sockets: they write as often, and else do as they like.
+        // These use the runtime's own sockets, so only the number of writes is under our control.
         ("node-wasm" | "go-wasm" | "bun" | "deno", "write") => 2,
         ("node-wasm" | "go-wasm" | "bun" | "deno", _) => u32::MAX.into(),
-        // Two round trips. Where they are slow under strace, a look before the release whether the
-        // connection is still open.
+        // Two round trips. If strace makes them slow, one more `recvfrom` checks before the release
+        // that the connection is still open.
         (_, "sendto") => 2,
         (_, "recvfrom") => 3,
-        // The owner token.
+        // Generates the owner token.
         (_, "getrandom") => 1,
-        // The caller's event loop: waits for the answer, and then looks once more before it goes
-        // on with the task that was woken. Node's looks first and then waits, if it must.
+        // The caller's event loop waits for the response, and polls once more before it resumes the
+        // woken task. Node's loop polls first, and then waits if it must.
         ("rust-async" | "python-aio" | "node", "epoll_wait") => 4,
-        // These runtimes wake threads, and let them sleep, as they like.
+        // These runtimes park and wake threads unpredictably.
         ("go" | "jvm", _) => 100,
         // Python's own `get_running_loop`, up to 3.11.
         ("python-aio", "getpid") => 2,
@@ -44,11 +43,11 @@ fn allowed(language: &str, call: &str) -> u64 {
     }
 }
 
-/// How often each call was begun, by what strace has written.
+/// Counts the system calls in an strace log, by name.
 fn counts(log: &Path) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
     for line in fs::read_to_string(log).unwrap().lines() {
-        // The thread, and the call with its arguments; or the rest of one that began before.
+        // A line has a thread id and a call with its arguments, or the rest of an interrupted call.
         let call = line.split_whitespace().nth(1).and_then(|call| call.split_once('('));
         let name = match call {
             Some(("epoll_pwait" | "epoll_pwait2", _)) => "epoll_wait",
@@ -65,15 +64,15 @@ fn log_file(stage: &Stage) -> PathBuf {
 }
 
 fn a_pair_makes_few_system_calls(stage: &Stage) {
-    // TLS takes other calls, and from event loops more threads, whose number varies.
+    // TLS makes other calls, and with event loops uses a varying number of threads.
     if stage.url.starts_with("rediss") {
         return;
     }
     let log = log_file(stage);
     let mut strace = Command::new("strace");
-    // Without fstat: by it the engine looks each few ms whether its descriptors are still its own.
+    // Ignore fstat: the engine calls it every few ms to check that it still owns its descriptors.
     strace.args(["-f", "-qq", "-s0", "-esignal=none", "-etrace=!newfstatat,fstat", "-o"]).arg(&log);
-    let party = stage.party_of(stage.driver_under(strace, 0), &stage.url);
+    let party = stage.connect_driver(stage.driver_under(strace, 0), &stage.url);
     party.acquire("x").ttl(TTL).sections(20).finish();
     let before = counts(&log);
     party.acquire("x").ttl(TTL).sections(PAIRS).finish();
@@ -84,8 +83,8 @@ fn a_pair_makes_few_system_calls(stage: &Stage) {
     }
     for calls in [["sendto", "write"], ["recvfrom", "read"]] {
         let seen = calls.iter().any(|call| made.contains_key(*call));
-        assert!(seen, "strace has seen it: {made:?}");
+        assert!(seen, "strace should have recorded one of the calls: {made:?}");
     }
     made.retain(|call, count| *count > allowed(stage.language(0), call) * PAIRS + PAIRS / 2);
-    assert!(made.is_empty(), "too many of these in {PAIRS} pairs: {made:?}");
+    assert!(made.is_empty(), "too many system calls in {PAIRS} pairs: {made:?}");
 }

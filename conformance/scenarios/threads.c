@@ -1,5 +1,5 @@
-/* Preloaded into a driver: while a file is there, no thread can be started, as in a container at
-   its limit of processes. */
+/* Preloaded into a driver. While the file that FENCELOCK_TEST_NO_THREADS names exists, no thread
+   can be started, as in a container at its process limit. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>

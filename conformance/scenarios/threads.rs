@@ -1,31 +1,31 @@
-//! A moment in which a process can start no thread.
+//! A process that temporarily can't start threads.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{create_dir, preload};
 
-use crate::{SLACK, between, millis};
+use crate::{SLACK, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_moment_without_threads", without_threads_on_a_server).on(Backend::Redis),
     Scenario::solo("a_moment_without_threads", without_threads_on_a_file).on(Backend::File),
 ];
 
-/// Two renewals of it fall due while there are no threads.
+/// The TTL in ms, chosen so that renewals fall due while no thread can be started.
 const TTL: u64 = 6_000;
 
-/// Drivers that can start no thread while a file is there.
-struct Threads(PathBuf);
+/// Starts drivers that can't create threads while a marker file exists in this directory.
+struct ThreadLimiter(PathBuf);
 
-impl Threads {
+impl ThreadLimiter {
     fn new() -> Self {
         Self(create_dir())
     }
@@ -35,11 +35,11 @@ impl Threads {
         let library = preload::compile(&self.0, "threads", include_str!("threads.c"));
         tool.arg(format!("LD_PRELOAD={}", library.display()));
         tool.arg(format!("FENCELOCK_TEST_NO_THREADS={}", self.0.join("none").display()));
-        stage.party_of(stage.driver_under(tool, 0), url)
+        stage.connect_driver(stage.driver_under(tool, 0), url)
     }
 
-    /// Returns when Tokio has ended the threads that it keeps for 10 s: one of them would do.
-    fn await_none_idle(party: &Party) {
+    /// Waits for Tokio's idle threads to exit, which takes 10 s. Reusing one would hide the fault.
+    fn await_no_idle_threads(party: &Party) {
         let tasks = format!("/proc/{}/task", party.driver().pid());
         eventually("the idle threads have ended", || {
             let names = fs::read_dir(&tasks)
@@ -50,58 +50,63 @@ impl Threads {
         });
     }
 
-    fn end(&self) {
+    fn deny(&self) {
         File::create(self.0.join("none")).unwrap();
     }
 
-    fn begin_again(&self) {
+    fn allow(&self) {
         fs::remove_file(self.0.join("none")).unwrap();
     }
 }
 
-impl Drop for Threads {
+impl Drop for ThreadLimiter {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Who holds goes on, who waits gets the lock, and a caller's limit holds.
-fn is_outlived(stage: &Stage, url: &str, disturb: impl FnOnce(), calm: impl FnOnce()) {
-    // These runtimes themselves end a process, or stand still, when they can start no thread.
+/// Asserts that without new threads the holder renews, the waiter gets the lock, and timeouts fire.
+fn assert_survives_without_threads(
+    stage: &Stage,
+    url: &str,
+    start_fault: impl FnOnce(),
+    end_fault: impl FnOnce(),
+) {
+    // These runtimes abort or hang when they can't start a thread.
     if ["go", "go-wasm", "bun", "deno"].contains(&stage.language(0)) {
         return;
     }
-    let threads = Threads::new();
-    let (holder, waiter) = (threads.party(stage, url), threads.party(stage, url));
+    let limiter = ThreadLimiter::new();
+    let (holder, waiter) = (limiter.party(stage, url), limiter.party(stage, url));
     let lease = holder.acquire("x").ttl(TTL).lease();
     let waiting = waiter.acquire("x").ttl(TTL).start();
     stage.await_queue("x", 1);
     for party in [&holder, &waiter] {
-        Threads::await_none_idle(party);
+        ThreadLimiter::await_no_idle_threads(party);
     }
-    // Drivers may need a thread for each request.
-    let (begun, limited) = (boot_nanos(), waiter.acquire("x").ttl(TTL).timeout(1_000).start());
+    // Sent before the fault starts, as a driver may need a thread for each request.
+    let (begun, with_timeout) = (boot_nanos(), waiter.acquire("x").ttl(TTL).timeout(1_000).start());
     stage.await_queue("x", 2);
-    threads.end();
-    disturb();
-    limited.fault();
-    let took = between(begun, boot_nanos());
+    limiter.deny();
+    start_fault();
+    with_timeout.expect_error();
+    let took = elapsed_between(begun, boot_nanos());
     assert_within(took, millis(1_000) + SLACK);
-    while between(begun, boot_nanos()) < millis(TTL / 2) {
+    while elapsed_between(begun, boot_nanos()) < millis(TTL / 2) {
         std::thread::sleep(millis(5));
     }
-    calm();
-    threads.begin_again();
-    while between(begun, boot_nanos()) < millis(TTL + TTL / 3) {
-        assert!(lease.is_held(), "it was renewed no more");
+    end_fault();
+    limiter.allow();
+    while elapsed_between(begun, boot_nanos()) < millis(TTL + TTL / 3) {
+        assert!(lease.is_held(), "the lease was no longer renewed");
         std::thread::sleep(millis(5));
     }
     lease.release().unwrap();
     waiting.lease().release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// To find the server anew by its name takes a thread.
+/// A reconnect needs a thread to resolve the server's name.
 fn without_threads_on_a_server(stage: &Stage) {
     let url = stage.url.replace("127.0.0.1", "localhost");
     let cut = || {
@@ -109,12 +114,17 @@ fn without_threads_on_a_server(stage: &Stage) {
             stage.redis::<u64>(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"]);
         }
     };
-    is_outlived(stage, &url, cut, || {});
+    assert_survives_without_threads(stage, &url, cut, || {});
 }
 
-/// To wait for somebody else's transaction takes a thread, where the caller must not block.
+/// An async caller needs a thread to wait for another process's transaction.
 fn without_threads_on_a_file(stage: &Stage) {
     let store = stage.store();
-    let say = |sql| assert_eq!(store.change(sql, []), 0);
-    is_outlived(stage, &stage.url, || say("BEGIN IMMEDIATE"), || say("COMMIT"));
+    let execute = |sql| assert_eq!(store.execute(sql, []), 0);
+    assert_survives_without_threads(
+        stage,
+        &stage.url,
+        || execute("BEGIN IMMEDIATE"),
+        || execute("COMMIT"),
+    );
 }

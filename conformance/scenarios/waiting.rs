@@ -1,24 +1,28 @@
-//! Waiting in line, and leaving it.
+//! Waiting in the queue, and leaving it.
 
 use std::thread;
 
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, long, millis};
+use crate::{SLACK, elapsed_between, millis, scaled};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::pair("fifo", fifo),
-    Scenario::pair("a_wait_ends_at_its_timeout", a_wait_ends_at_its_timeout),
-    Scenario::pair("the_rest_moves_up", the_rest_moves_up),
+    Scenario::pair("fifo", fifo).also_in_memory(),
+    Scenario::pair("a_wait_ends_at_its_timeout", a_wait_ends_at_its_timeout).also_in_memory(),
+    Scenario::pair("the_queue_advances_after_a_timeout", the_queue_advances_after_a_timeout)
+        .also_in_memory(),
     Scenario::pair("a_cancelled_wait_leaves_nothing", a_cancelled_wait_leaves_nothing)
+        .also_in_memory()
         .needs("cancel"),
-    Scenario::pair("cancel_races_a_grant", cancel_races_a_grant).needs("cancel"),
-    Scenario::pair("timeout_races_a_grant", timeout_races_a_grant),
-    Scenario::pair("close_ends_waits", close_ends_waits),
-    Scenario::solo("close_right_after_cancels", close_right_after_cancels).needs("exact_cancel"),
+    Scenario::pair("cancel_races_a_grant", cancel_races_a_grant).also_in_memory().needs("cancel"),
+    Scenario::pair("timeout_races_a_grant", timeout_races_a_grant).also_in_memory(),
+    Scenario::pair("close_ends_waits", close_ends_waits).also_in_memory(),
+    Scenario::solo("close_right_after_cancels", close_right_after_cancels)
+        .also_in_memory()
+        .needs("exact_cancel"),
 ];
 
 fn fifo(stage: &Stage) {
@@ -32,38 +36,41 @@ fn fifo(stage: &Stage) {
     holder.release().unwrap();
     while !waiters.is_empty() {
         let lease = waiters.remove(0).lease();
-        assert!(waiters.iter().all(|waiter| !waiter.is_over()), "one at a time");
+        assert!(
+            waiters.iter().all(|waiter| !waiter.is_finished()),
+            "only one waiter should get the lock"
+        );
         lease.release().unwrap();
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn a_wait_ends_at_its_timeout(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
     let lease = holder.acquire("x").lease();
     let begun = boot_nanos();
-    let fault = waiter.acquire("x").timeout(300).fault();
-    let took = between(begun, boot_nanos());
-    fault.assert_timed_out();
+    let error = waiter.acquire("x").timeout(300).expect_error();
+    let took = elapsed_between(begun, boot_nanos());
+    error.assert_timed_out();
     assert!(took >= millis(300), "{took:?}");
     assert_within(took, millis(300) + SLACK);
     stage.await_queue("x", 0);
     lease.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn the_rest_moves_up(stage: &Stage) {
+fn the_queue_advances_after_a_timeout(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let lease = a.acquire("x").lease();
     let short = b.acquire("x").timeout(1_000).start();
     stage.await_queue("x", 1);
     let long = a.acquire("x").start();
     stage.await_queue("x", 2);
-    short.fault().assert_timed_out();
+    short.expect_error().assert_timed_out();
     stage.await_queue("x", 1);
     lease.release().unwrap();
     long.lease().release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn a_cancelled_wait_leaves_nothing(stage: &Stage) {
@@ -72,35 +79,36 @@ fn a_cancelled_wait_leaves_nothing(stage: &Stage) {
     let waiting = waiter.acquire("x").cancellable().start();
     stage.await_queue("x", 1);
     waiting.cancel();
-    assert_eq!(waiting.fault().kind, "cancelled");
+    assert_eq!(waiting.expect_error().kind, "cancelled");
     stage.await_queue("x", 0);
     assert!(lease.is_held());
     lease.release().unwrap();
-    stage.nothing_left("x");
-    // And the one that was cancelled works on.
+    stage.assert_nothing_left("x");
+    // The client whose acquire was cancelled still works.
     waiter.acquire("x").lease().release().unwrap();
 }
 
 fn cancel_races_a_grant(stage: &Stage) {
     let (waiter, holder) = (stage.party(0), stage.party(1));
-    // An interrupt may fall between the grant and the assignment of its lease: then that lapses.
-    let ttl = if stage.can(0, "exact_cancel") { 60_000 } else { 1_500 };
-    for round in 0..long(30, 1_200) {
+    // Without `exact_cancel`, an interrupt may come between the grant and the assignment of its
+    // lease, which then has to expire.
+    let ttl = if stage.has_capability(0, "exact_cancel") { 60_000 } else { 1_500 };
+    for round in 0..scaled(30, 1_200) {
         let lease = holder.acquire("x").timeout(10_000).lease();
         let waiting = waiter.acquire("x").ttl(ttl).unrenewed().cancellable().start();
         stage.await_queue("x", 1);
         let releasing = lease.start_release();
-        // From well before the grant arrives to well after.
+        // Vary the cancel from well before the grant arrives to well after.
         thread::sleep(std::time::Duration::from_micros(round % 30 * 30));
         waiting.cancel();
         releasing.outcome().unwrap();
         match waiting.outcome() {
             Ok(lease) => lease.release().unwrap(),
-            Err(fault) => assert_eq!(fault.kind, "cancelled"),
+            Err(error) => assert_eq!(error.kind, "cancelled"),
         }
     }
     holder.acquire("x").timeout(10_000).lease().release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn timeout_races_a_grant(stage: &Stage) {
@@ -112,12 +120,12 @@ fn timeout_races_a_grant(stage: &Stage) {
         lease.release().unwrap();
         match waiting.outcome() {
             Ok(lease) => lease.release().unwrap(),
-            // So soon that the answer to the first attempt may not be there.
-            Err(fault) => assert!(["acquire_timeout", "unavailable"].contains(&&*fault.kind)),
+            // The timeout is so short that the first attempt may not have its response yet.
+            Err(error) => assert!(["acquire_timeout", "unavailable"].contains(&&*error.kind)),
         }
     }
     holder.acquire("x").timeout(10_000).lease().release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn close_ends_waits(stage: &Stage) {
@@ -126,10 +134,10 @@ fn close_ends_waits(stage: &Stage) {
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
     waiter.close();
-    assert_eq!(waiting.fault().kind, "closed");
+    assert_eq!(waiting.expect_error().kind, "closed");
     stage.await_queue("x", 0);
     lease.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
 fn close_right_after_cancels(stage: &Stage) {
@@ -137,9 +145,9 @@ fn close_right_after_cancels(stage: &Stage) {
     let lease = party.acquire("x").ttl(60_000).lease();
     let begin = |_| party.acquire("x").ttl(60_000).cancellable().start();
     let waiting: Vec<_> = (0..40).map(begin).collect();
-    // Some have not been answered yet.
-    waiting.iter().for_each(fencelock_conformance::party::Waiting::cancel);
+    // Some of these acquires have no response from the server yet.
+    waiting.iter().for_each(fencelock_conformance::party::PendingAcquire::cancel);
     lease.release().unwrap();
     party.close();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }

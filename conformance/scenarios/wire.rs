@@ -1,20 +1,20 @@
-//! Messages that are late, lost or out of order, made so by the proxy.
+//! Messages that the proxy delays, drops or reorders.
 
 use fencelock_conformance::backend::Backend;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::party::Party;
 use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
 use fencelock_testserver::report::assert_within;
 
-use crate::{SLACK, between, millis};
+use crate::{SLACK, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("reply_to_acquire_lost", reply_to_acquire_lost).on(Backend::Redis),
     Scenario::solo("reply_to_try_lost", reply_to_try_lost).on(Backend::Redis),
-    Scenario::solo("a_slow_try_is_not_in_its_own_way", a_slow_try_is_not_in_its_own_way)
+    Scenario::solo("a_retried_try_does_not_block_itself", a_retried_try_does_not_block_itself)
         .on(Backend::Redis),
     Scenario::pair("reply_to_join_lost", reply_to_join_lost).on(Backend::Redis),
     Scenario::pair("reply_to_release_lost", reply_to_release_lost).on(Backend::Redis),
@@ -28,11 +28,11 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("acquire_delivered_too_late", acquire_delivered_too_late).on(Backend::Redis),
     Scenario::pair("acquire_delivered_after_its_release", acquire_delivered_after_its_release)
         .on(Backend::Redis),
-    Scenario::pair("late_grant_is_given_back", late_grant_is_given_back).on(Backend::Redis),
+    Scenario::pair("a_late_grant_is_released", a_late_grant_is_released).on(Backend::Redis),
 ];
 
-/// A party behind a proxy, whose scripts the server knows.
-pub(crate) fn behind(stage: &Stage) -> (Proxy, Party) {
+/// Connects a client through a new proxy, and loads the scripts into the server.
+pub(crate) fn connect_through_proxy(stage: &Stage) -> (Proxy, Party) {
     let proxy = Proxy::start(stage.server.port());
     let party = stage.party_at(0, &proxy.url());
     party.acquire("warm").lease().release().unwrap();
@@ -40,7 +40,7 @@ pub(crate) fn behind(stage: &Stage) -> (Proxy, Party) {
 }
 
 fn script_calls(stage: &Stage) -> u64 {
-    stage.calls("evalsha") + stage.calls("eval")
+    stage.command_count("evalsha") + stage.command_count("eval")
 }
 
 fn last_fence(stage: &Stage, lock: &str) -> u64 {
@@ -50,182 +50,194 @@ fn last_fence(stage: &Stage, lock: &str) -> u64 {
 }
 
 fn reply_to_acquire_lost(stage: &Stage) {
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     let cut = proxy.cut_reply("lost-reply");
     let lease = party.acquire("lost-reply").ttl(60_000).lease();
-    cut.done();
-    assert_eq!(last_fence(stage, "lost-reply"), lease.fence, "one grant");
+    cut.await_done();
+    assert_eq!(
+        last_fence(stage, "lost-reply"),
+        lease.fence,
+        "the lock should be granted only once"
+    );
     assert!(party.acquire("lost-reply").attempt().is_none());
     lease.release().unwrap();
-    stage.nothing_left("lost-reply");
+    stage.assert_nothing_left("lost-reply");
 }
 
 fn reply_to_try_lost(stage: &Stage) {
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     let cut = proxy.cut_reply("lost-reply");
-    let lease = party.acquire("lost-reply").ttl(60_000).attempt().expect("it is free");
-    cut.done();
-    assert_eq!(last_fence(stage, "lost-reply"), lease.fence, "one grant");
+    let lease = party.acquire("lost-reply").ttl(60_000).attempt().expect("the lock should be free");
+    cut.await_done();
+    assert_eq!(
+        last_fence(stage, "lost-reply"),
+        lease.fence,
+        "the lock should be granted only once"
+    );
     lease.release().unwrap();
-    stage.nothing_left("lost-reply");
+    stage.assert_nothing_left("lost-reply");
 }
 
-/// Threads of Go, Java and Ruby withdraw an attempt after 0.3 s, and have it made again in the background.
-fn a_slow_try_is_not_in_its_own_way(stage: &Stage) {
-    let (proxy, party) = behind(stage);
-    // The server has forgotten the script that withdraws, so that the withdrawal takes two round trips.
+/// Threads of Go, Java and Ruby withdraw an attempt after 0.3 s, and retry it in the background.
+fn a_retried_try_does_not_block_itself(stage: &Stage) {
+    let (proxy, party) = connect_through_proxy(stage);
+    // Flush the script that withdraws an attempt, so that the withdrawal takes two round trips.
     let other = stage.party(0);
     let _taken = other.acquire("taken").ttl(60_000).lease();
-    party.acquire("taken").timeout(50).fault();
+    party.acquire("taken").timeout(50).expect_error();
     stage.await_queue("taken", 0);
     stage.redis::<()>(&["SCRIPT", "FLUSH"]);
     assert!(other.acquire("taken").attempt().is_none());
-    proxy.slow_down(200);
-    assert!(party.acquire("x").attempt().is_some(), "nobody else wants the lock");
+    proxy.set_latency(200);
+    assert!(party.acquire("x").attempt().is_some(), "the uncontended lock should be granted");
 }
 
 fn reply_to_join_lost(stage: &Stage) {
-    let (proxy, waiter) = behind(stage);
+    let (proxy, waiter) = connect_through_proxy(stage);
     let holder = stage.party(1);
     let lease = holder.acquire("lost-reply").lease();
     let cut = proxy.cut_reply("lost-reply");
     let waiting = waiter.acquire("lost-reply").start();
-    cut.done();
+    cut.await_done();
     stage.await_queue("lost-reply", 1);
     lease.release().unwrap();
     waiting.lease().release().unwrap();
-    // A place in the queue that was taken twice would be handed the lock now.
+    // If the waiter had been queued twice, its second entry would get the lock now.
     assert!(holder.acquire("lost-reply").timeout(10_000).lease().release().is_ok());
-    stage.nothing_left("lost-reply");
+    stage.assert_nothing_left("lost-reply");
 }
 
 fn reply_to_release_lost(stage: &Stage) {
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     let waiter = stage.party(1);
     let lease = party.acquire("lost-reply").ttl(60_000).lease();
     let waiting = waiter.acquire("lost-reply").ttl(60_000).start();
     stage.await_queue("lost-reply", 1);
     let cut = proxy.cut_reply("lost-reply");
     lease.release().unwrap();
-    cut.done();
+    cut.await_done();
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
-    assert!(stage.value("lost-reply").is_some(), "the second release was for the first lease");
+    assert!(
+        stage.holder_token("lost-reply").is_some(),
+        "the second release was for the first lease"
+    );
     next.release().unwrap();
-    stage.nothing_left("lost-reply");
+    stage.assert_nothing_left("lost-reply");
 }
 
 fn reply_to_renewal_lost(stage: &Stage) {
     const TTL: u64 = 2_000;
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     let lease = party.acquire("lost-reply").ttl(TTL).lease();
     let cut = proxy.cut_reply("lost-reply");
-    while between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
+    while elapsed_between(lease.at, boot_nanos()) < millis(TTL * 3 / 2) {
         assert!(lease.is_held());
     }
-    cut.done();
+    cut.await_done();
     assert_eq!(lease.loss_within(millis(0)), None);
     lease.release().unwrap();
-    stage.nothing_left("lost-reply");
+    stage.assert_nothing_left("lost-reply");
 }
 
 fn cancel_overtaking_an_acquire(stage: &Stage) {
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     // Go retries on another connection after 0.3 s without a response. The foreign key keeps that
     // retry from being granted before the cancel takes effect.
     stage.redis::<()>(&["SET", "overtaken", "foreign", "PX", "600000"]);
     let held = proxy.hold("overtaken");
     let waiting = party.acquire("overtaken").ttl(60_000).cancellable().start();
-    held.caught();
+    held.await_caught();
     waiting.cancel();
-    assert_eq!(waiting.fault().kind, "cancelled");
+    assert_eq!(waiting.expect_error().kind, "cancelled");
     let begun = boot_nanos();
-    // On the connection that a cancel would take that does not stay behind: it has been there.
-    if stage.can(0, "apart") {
+    // A cancel that wrongly used the engine's connection has arrived once this round trip ends.
+    if stage.has_capability(0, "apart") {
         party.inspect("other");
     }
     stage.await_queue("overtaken", 0);
     stage.redis::<()>(&["DEL", "overtaken"]);
     assert_eq!(last_fence(stage, "overtaken"), 0, "nothing was granted yet");
-    held.let_go();
-    // Granted when it arrived, and given back by the cancel that came behind it.
+    held.forward();
+    // The acquire is granted on arrival, and released by the cancel that follows it.
     eventually("the acquire has arrived", || (last_fence(stage, "overtaken") > 0).then_some(()));
     stage.await_free("overtaken");
-    let took = between(begun, boot_nanos());
+    let took = elapsed_between(begun, boot_nanos());
     assert_within(took, SLACK);
 }
 
 fn extend_crossing_a_release(stage: &Stage) {
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     let lease = party.acquire("crossing").ttl(2_000).lease();
     let extend = proxy.hold("crossing");
-    extend.caught();
-    // The release is carried out, and its holder does not know yet ...
+    extend.await_caught();
+    // The server executes the release, but the holder has no reply yet ...
     let reply = proxy.hold_reply("crossing");
     let releasing = lease.start_release();
-    reply.caught();
-    // ... when the extension comes, and is refused.
+    reply.await_caught();
+    // ... when the extension arrives, and is refused.
     let before = script_calls(stage);
-    extend.let_go();
+    extend.forward();
     eventually("the extension has arrived", || (script_calls(stage) > before).then_some(()));
-    assert_eq!(lease.loss_within(millis(200)), None, "a release is no loss");
-    reply.let_go();
+    assert_eq!(lease.loss_within(millis(200)), None, "a release should not be reported as a loss");
+    reply.forward();
     releasing.outcome().unwrap();
     assert_eq!(lease.loss_within(millis(0)), None);
-    stage.nothing_left("crossing");
+    stage.assert_nothing_left("crossing");
 }
 
-/// A token whose caller left long ago gets into the queue, and is handed the lock.
-fn late_grant_is_given_back(stage: &Stage) {
+/// A delayed request joins the queue long after its caller gave up, and is granted the lock.
+fn a_late_grant_is_released(stage: &Stage) {
     let proxy = Proxy::start(stage.server.port());
     let options = Fields::default().with("url", proxy.url()).with("response_timeout", 1_500);
     let party = stage.connect(stage.driver(0), &options).unwrap();
     let other = stage.party(1);
     other.acquire("warm").lease().release().unwrap();
-    // Not renewed while we count what the server is asked.
+    // A long TTL, so that no renewal disturbs the count of script calls.
     let lease = other.acquire("late").ttl(60_000).lease();
     let join = proxy.hold("late");
     let waiting = party.acquire("late").ttl(60_000).timeout(5_000).start();
-    join.caught();
-    // Unavailable if the repetition was not answered in time, either.
-    let kind = waiting.fault().kind;
+    join.await_caught();
+    // The kind is `unavailable` if the retry also got no response in time.
+    let kind = waiting.expect_error().kind;
     assert!(["acquire_timeout", "unavailable"].contains(&&*kind), "{kind}");
-    // The join that is on its way is looked for at once and after 1 s. It comes later.
+    // The client withdraws the delayed join at once, and again after 1 s. Deliver it after both.
     let before = script_calls(stage);
-    eventually("it has left a second time", || (script_calls(stage) > before).then_some(()));
+    eventually("the second cancel has arrived", || (script_calls(stage) > before).then_some(()));
     let before = script_calls(stage);
-    join.let_go();
-    eventually("the join has come", || (script_calls(stage) > before).then_some(()));
+    join.forward();
+    eventually("the delayed join has arrived", || (script_calls(stage) > before).then_some(()));
     lease.release().unwrap();
     let begun = boot_nanos();
     stage.await_free("late");
-    let took = between(begun, boot_nanos());
+    let took = elapsed_between(begun, boot_nanos());
     assert_within(took, SLACK);
 }
 
 fn acquire_delivered_too_late(stage: &Stage) {
     const TTL: u64 = 1_000;
-    let (proxy, party) = behind(stage);
+    let (proxy, party) = connect_through_proxy(stage);
     let other = stage.party(1);
     let held = proxy.hold("too-late");
     let waiting = party.acquire("too-late").ttl(TTL).start();
-    held.caught();
-    // It goes on without that request, on another connection and under another token.
+    held.await_caught();
+    // The client retries on another connection, with another owner token.
     let lease = waiting.lease();
-    held.let_go();
+    held.forward();
     assert!(lease.is_held());
     lease.release().unwrap();
-    // The late request may have taken a place in the queue; whoever gets it gives it back.
+    // The late request may have joined the queue. If it is granted the lock, the client releases
+    // it.
     let begun = boot_nanos();
     let next = other.acquire("too-late").timeout(10_000).lease();
-    let took = between(begun, next.at);
+    let took = elapsed_between(begun, next.at);
     assert_within(took, millis(TTL) + SLACK);
     next.release().unwrap();
     stage.await_free("too-late");
 }
 
-/// The first request of an acquire that was repeated comes when all is over: what it is granted is
-/// withdrawn 1 s after the release, long before it would lapse.
+/// The first request of a retried acquire arrives after the release. Its grant is withdrawn 1 s
+/// after the release, long before it would expire.
 fn acquire_delivered_after_its_release(stage: &Stage) {
     const TTL: u64 = 60_000;
     let proxy = Proxy::start(stage.server.port());
@@ -235,17 +247,17 @@ fn acquire_delivered_after_its_release(stage: &Stage) {
     other.acquire("warm").lease().release().unwrap();
     let first = proxy.hold("much-too-late");
     let waiting = party.acquire("much-too-late").ttl(TTL).start();
-    first.caught();
+    first.await_caught();
     let lease = waiting.lease();
     lease.release().unwrap();
-    first.let_go();
+    first.forward();
     let granted = || (last_fence(stage, "much-too-late") > lease.fence).then_some(());
-    eventually("it has arrived", granted);
+    eventually("the delayed request has arrived", granted);
     let begun = boot_nanos();
     let next = other.acquire("much-too-late").lease();
-    let took = between(begun, next.at);
+    let took = elapsed_between(begun, next.at);
     assert_within(took, millis(1_000) + SLACK);
     assert!(next.fence > lease.fence);
     next.release().unwrap();
-    stage.nothing_left("much-too-late");
+    stage.assert_nothing_left("much-too-late");
 }

@@ -1,57 +1,94 @@
-//! What `ZooKeeper` alone has: Curator and kazoo in the same line, sessions, servers that are cut off,
-//! and its own ways to refuse.
+//! Scenarios for `ZooKeeper`: queues shared with Curator and kazoo, sessions, partitions and
+//! errors.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use fencelock::ErrorKind;
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::driver::Language;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::line::Fields;
-use fencelock_conformance::nodes::Nodes;
-use fencelock_conformance::party::{Party, Wish};
+use fencelock_conformance::party::{AcquireBuilder, Party};
+use fencelock_conformance::proxy::Proxy;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
+use fencelock_conformance::support::boot_nanos;
+use fencelock_conformance::zookeeper::ZooKeeperFixture;
 use fencelock_testserver::report::assert_within;
 
-use crate::bad_input::{assert_fault, refused};
+use crate::bad_input::{assert_error, connect_error};
 use crate::cast::{CURATOR, KAZOO};
-use crate::{SLACK, between, millis};
+use crate::{SLACK, elapsed_between, millis};
 
 pub(crate) const ALL: &[Scenario] = &[
-    Scenario::solo("curator_stands_in_the_same_line", |stage| in_one_line(stage, &CURATOR, ""))
-        .beside(&CURATOR)
+    Scenario::solo("curator_shares_the_queue", |stage| assert_shares_queue(stage, &CURATOR, ""))
+        .with_foreign(&CURATOR)
         .on(Backend::ZooKeeper),
-    Scenario::solo("kazoo_stands_in_the_same_line", |stage| {
-        in_one_line(stage, &KAZOO, "?layout=kazoo");
-        kazoos_lock_sees_readers(stage);
-        a_stranger_is_waited_for(stage);
+    Scenario::solo("kazoo_shares_the_queue", |stage| {
+        assert_shares_queue(stage, &KAZOO, "?layout=kazoo");
+        assert_kazoo_waits_for_shared_holders(stage);
+        assert_waits_for_holder_in_other_layout(stage);
     })
-    .beside(&KAZOO)
+    .with_foreign(&KAZOO)
     .on(Backend::ZooKeeper),
-    Scenario::solo("curators_readers_and_writers", curators_readers_and_writers)
-        .beside(&CURATOR)
+    Scenario::solo(
+        "curators_read_write_lock_shares_the_queue",
+        curators_read_write_lock_shares_the_queue,
+    )
+    .with_foreign(&CURATOR)
+    .on(Backend::ZooKeeper),
+    Scenario::solo("many_locks_are_spread_over_sessions", many_locks_are_spread_over_sessions)
         .on(Backend::ZooKeeper),
-    Scenario::solo("a_client_with_many_locks", a_client_with_many_locks).on(Backend::ZooKeeper),
-    Scenario::solo("a_node_without_numbers", a_node_without_numbers).on(Backend::ZooKeeper),
-    Scenario::solo("an_ensemble_that_has_lost_its_memory", an_ensemble_without_memory)
+    Scenario::solo(
+        "a_node_with_an_overflowed_sequence_is_rejected",
+        a_node_with_an_overflowed_sequence_is_rejected,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo(
+        "a_client_recovers_from_an_emptied_ensemble",
+        a_client_recovers_from_an_emptied_ensemble,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::pair(
+        "a_partitioned_follower_renews_no_lease",
+        a_partitioned_follower_renews_no_lease,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo("a_hung_follower_costs_no_lease", a_hung_follower_costs_no_lease)
         .on(Backend::ZooKeeper),
-    Scenario::pair("a_server_that_is_cut_off_proves_nothing", a_server_that_is_cut_off)
+    Scenario::solo("a_hung_leader_costs_no_lease", a_hung_leader_costs_no_lease)
         .on(Backend::ZooKeeper),
-    Scenario::solo("a_fence_is_ahead_of_those_of_other_backends", a_fence_is_ahead)
+    Scenario::pair(
+        "a_retried_release_leaves_the_next_holders_slot",
+        a_retried_release_leaves_the_next_holders_slot,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::pair("a_retried_acquire_takes_only_one_slot", a_retried_acquire_takes_only_one_slot)
         .on(Backend::ZooKeeper),
-    Scenario::solo("a_ttl_that_the_server_does_not_allow", a_ttl_that_is_not_allowed)
+    Scenario::solo(
+        "a_fence_is_ahead_of_those_of_other_backends",
+        a_fence_is_ahead_of_those_of_other_backends,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo(
+        "a_ttl_below_the_minimum_session_timeout_works",
+        a_ttl_below_the_minimum_session_timeout_works,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo(
+        "a_missing_path_and_a_lost_quorum_are_reported",
+        a_missing_path_and_a_lost_quorum_are_reported,
+    )
+    .on(Backend::ZooKeeper),
+    Scenario::solo("a_users_nodes_are_closed_to_others", a_users_nodes_are_closed_to_others)
         .on(Backend::ZooKeeper),
-    Scenario::solo("refusals_of_an_ensemble", refusals_of_an_ensemble).on(Backend::ZooKeeper),
-    Scenario::solo("nodes_of_a_user", nodes_of_a_user).on(Backend::ZooKeeper),
 ];
 
-fn nodes(stage: &Stage) -> &Nodes {
-    stage.nodes().unwrap()
+fn zookeeper(stage: &Stage) -> &ZooKeeperFixture {
+    stage.zookeeper().unwrap()
 }
 
-/// Each waits for the other, first come, first served.
-fn in_one_line(stage: &Stage, language: &'static Language, query: &str) {
+/// Asserts that our client and the foreign one share one queue, in FIFO order.
+fn assert_shares_queue(stage: &Stage, language: &'static Language, query: &str) {
     let ours = stage.party_at(0, &format!("{}{query}", stage.url));
     let options = Fields::default().with("url", &stage.url);
     let foreign = stage.connect(stage.start(language), &options).unwrap();
@@ -69,106 +106,114 @@ fn in_one_line(stage: &Stage, language: &'static Language, query: &str) {
 
     theirs.release().unwrap();
     let second = second.lease();
-    assert!(!third.is_over() && !fourth.is_over());
+    assert!(!third.is_finished() && !fourth.is_finished());
     assert!(foreign.acquire("x").attempt().is_none());
     second.release().unwrap();
     let third = third.lease();
-    assert!(!fourth.is_over());
+    assert!(!fourth.is_finished());
     third.release().unwrap();
     fourth.lease().release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 
-    // Whoever has the other layout would not be respected, and is told so.
+    // The foreign client would ignore nodes in the other layout, so a client with that layout
+    // fails.
     let other = if query.is_empty() { "?layout=kazoo" } else { "" };
     let other = stage.party_at(0, &format!("{}{other}", stage.url));
     let theirs = foreign.acquire("x").lease();
-    assert_fault(&other.acquire("x").timeout(2_000).fault(), ErrorKind::Backend);
-    assert_fault(&other.acquire("x").attempt_fault(), ErrorKind::Backend);
+    assert_error(&other.acquire("x").timeout(2_000).expect_error(), ErrorKind::Backend);
+    assert_error(&other.acquire("x").attempt_error(), ErrorKind::Backend);
     theirs.release().unwrap();
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 
     let running = [&foreign, &ours].map(|party| party.acquire("x").timeout(15_000).sections(20));
     for sections in running {
         sections.finish();
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-fn kazoos_lock_sees_readers(stage: &Stage) {
+fn assert_kazoo_waits_for_shared_holders(stage: &Stage) {
     let ours = stage.party_at(0, &format!("{}?layout=kazoo", stage.url));
     let options = Fields::default().with("url", &stage.url);
     let theirs = stage.connect(stage.start(&KAZOO), &options).unwrap();
     for name in ["shared", "slots"] {
-        let wish = || match name {
+        let acquire = || match name {
             "shared" => ours.acquire(name).shared(),
             _ => ours.acquire(name).slots(2),
         };
-        let two = [wish().lease(), wish().lease()];
+        let two = [acquire().lease(), acquire().lease()];
         assert!(theirs.acquire(name).attempt().is_none(), "{name}");
         let waiting = theirs.acquire(name).start();
         for lease in two {
-            assert!(!waiting.is_over(), "{name}");
+            assert!(!waiting.is_finished(), "{name}");
             lease.release().unwrap();
         }
         let lease = waiting.lease();
-        assert!(wish().attempt().is_none(), "{name}");
+        assert!(acquire().attempt().is_none(), "{name}");
         lease.release().unwrap();
     }
 }
 
-/// Kazoo does not look for those who stand where Curator does. Whoever waits among them does not get in beside it.
-fn a_stranger_is_waited_for(stage: &Stage) {
+/// Kazoo ignores nodes in Curator's layout. A waiter in that layout must not get the lock while
+/// kazoo holds it.
+fn assert_waits_for_holder_in_other_layout(stage: &Stage) {
     let ours = stage.party(0);
     let options = Fields::default().with("url", &stage.url);
     let theirs = stage.connect(stage.start(&KAZOO), &options).unwrap();
     let first = ours.acquire("y").lease();
     let waiting = ours.acquire("y").start();
     stage.await_queue("y", 1);
-    // He gets in beside the first one.
-    stage.history.forgive("y");
+    // Kazoo acquires the lock although the first lease is held.
+    stage.history.allow_overlap("y");
     let stranger = theirs.acquire("y").lease();
     first.release().unwrap();
-    assert!(ours.acquire("y").timeout(500).fault().kind == "backend" && !waiting.is_over());
+    assert!(
+        ours.acquire("y").timeout(500).expect_error().kind == "backend" && !waiting.is_finished()
+    );
     stranger.release().unwrap();
     waiting.lease().release().unwrap();
 }
 
-/// The end of a session is one transaction with the paths of its nodes. No server can read one that is longer
-/// than 1 MB, and as much again, by default.
-fn a_client_with_many_locks(stage: &Stage) {
+/// Closing a session is one transaction that lists the paths of all its nodes. By default a server
+/// can't read a transaction over 2 MB, so the client must spread its locks over sessions.
+fn many_locks_are_spread_over_sessions(stage: &Stage) {
     let party = stage.party(0);
-    // As long as names can be: a percent sign takes three letters of a node's.
-    let rest = "%".repeat(stage.longest_name() - 3);
+    // The longest possible node names: each percent sign is escaped as three characters.
+    let rest = "%".repeat(stage.max_name_len() - 3);
     let leases: Vec<_> =
         (100..270).map(|number| party.acquire(&format!("{number}{rest}")).lease()).collect();
-    let sessions = nodes(stage).sessions();
+    let sessions = zookeeper(stage).sessions();
     assert!(sessions.len() > 1 && sessions.iter().all(|&bytes| bytes < 256_000), "{sessions:?}");
     for lease in &leases {
         lease.release().unwrap();
     }
 }
 
-/// A node numbers no more than 2^31 claims, and then the order says nothing.
-fn a_node_without_numbers(stage: &Stage) {
+/// A node's sequence counter overflows after 2^31 children, and then no longer gives their order.
+fn a_node_with_an_overflowed_sequence_is_rejected(stage: &Stage) {
     let party = stage.party(0);
     for (lock, number) in [("last", "2147483647"), ("over", "-2147483648")] {
-        nodes(stage).stand_at(lock, number);
-        let wishes: [&dyn Fn() -> Wish; 3] =
+        zookeeper(stage).plant_sequence_number(lock, number);
+        let builders: [&dyn Fn() -> AcquireBuilder; 3] =
             [&|| party.acquire(lock), &|| party.acquire(lock).shared(), &|| {
                 party.acquire(lock).slots(2)
             }];
-        for wish in wishes {
-            for fault in [wish().timeout(2_000).fault(), wish().attempt_fault()] {
-                assert_fault(&fault, ErrorKind::Backend);
-                assert!(fault.message().contains("deleteall"), "{fault:?}");
+        for acquire in builders {
+            for error in [acquire().timeout(2_000).expect_error(), acquire().attempt_error()] {
+                assert_error(&error, ErrorKind::Backend);
+                assert!(error.message().contains("deleteall"), "{error:?}");
             }
         }
-        assert_eq!(nodes(stage).line(lock).len(), 1, "nobody else is left");
+        assert_eq!(
+            zookeeper(stage).queue(lock).len(),
+            1,
+            "only one node should be left in the queue"
+        );
     }
 }
 
-/// With Curator's `InterProcessReadWriteLock`.
-fn curators_readers_and_writers(stage: &Stage) {
+/// Shares a lock with Curator's `InterProcessReadWriteLock`.
+fn curators_read_write_lock_shares_the_queue(stage: &Stage) {
     let url = format!("{}?layout=curator-rw", stage.url);
     let ours = stage.party_at(0, &url);
     let options = Fields::default().with("url", &url);
@@ -184,54 +229,142 @@ fn curators_readers_and_writers(stage: &Stage) {
     let fourth = ours.acquire("x").shared().start();
     stage.await_queue("x", 4);
     for reader in reading {
-        assert!(!first.is_over());
+        assert!(!first.is_finished());
         reader.release().unwrap();
     }
     let writer = first.lease();
-    assert!(!second.is_over() && !third.is_over());
+    assert!(!second.is_finished() && !third.is_finished());
     writer.release().unwrap();
     let writer = second.lease();
-    assert!(!third.is_over() && !fourth.is_over());
+    assert!(!third.is_finished() && !fourth.is_finished());
     writer.release().unwrap();
     for reader in [third.lease(), fourth.lease()] {
         reader.release().unwrap();
     }
-    stage.nothing_left("x");
+    stage.assert_nothing_left("x");
 }
 
-/// It refuses the old session's client for having seen more than it knows, and must not do so for ever.
-fn an_ensemble_without_memory(stage: &Stage) {
-    let own = Nodes::in_ensemble_of(1);
+/// An emptied server rejects a client that has seen later transactions. The client must recover.
+fn a_client_recovers_from_an_emptied_ensemble(stage: &Stage) {
+    let own = ZooKeeperFixture::in_private_ensemble(1);
     let party = stage.party_at(0, &own.url());
     let lease = party.acquire("x").ttl(2_000).lease();
     own.ensemble.restart_empty(0);
-    own.make_root();
+    own.create_root();
     let loss = lease.lost();
     assert!(["expired", "session"].contains(&&*loss.reason), "{loss:?}");
     party.acquire("x").ttl(2_000).timeout(15_000).lease().release().unwrap();
 }
 
-/// A follower goes on answering for a second after it was cut off from the leader. Whoever took that
-/// for a proof would still hold when the next one gets in.
-fn a_server_that_is_cut_off(stage: &Stage) {
+/// A follower keeps responding for a second after losing its leader. A client that took those
+/// responses for renewals would still hold the lock when the next client gets it.
+fn a_partitioned_follower_renews_no_lease(stage: &Stage) {
     const TTL: u64 = 1_500;
-    let own = Nodes::in_ensemble_of(3);
+    let own = ZooKeeperFixture::in_private_ensemble(3);
     let followers: Vec<usize> =
         (0..3).filter(|&server| own.ensemble.role(server).as_deref() == Some("follower")).collect();
-    let at = |server: usize| own.url_by(own.ensemble.port(server));
+    let at = |server: usize| own.url_via(own.ensemble.port(server));
     let (holder, waiter) =
         (stage.party_at(0, &at(followers[0])), stage.party_at(1, &at(followers[1])));
     let lease = holder.acquire("x").ttl(TTL).lease();
     let waiting = waiter.acquire("x").ttl(60_000).start();
-    eventually("one waits", || (own.line("x").len() == 2).then_some(()));
-    own.without(followers[0], || {
+    eventually("a waiter is in the queue", || (own.queue("x").len() == 2).then_some(()));
+    own.with_partitioned(followers[0], || {
         let (lost, next) = (lease.lost(), waiting.lease());
-        assert!(lost.at <= next.at, "told {} ns too late", lost.at - next.at);
+        assert!(lost.at <= next.at, "the loss was reported {} ns too late", lost.at - next.at);
         next.release().unwrap();
     });
 }
 
-fn a_fence_is_ahead(stage: &Stage) {
+fn a_hung_follower_costs_no_lease(stage: &Stage) {
+    let own = ZooKeeperFixture::in_private_ensemble(3);
+    let follower =
+        (0..3).find(|&server| own.ensemble.role(server).as_deref() == Some("follower")).unwrap();
+    let party = stage.party_at(0, &own.url());
+    // Each TTL has a session of its own, and sessions choose their servers at random.
+    let take =
+        |number: u64| party.acquire(&format!("x{number}")).ttl(12_000 + 100 * number).lease();
+    let leases: Vec<_> = (0..8).map(take).collect();
+    // The worst moment is just before a renewal, when two thirds of a lease are left.
+    eventually("a renewal is near", || {
+        let left = elapsed_between(boot_nanos(), leases[0].claimed_until());
+        (leases[0].is_held() && left < millis(3_900)).then_some(())
+    });
+    own.ensemble.pause(follower);
+    let end = boot_nanos() + 7_000_000_000;
+    eventually("the leases would have ended", || {
+        let lost = leases.iter().filter(|lease| !lease.is_held()).count();
+        assert_eq!(lost, 0, "[timing] leases were lost");
+        (boot_nanos() > end).then_some(())
+    });
+    own.ensemble.resume(follower);
+}
+
+/// The followers need `syncLimit` (3 s) to notice a hung leader. They then refuse every client until
+/// their election ends, and a client that waits for the hung server meanwhile misses that end.
+fn a_hung_leader_costs_no_lease(stage: &Stage) {
+    let own = ZooKeeperFixture::in_private_ensemble_with_tick(3, 300);
+    let leader = own.ensemble.leader().unwrap();
+    let party = stage.party_at(0, &own.url());
+    // Each TTL has a session of its own, and sessions choose their servers at random.
+    let take = |number: u64| party.acquire(&format!("x{number}")).ttl(17_000 + 10 * number).lease();
+    let leases: Vec<_> = (0..8).map(take).collect();
+    // The worst moment is just before a renewal, when two thirds of a lease are left.
+    eventually("a renewal is near", || {
+        let left = elapsed_between(boot_nanos(), leases[0].claimed_until());
+        (leases[0].is_held() && left < millis(5_500)).then_some(())
+    });
+    own.ensemble.pause(leader);
+    let paused_at = boot_nanos();
+    let is_new_leader =
+        |server| server != leader && own.ensemble.role(server).as_deref() == Some("leader");
+    eventually("a new leader serves", || (0..3).any(is_new_leader).then_some(()));
+    let (outage, end) = (elapsed_between(paused_at, boot_nanos()), paused_at + 8_000_000_000);
+    eventually("the leases would have ended", || {
+        let lost = leases.iter().filter(|lease| !lease.is_held()).count();
+        assert_eq!(lost, 0, "[timing] leases were lost, after an outage of {outage:?}");
+        (boot_nanos() > end).then_some(())
+    });
+    own.ensemble.resume(leader);
+}
+
+/// A slot's node has the same path for each of its holders.
+fn a_retried_release_leaves_the_next_holders_slot(stage: &Stage) {
+    let proxy = Proxy::start(zookeeper(stage).ensemble.port(0));
+    let ours = stage.party_at(0, &zookeeper(stage).url_via(proxy.port()));
+    let theirs = stage.party(1);
+    let take = |party: &Party| party.acquire("x").slots(2).ttl(60_000).lease();
+    let first = take(&ours);
+    let reply = proxy.hold_reply("x%slot0");
+    let releasing = first.start_release();
+    reply.await_caught();
+    eventually("the release has arrived", || zookeeper(stage).queue("x").is_empty().then_some(()));
+    let second = take(&theirs);
+    proxy.cut_all();
+    reply.forward();
+    releasing.outcome().unwrap();
+    let slots = zookeeper(stage).locks().iter().filter(|node| node.contains("%slot")).count();
+    assert_eq!(slots, 1, "[broken promise] the slot of a holder is free for others");
+    second.release().unwrap();
+}
+
+/// The reply that grants the second slot is lost, and the first is free by the time of the retry.
+fn a_retried_acquire_takes_only_one_slot(stage: &Stage) {
+    let proxy = Proxy::start(zookeeper(stage).ensemble.port(0));
+    let ours = stage.party_at(0, &zookeeper(stage).url_via(proxy.port()));
+    let theirs = stage.party(1);
+    let first = theirs.acquire("x").slots(2).lease();
+    let reply = proxy.hold_reply("x%slot1");
+    let waiting = ours.acquire("x").slots(2).ttl(60_000).start();
+    reply.await_caught();
+    first.release().unwrap();
+    proxy.cut_all();
+    reply.forward();
+    waiting.lease().release().unwrap();
+    assert_eq!(zookeeper(stage).locks(), ["x"], "a slot is taken until its session ends");
+}
+
+fn a_fence_is_ahead_of_those_of_other_backends(stage: &Stage) {
     let now = || {
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         u64::try_from(time.as_micros()).unwrap()
@@ -241,95 +374,98 @@ fn a_fence_is_ahead(stage: &Stage) {
         lease.release().unwrap();
         lease.fence
     };
-    // The first one tried it out a year ago.
+    // A first client used this ZooKeeper a year ago.
     let old = now() - 365 * 24 * 3_600_000_000;
-    nodes(stage).write("fencelock%", &old.to_string());
+    zookeeper(stage).write("fencelock%", &old.to_string());
     let other = stage.party(0);
     take(&other);
-    // The next one comes from another backend, with a fence of this moment.
+    // A second client migrates from another backend, whose fencing tokens are the current time.
     let begun = now();
     let party = stage.party(0);
     let first = take(&party);
     assert!(first > begun, "{first} at {begun}");
-    assert!(take(&other) > first, "it has not connected anew");
+    assert!(take(&other) > first, "the earlier client's fence should exceed the new client's");
     let seen = party.acquire("x").lease();
     assert_eq!(party.inspect("x").get("fence"), Some(&*seen.fence.to_string()));
     seen.release().unwrap();
-    // Raised while a client is at work: its fences go on to grow.
-    nodes(stage).write("fencelock%", &(now() + 3_600_000_000).to_string());
+    // The base of the tokens is raised while a client is connected, and its tokens follow.
+    zookeeper(stage).write("fencelock%", &(now() + 3_600_000_000).to_string());
     assert!(take(&party) > now() + 3_000_000_000);
 }
 
-fn a_ttl_that_is_not_allowed(stage: &Stage) {
-    let own = Nodes::in_ensemble_with(1, 1_000);
+fn a_ttl_below_the_minimum_session_timeout_works(stage: &Stage) {
+    let own = ZooKeeperFixture::in_private_ensemble_with_tick(1, 1_000);
     let party = stage.party_at(0, &own.url());
-    // Two ticks are the least: half of that is what a lease lasts without a renewal.
+    // The shortest session is two ticks, and a lease lasts half of that without a renewal.
     let short = party.acquire("x").ttl(300).lease();
     let begun = boot_nanos();
-    while between(begun, boot_nanos()) < millis(1_500) {
-        assert!(short.is_held(), "it is renewed by what the server allows");
+    while elapsed_between(begun, boot_nanos()) < millis(1_500) {
+        assert!(
+            short.is_held(),
+            "the lease should be renewed within the server's minimum session timeout"
+        );
     }
-    // The server may take longer to write than such a lease lasts: then it is given back in the background.
-    if let Err(fault) = short.release() {
-        assert_eq!(fault.kind, "unavailable", "{fault:?}");
+    // The server's write may outlast so short a lease. The release then finishes in the background.
+    if let Err(error) = short.release() {
+        assert_eq!(error.kind, "unavailable", "{error:?}");
     }
-    // Not renewed, it still ends by its own TTL.
+    // An unrenewed lease still expires after its own TTL.
     let lease = party.acquire("x").ttl(1_000).unrenewed().lease();
     let loss = lease.lost();
-    let took = between(lease.at, loss.at);
+    let took = elapsed_between(lease.at, loss.at);
     assert!(took > millis(700), "{took:?}");
     assert_within(took, millis(1_000) + SLACK);
     assert_eq!(loss.reason, "expired");
     party.acquire("x").timeout(15_000).lease().release().unwrap();
-    assert!(own.line("x").is_empty(), "nothing is left");
+    assert!(own.queue("x").is_empty(), "nothing is left");
 }
 
-fn refusals_of_an_ensemble(stage: &Stage) {
-    let missing = refused(stage, &format!("{}/missing", stage.url));
-    assert_fault(&missing, ErrorKind::InvalidArgument);
+fn a_missing_path_and_a_lost_quorum_are_reported(stage: &Stage) {
+    let missing = connect_error(stage, &format!("{}/missing", stage.url));
+    assert_error(&missing, ErrorKind::InvalidArgument);
     assert!(missing.message().contains("/missing"), "{missing:?}");
 
-    let own = Nodes::in_ensemble_of(3);
+    let own = ZooKeeperFixture::in_private_ensemble(3);
     let url = own.url();
     let party = stage.party_at(0, &url);
     party.acquire("x").lease().release().unwrap();
     own.ensemble.kill(0);
     own.ensemble.kill(1);
-    // One of three serves nobody.
+    // One server of three has no quorum, and serves no client.
     let begun = boot_nanos();
-    assert_fault(&refused(stage, &url), ErrorKind::Unavailable);
-    assert_fault(&party.acquire("x").timeout(1_000).fault(), ErrorKind::Unavailable);
-    assert_fault(&party.acquire("x").attempt_fault(), ErrorKind::Unavailable);
+    assert_error(&connect_error(stage, &url), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").timeout(1_000).expect_error(), ErrorKind::Unavailable);
+    assert_error(&party.acquire("x").attempt_error(), ErrorKind::Unavailable);
     // Each call ends within its own timeout.
-    assert_within(between(begun, boot_nanos()), millis(11_000) + SLACK);
+    assert_within(elapsed_between(begun, boot_nanos()), millis(11_000) + SLACK);
     own.ensemble.kill(2);
-    assert_fault(&refused(stage, &url), ErrorKind::Unavailable);
+    assert_error(&connect_error(stage, &url), ErrorKind::Unavailable);
     for server in 0..3 {
         own.ensemble.launch(server);
     }
     party.acquire("x").timeout(60_000).lease().release().unwrap();
-    assert!(own.line("x").is_empty(), "nothing was left behind");
+    assert!(own.queue("x").is_empty(), "nothing was left behind");
 
-    // No ZooKeeper at all.
+    // A server that is not ZooKeeper.
     let redis = fencelock_testserver::TestServer::start();
-    let fault = refused(stage, &format!("zookeeper://127.0.0.1:{}", redis.port()));
-    assert!(["backend", "unavailable"].contains(&&*fault.kind), "{fault:?}");
+    let error = connect_error(stage, &format!("zookeeper://127.0.0.1:{}", redis.port()));
+    assert!(["backend", "unavailable"].contains(&&*error.kind), "{error:?}");
 }
 
-fn nodes_of_a_user(stage: &Stage) {
+fn a_users_nodes_are_closed_to_others(stage: &Stage) {
     const PASSWORD: &str = "canary-zk-3b1f";
-    stage.keep_secret(PASSWORD);
+    stage.add_secret(PASSWORD);
     let as_user = |login: &str| stage.url.replace("://", &format!("://{login}@"));
     let party = stage.party_at(0, &as_user(&format!("app:{PASSWORD}")));
     party.acquire("x").lease().release().unwrap();
-    // What a user has made is its own.
+    // Nodes that a user has created are closed to other users.
     for url in [as_user("app:wrong"), stage.url.clone()] {
         let other = stage.connect(stage.driver(0), &Fields::default().with("url", &url));
-        let fault = match other {
-            Ok(other) => other.acquire("x").timeout(2_000).fault(),
-            Err(fault) => fault,
+        let error = match other {
+            Ok(other) => other.acquire("x").timeout(2_000).expect_error(),
+            Err(error) => error,
         };
-        assert_fault(&fault, ErrorKind::Denied);
+        assert_error(&error, ErrorKind::Denied);
     }
-    party.acquire("x").attempt().expect("nobody took it").release().unwrap();
+    party.acquire("x").attempt().expect("the lock should still be free").release().unwrap();
 }

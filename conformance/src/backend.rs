@@ -1,4 +1,4 @@
-//! What a scenario's locks are kept in, and what can be seen and done there from outside.
+//! The backends that scenarios run on, and ways to inspect and change their locks without a driver.
 #![expect(
     clippy::panic,
     reason = "a scenario that cannot see its locks has nothing better to do than to fail"
@@ -14,33 +14,35 @@ use std::time::Duration;
 use fencelock_testserver::TestServer;
 use rusqlite::{Connection, OptionalExtension, Params, params};
 
-use crate::groups::Group;
-use crate::kit::boot_nanos;
+use crate::redis_group::RedisGroup;
 use crate::stage::Stage;
+use crate::support::boot_nanos;
 
-/// What locks are kept in.
+/// The kind of storage that holds a scenario's locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backend {
     /// A private Redis.
     Redis,
-    /// The embedded store, in a file of its own.
+    /// The embedded store, with a file for each scenario.
     File,
-    /// One `ZooKeeper` for all scenarios, in a path of its own.
+    /// A shared `ZooKeeper`, with a path for each scenario.
     ZooKeeper,
-    /// A Redis with replicas and Sentinels for all scenarios, with a prefix of its own.
+    /// A shared Redis with replicas and Sentinels, with a key prefix for each scenario.
     Sentinel,
-    /// One Redis Cluster for all scenarios, with a prefix of its own.
+    /// A shared Redis Cluster, with a key prefix for each scenario.
     Cluster,
-    /// One `PostgreSQL` for all scenarios, in a database of its own.
+    /// A shared `PostgreSQL`, with a database for each scenario.
     Postgres,
+    /// The memory of one driver, which has the clients of all roles.
+    Memory,
 }
 
 impl Backend {
-    /// All, in the order in which they are played.
+    /// The backends that several processes can share, in the order in which they run.
     pub const ALL: [Self; 6] =
         [Self::Redis, Self::File, Self::ZooKeeper, Self::Sentinel, Self::Cluster, Self::Postgres];
 
-    /// As the trials and `FENCELOCK_CONFORMANCE_ON` name it.
+    /// The backend's name in test names and in `FENCELOCK_CONFORMANCE_ON`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Redis => "redis",
@@ -49,11 +51,12 @@ impl Backend {
             Self::Sentinel => "sentinel",
             Self::Cluster => "cluster",
             Self::Postgres => "postgres",
+            Self::Memory => "memory",
         }
     }
 }
 
-/// A stage's server. A scenario that asks for it where there is none is not marked so.
+/// A scenario's private Redis. Dereferencing it panics on any other backend.
 #[derive(Debug)]
 pub struct Server(pub(crate) Option<TestServer>);
 
@@ -67,62 +70,68 @@ impl Deref for Server {
     }
 }
 
-/// A store of the scenario's own, in a directory that is removed at the end.
+/// A scenario's embedded store, in a directory that is removed on drop.
 #[derive(Debug)]
-pub struct Store {
+pub struct FileStore {
     dir: PathBuf,
-    /// Kept open: to open it takes longer than to look.
-    eye: Mutex<Option<Connection>>,
+    /// Cached, because opening the file takes longer than a query.
+    cached: Mutex<Option<Connection>>,
 }
 
-impl Store {
+impl FileStore {
     pub(crate) fn new() -> Self {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let number = LAST.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("fl-stage-{}-{number}", std::process::id()));
         fs::create_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-        Self { dir, eye: Mutex::default() }
+        Self { dir, cached: Mutex::default() }
     }
 
-    /// The store's file; drivers make it.
+    /// The path of the store's file, which the first driver creates.
     pub fn file(&self) -> PathBuf {
         self.dir.join("locks.db")
     }
 
-    /// Its directory.
+    /// The directory that contains the file.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Looks at the file, as anybody may from outside who is not one of the locking processes.
-    fn see<T>(&self, sql: &str, look: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> T {
-        let mut eye = self.eye.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Runs `query` on a plain `SQLite` connection to the file. `sql` is for the panic message.
+    fn with_connection<T>(
+        &self,
+        sql: &str,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> T {
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         let open = || {
             let connection = Connection::open(self.file())?;
             connection.busy_timeout(Duration::from_secs(10))?;
             Ok::<_, rusqlite::Error>(connection)
         };
-        let opened = match eye.take() {
+        let opened = match cached.take() {
             Some(connection) => Ok(connection),
             None => open(),
         };
-        let seen = opened.and_then(|connection| look(eye.insert(connection)));
-        seen.unwrap_or_else(|error| panic!("{sql}: {error}"))
+        let result = opened.and_then(|connection| query(cached.insert(connection)));
+        result.unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
-    /// Looks at it no more.
+    /// Closes the cached connection. The next query opens a new one.
     pub fn close(&self) {
-        self.eye.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Changes something in it; how many rows.
-    pub fn change(&self, sql: &str, values: impl Params) -> usize {
-        self.see(sql, |connection| connection.execute(sql, values))
+    /// Executes a statement, and returns the number of rows changed.
+    pub fn execute(&self, sql: &str, values: impl Params) -> usize {
+        self.with_connection(sql, |connection| connection.execute(sql, values))
     }
 
-    /// A number in it.
+    /// Runs a query, and returns the integer in its first row, if it has a row.
     pub fn number(&self, sql: &str, values: impl Params) -> Option<i64> {
-        self.see(sql, |seen| seen.query_row(sql, values, |row| row.get(0)).optional())
+        self.with_connection(sql, |connection| {
+            connection.query_row(sql, values, |row| row.get(0)).optional()
+        })
     }
 
     fn holder(&self, lock: &str) -> Option<(String, i64)> {
@@ -130,32 +139,34 @@ impl Store {
                    WHERE name = ?1 AND token IS NOT NULL AND until > ?2";
         let now = i64::try_from(boot_nanos()).unwrap_or(i64::MAX);
         let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
-        self.see(sql, |seen| seen.query_row(sql, params![lock, now], read).optional())
+        self.with_connection(sql, |connection| {
+            connection.query_row(sql, params![lock, now], read).optional()
+        })
     }
 }
 
-impl Drop for Store {
+impl Drop for FileStore {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
-/// An owner token that nobody has.
-pub const NOBODY: &str = "fl1-AAAAAAAAAAAAAAAAAAAAAA";
+/// A well-formed owner token that belongs to no client.
+pub const UNUSED_TOKEN: &str = "fl1-AAAAAAAAAAAAAAAAAAAAAA";
 
-fn later(ms: i64) -> i64 {
+fn deadline_after(ms: i64) -> i64 {
     i64::try_from(boot_nanos()).unwrap_or(i64::MAX).saturating_add(ms * 1_000_000)
 }
 
-/// What is seen of the keys of a Redis.
+/// Access to the keys of a Redis.
 impl Stage {
-    /// The key of a lock.
+    /// Returns the lock's key, with the scenario's prefix if it has one.
     fn key(&self, lock: &str) -> String {
         self.group.as_ref().map_or_else(|| lock.to_owned(), |group| group.key(lock))
     }
 
-    /// Sends a command about a lock's key to the server that has it.
-    fn about<T: redis::FromRedisValue>(
+    /// Builds a command from the lock's key, and sends it to the server that owns that key.
+    fn query_key<T: redis::FromRedisValue>(
         &self,
         lock: &str,
         command: impl FnOnce(String) -> Vec<String>,
@@ -164,146 +175,153 @@ impl Stage {
         let words = command(key.clone());
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         match &self.group {
-            Some(group) => group.ask(&key, &words),
+            Some(group) => group.query(&key, &words),
             None => self.redis(&words),
         }
     }
 
-    /// The keys of all locks.
+    /// Lists all keys of this scenario.
     fn keys(&self) -> Vec<String> {
-        self.group.as_ref().map_or_else(|| self.redis(&["KEYS", "*"]), Group::keys)
+        self.group.as_ref().map_or_else(|| self.redis(&["KEYS", "*"]), RedisGroup::keys)
     }
 }
 
-/// The same on every backend.
+/// Operations that work on every backend.
 impl Stage {
     /// The owner token of the lock's holder.
-    pub fn value(&self, lock: &str) -> Option<String> {
-        if let Some(tables) = &self.tables {
-            return tables.holder(lock).map(|(token, _)| token);
+    pub fn holder_token(&self, lock: &str) -> Option<String> {
+        if let Some(holders) = self.count_in_memory(lock, "holders") {
+            // A client does not reveal the tokens of others.
+            return (holders > 0).then(|| "unknown".to_owned());
         }
-        if let Some(nodes) = &self.nodes {
-            return nodes.holder(lock);
+        if let Some(postgres) = &self.postgres {
+            return postgres.holder(lock).map(|(token, _)| token);
+        }
+        if let Some(zookeeper) = &self.zookeeper {
+            return zookeeper.holder(lock);
         }
         match &self.store {
             Some(store) => store.holder(lock).map(|(token, _)| token),
-            None => self.about(lock, |key| vec!["GET".to_owned(), key]),
+            None => self.query_key(lock, |key| vec!["GET".to_owned(), key]),
         }
     }
 
-    /// How long the lock stays held, in ms; below 0 if nobody holds it.
-    pub fn remaining(&self, lock: &str) -> i64 {
-        if let Some(tables) = &self.tables {
-            return tables.holder(lock).map_or(-2, |(_, ms)| ms);
+    /// Returns the lock's remaining TTL in ms, or a negative number if it is free.
+    pub fn remaining_ms(&self, lock: &str) -> i64 {
+        if let Some(postgres) = &self.postgres {
+            return postgres.holder(lock).map_or(-2, |(_, ms)| ms);
         }
-        if let Some(nodes) = &self.nodes {
-            // As long as its session.
-            return nodes.holder(lock).map_or(-2, |_| i64::MAX);
+        if let Some(zookeeper) = &self.zookeeper {
+            // A node has no TTL: it lives as long as its session.
+            return zookeeper.holder(lock).map_or(-2, |_| i64::MAX);
         }
         match &self.store {
             Some(store) => store.holder(lock).map_or(-2, |(_, ns)| ns / 1_000_000),
-            None => self.about(lock, |key| vec!["PTTL".to_owned(), key]),
+            None => self.query_key(lock, |key| vec!["PTTL".to_owned(), key]),
         }
     }
 
-    /// How many stand in the lock's queue. Only for names without braces.
-    pub fn queue(&self, lock: &str) -> u64 {
-        if let Some(tables) = &self.tables {
-            return tables.waiters(lock);
+    /// Returns the number of waiters. The lock's name must not contain braces.
+    pub fn queue_len(&self, lock: &str) -> u64 {
+        if let Some(waiters) = self.count_in_memory(lock, "waiters") {
+            return waiters;
         }
-        if let Some(nodes) = &self.nodes {
-            return nodes.waiters(lock) as u64;
+        if let Some(postgres) = &self.postgres {
+            return postgres.waiters(lock);
+        }
+        if let Some(zookeeper) = &self.zookeeper {
+            return zookeeper.waiters(lock) as u64;
         }
         let Some(store) = &self.store else {
-            return self.about(lock, |key| vec!["ZCARD".to_owned(), format!("{{{key}}}:fl:q")]);
+            return self.query_key(lock, |key| vec!["ZCARD".to_owned(), format!("{{{key}}}:fl:q")]);
         };
         let count = store.number("SELECT count(*) FROM waiter WHERE name = ?1", [lock]);
         count.and_then(|count| u64::try_from(count).ok()).unwrap_or(0)
     }
 
-    /// Asserts that nothing of a lock is left but its last fence.
-    pub fn nothing_left(&self, lock: &str) {
+    /// Asserts that the backend stores nothing for the lock except its last fencing token.
+    pub fn assert_nothing_left(&self, lock: &str) {
         let mut left = Vec::new();
-        if let Some(nodes) = &self.nodes {
-            left = nodes.line(lock);
-        } else if let Some(tables) = &self.tables {
-            left = tables.left(lock);
-        } else if self.store.is_some() {
-            left.resize(usize::try_from(self.queue(lock)).unwrap_or(0), "a waiter".to_owned());
+        if let Some(zookeeper) = &self.zookeeper {
+            left = zookeeper.queue(lock);
+        } else if let Some(postgres) = &self.postgres {
+            left = postgres.remaining_entries(lock);
+        } else if self.store.is_some() || self.backend == Backend::Memory {
+            left.resize(usize::try_from(self.queue_len(lock)).unwrap_or(0), "a waiter".to_owned());
         } else {
             left = self.keys();
             let own = self.key(lock);
             left.retain(|key| *key != own && key.contains(&own) && !key.ends_with(":fl:f"));
         }
-        left.extend(self.value(lock).map(|_| "a holder".to_owned()));
-        assert!(left.is_empty(), "left of {lock}: {left:?}");
+        left.extend(self.holder_token(lock).map(|_| "a holder".to_owned()));
+        assert!(left.is_empty(), "left behind by {lock}: {left:?}");
     }
 
-    /// Has somebody hold the lock who never releases it.
-    pub fn plant(&self, lock: &str, token: &str, ms: i64) {
-        if let Some(tables) = &self.tables {
-            return tables.plant(lock, token, ms);
+    /// Writes a holder with this owner token and a TTL of `ms`, which never releases the lock.
+    pub fn plant_holder(&self, lock: &str, token: &str, ms: i64) {
+        if let Some(postgres) = &self.postgres {
+            return postgres.plant_holder(lock, token, ms);
         }
-        if let Some(nodes) = &self.nodes {
-            return nodes.plant(lock, token);
+        if let Some(zookeeper) = &self.zookeeper {
+            return zookeeper.plant_holder(lock, token);
         }
         let Some(store) = &self.store else {
-            return self.about(lock, |key| {
+            return self.query_key(lock, |key| {
                 ["SET", &key, token, "PX", &ms.to_string()].map(str::to_owned).to_vec()
             });
         };
-        store.change(
+        store.execute(
             "INSERT INTO lock (name, fence, token, ttl, until, process, label)
              VALUES (?1, 1, CAST(?2 AS BLOB), ?3, ?4, 'unknown', '')
              ON CONFLICT DO UPDATE SET token = excluded.token, ttl = excluded.ttl,
                 until = excluded.until, process = excluded.process",
-            params![lock, token, ms, later(ms)],
+            params![lock, token, ms, deadline_after(ms)],
         );
     }
 
-    /// Makes the lock free, as nobody should.
+    /// Removes the holder directly, without notifying it or any waiter.
     pub fn delete(&self, lock: &str) {
-        if let Some(tables) = &self.tables {
-            tables.delete(lock);
+        if let Some(postgres) = &self.postgres {
+            postgres.delete(lock);
             return;
         }
-        if let Some(nodes) = &self.nodes {
-            nodes.delete(lock);
+        if let Some(zookeeper) = &self.zookeeper {
+            zookeeper.delete(lock);
             return;
         }
         match &self.store {
             Some(store) => {
-                store.change("UPDATE lock SET token = NULL WHERE name = ?1", [lock]);
+                store.execute("UPDATE lock SET token = NULL WHERE name = ?1", [lock]);
             }
-            None => self.about(lock, |key| vec!["DEL".to_owned(), key]),
+            None => self.query_key(lock, |key| vec!["DEL".to_owned(), key]),
         }
     }
 
-    /// Has the lease end so soon.
+    /// Sets the holder's remaining TTL to `ms`. Does nothing on `ZooKeeper`.
     pub fn expire_in(&self, lock: &str, ms: i64) {
-        if let Some(tables) = &self.tables {
-            return tables.expire_in(lock, ms);
+        if let Some(postgres) = &self.postgres {
+            return postgres.expire_in(lock, ms);
         }
-        if self.nodes.is_some() {
-            // A node has no time of its own.
+        if self.zookeeper.is_some() {
+            // A node has no TTL.
             return;
         }
         match &self.store {
             Some(store) => {
                 let sql = "UPDATE lock SET until = ?2 WHERE name = ?1";
-                store.change(sql, params![lock, later(ms)]);
+                store.execute(sql, params![lock, deadline_after(ms)]);
             }
-            None => self.about(lock, |key| vec!["PEXPIRE".to_owned(), key, ms.to_string()]),
+            None => self.query_key(lock, |key| vec!["PEXPIRE".to_owned(), key, ms.to_string()]),
         }
     }
 
-    /// Puts so many in the queue who are long dead, under tokens that begin with `w`.
-    pub fn fill_queue(&self, lock: &str, count: u32) {
-        if let Some(tables) = &self.tables {
-            return tables.fill_queue(lock, count);
+    /// Adds `count` dead waiters to the queue.
+    pub fn add_dead_waiters(&self, lock: &str, count: u32) {
+        if let Some(postgres) = &self.postgres {
+            return postgres.add_dead_waiters(lock, count);
         }
         let Some(store) = &self.store else {
-            return self.about(lock, |key| {
+            return self.query_key(lock, |key| {
                 let mut fill = vec!["ZADD".to_owned(), format!("{{{key}}}:fl:q")];
                 for ticket in 1..=count {
                     fill.extend([ticket.to_string(), format!("w{ticket}")]);
@@ -311,7 +329,7 @@ impl Stage {
                 fill
             });
         };
-        store.change(
+        store.execute(
             "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?2)
              INSERT INTO waiter (name, ticket, token, ttl, client, process, label)
              SELECT ?1, i, CAST(printf('fl1-w%021d', i) AS BLOB), 1, 'c', 'p', '' FROM n",
@@ -319,14 +337,15 @@ impl Stage {
         );
     }
 
-    /// How many of those stand in the queue, and how many others.
-    pub fn filled_queue(&self, lock: &str) -> (u64, u64) {
-        if let Some(tables) = &self.tables {
-            let filled = tables.filled_queue(lock);
-            return (filled, tables.waiters(lock) - filled);
+    /// Counts the dead waiters left from [`add_dead_waiters`](Self::add_dead_waiters), and the
+    /// other waiters.
+    pub fn count_dead_waiters(&self, lock: &str) -> (u64, u64) {
+        if let Some(postgres) = &self.postgres {
+            let filled = postgres.count_dead_waiters(lock);
+            return (filled, postgres.waiters(lock) - filled);
         }
         let Some(store) = &self.store else {
-            let tokens: Vec<String> = self.about(lock, |key| {
+            let tokens: Vec<String> = self.query_key(lock, |key| {
                 ["ZRANGE", &format!("{{{key}}}:fl:q"), "0", "-1"].map(str::to_owned).to_vec()
             });
             let filled = tokens.iter().filter(|token| token.starts_with('w')).count() as u64;
@@ -334,17 +353,17 @@ impl Stage {
         };
         let sql = "SELECT count(*) FROM waiter WHERE name = ?1 AND client = 'c'";
         let filled = store.number(sql, [lock]).unwrap_or(0).unsigned_abs();
-        (filled, self.queue(lock) - filled)
+        (filled, self.queue_len(lock) - filled)
     }
 
-    /// Asserts that nobody ever took a lock here.
-    pub fn is_untouched(&self) {
-        if let Some(tables) = &self.tables {
-            assert_eq!(tables.locks(), 0, "somebody took a lock, or waits");
+    /// Asserts that no lock was ever acquired or waited for.
+    pub fn assert_untouched(&self) {
+        if let Some(postgres) = &self.postgres {
+            assert_eq!(postgres.locks(), 0, "a lock was acquired or waited for");
             return;
         }
-        if let Some(nodes) = &self.nodes {
-            assert!(nodes.locks().is_empty(), "somebody took a lock, or waits");
+        if let Some(zookeeper) = &self.zookeeper {
+            assert!(zookeeper.locks().is_empty(), "a lock was acquired or waited for");
             return;
         }
         let rows = match &self.store {
@@ -353,6 +372,6 @@ impl Stage {
                 .unwrap_or(0),
             None => self.keys().len().try_into().unwrap_or(i64::MAX),
         };
-        assert_eq!(rows, 0, "somebody took a lock, or waits");
+        assert_eq!(rows, 0, "a lock was acquired or waited for");
     }
 }

@@ -1,4 +1,4 @@
-//! A running driver, as the runner sees it.
+//! The runner's handle to a driver process.
 #![expect(
     clippy::panic,
     reason = "a scenario without its driver has nothing better to do than to fail"
@@ -18,49 +18,48 @@ use fencelock_testserver::report::TIMING;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, prlimit, waitpid};
 
 use crate::backend::Backend;
-use crate::line::{Answer, Fault, Fields, Request, Said};
+use crate::line::{DriverError, Fields, Message, Request, Response};
 
-/// How long anything may take that is not about time. Generous: machines are loaded.
+/// The timeout of any wait whose duration is not under test. It is generous, for loaded machines.
 pub const LIMIT: Duration = Duration::from_secs(20);
 
-/// How much of what a quiet driver said is kept: a run that lasts says more than memory holds.
-const QUIET_TRANSCRIPT: usize = 16 * 1024;
+/// How many bytes of a quiet driver's transcript are kept, so that long runs don't exhaust memory.
+const QUIET_TRANSCRIPT_BYTES: usize = 16 * 1024;
 
-/// The requests after which a driver's process is not as before, even when its client is closed.
-const LASTING: [&str; 5] = ["drop", "exit", "fork", "measure", "read_files"];
+/// Operations whose effects on the process outlive its client, so that it can't be reused.
+const TAINTING_OPS: [&str; 5] = ["drop", "exit", "fork", "measure", "read_files"];
 
-/// A driver that needs longer to close its client plays no other scenario.
-const CLOSING: Duration = Duration::from_millis(500);
+/// A driver that takes longer than this to close its client is not reused.
+const CLOSE_LIMIT: Duration = Duration::from_millis(500);
 
-/// A driver's language: how it is started, and what it can do.
+/// Describes a driver: how to start it, and what it supports.
 #[derive(Debug)]
 pub struct Language {
-    /// The name that its `hello` gives.
+    /// The name in the driver's response to `hello`.
     pub name: &'static str,
-    /// The program.
+    /// Builds the command that starts the driver.
     pub program: fn() -> Command,
-    /// What it can do beyond what every driver can, as its `hello` says, sorted.
-    pub can: &'static [&'static str],
-    /// What to do when it does not start.
-    pub setup: &'static str,
-    /// Those with whom it takes turns unless there is time for all.
-    pub turns: Option<Turns>,
+    /// The driver's optional capabilities, sorted, as in its response to `hello`.
+    pub capabilities: &'static [&'static str],
+    /// The hint shown when the driver fails to start.
+    pub setup_hint: &'static str,
+    /// The group of languages that this one takes turns with, except in exhaustive runs.
+    pub rotation_group: Option<RotationGroup>,
 }
 
-/// Languages that differ in little but their own binding.
+/// A group of languages that share all code except their bindings, and so take turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turns {
-    /// They reach the engine by the C library.
+pub enum RotationGroup {
+    /// Languages that call the engine through the C library.
     Library,
-    /// They run the client without I/O, as a WebAssembly module.
+    /// Languages that run the engine as a WebAssembly module.
     Module,
 }
 
 impl Language {
-    /// Whether it has locks there.
-    pub fn serves(&self, backend: Backend) -> bool {
-        let is_redis = matches!(backend, Backend::Redis | Backend::Sentinel | Backend::Cluster);
-        self.turns != Some(Turns::Module) || is_redis
+    /// Whether this language supports the backend.
+    pub fn supports(&self, backend: Backend) -> bool {
+        self.rotation_group != Some(RotationGroup::Module) || backend != Backend::File
     }
 }
 
@@ -69,46 +68,50 @@ impl Language {
 pub struct Driver {
     name: String,
     language: &'static str,
-    /// Whether a scenario has done something to the process itself.
-    is_spent: AtomicBool,
-    /// Set when the process is killed or asked to exit, so that its end is no crash.
-    is_meant_to_end: AtomicBool,
+    /// Set once a scenario has affected the process itself, which rules out its reuse.
+    is_tainted: AtomicBool,
+    /// Set when the process is killed or told to exit, so that its exit does not count as a crash.
+    expects_exit: AtomicBool,
     child: Mutex<Child>,
     stdin: Mutex<Option<ChildStdin>>,
     inbox: Arc<Inbox>,
     last_id: AtomicU64,
 }
 
-/// What a driver has said.
+/// A driver's output, which reader threads fill and scenarios wait on.
 #[derive(Debug, Default)]
 struct Inbox {
     quiet: bool,
-    state: Mutex<State>,
+    state: Mutex<InboxState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    answers: HashMap<u64, Answer>,
-    /// How many requests were answered in all.
-    answered: u64,
+struct InboxState {
+    responses: HashMap<u64, Response>,
+    /// The total number of responses received.
+    response_count: u64,
     events: Vec<(String, Fields)>,
     transcript: String,
     ended: bool,
 }
 
 impl Inbox {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, InboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until something is found in what was said; `None` when time is over, or when the
-    /// driver ended without having said it.
-    fn find<T>(&self, limit: Duration, mut look: impl FnMut(&mut State) -> Option<T>) -> Option<T> {
+    /// Waits until `search` finds something in the output. Returns `None` after `limit`, or if the
+    /// output ends first.
+    fn find<T>(
+        &self,
+        limit: Duration,
+        mut search: impl FnMut(&mut InboxState) -> Option<T>,
+    ) -> Option<T> {
         let give_up = Instant::now() + limit;
         let mut state = self.state();
         loop {
-            if let Some(found) = look(&mut state) {
+            if let Some(found) = search(&mut state) {
                 return Some(found);
             }
             let left = give_up.saturating_duration_since(Instant::now());
@@ -120,24 +123,24 @@ impl Inbox {
         }
     }
 
-    fn take_out(&self, line: &str) {
+    fn handle_line(&self, line: &str) {
         let mut state = self.state();
-        match Said::read(line) {
-            Ok(Said::Answer(id, answer)) => {
-                state.answers.insert(id, answer);
-                state.answered += 1;
+        match Message::parse(line) {
+            Ok(Message::Response(id, response)) => {
+                state.responses.insert(id, response);
+                state.response_count += 1;
             }
-            Ok(Said::Event(event, fields)) => state.events.push((event, fields)),
-            // Shown in the transcript, and noticed by whoever waits for what it should have been.
+            Ok(Message::Event(event, fields)) => state.events.push((event, fields)),
+            // A malformed line stays in the transcript, and the wait for its response times out.
             Err(_) => {}
         }
         drop(state);
         self.changed.notify_all();
     }
 
-    fn write(&self, mark: &str, line: &str) {
+    fn record(&self, mark: &str, line: &str) {
         let mut state = self.state();
-        while self.quiet && state.transcript.len() > QUIET_TRANSCRIPT {
+        while self.quiet && state.transcript.len() > QUIET_TRANSCRIPT_BYTES {
             let line = state.transcript.find('\n').map_or(usize::MAX, |end| end + 1);
             let line = line.min(state.transcript.len());
             state.transcript.drain(..line);
@@ -153,17 +156,18 @@ impl Inbox {
 }
 
 impl Driver {
-    /// Starts a driver, and checks that it is what it should be.
+    /// Starts a driver, and checks the name and capabilities that it reports.
     pub fn start(language: &Language, name: &str) -> Self {
         Self::start_as(language, (language.program)(), name, false)
     }
 
-    /// As [`start`](Self::start), without its log: for runs that last, and meet busier times.
+    /// Like [`start`](Self::start), but with logging off and a longer timeout, for long runs under
+    /// load.
     pub fn start_quiet(language: &Language, name: &str) -> Self {
         Self::start_as(language, (language.program)(), name, true)
     }
 
-    /// As [`start`](Self::start), under a tool that runs the command behind its own arguments.
+    /// Like [`start`](Self::start), but wrapped in a tool, such as strace, that takes a command.
     pub fn start_under(mut tool: Command, language: &Language, name: &str) -> Self {
         let program = (language.program)();
         tool.arg(program.get_program()).args(program.get_args());
@@ -173,21 +177,26 @@ impl Driver {
     fn start_as(language: &Language, command: Command, name: &str, quiet: bool) -> Self {
         let driver = match Self::spawn(language, command, name, quiet) {
             Ok(driver) => driver,
-            Err(error) => panic!("driver {name} can't be started: {error}; {}", language.setup),
+            Err(error) => {
+                panic!("driver {name} can't be started: {error}; {}", language.setup_hint)
+            }
         };
         let id = driver.send("hello", &Fields::default());
-        let limit = if quiet || crate::wine::is_on() { LIMIT * 6 } else { LIMIT };
-        let Some(hello) = driver.answer_within(id, limit) else {
-            let said = driver.transcript();
-            let why = driver.silence();
-            panic!("{why} driver {name} did not start; {}; it said:\n{said}", language.setup)
+        let limit = if quiet || crate::wine::is_enabled() { LIMIT * 6 } else { LIMIT };
+        let Some(hello) = driver.response_within(id, limit) else {
+            let output = driver.transcript();
+            let why = driver.failure_prefix();
+            panic!(
+                "{why} driver {name} did not start; {}; its output:\n{output}",
+                language.setup_hint
+            )
         };
-        let said = hello.map(|fields| {
-            let said = |key| fields.get(key).unwrap_or_default().to_owned();
-            (said("name"), said("can"))
+        let reported = hello.map(|fields| {
+            let field = |key| fields.get(key).unwrap_or_default().to_owned();
+            (field("name"), field("can"))
         });
-        let expected = (language.name.to_owned(), language.can.join(","));
-        assert_eq!(said, Ok(expected), "hello of driver {name}");
+        let expected = (language.name.to_owned(), language.capabilities.join(","));
+        assert_eq!(reported, Ok(expected), "hello of driver {name}");
         driver
     }
 
@@ -208,30 +217,30 @@ impl Driver {
             // Node would spend a third of its start on these certificates, which no scenario uses.
             .env_remove("NODE_EXTRA_CA_CERTS");
         ignore_file_limit(&mut command);
-        // A driver that is stopped would not see that its input was closed.
+        // Tied to our lifetime, as a stopped driver would not notice that its input was closed.
         let mut child = fencelock_testserver::start_child(command).map_err(io::Error::other)?;
         let inbox = Arc::new(Inbox { quiet, ..Inbox::default() });
         if let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) {
-            let said = inbox.clone();
+            let stdout_inbox = inbox.clone();
             thread::spawn(move || {
                 for line in BufReader::new(out).lines().map_while(Result::ok) {
-                    said.write(">", &line);
-                    said.take_out(&line);
+                    stdout_inbox.record(">", &line);
+                    stdout_inbox.handle_line(&line);
                 }
-                said.end();
+                stdout_inbox.end();
             });
-            let logged = inbox.clone();
+            let stderr_inbox = inbox.clone();
             thread::spawn(move || {
                 for line in BufReader::new(err).lines().map_while(Result::ok) {
-                    logged.write("|", &line);
+                    stderr_inbox.record("|", &line);
                 }
             });
         }
         Ok(Self {
             name: name.to_owned(),
             language: language.name,
-            is_spent: AtomicBool::new(false),
-            is_meant_to_end: AtomicBool::new(false),
+            is_tainted: AtomicBool::new(false),
+            expects_exit: AtomicBool::new(false),
             stdin: Mutex::new(child.stdin.take()),
             child: Mutex::new(child),
             inbox,
@@ -239,43 +248,46 @@ impl Driver {
         })
     }
 
-    /// The name that the scenario gave it.
+    /// The driver's name in this scenario, such as `node#0`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The name of its language.
     pub(crate) const fn language(&self) -> &'static str {
         self.language
     }
 
-    /// Closes its client. Returns whether the process is then fit for another scenario.
-    pub(crate) fn closes_cleanly(&self) -> bool {
-        if self.is_spent.load(Ordering::Relaxed) {
+    /// Closes the driver's client, and returns whether the process can be reused.
+    pub(crate) fn close_for_reuse(&self) -> bool {
+        if self.is_tainted.load(Ordering::Relaxed) {
             return false;
         }
         let last = self.send("close", &Fields::default().with("client", "c"));
-        let when_all_are_answered = |state: &mut State| {
-            state.answers.get(&last).filter(|_| state.answered == last).map(Result::is_ok)
+        let when_idle = |state: &mut InboxState| {
+            state.responses.get(&last).filter(|_| state.response_count == last).map(Result::is_ok)
         };
-        self.inbox.find(CLOSING, when_all_are_answered) == Some(true)
+        self.inbox.find(CLOSE_LIMIT, when_idle) == Some(true)
     }
 
-    /// The same process for another scenario, without what it has said.
-    pub(crate) fn renamed(mut self, name: &str) -> Self {
+    /// Prepares the process for another scenario: renames it, and clears its output.
+    pub(crate) fn reuse_as(mut self, name: &str) -> Self {
         name.clone_into(&mut self.name);
         let mut state = self.inbox.state();
-        *state = State { answered: state.answered, ended: state.ended, ..State::default() };
+        *state = InboxState {
+            response_count: state.response_count,
+            ended: state.ended,
+            ..InboxState::default()
+        };
         drop(state);
         self
     }
 
-    /// Sends a request; gives its number. A driver that is gone shows when its answer is
-    /// waited for.
+    /// Sends a request, and returns its id. If the driver has exited, the wait for the response
+    /// fails.
     pub fn send(&self, op: &str, fields: &Fields) -> u64 {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        self.is_spent.fetch_or(LASTING.contains(&op), Ordering::Relaxed);
-        self.is_meant_to_end.fetch_or(op == "exit", Ordering::Relaxed);
+        self.is_tainted.fetch_or(TAINTING_OPS.contains(&op), Ordering::Relaxed);
+        self.expects_exit.fetch_or(op == "exit", Ordering::Relaxed);
         let request = Request { id, op: op.to_owned(), fields: fields.clone() };
         let mut stdin = self.stdin.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stdin) = stdin.as_mut() {
@@ -284,76 +296,84 @@ impl Driver {
         id
     }
 
-    /// Waits for the answer to a request.
+    /// Waits for the response to a request.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn answer(&self, id: u64) -> Answer {
-        let answer = self.answer_within(id, LIMIT);
-        answer.unwrap_or_else(|| {
-            panic!("{} driver {} gave no answer to request {id}", self.silence(), self.name)
+    /// Returns the error that the driver reported.
+    pub fn response(&self, id: u64) -> Response {
+        let response = self.response_within(id, LIMIT);
+        response.unwrap_or_else(|| {
+            panic!(
+                "{} driver {} sent no response to request {id}",
+                self.failure_prefix(),
+                self.name
+            )
         })
     }
 
-    /// The start of the message for a wait that failed: the timing marker, if the process still runs.
-    pub(crate) fn silence(&self) -> &'static str {
-        if self.is_gone() { "the process has ended:" } else { TIMING }
+    /// Returns the prefix of a failed wait's message: the timing marker, if the process still runs.
+    pub(crate) fn failure_prefix(&self) -> &'static str {
+        if self.has_exited() { "the process has ended:" } else { TIMING }
     }
 
-    /// Whether the process has ended although nobody killed it or asked it to exit.
+    /// Whether the process has exited without being killed or told to exit.
     pub(crate) fn has_crashed(&self) -> bool {
-        self.is_gone() && !self.is_meant_to_end.load(Ordering::Relaxed)
+        self.has_exited() && !self.expects_exit.load(Ordering::Relaxed)
     }
 
-    /// The answer to a request, if it comes within this time and before the driver ends.
-    pub fn answer_within(&self, id: u64, limit: Duration) -> Option<Answer> {
-        self.inbox.find(limit, |state| state.answers.remove(&id))
+    /// Waits for a response. Returns `None` after `limit`, or if the driver exits first.
+    pub fn response_within(&self, id: u64, limit: Duration) -> Option<Response> {
+        self.inbox.find(limit, |state| state.responses.remove(&id))
     }
 
-    /// Takes out what happened by itself since the last time.
+    /// Removes and returns the events received so far.
     pub fn take_events(&self) -> Vec<(String, Fields)> {
         std::mem::take(&mut self.inbox.state().events)
     }
 
-    /// Whether its output has ended.
-    pub fn is_gone(&self) -> bool {
+    /// Whether the driver's standard output has closed.
+    pub fn has_exited(&self) -> bool {
         self.inbox.state().ended
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.child().id()
     }
 
-    /// Whether the answer to a request is there, or will never be.
-    pub fn has_answered(&self, id: u64) -> bool {
+    /// Whether the response to a request has arrived, or the driver has exited.
+    pub fn has_response(&self, id: u64) -> bool {
         let state = self.inbox.state();
-        state.ended || state.answers.contains_key(&id)
+        state.ended || state.responses.contains_key(&id)
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request, and waits for its response.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn call(&self, op: &str, fields: &Fields) -> Answer {
+    /// Returns the error that the driver reported.
+    pub fn call(&self, op: &str, fields: &Fields) -> Response {
         let id = self.send(op, fields);
-        self.answer(id)
+        self.response(id)
     }
 
-    /// As [`call`](Self::call), for a request that cannot fail.
-    pub fn must(&self, op: &str, fields: &Fields) -> Fields {
+    /// Like [`call`](Self::call), but panics if the request fails.
+    pub fn call_ok(&self, op: &str, fields: &Fields) -> Fields {
         match self.call(op, fields) {
             Ok(fields) => fields,
-            Err(Fault { kind, fields }) => panic!("driver {}: {op}: {kind}{fields}", self.name),
+            Err(DriverError { kind, fields }) => {
+                panic!("driver {}: {op}: {kind}{fields}", self.name)
+            }
         }
     }
 
     /// Waits for an event of this kind on this lease.
-    pub fn event(&self, event: &str, lease: &str, limit: Duration) -> Option<Fields> {
-        let is = |(e, fields): &&(String, Fields)| e == event && fields.get("lease") == Some(lease);
-        let found = |state: &mut State| state.events.iter().find(is).map(|(_, f)| f.clone());
+    pub fn await_event(&self, event: &str, lease: &str, limit: Duration) -> Option<Fields> {
+        let is_match =
+            |(e, fields): &&(String, Fields)| e == event && fields.get("lease") == Some(lease);
+        let found =
+            |state: &mut InboxState| state.events.iter().find(is_match).map(|(_, f)| f.clone());
         self.inbox.find(limit, found)
     }
 
@@ -362,30 +382,30 @@ impl Driver {
         self.inbox.state().transcript.clone()
     }
 
-    /// Kills it (SIGKILL) and returns when it is gone.
+    /// Kills the process with SIGKILL, and waits for it to exit.
     pub fn kill(&self) {
-        self.is_meant_to_end.store(true, Ordering::Relaxed);
+        self.expects_exit.store(true, Ordering::Relaxed);
         let mut child = self.child();
         // Both fail only if the process is gone, which is what we want.
         let _ = child.kill();
         let _ = child.wait();
     }
 
-    /// Lets its files grow to so many bytes, as on a disk without room for more.
-    pub fn limit_files(&self, bytes: u64) {
+    /// Limits the size of the process's files, to simulate a full disk. `u64::MAX` lifts the limit.
+    pub fn limit_file_size(&self, bytes: u64) {
         let current = (bytes < u64::MAX).then_some(bytes);
         let limit = Rlimit { current, maximum: None };
         let set = prlimit(Some(Pid::from_child(&self.child())), Resource::Fsize, limit);
         assert!(set.is_ok(), "prlimit: {set:?}");
     }
 
-    /// Stops its clockwork (SIGSTOP), and returns when it stands still: until the signal has
-    /// reached every thread, the others run on.
+    /// Suspends the process with SIGSTOP, and waits until it has stopped. Its threads keep running
+    /// until the signal reaches them.
     pub fn stop(&self) {
         assert!(self.try_stop(), "driver {} did not stop", self.name);
     }
 
-    /// As [`stop`](Self::stop), of a driver that may be gone; whether it stands still.
+    /// Like [`stop`](Self::stop), but returns `false` if the process has exited.
     pub fn try_stop(&self) -> bool {
         if !self.try_signal(Signal::STOP) {
             return false;
@@ -397,18 +417,18 @@ impl Driver {
         )
     }
 
-    /// Lets it go on (SIGCONT).
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) {
         assert!(self.try_resume(), "driver {} can't be resumed", self.name);
     }
 
-    /// As [`resume`](Self::resume), of a driver that may be gone; whether it is there.
+    /// Like [`resume`](Self::resume), but returns `false` if the process has exited.
     pub fn try_resume(&self) -> bool {
         self.try_signal(Signal::CONT)
     }
 
-    /// Waits until the process has ended by itself.
-    pub fn ended(&self, limit: Duration) -> Option<ExitStatus> {
+    /// Waits for the process to exit. Returns `None` after `limit`.
+    pub fn await_exit(&self, limit: Duration) -> Option<ExitStatus> {
         let give_up = Instant::now() + limit;
         while Instant::now() < give_up {
             if let Ok(Some(status)) = self.child().try_wait() {
@@ -419,16 +439,16 @@ impl Driver {
         None
     }
 
-    /// The process, to measure it or to do something to it.
+    /// Gives direct access to the process, and so rules out its reuse.
     fn child(&self) -> MutexGuard<'_, Child> {
-        self.is_spent.store(true, Ordering::Relaxed);
+        self.is_tainted.store(true, Ordering::Relaxed);
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Signals it, unless it is gone.
+    /// Sends a signal. Returns `false` if the process has exited.
     fn try_signal(&self, signal: Signal) -> bool {
         let mut child = self.child();
-        // A process that has been waited for no longer owns its id: never signal that.
+        // The id of a reaped process may belong to another process by now.
         let runs = matches!(child.try_wait(), Ok(None));
         runs && kill_process(Pid::from_child(&child), signal).is_ok()
     }
@@ -440,7 +460,8 @@ impl Drop for Driver {
     }
 }
 
-/// Has a file that may not grow any more give an error, and not end the process.
+/// Ignores SIGXFSZ in the child, so that a write past the file size limit fails and doesn't kill
+/// it.
 #[expect(unsafe_code, reason = "only the child itself can ignore a signal")]
 fn ignore_file_limit(command: &mut Command) {
     // SAFETY: the closure runs between fork and exec; it makes one system call and allocates

@@ -1,61 +1,62 @@
-//! When each party claimed to hold each lock. Whatever a scenario is about, no two claims on one
-//! lock may overlap unless both share it, and fences grow in the order of the claims.
+//! Records when each client claimed to hold each lock. In every scenario, two claims on one lock
+//! may overlap only if both are shared, and fencing tokens must grow in the order of the claims.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// One lease's claim: from when until when its holder was told that it is held.
+/// The interval during which a client believed that it held a lease. Times are in ns on the boot
+/// clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Who claims.
+    /// The name of the driver that held the lease.
     pub party: String,
-    /// The fence; a foreign holder has none.
+    /// The fencing token. Other libraries' clients have none.
     pub fence: Option<u64>,
-    /// ns on the boot clock, as all times here: when `acquire` had returned.
+    /// When `acquire` returned.
     pub from: u64,
-    /// The end as it is known: of the lease, or when its release was begun or its loss told.
+    /// When the lease expired, its release began or its loss was reported, whichever came first.
     pub until: u64,
-    /// Who else may hold it.
-    pub sharing: Sharing,
+    /// Which other claims may overlap with this one.
+    pub sharing: HoldMode,
 }
 
-/// Who else may hold a lock.
+/// The mode in which a lock is held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sharing {
-    /// Nobody.
+pub enum HoldMode {
+    /// Exclusive.
     #[default]
-    No,
-    /// Whoever reads, too.
-    Reads,
-    /// Who has another slot.
+    Exclusive,
+    /// Shared with other readers.
+    Shared,
+    /// One slot of a semaphore, which excludes only holders of the same slot.
     Slot(u64),
 }
 
-impl Sharing {
-    /// Whether both may hold it.
-    pub fn goes_with(self, other: Self) -> bool {
+impl HoldMode {
+    /// Whether claims in these two modes may overlap.
+    pub fn is_compatible_with(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Reads, Self::Reads) => true,
+            (Self::Shared, Self::Shared) => true,
             (Self::Slot(one), Self::Slot(other)) => one != other,
             _ => false,
         }
     }
 
-    /// Reads what [`Display`](std::fmt::Display) has written.
+    /// Parses the output of [`Display`](std::fmt::Display).
     pub fn named(text: &str) -> Option<Self> {
         match text {
-            "no" => Some(Self::No),
-            "reads" => Some(Self::Reads),
+            "no" => Some(Self::Exclusive),
+            "reads" => Some(Self::Shared),
             slot => slot.strip_prefix("slot-")?.parse().ok().map(Self::Slot),
         }
     }
 }
 
-impl std::fmt::Display for Sharing {
+impl std::fmt::Display for HoldMode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::No => f.write_str("no"),
-            Self::Reads => f.write_str("reads"),
+            Self::Exclusive => f.write_str("no"),
+            Self::Shared => f.write_str("reads"),
             Self::Slot(slot) => write!(f, "slot-{slot}"),
         }
     }
@@ -69,15 +70,15 @@ pub struct History(Arc<Mutex<Records>>);
 struct Records {
     claims: BTreeMap<String, Vec<Claim>>,
     /// How many of a lock's first claims may overlap with others.
-    forgiven: BTreeMap<String, usize>,
+    overlap_allowed: BTreeMap<String, usize>,
     ignored: Vec<String>,
     /// When each party was killed or closed, for claims that are recorded later.
     ends: Vec<(String, u64)>,
 }
 
-/// A claim in its history.
+/// A handle to a recorded claim, through which its end is updated.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct ClaimHandle {
     history: History,
     lock: String,
     index: usize,
@@ -88,8 +89,8 @@ impl History {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a claim.
-    pub fn note(&self, lock: &str, mut claim: Claim) -> Entry {
+    /// Records a claim.
+    pub fn record(&self, lock: &str, mut claim: Claim) -> ClaimHandle {
         let mut records = self.records();
         for (party, at) in &records.ends {
             if *party == claim.party && *at >= claim.from {
@@ -98,10 +99,10 @@ impl History {
         }
         let of_lock = records.claims.entry(lock.to_owned()).or_default();
         of_lock.push(claim);
-        Entry { history: self.clone(), lock: lock.to_owned(), index: of_lock.len() - 1 }
+        ClaimHandle { history: self.clone(), lock: lock.to_owned(), index: of_lock.len() - 1 }
     }
 
-    /// A party claims nothing from then on.
+    /// Ends all of a party's claims at `at`, including those that are recorded later.
     pub fn end_all(&self, party: &str, at: u64) {
         let mut records = self.records();
         records.ends.push((party.to_owned(), at));
@@ -113,52 +114,58 @@ impl History {
     }
 
     /// Lets the claims made so far on a lock overlap with others; fences must still grow. Call this
-    /// before breaking the promise's assumptions, as the history is also checked after a panic.
-    pub fn forgive(&self, lock: &str) {
+    /// before injecting a fault that voids mutual exclusion, as the history is also checked after a
+    /// panic.
+    pub fn allow_overlap(&self, lock: &str) {
         let mut records = self.records();
         let count = records.claims.get(lock).map_or(0, Vec::len);
-        records.forgiven.insert(lock.to_owned(), count);
+        records.overlap_allowed.insert(lock.to_owned(), count);
     }
 
-    /// Leaves a name out of the check, because the parties mean different locks by it.
+    /// Excludes a name from the check, for scenarios in which the parties mean different locks by
+    /// it.
     pub fn ignore(&self, lock: &str) {
         self.records().ignored.push(lock.to_owned());
     }
 
-    /// Looks for two claims that overlap, and for fences that do not grow.
+    /// Checks that no claims overlap, and that fencing tokens grow.
     ///
     /// # Errors
     ///
-    /// A text that shows them.
+    /// Describes the first violation.
     pub fn check(&self) -> Result<(), String> {
         let records = self.records();
         for (lock, all) in records.claims.iter().filter(|(lock, _)| !records.ignored.contains(lock))
         {
-            let mut claims = all[records.forgiven.get(lock).copied().unwrap_or(0)..].to_vec();
+            let mut claims =
+                all[records.overlap_allowed.get(lock).copied().unwrap_or(0)..].to_vec();
             claims.sort_by_key(|claim| claim.from);
             let mut held: Vec<&Claim> = Vec::new();
             for claim in &claims {
                 held.retain(|other| other.until > claim.from);
                 if let Some(other) =
-                    held.iter().find(|other| !other.sharing.goes_with(claim.sharing))
+                    held.iter().find(|other| !other.sharing.is_compatible_with(claim.sharing))
                 {
-                    return Err(format!("two held {lock:?} at once: {other:?} and {claim:?}"));
+                    return Err(format!(
+                        "two holders of {lock:?} at once: {other:?} and {claim:?}"
+                    ));
                 }
                 held.push(claim);
             }
-            // Who shares a lock may hear of it later than another who was let in after it.
-            let (mut last_fence, mut last_alone) = (0, 0);
+            // Shared holders may learn of their grants out of order, so their tokens only have to
+            // exceed that of the last exclusive holder.
+            let (mut last_fence, mut last_exclusive) = (0, 0);
             let mut claims = all.clone();
             claims.sort_by_key(|claim| claim.from);
             for claim in &claims {
                 let Some(fence) = claim.fence else { continue };
-                let is_alone = claim.sharing == Sharing::No;
-                if fence <= if is_alone { last_fence } else { last_alone } {
+                let is_exclusive = claim.sharing == HoldMode::Exclusive;
+                if fence <= if is_exclusive { last_fence } else { last_exclusive } {
                     return Err(format!("the fence of {lock:?} fell: {claims:?}"));
                 }
                 last_fence = last_fence.max(fence);
-                if is_alone {
-                    last_alone = fence;
+                if is_exclusive {
+                    last_exclusive = fence;
                 }
             }
         }
@@ -166,7 +173,7 @@ impl History {
     }
 }
 
-impl Entry {
+impl ClaimHandle {
     fn change(&self, change: impl FnOnce(&mut Claim)) {
         let mut records = self.history.records();
         let claim =
@@ -176,19 +183,19 @@ impl Entry {
         }
     }
 
-    /// The end of the claim, as it is known.
+    /// Returns the claim's current end.
     pub fn until(&self) -> u64 {
         let records = self.history.records();
         let claim = records.claims.get(&self.lock).and_then(|of_lock| of_lock.get(self.index));
         claim.map_or(0, |claim| claim.until)
     }
 
-    /// The holder was told that the lease lasts until then.
-    pub fn prolong(&self, until: u64) {
+    /// Extends the claim to `until`, unless it already ends later.
+    pub fn extend_to(&self, until: u64) {
         self.change(|claim| claim.until = claim.until.max(until));
     }
 
-    /// The holder claims nothing from then on.
+    /// Ends the claim at `at`, unless it already ends earlier.
     pub fn end(&self, at: u64) {
         self.change(|claim| claim.until = claim.until.min(at));
     }
@@ -201,48 +208,48 @@ mod tests {
     fn claim(fence: u64, from: u64, until: u64) -> Claim {
         let fence = Some(fence);
         let party = "a".to_owned();
-        Claim { party, fence, from, until, sharing: Sharing::No }
+        Claim { party, fence, from, until, sharing: HoldMode::Exclusive }
     }
 
     #[test]
     fn claims_that_follow_each_other_are_fine() {
         let history = History::default();
-        history.note("x", claim(2, 20, 30));
-        history.note("x", claim(1, 10, 20));
-        history.note("y", claim(1, 10, 30));
+        history.record("x", claim(2, 20, 30));
+        history.record("x", claim(1, 10, 20));
+        history.record("y", claim(1, 10, 30));
         assert_eq!(history.check(), Ok(()));
     }
 
     #[test]
     fn overlaps_and_falling_fences_are_found() {
         let overlap = History::default();
-        overlap.note("x", claim(1, 10, 21));
-        overlap.note("x", claim(2, 20, 30));
+        overlap.record("x", claim(1, 10, 21));
+        overlap.record("x", claim(2, 20, 30));
         assert!(overlap.check().is_err());
-        overlap.forgive("x");
+        overlap.allow_overlap("x");
         assert_eq!(overlap.check(), Ok(()));
 
         let falling = History::default();
-        falling.note("x", claim(2, 10, 20));
-        falling.note("x", claim(2, 30, 40));
+        falling.record("x", claim(2, 10, 20));
+        falling.record("x", claim(2, 30, 40));
         assert!(falling.check().is_err());
     }
 
     #[test]
-    fn forgiveness_covers_neither_later_claims_nor_fences() {
+    fn allow_overlap_covers_neither_later_claims_nor_fences() {
         let history = History::default();
-        let forgotten = history.note("x", claim(1, 10, 100));
-        history.forgive("x");
-        history.note("x", claim(2, 20, 40));
+        let forgotten = history.record("x", claim(1, 10, 100));
+        history.allow_overlap("x");
+        history.record("x", claim(2, 20, 40));
         assert_eq!(history.check(), Ok(()));
         forgotten.end(25);
-        history.note("x", claim(3, 30, 50));
-        assert!(history.check().is_err_and(|text| text.starts_with("two held")));
+        history.record("x", claim(3, 30, 50));
+        assert!(history.check().is_err_and(|text| text.starts_with("two holders")));
 
         let falling = History::default();
-        falling.note("x", claim(2, 10, 100));
-        falling.forgive("x");
-        falling.note("x", claim(1, 20, 30));
+        falling.record("x", claim(2, 10, 100));
+        falling.allow_overlap("x");
+        falling.record("x", claim(1, 20, 30));
         assert!(falling.check().is_err_and(|text| text.contains("fell")));
     }
 
@@ -250,24 +257,24 @@ mod tests {
     fn a_claim_recorded_after_its_holder_was_killed_ends_at_the_kill() {
         let history = History::default();
         history.end_all("a", 15);
-        assert_eq!(history.note("x", claim(1, 10, 100)).until(), 15);
-        assert_eq!(history.note("x", claim(2, 20, 100)).until(), 100);
+        assert_eq!(history.record("x", claim(1, 10, 100)).until(), 15);
+        assert_eq!(history.record("x", claim(2, 20, 100)).until(), 100);
     }
 
     #[test]
-    fn who_shares_may_overlap_with_who_shares() {
+    fn only_compatible_modes_may_overlap() {
         let with = |sharing, fence, from| Claim { sharing, ..claim(fence, from, 30) };
-        let (reads, slot) = (Sharing::Reads, Sharing::Slot);
+        let (reads, slot) = (HoldMode::Shared, HoldMode::Slot);
         for (one, other, is_fine) in [
             (reads, reads, true),
             (slot(0), slot(1), true),
             (slot(1), slot(1), false),
             (reads, slot(0), false),
-            (reads, Sharing::No, false),
+            (reads, HoldMode::Exclusive, false),
         ] {
             let history = History::default();
-            history.note("x", with(one, 2, 10));
-            history.note("x", with(other, 1, 20));
+            history.record("x", with(one, 2, 10));
+            history.record("x", with(other, 1, 20));
             assert_eq!(history.check().is_ok(), is_fine, "{one:?} {other:?}");
         }
     }
@@ -275,11 +282,11 @@ mod tests {
     #[test]
     fn a_claim_ends_where_its_holder_stops_claiming() {
         let history = History::default();
-        let first = history.note("x", claim(1, 10, 100));
+        let first = history.record("x", claim(1, 10, 100));
         first.end(20);
-        history.note("x", claim(2, 20, 30));
+        history.record("x", claim(2, 20, 30));
         assert_eq!(history.check(), Ok(()));
-        first.prolong(25);
+        first.extend_to(25);
         assert!(history.check().is_err());
     }
 }

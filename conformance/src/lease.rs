@@ -1,4 +1,4 @@
-//! A lease that a driver has, and what can be asked of it.
+//! The runner's handle to a lease in a driver.
 #![expect(
     clippy::panic,
     reason = "a scenario whose request fails has nothing better to do than to fail"
@@ -8,66 +8,66 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::driver::{Driver, LIMIT};
-use crate::history::{Claim, Entry, History, Sharing};
-use crate::kit::boot_nanos;
-use crate::line::{Answer, Fault, Fields};
-use crate::party::Wish;
+use crate::history::{Claim, ClaimHandle, History, HoldMode};
+use crate::line::{DriverError, Fields, Response};
+use crate::party::AcquireBuilder;
+use crate::support::boot_nanos;
 
-/// A lease that a driver has.
+/// A lease that a driver holds.
 #[derive(Clone, Debug)]
 pub struct Lease {
-    /// Its fence, 0 for a foreign one.
+    /// The fencing token, or 0 for another library's lease.
     pub fence: u64,
-    /// How many replicas had it.
+    /// How many replicas acknowledged the grant.
     pub replicas: u64,
-    /// Which of the lock's slots it has.
+    /// The semaphore slot that was granted.
     pub slot: u64,
-    /// How long its acquire waited, as its holder says.
+    /// How long the acquire waited, as the client reports it.
     pub waited: Duration,
-    /// When it was had, in ns on the boot clock.
+    /// When the acquire returned, in ns on the boot clock.
     pub at: u64,
     driver: Arc<Driver>,
     id: String,
-    claim: Entry,
+    claim: ClaimHandle,
 }
 
-/// A release under way.
+/// A release that is in progress.
 #[derive(Debug)]
-pub struct Releasing {
+pub struct PendingRelease {
     lease: Lease,
     request: u64,
     /// When the claim ends: as the request is sent, unless the driver reports the exact time.
     claim_end: u64,
 }
 
-/// A loss that was told.
+/// A lease's loss, as its holder reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// The reason's name.
     pub reason: String,
-    /// When it was told, in ns on the boot clock.
+    /// When the holder was notified, in ns on the boot clock.
     pub at: u64,
 }
 
 impl Lease {
-    /// Reads the lease that an `acquire` gave, and notes the claim.
+    /// Parses the response to an `acquire`, and records the claim.
     pub(crate) fn read(
         driver: &Arc<Driver>,
         history: &History,
         lock: &str,
         id: &str,
         fields: &Fields,
-        sharing: Sharing,
+        sharing: HoldMode,
     ) -> Self {
         let number = |key| {
             let number = fields.number(key);
-            number.unwrap_or_else(|wrong| panic!("{}: {wrong}", driver.name()))
+            number.unwrap_or_else(|problem| panic!("{}: {problem}", driver.name()))
         };
         let fence = fields.get("fence").map(|_| number("fence"));
         let at = number("at");
         let party = driver.name().to_owned();
         let slot = fields.number("slot").unwrap_or(0);
-        let sharing = if let Sharing::Slot(_) = sharing { Sharing::Slot(slot) } else { sharing };
+        let sharing = if let HoldMode::Slot(_) = sharing { HoldMode::Slot(slot) } else { sharing };
         let claim = Claim { party, fence, from: at, until: at + number("remaining"), sharing };
         Self {
             fence: fence.unwrap_or(0),
@@ -77,7 +77,7 @@ impl Lease {
             at,
             driver: driver.clone(),
             id: id.to_owned(),
-            claim: history.note(lock, claim),
+            claim: history.record(lock, claim),
         }
     }
 
@@ -85,107 +85,111 @@ impl Lease {
         Fields::default().with("lease", &self.id)
     }
 
-    fn call(&self, op: &str) -> Answer {
+    fn call(&self, op: &str) -> Response {
         self.driver.call(op, &self.fields())
     }
 
-    /// Whether its holder says that it is held.
+    /// Returns whether the client still considers the lease held, and updates the claim to match.
     pub fn is_held(&self) -> bool {
-        let fields = self.driver.must("held", &self.fields());
+        let fields = self.driver.call_ok("held", &self.fields());
         let at = fields.number("at").unwrap_or_default();
         let held = fields.get("held") == Some("1");
         if held {
             let remaining = fields.number("remaining").unwrap_or_default();
-            self.claim.prolong(at + remaining);
+            self.claim.extend_to(at + remaining);
         } else {
             self.claim.end(at);
         }
         held
     }
 
-    /// What `check` says.
+    /// Calls the lease's `check`.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn check(&self) -> Result<(), Fault> {
+    /// Returns the error that the driver reported.
+    pub fn check(&self) -> Result<(), DriverError> {
         self.call("check").map(drop)
     }
 
-    /// Asks for a `check` without waiting for what it says.
-    pub fn start_check(&self) -> Checking {
+    /// Starts a `check` without waiting for its result.
+    pub fn start_check(&self) -> PendingCheck {
         let request = self.driver.send("check", &self.fields());
-        Checking { lease: self.clone(), request }
+        PendingCheck { lease: self.clone(), request }
     }
 
-    /// Until when the holder claims it, as far as that is known, in ns on the boot clock.
+    /// Returns the end of the recorded claim, in ns on the boot clock.
     pub fn claimed_until(&self) -> u64 {
         self.claim.until()
     }
 
-    /// Renews it.
+    /// Renews the lease.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn renew(&self) -> Result<(), Fault> {
+    /// Returns the error that the driver reported.
+    pub fn renew(&self) -> Result<(), DriverError> {
         self.call("renew").map(drop)
     }
 
-    /// Begins to release it.
-    pub fn start_release(&self) -> Releasing {
+    /// Starts a release without waiting for its result.
+    pub fn start_release(&self) -> PendingRelease {
         self.start_ending("release")
     }
 
-    fn start_ending(&self, op: &str) -> Releasing {
+    fn start_ending(&self, op: &str) -> PendingRelease {
         let claim_end = boot_nanos();
-        Releasing { lease: self.clone(), request: self.driver.send(op, &self.fields()), claim_end }
+        PendingRelease {
+            lease: self.clone(),
+            request: self.driver.send(op, &self.fields()),
+            claim_end,
+        }
     }
 
-    /// Ends its scope.
+    /// Exits the lease's scope, such as Python's `with` block.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn leave(&self) -> Result<(), Fault> {
+    /// Returns the error that the driver reported.
+    pub fn leave(&self) -> Result<(), DriverError> {
         self.start_ending("leave").outcome()
     }
 
-    /// Releases it.
+    /// Releases the lease.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn release(&self) -> Result<(), Fault> {
+    /// Returns the error that the driver reported.
+    pub fn release(&self) -> Result<(), DriverError> {
         self.start_release().outcome()
     }
 
-    /// Lets go of it without releasing it by hand.
+    /// Drops the lease without an explicit release.
     pub fn discard(&self) {
         self.claim.end(boot_nanos());
-        self.driver.must("drop", &self.fields());
+        self.driver.call_ok("drop", &self.fields());
     }
 
-    /// Waits until its loss is told.
+    /// Waits until the driver reports the lease as lost.
     pub fn lost(&self) -> Loss {
         let loss = self.loss_within(LIMIT);
         loss.unwrap_or_else(|| {
-            panic!("{} {}: no loss was told", self.driver.silence(), self.driver.name())
+            panic!("{} {}: no loss was reported", self.driver.failure_prefix(), self.driver.name())
         })
     }
 
-    /// The loss, if it is told within this time.
+    /// Waits up to `limit` for the driver to report the lease as lost.
     pub fn loss_within(&self, limit: Duration) -> Option<Loss> {
-        let fields = self.driver.event("lost", &self.id, limit)?;
+        let fields = self.driver.await_event("lost", &self.id, limit)?;
         let at = fields.number("at").unwrap_or_default();
         self.claim.end(at);
         Some(Loss { reason: fields.get("reason").unwrap_or_default().to_owned(), at })
     }
 
-    /// Forks its holder; `wish` is what the child acquires.
-    pub fn fork(&self, wish: Wish) -> Fields {
-        let fields = wish.into_fields().with("lease", &self.id);
-        self.driver.must("fork", &fields)
+    /// Forks the holder's process. The child acquires the lock that `acquire` describes.
+    pub fn fork(&self, acquire: AcquireBuilder) -> Fields {
+        let fields = acquire.into_fields().with("lease", &self.id);
+        self.driver.call_ok("fork", &fields)
     }
 }
 
@@ -198,39 +202,39 @@ impl Drop for Lease {
     }
 }
 
-/// A `check` under way.
+/// A `check` that is in progress.
 #[derive(Debug)]
-pub struct Checking {
+pub struct PendingCheck {
     lease: Lease,
     request: u64,
 }
 
-impl Checking {
-    /// What it said.
+impl PendingCheck {
+    /// Waits for the result of the check.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn outcome(self) -> Result<(), Fault> {
-        self.lease.driver.answer(self.request).map(drop)
+    /// Returns the error that the driver reported.
+    pub fn outcome(self) -> Result<(), DriverError> {
+        self.lease.driver.response(self.request).map(drop)
     }
 }
 
-impl Releasing {
-    /// Waits for the end.
+impl PendingRelease {
+    /// Waits for the release to finish.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn outcome(mut self) -> Result<(), Fault> {
-        let answer = self.lease.driver.answer(self.request);
-        let at = answer.as_ref().ok().and_then(|fields| fields.number("at").ok());
+    /// Returns the error that the driver reported.
+    pub fn outcome(mut self) -> Result<(), DriverError> {
+        let response = self.lease.driver.response(self.request);
+        let at = response.as_ref().ok().and_then(|fields| fields.number("at").ok());
         self.claim_end = at.unwrap_or(self.claim_end);
-        answer.map(drop)
+        response.map(drop)
     }
 }
 
-impl Drop for Releasing {
+impl Drop for PendingRelease {
     /// Ends the claim here, so that it also ends if the scenario fails before it has the response.
     fn drop(&mut self) {
         self.lease.claim.end(self.claim_end);

@@ -1,11 +1,11 @@
-//! One set of scenarios for every language that fencelock speaks (`README.md` beside this crate).
+//! One set of scenarios for every language that fencelock supports. See this crate's `README.md`.
 //!
-//! A *driver* is a small program in one language that carries out requests on its standard input
+//! A *driver* is a small program in one language that executes requests from its standard input
 //! ([`line`]) through that language's own API. The runner starts any mix of drivers against
-//! private servers or files, injects faults, and asserts once for all.
+//! private servers or files, injects faults, and makes the same assertions for all of them.
 //!
-//! A scenario cannot go on when a driver does not answer, so every failure here is a panic that
-//! says what went wrong; the runner shows what the drivers said.
+//! A scenario can't continue when a driver does not respond, so every failure here is a panic. The
+//! runner prints its message together with the drivers' output.
 
 #[cfg(unix)]
 pub mod backend;
@@ -16,21 +16,22 @@ mod coverage;
 #[cfg(unix)]
 pub mod driver;
 #[cfg(unix)]
-pub mod groups;
+mod driver_pool;
 #[cfg(unix)]
 pub mod history;
-pub mod kit;
 #[cfg(unix)]
 pub mod lease;
 pub mod line;
 #[cfg(unix)]
 pub mod meter;
 #[cfg(unix)]
-pub mod nodes;
-#[cfg(unix)]
 pub mod party;
 #[cfg(unix)]
+pub mod postgres;
+#[cfg(unix)]
 pub mod proxy;
+#[cfg(unix)]
+pub mod redis_group;
 #[cfg(unix)]
 pub mod runner;
 #[cfg(unix)]
@@ -38,14 +39,13 @@ mod scenario;
 #[cfg(unix)]
 mod selection;
 #[cfg(unix)]
-mod spares;
-#[cfg(unix)]
 pub mod stage;
 #[cfg(unix)]
 pub mod stall;
+pub mod support;
 #[cfg_attr(windows, path = "system_windows.rs")]
 mod system;
 #[cfg(unix)]
-pub mod tables;
-#[cfg(unix)]
 pub mod wine;
+#[cfg(unix)]
+pub mod zookeeper;

@@ -1,8 +1,8 @@
 //! The drivers' line protocol: `<id> <op> key=value…` in, `<id> ok key=value…` or
 //! `<id> err <kind> key=value…` out, in any order, and events `! <event> key=value…`.
 //!
-//! Values are percent-encoded, so that a line never holds a blank or a line break that means
-//! anything but the end of a word or of the line.
+//! Values are percent-encoded, so a space always ends a word and a line break always ends a
+//! message.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -25,35 +25,35 @@ impl Fields {
         self
     }
 
-    /// The value of a key that must be given.
+    /// Returns the value of a required key.
     ///
     /// # Errors
     ///
-    /// A text that names the key.
+    /// Fails if the key is missing.
     pub fn text(&self, key: &str) -> Result<&str, String> {
         self.get(key).ok_or_else(|| format!("{key}= is missing"))
     }
 
-    /// The number behind a key that must be given.
+    /// Returns the value of a required key as a number.
     ///
     /// # Errors
     ///
-    /// A text that names the key.
+    /// Fails if the key is missing or is not a whole number.
     pub fn number(&self, key: &str) -> Result<u64, String> {
         let text = self.text(key)?;
         text.parse().map_err(|_| format!("{key}={text} is not a whole number"))
     }
 
-    /// The number of ms behind a key, if it is given.
+    /// Returns the value of an optional key as a duration in ms.
     ///
     /// # Errors
     ///
-    /// A text that names the key.
+    /// Fails if the value is not a whole number.
     pub fn millis(&self, key: &str) -> Result<Option<Duration>, String> {
         self.get(key).map(|_| self.number(key).map(Duration::from_millis)).transpose()
     }
 
-    fn read<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, String> {
+    fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, String> {
         words
             .map(|word| {
                 let (key, value) =
@@ -74,29 +74,29 @@ impl fmt::Display for Fields {
     }
 }
 
-/// What a driver is asked to do.
+/// A request from the runner to a driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Repeated in the answer.
+    /// Identifies the request in its response.
     pub id: u64,
     /// The operation.
     pub op: String,
-    /// Its arguments.
+    /// The operation's arguments.
     pub fields: Fields,
 }
 
 impl Request {
-    /// Reads a line.
+    /// Parses a line.
     ///
     /// # Errors
     ///
-    /// A text that says what is wrong with it.
-    pub fn read(line: &str) -> Result<Self, String> {
+    /// Describes what is malformed.
+    pub fn parse(line: &str) -> Result<Self, String> {
         let mut words = line.split_whitespace();
         let (id, op) = (words.next(), words.next());
         let id = id.and_then(|id| id.parse().ok()).ok_or("a request begins with a number")?;
         let op = op.ok_or("a request needs an operation")?.to_owned();
-        let fields = Fields::read(words)?;
+        let fields = Fields::parse(words)?;
         Ok(Self { id, op, fields })
     }
 }
@@ -107,33 +107,33 @@ impl fmt::Display for Request {
     }
 }
 
-/// An error as a driver tells it.
+/// An error that a driver reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct DriverError {
     /// A kind of `errors.toml`, or `usage` for a request that the driver did not understand.
     pub kind: String,
-    /// `code`, `message`, `retryable`, `ambiguous` and, where it was lost, `loss`.
+    /// `code`, `message`, `retryable`, `ambiguous` and, for a lost lease, `loss`.
     pub fields: Fields,
 }
 
-impl Fault {
-    /// A request that makes no sense to the driver.
+impl DriverError {
+    /// Creates the error for a request that the driver can't understand.
     pub fn usage(message: impl fmt::Display) -> Self {
         Self { kind: "usage".to_owned(), fields: Fields::default().with("message", message) }
     }
 
-    /// What the error says.
+    /// Returns the error's message.
     pub fn message(&self) -> &str {
         self.fields.get("message").unwrap_or_default()
     }
 
-    /// Why the lease was lost, if that is what it is about.
+    /// Returns the reason, if the error is about a lost lease.
     pub fn loss(&self) -> Option<&str> {
         self.fields.get("loss")
     }
 
-    /// Asserts that a wait ended at its timeout because the lock was taken. A server that was slower
-    /// than that timeout gives another error, which is a failure of timing.
+    /// Asserts that a wait ended at its timeout because the lock was taken. A server that was
+    /// slower than that timeout gives another error, which is a failure of timing.
     #[cfg(unix)]
     #[track_caller]
     pub fn assert_timed_out(&self) {
@@ -143,52 +143,52 @@ impl Fault {
     }
 }
 
-/// How a request ended.
-pub type Answer = Result<Fields, Fault>;
+/// The result of a request.
+pub type Response = Result<Fields, DriverError>;
 
 /// A line that a driver writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
-    /// The answer to the request with this number.
-    Answer(u64, Answer),
-    /// Something that happened of its own accord, such as `lost`.
+pub enum Message {
+    /// The response to the request with this id.
+    Response(u64, Response),
+    /// An unsolicited event, such as `lost`.
     Event(String, Fields),
 }
 
-impl Said {
-    /// Reads a line.
+impl Message {
+    /// Parses a line.
     ///
     /// # Errors
     ///
-    /// A text that says what is wrong with it.
-    pub fn read(line: &str) -> Result<Self, String> {
+    /// Describes what is malformed.
+    pub fn parse(line: &str) -> Result<Self, String> {
         let mut words = line.split_whitespace();
         let mut word = || words.next().ok_or("the line is too short");
         let (first, second) = (word()?, word()?);
         if first == "!" {
-            return Ok(Self::Event(second.to_owned(), Fields::read(words)?));
+            return Ok(Self::Event(second.to_owned(), Fields::parse(words)?));
         }
         let id = first.parse().map_err(|_| "the line has no number")?;
-        let answer = match second {
-            "ok" => Ok(Fields::read(words)?),
-            "err" => Err(Fault { kind: word()?.to_owned(), fields: Fields::read(words)? }),
-            _ => return Err("an answer is ok or err".to_owned()),
+        let response = match second {
+            "ok" => Ok(Fields::parse(words)?),
+            "err" => Err(DriverError { kind: word()?.to_owned(), fields: Fields::parse(words)? }),
+            _ => return Err("a response begins with ok or err".to_owned()),
         };
-        Ok(Self::Answer(id, answer))
+        Ok(Self::Response(id, response))
     }
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Answer(id, Ok(fields)) => write!(f, "{id} ok{fields}"),
-            Self::Answer(id, Err(fault)) => write!(f, "{id} err {}{}", fault.kind, fault.fields),
+            Self::Response(id, Ok(fields)) => write!(f, "{id} ok{fields}"),
+            Self::Response(id, Err(error)) => write!(f, "{id} err {}{}", error.kind, error.fields),
             Self::Event(event, fields) => write!(f, "! {event}{fields}"),
         }
     }
 }
 
-/// Leaves letters, digits and a few signs as they are; every other byte becomes `%XX`.
+/// Percent-encodes every byte except letters, digits and `-_.:/,+*`.
 pub fn encode(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     for byte in value.bytes() {
@@ -206,9 +206,9 @@ pub fn encode(value: &str) -> String {
 ///
 /// # Errors
 ///
-/// A text that says what is wrong with the value.
+/// Fails if the value is not percent-encoded UTF-8.
 pub fn decode(value: &str) -> Result<String, String> {
-    let wrong = || format!("{value:?} is not percent-encoded UTF-8");
+    let malformed = || format!("{value:?} is not percent-encoded UTF-8");
     let mut out = Vec::with_capacity(value.len());
     let mut rest = value.as_bytes();
     while let Some((&byte, tail)) = rest.split_first() {
@@ -219,10 +219,10 @@ pub fn decode(value: &str) -> Result<String, String> {
         }
         let digits = tail.get(..2).and_then(|two| std::str::from_utf8(two).ok());
         let code = digits.and_then(|two| u8::from_str_radix(two, 16).ok());
-        out.push(code.ok_or_else(wrong)?);
+        out.push(code.ok_or_else(malformed)?);
         rest = &tail[2..];
     }
-    String::from_utf8(out).map_err(|_| wrong())
+    String::from_utf8(out).map_err(|_| malformed())
 }
 
 #[cfg(test)]
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_value_survives_the_line() {
+    fn any_value_round_trips() {
         let name = "job 7\n=%\u{0}{é}";
         let request = Request {
             id: 3,
@@ -239,28 +239,30 @@ mod tests {
         };
         let line = request.to_string();
         assert_eq!(line.lines().count(), 1);
-        assert_eq!(Request::read(&line), Ok(request));
+        assert_eq!(Request::parse(&line), Ok(request));
     }
 
     #[test]
-    fn answers_and_events_are_read_as_they_are_written() {
+    fn responses_and_events_round_trip() {
         let fields = Fields::default().with("fence", 17);
-        let fault =
-            Fault { kind: "lost".to_owned(), fields: Fields::default().with("loss", "expired") };
-        for said in [
-            Said::Answer(1, Ok(fields.clone())),
-            Said::Answer(2, Ok(Fields::default())),
-            Said::Answer(3, Err(fault)),
-            Said::Event("lost".to_owned(), fields),
+        let error = DriverError {
+            kind: "lost".to_owned(),
+            fields: Fields::default().with("loss", "expired"),
+        };
+        for message in [
+            Message::Response(1, Ok(fields.clone())),
+            Message::Response(2, Ok(Fields::default())),
+            Message::Response(3, Err(error)),
+            Message::Event("lost".to_owned(), fields),
         ] {
-            assert_eq!(Said::read(&said.to_string()), Ok(said));
+            assert_eq!(Message::parse(&message.to_string()), Ok(message));
         }
     }
 
     #[test]
-    fn a_line_that_is_no_answer_is_refused() {
+    fn malformed_responses_are_rejected() {
         for line in ["", "1", "1 maybe", "x ok", "1 ok fence", "1 ok fence=%4"] {
-            assert!(Said::read(line).is_err(), "{line:?}");
+            assert!(Message::parse(line).is_err(), "{line:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a driver has measured.
+//! Reads the metrics that a driver has recorded.
 #![expect(clippy::panic, reason = "a scenario can't go on with an answer that it can't read")]
 
 use std::collections::BTreeMap;
@@ -13,20 +13,21 @@ use crate::stage::eventually;
 #[derive(Debug)]
 pub struct Meter {
     party: Party,
-    /// By instrument and attributes, which are sorted and without `fencelock.`: `backend=redis,group=a`.
+    /// Keyed by instrument and attributes. Attributes are sorted and lack the `fencelock.` prefix,
+    /// as in `backend=redis,group=a`.
     series: BTreeMap<(Instrument, String), Vec<f64>>,
 }
 
 impl Meter {
-    /// Has a driver begin to measure.
+    /// Makes a driver start recording metrics.
     pub fn of(party: &Party) -> Self {
-        party.driver().must("measure", &Fields::default());
+        party.driver().call_ok("measure", &Fields::default());
         Self { party: party.clone(), series: BTreeMap::new() }
     }
 
     fn read(&mut self) {
-        let answer = self.party.driver().must("measurements", &Fields::default());
-        for text in answer.get("series").unwrap_or_default().split_terminator(';') {
+        let response = self.party.driver().call_ok("measurements", &Fields::default());
+        for text in response.get("series").unwrap_or_default().split_terminator(';') {
             let Some((instrument, attributes, values)) = parse(text) else {
                 panic!("{}: not a series: {text:?}", self.party.driver().name());
             };
@@ -39,26 +40,28 @@ impl Meter {
     }
 
     /// All values of the series that have these attributes, such as `group=a,outcome=busy`.
-    pub fn values(&mut self, instrument: Instrument, wanted: &str) -> Vec<f64> {
+    pub fn values(&mut self, instrument: Instrument, filter: &str) -> Vec<f64> {
         self.read();
-        let fits =
-            |has: &str| wanted.split_terminator(',').all(|one| has.split(',').any(|it| it == one));
-        let series = self.series.iter().filter(|((of, has), _)| *of == instrument && fits(has));
+        let matches_filter =
+            |has: &str| filter.split_terminator(',').all(|one| has.split(',').any(|it| it == one));
+        let series =
+            self.series.iter().filter(|((of, has), _)| *of == instrument && matches_filter(has));
         series.flat_map(|(_, values)| values).copied().collect()
     }
 
-    /// The total of a counter, the height of a level, or how many values a histogram has.
+    /// Returns the total of a counter, the value of a gauge, or the number of samples in a
+    /// histogram.
     #[expect(clippy::cast_possible_truncation, reason = "counts are small whole numbers")]
-    pub fn count(&mut self, instrument: Instrument, wanted: &str) -> i64 {
-        let values = self.values(instrument, wanted);
+    pub fn count(&mut self, instrument: Instrument, filter: &str) -> i64 {
+        let values = self.values(instrument, filter);
         let each = |value: &f64| if instrument.kind() == Kind::Histogram { 1.0 } else { *value };
         values.iter().map(each).sum::<f64>().round() as i64
     }
 
-    /// Waits until that [`count`](Self::count) is reached.
-    pub fn await_count(&mut self, instrument: Instrument, wanted: &str, count: i64) {
-        let what = format!("{count} of {} with {wanted}", instrument.name());
-        eventually(&what, || (self.count(instrument, wanted) >= count).then_some(()));
+    /// Waits until [`count`](Self::count) returns at least `count`.
+    pub fn await_count(&mut self, instrument: Instrument, filter: &str, count: i64) {
+        let what = format!("{count} of {} with {filter}", instrument.name());
+        eventually(&what, || (self.count(instrument, filter) >= count).then_some(()));
     }
 }
 

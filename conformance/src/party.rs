@@ -1,4 +1,4 @@
-//! A driver with a client, and what can be asked of it.
+//! A client in a driver process, and the lock operations that scenarios call on it.
 #![expect(
     clippy::panic,
     reason = "a scenario whose request fails has nothing better to do than to fail"
@@ -11,35 +11,37 @@ use std::thread;
 use std::time::Duration;
 
 use crate::driver::{Driver, LIMIT};
-use crate::history::{Claim, History, Sharing};
-use crate::kit::boot_nanos;
+use crate::history::{Claim, History, HoldMode};
 use crate::lease::Lease;
-use crate::line::{Answer, Fault, Fields};
+use crate::line::{DriverError, Fields, Response};
+use crate::support::boot_nanos;
 
 /// One client in one driver.
 #[derive(Clone, Debug)]
 pub struct Party {
     driver: Arc<Driver>,
+    /// The client's name in its driver.
+    client: String,
     history: History,
 }
 
-/// An acquire that is being put together.
+/// A builder for an acquire request.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is sent yet"]
-pub struct Wish {
+pub struct AcquireBuilder {
     party: Party,
     lock: String,
     fields: Fields,
 }
 
-/// An acquire under way.
+/// An acquire that is in progress.
 #[derive(Clone, Debug)]
-pub struct Waiting {
+pub struct PendingAcquire {
     party: Party,
     lock: String,
     id: String,
     request: u64,
-    sharing: Sharing,
+    sharing: HoldMode,
 }
 
 impl Party {
@@ -47,70 +49,80 @@ impl Party {
     ///
     /// # Errors
     ///
-    /// What `connect` says.
+    /// Returns the error that the driver reported.
     pub fn connect(
         driver: Arc<Driver>,
         history: &History,
         options: &Fields,
-    ) -> Result<Self, Fault> {
-        let party = Self { driver, history: history.clone() };
-        let fields = options.clone().with("client", "c");
+    ) -> Result<Self, DriverError> {
+        Self::connect_as("c".to_owned(), driver, history, options)
+    }
+
+    /// Connects one of several clients of a driver.
+    pub(crate) fn connect_as(
+        client: String,
+        driver: Arc<Driver>,
+        history: &History,
+        options: &Fields,
+    ) -> Result<Self, DriverError> {
+        let party = Self { driver, client, history: history.clone() };
+        let fields = options.clone().with("client", &party.client);
         party.driver.call("connect", &fields).map(|_| party)
     }
 
-    /// The process.
+    /// Returns the client's process.
     pub fn driver(&self) -> &Driver {
         &self.driver
     }
 
-    /// Begins an acquire of this lock.
-    pub fn acquire(&self, lock: &str) -> Wish {
-        Wish {
+    /// Returns a builder for an acquire of this lock.
+    pub fn acquire(&self, lock: &str) -> AcquireBuilder {
+        AcquireBuilder {
             party: self.clone(),
             lock: lock.to_owned(),
-            fields: Fields::default().with("client", "c").with("name", lock),
+            fields: Fields::default().with("client", &self.client).with("name", lock),
         }
     }
 
-    /// What a lock looks like.
+    /// Returns the driver's response to `inspect`.
     pub fn inspect(&self, lock: &str) -> Fields {
-        let fields = Fields::default().with("client", "c").with("name", lock);
-        self.driver.must("inspect", &fields)
+        let fields = Fields::default().with("client", &self.client).with("name", lock);
+        self.driver.call_ok("inspect", &fields)
     }
 
-    /// Takes a lock away from whoever holds it; whether anybody did.
+    /// Takes a lock away from its holder, and returns whether it had one.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn force_release(&self, lock: &str) -> Result<bool, Fault> {
-        let fields = Fields::default().with("client", "c").with("name", lock);
-        let answer = self.driver.call("force_release", &fields)?;
-        Ok(answer.get("was_held") == Some("1"))
+    /// Returns the error that the driver reported.
+    pub fn force_release(&self, lock: &str) -> Result<bool, DriverError> {
+        let fields = Fields::default().with("client", &self.client).with("name", lock);
+        let response = self.driver.call("force_release", &fields)?;
+        Ok(response.get("was_held") == Some("1"))
     }
 
-    /// Kills the process (SIGKILL) and returns when it is gone: it claims nothing from then on.
+    /// Ends the client's claims, kills its process with SIGKILL, and waits for it to exit.
     pub fn kill(&self) {
         self.history.end_all(self.driver.name(), boot_nanos());
         self.driver.kill();
     }
 
-    /// Ends the program; gives its exit status.
+    /// Makes the process exit normally, and returns its exit status.
     pub fn exit(&self) -> ExitStatus {
         self.history.end_all(self.driver.name(), boot_nanos());
-        self.driver.must("exit", &Fields::default());
-        let status = self.driver.ended(LIMIT);
-        status.unwrap_or_else(|| panic!("[timing] {} does not exit", self.driver.name()))
+        self.driver.call_ok("exit", &Fields::default());
+        let status = self.driver.await_exit(LIMIT);
+        status.unwrap_or_else(|| panic!("[timing] {} did not exit", self.driver.name()))
     }
 
     /// Closes the client.
     pub fn close(&self) {
         self.history.end_all(self.driver.name(), boot_nanos());
-        self.driver.must("close", &Fields::default().with("client", "c"));
+        self.driver.call_ok("close", &Fields::default().with("client", &self.client));
     }
 }
 
-impl Wish {
+impl AcquireBuilder {
     pub(crate) fn into_fields(self) -> Fields {
         self.fields
     }
@@ -120,249 +132,249 @@ impl Wish {
         self
     }
 
-    /// The TTL in ms.
+    /// Sets the TTL, in ms.
     pub fn ttl(self, ms: u64) -> Self {
         self.with("ttl", ms)
     }
 
-    /// No renewal.
+    /// Turns automatic renewal off.
     pub fn unrenewed(self) -> Self {
         self.with("renew", 0)
     }
 
-    /// The longest time to hold, in ms.
+    /// Sets the maximum hold time, in ms.
     pub fn max_hold(self, ms: u64) -> Self {
         self.with("max_hold", ms)
     }
 
-    /// How long it may stay with the client once another one waits, in ms.
+    /// Sets how long the client may keep the lock once another client waits, in ms.
     pub fn linger(self, ms: u64) -> Self {
         self.with("linger", ms)
     }
 
-    /// The end of its scope waits for no answer.
+    /// Makes the end of the lease's scope return without waiting for the release's response.
     pub fn unconfirmed(self) -> Self {
         self.with("confirm_release", 0)
     }
 
-    /// How many replicas must have it.
+    /// Sets how many replicas must acknowledge the grant.
     pub fn min_replicas(self, count: u32) -> Self {
         self.with("min_replicas", count)
     }
 
-    /// Others may hold it, too.
+    /// Requests a shared lease.
     pub fn shared(self) -> Self {
         self.with("shared", 1)
     }
 
-    /// So many may hold it at a time.
+    /// Makes the lock a semaphore with `count` slots.
     pub fn slots(self, count: u32) -> Self {
         self.with("slots", count)
     }
 
-    /// A text for observers.
+    /// Sets the label that `inspect` shows.
     pub fn label(self, label: &str) -> Self {
         self.with("label", label)
     }
 
-    /// The group under which it is measured.
+    /// Sets the group under which metrics are recorded.
     pub fn group(self, group: &str) -> Self {
         self.with("group", group)
     }
 
-    /// How long to wait, in ms.
+    /// Sets the acquire timeout, in ms.
     pub fn timeout(self, ms: u64) -> Self {
         self.with("timeout", ms)
     }
 
-    /// Its loss need not be told: in some languages whoever is to hear of it keeps the lease.
+    /// Registers no loss callback, because in some languages the callback keeps the lease alive.
     pub fn unwatched(self) -> Self {
         self.with("unwatched", 1)
     }
 
-    /// A cancel may follow.
+    /// Prepares the driver for a [`PendingAcquire::cancel`].
     pub fn cancellable(self) -> Self {
         self.with("cancellable", 1)
     }
 
-    fn send(self, op: &str) -> Waiting {
+    fn send(self, op: &str) -> PendingAcquire {
         let id = next_id();
         let sharing = if self.fields.get("shared").is_some() {
-            Sharing::Reads
+            HoldMode::Shared
         } else if self.fields.get("slots").is_some() {
-            Sharing::Slot(0)
+            HoldMode::Slot(0)
         } else {
-            Sharing::No
+            HoldMode::Exclusive
         };
         let request = self.party.driver.send(op, &self.fields.with("lease", &id));
-        Waiting { party: self.party, lock: self.lock, id, request, sharing }
+        PendingAcquire { party: self.party, lock: self.lock, id, request, sharing }
     }
 
-    /// Takes this lock and another one: both or none.
+    /// Acquires this lock and `other`: both or neither.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn together_with(self, other: &str) -> Result<[Lease; 2], Fault> {
+    /// Returns the error that the driver reported.
+    pub fn together_with(self, other: &str) -> Result<[Lease; 2], DriverError> {
         self.start_together_with(other).outcome()
     }
 
-    /// Begins to take this lock and another one.
-    pub fn start_together_with(self, other: &str) -> Both {
+    /// Starts to acquire this lock and `other`.
+    pub fn start_together_with(self, other: &str) -> PendingAcquireBoth {
         let ids = [next_id(), next_id()];
         let fields = self.fields.clone().with("with", other);
         let fields = fields.with("lease", &ids[0]).with("other", &ids[1]);
         let request = self.party.driver.send("together", &fields);
-        Both { party: self.party, locks: [self.lock, other.to_owned()], ids, request }
+        PendingAcquireBoth { party: self.party, locks: [self.lock, other.to_owned()], ids, request }
     }
 
-    /// Begins to do a job with the lock's name, once for this tick.
-    pub fn once(self, tick: &str) -> Once {
+    /// Starts a job that runs once per tick, named after the lock.
+    pub fn once(self, tick: &str) -> OnceCall {
         let id = next_id();
         let fields = self.fields.with("tick", tick).with("lease", &id);
-        Once { request: self.party.driver.send("once", &fields), party: self.party, id }
+        OnceCall { request: self.party.driver.send("once", &fields), party: self.party, id }
     }
 
-    /// Begins to wait for the lock.
-    pub fn start(self) -> Waiting {
+    /// Starts the acquire without waiting for its result.
+    pub fn start(self) -> PendingAcquire {
         self.send("acquire")
     }
 
-    /// Takes the lock.
+    /// Acquires the lock, and panics if that fails.
     pub fn lease(self) -> Lease {
         self.start().lease()
     }
 
-    /// Fails to take the lock.
-    pub fn fault(self) -> Fault {
-        self.start().fault()
+    /// Runs an acquire that must fail, and returns its error.
+    pub fn expect_error(self) -> DriverError {
+        self.start().expect_error()
     }
 
-    /// Takes the lock if it is free.
+    /// Tries to acquire the lock without waiting. Returns `None` if it is taken.
     pub fn attempt(self) -> Option<Lease> {
         let waiting = self.send("try");
-        match waiting.answer() {
+        match waiting.response() {
             Ok(fields) if fields.get("busy").is_some() => None,
-            Ok(fields) => Some(waiting.had(&fields)),
-            Err(fault) => panic!("{}: try: {fault:?}", waiting.party.driver.name()),
+            Ok(fields) => Some(waiting.record_lease(&fields)),
+            Err(error) => panic!("{}: try: {error:?}", waiting.party.driver.name()),
         }
     }
 
-    /// Fails to take the lock without waiting for it.
-    pub fn attempt_fault(self) -> Fault {
-        self.send("try").fault()
+    /// Runs a `try` that must fail, and returns its error.
+    pub fn attempt_error(self) -> DriverError {
+        self.send("try").expect_error()
     }
 
-    /// Begins to take and give back the lock so often.
-    pub fn sections(self, n: u64) -> Sections {
+    /// Starts a loop that acquires and releases the lock `n` times.
+    pub fn sections(self, n: u64) -> SectionLoop {
         let request = self.party.driver.send("sections", &self.fields.with("n", n));
-        Sections { party: self.party, lock: self.lock, request }
+        SectionLoop { party: self.party, lock: self.lock, request }
     }
 }
 
-/// A name for a lease that no other one has.
+/// Returns a unique lease id.
 fn next_id() -> String {
     static LAST: AtomicU64 = AtomicU64::new(0);
     format!("l{}", LAST.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Two locks that are taken together, under way.
+/// An acquire of two locks that is in progress.
 #[derive(Debug)]
-pub struct Both {
+pub struct PendingAcquireBoth {
     party: Party,
     locks: [String; 2],
     ids: [String; 2],
     request: u64,
 }
 
-impl Both {
-    /// Whether that is over.
-    pub fn is_over(&self) -> bool {
-        self.party.driver.has_answered(self.request)
+impl PendingAcquireBoth {
+    /// Whether the acquire has finished.
+    pub fn is_finished(&self) -> bool {
+        self.party.driver.has_response(self.request)
     }
 
-    /// Waits for the end.
+    /// Waits for both leases.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn outcome(self) -> Result<[Lease; 2], Fault> {
-        let Party { driver, history } = &self.party;
-        driver.answer(self.request)?;
+    /// Returns the error that the driver reported.
+    pub fn outcome(self) -> Result<[Lease; 2], DriverError> {
+        let Party { driver, history, .. } = &self.party;
+        driver.response(self.request)?;
         Ok([0, 1].map(|at| {
-            let held = driver.must("held", &Fields::default().with("lease", &self.ids[at]));
-            Lease::read(driver, history, &self.locks[at], &self.ids[at], &held, Sharing::No)
+            let held = driver.call_ok("held", &Fields::default().with("lease", &self.ids[at]));
+            Lease::read(driver, history, &self.locks[at], &self.ids[at], &held, HoldMode::Exclusive)
         }))
     }
 }
 
-/// A job that runs once, wanted or under way.
+/// A `once` call, whose job may be waiting or running.
 #[derive(Debug)]
-pub struct Once {
+pub struct OnceCall {
     party: Party,
     id: String,
     request: u64,
 }
 
-impl Once {
-    /// Waits until the job has begun here; its fence.
-    pub fn working(&self) -> u64 {
-        let begun = self.party.driver.event("working", &self.id, LIMIT);
+impl OnceCall {
+    /// Waits until the job has started in this driver, and returns its fencing token.
+    pub fn await_start(&self) -> u64 {
+        let begun = self.party.driver.await_event("working", &self.id, LIMIT);
         let fence = begun.as_ref().and_then(|fields| fields.number("fence").ok());
         let driver = &self.party.driver;
         fence.unwrap_or_else(|| {
-            panic!("{} {}: the job does not begin", driver.silence(), driver.name())
+            panic!("{} {}: the job did not start", driver.failure_prefix(), driver.name())
         })
     }
 
-    /// Whether the caller was told how it went.
-    pub fn is_over(&self) -> bool {
-        self.party.driver.has_answered(self.request)
+    /// Whether the call has returned.
+    pub fn is_finished(&self) -> bool {
+        self.party.driver.has_response(self.request)
     }
 
-    /// Has the job end.
+    /// Makes the job succeed.
     pub fn finish(&self) {
-        self.party.driver.must("finish", &Fields::default().with("lease", &self.id));
+        self.party.driver.call_ok("finish", &Fields::default().with("lease", &self.id));
     }
 
-    /// Has the job fail.
+    /// Makes the job fail.
     pub fn fail(&self) {
         let fields = Fields::default().with("lease", &self.id).with("failed", 1);
-        self.party.driver.must("finish", &fields);
+        self.party.driver.call_ok("finish", &fields);
     }
 
-    /// Waits until the caller is told whether the job ran here.
+    /// Waits for the call to return, and returns whether the job ran in this driver.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn ran(&self) -> Result<bool, Fault> {
-        Ok(self.party.driver.answer(self.request)?.get("ran") == Some("1"))
+    /// Returns the error that the driver reported.
+    pub fn ran(&self) -> Result<bool, DriverError> {
+        Ok(self.party.driver.response(self.request)?.get("ran") == Some("1"))
     }
 }
 
-/// Many short leases in a row, under way.
+/// A running loop of short critical sections.
 #[derive(Debug)]
-pub struct Sections {
+pub struct SectionLoop {
     party: Party,
     lock: String,
     request: u64,
 }
 
-impl Sections {
-    /// Whether they are done.
-    pub fn is_over(&self) -> bool {
-        self.party.driver.has_answered(self.request)
+impl SectionLoop {
+    /// Whether the loop has finished.
+    pub fn is_finished(&self) -> bool {
+        self.party.driver.has_response(self.request)
     }
 
-    /// Waits until they are done, and notes every claim.
+    /// Waits for the loop to finish, and records every claim.
     pub fn finish(self) {
         let name = self.party.driver.name();
         // Thousands of sections take the JVM 2 s of processor time, which a dozen scenarios share.
-        let early = self.party.driver.answer_within(self.request, 2 * LIMIT);
-        let fields = match early.unwrap_or_else(|| self.party.driver.answer(self.request)) {
+        let early = self.party.driver.response_within(self.request, 2 * LIMIT);
+        let fields = match early.unwrap_or_else(|| self.party.driver.response(self.request)) {
             Ok(fields) => fields,
-            Err(fault) => panic!("{name}: sections: {fault:?}"),
+            Err(error) => panic!("{name}: sections: {error:?}"),
         };
         for span in fields.get("spans").unwrap_or_default().split(',') {
             let parts: Option<Vec<u64>> = span.split(':').map(|part| part.parse().ok()).collect();
@@ -374,72 +386,72 @@ impl Sections {
                 fence: Some(*fence).filter(|&fence| fence != 0),
                 from: *from,
                 until: *until,
-                sharing: Sharing::No,
+                sharing: HoldMode::Exclusive,
             };
-            self.party.history.note(&self.lock, claim);
+            self.party.history.record(&self.lock, claim);
         }
     }
 }
 
-impl Waiting {
-    fn answer(&self) -> Answer {
-        self.party.driver.answer(self.request)
+impl PendingAcquire {
+    fn response(&self) -> Response {
+        self.party.driver.response(self.request)
     }
 
-    fn had(&self, fields: &Fields) -> Lease {
+    fn record_lease(&self, fields: &Fields) -> Lease {
         let (driver, history) = (&self.party.driver, &self.party.history);
         Lease::read(driver, history, &self.lock, &self.id, fields, self.sharing)
     }
 
-    /// Waits for the end.
+    /// Waits for the acquire to finish.
     ///
     /// # Errors
     ///
-    /// What the driver said.
-    pub fn outcome(&self) -> Result<Lease, Fault> {
-        self.answer().map(|fields| self.had(&fields))
+    /// Returns the error that the driver reported.
+    pub fn outcome(&self) -> Result<Lease, DriverError> {
+        self.response().map(|fields| self.record_lease(&fields))
     }
 
-    /// Waits for the lease.
+    /// Waits for the lease, and panics if the acquire fails.
     pub fn lease(&self) -> Lease {
         let outcome = self.outcome();
-        outcome.unwrap_or_else(|fault| panic!("{}: acquire: {fault:?}", self.party.driver.name()))
+        outcome.unwrap_or_else(|error| panic!("{}: acquire: {error:?}", self.party.driver.name()))
     }
 
-    /// Waits for the failure.
-    pub fn fault(&self) -> Fault {
+    /// Waits for the error, and panics if the acquire succeeds.
+    pub fn expect_error(&self) -> DriverError {
         match self.outcome() {
             Ok(lease) => panic!("{}: acquire: {lease:?}", self.party.driver.name()),
-            Err(fault) => fault,
+            Err(error) => error,
         }
     }
 
-    /// Whether the wait is over.
-    pub fn is_over(&self) -> bool {
-        self.party.driver.has_answered(self.request)
+    /// Whether the acquire has finished.
+    pub fn is_finished(&self) -> bool {
+        self.party.driver.has_response(self.request)
     }
 
-    /// Cancels the wait, in whatever way the language has.
+    /// Cancels the acquire with the language's own mechanism.
     pub fn cancel(&self) {
         let fields = Fields::default().with("request", self.request);
         self.party.driver.send("cancel", &fields);
     }
 }
 
-impl Drop for Waiting {
-    /// Records a grant that a failing scenario has not read. A waiter that was wrongly let in would
-    /// otherwise show only as a timeout, such as that of a wait for the queue to grow.
+impl Drop for PendingAcquire {
+    /// Records a grant that a failing scenario has not read. A wrongly granted lock would otherwise
+    /// show only as a timeout, such as that of a wait for the queue to grow.
     fn drop(&mut self) {
         if !thread::panicking() {
             return;
         }
-        let unread = self.party.driver.answer_within(self.request, Duration::ZERO);
+        let unread = self.party.driver.response_within(self.request, Duration::ZERO);
         let is_grant = |fields: &Fields| {
             let has_fence = fields.get("fence").is_none() || fields.number("fence").is_ok();
             has_fence && fields.number("at").is_ok() && fields.number("remaining").is_ok()
         };
         if let Some(grant) = unread.and_then(Result::ok).filter(is_grant) {
-            self.had(&grant);
+            self.record_lease(&grant);
         }
     }
 }

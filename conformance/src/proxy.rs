@@ -1,8 +1,8 @@
-//! A small TCP proxy in front of a server that does harm when told: it holds a request or its
-//! reply back, cuts the connection between the two, drops messages, or delays requests.
+//! A TCP proxy that injects faults: it holds back a request or its reply, cuts the connection
+//! between the two, drops messages, or adds delays.
 //!
-//! A rule is for the next piece of a request stream that contains a text, such as a lock's name.
-//! Commands are small and written at once, so that a command is never spread over two pieces.
+//! A rule applies to the next chunk of a request stream that contains a text, such as a lock's
+//! name. Commands are small and written in one call, so a command never spans two chunks.
 #![expect(
     clippy::panic,
     reason = "a scenario without its proxy has nothing better to do than to fail"
@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::driver::LIMIT;
-use crate::kit::{boot_nanos, open};
+use crate::support::{boot_nanos, lock_mutex};
 
 /// A running proxy. Its threads end with its connections.
 #[derive(Debug)]
@@ -24,95 +24,96 @@ pub struct Proxy {
     port: u16,
     server: Arc<AtomicU16>,
     rules: Arc<Mutex<Vec<Rule>>>,
-    weather: Arc<Weather>,
+    conditions: Arc<Conditions>,
 }
 
-/// What befalls everything that passes.
+/// The network faults that apply to all connections.
 #[derive(Debug, Default)]
-struct Weather {
-    /// Whether grants that the server tells of its own accord are dropped.
-    deaf: AtomicBool,
-    /// Up to how many ms a request is delayed, each connection's for itself.
-    delay: AtomicU64,
-    /// Likewise a reply.
+struct Conditions {
+    /// Whether the server's pub/sub messages about grants are dropped.
+    drops_messages: AtomicBool,
+    /// The maximum random delay of a request, in ms. Each connection is delayed independently.
+    request_delay: AtomicU64,
+    /// The maximum random delay of a reply, in ms.
     reply_delay: AtomicU64,
-    /// How many replies are still to be dropped, their connections cut.
-    cuts: AtomicU64,
-    /// How many holes there were, the present one counted; odd while nothing passes.
-    holes: Mutex<u64>,
-    hole_ended: Condvar,
-    harm: HarmDone,
+    /// How many more replies are dropped by cutting their connections.
+    pending_cuts: AtomicU64,
+    /// Incremented when a black hole starts or ends, so it is odd while traffic is dropped.
+    black_hole_epoch: Mutex<u64>,
+    black_hole_ended: Condvar,
+    counters: FaultCounters,
     open: Mutex<Vec<TcpStream>>,
-    /// By how many ms each piece is late, in either direction.
-    late: AtomicU64,
-    /// How many connections there were.
-    flows: AtomicU64,
-    /// So many of them are forgotten: the first ones.
-    forgotten: AtomicU64,
+    /// A fixed latency added to each chunk in either direction, in ms.
+    latency: AtomicU64,
+    /// How many connections have been accepted. It is also the next connection's id.
+    connection_count: AtomicU64,
+    /// Connections with an id below this silently drop all traffic.
+    black_holed_below: AtomicU64,
 }
 
-/// What [`Weather`] has done, in pieces; a proof that it was there.
+/// How many chunks each fault has affected, so that tests can check that it took effect.
 #[derive(Debug, Default)]
-struct HarmDone {
+struct FaultCounters {
     delayed: AtomicU64,
     cut: AtomicU64,
-    swallowed: AtomicU64,
-    deafened: AtomicU64,
+    dropped: AtomicU64,
+    messages_dropped: AtomicU64,
 }
 
-impl Weather {
-    /// Stays while nothing passes; says whether that was so.
-    fn sit_out(&self) -> bool {
-        let holes = open(&self.holes);
-        let swallowed = !holes.is_multiple_of(2);
-        if swallowed {
-            self.harm.swallowed.fetch_add(1, Ordering::Relaxed);
+impl Conditions {
+    /// Blocks during a black hole. Returns whether there was one, in which case the chunk is lost.
+    fn wait_out_black_hole(&self) -> bool {
+        let black_hole_epoch = lock_mutex(&self.black_hole_epoch);
+        let dropped = !black_hole_epoch.is_multiple_of(2);
+        if dropped {
+            self.counters.dropped.fetch_add(1, Ordering::Relaxed);
         }
-        let hole = |holes: &mut u64| !holes.is_multiple_of(2);
-        drop(self.hole_ended.wait_while(holes, hole));
-        swallowed
+        let is_active = |epoch: &mut u64| !epoch.is_multiple_of(2);
+        drop(self.black_hole_ended.wait_while(black_hole_epoch, is_active));
+        dropped
     }
 
-    /// Stays for a while, up to so many ms.
-    fn dawdle(&self, longest: &AtomicU64) {
+    /// Sleeps for a pseudo-random time of up to `longest` ms.
+    fn random_delay(&self, longest: &AtomicU64) {
         let longest = longest.load(Ordering::Relaxed);
         if longest > 0 {
-            self.harm.delayed.fetch_add(1, Ordering::Relaxed);
+            self.counters.delayed.fetch_add(1, Ordering::Relaxed);
             thread::sleep(Duration::from_millis(boot_nanos() / 1000 % (longest + 1)));
         }
     }
 
-    /// Stays for as long as the way takes.
-    fn travel(&self) {
-        thread::sleep(Duration::from_millis(self.late.load(Ordering::Relaxed)));
+    /// Sleeps for the fixed latency.
+    fn apply_latency(&self) {
+        thread::sleep(Duration::from_millis(self.latency.load(Ordering::Relaxed)));
     }
 
-    /// Whether nothing passes any more on this connection.
-    fn has_forgotten(&self, flow: u64) -> bool {
-        flow < self.forgotten.load(Ordering::Relaxed)
+    /// Whether this connection silently drops all traffic.
+    fn is_black_holed(&self, connection_id: u64) -> bool {
+        connection_id < self.black_holed_below.load(Ordering::Relaxed)
     }
 
-    /// Takes one of the cuts that are still to be made.
-    fn takes_cut(&self) -> bool {
-        let less = |cuts: u64| cuts.checked_sub(1);
-        let took = self.cuts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
+    /// Consumes one pending cut, and returns whether there was one.
+    fn take_cut(&self) -> bool {
+        let less = |pending_cuts: u64| pending_cuts.checked_sub(1);
+        let took =
+            self.pending_cuts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
         if took {
-            self.harm.cut.fetch_add(1, Ordering::Relaxed);
+            self.counters.cut.fetch_add(1, Ordering::Relaxed);
         }
         took
     }
 }
 
-/// A harm to be done once.
+/// A one-time fault that is triggered by a request containing a text.
 #[derive(Clone, Debug)]
 pub struct Rule {
     text: Vec<u8>,
-    harm: Harm,
+    action: Action,
     progress: Arc<(Mutex<Progress>, Condvar)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Harm {
+enum Action {
     Hold,
     HoldReply,
     CutReply,
@@ -124,12 +125,12 @@ enum Harm {
 enum Progress {
     Armed,
     Caught,
-    Over,
+    Done,
 }
 
 impl Rule {
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        open(&self.progress.0)
+        lock_mutex(&self.progress.0)
     }
 
     fn set(&self, progress: Progress) {
@@ -137,36 +138,36 @@ impl Rule {
         self.progress.1.notify_all();
     }
 
-    /// Stays until it is let go.
+    /// Blocks the connection until the scenario releases the rule.
     fn hold(&self) {
         self.set(Progress::Caught);
-        self.wait(Progress::Over, LIMIT * 3);
+        self.wait(Progress::Done, LIMIT * 3);
     }
 
     fn wait(&self, until: Progress, limit: Duration) {
-        let reached = |now: &mut Progress| *now != until && *now != Progress::Over;
+        let reached = |now: &mut Progress| *now != until && *now != Progress::Done;
         let waited = self.progress.1.wait_timeout_while(self.progress(), limit, reached);
         let now = *waited.unwrap_or_else(PoisonError::into_inner).0;
         assert!(
-            now == until || now == Progress::Over,
+            now == until || now == Progress::Done,
             "[timing] the proxy saw no {:?}",
             String::from_utf8_lossy(&self.text)
         );
     }
 
-    /// Waits until what is to be held back has come.
-    pub fn caught(&self) {
+    /// Waits until the proxy is holding back the request or reply.
+    pub fn await_caught(&self) {
         self.wait(Progress::Caught, LIMIT);
     }
 
-    /// Waits until the harm is done.
-    pub fn done(&self) {
-        self.wait(Progress::Over, LIMIT);
+    /// Waits until the fault has been injected.
+    pub fn await_done(&self) {
+        self.wait(Progress::Done, LIMIT);
     }
 
-    /// Lets go on what is held back.
-    pub fn let_go(&self) {
-        self.set(Progress::Over);
+    /// Forwards the request or reply that is held back.
+    pub fn forward(&self) {
+        self.set(Progress::Done);
     }
 }
 
@@ -177,24 +178,24 @@ impl Proxy {
         let listener = listener.unwrap_or_else(|error| panic!("no proxy: {error}"));
         let port = listener.local_addr().map_or(0, |address| address.port());
         let rules = Arc::<Mutex<Vec<Rule>>>::default();
-        let weather = Arc::<Weather>::default();
+        let conditions = Arc::<Conditions>::default();
         let server = Arc::new(AtomicU16::new(server));
-        let of_listener = (rules.clone(), weather.clone(), server.clone());
+        let shared = (rules.clone(), conditions.clone(), server.clone());
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let server = of_listener.2.load(Ordering::Relaxed);
-                serve(client, server, &of_listener.0, &of_listener.1);
+                let server = shared.2.load(Ordering::Relaxed);
+                serve(client, server, &shared.0, &shared.1);
             }
         });
-        Self { port, server, rules, weather }
+        Self { port, server, rules, conditions }
     }
 
-    /// Its port on 127.0.0.1.
+    /// Returns the proxy's port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its address, in place of a Redis'.
+    /// Returns a Redis URL that points to the proxy.
     pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}/0", self.port)
     }
@@ -202,136 +203,137 @@ impl Proxy {
     /// Holds back the next request that contains this text, and what comes behind it on its
     /// connection. Other connections are not held up.
     pub fn hold(&self, text: &str) -> Rule {
-        self.arm(text, Harm::Hold)
+        self.arm(text, Action::Hold)
     }
 
     /// Lets the next request that contains this text reach the server, and holds the reply back.
     pub fn hold_reply(&self, text: &str) -> Rule {
-        self.arm(text, Harm::HoldReply)
+        self.arm(text, Action::HoldReply)
     }
 
     /// Lets the next request that contains this text reach the server, and cuts the connection
     /// in place of the reply.
     pub fn cut_reply(&self, text: &str) -> Rule {
-        self.arm(text, Harm::CutReply)
+        self.arm(text, Action::CutReply)
     }
 
-    /// New connections go to another server from now on; those that are open stay.
-    pub fn lead_to(&self, server: u16) {
+    /// Sends new connections to another server. Open connections are not affected.
+    pub fn redirect_to(&self, server: u16) {
         self.server.store(server, Ordering::Relaxed);
     }
 
-    /// Lets nothing pass any more on the connections that there are, without a sign; new ones work.
-    pub fn forget_flows(&self) {
-        let flows = self.weather.flows.load(Ordering::Relaxed);
-        self.weather.forgotten.store(flows, Ordering::Relaxed);
+    /// Silently drops all traffic on the open connections, like a NAT that lost its table. New ones
+    /// work.
+    pub fn black_hole_open_connections(&self) {
+        let connection_count = self.conditions.connection_count.load(Ordering::Relaxed);
+        self.conditions.black_holed_below.store(connection_count, Ordering::Relaxed);
     }
 
-    /// Has everything take so many ms longer, in each direction.
-    pub fn slow_down(&self, ms: u64) {
-        self.weather.late.store(ms, Ordering::Relaxed);
+    /// Adds a latency of `ms` in each direction.
+    pub fn set_latency(&self, ms: u64) {
+        self.conditions.latency.store(ms, Ordering::Relaxed);
     }
 
     /// Drops every message about a grant from now on.
     pub fn drop_messages(&self) {
-        self.weather.deaf.store(true, Ordering::Relaxed);
+        self.conditions.drops_messages.store(true, Ordering::Relaxed);
     }
 
-    /// Drops no more messages; how many were dropped since the start.
+    /// Stops dropping messages, and returns the total number of chunks that lost one.
     pub fn pass_messages(&self) -> u64 {
-        self.weather.deaf.store(false, Ordering::Relaxed);
-        self.weather.harm.deafened.load(Ordering::Relaxed)
+        self.conditions.drops_messages.store(false, Ordering::Relaxed);
+        self.conditions.counters.messages_dropped.load(Ordering::Relaxed)
     }
 
-    /// Delays each request by up to so many ms, so that those on different connections overtake
-    /// each other.
+    /// Delays each request by up to `ms`, so that requests on different connections overtake each
+    /// other.
     pub fn delay_requests(&self, ms: u64) {
-        self.weather.delay.store(ms, Ordering::Relaxed);
+        self.conditions.request_delay.store(ms, Ordering::Relaxed);
     }
 
-    /// Delays each reply, and each message, by up to so many ms.
+    /// Delays each reply and each pub/sub message by up to `ms`.
     pub fn delay_replies(&self, ms: u64) {
-        self.weather.reply_delay.store(ms, Ordering::Relaxed);
+        self.conditions.reply_delay.store(ms, Ordering::Relaxed);
     }
 
-    /// How many pieces have been delayed since the start.
-    pub fn delayed(&self) -> u64 {
-        self.weather.harm.delayed.load(Ordering::Relaxed)
+    /// Returns the total number of chunks that were delayed.
+    pub fn delayed_chunks(&self) -> u64 {
+        self.conditions.counters.delayed.load(Ordering::Relaxed)
     }
 
-    /// Drops the next so many replies, of whatever requests, and cuts their connections; how many
-    /// of those asked for before were never needed.
+    /// Drops the next `count` replies by cutting their connections. Returns how many cuts of the
+    /// previous call were still pending.
     pub fn cut_replies(&self, count: u64) -> u64 {
-        self.weather.cuts.swap(count, Ordering::Relaxed)
+        self.conditions.pending_cuts.swap(count, Ordering::Relaxed)
     }
 
-    /// How many replies were cut off by that since the start.
+    /// Returns the total number of replies that [`cut_replies`](Self::cut_replies) has dropped.
     pub fn replies_cut(&self) -> u64 {
-        self.weather.harm.cut.load(Ordering::Relaxed)
+        self.conditions.counters.cut.load(Ordering::Relaxed)
     }
 
-    /// Lets nothing pass any more, without a sign; new connections seem to succeed.
-    pub fn open_hole(&self) {
-        let mut holes = open(&self.weather.holes);
-        *holes += u64::from(holes.is_multiple_of(2));
+    /// Starts a black hole: all traffic is silently dropped, while new connections seem to succeed.
+    pub fn start_black_hole(&self) {
+        let mut black_hole_epoch = lock_mutex(&self.conditions.black_hole_epoch);
+        *black_hole_epoch += u64::from(black_hole_epoch.is_multiple_of(2));
     }
 
-    /// Lets everything pass again on new connections; those that were there are reset, as by a
-    /// router that has forgotten them. How many pieces were swallowed since the start.
-    pub fn close_hole(&self) -> u64 {
-        let mut holes = open(&self.weather.holes);
-        *holes += u64::from(!holes.is_multiple_of(2));
-        drop(holes);
+    /// Ends the black hole, and resets the open connections, as a restarted router would. Returns
+    /// the total number of chunks that black holes have dropped.
+    pub fn end_black_hole(&self) -> u64 {
+        let mut black_hole_epoch = lock_mutex(&self.conditions.black_hole_epoch);
+        *black_hole_epoch += u64::from(!black_hole_epoch.is_multiple_of(2));
+        drop(black_hole_epoch);
         self.cut_all();
-        self.weather.hole_ended.notify_all();
-        self.swallowed()
+        self.conditions.black_hole_ended.notify_all();
+        self.dropped_chunks()
     }
 
-    /// How many pieces a hole has swallowed since the start.
-    pub fn swallowed(&self) -> u64 {
-        self.weather.harm.swallowed.load(Ordering::Relaxed)
+    /// Returns the total number of chunks that black holes have dropped.
+    pub fn dropped_chunks(&self) -> u64 {
+        self.conditions.counters.dropped.load(Ordering::Relaxed)
     }
 
-    /// Cuts every connection; how many there were.
+    /// Cuts every connection, and returns how many there were.
     pub fn cut_all(&self) -> usize {
-        let streams = std::mem::take(&mut *open(&self.weather.open));
+        let streams = std::mem::take(&mut *lock_mutex(&self.conditions.open));
         let cut = |stream: &TcpStream| stream.shutdown(Shutdown::Both).is_ok();
         streams.iter().filter(|stream| cut(stream)).count() / 2
     }
 
-    /// Passes the reply to a request with this text on twice.
+    /// Duplicates the reply to the next request that contains this text.
     pub fn repeat_reply(&self, text: &str) -> Rule {
-        self.arm(text, Harm::RepeatReply)
+        self.arm(text, Action::RepeatReply)
     }
 
-    /// Says OK before the reply to a request with this text.
-    pub fn say_more_than_the_reply(&self, text: &str) -> Rule {
-        self.arm(text, Harm::StrayReply)
+    /// Inserts a stray `+OK` before the reply to the next request that contains this text.
+    pub fn insert_stray_reply(&self, text: &str) -> Rule {
+        self.arm(text, Action::StrayReply)
     }
 
-    fn arm(&self, text: &str, harm: Harm) -> Rule {
+    fn arm(&self, text: &str, action: Action) -> Rule {
         let rule = Rule {
             text: text.as_bytes().to_vec(),
-            harm,
+            action,
             progress: Arc::new((Mutex::new(Progress::Armed), Condvar::new())),
         };
-        open(&self.rules).push(rule.clone());
+        lock_mutex(&self.rules).push(rule.clone());
         rule
     }
 }
 
-/// Takes out the first rule that is for this piece.
-fn rule_for(rules: &Mutex<Vec<Rule>>, piece: &[u8]) -> Option<Rule> {
-    let mut rules = open(rules);
-    let meant = |rule: &Rule| piece.windows(rule.text.len()).any(|part| part == rule.text);
-    let index = rules.iter().position(meant)?;
+/// Removes and returns the first rule that matches this chunk.
+fn take_rule(rules: &Mutex<Vec<Rule>>, chunk: &[u8]) -> Option<Rule> {
+    let mut rules = lock_mutex(rules);
+    let is_match = |rule: &Rule| chunk.windows(rule.text.len()).any(|part| part == rule.text);
+    let index = rules.iter().position(is_match)?;
     Some(rules.remove(index))
 }
 
-/// The piece without its messages about grants. They are small and written at once, so none is
-/// spread over two pieces.
-fn without_messages(piece: &[u8]) -> Vec<u8> {
-    let mut left = piece.to_vec();
+/// Removes the messages about grants from a chunk. They are small and written in one call, so none
+/// spans two chunks.
+fn without_messages(chunk: &[u8]) -> Vec<u8> {
+    let mut left = chunk.to_vec();
     for start in [&b">3\r\n$7\r\nmessage\r\n"[..], b"*3\r\n$7\r\nmessage\r\n"] {
         let mut from = 0;
         while let Some(at) = find(&left[from..], start).map(|at| at + from) {
@@ -351,7 +353,7 @@ fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
-/// Where a message ends: behind its channel and its payload, `$LENGTH\r\nTEXT\r\n` each.
+/// Returns the end of a message, skipping its channel and payload (`$LENGTH\r\nTEXT\r\n` each).
 fn end_of_message(text: &[u8], mut at: usize) -> Option<usize> {
     for _ in 0..2 {
         let line = find(text.get(at..)?, b"\r\n")? + at;
@@ -361,9 +363,14 @@ fn end_of_message(text: &[u8], mut at: usize) -> Option<usize> {
     (at <= text.len()).then_some(at)
 }
 
-fn serve(client: TcpStream, server: u16, rules: &Arc<Mutex<Vec<Rule>>>, weather: &Arc<Weather>) {
+fn serve(
+    client: TcpStream,
+    server: u16,
+    rules: &Arc<Mutex<Vec<Rule>>>,
+    conditions: &Arc<Conditions>,
+) {
     let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, server)) else {
-        // As a server that is away: the connection is closed.
+        // The server is down, so the client sees its connection closed.
         return;
     };
     for stream in [&client, &server] {
@@ -371,68 +378,68 @@ fn serve(client: TcpStream, server: u16, rules: &Arc<Mutex<Vec<Rule>>>, weather:
     }
     let clones = [client.try_clone(), server.try_clone()];
     {
-        let mut known = open(&weather.open);
-        // What was closed meanwhile has no peer.
+        let mut known = lock_mutex(&conditions.open);
+        // Forget closed streams, which have no peer address.
         known.retain(|stream| stream.peer_addr().is_ok());
         known.extend(clones.into_iter().map_while(Result::ok));
     }
     let (Ok(to_server), Ok(to_client)) = (server.try_clone(), client.try_clone()) else {
         return;
     };
-    // What is to become of the reply to the request that was forwarded last.
-    let of_reply = Arc::<Mutex<Option<Rule>>>::default();
-    let (for_reply, rules) = (of_reply.clone(), rules.clone());
-    let (of_requests, of_replies) = (weather.clone(), weather.clone());
-    let flow = weather.flows.fetch_add(1, Ordering::Relaxed);
+    // The rule to apply to the reply to the last forwarded request.
+    let reply_rule = Arc::<Mutex<Option<Rule>>>::default();
+    let (next_reply_rule, rules) = (reply_rule.clone(), rules.clone());
+    let (request_conditions, reply_conditions) = (conditions.clone(), conditions.clone());
+    let connection_id = conditions.connection_count.fetch_add(1, Ordering::Relaxed);
     thread::spawn(move || {
-        pump(client, &to_server, |piece| {
-            of_requests.travel();
-            of_requests.dawdle(&of_requests.delay);
-            if of_requests.has_forgotten(flow) {
+        pump(client, &to_server, |chunk| {
+            request_conditions.apply_latency();
+            request_conditions.random_delay(&request_conditions.request_delay);
+            if request_conditions.is_black_holed(connection_id) {
                 return Some(Vec::new());
             }
-            match rule_for(&rules, piece) {
-                Some(rule) if rule.harm == Harm::Hold => rule.hold(),
-                Some(rule) => *open(&for_reply) = Some(rule),
+            match take_rule(&rules, chunk) {
+                Some(rule) if rule.action == Action::Hold => rule.hold(),
+                Some(rule) => *lock_mutex(&next_reply_rule) = Some(rule),
                 None => {}
             }
-            (!of_requests.sit_out()).then(|| piece.to_vec())
+            (!request_conditions.wait_out_black_hole()).then(|| chunk.to_vec())
         });
     });
     thread::spawn(move || {
-        pump(server, &to_client, |piece| {
-            of_replies.travel();
-            of_replies.dawdle(&of_replies.reply_delay);
-            if of_replies.has_forgotten(flow) {
+        pump(server, &to_client, |chunk| {
+            reply_conditions.apply_latency();
+            reply_conditions.random_delay(&reply_conditions.reply_delay);
+            if reply_conditions.is_black_holed(connection_id) {
                 return Some(Vec::new());
             }
-            let deaf = of_replies.deaf.load(Ordering::Relaxed);
-            let mut kept = piece.to_vec();
-            if deaf {
-                kept = without_messages(piece);
-                let dropped = u64::from(kept.len() < piece.len());
-                of_replies.harm.deafened.fetch_add(dropped, Ordering::Relaxed);
+            let drops_messages = reply_conditions.drops_messages.load(Ordering::Relaxed);
+            let mut kept = chunk.to_vec();
+            if drops_messages {
+                kept = without_messages(chunk);
+                let dropped = u64::from(kept.len() < chunk.len());
+                reply_conditions.counters.messages_dropped.fetch_add(dropped, Ordering::Relaxed);
             }
-            if of_replies.sit_out() || of_replies.takes_cut() {
+            if reply_conditions.wait_out_black_hole() || reply_conditions.take_cut() {
                 return None;
             }
-            let piece = kept;
-            let Some(rule) = open(&of_reply).take() else { return Some(piece) };
-            match rule.harm {
-                Harm::Hold | Harm::HoldReply => rule.hold(),
-                _ => rule.set(Progress::Over),
+            let chunk = kept;
+            let Some(rule) = lock_mutex(&reply_rule).take() else { return Some(chunk) };
+            match rule.action {
+                Action::Hold | Action::HoldReply => rule.hold(),
+                _ => rule.set(Progress::Done),
             }
-            match rule.harm {
-                Harm::Hold | Harm::HoldReply => Some(piece),
-                Harm::CutReply => None,
-                Harm::RepeatReply => Some(piece.repeat(2)),
-                Harm::StrayReply => Some([b"+OK\r\n", &piece[..]].concat()),
+            match rule.action {
+                Action::Hold | Action::HoldReply => Some(chunk),
+                Action::CutReply => None,
+                Action::RepeatReply => Some(chunk.repeat(2)),
+                Action::StrayReply => Some([b"+OK\r\n", &chunk[..]].concat()),
             }
         });
     });
 }
 
-/// Forwards what is made of what comes, until a piece is not to be; then closes both sides.
+/// Passes each chunk through `forward`. Closes both sides at the end of input, or on `None`.
 fn pump(
     mut from: TcpStream,
     mut to: &TcpStream,
@@ -440,8 +447,8 @@ fn pump(
 ) {
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
-        let Some(piece) = forward(&buffer[..count]) else { break };
-        if to.write_all(&piece).is_err() {
+        let Some(chunk) = forward(&buffer[..count]) else { break };
+        if to.write_all(&chunk).is_err() {
             break;
         }
     }

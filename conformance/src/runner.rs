@@ -11,40 +11,42 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use crate::backend::Backend;
 use crate::coverage::Coverage;
 use crate::driver::Language;
-use crate::groups::Group;
-use crate::kit::boot_nanos;
-use crate::nodes::Nodes;
+use crate::postgres::PostgresFixture;
+use crate::redis_group::RedisGroup;
 pub use crate::scenario::Scenario;
 use crate::selection::{Cast, Selection};
 use crate::stage::Stage;
 use crate::stall;
-use crate::tables::Tables;
+use crate::support::boot_nanos;
+use crate::zookeeper::ZooKeeperFixture;
 
 /// How many scenarios run at a time: they wait far more than they compute.
-const AT_ONCE: usize = 12;
+const PARALLEL_SCENARIOS: usize = 12;
 
-/// Whether there is time for more (`make test-all`).
+/// Whether this is an exhaustive run (`FENCELOCK_LONG=1`, which `make test-all` sets).
 pub fn is_long() -> bool {
     std::env::var_os("FENCELOCK_LONG").is_some_and(|value| value == "1")
 }
 
-/// The backends to play on, by `FENCELOCK_CONFORMANCE_ON`, with commas between them; all unless it is set. `none` is for
-/// a script that runs all tests of the workspace, and the scenarios afterwards.
+/// Returns the backends that `FENCELOCK_CONFORMANCE_ON` lists, separated by commas; all by default.
+/// `none` is for a script that runs all tests of the workspace, and the scenarios afterwards.
 fn backends() -> Vec<Backend> {
+    let all = [&Backend::ALL[..], &[Backend::Memory]].concat();
     let Ok(named) = std::env::var("FENCELOCK_CONFORMANCE_ON") else {
-        // How drivers reach a server says nothing about a file.
+        // `FENCELOCK_CONFORMANCE_VIA` selects a Redis transport, so it means nothing for other
+        // backends.
         let via = std::env::var_os("FENCELOCK_CONFORMANCE_VIA").is_some();
-        return if via { vec![Backend::Redis] } else { Backend::ALL.to_vec() };
+        return if via { vec![Backend::Redis] } else { all };
     };
     if named == "none" {
         return Vec::new();
     }
     let find = |name| {
-        let found = Backend::ALL.into_iter().find(|backend| backend.name() == name);
+        let found = all.iter().copied().find(|backend| backend.name() == name);
         assert!(
             found.is_some(),
             "FENCELOCK_CONFORMANCE_ON names {name:?}, none of {:?}",
-            Backend::ALL.map(Backend::name)
+            all.iter().map(|backend| backend.name()).collect::<Vec<_>>()
         );
         found
     };
@@ -52,20 +54,20 @@ fn backends() -> Vec<Backend> {
 }
 
 thread_local! {
-    static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs something that may panic; gives the panic's text then.
-fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|_| PANIC.with_borrow(Clone::clone))
+/// Runs `work`, and returns the panic's message if it panics.
+fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|_| LAST_PANIC.with_borrow(Clone::clone))
 }
 
-/// What is known when a scenario has ended.
+/// Everything that went wrong in one scenario.
 #[derive(Debug, Default)]
 struct Findings {
     /// Two holders, or a fence that fell.
     broken_promise: Option<String>,
-    /// A failure that no delay explains: a driver crashed, or showed a secret.
+    /// A failure that no delay explains: a driver crashed, or leaked a secret.
     defect: Option<String>,
     panic: Option<String>,
     stall: Option<Duration>,
@@ -82,7 +84,7 @@ impl Findings {
         }
         let panic = self.panic?;
         Some(match self.stall {
-            Some(took) => format!("{TIMING} the machine stood still for {took:?}\n{panic}"),
+            Some(took) => format!("{TIMING} the machine stalled for {took:?}\n{panic}"),
             None => panic,
         })
     }
@@ -113,19 +115,20 @@ impl Case {
     /// Runs the scenario, and checks what must hold after every scenario, even one that panicked.
     fn run(self) -> Result<(), Failed> {
         let begun = boot_nanos();
-        let mut stage = guarded(|| Stage::open(self.drivers, self.backend))?;
-        stage.takes_spares = self.scenario.takes_spares;
-        let panic = guarded(|| (self.scenario.body)(&stage)).err();
+        let mut stage = catch_panic(|| Stage::open(self.drivers, self.backend))?;
+        // The pool resets a driver with one client.
+        stage.uses_driver_pool = self.scenario.uses_driver_pool && self.backend != Backend::Memory;
+        let panic = catch_panic(|| (self.scenario.body)(&stage)).err();
         let broken_promise = stage.history.check().err();
         let findings = Findings {
             broken_promise: broken_promise.clone(),
-            defect: stage.crash().or_else(|| stage.shown_secret()),
+            defect: stage.find_crash().or_else(|| stage.find_leaked_secret()),
             panic,
-            stall: stall::since(begun),
+            stall: stall::longest_since(begun),
         };
         let Some(failure) = findings.failure() else {
-            if self.scenario.takes_spares {
-                stage.leave_spares();
+            if stage.uses_driver_pool {
+                stage.return_drivers_to_pool();
             }
             return Ok(());
         };
@@ -139,11 +142,11 @@ impl Case {
     }
 }
 
-/// Runs all scenarios that the command line asks for, as `cargo test` does.
+/// Runs the scenarios that the command line selects, with the same arguments as `cargo test`.
 #[expect(clippy::print_stdout, reason = "a run says what it covers")]
 pub fn main(scenarios: &[Scenario], languages: &'static [Language]) -> ExitCode {
     let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(AT_ONCE);
+    arguments.test_threads.get_or_insert(PARALLEL_SCENARIOS);
     let (selection, backends) = (Selection::from_env(languages), backends());
     let mut coverage = Coverage::new(&backends);
     let mut trials = Vec::new();
@@ -162,13 +165,13 @@ pub fn main(scenarios: &[Scenario], languages: &'static [Language]) -> ExitCode 
     }
     std::panic::set_hook(Box::new(|info| {
         let text = info.to_string();
-        PANIC.with_borrow_mut(|last| *last = text);
+        LAST_PANIC.with_borrow_mut(|last| *last = text);
     }));
     stall::watch();
     let conclusion = libtest_mimic::run(&arguments, trials);
-    Nodes::stop_shared();
-    Group::stop_shared();
-    Tables::stop_shared();
+    ZooKeeperFixture::stop_shared();
+    RedisGroup::stop_shared();
+    PostgresFixture::stop_shared();
     conclusion.exit_code()
 }
 

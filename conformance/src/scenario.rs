@@ -15,13 +15,15 @@ pub struct Scenario {
     not_on: Option<Backend>,
     /// The driver of another library that the scenario starts beside its roles.
     pub(crate) foreign: Option<&'static Language>,
-    /// Whether its drivers may run other scenarios before and after it.
-    pub(crate) takes_spares: bool,
+    /// Whether its driver processes may be shared with earlier and later scenarios.
+    pub(crate) uses_driver_pool: bool,
+    /// Whether it also runs on [`Backend::Memory`].
+    runs_in_memory: bool,
     pub(crate) body: fn(&Stage),
 }
 
 impl Scenario {
-    /// A scenario for each language alone.
+    /// Creates a scenario with one role.
     pub const fn solo(name: &'static str, body: fn(&Stage)) -> Self {
         Self {
             name,
@@ -30,12 +32,13 @@ impl Scenario {
             on: None,
             not_on: None,
             foreign: None,
-            takes_spares: false,
+            uses_driver_pool: false,
+            runs_in_memory: false,
             body,
         }
     }
 
-    /// A scenario where two parties meet, for each language with itself and with others.
+    /// Creates a scenario with two roles, which may be in different languages.
     pub const fn pair(name: &'static str, body: fn(&Stage)) -> Self {
         Self { roles: 2, ..Self::solo(name, body) }
     }
@@ -64,25 +67,36 @@ impl Scenario {
     /// Declares the driver of another library that the scenario starts, so that runs can be
     /// filtered by it. [`Stage::start`] refuses a driver that was not declared.
     #[must_use]
-    pub const fn beside(mut self, foreign: &'static Language) -> Self {
+    pub const fn with_foreign(mut self, foreign: &'static Language) -> Self {
         self.foreign = Some(foreign);
         self
     }
 
-    /// Allows drivers that have run other scenarios, as this one is about a client and not about its
+    /// Allows drivers that have run other scenarios, for a scenario that tests a client and not its
     /// process or its log. With `FENCELOCK_LONG=1` every driver is still new.
     #[must_use]
-    pub fn with_spares(mut self) -> Self {
-        self.takes_spares = !is_long();
+    pub fn with_pooled_drivers(mut self) -> Self {
+        self.uses_driver_pool = !is_long();
         self
     }
 
-    pub(crate) fn is_on(&self, backend: Backend) -> bool {
+    /// Also on [`Backend::Memory`], for a scenario whose roles can share one process, and that
+    /// changes locks only through clients.
+    #[must_use]
+    pub const fn also_in_memory(mut self) -> Self {
+        self.runs_in_memory = true;
+        self
+    }
+
+    pub(crate) fn runs_on(&self, backend: Backend) -> bool {
+        if backend == Backend::Memory {
+            return self.runs_in_memory;
+        }
         self.on.is_none_or(|on| on == backend) && self.not_on != Some(backend)
     }
 
     /// Whether this language can have the first role.
     pub(crate) fn can_be_led_by(&self, language: &Language) -> bool {
-        self.needs.is_none_or(|capability| language.can.contains(&capability))
+        self.needs.is_none_or(|capability| language.capabilities.contains(&capability))
     }
 }

@@ -7,7 +7,7 @@ use fencelock_testserver::report::number_from_env;
 
 use crate::backend::Backend;
 use crate::cast::{FOREIGN, LAST_RELEASE, last_release};
-use crate::driver::{Language, Turns};
+use crate::driver::{Language, RotationGroup};
 use crate::runner::is_long;
 use crate::scenario::Scenario;
 
@@ -56,13 +56,16 @@ impl Selection {
     /// The casts with which this scenario runs on this backend.
     pub(crate) fn casts(&self, scenario: &Scenario, backend: Backend) -> Vec<Cast> {
         let mut serving = self.languages.clone();
-        serving.retain(|language| language.serves(backend));
-        if !scenario.is_on(backend) || serving.is_empty() {
+        serving.retain(|language| language.supports(backend));
+        if !scenario.runs_on(backend) || serving.is_empty() {
             return Vec::new();
         }
         // The offset spreads the scenarios of one run over the languages.
         let offset = scenario.name.bytes().map(u64::from).sum::<u64>() + backend as u64;
         let turn = self.rotation.wrapping_add(offset);
+        if backend == Backend::Memory {
+            return self.memory_casts(scenario, serving, turn);
+        }
         let mut casts = if self.is_exhaustive {
             self.ring(scenario, &serving)
         } else if matches!(backend, Backend::Redis | Backend::File) {
@@ -78,8 +81,27 @@ impl Selection {
         casts
     }
 
-    /// Each language meets the next in the list, and so has either role. In an exhaustive run it also
-    /// meets itself and the one before.
+    /// One process has all roles. A native client and a WebAssembly client each run the scenario,
+    /// and in an exhaustive run all languages do.
+    fn memory_casts(
+        &self,
+        scenario: &Scenario,
+        mut able: Vec<&'static Language>,
+        turn: u64,
+    ) -> Vec<Cast> {
+        able.retain(|language| scenario.can_be_led_by(language));
+        if !self.is_exhaustive {
+            let (modules, native): (Vec<_>, Vec<_>) = able
+                .iter()
+                .partition(|language| language.rotation_group == Some(RotationGroup::Module));
+            able = pick(&native, turn).into_iter().chain(pick(&modules, turn)).collect();
+        }
+        let casts = able.into_iter().map(|language| vec![language; scenario.roles]);
+        casts.filter(|cast| self.admits(scenario, cast)).collect()
+    }
+
+    /// Each language meets the next in the list, and so has either role. In an exhaustive run it
+    /// also meets itself and the one before.
     fn ring(&self, scenario: &Scenario, languages: &[&'static Language]) -> Vec<Cast> {
         let count = languages.len();
         let mut casts = Vec::new();
@@ -117,7 +139,8 @@ impl Selection {
         casts
     }
 
-    /// Applies `only` and `without`. With the same names, each admits exactly what the other does not.
+    /// Applies `only` and `without`. With the same names, each admits exactly what the other does
+    /// not.
     fn admits(&self, scenario: &Scenario, cast: &[&'static Language]) -> bool {
         let has_any = |names: &[&str]| {
             cast.iter().chain(&scenario.foreign).any(|language| names.contains(&language.name))
@@ -134,8 +157,8 @@ fn one_of_each_group(
     leader: Option<&'static Language>,
 ) -> Vec<&'static Language> {
     let mut kept = languages.to_vec();
-    for group in [Turns::Library, Turns::Module] {
-        let is_member = |language: &&Language| language.turns == Some(group);
+    for group in [RotationGroup::Library, RotationGroup::Module] {
+        let is_member = |language: &&Language| language.rotation_group == Some(group);
         let members: Vec<_> = languages.iter().copied().filter(is_member).collect();
         let chosen = leader.filter(is_member).or_else(|| pick(&members, turn));
         let chosen = chosen.map(|language| language.name);

@@ -1,56 +1,61 @@
-//! Where a scenario plays: a private server, the drivers, and what can be seen from outside.
+//! The environment of one scenario: its backend, its drivers, and the history of their claims.
 #![expect(
     clippy::panic,
     reason = "a scenario that cannot see its server has nothing better to do than to fail"
 )]
 
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use fencelock_testserver::{Authority, TestServer};
 
-use crate::backend::{Backend, Server, Store};
+use crate::backend::{Backend, FileStore, Server};
 use crate::driver::{Driver, LIMIT, Language};
-use crate::groups::Group;
+use crate::driver_pool;
 use crate::history::History;
-use crate::kit::open;
-use crate::line::{Fault, Fields, decode};
-use crate::nodes::Nodes;
+use crate::line::{DriverError, Fields, decode};
 use crate::party::Party;
-use crate::spares;
-use crate::tables::Tables;
+use crate::postgres::PostgresFixture;
+use crate::redis_group::RedisGroup;
+use crate::support::lock_mutex;
+use crate::zookeeper::ZooKeeperFixture;
 
-/// Begins every owner token; no driver may show one.
-const TOKEN: &str = "fl1-";
+/// The prefix of every owner token. It must never appear in a driver's output.
+const TOKEN_PREFIX: &str = "fl1-";
 
-/// One scenario's server, cast and history.
+/// One scenario's backend, drivers and history.
 #[derive(Debug)]
 pub struct Stage {
-    /// What its locks are kept in.
+    /// The backend that holds the locks.
     pub backend: Backend,
-    /// The server, if that is one.
+    /// The private server, on [`Backend::Redis`].
     pub server: Server,
-    /// The file, if that is one.
-    pub(crate) store: Option<Store>,
-    /// The ensemble, if that is one.
-    pub(crate) nodes: Option<Nodes>,
-    /// The servers, if they are several that know which of them has a lock.
-    pub(crate) group: Option<Group>,
-    /// The database, if that is one.
-    pub(crate) tables: Option<Tables>,
-    /// How its drivers reach it; a server by `FENCELOCK_CONFORMANCE_VIA` (`tls`, `unix`, `resp2`).
+    /// The file, on [`Backend::File`].
+    pub(crate) store: Option<FileStore>,
+    /// The path, on [`Backend::ZooKeeper`].
+    pub(crate) zookeeper: Option<ZooKeeperFixture>,
+    /// The servers, on [`Backend::Sentinel`] and [`Backend::Cluster`].
+    pub(crate) group: Option<RedisGroup>,
+    /// The database, on [`Backend::Postgres`].
+    pub(crate) postgres: Option<PostgresFixture>,
+    /// The URL for drivers. On Redis, `FENCELOCK_CONFORMANCE_VIA` selects `tls`, `unix` or `resp2`.
     pub url: String,
     _authority: Option<Authority>,
-    /// Who claimed what.
+    /// The claims that the drivers have made.
     pub history: History,
     cast: Vec<&'static Language>,
     drivers: Mutex<Vec<Arc<Driver>>>,
-    /// Whether its drivers may have played other scenarios before.
-    pub(crate) takes_spares: bool,
+    /// Whether drivers may come from the pool of idle drivers.
+    pub(crate) uses_driver_pool: bool,
     secrets: Mutex<Vec<String>>,
     observer: Mutex<Option<Observer>>,
+    /// On [`Backend::Memory`], a client in the only driver. It keeps the store open, and inspects it.
+    memory: Option<Party>,
+    /// How many clients have connected in that driver.
+    memory_clients: AtomicU32,
 }
 
 struct Observer(redis::Connection);
@@ -61,69 +66,76 @@ impl std::fmt::Debug for Observer {
     }
 }
 
-/// Looks every few ms until something is there.
-pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Calls `poll` until it returns a value. On timeout, panics with a message that names `what`.
+pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         let waited = begun.elapsed();
-        assert!(waited < LIMIT, "[timing] never: {what}");
-        // Each look takes processor time from the scenarios beside this one.
+        assert!(waited < LIMIT, "[timing] timed out waiting until: {what}");
+        // Back off, as polling takes CPU time from the scenarios that run in parallel.
         thread::sleep((waited / 16).clamp(Duration::from_millis(2), Duration::from_millis(20)));
     }
 }
 
 impl Stage {
-    /// Sets the stage for a cast.
+    /// Sets up the backend for a scenario with these languages.
     pub fn open(cast: Vec<&'static Language>, backend: Backend) -> Self {
         match backend {
             Backend::Redis => Self::with_server(cast),
             Backend::File => {
-                let store = Store::new();
+                let store = FileStore::new();
                 let url = format!("file:{}", store.file().display());
-                Self::with(cast, backend, Server(None), Some(store), url, None)
+                Self::from_parts(cast, backend, Server(None), Some(store), url, None)
             }
             Backend::ZooKeeper => {
-                let nodes = Nodes::shared();
-                let url = nodes.url();
-                let stage = Self::with(cast, backend, Server(None), None, url, None);
-                Self { nodes: Some(nodes), ..stage }
+                let zookeeper = ZooKeeperFixture::shared();
+                let url = zookeeper.url();
+                let stage = Self::from_parts(cast, backend, Server(None), None, url, None);
+                Self { zookeeper: Some(zookeeper), ..stage }
             }
-            Backend::Sentinel => Self::with_group(cast, backend, Group::replicated()),
-            Backend::Cluster => Self::with_group(cast, backend, Group::sharded()),
-            Backend::Postgres => Self::with_tables(cast, Tables::shared()),
+            Backend::Sentinel => Self::with_group(cast, backend, RedisGroup::replicated()),
+            Backend::Cluster => Self::with_group(cast, backend, RedisGroup::sharded()),
+            Backend::Postgres => Self::with_postgres(cast, PostgresFixture::shared()),
+            Backend::Memory => {
+                let url = "memory:scenario".to_owned();
+                let stage = Self::from_parts(cast, backend, Server(None), None, url, None);
+                Self { memory: Some(stage.party(0)), ..stage }
+            }
         }
     }
 
-    fn with_tables(cast: Vec<&'static Language>, tables: Tables) -> Self {
-        let stage = Self::with(cast, Backend::Postgres, Server(None), None, tables.url(), None);
-        Self { tables: Some(tables), ..stage }
+    fn with_postgres(cast: Vec<&'static Language>, postgres: PostgresFixture) -> Self {
+        let stage =
+            Self::from_parts(cast, Backend::Postgres, Server(None), None, postgres.url(), None);
+        Self { postgres: Some(postgres), ..stage }
     }
 
-    /// Sets the stage with a `PostgreSQL` of its own that has a replica.
+    /// Sets up a private `PostgreSQL` with a replica.
     pub fn open_replicated_postgres(cast: Vec<&'static Language>) -> Self {
-        Self::with_tables(cast, Tables::replicated())
+        Self::with_postgres(cast, PostgresFixture::replicated())
     }
 
-    fn with_group(cast: Vec<&'static Language>, backend: Backend, group: Group) -> Self {
-        let stage = Self::with(cast, backend, Server(None), None, group.url(), None);
+    fn with_group(cast: Vec<&'static Language>, backend: Backend, group: RedisGroup) -> Self {
+        let stage = Self::from_parts(cast, backend, Server(None), None, group.url(), None);
         Self { group: Some(group), ..stage }
     }
 
-    /// Sets the stage with a server that keeps what it was told, and whose clock can be set.
+    /// Sets up a private Redis that persists its writes, and whose clock can be set.
     pub fn open_durable(cast: Vec<&'static Language>) -> Self {
         let server = TestServer::start_durable();
         let url = server.url();
-        Self::with(cast, Backend::Redis, Server(Some(server)), None, url, None)
+        Self::from_parts(cast, Backend::Redis, Server(Some(server)), None, url, None)
     }
 
-    /// Sets the stage with an ensemble of three of its own.
+    /// Sets up a private `ZooKeeper` ensemble of three servers.
     pub fn open_ensemble(cast: Vec<&'static Language>) -> Self {
-        let nodes = Nodes::in_ensemble_of(3);
-        let stage = Self::with(cast, Backend::ZooKeeper, Server(None), None, nodes.url(), None);
-        Self { nodes: Some(nodes), ..stage }
+        let zookeeper = ZooKeeperFixture::in_private_ensemble(3);
+        let stage =
+            Self::from_parts(cast, Backend::ZooKeeper, Server(None), None, zookeeper.url(), None);
+        Self { zookeeper: Some(zookeeper), ..stage }
     }
 
     fn with_server(cast: Vec<&'static Language>) -> Self {
@@ -141,14 +153,14 @@ impl Stage {
             ("", _) => server.url(),
             _ => panic!("FENCELOCK_CONFORMANCE_VIA is {via:?}, not tls, unix or resp2"),
         };
-        Self::with(cast, Backend::Redis, Server(Some(server)), None, url, authority)
+        Self::from_parts(cast, Backend::Redis, Server(Some(server)), None, url, authority)
     }
 
-    fn with(
+    fn from_parts(
         cast: Vec<&'static Language>,
         backend: Backend,
         server: Server,
-        store: Option<Store>,
+        store: Option<FileStore>,
         url: String,
         authority: Option<Authority>,
     ) -> Self {
@@ -156,49 +168,51 @@ impl Stage {
             backend,
             server,
             store,
-            nodes: None,
+            zookeeper: None,
             group: None,
-            tables: None,
+            postgres: None,
             url,
             _authority: authority,
             history: History::default(),
             cast,
             drivers: Mutex::default(),
-            takes_spares: false,
-            secrets: Mutex::new(vec![TOKEN.to_owned()]),
+            uses_driver_pool: false,
+            secrets: Mutex::new(vec![TOKEN_PREFIX.to_owned()]),
             observer: Mutex::default(),
+            memory: None,
+            memory_clients: AtomicU32::new(0),
         }
     }
 
-    /// The file that the locks are kept in.
-    pub fn store(&self) -> &Store {
+    /// Returns the embedded store, and panics on any other backend.
+    pub fn store(&self) -> &FileStore {
         let store = self.store.as_ref();
         store.unwrap_or_else(|| panic!("there is no file: mark the scenario `on(Backend::File)`"))
     }
 
-    /// The file that the locks are kept in, if it is one.
-    pub const fn kept_in(&self) -> Option<&Store> {
+    /// Returns the embedded store, if that is the backend.
+    pub const fn file_store(&self) -> Option<&FileStore> {
         self.store.as_ref()
     }
 
-    /// The servers that know which of them has a lock, if the locks are kept in several.
-    pub const fn group(&self) -> Option<&Group> {
+    /// Returns the Sentinel group or the cluster, if that is the backend.
+    pub const fn group(&self) -> Option<&RedisGroup> {
         self.group.as_ref()
     }
 
-    /// The ensemble that the locks are kept in, if it is one.
-    pub const fn nodes(&self) -> Option<&Nodes> {
-        self.nodes.as_ref()
+    /// Returns the `ZooKeeper` path, if that is the backend.
+    pub const fn zookeeper(&self) -> Option<&ZooKeeperFixture> {
+        self.zookeeper.as_ref()
     }
 
-    /// The database that the locks are kept in, if it is one.
-    pub const fn tables(&self) -> Option<&Tables> {
-        self.tables.as_ref()
+    /// Returns the `PostgreSQL` database, if that is the backend.
+    pub const fn postgres(&self) -> Option<&PostgresFixture> {
+        self.postgres.as_ref()
     }
 
-    /// Whether the driver in a role can do this.
-    pub fn can(&self, role: usize, what: &str) -> bool {
-        self.cast[role].can.contains(&what)
+    /// Whether the driver in a role has this capability.
+    pub fn has_capability(&self, role: usize, what: &str) -> bool {
+        self.cast[role].capabilities.contains(&what)
     }
 
     /// The name of a role's language.
@@ -206,34 +220,45 @@ impl Stage {
         self.cast[role].name
     }
 
-    /// Starts a process for a role.
+    /// Starts a process for a role. On [`Backend::Memory`], all roles share the first process.
     pub fn driver(&self, role: usize) -> Arc<Driver> {
-        self.start(self.cast[role])
+        let shared = self.memory.as_ref().and_then(|_| lock_mutex(&self.drivers).first().cloned());
+        shared.unwrap_or_else(|| self.start(self.cast[role]))
+    }
+
+    /// Returns a number from an inspection of the lock, if the backend is [`Backend::Memory`].
+    pub(crate) fn count_in_memory(&self, lock: &str, field: &str) -> Option<u64> {
+        let count = self.memory.as_ref()?.inspect(lock).number(field);
+        Some(count.unwrap_or_else(|error| panic!("inspect {lock}: {error}")))
     }
 
     /// Starts a process of a language in the cast, or of the scenario's foreign driver.
     pub fn start(&self, language: &Language) -> Arc<Driver> {
         assert!(
             self.cast.iter().any(|declared| declared.name == language.name),
-            "{} is not in the cast: declare it with `Scenario::beside`",
+            "{} is not in the cast: declare it with `Scenario::with_foreign`",
             language.name
         );
-        self.enter(language, |name| {
-            let spare = self.takes_spares.then(|| spares::take(language, name));
-            spare.flatten().unwrap_or_else(|| Driver::start(language, name))
+        self.register_driver(language, |name| {
+            let pooled = self.uses_driver_pool.then(|| driver_pool::take(language, name));
+            pooled.flatten().unwrap_or_else(|| Driver::start(language, name))
         })
     }
 
     /// Starts a process for a role under a tool that takes a command, such as strace.
     pub fn driver_under(&self, tool: Command, role: usize) -> Arc<Driver> {
         let language = self.cast[role];
-        self.enter(language, |name| Driver::start_under(tool, language, name))
+        self.register_driver(language, |name| Driver::start_under(tool, language, name))
     }
 
-    fn enter(&self, language: &Language, start: impl FnOnce(&str) -> Driver) -> Arc<Driver> {
-        let name = format!("{}#{}", language.name, open(&self.drivers).len());
+    fn register_driver(
+        &self,
+        language: &Language,
+        start: impl FnOnce(&str) -> Driver,
+    ) -> Arc<Driver> {
+        let name = format!("{}#{}", language.name, lock_mutex(&self.drivers).len());
         let driver = Arc::new(start(&name));
-        open(&self.drivers).push(driver.clone());
+        lock_mutex(&self.drivers).push(driver.clone());
         driver
     }
 
@@ -242,65 +267,69 @@ impl Stage {
         self.party_at(role, &self.url)
     }
 
-    /// What its drivers connect to.
+    /// Returns the URL for drivers.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// What a client connects with whose locks have this prefix.
+    /// Returns the `connect` options for a client with this key prefix.
     pub fn with_prefix(&self, prefix: &str) -> Fields {
         match &self.group {
-            // It has one already, and only one may be given.
+            // The URL already ends in a prefix, and a client accepts only one.
             Some(_) => Fields::default().with("url", format!("{}{prefix}", self.url)),
             None => Fields::default().with("url", &self.url).with("prefix", prefix),
         }
     }
 
-    /// How many bytes a lock's name may have.
-    pub fn longest_name(&self) -> usize {
+    /// Returns the maximum length of a lock's name, in bytes.
+    pub fn max_name_len(&self) -> usize {
         512 - self.group.as_ref().map_or(0, |group| group.key("").len())
     }
 
-    /// As [`party`](Self::party), to another URL.
+    /// Like [`party`](Self::party), with another URL.
     pub fn party_at(&self, role: usize, url: &str) -> Party {
-        self.party_of(self.driver(role), url)
+        self.connect_driver(self.driver(role), url)
     }
 
-    /// Connects a process.
-    pub fn party_of(&self, driver: Arc<Driver>, url: &str) -> Party {
+    /// Connects a client in a running driver, and panics if that fails.
+    pub fn connect_driver(&self, driver: Arc<Driver>, url: &str) -> Party {
         let options = Fields::default().with("url", url);
         match self.connect(driver, &options) {
             Ok(party) => party,
-            Err(fault) => panic!("connect: {fault:?}"),
+            Err(error) => panic!("connect: {error:?}"),
         }
     }
 
-    /// Connects a process with options of its own.
+    /// Connects a client in a running driver, with explicit options.
     ///
     /// # Errors
     ///
-    /// What `connect` says.
-    pub fn connect(&self, driver: Arc<Driver>, options: &Fields) -> Result<Party, Fault> {
-        Party::connect(driver, &self.history, options)
+    /// Returns the error that the driver reported.
+    pub fn connect(&self, driver: Arc<Driver>, options: &Fields) -> Result<Party, DriverError> {
+        if self.backend != Backend::Memory {
+            return Party::connect(driver, &self.history, options);
+        }
+        let client = format!("c{}", self.memory_clients.fetch_add(1, Ordering::Relaxed));
+        Party::connect_as(client, driver, &self.history, options)
     }
 
-    /// No driver may show this text either.
-    pub fn keep_secret(&self, text: &str) {
-        open(&self.secrets).push(text.to_owned());
+    /// Makes the scenario fail if this text appears in a driver's output.
+    pub fn add_secret(&self, text: &str) {
+        lock_mutex(&self.secrets).push(text.to_owned());
     }
 
-    /// Sends a command of the scenario's own.
+    /// Sends a command directly to the private Redis.
     pub fn redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
         self.try_redis(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
-    /// As [`redis`](Self::redis), to a server that may be slow or away, as often as it takes within
-    /// two minutes.
-    pub fn redis_patiently<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
+    /// Like [`redis`](Self::redis), but retries for up to two minutes if the server is slow or
+    /// down.
+    pub fn redis_with_retry<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
         let give_up = Instant::now() + LIMIT * 6;
         loop {
             match self.try_redis(words) {
-                Ok(answer) => return answer,
+                Ok(reply) => return reply,
                 Err(error) if Instant::now() > give_up => panic!("{words:?}: {error}"),
                 Err(_) => thread::sleep(Duration::from_millis(50)),
             }
@@ -310,31 +339,31 @@ impl Stage {
     fn try_redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> redis::RedisResult<T> {
         let mut command = redis::Cmd::new();
         command.arg(words);
-        let mut observer = open(&self.observer);
-        let known = observer.as_mut().map(|observer| command.query(&mut observer.0));
-        if let Some(Ok(answer)) = known {
-            return Ok(answer);
+        let mut observer = lock_mutex(&self.observer);
+        let cached = observer.as_mut().map(|observer| command.query(&mut observer.0));
+        if let Some(Ok(reply)) = cached {
+            return Ok(reply);
         }
         // The scenario may have restarted the server.
         let connection = self.server.try_connection()?;
         command.query(&mut observer.insert(Observer(connection)).0)
     }
 
-    /// Waits until so many stand in the lock's queue.
+    /// Waits until the lock has exactly `length` waiters.
     pub fn await_queue(&self, lock: &str, length: u64) {
         eventually(&format!("{length} in the queue of {lock}"), || {
-            (self.queue(lock) == length).then_some(())
+            (self.queue_len(lock) == length).then_some(())
         });
     }
 
     /// Waits until nobody holds the lock, and asserts that nobody waits.
     pub fn await_free(&self, lock: &str) {
-        eventually(&format!("{lock} is free"), || self.value(lock).is_none().then_some(()));
-        self.nothing_left(lock);
+        eventually(&format!("{lock} is free"), || self.holder_token(lock).is_none().then_some(()));
+        self.assert_nothing_left(lock);
     }
 
-    /// How often the server has carried out a command.
-    pub fn calls(&self, command: &str) -> u64 {
+    /// Returns how often the server has executed a command.
+    pub fn command_count(&self, command: &str) -> u64 {
         let stats: String = self.redis(&["INFO", "commandstats"]);
         let line = format!("cmdstat_{command}:calls=");
         let found = stats.lines().find_map(|text| text.strip_prefix(&line));
@@ -342,23 +371,23 @@ impl Stage {
         digits.map_or(0, |digits| digits.parse().unwrap_or_default())
     }
 
-    /// Describes a driver that ended although the scenario neither killed it nor asked it to exit.
-    pub(crate) fn crash(&self) -> Option<String> {
-        let drivers = open(&self.drivers);
+    /// Describes a driver that exited although the scenario neither killed it nor told it to exit.
+    pub(crate) fn find_crash(&self) -> Option<String> {
+        let drivers = lock_mutex(&self.drivers);
         let crashed = drivers.iter().find(|driver| driver.has_crashed())?;
         Some(format!("driver {} crashed", crashed.name()))
     }
 
-    /// Describes a line in which a driver has shown a password or an owner token.
-    pub(crate) fn shown_secret(&self) -> Option<String> {
-        for driver in open(&self.drivers).iter() {
+    /// Describes a line of a driver's output that contains a password or an owner token.
+    pub(crate) fn find_leaked_secret(&self) -> Option<String> {
+        for driver in lock_mutex(&self.drivers).iter() {
             let transcript = driver.transcript();
             let lines = transcript
                 .lines()
-                // Decoded too: a percent sign must not hide anything.
+                // Also search the decoded line, as percent-encoding could hide a secret.
                 .flat_map(|line| [line.to_owned(), decode(line).unwrap_or_default()]);
             for line in lines {
-                if open(&self.secrets).iter().any(|secret| line.contains(secret)) {
+                if lock_mutex(&self.secrets).iter().any(|secret| line.contains(secret)) {
                     return Some(format!("{} shows a secret: {line}", driver.name()));
                 }
             }
@@ -366,13 +395,13 @@ impl Stage {
         None
     }
 
-    /// Ends the scenario, and leaves its drivers to others.
-    pub(crate) fn leave_spares(self) {
-        let drivers = std::mem::take(&mut *open(&self.drivers));
-        drivers.into_iter().filter_map(Arc::into_inner).for_each(spares::keep);
+    /// Ends the scenario, and offers its drivers to the pool.
+    pub(crate) fn return_drivers_to_pool(self) {
+        let drivers = std::mem::take(&mut *lock_mutex(&self.drivers));
+        drivers.into_iter().filter_map(Arc::into_inner).for_each(driver_pool::keep);
     }
 
-    /// The end of what each driver said, for people to find out what went wrong.
+    /// Returns the last lines of each driver's output, for a failure report.
     pub fn transcripts(&self) -> String {
         let tail = |driver: &Arc<Driver>| {
             let transcript = driver.transcript();
@@ -381,6 +410,6 @@ impl Stage {
             let last = lines[lines.len().saturating_sub(40)..].join("\n  ");
             format!("{}:\n  {last}\n", driver.name())
         };
-        open(&self.drivers).iter().map(tail).collect()
+        lock_mutex(&self.drivers).iter().map(tail).collect()
     }
 }

@@ -1,43 +1,43 @@
-//! Notices when the machine stands still. A lease lapses then that its holder would have renewed,
-//! as it must; a scenario that fails for that says nothing.
+//! Detects stalls of the whole machine. During a stall a holder can't renew, so its lease rightly
+//! expires, and a scenario that fails for that reason shows no bug.
 
 use std::sync::{Mutex, Once, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::kit::boot_nanos;
+use crate::support::boot_nanos;
 
-/// How late a thread may run that only sleeps. Busy machines stay far below it.
-const LATE: Duration = Duration::from_millis(300);
+/// A short sleep that takes longer than this counts as a stall. Mere load stays far below it.
+const STALL_THRESHOLD: Duration = Duration::from_millis(300);
 
 /// When each stall ended, in ns on the boot clock, and how long it was.
 static STALLS: Mutex<Vec<(u64, Duration)>> = Mutex::new(Vec::new());
 
-/// Begins to watch, unless it does.
+/// Starts the watchdog thread, unless it is already running.
 pub fn watch() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| drop(thread::spawn(look)));
+    ONCE.call_once(|| drop(thread::spawn(watchdog)));
 }
 
-fn look() -> ! {
+fn watchdog() -> ! {
     loop {
         let begun = Instant::now();
         thread::sleep(Duration::from_millis(10));
         let took = begun.elapsed();
-        if took > LATE {
+        if took > STALL_THRESHOLD {
             let mut stalls = STALLS.lock().unwrap_or_else(PoisonError::into_inner);
             stalls.push((boot_nanos(), took));
         }
     }
 }
 
-/// All since a moment: when each ended, in ns on the boot clock, and how long it was.
+/// Returns the end (in ns on the boot clock) and the duration of each stall since `begun`.
 pub fn all_since(begun: u64) -> Vec<(u64, Duration)> {
     let stalls = STALLS.lock().unwrap_or_else(PoisonError::into_inner);
     stalls.iter().filter(|(at, _)| *at > begun).copied().collect()
 }
 
-/// The longest stall since a moment, if there was one.
-pub fn since(begun: u64) -> Option<Duration> {
+/// Returns the longest stall since `begun`, if there was one.
+pub fn longest_since(begun: u64) -> Option<Duration> {
     all_since(begun).into_iter().map(|(_, took)| took).max()
 }

@@ -1,15 +1,15 @@
-//! What the Rust drivers ask of Windows.
+//! The Windows-specific parts of the Rust drivers.
 
 use std::io::{self, Write};
 
 use windows_sys::Win32::System::Performance::{QueryPerformanceCounter, QueryPerformanceFrequency};
 
-use crate::line::{Answer, Fault};
+use crate::line::{DriverError, Response};
 
 /// The part of a driver's `can` that says whether it can fork.
 pub const CAN_FORK: &str = "";
 
-/// The clock of every `at=`: the same in all processes, and running in suspend.
+/// Reads the clock of every `at=`, in ns. All processes share it, and it runs during suspend.
 #[expect(unsafe_code, reason = "`Instant` does not tell its number")]
 pub fn boot_nanos() -> u64 {
     let (mut ticks, mut per_second) = (0, 1);
@@ -21,10 +21,10 @@ pub fn boot_nanos() -> u64 {
     u64::try_from(i128::from(ticks) * 1_000_000_000 / i128::from(per_second)).unwrap_or(0)
 }
 
-/// Standard error, whose lock no fork can copy here.
-pub(crate) struct Unlocked;
+/// Writes to standard error. Its lock is harmless here, as Windows has no fork.
+pub(crate) struct RawStderr;
 
-impl Write for Unlocked {
+impl Write for RawStderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         io::stderr().write(bytes)
     }
@@ -34,11 +34,11 @@ impl Write for Unlocked {
     }
 }
 
-/// Would fork.
+/// Stands in for the fork of the Linux version.
 ///
 /// # Errors
 ///
 /// Always `usage`.
-pub fn in_child(_: impl FnOnce() -> Answer) -> Answer {
-    Err(Fault::usage("Windows has no forks"))
+pub fn run_in_child(_: impl FnOnce() -> Response) -> Response {
+    Err(DriverError::usage("Windows has no forks"))
 }

@@ -1,5 +1,6 @@
-//! The drivers for Windows, which play under wine in place of all others if
-//! `FENCELOCK_CONFORMANCE_WINE` names the folder of their programs. `scripts/test/windows.sh` builds them.
+//! The Windows drivers. They run under wine, in place of all others, if
+//! `FENCELOCK_CONFORMANCE_WINE` names the folder of their programs. `scripts/test/windows.sh`
+//! builds them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,12 +9,12 @@ use crate::driver::Language;
 
 const VARIABLE: &str = "FENCELOCK_CONFORMANCE_WINE";
 
-/// Whether these drivers play.
-pub fn is_on() -> bool {
+/// Whether the Windows drivers are selected.
+pub fn is_enabled() -> bool {
     std::env::var_os(VARIABLE).is_some()
 }
 
-/// They can do what they can on Linux, but for forks.
+/// The Windows drivers. They have the same capabilities as on Linux, except `fork`.
 pub const LANGUAGES: &[Language] = &[
     language(
         "rust-async",
@@ -50,9 +51,15 @@ pub const LANGUAGES: &[Language] = &[
 const fn language(
     name: &'static str,
     program: fn() -> Command,
-    can: &'static [&'static str],
+    capabilities: &'static [&'static str],
 ) -> Language {
-    Language { name, program, can, setup: "run scripts/test/windows.sh", turns: None }
+    Language {
+        name,
+        program,
+        capabilities,
+        setup_hint: "run scripts/test/windows.sh",
+        rotation_group: None,
+    }
 }
 
 fn wine(program: &str) -> Command {

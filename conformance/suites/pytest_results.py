@@ -1,4 +1,4 @@
-"""A plugin of pytest that appends each test's result to the file that `RESULTS` names."""
+"""A pytest plugin that appends each test's result to the file that `RESULTS` names."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-//! Every language has every option and every error, and so has the manual's reference: they are read for the names.
+//! Searches the sources of every language, and the manual's reference, for every option and error.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -12,27 +12,28 @@ fn source(file: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// `max_hold` as `MaxHold`.
+/// Converts `max_hold` to `MaxHold`.
 fn pascal(name: &str) -> String {
     let words = name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]);
     words.collect::<String>().replace("Ttl", "TTL")
 }
 
-/// `max_hold` as `maxHold`.
+/// Converts `max_hold` to `maxHold`.
 fn camel(name: &str) -> String {
     let pascal = pascal(name).replace("TTL", "Ttl");
     pascal[..1].to_lowercase() + &pascal[1..]
 }
 
-/// The options of a lock, as the C header has them: each new one is there.
+/// Returns the names of a lock's options. The C header is the source, as it has every option.
 fn options() -> BTreeSet<String> {
     let header = source("include/fencelock.h");
     let setters = header.split("int32_t fencelock_options_set_").skip(1);
     let names =
         setters.map(|rest| rest.split('(').next().unwrap().trim_end_matches("_ms").to_owned());
-    // Elsewhere the first three are calls, or arguments of one. The others serve the drop-ins.
-    let apart = ["cancel", "once", "try_within", "expiry", "token", "outage", "replaces"];
-    names.filter(|name| !apart.contains(&name.as_str())).collect()
+    // In other languages the first three are methods or their arguments. The rest serve the
+    // drop-ins.
+    let excluded = ["cancel", "once", "try_within", "expiry", "token", "outage", "replaces"];
+    names.filter(|name| !excluded.contains(&name.as_str())).collect()
 }
 
 #[test]
@@ -120,7 +121,7 @@ fn the_reference_has_every_parameter_of_a_url() {
     let start = reference.find("### URL parameters").unwrap();
     let end = start + reference[start..].find("### Parameters of other").unwrap();
     let parameters = source("core/src/base/url/parameters.rs");
-    let (_, ours) = parameters.split_once("const OURS: &[&str] = &[").unwrap();
+    let (_, ours) = parameters.split_once("const OWN_PARAMETERS: &[&str] = &[").unwrap();
     let (ours, _) = ours.split_once("];").unwrap();
     let names: Vec<_> = ours.split('"').skip(1).step_by(2).collect();
     assert!(names.contains(&"db") && names.len() >= 19, "{names:?}");

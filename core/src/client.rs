@@ -4,31 +4,56 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::{Boxed, Inspection};
-use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::base::options::ClientOptions;
 use crate::base::url;
+use crate::driver::Driver;
 use crate::lock::Lock;
-use crate::process::engine;
 use crate::process::event_loop::EventLoop;
+use crate::process::{engine, runtimes};
+use crate::protocol::Inspection;
+use crate::protocol::Request;
 #[cfg(test)]
 use crate::session::Session;
 use crate::session::Shared;
 
-/// A client of one server or store, which gives locks. It is cheap to clone, and works from any
-/// thread and any runtime.
+/// A connection to one lock server or store, and the entry point of this crate.
+///
+/// Create one client for each backend with [`connect`](Self::connect), and keep it for the life of
+/// the program. Clones are cheap, share the connections, and work from any thread and any runtime.
+/// The client reconnects by itself, and renews its leases on a background thread.
+///
+/// [`lock`](Self::lock) returns a [`Lock`], and acquiring that returns a [`Lease`](crate::Lease).
+/// [`lock_all`](Self::lock_all), [`once`](Self::once) and [`election`](Self::election) build on
+/// them. Threads without a runtime use [`blocking::Client`](crate::blocking::Client).
+///
+/// # Examples
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> fencelock::Result<()> {
+/// let client = fencelock::Client::connect("memory:").await?; // or "redis://host:6379/0"
+///
+/// let lease = client.lock("invoice-17").label("worker-1").acquire().await?;
+/// assert_eq!(client.inspect("invoice-17").await?.holders[0].label, "worker-1");
+/// lease.release().await?;
+///
+/// client.close().await;
+/// # Ok(()) }
+/// ```
+///
+/// # Exit and fork
 ///
 /// When the process ends by a return from `main` or by [`std::process::exit`], its clients are
 /// closed as by [`close`](Self::close).
 ///
-/// After a `fork`, the child's copy connects anew at its first use. Leases stay with the parent.
+/// After a `fork`, the child's copy reconnects on first use. Leases stay with the parent.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// The server, without password.
+/// Shows the server's URL, without the password.
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Client {{ {} }}", self.shared.target)
@@ -64,10 +89,13 @@ impl Client {
     ///
     /// As [`connect`](Self::connect), and `InvalidArgument` for options out of range.
     pub async fn connect_with(url: &str, options: ClientOptions) -> Result<Self> {
-        let client = Self::describe(url, options)?;
+        let client = Self::new(url, options)?;
         client.open().await?;
-        let here = client.shared.session()?.backend.open_here();
-        engine::run(here).await?;
+        if client.shared.session()?.transport.driver().is_some_and(Driver::has_lanes)
+            && let Some(event_loop) = runtimes::here().filter(|here| !here.is_engine_loop)
+        {
+            engine::run(client.open_lane(&event_loop)?).await?;
+        }
         Ok(client)
     }
 
@@ -82,50 +110,58 @@ impl Client {
         Self::connect(&url::resolve_url(None)?).await
     }
 
-    /// Connects, if the client has not yet.
+    /// Connects, unless the client is already connected.
     pub(crate) async fn open(&self) -> Result<()> {
-        let session = self.shared.session()?;
-        let deadline = Moment::now() + self.shared.options.connect_timeout;
-        engine::run(async move { session.backend.listen(None, deadline).await }).await?
+        self.shared.request(Request::Connect, self.shared.options.connect_timeout).await.map(drop)
     }
 
-    /// Opens the connection of an event loop, where it may have one.
-    pub(crate) fn open_pipeline(&self, event_loop: &EventLoop) -> Result<Boxed<'static, ()>> {
-        Ok(self.shared.session()?.backend.open_pipeline(event_loop))
+    /// Opens an event loop's own connection, if the backend supports that.
+    pub(crate) fn open_lane(
+        &self,
+        event_loop: &EventLoop,
+    ) -> Result<impl Future<Output = ()> + Send + use<>> {
+        let opening =
+            self.shared.session()?.transport.driver().map(|driver| driver.open_lane(event_loop));
+        Ok(async move {
+            if let Some(opening) = opening {
+                opening.await;
+            }
+        })
     }
 
-    /// Makes a client that connects at its first use. URL and options are checked at once.
+    /// Creates a client that connects on first use. The URL and the options are validated at once.
     ///
     /// # Errors
     ///
     /// `InvalidArgument` for a URL that can't be read or options out of range.
     pub fn lazy(url: &str, options: ClientOptions) -> Result<Self> {
-        Self::describe(url, options)
+        Self::new(url, options)
     }
 
-    /// A client of a test's own server.
+    /// Creates a client that uses a test's session.
     #[cfg(test)]
-    pub(crate) fn over(session: Arc<Session>) -> Self {
+    pub(crate) fn with_session(session: Arc<Session>) -> Self {
         let client = Self::lazy("redis://localhost", ClientOptions::new()).unwrap();
-        client.shared.take_over(session);
+        client.shared.replace_session(session);
         client
     }
 
-    fn describe(url: &str, options: ClientOptions) -> Result<Self> {
+    fn new(url: &str, options: ClientOptions) -> Result<Self> {
         Ok(Self { shared: Arc::new(Shared::new(url, options)?) })
     }
 
-    /// Describes a lock. Nothing is sent. [`Lock::check`] and the first acquire report a name that
-    /// can't be served.
+    /// Returns the lock with this name, with default options. Nothing is sent to the server.
+    /// [`Lock::check`] and the first acquire report an invalid name.
     pub fn lock(&self, name: impl Into<String>) -> Lock {
         Lock::new(self.shared.clone(), name.into())
     }
 
-    /// Shows the holders of a lock and the number of its waiters, without taking part.
+    /// Returns the holders of a lock and the number of its waiters, without joining its queue.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` for a name that can't be served, `Unavailable`, `Denied`, `Backend`.
+    /// `InvalidArgument` for an invalid name, `Unavailable` if the server can't be reached,
+    /// `Denied` if a permission is missing, and `Backend` for any other error of the server.
     ///
     /// # Cancel safety
     ///
@@ -134,8 +170,8 @@ impl Client {
         self.shared.inspect(name).await
     }
 
-    /// Takes a lock away from its holder, and hands it to the first waiter. Returns whether anybody
-    /// held the lock.
+    /// Takes a lock away from its holder, and hands it to the first waiter. Returns whether the
+    /// lock was held.
     ///
     /// The holder may also be a client of another library. So don't give the name of a key that is
     /// not a lock: most data is recognised and refused, but a single word is not.
@@ -156,9 +192,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`inspect`](Self::inspect). After an error that [`is_ambiguous`](crate::Error::is_ambiguous),
-    /// the holder may have lost the lock. Inspect the lock before you call again, or the next
-    /// holder loses it, too.
+    /// As [`inspect`](Self::inspect). After an error that
+    /// [`is_ambiguous`](crate::Error::is_ambiguous), the holder may have lost the lock. Inspect the
+    /// lock before you call again, or the next holder loses it, too.
     ///
     /// # Cancel safety
     ///
@@ -201,7 +237,7 @@ impl Client {
         }
     }
 
-    /// Closes it in the background; what comes back waits for the end.
+    /// Closes the client in the background. The returned future waits until it is closed.
     pub(crate) fn begin_close(
         &self,
         grace: Duration,
@@ -214,7 +250,7 @@ impl Client {
         self.shared.target.to_string()
     }
 
-    /// The text before every lock's name, from the options or the URL.
+    /// The prefix of every lock's name, from the options or the URL.
     pub fn prefix(&self) -> &str {
         self.shared.prefix()
     }

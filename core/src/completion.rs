@@ -1,11 +1,11 @@
 //! The blocking API's operations for callers that have an event loop of their own, which must not
 //! block: each begins at once, and passes its outcome to a callback.
 //!
-//! Where it can be, an acquire or a release is sent and answered by the loop's own thread
-//! ([`EventLoop`]); the rest goes on in the engine. The callback runs at a turn of the loop or on
-//! the engine's thread. It must be quick and must not block: put the outcome where the loop finds
-//! it, and wake the loop. It runs once, unless the operation is cancelled first, the loop is
-//! dropped or the process forks.
+//! Where possible, the loop's own thread sends an acquire or a release and reads its response
+//! ([`EventLoop`]). The engine does the rest. The callback runs in a turn of the loop or on the
+//! engine's thread. It must be quick and must not block: store the outcome for the loop, and wake
+//! the loop. It runs once, unless the operation is cancelled first, the loop is dropped or the
+//! process forks.
 //!
 //! An acquire's caller may run long after its callback. So it has to [`accept`](Lease::accept) the
 //! lease when it runs, and to [resume](Lease::begin_resume) the acquire if that fails.
@@ -15,134 +15,137 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
-use crate::backend::{Inspection, Interrupt};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::blocking::{Client, Lease, Lock};
-use crate::decisions::machine::{self, Counted, Terms};
+use crate::decisions::machine::{self, AcquireParams, AcquirePart};
 use crate::lock;
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
-use crate::process::fork::Native;
+use crate::process::fork::ProcessLocal;
+use crate::process::interrupt::Interrupt;
+use crate::protocol::Inspection;
 use crate::session::Outcome;
 use crate::session::calls::{
-    OnLoop, a_moment_passed, acquire, acquire_by, acquire_one, begin_here, busy, resume, taken,
-    terms,
+    LoopAcquire, acquire, acquire_on_loop, acquire_one, begin_on_thread, brief_block_interrupt,
+    busy_error, none_if_busy, params, resume,
 };
 use crate::session::lease::Watch;
 
-/// An operation under way. Dropping it cancels the operation: nothing is left behind then, unless
-/// the outcome has gone to the callback already.
+/// An operation in progress. Dropping it cancels the operation and leaves nothing behind, unless
+/// the callback already has the outcome.
 #[must_use = "dropping an operation cancels it"]
 #[derive(Debug)]
-pub struct Operation(#[expect(dead_code, reason = "it is only dropped")] Native<Doing>);
+pub struct Operation(#[expect(dead_code, reason = "it is only dropped")] ProcessLocal<Handle>);
 
 impl Operation {
-    /// An operation that goes on when this is dropped.
-    pub(crate) fn unstoppable() -> Self {
-        Doing::Nobody.into()
+    /// Returns a handle whose drop cancels nothing.
+    pub(crate) fn without_cancellation() -> Self {
+        Handle::None.into()
     }
 }
 
-/// What came of an operation whose first step the calling thread has made itself.
+/// The result of an operation whose first step ran on the calling thread.
 #[derive(Debug)]
 pub enum Started<T> {
-    /// It is done, and the callback is not called.
+    /// The operation has finished, and the callback is not called.
     Done(T),
-    /// It goes on, and the callback gets the outcome.
+    /// The operation continues, and the callback gets the outcome.
     Begun(Operation),
 }
 
-/// The part of the engine that carries an operation out. Dropping it gives the operation up.
+/// The handle that keeps an operation running. Dropping it cancels the operation.
 #[derive(Debug)]
-enum Doing {
-    /// It is over.
-    Nobody,
-    Call(#[expect(dead_code, reason = "it is only dropped")] OnLoop),
-    Engine(#[expect(dead_code, reason = "it is only dropped")] Task),
-    /// Somebody who hears of a lease's end.
+enum Handle {
+    /// There is nothing to cancel.
+    None,
+    Call(#[expect(dead_code, reason = "it is only dropped")] LoopAcquire),
+    Engine(#[expect(dead_code, reason = "it is only dropped")] AbortOnDrop),
+    /// A callback that waits for the end of a lease.
     Watching(#[expect(dead_code, reason = "it is only dropped")] Watch),
 }
 
 /// A task that ends when this is dropped.
 #[derive(Debug)]
-struct Task(AbortHandle);
+struct AbortOnDrop(AbortHandle);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-impl From<Doing> for Operation {
-    fn from(doing: Doing) -> Self {
-        Self(Native::new(doing))
+impl From<Handle> for Operation {
+    fn from(handle: Handle) -> Self {
+        Self(ProcessLocal::new(handle))
     }
 }
 
-/// The error of a call on a lease that was released before, for bindings that keep no such lease.
+/// The error of a call on a released lease, for bindings that drop the lease at its release.
 pub fn released(lock: &str) -> Error {
     machine::released(lock)
 }
 
-/// The outcome of a single attempt, whose caller takes a busy lock for no error.
-fn tried(mut outcome: Outcome) -> Result<Option<Lease>> {
+/// Converts the outcome of a `try_acquire`, and marks the lease so that a resume also only tries.
+fn try_outcome(mut outcome: Outcome) -> Result<Option<Lease>> {
     if let Ok(Some(lease)) = &mut outcome {
-        lease.was_tried = true;
+        lease.is_from_try_acquire = true;
     }
     outcome.map(|lease| lease.map(Lease))
 }
 
-/// Carries an operation out in the engine.
+/// Runs an operation on the engine.
 fn begin<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
     done: impl FnOnce(T) + Send + 'static,
 ) -> Result<Operation> {
     let task = engine::handle()?.spawn(async move { done(future.await) });
-    Ok(Doing::Engine(Task(task.abort_handle())).into())
+    Ok(Handle::Engine(AbortOnDrop(task.abort_handle())).into())
 }
 
 /// Acquires on the event loop's connection if it has one; the engine does the rest.
 fn begin_acquire(
     event_loop: &EventLoop,
-    wanted: &Lock,
-    terms: Terms,
+    target: &Lock,
+    params: AcquireParams,
     done: impl FnOnce(Outcome) + Send + 'static,
 ) -> Result<Operation> {
-    let description = &wanted.0.description;
+    let description = &target.0.description;
     if !description.others.is_empty() {
-        return begin(acquire(description.clone(), terms.patience), done);
+        return begin(acquire(description.clone(), params.wait_limit), done);
     }
-    let begun = acquire_by(event_loop, description, terms, done);
-    begun.map(|call| Doing::Call(call).into()).map_err(|error| error.at(wanted.name()))
+    let begun = acquire_on_loop(event_loop, description, params, done);
+    begun.map(|call| Handle::Call(call).into()).map_err(|error| error.at(target.name()))
 }
 
-/// The terms for what is left of an acquire's timeout.
-fn remaining_terms(timeout: Option<Duration>, began: Moment) -> Terms {
-    // Zero would make a single attempt, which has all the time of an answer.
+/// The parameters for an acquire that continues with the rest of its timeout.
+fn remaining_params(timeout: Option<Duration>, began: Moment) -> AcquireParams {
+    // Keep the remaining time above zero. A zero limit means "try once", which may take a full
+    // response timeout.
     let left = |time: Duration| {
         time.saturating_sub(Moment::now().since(began)).max(time.min(Duration::from_millis(1)))
     };
-    terms(lock::patience(timeout.map(left)), Counted::Rest(began))
+    params(lock::wait_limit(timeout.map(left)), AcquirePart::Second(began))
 }
 
-/// Makes a single attempt again that took too long for its thread. The first one may hold the lock
-/// until the server has its withdrawal, and this one would find the lock taken.
-async fn attempt_behind_withdrawal(
-    wanted: Lock,
+/// Retries a single attempt that took too long for its thread. The first request may hold the lock
+/// until the server has its withdrawal, so the retry waits for that.
+async fn retry_after_withdrawal(
+    target: Lock,
     timeout: Option<Duration>,
     began: Moment,
 ) -> Result<Lease> {
-    let description = &wanted.0.description;
+    let description = &target.0.description;
     if let Ok(session) = description.shared.session() {
         let limit = session.response_timeout / 2;
-        // A server that is silent for so long fails the attempt, too.
-        let _ = tokio::time::timeout(limit, session.backend.until_withdrawn()).await;
+        // Ignore a timeout: if the server is silent for this long, the attempt below fails too, and
+        // reports the error.
+        let _ = tokio::time::timeout(limit, session.wait_for_withdrawals()).await;
     }
-    let lease = acquire_one(description, remaining_terms(timeout, began)).await;
+    let lease = acquire_one(description, remaining_params(timeout, began)).await;
     lease
-        .and_then(|lease| lease.map(Lease).ok_or_else(busy))
-        .map_err(|error| error.at(wanted.name()))
+        .and_then(|lease| lease.map(Lease).ok_or_else(busy_error))
+        .map_err(|error| error.at(target.name()))
 }
 
 impl Client {
@@ -158,10 +161,10 @@ impl Client {
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<Operation> {
         let client = self.0.clone();
-        let pipeline = client.open_pipeline(event_loop)?;
+        let lane = client.open_lane(event_loop)?;
         let connect = async move {
             client.open().await?;
-            pipeline.await;
+            lane.await;
             Ok(())
         };
         begin(connect, done)
@@ -223,25 +226,29 @@ impl Lock {
         timeout: Option<Duration>,
         done: impl FnOnce(Result<Lease>) + Send + 'static,
     ) -> Result<Operation> {
-        self.begin_on_terms(event_loop, terms(lock::patience(timeout), Counted::Whole), done)
+        self.begin_with_params(
+            event_loop,
+            params(lock::wait_limit(timeout), AcquirePart::Whole),
+            done,
+        )
     }
 
-    fn begin_on_terms(
+    fn begin_with_params(
         &self,
         event_loop: &EventLoop,
-        terms: Terms,
+        params: AcquireParams,
         done: impl FnOnce(Result<Lease>) + Send + 'static,
     ) -> Result<Operation> {
         let name = self.0.description.lock.name.clone();
         let done = move |outcome: Outcome| {
-            done(outcome.and_then(|lease| lease.map(Lease).ok_or_else(|| busy().at(&name))));
+            done(outcome.and_then(|lease| lease.map(Lease).ok_or_else(|| busy_error().at(&name))));
         };
-        begin_acquire(event_loop, self, terms, done)
+        begin_acquire(event_loop, self, params, done)
     }
 
-    /// As [`begin_acquire`](Self::begin_acquire), for a caller that may block for a moment: its thread
-    /// makes the first attempt itself, which is faster. If the lock is taken, or the server needs
-    /// longer than that, the rest goes on in the background.
+    /// As [`begin_acquire`](Self::begin_acquire), for a caller that may block briefly. Its thread
+    /// sends the first attempt itself, which is faster. If the lock is taken or the server is slow,
+    /// the acquire continues in the background.
     ///
     /// # Errors
     ///
@@ -256,8 +263,8 @@ impl Lock {
         self.acquire_or_begin_lazily(event_loop, timeout, || done)
     }
 
-    /// As [`acquire_or_begin`](Self::acquire_or_begin), but the callback is made only if an operation
-    /// begins. Most calls need none.
+    /// As [`acquire_or_begin`](Self::acquire_or_begin), but the callback is made only if an
+    /// operation begins. Most calls need none.
     #[doc(hidden)]
     pub fn acquire_or_begin_lazily<D: FnOnce(Result<Lease>) + Send + 'static>(
         &self,
@@ -267,38 +274,41 @@ impl Lock {
     ) -> Result<Started<Lease>> {
         let description = &self.0.description;
         let at = |error: Error| error.at(&description.lock.name);
-        let (since, patience) = (Moment::now(), lock::patience(timeout));
-        let queues_at_once = patience.waits() && !description.lock.options.tries_first();
+        let (since, wait_limit) = (Moment::now(), lock::wait_limit(timeout));
+        let queues_at_once = wait_limit.waits() && !description.lock.options.tries_first();
         if self.0.can_attempt_on_thread() {
-            match begin_here(description, patience, &mut a_moment_passed()).map_err(at)? {
+            match begin_on_thread(description, wait_limit, &mut brief_block_interrupt())
+                .map_err(at)?
+            {
                 Ok(Ok(Some(lease))) if lease.accept() => return Ok(Started::Done(Lease(lease))),
                 Ok(Ok(Some(lease))) => {
                     let done = done();
                     return begin(resume(&lease)?, |lease| done(lease.map(Lease)))
                         .map(Started::Begun);
                 }
-                Ok(Ok(None)) => return Err(at(busy())),
+                Ok(Ok(None)) => return Err(at(busy_error())),
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled && queues_at_once => {}
                 Ok(Err(error)) if error.kind() == ErrorKind::Cancelled => {
-                    return begin(attempt_behind_withdrawal(self.clone(), timeout, since), done())
+                    return begin(retry_after_withdrawal(self.clone(), timeout, since), done())
                         .map(Started::Begun);
                 }
                 Ok(Err(error)) => return Err(at(error)),
                 Err(call) => {
                     let (name, done) = (description.lock.name.clone(), done());
                     call.on_end(move |outcome| {
-                        let lease = outcome.and_then(|lease| lease.ok_or_else(busy));
+                        let lease = outcome.and_then(|lease| lease.ok_or_else(busy_error));
                         done(lease.map(Lease).map_err(|error| error.at(&name)));
                     });
-                    return Ok(Started::Begun(Doing::Call(call.into()).into()));
+                    return Ok(Started::Begun(Handle::Call(call.into()).into()));
                 }
             }
         }
-        self.begin_on_terms(event_loop, remaining_terms(timeout, since), done()).map(Started::Begun)
+        self.begin_with_params(event_loop, remaining_params(timeout, since), done())
+            .map(Started::Begun)
     }
 
-    /// The lock, if it lingers in this client and nobody uses it at the moment: for callers to whom even a turn of
-    /// their event loop would be long.
+    /// Takes the lock if it lingers in this client and no caller is using it. This saves even a
+    /// turn of the event loop.
     #[doc(hidden)]
     pub fn take_lingering(&self) -> Option<Lease> {
         self.0.description.take_lingering().map(Lease)
@@ -316,8 +326,13 @@ impl Lock {
         within: Option<Duration>,
         done: impl FnOnce(Result<Option<Lease>>) + Send + 'static,
     ) -> Result<Operation> {
-        let done = |outcome: Outcome| done(tried(outcome));
-        begin_acquire(event_loop, self, terms(lock::once(within), Counted::Whole), done)
+        let done = |outcome: Outcome| done(try_outcome(outcome));
+        begin_acquire(
+            event_loop,
+            self,
+            params(lock::single_attempt(within), AcquirePart::Whole),
+            done,
+        )
     }
 }
 
@@ -330,8 +345,8 @@ impl Lease {
         self.0.accept()
     }
 
-    /// As [`begin_resume`](Self::begin_resume), but it blocks. This is for a thread that has to wait
-    /// for its interpreter after a blocking acquire.
+    /// As [`begin_resume`](Self::begin_resume), but it blocks. This is for a thread that has to
+    /// wait for its interpreter after a blocking acquire.
     ///
     /// # Errors
     ///
@@ -341,8 +356,8 @@ impl Lease {
         engine::block_on_with(resume(&self.0)?, interrupt).map(Self)
     }
 
-    /// Continues the acquire whose lease was not accepted, within its time limit. This lease is over.
-    /// The outcome is that of the acquire: it is `None` only for [`Lock::begin_try_acquire`].
+    /// Continues the acquire whose lease was not accepted, within its time limit. This lease is
+    /// over. The outcome is that of the acquire: it is `None` only for [`Lock::begin_try_acquire`].
     ///
     /// # Errors
     ///
@@ -352,16 +367,16 @@ impl Lease {
         &self,
         done: impl FnOnce(Result<Option<Self>>) + Send + 'static,
     ) -> Result<Operation> {
-        if self.0.was_tried {
-            begin(resume(&self.0)?, |lease| done(tried(taken(machine::ONCE, lease))))
+        if self.0.is_from_try_acquire {
+            begin(resume(&self.0)?, |lease| done(try_outcome(none_if_busy(machine::ONCE, lease))))
         } else {
             begin(resume(&self.0)?, |lease| done(lease.map(|lease| Some(Self(lease)))))
         }
     }
 
-    /// As [`release`](Self::release). The lease is not held any more when this returns, and the
-    /// release can't be cancelled. With a `limit` the outcome after so long is `Unavailable`, and
-    /// the release goes on.
+    /// As [`release`](Self::release). The lease is no longer held when this returns, and the
+    /// release can't be cancelled. After `limit` the outcome is `Unavailable`, and the release
+    /// continues.
     ///
     /// # Errors
     ///
@@ -373,11 +388,11 @@ impl Lease {
         limit: Option<Duration>,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        self.0.release_by(event_loop, limit, done)
+        self.0.release_on_loop(event_loop, limit, done)
     }
 
-    /// As [`release`](Self::release), for a caller that may block for a moment. If the server needs
-    /// longer than that, it returns false, and the outcome goes to the callback.
+    /// As [`release`](Self::release), for a caller that may block briefly. If the server is slow,
+    /// this returns false, and the callback gets the outcome.
     ///
     /// # Errors
     ///
@@ -387,7 +402,8 @@ impl Lease {
         self.0.release_or_begin(done)
     }
 
-    /// As [`release`](Self::release), if the lock lingers in the client; `None` if it does not, and nothing is done.
+    /// As [`release`](Self::release), if the lock lingers in the client; `None` if it does not, and
+    /// nothing is done.
     #[doc(hidden)]
     pub fn hand_on(&self) -> Option<Result<()>> {
         self.0.hand_on()
@@ -407,8 +423,8 @@ impl Lease {
         self.0.release_unawaited(None);
     }
 
-    /// The same by the event loop's own connection, if it is open: what the loop asks for next
-    /// comes behind it.
+    /// As [`give_back`](Self::give_back), on the event loop's connection if it is open, so that the
+    /// release precedes the loop's next request.
     #[doc(hidden)]
     pub fn give_back_by(&self, event_loop: &EventLoop) {
         self.0.release_unawaited(Some(event_loop));
@@ -434,18 +450,18 @@ impl Lease {
         &self,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<Operation> {
-        begin(self.0.marking()?, done)
+        begin(self.0.begin_marking_done()?, done)
     }
 
-    /// Tells when the lease is lost, or released: `None` then. Called on the thread that notices,
-    /// which may be this one.
+    /// Calls `done` when the lease ends: with the loss reason, or with `None` after a release. It
+    /// runs on the thread that notices, which may be this one.
     #[doc(hidden)]
     pub fn begin_watch(&self, done: impl FnOnce(Option<LossReason>) + Send + 'static) -> Operation {
-        self.0.watch(Box::new(done)).map_or(Doing::Nobody, Doing::Watching).into()
+        self.0.watch(Box::new(done)).map_or(Handle::None, Handle::Watching).into()
     }
 
-    /// Tells if the lease is lost, on the thread that notices, which may be this one. Not if it is released: so it
-    /// costs less than [`begin_watch`](Self::begin_watch).
+    /// Calls `lost` if the lease is lost, on the thread that notices, which may be this one. A
+    /// release causes no call, so this is cheaper than [`begin_watch`](Self::begin_watch).
     #[doc(hidden)]
     pub fn watch_loss(&self, lost: impl FnOnce(LossReason) + Send + 'static) {
         self.0.on_end(Box::new(|reason| {

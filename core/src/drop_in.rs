@@ -1,15 +1,15 @@
-//! What the drop-ins for other lock libraries need: locks that any process changes and releases by
-//! their owner token.
+//! Support for the drop-in replacements of other lock libraries, in which any process can change or
+//! release a lock by its owner token.
 
 use std::time::Duration;
 
-use crate::backend::Interrupt;
 use crate::base::error::Result;
-use crate::base::expiry::TokenAction;
+use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::blocking::{Client, Lease};
 use crate::completion::Operation;
 use crate::decisions::machine::TokenRequest;
 use crate::process::event_loop::EventLoop;
+use crate::process::interrupt::Interrupt;
 use crate::session::by_token;
 
 #[doc(hidden)]
@@ -23,13 +23,23 @@ impl Lease {
 
 #[doc(hidden)]
 impl Client {
+    /// How the backend keeps a lock with a fixed expiry. Nothing is sent.
+    ///
+    /// # Errors
+    ///
+    /// `Closed` if the client was closed before its first use, and the errors of opening its store.
+    pub fn expiry_support(&self) -> Result<ExpirySupport> {
+        Ok(self.0.shared.session_even_if_closing()?.transport.capabilities().expiries)
+    }
+
     /// Acts on a lock if this [owner token](Lease::owner_token) holds it. Its holder has to abandon
-    /// the lease first. Returns `None` if the token does not hold the lock. Otherwise it returns for
-    /// how long the lock is held, from the start of this call: zero after a release, and
+    /// the lease first. Returns `None` if the token does not hold the lock. Otherwise it returns
+    /// for how long the lock is held, from the start of this call: zero after a release, and
     /// `Duration::MAX` without an expiry.
     ///
-    /// While the server is unreachable, the request is retried for `outage`, by default the response
-    /// timeout. After an interrupt, it may still be carried out.
+    /// While the server is unreachable, the request is retried for `outage`, by default the
+    /// response timeout. After an interrupt, it may still be carried out. A release that fails is
+    /// retried in the background for an hour.
     ///
     /// # Errors
     ///
@@ -65,7 +75,7 @@ impl Client {
     ) -> Result<Operation> {
         let request = TokenRequest { name, token, action, outage, min_replicas: 0 };
         by_token::begin(&self.0.shared, event_loop, request, Box::new(done))?;
-        Ok(Operation::unstoppable())
+        Ok(Operation::without_cancellation())
     }
 
     /// Releases the lease that has this [owner token](Lease::owner_token), and grants the lock to
@@ -74,9 +84,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`force_release`](Self::force_release), after repeating it for the response timeout. `InvalidArgument`
-    /// for another library's token, `Unsupported` on `ZooKeeper`, `Cancelled` if `interrupt`
-    /// returned true.
+    /// As [`force_release`](Self::force_release), after retrying for the response timeout.
+    /// `InvalidArgument` for another library's token, `Unsupported` on `ZooKeeper`, `Cancelled` if
+    /// `interrupt` returned true.
     pub fn release_by_token(
         &self,
         name: &str,
@@ -122,6 +132,6 @@ impl Client {
         let request = TokenRequest::for_lease(name, token, ttl)?;
         let done = |held: Result<Option<Duration>>| done(held.map(|held| held.is_some()));
         by_token::begin(&self.0.shared, event_loop, request, Box::new(done))?;
-        Ok(Operation::unstoppable())
+        Ok(Operation::without_cancellation())
     }
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::backend::Holder;
 use crate::base::error::Result;
 use crate::client::Client;
 use crate::lock::{Acquire, Lock};
+use crate::protocol::Holder;
 
 impl Client {
     /// Describes an election: of all candidates under this name, one leads at a time.
@@ -36,7 +36,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// A text that [`leader`](Self::leader) shows of this candidate, such as its host; as
+    /// The text that [`leader`](Self::leader) reports for this candidate, such as its host name; as
     /// [`Lock::label`].
     pub fn label(self, label: impl Into<String>) -> Self {
         Self { lock: self.lock.label(label), ..self }
@@ -61,7 +61,7 @@ impl Election {
         self.lock.acquire()
     }
 
-    /// The present leader, if there is one.
+    /// Returns the current leader, if there is one.
     ///
     /// # Errors
     ///

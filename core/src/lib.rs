@@ -1,4 +1,5 @@
-//! Distributed locks on Redis, Valkey, PostgreSQL and `ZooKeeper`, or on one machine without a server.
+//! Distributed locks on Redis, Valkey, PostgreSQL and `ZooKeeper`, or on one machine without a
+//! server.
 //!
 //! Each lock comes with a **fencing token**, a number that only grows, so that a database can
 //! reject a late write. Waiters are served first come, first served. A lease is renewed in the
@@ -58,7 +59,7 @@
 //! ```
 //!
 //! With a [`Lease`], [`Lease::guard`] does the same for any future. [`Lease::lost`] is the event
-//! alone, for a `select!`. [`Lease::check`] asks between two steps.
+//! alone, for a `select!`. [`Lease::check`] tests the lease between two steps of the work.
 //!
 //! # Errors
 //!
@@ -81,7 +82,7 @@
 //!
 //! Code that gets a [`Client`] needs no server in its tests: `memory:` is a store for the process.
 //! A [`prefix`](ClientOptions::prefix) separates tests that run at the same time.
-//! [`Client::force_release`] makes a lease get lost.
+//! [`Client::force_release`] simulates the loss of a lease.
 //!
 //! ```
 //! # use fencelock::{Client, ClientOptions, LossReason};
@@ -116,17 +117,21 @@
 //! warnings. Neither passwords nor owner tokens are logged. Each acquire has a span
 //! `fencelock.acquire` at the level info. [`measurements`] has the metrics.
 
-// What the model checker drives is `pub` in private modules; `model` lets it out.
+// The items that the model checker uses are `pub` in private modules, and `model` re-exports them.
 #![cfg_attr(not(feature = "model"), expect(unreachable_pub, reason = "see `model`"))]
-// The embedded store has words in the common modules that nobody else uses.
+// Some items of the common modules are used only by the embedded store.
 #![cfg_attr(
     not(feature = "embedded"),
     expect(unused_imports, reason = "the feature `embedded` uses it")
 )]
-// Without the engine, some words of what decides have nobody who uses them.
+// Some items are used only by the PostgreSQL backend, or only by the native engine.
+#![cfg_attr(
+    not(any(feature = "postgres", target_family = "wasm")),
+    expect(dead_code, reason = "the feature `postgres` uses it")
+)]
 #![cfg_attr(target_family = "wasm", expect(dead_code, reason = "the engine uses it"))]
 
-// What a user touches.
+// The public API.
 #[cfg(not(target_family = "wasm"))]
 pub mod blocking;
 #[cfg(not(target_family = "wasm"))]
@@ -158,57 +163,61 @@ mod several;
 #[cfg(not(target_family = "wasm"))]
 mod span;
 
-// The rooms below it: `session` uses `decisions`, those `backend`, that `process`, and all of them `base`.
-// `scripts/lint/layers.py` holds this direction.
-#[cfg_attr(target_family = "wasm", path = "backend/without_engine.rs")]
-mod backend;
+// The layers below the API, as `ARCHITECTURE.md` describes them. `scripts/lint/layers.py` checks
+// that each uses only the layers below it.
 mod base;
 mod decisions;
 #[cfg(not(target_family = "wasm"))]
+mod driver;
+#[cfg(not(target_family = "wasm"))]
+#[cfg_attr(not(feature = "embedded"), path = "without_embedded.rs")]
+mod embedded;
+#[cfg(not(target_family = "wasm"))]
 mod process;
+mod protocol;
 #[cfg(not(target_family = "wasm"))]
 mod session;
 
-#[cfg(all(feature = "postgres", not(target_family = "wasm")))]
-pub use backend::postgres::schema::postgres_schema;
 pub use base::error::{Error, ErrorDetail, ErrorKind, LossReason, Result};
 #[doc(hidden)]
-pub use base::expiry::{Expiry, StoredToken, TokenAction};
+pub use base::expiry::{Expiry, ExpirySupport, StoredToken, TokenAction};
 #[doc(hidden)]
 pub use base::options::LockSettings;
 pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN_TTL};
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
+#[cfg(all(feature = "postgres", not(target_family = "wasm")))]
+pub use protocol::postgres::schema::postgres_schema;
 #[cfg(all(feature = "redis", not(target_family = "wasm")))]
 pub use redis_clients::url_of;
 #[cfg(not(target_family = "wasm"))]
 pub use {
-    backend::{Holder, Inspection, Waiter},
     client::Client,
     election::Election,
     lock::{Acquire, Lock, TryAcquire},
     once::Once,
+    protocol::{Holder, Inspection, Waiter},
     session::lease::Lease,
     several::{AcquireAll, Locks},
 };
 
 #[cfg(all(feature = "embedded", unix))]
 #[doc(hidden)]
-pub use backend::embedded::lifetime_lock::hand_down_life;
+pub use embedded::lifetime_lock::hand_down_life;
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]
 pub use {
-    backend::redis::{Eviction, Hazard, eviction, evicts, hazard},
-    decisions::marks::mark_of,
+    decisions::done_markers::mark_of,
     listing::matches,
     process::descriptor::RawFd as Descriptor,
     process::event_loop::EventLoop,
     process::exit::{close_at_end, is_ending as process_is_ending},
     process::fork::generation as fork_generation,
+    protocol::redis::eviction::{Eviction, Hazard, eviction, evicts, hazard},
 };
 
-// The examples in the documents for users are tests, too.
+// The examples in the manual run as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/rust.md")]
 #[doc = include_str!("../../docs/testing.md")]
-struct Documents;
+struct ManualDoctests;

@@ -4,28 +4,27 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-use crate::backend::redis::refusal::is_no_lock;
-use crate::backend::{Inspection, Waiter};
-use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::check_name;
 use crate::client::Client;
-use crate::decisions::marks::MARK;
+use crate::decisions::done_markers::MARKER_SUFFIX;
 use crate::process::engine;
+use crate::protocol::redis::errors::is_wrong_type_error;
+use crate::protocol::{Inspection, Request, Response, Waiter, why};
 
-/// So many are looked at at a time.
-const AT_ONCE: usize = 64;
+/// How many locks are inspected in one batch.
+const BATCH_SIZE: usize = 64;
 
 impl Client {
     /// Lists the locks that a client holds or waits for, by name. `*` in the pattern stands for any
     /// text, and `?` for one letter. The pattern is compared with names without the client's
     /// prefix.
     ///
-    /// The marks of finished [`once`](Self::once) jobs are many. They are listed only if the
+    /// Finished [`once`](Self::once) jobs leave many markers. These are listed only if the
     /// pattern ends with `:done`, as their names do.
     ///
-    /// The server continues to serve meanwhile. The list has no lock that only clients of other
-    /// libraries have ever acquired, and none that was acquired since the call began.
+    /// The listing does not block the server. It omits locks that only other libraries have ever
+    /// acquired, and locks that were acquired after the call began.
     ///
     /// # Errors
     ///
@@ -41,8 +40,8 @@ impl Client {
 
     /// Lists the first 100 waiters of a lock, in the order in which they will get it.
     ///
-    /// A waiter whose connection or heartbeat has ended is left out, on `ZooKeeper` when its session
-    /// has expired. [`Inspection::waiters`] counts it until another client removes it.
+    /// A waiter whose connection or heartbeat has ended is left out, on `ZooKeeper` when its
+    /// session has expired. [`Inspection::waiters`] counts it until another client removes it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -63,13 +62,13 @@ impl Client {
     /// Dropping the future changes nothing.
     pub async fn waiters(&self, name: &str) -> Result<Vec<Waiter>> {
         check_name(self.prefix(), name)?;
-        let (session, owned) = (self.shared.session()?, name.to_owned());
-        let deadline = Moment::now() + session.response_timeout;
-        let waiters = engine::run(async move { session.backend.waiters(&owned, deadline).await });
-        waiters.await?.map_err(|error| error.at(name))
+        match self.request(Request::Waiters { name: name.into() }).await {
+            Ok(Response::Waiters(waiters)) => Ok(waiters),
+            response => Err(why(response).at(name)),
+        }
     }
 
-    /// The answer of each server to `INFO`, for `fencelock doctor`; empty for a backend that is not
+    /// Each server's response to `INFO`, for `fencelock doctor`; empty for a backend other than
     /// Redis.
     ///
     /// # Errors
@@ -77,25 +76,32 @@ impl Client {
     /// As [`inspect`](Self::inspect).
     #[doc(hidden)]
     pub async fn server_info(&self) -> Result<Vec<(String, String)>> {
-        let session = self.shared.session()?;
-        let deadline = Moment::now() + session.response_timeout;
-        engine::run(async move { session.backend.info(deadline).await }).await?
+        match self.request(Request::Info).await {
+            Ok(Response::Info(info)) => Ok(info),
+            response => Err(why(response)),
+        }
+    }
+
+    async fn request(&self, request: Request) -> Result<Response> {
+        self.shared.request(request, self.shared.options.response_timeout).await
     }
 
     async fn find(&self, pattern: &str, limit: usize) -> Result<Vec<Inspection>> {
-        let session = self.shared.session()?;
-        let deadline = Moment::now() + 10 * session.response_timeout;
-        let prefix = self.prefix();
-        let names = session.backend.names(deadline).await?;
+        let (prefix, within) = (self.prefix(), 10 * self.shared.options.response_timeout);
+        let names = match self.shared.request(Request::Names, within).await {
+            Ok(Response::Names(names)) => names,
+            response => return Err(why(response)),
+        };
         let is_wanted = |name: &&str| {
-            matches(pattern, name) && (pattern.ends_with(MARK) || !name.ends_with(MARK))
+            matches(pattern, name)
+                && (pattern.ends_with(MARKER_SUFFIX) || !name.ends_with(MARKER_SUFFIX))
         };
         let known = names.iter().filter_map(|name| name.strip_prefix(prefix));
         let mut names: Vec<Arc<str>> = known.filter(is_wanted).map(Arc::from).collect();
         names.sort_unstable();
         names.dedup();
         let mut found = Vec::new();
-        for names in names.chunks(AT_ONCE) {
+        for names in names.chunks(BATCH_SIZE) {
             let mut seen = self.inspect_all(names).await?;
             seen.retain(|lock| !lock.holders.is_empty() || lock.waiters > 0);
             seen.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -110,36 +116,39 @@ impl Client {
 
     /// Inspects these locks, in any order. Call it on the engine.
     async fn inspect_all(&self, names: &[Arc<str>]) -> Result<Vec<Inspection>> {
-        let session = self.shared.session()?;
-        let deadline = Moment::now() + session.response_timeout;
-        if let Some(together) = session.backend.inspect_together(names, deadline) {
-            return together.await;
+        if self.shared.session()?.transport.capabilities().inspects_in_bulk {
+            return match self.request(Request::InspectAll { names: names.to_vec() }).await {
+                Ok(Response::Inspections(seen)) => Ok(seen),
+                response => Err(why(response)),
+            };
         }
-        let mut looks = JoinSet::new();
+        let mut inspections = JoinSet::new();
         for name in names {
-            let (session, name) = (session.clone(), name.clone());
-            looks.spawn(async move {
-                // A backend that blocks serves one look after the other, so each has its own time.
-                let deadline = Moment::now() + session.response_timeout;
-                session.backend.inspect(&name, deadline).await.map_err(|error| error.at(&name))
+            let (client, name) = (self.clone(), name.clone());
+            inspections.spawn(async move {
+                match client.request(Request::Inspect { name: name.clone() }).await {
+                    Ok(Response::Inspection(seen)) => Ok(seen),
+                    response => Err(why(response).at(&name)),
+                }
             });
         }
         let mut seen = Vec::with_capacity(names.len());
-        while let Some(looked) = looks.join_next().await {
-            match looked.map_err(|error| Error::unavailable(error.to_string()))? {
-                // The name was a lock's within the last week, and holds other data now.
-                Err(error) if is_no_lock(&error) => {}
-                looked => seen.push(looked?),
+        while let Some(result) = inspections.join_next().await {
+            match result.map_err(|error| Error::unavailable(error.to_string()))? {
+                // The key was a lock within the last week, but holds other data now.
+                Err(error) if is_wrong_type_error(&error) => {}
+                result => seen.push(result?),
             }
         }
         Ok(seen)
     }
 }
 
-/// Whether a name is of a pattern with `*` and `?`.
+/// Whether a name matches a pattern with the wildcards `*` and `?`.
 pub fn matches(pattern: &str, name: &str) -> bool {
     let (mut pattern, mut name) = (pattern.chars(), name.chars());
-    // The pattern behind the last `*`, and the name behind the text that it stands for.
+    // For backtracking: the pattern after the last `*`, and the name after the text that it
+    // matched.
     let mut star = None;
     loop {
         let wanted = pattern.next();
@@ -164,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_are_those_of_a_shell() {
+    fn patterns_support_shell_wildcards() {
         for (pattern, name) in [
             ("*", ""),
             ("order-*", "order-17"),

@@ -1,4 +1,4 @@
-//! A description of a lock: its name and how it is to be held.
+//! The public [`Lock`], and the futures that acquire it.
 
 use std::fmt;
 use std::future::Future;
@@ -7,29 +7,45 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::backend::Boxed;
+use crate::base::Boxed;
 use crate::base::error::{Error, Result};
 use crate::base::options::{LockOptions, LockSettings};
-use crate::decisions::{marks, order};
+use crate::decisions::{done_markers, order};
 use crate::process::engine;
-use crate::session::calls::{ONCE, Patience, acquire, busy, resume, taken};
+use crate::session::calls::{ONCE, WaitLimit, acquire, busy_error, none_if_busy, resume};
 use crate::session::lease::Lease;
 use crate::session::several;
 use crate::session::{LockDescription, Shared};
 use crate::span::AcquireSpan;
 
-/// A lock: a name and options. It is cheap to clone, and works again and again, from any thread.
-/// Each [`acquire`](Self::acquire) gives a [`Lease`] of its own.
+/// A named lock with its options, created by [`Client::lock`](crate::Client::lock).
+///
+/// A `Lock` only describes the lock, and holds nothing. It is cheap to clone, and can be acquired
+/// any number of times, from any thread. Each acquire returns a separate [`Lease`].
+///
+/// - [`acquire`](Self::acquire) waits for the lock, first come, first served.
+/// - [`try_acquire`](Self::try_acquire) returns `None` if the lock is taken.
+/// - [`with`](Self::with) runs a closure under the lock, and stops it if the lease is lost.
+///
+/// Builder methods such as [`ttl`](Self::ttl) set the options. An invalid value is reported by
+/// [`check`](Self::check) or by the acquire.
 ///
 /// Locks are not reentrant: a second acquire waits until the first lease ends.
 ///
-/// ```no_run
+/// # Examples
+///
+/// ```
 /// # use std::time::Duration;
-/// # async fn example(client: fencelock::Client) -> fencelock::Result<()> {
-/// let lock = client.lock("orders").ttl(Duration::from_secs(5));
-/// let lease = lock.acquire().timeout(Duration::from_secs(30)).await?;
-/// println!("fence {}", lease.fence());
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> fencelock::Result<()> {
+/// let client = fencelock::Client::connect("memory:").await?;
+/// let lock = client.lock("orders").ttl(Duration::from_secs(30));
+///
+/// let lease = lock.acquire().timeout(Duration::from_secs(5)).await?;
+/// assert!(lock.try_acquire().await?.is_none(), "the lock is taken");
+///
 /// lease.release().await?;
+/// assert!(lock.try_acquire().await?.is_some(), "the lock is free again");
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
@@ -62,29 +78,30 @@ impl Lock {
     /// The lock of a job that runs once for each tick.
     pub(crate) fn once(self, tick: &str, keep: Duration) -> Self {
         let options = LockOptions { once: Some(keep), ..(*self.description.lock.options).clone() };
-        let (shared, name) = (self.description.shared.clone(), marks::name_of(self.name(), tick));
+        let (shared, name) =
+            (self.description.shared.clone(), done_markers::job_lock_name(self.name(), tick));
         let description = LockDescription::new(shared, name.into(), options);
-        let checked = self.check().and(marks::check_tick(tick)).and(description.check());
-        Self { description: Arc::new(description.known_as(checked)) }
+        let checked = self.check().and(done_markers::check_tick(tick)).and(description.check());
+        Self { description: Arc::new(description.with_validation(checked)) }
     }
 
-    /// The lock of a job that runs once in this time, counted from its start.
+    /// The lock of a job that runs at most once within `time`, counted from the job's start.
     pub(crate) fn once_in(self, time: Duration) -> Self {
         self.set(|options| options.once = Some(time))
     }
 
-    /// This lock and others: an acquire takes all or none, and gives the lease of this one, which has the
-    /// others' ([`Lease::take_other`]).
+    /// Combines this lock with others, to be acquired all or none. The acquire returns this lock's
+    /// lease, and [`Lease::take_other`] returns the others.
     pub(crate) fn and(self, others: impl IntoIterator<Item = Self>) -> Self {
         let mut description = (*self.description).clone();
-        // One more than may be is refused; the others need not be looked at, of which there may be no end.
-        let others = others.into_iter().take(order::MOST);
+        // The iterator may be endless. One lock above the limit is enough for the check to fail.
+        let others = others.into_iter().take(order::MAX_LOCKS_WITH_PERMITS);
         description.others.extend(others.map(|lock| lock.description));
         let mut checked = several::check(&description);
-        if checked.is_ok() && description.lock.options.waits_for_offer() {
-            checked = several::join_fixed(&description).map(|joined| description = joined);
+        if checked.is_ok() && several::needs_single_machine(&description) {
+            checked = several::join(&description).map(|joined| description = joined);
         }
-        Self { description: Arc::new(description.known_as(checked)) }
+        Self { description: Arc::new(description.with_validation(checked)) }
     }
 
     /// How long a lease lasts without renewal, and so how long a crashed holder blocks the others.
@@ -108,8 +125,8 @@ impl Lock {
         self.set(|options| options.max_hold = Some(time))
     }
 
-    /// A text that [`Client::inspect`](crate::Client::inspect) shows of the holder, of 128 bytes at
-    /// most. Default empty.
+    /// A text that [`Client::inspect`](crate::Client::inspect) reports for the holder, of 128 bytes
+    /// at most. Default empty.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
         self.set(|options| options.label = label.into().into())
@@ -129,8 +146,8 @@ impl Lock {
     /// to 1 s, such as 20 ms. Default: off, so each release goes to the server.
     ///
     /// Use it for a lock that many threads or tasks of this client want. After a release, the
-    /// client hands the lock to the next of them without asking the server. That takes some µs
-    /// instead of two trips through the network.
+    /// client hands the lock to the next of them without a request. That takes microseconds instead
+    /// of two round trips.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -153,26 +170,26 @@ impl Lock {
         self.set(|options| options.linger = Some(time))
     }
 
-    /// Whether [`with`](Self::with) and [`Lease::leave`] wait for the server's answer to
+    /// Whether [`with`](Self::with) and [`Lease::leave`] wait for the server's response to
     /// their release. Default true.
     ///
     /// Without that wait, a critical section takes one round trip instead of two. The release is
-    /// sent when the scope ends, and repeated in the background until the server has it. A lease
-    /// that the client knows to be lost is still an error. A loss that only the answer shows is
+    /// sent when the scope ends, and retried in the background until the server has it. A lease
+    /// that the client knows to be lost is still an error. A loss that only the response shows is
     /// logged as a warning. Other clients may find the lock taken for a moment longer.
     ///
-    /// [`Lease::release`] always waits for the answer. Dropping a lease never does.
+    /// [`Lease::release`] always waits for the response. Dropping a lease never does.
     #[must_use]
     pub fn confirm_release(self, confirm: bool) -> Self {
         self.set(|options| options.confirm_release = confirm)
     }
 
-    /// How many of a Redis' replicas must have the lock before an acquire returns, 0 to 100. So the
+    /// How many Redis replicas must have the lock before an acquire returns, 0 to 100. So the
     /// lease outlives the loss of the primary, if one of these replicas takes over. Default 0, or
     /// the URL's `min_replicas`.
     ///
-    /// If fewer replicas answer in time, the lock is released, and the error `Unavailable` gives
-    /// their number. The lease is also renewed only while so many replicas have it.
+    /// If fewer replicas respond in time, the lock is released, and the error `Unavailable` gives
+    /// their number. A renewal also counts only if that many replicas have it.
     /// [`Lease::replicas`] is the number at the acquire.
     #[must_use]
     pub fn min_replicas(self, count: u32) -> Self {
@@ -216,7 +233,7 @@ impl Lock {
         &self.description.lock.name
     }
 
-    /// Checks whether name and options can be served, without asking the server.
+    /// Validates the name and the options, without a request to the server.
     ///
     /// # Errors
     ///
@@ -231,14 +248,19 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// `AcquireTimeout`, `Unavailable`, `Denied`, `Closed`, `Backend`, `InvalidArgument`.
+    /// - `AcquireTimeout` if the lock is still taken after the [`timeout`](Acquire::timeout).
+    /// - `Unavailable` if the server can't be reached until the timeout, or for 30 s without one.
+    /// - `InvalidArgument` for an invalid name or option, and `Unsupported` if the backend lacks an
+    ///   option.
+    /// - `Closed` if the client is closed.
+    /// - `Denied` if a permission is missing, and `Backend` for any other error of the server.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, nothing is left behind. The client leaves the queue, and a lock
     /// that was just granted goes to the next waiter.
     pub fn acquire(&self) -> Acquire {
-        Acquire(Attempting::new(self, Patience::Forever))
+        Acquire(AcquireState::new(self, WaitLimit::Forever))
     }
 
     /// Acquires the lock, runs an async closure with the lease, and releases the lock.
@@ -283,7 +305,7 @@ impl Lock {
     }
 
     /// Acquires the lock if it is free at this moment. Returns `None` if another client holds the
-    /// lock or waits for it. The server may take the client's response timeout to answer, or
+    /// lock or waits for it. The server may take the client's response timeout to respond, or
     /// [less](TryAcquire::within).
     ///
     /// # Errors
@@ -295,57 +317,57 @@ impl Lock {
     ///
     /// As [`acquire`](Self::acquire).
     pub fn try_acquire(&self) -> TryAcquire {
-        TryAcquire(Attempting::new(self, ONCE))
+        TryAcquire(AcquireState::new(self, ONCE))
     }
 }
 
-/// What is attempted once it is polled.
-struct Attempting {
+/// The state behind [`Acquire`] and [`TryAcquire`]. The acquire starts at the first poll.
+struct AcquireState {
     description: Arc<LockDescription>,
-    patience: Patience,
-    begun: Option<Boxed<'static, Result<Option<Lease>>>>,
+    wait_limit: WaitLimit,
+    future: Option<Boxed<'static, Result<Option<Lease>>>>,
     span: AcquireSpan,
 }
 
-impl Attempting {
-    fn new(lock: &Lock, patience: Patience) -> Self {
+impl AcquireState {
+    fn new(lock: &Lock, wait_limit: WaitLimit) -> Self {
         Self {
             description: lock.description.clone(),
-            patience,
-            begun: None,
+            wait_limit,
+            future: None,
             span: AcquireSpan::NONE,
         }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Lease>>> {
-        let begun = self.begun.get_or_insert_with(|| {
+        let future = self.future.get_or_insert_with(|| {
             self.span = AcquireSpan::begin(&self.description);
-            Box::pin(start(self.description.clone(), self.patience))
+            Box::pin(start(self.description.clone(), self.wait_limit))
         });
-        let polled = begun.as_mut().poll(context);
+        let polled = future.as_mut().poll(context);
         if let Poll::Ready(outcome) = &polled {
-            self.span.end(outcome, self.patience);
+            self.span.end(outcome, self.wait_limit);
         }
         polled
     }
 }
 
-impl fmt::Debug for Attempting {
+impl fmt::Debug for AcquireState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}, {:?}", self.description.lock.name, self.patience)
+        write!(f, "{:?}, {:?}", self.description.lock.name, self.wait_limit)
     }
 }
 
-/// A future: one attempt to acquire a lock.
+/// The future that [`Lock::try_acquire`] returns.
 #[derive(Debug)]
 #[must_use = "nothing happens until it is awaited"]
-pub struct TryAcquire(Attempting);
+pub struct TryAcquire(AcquireState);
 
 impl TryAcquire {
-    /// How long the server may take to answer. After that, the error is `Unavailable`. Default and
+    /// How long the server may take to respond. After that, the error is `Unavailable`. Default and
     /// maximum: the client's response timeout (5 s by default).
     pub fn within(mut self, time: Duration) -> Self {
-        self.0.patience = Patience::Once(time);
+        self.0.wait_limit = WaitLimit::Once(time);
         self
     }
 }
@@ -358,15 +380,15 @@ impl Future for TryAcquire {
     }
 }
 
-/// A future: an acquire, with its wait.
+/// The future that [`Lock::acquire`] returns.
 #[derive(Debug)]
 #[must_use = "nothing happens until it is awaited"]
-pub struct Acquire(Attempting);
+pub struct Acquire(AcquireState);
 
 impl Acquire {
     /// The longest wait for the lock; zero makes one attempt. Default: no limit.
     pub fn timeout(mut self, time: Duration) -> Self {
-        self.0.patience = patience(Some(time));
+        self.0.wait_limit = wait_limit(Some(time));
         self
     }
 
@@ -397,29 +419,29 @@ impl Acquire {
         let released = lease.leave().await;
         let value = done?;
         match released {
-            // Lost at the last moment: the work may have gone on without the lock.
+            // The lease was lost at the last moment, so the work may have run without the lock.
             Err(error) if error.loss().is_some() => Err(error.into()),
-            // Otherwise the release is repeated in the background, if it failed.
+            // A release that failed for another reason is retried in the background.
             _ => Ok(value),
         }
     }
 }
 
 impl Lock {
-    /// Whether a thread can ask for it on a connection of its own.
+    /// Whether a thread can send the attempt itself, without the engine.
     pub(crate) fn can_attempt_on_thread(&self) -> bool {
         let session = self.description.shared.session();
         self.description.others.is_empty()
-            && session.is_ok_and(|session| session.backend.direct().is_some())
+            && session.is_ok_and(|session| session.transport.serves_threads())
     }
 }
 
-/// Without a timeout the caller waits without limit; with zero it makes one attempt.
-pub(crate) fn patience(timeout: Option<Duration>) -> Patience {
+/// Converts a timeout: `None` is no limit, and zero makes one attempt.
+pub(crate) fn wait_limit(timeout: Option<Duration>) -> WaitLimit {
     match timeout {
-        None => Patience::Forever,
+        None => WaitLimit::Forever,
         Some(Duration::ZERO) => ONCE,
-        Some(time) => Patience::For(time),
+        Some(time) => WaitLimit::For(time),
     }
 }
 
@@ -428,40 +450,42 @@ impl Future for Acquire {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let lease = self.0.poll(context);
-        lease.map(|lease| lease?.ok_or_else(|| busy().at(&self.0.description.lock.name)))
+        lease.map(|lease| lease?.ok_or_else(|| busy_error().at(&self.0.description.lock.name)))
     }
 }
 
-/// One attempt, with the time that the server is given to answer.
-pub(crate) fn once(within: Option<Duration>) -> Patience {
-    within.map_or(ONCE, Patience::Once)
+/// The wait limit of a single attempt. `within` shortens the response timeout.
+pub(crate) fn single_attempt(within: Option<Duration>) -> WaitLimit {
+    within.map_or(ONCE, WaitLimit::Once)
 }
 
-/// On the caller's Tokio runtime if there is one, otherwise on the engine.
+/// Runs an acquire on the caller's Tokio runtime if there is one, otherwise on the engine.
 pub(crate) async fn start(
     description: Arc<LockDescription>,
-    patience: Patience,
+    wait_limit: WaitLimit,
 ) -> Result<Option<Lease>> {
     let outcome = if tokio::runtime::Handle::try_current().is_ok() {
-        acquire(description, patience).await?
+        acquire(description, wait_limit).await?
     } else {
-        engine::run(acquire(description, patience)).await??
+        engine::run(acquire(description, wait_limit)).await??
     };
     // The task may run long after the grant.
     match &outcome {
-        Some(lease) if !lease.accept() => Box::pin(resume_until_accepted(outcome, patience)).await,
+        Some(lease) if !lease.accept() => {
+            Box::pin(resume_until_accepted(outcome, wait_limit)).await
+        }
         _ => Ok(outcome),
     }
 }
 
 async fn resume_until_accepted(
     mut outcome: Option<Lease>,
-    patience: Patience,
+    wait_limit: WaitLimit,
 ) -> Result<Option<Lease>> {
     while let Some(lease) = outcome.take_if(|lease| !lease.accept()) {
         let resumed = resume(&lease)?;
         drop(lease);
-        outcome = taken(patience, resumed.await)?;
+        outcome = none_if_busy(wait_limit, resumed.await)?;
     }
     Ok(outcome)
 }

@@ -1,7 +1,9 @@
-//! What the clients of this process measure: acquires, waits, leases, losses, renewals and round trips.
+//! What the clients of this process measure: acquires, waits, leases, losses, renewals and round
+//! trips.
 //!
-//! Nothing is measured until somebody [subscribes](subscribe). With the feature `metrics`, `report_to_metrics` passes
-//! everything to the recorder of the crate `metrics`. [`Lock::group`](crate::Lock::group) keeps kinds of locks apart.
+//! Nothing is measured before the first call of [`subscribe`]. With the feature `metrics`,
+//! `report_to_metrics` passes everything to the recorder of the crate `metrics`.
+//! [`Lock::group`](crate::Lock::group) keeps kinds of locks apart.
 //!
 //! ```
 //! use fencelock::measurements::{self, Instrument};
@@ -22,18 +24,18 @@ use crate::process::measuring::{self, Listener};
 #[doc(hidden)]
 pub use crate::process::measuring::{keep, take};
 
-/// Calls a function with each measurement of every client, from now until the process ends. Leases and waits that
-/// began before the first subscription are not counted.
+/// Calls a function with each measurement of every client, from now until the process ends. Leases
+/// and waits that began before the first subscription are not counted.
 ///
-/// The function runs on the caller's thread or on the engine's, so it must not block: a blocked engine renews no
-/// lease. A panic in it is caught.
+/// The function runs on the caller's thread or on the engine's, so it must not block: a blocked
+/// engine renews no lease. A panic in it is caught.
 pub fn subscribe(listener: impl Fn(&Measurement) + Send + Sync + 'static) {
     let listener: Listener = Arc::new(listener);
     measuring::subscribe(&listener);
 }
 
-/// Passes every measurement to the global recorder of the crate [`metrics`]. Install the recorder first. Further calls
-/// do nothing.
+/// Passes every measurement to the global recorder of the crate [`metrics`]. Install the recorder
+/// first. Further calls do nothing.
 ///
 /// Levels are gauges there. [`Instrument::buckets`] has the buckets for a recorder that needs some.
 #[cfg(feature = "metrics")]
@@ -68,7 +70,7 @@ mod recorder {
         let (instrument, value) = (measurement.instrument(), measurement.value());
         let key = Key::from_parts(instrument.name(), labels.collect::<Vec<_>>());
         with_recorder(|recorder| match instrument.kind() {
-            // A counter's measurement is 1, or the 0 that makes it known.
+            // A counter's measurement is 1, or 0 to register the series.
             Kind::Counter => {
                 recorder.register_counter(&key, &METADATA).increment((value > 0.0).into());
             }

@@ -1,71 +1,82 @@
-//! What the model checker (`conformance/model`) and the fuzzer (`fuzz/`) use beside the client without I/O: the logic as
-//! shipped, without clock, randomness, threads and connections. Only with the feature `model`, and no public API.
+//! Exposes internals to the model checker (`conformance/model`), the simulator
+//! (`conformance/sim`) and the fuzzer (`fuzz/`): the shipped logic, without clock, randomness,
+//! threads or sockets. This module needs the feature `model`, and is not public API.
 //!
-//! The model checker plays [`portable`](crate::portable), whose every decision is that of all clients. With the feature it
-//! is `Clone + Debug + Eq + Hash`, its tokens may be numbers, and its callers may have connections of their own.
+//! The model checker runs [`portable`](crate::portable), which makes the same decisions as every
+//! other client. With the feature, that client is `Clone + Debug + Eq + Hash`, its tokens may be
+//! numbers, and its callers may have lanes.
 //!
-//! # On the wire
-//! [`Speaker`] makes a [`Call`] of each request; [`Call::parts`] is (sha1, keys, arguments), and
-//! [`scripts()`] are the texts. A reply is read by `read_acquire(&claim, exchange, &value)`,
-//! [`read_poll`], [`read_release`] or [`read_extend`]; [`Exchange::sent`] is the time *before* the
-//! request was sent. [`unavailable`] is the answer that a broken connection leaves.
+//! # Redis commands
+//! [`CommandBuilder`] makes a [`Call`] for each request. [`Call::parts`] returns (sha1, keys,
+//! arguments), and [`scripts()`] returns the sources. [`read_acquire`], [`read_poll`],
+//! [`read_release`] and [`read_extend`] parse the replies; [`Exchange::sent`] is the time *before*
+//! the request was sent. [`unavailable`] returns the error of a broken connection.
 //!
 //! # The embedded store
-//! [`ManualClockStore`] is one whose clock a test sets; [`ClaimStatus`] is what it answers.
+//! [`ManualClockStore`] is a store whose clock a test sets. It responds with a [`ClaimStatus`].
 //!
 //! # Planted bugs
-//! [`with_planted_bug`] calls something with a [`PlantedBug`] in the client's logic.
+//! [`with_planted_bug`] runs a closure with a [`PlantedBug`] in the client's logic.
 
-pub use crate::backend::embedded::ledger::{
-    AcquireRequest, ClaimStatus, Grant, HolderRecord, QueuePosition,
-};
-pub use crate::backend::embedded::manual_clock::ManualClockStore;
-pub use crate::backend::redis::answers::{
-    Exchange, read_acquire, read_extend, read_poll, read_release,
-};
-pub use crate::backend::redis::protocol::{Call, PushMode, Speaker, channel};
-pub use crate::backend::{Answer, Claim, Granted, Mode, Obstacle, Released, Scope, Signal};
 pub use crate::base::clock::{Moment, valid_until};
 pub use crate::base::planted_bug::{PlantedBug, with_planted_bug};
 pub use crate::base::token::Token;
-pub use crate::decisions::attempt::Patience;
+pub use crate::decisions::attempt::WaitLimit;
+pub use crate::embedded::manual_clock::ManualClockStore;
+pub use crate::protocol::ledger::{
+    AcquireRequest, ClaimStatus, Grant, HolderRecord, QueuePosition,
+};
+pub use crate::protocol::redis::protocol::{Call, CommandBuilder, PushMode, channel};
+pub use crate::protocol::redis::replies::{
+    Exchange, read_acquire, read_extend, read_poll, read_release,
+};
+pub use crate::protocol::{Answer, Claim, Granted, Mode, Obstacle, Released, Scope, Signal};
 
-pub use crate::backend::redis::resp::{Decoder, Garbled, Received, Reply, ServerError, decode};
-pub use crate::backend::redis::wire::{Doubt, Event as WireEvent, RequestId, Times, Undo, Wire};
+pub use crate::protocol::redis::connection::{
+    ConnectionState, Event as WireEvent, RequestId, Times, Undo, UnusableReason,
+};
+pub use crate::protocol::redis::resp::{Decoder, Garbled, Received, Reply, ServerError, decode};
 
-/// A connection to `ZooKeeper`, for the fuzzer and for tests that look at locks there from outside.
-pub mod zookeeper {
-    pub use crate::backend::zookeeper::protocol::{Code, NodeKind, Others, Reply, Request, Stat};
-    pub use crate::backend::zookeeper::wire::{Event, Garbled, Outstanding, Ticket, Wire};
+/// Returns the slot of a key in a Redis cluster.
+pub fn slot_of(key: &str) -> usize {
+    crate::protocol::redis::slots::slot_of(key)
 }
 
-/// The messages of a PostgreSQL, for the fuzzer.
+/// The `ZooKeeper` connection, for the fuzzer and for tests that examine a lock's nodes directly.
+pub mod zookeeper {
+    pub use crate::protocol::zookeeper::connection::{
+        ConnectionState, Event, Garbled, Outstanding, Ticket,
+    };
+    pub use crate::protocol::zookeeper::protocol::{Code, NodeKind, Others, Reply, Request, Stat};
+}
+
+/// The decoder of PostgreSQL's messages, for the fuzzer.
 #[cfg(feature = "postgres")]
 pub mod postgres {
-    pub use crate::backend::postgres::wire::{Garbled, Message, Row, ServerError, decode};
+    pub use crate::protocol::postgres::wire::{Garbled, Message, Row, ServerError, decode};
 }
 
-use crate::backend::redis::scripts;
 use crate::base::error::{Error, Result};
+use crate::protocol::redis::scripts;
 
 /// A script as it is sent to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Script {
-    /// As its file is called, less `.lua`.
+    /// The file name without `.lua`.
     pub name: &'static str,
-    /// Its text, the shared functions put in.
+    /// The source, with the shared functions spliced in.
     pub source: &'static str,
-    /// The hash by which a [`Call`] names it.
+    /// The hash of `source`, which [`Call::parts`] returns.
     pub sha1: &'static str,
-    /// Its text as clients send it, with what marks its answers.
+    /// The source as clients send it, with the wrapper that appends the correlation id.
     pub sent: &'static str,
-    /// The hash of that.
+    /// The hash of `sent`.
     pub sent_sha1: &'static str,
-    /// Whether the mark is the call's last argument, and not its first.
+    /// Whether the correlation id is the call's last argument. Otherwise it is the first.
     pub is_numbered: bool,
 }
 
-/// Every script.
+/// Returns the scripts that the model checker runs.
 pub fn scripts() -> [Script; 16] {
     [
         ("acquire", scripts::acquire()),
@@ -95,36 +106,37 @@ pub fn scripts() -> [Script; 16] {
     })
 }
 
-/// The error of a request that a broken connection left without an answer; `sent` if the server
-/// may have carried it out.
+/// Returns the error for a request on a broken connection. `sent` is true if the server may have
+/// executed the request.
 pub fn unavailable(sent: bool) -> Error {
     let error = Error::unavailable("the connection broke");
     if sent { error.maybe_done() } else { error }
 }
 
-/// What a server's reply is, the error that it may be told apart.
+/// Converts a server's reply into a `Result`.
 ///
 /// # Errors
 ///
-/// That error.
+/// If the reply is an error.
 pub fn received(reply: Reply) -> Result<Reply> {
     reply.into_result()
 }
 
-/// What the fuzzer (`fuzz/`) feeds and can't reach otherwise: the readers of what others wrote.
+/// The private parsers of untrusted input, for the fuzzer (`fuzz/`).
 pub mod parse {
-    use crate::backend::Inspection;
-    use crate::backend::redis::inspection;
-    use crate::backend::redis::resp::Reply;
     use crate::base::error::Result;
     use crate::base::options;
     use crate::base::url::{self, Url};
+    use crate::protocol::Inspection;
+    use crate::protocol::redis::inspection;
+    use crate::protocol::redis::resp::Reply;
 
-    /// Reads a URL; gives all that is ever shown of it, for people and in logs.
+    /// Parses a URL, and returns its `Display` and `Debug` output: all that errors and logs can
+    /// show.
     ///
     /// # Errors
     ///
-    /// As connecting.
+    /// If the URL is invalid.
     pub fn read_url(text: &str) -> Result<String> {
         Ok(match url::parse(text)? {
             Url::Redis(url) => format!("{url} {url:?}"),
@@ -134,20 +146,20 @@ pub mod parse {
         })
     }
 
-    /// Whether a lock may have this name.
+    /// Checks that a lock may have this name.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` if not.
+    /// `InvalidArgument` if the name is invalid.
     pub fn check_name(prefix: &str, name: &str) -> Result<()> {
         options::check_name(prefix, name)
     }
 
-    /// The answer to an inspection.
+    /// Parses the reply of the `inspect` script.
     ///
     /// # Errors
     ///
-    /// `Backend` for an answer that is none.
+    /// `Backend` for a reply that can't be parsed.
     pub fn read_inspect(name: &str, reply: &Reply) -> Result<Inspection> {
         inspection::read_inspect(name, reply)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::base::error::Error;
 use crate::client::Client;
-use crate::decisions::marks::DEFAULT_KEEP;
+use crate::decisions::done_markers::DEFAULT_KEEP;
 use crate::lock::{Acquire, Lock};
 use crate::session::lease::Lease;
 
@@ -52,7 +52,7 @@ impl Once {
         Self { lock: self.lock.ttl(ttl), ..self }
     }
 
-    /// A text that is shown of the host that does the job, or has done it; as [`Lock::label`].
+    /// A text that identifies the host that runs or has run the job; as [`Lock::label`].
     pub fn label(self, label: impl Into<String>) -> Self {
         Self { lock: self.lock.label(label), ..self }
     }
@@ -115,7 +115,7 @@ impl Once {
         }
         let value = lease.guard(job(&lease)).await??;
         lease.mark_done().await?;
-        // It is done, whatever becomes of the release.
+        // The job is recorded as done, so a failed release does not matter.
         drop(lease.release().await);
         Ok(Some(value))
     }

@@ -11,8 +11,8 @@ use crate::{Client, blocking};
 /// The URL of the server that a client of the crate `redis` uses, with its login and database. Pass
 /// it to [`Client::connect_with`] to give options. The URL contains the password.
 ///
-/// The crate hides certificates of its own, so give them again as options. A client that Sentinels
-/// have returned knows only today's primary: name the Sentinels in a URL instead.
+/// The crate does not expose custom certificates, so give them again as options. A client obtained
+/// from Sentinels knows only the current primary: name the Sentinels in a URL instead.
 ///
 /// # Errors
 ///
@@ -23,22 +23,24 @@ pub fn url_of(client: &redis::Client) -> Result<String> {
     let login = match (settings.username(), settings.password()) {
         // The crate does not log in without a password.
         (_, None) => String::new(),
-        (user, Some(password)) => format!("{}:{}@", escaped(user.unwrap_or("")), escaped(password)),
+        (user, Some(password)) => {
+            format!("{}:{}@", percent_encode(user.unwrap_or("")), percent_encode(password))
+        }
     };
     let db = settings.db();
     match info.addr() {
         ConnectionAddr::Tcp(host, port) => {
-            Ok(format!("redis://{login}{}:{port}/{db}", named(host)))
+            Ok(format!("redis://{login}{}:{port}/{db}", format_host(host)))
         }
         ConnectionAddr::TcpTls { host, port, insecure, .. } => {
             // This parameter is refused, unless the options also accept any certificate.
             let unchecked = if *insecure { "?skip_verify=true" } else { "" };
-            Ok(format!("rediss://{login}{}:{port}/{db}{unchecked}", named(host)))
+            Ok(format!("rediss://{login}{}:{port}/{db}{unchecked}", format_host(host)))
         }
         ConnectionAddr::Unix(path) => {
             let path = std::path::absolute(path).ok();
             let path = path.as_ref().and_then(|path| path.to_str()).ok_or_else(unreadable)?;
-            Ok(format!("redis+unix://{login}{}?db={db}", escaped(path).replace("%2F", "/")))
+            Ok(format!("redis+unix://{login}{}?db={db}", percent_encode(path).replace("%2F", "/")))
         }
         _ => Err(unreadable()),
     }
@@ -48,17 +50,17 @@ fn unreadable() -> Error {
     Error::invalid("the address of the redis client can't be read", "give a URL instead")
 }
 
-/// A host as a URL has it.
-fn named(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { escaped(host) }
+/// Formats a host for a URL.
+fn format_host(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { percent_encode(host) }
 }
 
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |mut escaped, byte| {
         if byte.is_ascii_alphanumeric() {
             escaped.push(char::from(byte));
         } else {
-            // A string takes any text.
+            // Writing to a `String` can't fail.
             let _ = write!(escaped, "%{byte:02X}");
         }
         escaped
@@ -86,7 +88,7 @@ impl TryFrom<&redis::Client> for Client {
     }
 }
 
-/// As for a reference.
+/// As the conversion from `&redis::Client`.
 impl TryFrom<redis::Client> for Client {
     type Error = Error;
 
@@ -95,7 +97,7 @@ impl TryFrom<redis::Client> for Client {
     }
 }
 
-/// As for [`Client`].
+/// As the conversion to the async [`Client`].
 impl TryFrom<&redis::Client> for blocking::Client {
     type Error = Error;
 
@@ -104,7 +106,7 @@ impl TryFrom<&redis::Client> for blocking::Client {
     }
 }
 
-/// As for a reference.
+/// As the conversion from `&redis::Client`.
 impl TryFrom<redis::Client> for blocking::Client {
     type Error = Error;
 

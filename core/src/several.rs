@@ -41,7 +41,7 @@ pub struct Locks(pub(crate) Option<Lock>);
 impl fmt::Debug for Locks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let locks = self.0.iter().flat_map(|first| all(&first.description));
-        f.debug_list().entries(locks.map(|lock| &lock.lock.name)).finish()
+        f.debug_list().entries(locks.flat_map(|lock| lock.lock.names())).finish()
     }
 }
 
@@ -72,13 +72,13 @@ impl Locks {
     /// As [`Lock::acquire`].
     pub async fn try_acquire(&self) -> Result<Option<Vec<Lease>>> {
         match &self.0 {
-            Some(first) => Ok(first.try_acquire().await?.map(Lease::and_others)),
+            Some(first) => Ok(first.try_acquire().await?.map(Lease::into_all_leases)),
             None => Ok(Some(Vec::new())),
         }
     }
 }
 
-/// A future: an acquire of several locks, with its wait.
+/// The future that [`Locks::acquire`] returns.
 #[derive(Debug)]
 #[must_use = "nothing happens until it is awaited"]
 pub struct AcquireAll(Option<Acquire>);
@@ -96,6 +96,6 @@ impl Future for AcquireAll {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(acquire) = &mut self.0 else { return Poll::Ready(Ok(Vec::new())) };
         let first = ready!(Pin::new(acquire).poll(context));
-        Poll::Ready(first.map(Lease::and_others))
+        Poll::Ready(first.map(Lease::into_all_leases))
     }
 }

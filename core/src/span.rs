@@ -6,17 +6,17 @@ use tracing::field::Empty;
 use crate::base::error::{ErrorKind, Result};
 use crate::base::measurement::DEFAULT_GROUP;
 use crate::session::LockDescription;
-use crate::session::calls::Patience;
+use crate::session::calls::WaitLimit;
 use crate::session::lease::Lease;
 
-/// The span of an acquire that is under way. It is never entered, as it has no children. Dropped before its end, the
-/// acquire was cancelled.
+/// The span of an acquire in progress. It is never entered, as it has no children. Dropping it
+/// before [`end`](Self::end) records the acquire as cancelled.
 pub(crate) struct AcquireSpan(Option<Span>);
 
 impl AcquireSpan {
     pub(crate) const NONE: Self = Self(None);
 
-    /// Begins a child of the current span, if a subscriber wants it.
+    /// Starts a child of the current span, if a subscriber has enabled it.
     #[inline]
     pub(crate) fn begin(description: &LockDescription) -> Self {
         let span = tracing::info_span!(
@@ -34,15 +34,15 @@ impl AcquireSpan {
     }
 
     #[inline]
-    pub(crate) fn end(&mut self, outcome: &Result<Option<Lease>>, patience: Patience) {
+    pub(crate) fn end(&mut self, outcome: &Result<Option<Lease>>, wait_limit: WaitLimit) {
         if let Some(span) = self.0.take() {
-            record(&span, outcome, patience);
+            record(&span, outcome, wait_limit);
         }
     }
 }
 
 #[cold]
-fn record(span: &Span, outcome: &Result<Option<Lease>>, patience: Patience) {
+fn record(span: &Span, outcome: &Result<Option<Lease>>, wait_limit: WaitLimit) {
     let outcome = match outcome {
         Ok(Some(lease)) => {
             // OpenTelemetry has no unsigned numbers, and fences are below 2^53.
@@ -51,7 +51,7 @@ fn record(span: &Span, outcome: &Result<Option<Lease>>, patience: Patience) {
             "acquired"
         }
         Err(error) if error.kind() == ErrorKind::Cancelled => error.kind().name(),
-        Err(error) if patience.waits() || error.kind() != ErrorKind::AcquireTimeout => {
+        Err(error) if wait_limit.waits() || error.kind() != ErrorKind::AcquireTimeout => {
             span.record("error.type", error.kind().name()).record("otel.status_code", "ERROR");
             error.kind().name()
         }

@@ -1,5 +1,5 @@
-//! What a pair, an acquire and its release that nobody contends, allocates. The bounds are what it
-//! takes today: who saves some lowers them, and the table in `docs/bench/costs.md`.
+//! Counts the allocations of a pair: an uncontended acquire and its release. The bounds are the current
+//! counts. If you save allocations, lower them here and in `docs/performance.md`.
 #![expect(unsafe_code, reason = "an allocator has no safe interface")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use fencelock::{Client, blocking};
 use fencelock_testserver::TestServer;
 
-/// Counts what all threads allocate, the engine's too.
+/// Counts the allocations of all threads, including the engine's.
 struct Counting;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
@@ -20,22 +20,22 @@ fn count(size: usize) {
     BYTES.fetch_add(size as u64, Ordering::Relaxed);
 }
 
-// SAFETY: everything is left to the system's allocator.
+// SAFETY: each method forwards its arguments unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: as our caller promises.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        // SAFETY: as our caller promises.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { System.dealloc(at, layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size);
-        // SAFETY: as our caller promises.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`.
         unsafe { System.realloc(at, layout, size) }
     }
 }
@@ -43,17 +43,17 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Enough that what the engine does by the clock meanwhile is a small part.
+/// Enough pairs that the allocations of the engine's timers are negligible.
 const PAIRS: u64 = 1000;
 
 /// Allocations and bytes so far.
-fn so_far() -> [u64; 2] {
+fn totals() -> [u64; 2] {
     [&COUNT, &BYTES].map(|counter| counter.load(Ordering::Relaxed))
 }
 
-/// Allocations and bytes of each pair since then.
-fn each_since(before: [u64; 2]) -> [u64; 2] {
-    let after = so_far();
+/// Average allocations and bytes per pair since `before`.
+fn average_since(before: [u64; 2]) -> [u64; 2] {
+    let after = totals();
     [0, 1].map(|which| (after[which] - before[which]) / PAIRS)
 }
 
@@ -61,23 +61,23 @@ fn blocking_pair(url: &str) -> [u64; 2] {
     let lock = blocking::Client::connect(url).unwrap().lock("a");
     let pair = || lock.acquire().unwrap().release().unwrap();
     pair();
-    let before = so_far();
+    let before = totals();
     (0..PAIRS).for_each(|_| pair());
-    each_since(before)
+    average_since(before)
 }
 
 async fn async_pair(url: &str) -> [u64; 2] {
     let lock = Client::connect(url).await.unwrap().lock("a");
     let pair = async || lock.acquire().await.unwrap().release().await.unwrap();
     pair().await;
-    let before = so_far();
+    let before = totals();
     for _ in 0..PAIRS {
         pair().await;
     }
-    each_since(before)
+    average_since(before)
 }
 
-// One test: another one's would be counted, too.
+// This file has only one test, as the allocations of a parallel test would be counted too.
 #[test]
 fn a_pair_allocates_little() {
     let server = TestServer::start();

@@ -1,5 +1,5 @@
-//! A program that ends itself leaves no lock behind. That a return from `main` does is played in
-//! every language by the conformance suite.
+//! A program that calls `exit` leaves no lock behind. The conformance suite tests a return from
+//! `main`, in every language.
 
 #![expect(
     clippy::unwrap_used,
@@ -17,7 +17,7 @@ use fencelock::blocking::Client;
 
 const URL: &str = "FENCELOCK_EXIT_TEST";
 
-/// Runs a test of this file as a program of its own; gives its exit status.
+/// Runs a test of this file in a child process, and returns its exit code.
 fn run_alone(test: &str, stage: &Stage) -> Option<i32> {
     let mut program = Command::new(std::env::current_exe().unwrap());
     program.args([test, "--exact", "--nocapture"]).env(URL, stage.url());
@@ -25,36 +25,36 @@ fn run_alone(test: &str, stage: &Stage) -> Option<i32> {
 }
 
 #[test]
-fn by_exit_with_leases_that_nothing_drops() {
+fn exit_releases_leases_that_are_never_dropped() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
         std::mem::forget(client.lock("a").acquire().unwrap());
         exit(3);
     }
     let stage = Stage::new();
-    assert_eq!(run_alone("by_exit_with_leases_that_nothing_drops", &stage), Some(3));
+    assert_eq!(run_alone("exit_releases_leases_that_are_never_dropped", &stage), Some(3));
     assert!(stage.is_clean("a"));
 }
 
 #[test]
-fn from_where_it_hears_of_a_loss() {
+fn exit_from_a_loss_callback_releases_other_leases() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
         let _other = client.lock("a").acquire().unwrap();
         let lost = client.lock("b").max_hold(Duration::from_millis(50)).acquire().unwrap();
-        // On the engine's thread, without which no client is closed.
+        // The callback runs on the engine's thread, which is needed to close clients at exit.
         lost.on_lost(|_| exit(4));
         std::thread::sleep(Duration::from_secs(20));
         exit(5);
     }
     let stage = Stage::new();
-    assert_eq!(run_alone("from_where_it_hears_of_a_loss", &stage), Some(4));
+    assert_eq!(run_alone("exit_from_a_loss_callback_releases_other_leases", &stage), Some(4));
     assert!(stage.is_clean("a"));
 }
 
-/// The server carries the acquire out when the program has nothing left that could hear of it.
+/// The server runs the acquire only after the program has dropped the client that would read the reply.
 #[test]
-fn right_after_a_wait_was_given_up_whose_client_is_gone() {
+fn exit_right_after_a_cancelled_acquire_leaves_no_lock() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
         client.lock("a").acquire().unwrap().release().unwrap();
@@ -70,7 +70,7 @@ fn right_after_a_wait_was_given_up_whose_client_is_gone() {
         exit(if given_up.is_err() { 6 } else { 7 });
     }
     let stage = Stage::new();
-    let status = run_alone("right_after_a_wait_was_given_up_whose_client_is_gone", &stage);
+    let status = run_alone("exit_right_after_a_cancelled_acquire_leaves_no_lock", &stage);
     assert_eq!(status, Some(6));
     assert!(stage.is_clean("a"));
 }

@@ -1,4 +1,4 @@
-//! A forked child leaves the parent's leases and connections alone, and begins anew.
+//! A forked child leaves the parent's leases and connections alone, and opens its own.
 
 #![expect(unsafe_code, reason = "fork has no safe interface")]
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
@@ -8,7 +8,7 @@ mod common;
 use common::{Stage, connection_id, eventually};
 use fencelock::blocking::{Client, Lease};
 use fencelock::{ClientOptions, LossReason, Pem};
-use fencelock_testserver::{Authority, TestServer};
+use fencelock_testserver::{Authority, TestPostgres, TestServer};
 
 /// Runs `work` in a forked child; true if it ran to its end.
 fn in_child(work: impl FnOnce()) -> bool {
@@ -46,11 +46,28 @@ fn check_child(client: &Client, held: &mut Option<Lease>) {
 #[test]
 fn a_child_leaves_the_parents_lease_alone_and_takes_its_own() {
     let stage = Stage::new();
-    leaves_the_parents_alone(&stage, &Client::connect(&stage.url()).unwrap());
-    leaves_the_parents_alone(&stage, &Client::connect(&stage.server.unix_url()).unwrap());
+    assert_children_leave_the_parent_alone(&stage, &Client::connect(&stage.url()).unwrap());
+    assert_children_leave_the_parent_alone(
+        &stage,
+        &Client::connect(&stage.server.unix_url()).unwrap(),
+    );
 }
 
-/// One byte of a child's on a connection of the parent's, and TLS would end it.
+#[test]
+fn a_child_has_a_store_in_memory_of_its_own() {
+    let client = Client::connect("memory:fork").unwrap();
+    let held = client.lock("a").acquire().unwrap();
+    assert!(in_child(|| {
+        assert_eq!(held.loss(), Some(LossReason::Forked));
+        let own = client.lock("a").try_acquire().unwrap().unwrap();
+        let other = Client::connect("memory:fork").unwrap();
+        assert!(other.lock("a").try_acquire().unwrap().is_none());
+        own.release().unwrap();
+    }));
+    held.release().unwrap();
+}
+
+/// A single byte from the child on the parent's connection would break its TLS session.
 #[test]
 fn a_child_leaves_the_parents_tls_alone() {
     let authority = Authority::new();
@@ -58,10 +75,44 @@ fn a_child_leaves_the_parents_tls_alone() {
     let stage = Stage { server };
     let options = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
     let client = Client::connect_with(&stage.server.tls_url(), options).unwrap();
-    leaves_the_parents_alone(&stage, &client);
+    assert_children_leave_the_parent_alone(&stage, &client);
 }
 
-fn leaves_the_parents_alone(stage: &Stage, client: &Client) {
+/// This connection began in plain text, and was upgraded.
+#[test]
+fn a_child_leaves_the_parents_tls_session_at_postgres_alone() {
+    let server = TestPostgres::start_tls(&Authority::new().issue(&["127.0.0.1"]));
+    let client = Client::connect(&format!("{}?sslmode=require", server.url())).unwrap();
+    let mut held = Some(client.lock("a").acquire().unwrap());
+    let sockets = || -> Vec<_> {
+        let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
+        targets
+            .filter_map(|path| Some(path.to_str()?.strip_prefix("socket:")?.to_owned()))
+            .collect()
+    };
+    let port = format!(":{:04X}", server.port());
+    let table = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
+    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let mut parents = sockets();
+    let to_server: Vec<_> =
+        rows.filter(|row| row[2].ends_with(&port)).map(|row| format!("[{}]", row[9])).collect();
+    parents.retain(|socket| to_server.contains(socket));
+    assert!(!parents.is_empty());
+    for _ in 0..3 {
+        assert!(in_child(|| {
+            assert!(!sockets().iter().any(|socket| parents.contains(socket)));
+            check_child(&client, &mut held);
+        }));
+    }
+    let lease = held.unwrap();
+    lease.renew().unwrap();
+    let open = sockets();
+    assert!(parents.iter().all(|socket| open.contains(socket)), "the parent had to reconnect");
+    lease.release().unwrap();
+}
+
+fn assert_children_leave_the_parent_alone(stage: &Stage, client: &Client) {
     let ids = |stage: &Stage| -> Vec<_> {
         stage.connections().iter().map(|line| connection_id(line).to_owned()).collect()
     };
@@ -73,7 +124,7 @@ fn leaves_the_parents_alone(stage: &Stage, client: &Client) {
     let lease = held.unwrap();
     assert!(lease.is_held());
     lease.renew().unwrap();
-    assert!(stage.ask::<u64>("EXISTS a") == 1 && stage.is_clean("b"));
+    assert!(stage.query::<u64>("EXISTS a") == 1 && stage.is_clean("b"));
     // The children's own connections are gone, the parent's are as they were.
     eventually("the children's connections end", || {
         ids(stage).iter().all(|id| before.contains(id))
@@ -88,7 +139,7 @@ fn a_child_does_not_keep_the_parents_subscription_alive() {
     let client = Client::connect(&stage.url()).unwrap();
     client.lock("a").acquire().unwrap().release().unwrap();
     assert!(in_child(|| {
-        // What is open in the child: none of it may be one of the parent's sockets.
+        // None of the child's open sockets may be one of the parent's.
         let sockets = std::fs::read_dir("/proc/self/fd").unwrap().filter(|entry| {
             let target = std::fs::read_link(entry.as_ref().unwrap().path());
             target.is_ok_and(|target| target.to_string_lossy().starts_with("socket:"))
@@ -115,21 +166,21 @@ fn parent_and_child_never_draw_the_same_token() {
     let client = Client::connect(&stage.url()).unwrap();
     client.lock("a").acquire().unwrap().release().unwrap();
     assert!(in_child(|| std::mem::forget(client.lock("a").renew(false).acquire().unwrap())));
-    // Granted by an equal token, an acquire would be told that it holds the lock.
+    // If the parent drew the child's token, the server would treat its acquire as a retry and grant it.
     for _ in 0..16 {
         assert!(client.lock("a").try_acquire().unwrap().is_none(), "it is the child's");
     }
 }
 
-/// As glibc's `_Fork` makes it.
+/// Forks without running `pthread_atfork` handlers, as glibc's `_Fork` does.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_child_of_a_fork_without_handlers_holds_nothing() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lease = client.lock("a").acquire().unwrap();
-    // SAFETY: the child only looks at a number and ends: another thread may have held any lock of the
-    // parent's, an allocator's too.
+    // SAFETY: the child only reads a number and exits. It takes no lock, not even the allocator's,
+    // that another thread of the parent may have held.
     let status = unsafe {
         match libc::syscall(libc::SYS_clone, libc::SIGCHLD, 0, 0, 0, 0) {
             -1 => panic!("fork failed"),

@@ -1,6 +1,6 @@
-//! Choices made by bytes.
+//! Turns the fuzzer's input into choices and values.
 
-/// Bytes that are used up from the front; when there are none left, zeros come.
+/// A reader that consumes the input from the front, and yields zeros once it is exhausted.
 pub(crate) struct Bytes<'a>(&'a [u8]);
 
 impl<'a> Bytes<'a> {
@@ -22,7 +22,7 @@ impl<'a> Bytes<'a> {
         u64::from_le_bytes(std::array::from_fn(|_| self.byte()))
     }
 
-    /// A number of any size, small ones and the extremes often.
+    /// Reads a number of any size, biased towards small values and the extremes.
     pub(crate) fn size(&mut self) -> u64 {
         match self.byte() {
             255 => u64::MAX,
@@ -32,7 +32,7 @@ impl<'a> Bytes<'a> {
         }
     }
 
-    /// As many bytes as the next one says.
+    /// Reads a length byte, and then up to that many bytes.
     pub(crate) fn some(&mut self) -> &'a [u8] {
         let count = usize::from(self.byte()).min(self.0.len());
         let (some, rest) = self.0.split_at(count);
@@ -40,12 +40,12 @@ impl<'a> Bytes<'a> {
         some
     }
 
-    /// All that is left.
+    /// Reads the rest of the input.
     pub(crate) fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)
     }
 
-    /// What comes up to the next NUL, without it.
+    /// Reads up to the next NUL, which is consumed but not returned.
     pub(crate) fn line(&mut self) -> &'a [u8] {
         let end = self.0.iter().position(|&byte| byte == 0);
         let line = &self.0[..end.unwrap_or(self.0.len())];
@@ -53,7 +53,7 @@ impl<'a> Bytes<'a> {
         line
     }
 
-    /// The same, as text if it is one.
+    /// Like [`line`](Self::line), but converts the bytes to a string, lossily.
     pub(crate) fn text(&mut self) -> String {
         String::from_utf8_lossy(self.line()).into_owned()
     }

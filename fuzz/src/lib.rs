@@ -1,5 +1,5 @@
-//! What is fuzzed: each target takes any bytes, and panics where a promise is broken. The corpus
-//! (`corpus/`, one folder a target) is replayed by `make test-rest`; `make fuzz` looks for more.
+//! The fuzz targets. Each takes any bytes, and panics if an invariant is broken. `make test-rest`
+//! replays the corpus (`corpus/`, one folder per target), and `make fuzz` looks for new inputs.
 
 mod bytes;
 mod c_calls;
@@ -14,10 +14,10 @@ mod url;
 mod wire;
 mod zookeeper;
 
-/// A target: panics if what it is fed breaks a promise.
+/// A fuzz target, which panics if its input breaks an invariant.
 pub type Target = fn(&[u8]);
 
-/// Every target by its name, which its corpus's folder has, too.
+/// Every target with its name, which is also the name of its corpus folder.
 pub const TARGETS: [(&str, Target); 11] = [
     ("c_calls", c_calls::run),
     ("line", line::run),

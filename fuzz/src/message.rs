@@ -1,14 +1,14 @@
-//! Messages on a client's channel: what is read is what was sent.
+//! Fuzzes the messages on a client's channel: a parsed message must round-trip.
 
-use fencelock::model::{Signal, Speaker};
+use fencelock::model::{CommandBuilder, Signal};
 
 use crate::bytes::Bytes;
 
 pub(crate) fn run(data: &[u8]) {
     let mut bytes = Bytes::new(data);
-    let speaker = Speaker::new("fuzz", bytes.text());
+    let builder = CommandBuilder::new("fuzz", bytes.text());
     let payload = bytes.line();
-    let Some(message) = speaker.read_message(payload) else { return };
+    let Some(message) = builder.read_message(payload) else { return };
     let (name, token, grant) = match &message.signal {
         Signal::Granted { name, token, grant } => (name, token, grant),
         Signal::Ended { token, .. } => {
@@ -16,13 +16,13 @@ pub(crate) fn run(data: &[u8]) {
         }
         _ => unreachable!("a message grants a lock, or ends a lease"),
     };
-    let key = format!("{}{name}", speaker.prefix);
+    let key = format!("{}{name}", builder.prefix);
     assert!(payload.ends_with(key.as_bytes()), "another lock");
     let more = u8::from(message.others_may_enter);
     let text = format!(" {} 7 {} {more} {key}", grant.fence, grant.slot);
     let said = [b"S ", token.as_bytes(), text.as_bytes()].concat();
-    assert_eq!(speaker.read_message(&said).as_ref(), Some(&message));
-    // Without the prefix it is another client's lock.
-    let other = Speaker { prefix: format!("{key}!"), ..speaker.clone() };
+    assert_eq!(builder.read_message(&said).as_ref(), Some(&message));
+    // A client with another prefix must ignore the message.
+    let other = CommandBuilder { prefix: format!("{key}!"), ..builder.clone() };
     assert_eq!(other.read_message(&said), None);
 }

@@ -1,15 +1,15 @@
-//! Names: two locks never share a key, and the keys of one are in one slot of a cluster.
+//! Fuzzes lock names: two locks never share a key, and all keys of a lock are in one cluster slot.
 
 use std::sync::Arc;
 
 use fencelock::MAX_NAME_BYTES;
 use fencelock::model::parse::check_name;
-use fencelock::model::{Claim, Speaker, Token};
+use fencelock::model::{Claim, CommandBuilder, Token};
 
 use crate::bytes::Bytes;
 
-/// What of a key decides its slot, as the server does it.
-fn slotted(key: &[u8]) -> &[u8] {
+/// The part of a key that the server hashes to find its slot.
+fn hashed_part(key: &[u8]) -> &[u8] {
     let tag = || {
         let open = key.iter().position(|&byte| byte == b'{')? + 1;
         let length = key[open..].iter().position(|&byte| byte == b'}')?;
@@ -18,9 +18,9 @@ fn slotted(key: &[u8]) -> &[u8] {
     tag().unwrap_or(key)
 }
 
-/// The slot that a server of a cluster has a key in.
+/// The cluster slot of a key.
 fn slot(key: &[u8]) -> u16 {
-    let crc = slotted(key).iter().fold(0_u16, |crc, &byte| {
+    let crc = hashed_part(key).iter().fold(0_u16, |crc, &byte| {
         (0..8).fold(crc ^ (u16::from(byte) << 8), |crc, _| {
             (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 }
         })
@@ -29,11 +29,11 @@ fn slot(key: &[u8]) -> u16 {
 }
 
 fn keys(prefix: &str, name: &str) -> Vec<Vec<u8>> {
-    let speaker = Speaker::new("fuzz", prefix);
+    let builder = CommandBuilder::new("fuzz", prefix);
     let token = Token::from_number(1);
     let (name, label) = (Arc::from(name), Arc::from(""));
     let claim = Claim::new(name, token, 1000, label);
-    let (_, keys, _) = speaker.release(&claim).parts();
+    let (_, keys, _) = builder.release(&claim).parts();
     keys
 }
 

@@ -1,4 +1,4 @@
-//! Options of clients and locks: refused as the caller's mistake, or within the limits.
+//! Fuzzes the options of clients and locks: each is either within the limits, or rejected as invalid.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const URLS: [&str; 6] = [
 
 const CA: &str = include_str!("ca.pem");
 
-fn is_the_callers(error: &Error) {
-    // Certificates are looked at here already; those of files that are not there, too.
+fn assert_caller_error(error: &Error) {
+    // Certificates are already loaded at this point, so their errors have to be of these kinds too.
     let kind = error.kind();
     assert!(matches!(kind, ErrorKind::InvalidArgument | ErrorKind::Unsupported), "{error}");
 }
@@ -41,7 +41,7 @@ fn options(url: &str, bytes: &mut Bytes<'_>) -> ClientOptions {
     if which & 16 != 0 {
         options = options.tls_ca(Pem::text(bytes.line()));
     } else if url.starts_with("rediss:") {
-        // To read the system's CAs takes longer than everything else here.
+        // Loading the system's CAs would take longer than everything else here.
         options = options.tls_ca(Pem::text(CA));
     }
     if which & 32 != 0 {
@@ -50,7 +50,7 @@ fn options(url: &str, bytes: &mut Bytes<'_>) -> ClientOptions {
     if which & 64 != 0 {
         match TlsVersion::parse(&bytes.text()) {
             Ok(version) => options = options.tls_min_version(version),
-            Err(error) => is_the_callers(&error),
+            Err(error) => assert_caller_error(&error),
         }
     }
     if which & 128 != 0 {
@@ -64,7 +64,7 @@ pub(crate) fn run(data: &[u8]) {
     let url = URLS[usize::from(bytes.byte()) % URLS.len()];
     let client = match Client::lazy(url, options(url, &mut bytes)) {
         Ok(client) => client,
-        Err(error) => return is_the_callers(&error),
+        Err(error) => return assert_caller_error(&error),
     };
     let (ttl, hold) = (bytes.size().saturating_mul(10), bytes.size().saturating_mul(10));
     let (ttl, hold) = (Duration::from_millis(ttl), Duration::from_millis(hold));
@@ -76,6 +76,6 @@ pub(crate) fn run(data: &[u8]) {
             assert!(of_time.contains(&ttl) && (!renew || ttl <= long) && hold >= MIN_TTL);
             assert!(label.len() <= 128 && (1..=512).contains(&name.len()), "{name:?}");
         }
-        Err(error) => is_the_callers(&error),
+        Err(error) => assert_caller_error(&error),
     }
 }

@@ -1,5 +1,5 @@
-//! A PostgreSQL that says anything: a message is the same however its bytes arrive, and no bytes make the client
-//! panic.
+//! Fuzzes the PostgreSQL decoder: a message decodes the same however its bytes arrive, and no input
+//! makes the client panic.
 
 use fencelock::model::postgres::decode;
 

@@ -1,5 +1,5 @@
-//! Replies of the scripts: any value is understood or refused, and none grants what it does not
-//! say.
+//! Fuzzes the parsers of script replies: any value is parsed or rejected, and no reply gives a lease
+//! that outlasts its TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use fencelock::model::{
 use crate::bytes::Bytes;
 
 /// Longer than any heartbeat (protocol, "The client's part").
-const LONGEST_LOOK: Duration = Duration::from_secs(11);
+const MAX_POLL_DELAY: Duration = Duration::from_secs(11);
 
 fn check(answer: &Answer, claim: &Claim, exchange: Exchange) {
     match *answer {
         Answer::Granted { valid_until, .. } => {
             assert!(valid_until < exchange.sent + claim.ttl(), "valid for longer than its TTL");
         }
-        Answer::Queued { look_at, .. } => {
+        Answer::Queued { poll_at, .. } => {
             assert!(
-                look_at >= exchange.now && look_at < exchange.now + LONGEST_LOOK,
-                "{look_at:?}"
+                poll_at >= exchange.now && poll_at < exchange.now + MAX_POLL_DELAY,
+                "{poll_at:?}"
             );
         }
         Answer::Busy { .. } | Answer::Gone => {}

@@ -1,4 +1,4 @@
-//! RESP from bytes: however they are cut, the decoder gives what the `redis` crate gives.
+//! Fuzzes the RESP decoder: however the input is split, it agrees with the `redis` crate.
 
 use fencelock::model::{Received, Reply, decode};
 
@@ -19,18 +19,18 @@ pub(crate) fn run(data: &[u8]) {
         (whole.first(), redis::parse_redis_value(text))
     {
         let theirs = Reply::from(theirs);
-        assert!(say_the_same(ours, &theirs), "{ours:?} {theirs:?}");
+        assert!(are_equivalent(ours, &theirs), "{ours:?} {theirs:?}");
     }
 }
 
-/// An error's text is cut short, and cleaned of control characters, for people. A number that is no integer stays a
-/// text.
-fn say_the_same(ours: &Reply, theirs: &Reply) -> bool {
+/// Compares two replies, allowing for known differences: we shorten and sanitize an error's text, and
+/// keep a number that is not an integer as text.
+fn are_equivalent(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Text(_), Reply::Nil) | (Reply::Error(_), Reply::Error(_)) => true,
         (Reply::List(ours), Reply::List(theirs)) => {
             ours.len() == theirs.len()
-                && std::iter::zip(ours, theirs).all(|(ours, theirs)| say_the_same(ours, theirs))
+                && std::iter::zip(ours, theirs).all(|(ours, theirs)| are_equivalent(ours, theirs))
         }
         _ => ours == theirs,
     }

@@ -1,8 +1,8 @@
-//! A connection to `ZooKeeper` as shipped, and a server that says anything: whoever asked hears one answer
-//! at most, in order, and no text makes the client panic or keep what it was not told.
+//! Fuzzes a `ZooKeeper` connection with arbitrary server output: each request gets at most one
+//! response, in order, and no input makes the client panic or lose a request.
 
 use fencelock::model::Moment;
-use fencelock::model::zookeeper::{Event, NodeKind, Others, Request, Ticket, Wire};
+use fencelock::model::zookeeper::{ConnectionState, Event, NodeKind, Others, Request, Ticket};
 
 use crate::bytes::Bytes;
 
@@ -27,11 +27,11 @@ fn request(kind: u8) -> Request {
 
 pub(crate) fn run(data: &[u8]) {
     let mut bytes = Bytes::new(data);
-    let mut wire = Wire::open(&Ticket::default(), 4000, 0, Some("user:password"));
-    let (mut asked, mut answered) = (0_u32, 0);
+    let mut wire = ConnectionState::open(&Ticket::default(), 4000, 0, Some("user:password"));
+    let (mut last_id, mut answered) = (0_u32, 0);
     for _ in 0..bytes.byte() % 8 {
-        asked += 1;
-        wire.send(request(bytes.byte()), asked, Moment::from_nanos(u64::from(asked)));
+        last_id += 1;
+        wire.send(request(bytes.byte()), last_id, Moment::from_nanos(u64::from(last_id)));
     }
     while !bytes.is_empty() {
         let piece: Vec<u8> = (0..=bytes.byte() % 64).map(|_| bytes.byte()).collect();
@@ -49,5 +49,5 @@ pub(crate) fn run(data: &[u8]) {
         }
     }
     let left = wire.into_outstanding().map(|outstanding| outstanding.to);
-    assert!(left.eq(answered + 1..=asked), "somebody hears nothing");
+    assert!(left.eq(answered + 1..=last_id), "somebody hears nothing");
 }

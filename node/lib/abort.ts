@@ -1,39 +1,39 @@
-/** Abort signals with one listener each, however many waits share a signal. Node 20 warns of more than ten listeners. */
+/** Shares one listener among all waits on an abort signal, as Node 20 warns about more than ten listeners. */
 
-interface Listener {
-    readonly calls: Set<() => void>;
-    readonly all: () => void;
+interface SharedListener {
+    readonly callbacks: Set<() => void>;
+    readonly dispatch: () => void;
 }
 
-const listeners = new WeakMap<AbortSignal, Listener>();
+const listeners = new WeakMap<AbortSignal, SharedListener>();
 
-/** Calls a function when a signal aborts. The returned function removes it. @internal */
-export function onAbort(signal: AbortSignal, call: () => void): () => void {
-    const { calls, all } = listeners.get(signal) ?? listen(signal);
-    calls.add(call);
+/** Calls a function when a signal aborts. Returns a function that removes that callback. @internal */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+    const { callbacks, dispatch } = listeners.get(signal) ?? addSharedListener(signal);
+    callbacks.add(callback);
     return () => {
-        calls.delete(call);
-        if (calls.size === 0) {
-            signal.removeEventListener("abort", all);
+        callbacks.delete(callback);
+        if (callbacks.size === 0) {
+            signal.removeEventListener("abort", dispatch);
             listeners.delete(signal);
         }
     };
 }
 
-/** Returns the signal's reason. Older DOMs have none. @internal */
+/** Returns the signal's reason, or an `AbortError` for the signals of older DOM libraries, which have none. @internal */
 export function reasonOf(signal: AbortSignal): unknown {
     return signal.reason ?? new DOMException("This operation was aborted", "AbortError");
 }
 
-function listen(signal: AbortSignal): Listener {
-    const calls = new Set<() => void>();
-    const all = () => {
-        for (const call of calls) {
-            call();
+function addSharedListener(signal: AbortSignal): SharedListener {
+    const callbacks = new Set<() => void>();
+    const dispatch = () => {
+        for (const callback of callbacks) {
+            callback();
         }
     };
-    const listener = { calls, all };
+    const listener = { callbacks, dispatch };
     listeners.set(signal, listener);
-    signal.addEventListener("abort", all, { once: true });
+    signal.addEventListener("abort", dispatch, { once: true });
     return listener;
 }

@@ -1,6 +1,6 @@
 /**
- * Finds the native module: beside this package's files, where `make build-node` puts it, or in the package of this platform. Where there
- * is none, the same classes come from the WebAssembly module.
+ * Loads the native module: from beside this package's files, where `make build-node` puts it, or from the package of this platform.
+ * Without a native module, the WebAssembly host provides the same classes.
  */
 
 import { existsSync, readFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { join } from "node:path";
 import type * as Native from "./native.js";
 
 /** Returns the platform's name in packages, such as `linux-x64-gnu`. */
-function platform(): string {
+function platformName(): string {
     const { platform, arch } = process;
     if (platform === "linux") {
         return `linux-${arch}-${usesMusl() ? "musl" : "gnu"}`;
@@ -16,7 +16,7 @@ function platform(): string {
     return platform === "win32" ? `win32-${arch}-msvc` : `${platform}-${arch}`;
 }
 
-/** Whether this process runs on musl, as on Alpine, whose loader is then mapped. Node's own report takes 20 ms, and may ask DNS. */
+/** Whether this process has mapped musl's loader, as on Alpine. `process.report` would take 20 ms, and may query DNS. */
 function usesMusl(): boolean {
     try {
         return readFileSync("/proc/self/maps", "latin1").includes("/ld-musl-");
@@ -25,27 +25,27 @@ function usesMusl(): boolean {
     }
 }
 
-/** The environment variable that chooses, for tests. */
-const VARIABLE = "FENCELOCK_MODULE";
+/** The environment variable that forces the native or the WebAssembly module, for tests. */
+const MODULE_VARIABLE = "FENCELOCK_MODULE";
 
-/** What runs the clients: a module for this platform, or one for all. */
+/** The module that runs the clients: a native one for this platform, or the portable WebAssembly module. */
 export type Module = "native" | "wasm";
 
-interface Loaded {
+interface ChosenModule {
     readonly native: typeof Native;
     readonly module: Module;
 }
 
-function choose(): Loaded {
-    const wanted = process.env[VARIABLE] || undefined;
+function chooseModule(): ChosenModule {
+    const wanted = process.env[MODULE_VARIABLE] || undefined;
     if (wanted !== undefined && wanted !== "native" && wanted !== "wasm") {
-        throw new Error(`${VARIABLE} is ${JSON.stringify(wanted)}; set it to native or wasm, or leave it out`);
+        throw new Error(`${MODULE_VARIABLE} is ${JSON.stringify(wanted)}; set it to native or wasm, or leave it out`);
     }
-    // Both lack the libuv that the native module uses, and would end at its first call.
+    // Bun and Deno lack the libuv functions that the native module uses, and would crash at its first call.
     const isNode = process.versions.bun === undefined && process.versions.deno === undefined;
     if (wanted === "native" || (wanted === undefined && isNode)) {
         try {
-            return { native: load(), module: "native" };
+            return { native: loadNative(), module: "native" };
         } catch (error) {
             if (wanted === "native" || !existsSync(join(__dirname, "fencelock.wasm"))) {
                 throw error;
@@ -55,16 +55,16 @@ function choose(): Loaded {
     return { native: require("./wasm/node.js").native, module: "wasm" };
 }
 
-function load(): typeof Native {
-    const name = platform();
+function loadNative(): typeof Native {
+    const name = platformName();
     let failure: unknown = "there is none for this platform";
     try {
         const beside = join(__dirname, "..", `fencelock.${name}.node`);
         if (existsSync(beside)) {
             return require(beside);
         }
-        // Each name is written out for tools that gather a program's files without running it. Bundlers also read these lines, but
-        // can't include native modules: esbuild shows the line where it stopped.
+        // The names are literals, so that tools which trace a program's files find them. A bundler can't include a native module, and
+        // esbuild prints the line where it stopped, so each line carries the advice.
         switch (name) {
             case "linux-x64-gnu":
                 return require("fencelock-linux-x64-gnu"); // Make fencelock external.
@@ -84,7 +84,7 @@ function load(): typeof Native {
     } catch (error) {
         failure = error;
     }
-    const copied = copiedByBundler(name);
+    const copied = loadBundledCopy(name);
     if (copied !== undefined) {
         return copied;
     }
@@ -95,8 +95,8 @@ function load(): typeof Native {
     );
 }
 
-/** A package from a clone or a tarball has the module beside its files. A bundler only finds it by a name that is written out. */
-function copiedByBundler(name: string): typeof Native | undefined {
+/** Loads the module that a clone or a tarball has beside its files, by the literal names that a bundler needs to find it. */
+function loadBundledCopy(name: string): typeof Native | undefined {
     try {
         switch (name) {
             case "linux-x64-gnu":
@@ -115,10 +115,10 @@ function copiedByBundler(name: string): typeof Native | undefined {
                 return require("../fencelock.win32-x64-msvc.node"); // Make fencelock external.
         }
     } catch {
-        // The caller's error says what to do.
+        // The caller throws an error with advice.
     }
     return undefined;
 }
 
 /** @internal */
-export const { native, module } = choose();
+export const { native, module } = chooseModule();

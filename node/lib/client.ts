@@ -1,9 +1,9 @@
-/** A client: the connection to the server of one URL. */
+/** `connect` and `Client`: the connection to the server of one URL. */
 
 import { module, native } from "#binary";
-// The declarations keep this import, and older settings of TypeScript can't resolve `#binary`.
+// The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
 import type { Module } from "./binary.js";
-import { InvalidArgumentError, made } from "./error.js";
+import { InvalidArgumentError, unwrap } from "./error.js";
 import { Lock } from "./lock.js";
 import type { HolderParts, InspectionParts, LockParts, Client as Native } from "./native.js";
 import {
@@ -12,12 +12,12 @@ import {
     checkClose,
     checkElection,
     checkOnce,
+    checkText,
     connectParts,
     type ElectionOptions,
     type LockOptions,
     lockParts,
     type OnceOptions,
-    text,
 } from "./options.js";
 import { outcome, port } from "./port.js";
 import { Election, Locks, runOnce } from "./recipes.js";
@@ -34,18 +34,18 @@ export interface DropInOptions extends LockOptions {
     expiry?: number | undefined;
     /** The value of the key, in place of a random one. It needs `expiry`. */
     token?: string | undefined;
-    /** How long an attempt is retried while the server is unreachable. A timeout then limits only the wait for a taken lock. */
+    /** How long an attempt or a release is retried while the server is unreachable. A timeout then limits only the wait for a taken lock. */
     outage?: number | undefined;
 }
 
-/** What `Client.tokenAction` does to a lock. The numbers are the engine's. @internal */
+/** What `Client.tokenAction` does to a lock. The numbers are defined by the engine. @internal */
 export const TokenAction = { CHECK: 0, RELEASE: 1, SET: 2, AT_LEAST: 4 } as const;
 /** @internal */
 export type TokenAction = (typeof TokenAction)[keyof typeof TokenAction];
 
 /** A client that holds a lock. */
 export interface Holder {
-    /** An ID that differs between holders. It is no secret, and has no other use. */
+    /** An ID that distinguishes this holder from others. It is not secret, and grants no access to the lock. */
     id: string;
     /** Whether the holder is a client of another library, on the same key. */
     foreign: boolean;
@@ -53,7 +53,7 @@ export interface Holder {
     fence: number | null;
     /** The lease's TTL in ms; `null` for a foreign holder. */
     ttl: number | null;
-    /** How many ms the lease lasts without renewal; `null` if it has no end. */
+    /** How many ms the lease lasts without renewal; `null` if it never expires. */
     remaining: number | null;
     /** The holder's slot; 0 for a lock without slots. */
     slot: number;
@@ -78,9 +78,9 @@ export interface Inspection {
  *
  * @param url A URL such as `redis://user:password@host:6379/0`, `rediss://…` for TLS, `redis+unix:///path?db=0`,
  *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path` or `file:PATH`. Default: the environment variable
- *   `FENCELOCK_URL`. A client of ioredis, iovalkey or node-redis can stand for the URL. Its address, login, TLS, database and key
- *   prefix are read once; its connections are not used.
- * @param options A prefix, time limits (ms), TLS. They replace those of a Redis client.
+ *   `FENCELOCK_URL`. A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
+ *   settings, database and key prefix are read once; its connections are not used.
+ * @param options The key prefix, timeouts (ms) and TLS settings. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
  * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used.
  * @throws {UnavailableError} The server can't be reached, or its certificate is not accepted.
@@ -96,7 +96,7 @@ export async function connect(url?: string | RedisClient, options: ConnectOption
     return client;
 }
 
-/** @internal */
+/** Returns the given URL, or that of the environment. @internal */
 export function resolveUrl(url: string | undefined): string {
     if (typeof url === "object" && url !== null) {
         throw new InvalidArgumentError(
@@ -109,37 +109,62 @@ export function resolveUrl(url: string | undefined): string {
             `there is no URL, and ${URL_VARIABLE} is not set; pass a URL such as redis://localhost:6379/0, or set ${URL_VARIABLE}`,
         );
     }
-    text(chosen, "the URL");
+    checkText(chosen, "the URL");
     return chosen;
 }
 
-function shown({ id, foreign, fence, ttl, remaining, slot, label }: HolderParts): Holder {
+function toHolder({ id, foreign, fence, ttl, remaining, slot, label }: HolderParts): Holder {
     const known = { fence: fence ?? null, ttl: ttl ?? null, remaining: remaining ?? null };
     return { id, foreign, ...known, slot, label };
 }
 
-/** The connection to one server, and the source of locks. {@link connect} makes it. */
+/**
+ * A connection to one server, and the source of {@link Lock}s. Create it with {@link connect}.
+ *
+ * Share one client across the whole program: it serves any number of locks and concurrent calls, and reconnects by itself. An idle
+ * client does not keep the process alive. {@link close} it at shutdown, or declare it with `await using`.
+ *
+ * All durations are in ms, and all errors of fencelock extend `FencelockError`.
+ *
+ * @example
+ * ```ts
+ * import { connect } from "fencelock";
+ *
+ * await using client = await connect(); // the URL from FENCELOCK_URL
+ * const lock = client.lock("orders", { label: "worker-1" });
+ *
+ * await lock.using(async () => {
+ *     const { holder } = await client.inspect("orders");
+ *     console.log(holder?.label); // prints: worker-1
+ * });
+ * ```
+ */
 export class Client implements AsyncDisposable {
     readonly #native: Native;
-    /** The server's URL, without password. */
+    /** The server's URL, without the password. */
     readonly server: string;
-    /** The text before every lock's name in the key. @internal */
+    /** The prefix of every lock's key. @internal */
     readonly prefix: string;
-    /** Which module runs it: `"native"`, or `"wasm"` where there is no native one, as in Bun and Deno. */
+    /** The module that runs this client: `"native"`, or `"wasm"` where there is no native module, as in Bun and Deno. */
     readonly module: Module = module;
 
-    private constructor(described: Native) {
-        if (!(described instanceof native.Client)) {
+    private constructor(handle: Native) {
+        if (!(handle instanceof native.Client)) {
             throw new InvalidArgumentError("a Client is made by connect(): const client = await connect(url)");
         }
-        this.#native = described;
-        this.server = described.server;
-        this.prefix = described.prefix;
+        this.#native = handle;
+        this.server = handle.server;
+        this.prefix = handle.prefix;
     }
 
-    /** Makes a client that connects at its first use. @internal */
+    /** Creates a client that connects on first use. @internal */
     static lazy(url: string, options: ConnectOptions): Client {
-        return new Client(made(native.Client.describe(port, url, connectParts(options))));
+        return new Client(unwrap(native.Client.describe(port, url, connectParts(options))));
+    }
+
+    /** How the backend stores an exclusive lock with a fixed expiry. @internal */
+    get expirySupport(): Native["expirySupport"] {
+        return this.#native.expirySupport;
     }
 
     /** Connects a lazy client. @internal */
@@ -148,31 +173,31 @@ export class Client implements AsyncDisposable {
     }
 
     /**
-     * Describes a lock. Nothing is sent.
+     * Creates a {@link Lock} with this name and these options. Nothing is sent to the server until the lock is acquired.
      *
-     * @param name 1 to 512 bytes in UTF-8.
-     * @param options TTL (ms; default 10,000), renewal, the longest hold (ms), a label and more.
+     * @param name The lock's name: 1 to 512 bytes in UTF-8, including the client's prefix.
+     * @param options The TTL (ms; default 10,000), renewal, the longest hold (ms), a label and more.
      * @throws {InvalidArgumentError} The name or an option can't be used.
      */
     lock(name: string, options: LockOptions = {}): Lock {
-        text(name, "the name");
-        return this.#describe(name, lockParts(options), options);
+        checkText(name, "the name");
+        return this.#createLock(name, lockParts(options), options);
     }
 
-    /** Describes the lock of a drop-in. @internal */
+    /** Creates the lock of a drop-in, which has further options. @internal */
     dropInLock(name: string, { expiry, token, outage = 0, ...options }: DropInOptions): Lock {
-        text(name, "the name");
+        checkText(name, "the name");
         const parts = { ...lockParts(options), expiry, outage, token: token && Buffer.from(token) };
-        return this.#describe(name, parts as LockParts, { ...options, renew: expiry === undefined });
+        return this.#createLock(name, parts as LockParts, { ...options, renew: expiry === undefined });
     }
 
-    #describe(name: string, parts: LockParts, options: LockOptions): Lock {
-        return Lock.of(made(native.Lock.describe(port, this.#native, name, parts)), name, this, options);
+    #createLock(name: string, parts: LockParts, options: LockOptions): Lock {
+        return Lock.of(unwrap(native.Lock.describe(port, this.#native, name, parts)), name, this, options);
     }
 
     /**
-     * Describes several locks that are held together: all of them, or none. Callers can't deadlock, in whatever order they name
-     * the locks.
+     * Combines locks that are acquired together: all of them, or none. Callers can't deadlock, in whatever order they list the
+     * locks. Nothing is sent to the server until they are acquired.
      *
      * @param locks 1 to 100 different locks, also of other clients.
      * @throws {InvalidArgumentError} A lock is named twice, or there are no locks, or too many.
@@ -182,7 +207,7 @@ export class Client implements AsyncDisposable {
     }
 
     /**
-     * Describes an election. One candidate at a time leads: the holder of this lock.
+     * Creates a leader election. One candidate leads at a time: the holder of the lock with this name.
      *
      * @param name The name of the lock that the leader holds.
      * @param options The candidate's label, and how soon a dead leader is replaced.
@@ -194,13 +219,20 @@ export class Client implements AsyncDisposable {
     }
 
     /**
-     * Runs a job on one host of many, once for each tick.
+     * Runs a job on only one of many hosts, once for each tick.
      *
-     * All hosts may call it, at any time. One host runs the job, and the others wait until the job is done. If that host dies, or
+     * Every host may call this method, at any time. One runs the job, and the others wait until the job is done. If that host dies, or
      * the job throws, the next host runs it.
      *
+     * @example
      * ```ts
-     * await client.once("report", "2026-12-17T02:00", async (lease) => writeReport(lease.fence));
+     * import { connect } from "fencelock";
+     *
+     * await using client = await connect();
+     * const writeReport = async () => console.log("writing"); // prints: writing
+     *
+     * console.log(await client.once("report", "2026-12-17T02:00", writeReport)); // prints: true
+     * console.log(await client.once("report", "2026-12-17T02:00", writeReport)); // prints: false
      * ```
      *
      * @param name The job's name.
@@ -208,12 +240,12 @@ export class Client implements AsyncDisposable {
      * @param options How long to wait for the host that runs the job, and how long a finished job is remembered.
      * @param job A function that gets the lease of this run.
      * @returns Whether the job ran here.
-     * @throws {AcquireTimeoutError} The timeout was over, and another host still ran the job.
+     * @throws {AcquireTimeoutError} The timeout passed while another host was running the job.
      * @throws {LockLostError} The lease was lost while the job ran. Another host may run it again.
      * @throws The errors of {@link Lock.acquire} and of the job.
      */
     once(name: string, tick: string, options: OnceOptions, job: Body<unknown>): Promise<boolean>;
-    /** Runs a job as above, with the default options. */
+    /** Runs a job on only one of many hosts, once for each tick, with the default options. */
     once(name: string, tick: string, job: Body<unknown>): Promise<boolean>;
     async once(name: string, tick: string, ...given: [OnceOptions, Body<unknown>] | [Body<unknown>]): Promise<boolean> {
         const [options, job] = given.length === 2 ? given : [{}, given[0]];
@@ -223,13 +255,13 @@ export class Client implements AsyncDisposable {
             );
         }
         checkOnce(options);
-        text(tick, "the tick");
+        checkText(tick, "the tick");
         const { ttl, label, group, keep, ...waiting } = options;
         return runOnce(this.lock(name, { ttl, label, group }).once(tick, keep), waiting, job);
     }
 
     /**
-     * Shows the holders of a lock and the number of waiters. The lock stays as it is.
+     * Returns the holders of a lock and the number of its waiters, without changing the lock.
      *
      * @throws {InvalidArgumentError} The name can't be used.
      * @throws {UnavailableError} The server can't be reached.
@@ -238,19 +270,19 @@ export class Client implements AsyncDisposable {
      * @throws {BackendError} The server answered with an error.
      */
     async inspect(name: string): Promise<Inspection> {
-        text(name, "the name");
+        checkText(name, "the name");
         const { holders: parts, waiters } = await outcome<InspectionParts>(this.#native.beginInspect(name));
-        const holders = parts.map(shown);
+        const holders = parts.map(toHolder);
         return { name, holders, holder: holders[0] ?? null, waiters };
     }
 
     /**
      * Takes a lock away from its holder, and hands it to the first waiter.
      *
-     * Use it when a holder hangs, and in tests of a lost lease. The holder loses its lease at once, with the reason `refused`, but
-     * its work goes on. Only a check of the fencing token rejects its late writes.
+     * Use it when a holder hangs, and to test the handling of a lost lease. The holder loses its lease at once, with the reason
+     * `refused`, but its work continues. Only a check of the fencing token rejects its late writes.
      *
-     * @returns Whether the lock was held, also by a client of another library.
+     * @returns Whether the lock was held. A client of another library counts as a holder.
      * @throws {InvalidArgumentError} The name can't be used.
      * @throws {UnavailableError} The server can't be reached. If the error is `ambiguous`, the holder may have lost the lock.
      *   Inspect the lock before you call again: otherwise the next holder loses it, too.
@@ -259,7 +291,7 @@ export class Client implements AsyncDisposable {
      * @throws {BackendError} The server answered with an error.
      */
     async forceRelease(name: string): Promise<boolean> {
-        text(name, "the name");
+        checkText(name, "the name");
         return await outcome<boolean>(this.#native.beginForceRelease(name));
     }
 
@@ -268,7 +300,7 @@ export class Client implements AsyncDisposable {
      *
      * @param time The expiry in ms, for the actions that set one.
      * @param outage For how many ms the request is retried while the server is unreachable.
-     * @returns For how many ms the lock is safe, from the start of the call; `false` if the token does not hold it.
+     * @returns For how many ms from the start of the call the lock is certainly held; `false` if the token does not hold it.
      * @internal
      */
     tokenAction(
@@ -278,22 +310,26 @@ export class Client implements AsyncDisposable {
         time: number,
         outage: number,
     ): Promise<number | false> {
-        text(name, "the name");
+        checkText(name, "the name");
         return outcome(this.#native.beginTokenAction(name, Buffer.from(token), action, time, outage));
     }
 
     /**
      * Ends every wait, releases every lease and closes the connections. Waits end with `ClosedError`, and leases are lost with the
-     * reason `closed`. The call takes up to about 1 s more than the grace.
+     * reason `closed`. The call takes at most about 1 s longer than the grace period.
      *
-     * During the `grace`, running work may finish. No new lock is acquired, and leases are renewed until they are released or the
-     * time is over. A second call can only shorten the grace.
+     * During the grace period, running work may finish: no new lock is acquired, and leases are renewed until they are released or
+     * the period ends. A second call can only shorten the period.
      *
+     * @example
      * ```ts
+     * import { connect } from "fencelock";
+     *
+     * const client = await connect();
      * process.once("SIGTERM", () => client.close({ grace: 20_000 }));
      * ```
      *
-     * @param options The grace: how long running work may go on (ms; default 0).
+     * @param options The grace period (ms; default 0).
      * @throws {InvalidArgumentError} An option can't be used.
      */
     async close(options: CloseOptions = {}): Promise<void> {
@@ -306,7 +342,7 @@ export class Client implements AsyncDisposable {
         await this.close();
     }
 
-    /** Shows the server, without password. */
+    /** Formats the client for `console.log`: the server's URL, without the password. */
     [Symbol.for("nodejs.util.inspect.custom")](): string {
         return `Client { ${this.server} }`;
     }

@@ -1,4 +1,4 @@
-/** Shows acquires, losses and measurements on Node's diagnostics channels, and acquires to `fencelock/otel`. */
+/** Publishes acquires, losses and measurements on Node's diagnostics channels, and passes acquires to `fencelock/otel`. */
 
 import type { TracingChannel } from "node:diagnostics_channel";
 import { channels } from "#runtime";
@@ -15,7 +15,7 @@ export interface AcquireMessage {
     readonly lock: Lock;
     /** The lock's group; `default` without one. */
     readonly group: string;
-    /** How the acquire has ended: `acquired`, `busy`, `cancelled`, or the `kind` of another error. */
+    /** How the acquire ended: `acquired`, `busy`, `cancelled`, or the `kind` of another error. */
     outcome?: string;
     /** The lease; `null` for a try that found the lock taken. */
     result?: Lease | null;
@@ -31,16 +31,16 @@ export interface LossMessage {
     readonly error: LockLostError;
 }
 
-/** Hears of an acquire's beginning, and returns the function that hears of its end. Neither may throw. @internal */
+/** Called when an acquire starts. Returns the function to call when it ends. Neither may throw. @internal */
 export type Tracer = (message: AcquireMessage) => ((lease: Lease | null) => void) | undefined;
 
-const acquires = channels?.tracingChannel("fencelock:acquire");
-const measured = channels?.channel("fencelock:measurements");
+const acquireChannel = channels?.tracingChannel("fencelock:acquire");
+const measurementChannel = channels?.channel("fencelock:measurements");
 /** @internal */
-export const losses = channels?.channel("fencelock:loss");
+export const lossChannel = channels?.channel("fencelock:loss");
 
 let tracer: Tracer | undefined;
-/** Ends the subscription that serves the channel of measurements. */
+/** Ends the subscription that feeds the channel `fencelock:measurements`. */
 let unsubscribe: (() => void) | undefined;
 
 /** @internal */
@@ -48,8 +48,8 @@ export function setTracer(chosen: Tracer | undefined): void {
     tracer = chosen;
 }
 
-/** A tracing channel has no `hasSubscribers` of its own before Node 20.13. */
-function isHeard({ start, end, asyncStart, asyncEnd, error }: TracingChannel): boolean {
+/** Whether any event of a tracing channel has subscribers. Before Node 20.13, the channel has no `hasSubscribers` of its own. */
+function hasSubscribers({ start, end, asyncStart, asyncEnd, error }: TracingChannel): boolean {
     return (
         start.hasSubscribers ||
         end.hasSubscribers ||
@@ -61,15 +61,22 @@ function isHeard({ start, end, asyncStart, asyncEnd, error }: TracingChannel): b
 
 /** Whether an acquire has to go through `observe`. @internal */
 export function isObserved(): boolean {
-    return tracer !== undefined || (acquires !== undefined && (isHeard(acquires) || measured?.hasSubscribers === true));
+    return (
+        tracer !== undefined ||
+        (acquireChannel !== undefined &&
+            (hasSubscribers(acquireChannel) || measurementChannel?.hasSubscribers === true))
+    );
 }
 
-/** A channel does not report its subscribers. So measuring begins with an acquire, and ends with a take that nobody hears. */
-function serveMeasurements(): void {
-    if (measured?.hasSubscribers) {
+/**
+ * Starts measuring for the channel `fencelock:measurements`. A channel does not announce new or removed subscribers, so acquires call
+ * this, and measuring stops at the first flush that finds no subscriber.
+ */
+function startPublishingMeasurements(): void {
+    if (measurementChannel?.hasSubscribers) {
         unsubscribe ??= subscribe((series) => {
-            if (measured.hasSubscribers) {
-                measured.publish(series);
+            if (measurementChannel.hasSubscribers) {
+                measurementChannel.publish(series);
             } else {
                 unsubscribe?.();
                 unsubscribe = undefined;
@@ -79,10 +86,10 @@ function serveMeasurements(): void {
 }
 
 /**
- * Runs an acquire, and shows it to its observers.
+ * Runs an acquire, and reports it to the tracer and the tracing channel.
  *
- * Each promise on the way to the caller must have only one function that waits for it. Otherwise V8 does not find the callers, which
- * the check for deadlocks and the stacks of errors need.
+ * Each promise between the acquire and its caller must have exactly one continuation. Otherwise V8 can't build the async stack,
+ * which the deadlock check and the stacks of errors need.
  *
  * @internal
  */
@@ -91,9 +98,9 @@ export function observe<T extends Lease | null>(
     options: AcquireOptions,
     acquire: () => Promise<T>,
 ): Promise<T> {
-    serveMeasurements();
+    startPublishingMeasurements();
     const run = async () => {
-        const ended = tracer?.(message);
+        const onEnd = tracer?.(message);
         let lease: T | null = null;
         try {
             lease = await acquire();
@@ -103,13 +110,15 @@ export function observe<T extends Lease | null>(
             message.outcome = outcomeOf(error, options);
             throw error;
         } finally {
-            ended?.(lease);
+            onEnd?.(lease);
         }
     };
-    return acquires !== undefined && isHeard(acquires) ? acquires.tracePromise(run, message) : run();
+    return acquireChannel !== undefined && hasSubscribers(acquireChannel)
+        ? acquireChannel.tracePromise(run, message)
+        : run();
 }
 
-/** Names a failed acquire as the measurements do. */
+/** Returns the outcome of a failed acquire, by the name that the measurements use. */
 function outcomeOf(error: unknown, { timeout, signal }: AcquireOptions): string {
     // A signal's reason may be an error of fencelock, such as the loss of another lease.
     if (!(error instanceof FencelockError) || (signal?.aborted && error === reasonOf(signal))) {

@@ -1,4 +1,11 @@
-/** `DistributedLock`: a lock with only `acquire` and `release`. */
+/**
+ * `DistributedLock`: a lock with only `acquire` and `release`.
+ *
+ * Each `acquire()` pairs with one `release()`, even if the acquire fails. The release that pairs with a failed acquire frees nothing,
+ * because the sequence "acquired, failed, released" is ambiguous: one function may have acquired twice, or two jobs may share the
+ * object while the first still works. The next release frees the lease that the failed call waited for. `steps.ts` tracks which
+ * calls are visible to a function.
+ */
 
 import { Client, URL_VARIABLE } from "./client.js";
 import {
@@ -11,22 +18,22 @@ import {
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
-import { check, ms, text } from "./options.js";
+import { checkMs, checkOptions, checkText } from "./options.js";
 import { isRedisClient, type RedisClient } from "./redis-clients.js";
 import { clientFor, clientOf } from "./shared-clients.js";
-import { beginAcquire, endOwn, knownLeases, lastStep, type Step } from "./steps.js";
+import { lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "./steps.js";
 import { quoted } from "./text.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
 const DEFAULT_TIMEOUT = 8000;
-/** Less than the time to wait, so that a wait outlasts the lease of a crashed holder. */
+/** Shorter than the default timeout, so that a wait outlasts the lease of a crashed holder. */
 const DEFAULT_TTL = 4000;
 
-// These are kept from the beginning, as test frameworks replace them later.
+// Captured at load, as test frameworks may install fake timers later.
 const { nextTick } = process;
 const { queueMicrotask, setImmediate, setTimeout } = globalThis;
 
-let told = false;
+let hasWarnedOfDefaultUrl = false;
 
 /** Options of a {@link DistributedLock}. */
 export interface DistributedLockOptions {
@@ -37,7 +44,7 @@ export interface DistributedLockOptions {
     url?: string | undefined;
     /** The client to use instead of a URL. */
     client?: Client | undefined;
-    /** How many ms a crashed holder blocks others. Default 4000, which is less than others wait. */
+    /** How many ms a crashed holder blocks others. Default 4000, which is shorter than the default timeout. */
     ttl?: number | undefined;
     /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 8000. */
     timeout?: number | undefined;
@@ -47,9 +54,9 @@ export interface DistributedLockOptions {
 type WithRedisClient = Omit<DistributedLockOptions, "client"> & { client?: Client | RedisClient | undefined };
 
 const OPTIONS = {
-    timeout: ms,
-    ttl: ms,
-    url: text,
+    timeout: checkMs,
+    ttl: checkMs,
+    url: checkText,
     client(value: unknown) {
         if (!isRedisClient(value) && typeof (value as Partial<Client>)?.lock !== "function") {
             throw new InvalidArgumentError(
@@ -65,52 +72,59 @@ const HINTS = { acquireTimeout: "give timeout for how many ms to wait", lockTime
 /**
  * A lock for all processes and hosts that use its name.
  *
- * `acquire()` holds the lock until `release()`, and renews the lease in the background. After a wait without success, it rejects.
- * Make a new object for each request or job. Node can't always identify the caller of `release()`, so parallel requests that share
- * an object can release each other's lock.
+ * `acquire()` holds the lock until `release()`, and renews the lease in the background. It rejects if the lock is still taken at the
+ * timeout. Create a new object for each request or job: Node can't always identify the caller of `release()`, so parallel requests
+ * that share an object can release each other's lock.
  *
+ * @example
  * ```ts
- * const lock = new DistributedLock("orders");
+ * import { DistributedLock } from "fencelock";
+ *
+ * const lock = new DistributedLock("orders"); // the URL from FENCELOCK_URL
  * await lock.acquire();
- * await lock.release();
+ * try {
+ *     console.log(lock.lease?.isHeld()); // prints: true
+ * } finally {
+ *     await lock.release();
+ * }
  * ```
  */
 export class DistributedLock {
     /** The lock's name. */
     readonly name: string;
 
-    /** The lock, from the first acquire on. */
+    /** The underlying lock, which the first acquire creates. */
     #lock: Lock | undefined;
-    readonly #find: () => Lock;
+    readonly #createLock: () => Lock;
     readonly #timeout: number;
-    /** How many calls of `acquire` wait. */
-    #waiting = 0;
+    /** How many calls of `acquire` are pending. */
+    #pendingCount = 0;
     /** The latest call that acquired the lock, until its release. */
-    #held: Step | undefined;
-    /** The call that has just ended, while the function that made it runs. */
-    #ended: Step | undefined;
-    /** Whether functions run whose call has just failed, and that have not released since. */
-    #failing = false;
-    /** Whether functions have released locks that they acquired themselves. From then on, no other function may do it for them. */
-    #owned = false;
+    #holdingStep: Step | undefined;
+    /** The acquire that has just settled, for as long as the code that awaited it is running. */
+    #resumedStep: Step | undefined;
+    /** True from the failure of an acquire until the end of that tick, or until a `release()` is refused. */
+    #hasJustFailed = false;
+    /** Whether a function has ever released a lease that it acquired itself. From then on, unrelated functions can't release. */
+    #hasOwnerReleased = false;
 
-    /** Describes a lock on the server of a Redis client. */
+    /** Creates a lock on the server of an ioredis, iovalkey or node-redis client. */
     constructor(name: string, options: WithRedisClient);
     /**
-     * Describes the lock. Nothing is sent.
+     * Creates the lock. Nothing is sent to the server until the first acquire.
      *
      * @throws {InvalidArgumentError} The name or an option can't be used, or both `url` and `client` are given.
      */
     constructor(name: string, options?: DistributedLockOptions);
     constructor(name: string, options: WithRedisClient = {}) {
-        text(name, "the name");
+        checkText(name, "the name");
         const lock = `lock ${quoted(name)}`;
         if (typeof options === "string" || options instanceof Client) {
             throw new InvalidArgumentError(`${lock}: give URL or client by name: { url }, or { client }`, {
                 lock: name,
             });
         }
-        check(options, OPTIONS, `DistributedLock(${quoted(name)})`, HINTS);
+        checkOptions(options, OPTIONS, `DistributedLock(${quoted(name)})`, HINTS);
         const { url, client, ttl = DEFAULT_TTL, timeout = DEFAULT_TIMEOUT } = options;
         if (url !== undefined && client !== undefined) {
             throw new InvalidArgumentError(`${lock}: both url and client are given; give one`, { lock: name });
@@ -119,21 +133,21 @@ export class DistributedLock {
         this.#timeout = timeout;
         const given = client ? clientOf(client) : url === undefined ? undefined : clientFor(url);
         // Settings are often loaded after the modules, so the first acquire reads the environment.
-        this.#find = () => (given ?? clientFor(fromEnvironment())).lock(name, { ttl });
-        // This refuses a wrong name or option at once.
+        this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl });
+        // Creating a lock validates the name and the options now, rather than at the first acquire.
         (given ?? clientFor(DEFAULT_URL)).lock(name, { ttl });
     }
 
     /** The lease of the calling function, for `fence`, `isHeld()` and `signal`; `null` if it holds nothing. */
     get lease(): Lease | null {
-        return this.#mine()?.lease ?? null;
+        return this.#findOwnStep()?.lease ?? null;
     }
 
     /**
      * Acquires the lock, and holds it until `release()`.
      *
      * @returns True, once the lock is held.
-     * @throws {AcquireTimeoutError} The time was over (8 s by default), and another client still held the lock.
+     * @throws {AcquireTimeoutError} The timeout (8 s by default) passed while another client held the lock.
      * @throws {AcquireCancelledError} The call was not awaited, and `release()` was called meanwhile.
      * @throws {UnavailableError} The server can't be reached.
      * @throws The errors of `Lock.acquire`.
@@ -145,28 +159,31 @@ export class DistributedLock {
             const { name } = this;
             return Promise.reject(new InvalidArgumentError(`lock ${quoted(name)}: ${text}`, { lock: name }));
         }
-        // The step begins here, before anything is awaited, so that the caller goes on with it.
-        const known = knownLeases();
+        // The step is recorded before the first `await`, so that it is visible to the caller.
+        const known = visibleLeases();
         const last = lastStep(this);
-        const step = beginAcquire(this);
+        const step = recordAcquire(this);
         step.outer = last?.lease ? last : last?.outer;
-        step.nested = last !== undefined && (last === this.#ended || (!last.lease && last.nested));
-        step.call = this.#acquire(step, known);
-        // An `await` of the promise, or a call of its `then`, reads this first.
-        return Object.defineProperty(step.call, "constructor", {
+        step.isNested = Boolean(last?.lease ? last === this.#resumedStep : last?.isNested && last.outer?.lease);
+        if (last?.state === "waiting" || last?.state === "failed") {
+            step.run = last.run;
+        }
+        step.promise = this.#acquire(step, known);
+        // Both `await` and `then` read a promise's `constructor`, which reveals that the program waits for the call.
+        return Object.defineProperty(step.promise, "constructor", {
             get() {
-                step.awaited = true;
+                step.isAwaited = true;
                 return Promise;
             },
         });
     }
 
     async #acquire(step: Step, known: Lease[]): Promise<true> {
-        this.#waiting += 1;
+        this.#pendingCount += 1;
         try {
-            this.#lock ??= this.#find();
+            this.#lock ??= this.#createLock();
             const lease = await this.#lock.acquire({ timeout: this.#timeout });
-            if (step.unwanted) {
+            if (step.isUnwanted) {
                 lease.release().catch(() => undefined);
                 throw new AcquireCancelledError(
                     `lock ${quoted(this.name)}: release() was called before acquire() was awaited`,
@@ -176,70 +193,78 @@ export class DistributedLock {
             step.lease = lease;
             step.state = "held";
             step.outer = undefined;
-            this.#held = step;
-            this.#tell(step);
+            step.run.winner = step;
+            this.#holdingStep = step;
+            this.#markResumed(step);
             return true;
         } catch (error) {
-            // The call fails in a separate turn. A release() in that turn is the `finally` of the caller, and must not release the
-            // lock of another function.
+            // The call fails in its own turn of the event loop. A release() in that turn comes from the caller's `finally`, and must
+            // not release the lock of another function.
             await new Promise((next) => setImmediate(next));
             step.state = "failed";
             step.error = error;
-            this.#failing = true;
+            step.run.unpairedFailures += 1;
+            if (!step.outer?.lease) {
+                step.outer = step.run.winner;
+                step.isNested = false;
+            }
+            this.#hasJustFailed = true;
             nextTick(() => {
-                this.#failing = false;
+                this.#hasJustFailed = false;
             });
-            this.#tell(step);
+            this.#markResumed(step);
             if (
                 error instanceof AcquireTimeoutError &&
                 known.some((lease) => lease.isHeld() && this.#lock?.excludes(lease.lock))
             ) {
-                // The wait was necessary, as Node does not say whether that function awaits this call.
+                // The call could not fail earlier, as Node does not reveal whether the holder awaits it.
                 const why =
                     "it may have waited for itself, as the function that called acquire(), or one around it, seems to hold the lock";
                 throw new AcquireTimeoutError(`${error.message}; ${why}`, error);
             }
             throw error;
         } finally {
-            this.#waiting -= 1;
+            this.#pendingCount -= 1;
         }
-    }
-
-    /** Marks the end of a call while the function that made it runs next. */
-    #tell(step: Step): void {
-        this.#ended = step;
-        // The first microtask runs before that function, and the second after it.
-        queueMicrotask(() =>
-            queueMicrotask(() => {
-                this.#ended = undefined;
-            }),
-        );
     }
 
     /**
-     * Releases the lock that this function acquired, or a function that it awaited. One event's handler may release the lock of
-     * another one, until a function has released a lock that it acquired itself.
+     * Sets `#resumedStep` for as long as the code that awaits this acquire runs. Microtasks run in order, so that code runs between
+     * the two microtasks below.
+     */
+    #markResumed(step: Step): void {
+        queueMicrotask(() => {
+            this.#resumedStep = step;
+            queueMicrotask(() => {
+                this.#resumedStep = undefined;
+            });
+        });
+    }
+
+    /**
+     * Releases the lock that the calling function acquired, directly or through a function that it awaited. An event handler may
+     * release the lock of another handler, but only until some function has released a lock that it acquired itself.
      *
      * @returns True.
-     * @throws {NotHeldError} This function holds nothing. Locks of others stay as they are. If its `acquire()` failed, the `cause` is
-     *   that error. A lease that it acquired right before then ends with its TTL, unless it is released.
+     * @throws {NotHeldError} The calling function holds nothing; locks of others are unaffected. If its `acquire()` failed, that
+     *   error is the `cause`. If it holds the lock from another `acquire()`, the next `release()` frees it.
      * @throws {LockLostError} The lease was lost before.
-     * @throws {UnavailableError} The server did not confirm the release. It is repeated in the background until the lease ends.
+     * @throws {UnavailableError} The server did not confirm the release. It is retried in the background until the lease ends.
      */
     async release(): Promise<true> {
         const own = lastStep(this);
-        const mine = this.#mine();
+        const mine = this.#findOwnStep();
         const lease = mine?.lease;
         if (!mine || !lease) {
-            this.#failing = false;
-            throw this.#refusal(own);
+            this.#hasJustFailed = false;
+            throw this.#refuseRelease(own);
         }
         if (own && (mine === own || mine === own.outer)) {
-            this.#owned = true;
-            endOwn(this, own);
+            this.#hasOwnerReleased = true;
+            recordRelease(this, own);
         }
-        if (mine === this.#held) {
-            this.#held = undefined;
+        if (mine === this.#holdingStep) {
+            this.#holdingStep = undefined;
         }
         mine.lease = null;
         mine.state = "ended";
@@ -247,56 +272,72 @@ export class DistributedLock {
         return true;
     }
 
-    /** Returns the step of the running function's lease. Another function may have acquired it for this one. */
-    #mine(): Step | undefined {
+    /** Returns the acquire whose lease belongs to the running function. Another function may have acquired it on its behalf. */
+    #findOwnStep(): Step | undefined {
         const own = lastStep(this);
         if (own?.lease) {
             return own;
         }
-        if (own?.outer?.lease && (own.state === "waiting" || (own.nested && own !== this.#ended))) {
-            // The function that called acquire() waits, or knows already that the call failed. This is the function around it.
+        if (own?.outer?.lease && this.#isMeantForOuter(own)) {
             return own.outer;
         }
-        const held = this.#held;
-        if (held === undefined || this.#failing) {
+        const held = this.#holdingStep;
+        if (held === undefined || this.#hasJustFailed) {
             return undefined;
         }
         if (own === undefined) {
-            return this.#owned ? undefined : held;
+            return this.#hasOwnerReleased ? undefined : held;
         }
-        // Another function has released it: one that this function awaited, or an unrelated one.
-        const unsure = own.state === "ended" && this.#waiting > 0;
+        // The caller's lease was released by another function. While an acquire is pending, that function and the present holder may
+        // be unrelated to the caller.
+        const unsure = own.state === "ended" && this.#pendingCount > 0;
         return own.state !== "waiting" && !unsure && held.isAfter(own) ? held : undefined;
     }
 
-    /** Makes the error for a function with this last step that has nothing to release. */
-    #refusal(own: Step | undefined): NotHeldError {
+    /** Whether a `release()` after this pending or failed acquire is meant for the lease that the acquire waited for. */
+    #isMeantForOuter(own: Step): boolean {
+        // If the holder caught the failure in another function or a `catch()`, no `release()` pairs with the failed acquire.
+        const isCaught = own.isNested && own !== this.#resumedStep;
+        const isPaired = own.state === "refused" && own.run.unpairedFailures === 0 && !this.#hasJustFailed;
+        return own.state === "waiting" || isCaught || isPaired;
+    }
+
+    /** Records a `release()` by a function that has nothing to release, and returns its error. `own` is that function's last step. */
+    #refuseRelease(own: Step | undefined): NotHeldError {
         const refused = (why: string, cause?: unknown) =>
             new NotHeldError(`lock ${quoted(this.name)}: ${why}`, { lock: this.name, cause });
         switch (own?.state) {
             case "waiting":
-                if (!own.awaited) {
-                    own.unwanted = true;
-                    own.call?.catch(() => undefined);
+                if (!own.isAwaited) {
+                    own.isUnwanted = true;
+                    own.promise?.catch(() => undefined);
                 }
                 return refused("acquire() is still waiting; await it first");
             case "failed":
-                if (own.outer?.lease && own.outer === this.#held) {
-                    this.#held = undefined;
-                    // Otherwise the lease may be a parallel function's. It is then kept for as long as a function knows it.
-                    if (own.nested) {
-                        endUnlessReleased(own.outer.lease);
+            case "refused": {
+                own.state = "refused";
+                own.run.unpairedFailures = Math.max(own.run.unpairedFailures - 1, 0);
+                const first = own.outer?.lease;
+                if (first && own.outer === this.#holdingStep) {
+                    // Drop this reference, so that the lease can be garbage-collected once no function can release it.
+                    this.#holdingStep = undefined;
+                    if (own.isNested) {
+                        expireUnlessReleased(first);
                     }
                 }
-                return refused(`there is nothing to release, as acquire() failed: ${own.error}`, own.error);
+                const advice = first
+                    ? "; another acquire() of this object holds the lock: if that is yours, call release() again"
+                    : "";
+                return refused(`there is nothing to release, as acquire() failed: ${own.error}${advice}`, own.error);
+            }
             case "ended":
-                this.#owned = true;
+                this.#hasOwnerReleased = true;
                 break;
         }
-        if (own === undefined && this.#held !== undefined) {
+        if (own === undefined && this.#holdingStep !== undefined) {
             return refused(
                 "another function acquired it, and has to release it; to release it elsewhere, use the lease of " +
-                    "client.lock(name).acquire()",
+                    "client.lock(name).acquire(), or client.forceRelease(name)",
             );
         }
         return refused("it is not held here; release it once, in the function that acquired it");
@@ -304,10 +345,10 @@ export class DistributedLock {
 }
 
 /**
- * Handles a `release()` after the holder's second `acquire()` has failed. That call may be meant for the first lease, or come from
- * an inner function while the holder works on. So the lease is not released, but ends with its TTL unless the holder releases it.
+ * Handles a `release()` after the holder's second `acquire()` has failed. The release may be meant for the first lease, or come from
+ * an inner function while the holder is still working. So the lease is kept, but expires unless the holder releases it in time.
  */
-function endUnlessReleased(lease: Lease): void {
+function expireUnlessReleased(lease: Lease): void {
     const end = () => {
         if (lease.isHeld()) {
             const message =
@@ -317,14 +358,14 @@ function endUnlessReleased(lease: Lease): void {
             warn(message);
         }
     };
-    // In edge workers, a timer is a number.
+    // In edge workers, a timer is a number, which has no `unref`.
     setTimeout(end, lease.remaining()).unref?.();
 }
 
-function fromEnvironment(): string {
+function urlFromEnvironment(): string {
     const url = process.env[URL_VARIABLE];
-    if (!url && !told) {
-        told = true;
+    if (!url && !hasWarnedOfDefaultUrl) {
+        hasWarnedOfDefaultUrl = true;
         warn(
             `DistributedLock uses ${DEFAULT_URL}, as neither url nor ${URL_VARIABLE} is set. Processes on other hosts don't ` +
                 "share its locks: set one of the two",

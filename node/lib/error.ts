@@ -23,30 +23,39 @@ export type LossReason =
     /** Another server took over, and does not know of the lease. */
     | "failed_over";
 
-/** The properties of an error besides its text. */
+/** Distinguishes an error from others of its kind. */
+export type ErrorDetail =
+    /** A `DeniedError`: Redis accepted the login, but the user lacks a permission. */
+    | "no_permission"
+    /** An `AcquireTimeoutError`: nobody holds the lock on PostgreSQL, but its last holder's transaction is open, or a waiter is first. */
+    | "open_transaction";
+
+/** The properties of an error besides its message. */
 export interface ErrorDetails {
     /** The lock's name; `undefined` for an error without a lock. */
     lock?: string | undefined;
     /** Whether the same call may succeed later. */
     retryable?: boolean;
-    /** Whether the server may have carried out the command, without an answer. */
+    /** Whether the server may have executed the command although no response arrived. */
     ambiguous?: boolean;
+    /** Distinguishes the error from others of its kind. */
+    detail?: ErrorDetail | undefined;
     /** Why the lease was lost. */
     reason?: LossReason | undefined;
-    /** The error that led to it. */
+    /** The underlying error. */
     cause?: unknown;
 }
 
-/** More classes of an error: those that earlier releases used for the same case. */
-const alsoOf = new WeakMap<object, readonly unknown[]>();
+/** Further classes for which an error passes `instanceof`: those that earlier releases threw in the same case. */
+const extraClasses = new WeakMap<object, readonly unknown[]>();
 
 /** The base of every error of fencelock. */
 export abstract class FencelockError extends Error {
     /** @internal */
     static override [Symbol.hasInstance](error: unknown): boolean {
-        // biome-ignore-start lint/complexity/noThisInStatic: each subclass inherits it, and is asked about itself.
+        // biome-ignore-start lint/complexity/noThisInStatic: subclasses inherit this method, and `this` is the class being tested.
         const isOne = Function.prototype[Symbol.hasInstance].call(this, error);
-        return isOne || alsoOf.get(error as object)?.includes(this) === true;
+        return isOne || extraClasses.get(error as object)?.includes(this) === true;
         // biome-ignore-end lint/complexity/noThisInStatic: as above.
     }
 
@@ -60,18 +69,23 @@ export abstract class FencelockError extends Error {
     readonly lock: string | undefined;
     /** Whether the same call may succeed later. */
     readonly retryable: boolean;
-    /** Whether the server may have carried out the command, without an answer. */
+    /** Whether the server may have executed the command although no response arrived. */
     readonly ambiguous: boolean;
+    /** Distinguishes the error from others of its kind; `undefined` for most errors. */
+    declare readonly detail?: ErrorDetail | undefined;
 
     constructor(message: string, details: ErrorDetails = {}) {
         super(message, details.cause === undefined ? undefined : { cause: details.cause });
         this.lock = details.lock;
         this.retryable = details.retryable ?? false;
         this.ambiguous = details.ambiguous ?? false;
+        if (details.detail !== undefined) {
+            this.detail = details.detail;
+        }
     }
 }
 
-/** The time to wait was over, and another client still held the lock. */
+/** The timeout passed while another client held the lock. */
 export class AcquireTimeoutError extends FencelockError {
     override readonly name = "AcquireTimeoutError";
     readonly code = "ERR_FENCELOCK_ACQUIRE_TIMEOUT";
@@ -87,7 +101,7 @@ export class WouldDeadlockError extends FencelockError {
     readonly number = 2;
 }
 
-/** There is nothing to release: never acquired, or released before. */
+/** There is nothing to release: the lock was never acquired, or is already released. */
 export class NotHeldError extends FencelockError {
     override readonly name = "NotHeldError";
     readonly code = "ERR_FENCELOCK_NOT_HELD";
@@ -110,7 +124,7 @@ export class LockLostError extends FencelockError {
     }
 }
 
-/** The server can't be reached, or can't serve at the moment. */
+/** The server can't be reached, or can't serve requests at the moment. */
 export class UnavailableError extends FencelockError {
     override readonly name = "UnavailableError";
     readonly code = "ERR_FENCELOCK_UNAVAILABLE";
@@ -126,7 +140,7 @@ export class DeniedError extends FencelockError {
     readonly number = 6;
 }
 
-/** The caller gave up the wait. An acquire whose `signal` aborts rejects with the signal's reason instead. */
+/** The caller cancelled the wait. An acquire whose `signal` aborts rejects with the signal's reason instead. */
 export class AcquireCancelledError extends FencelockError {
     override readonly name = "AcquireCancelledError";
     readonly code = "ERR_FENCELOCK_CANCELLED";
@@ -150,7 +164,7 @@ export class InvalidArgumentError extends FencelockError {
     readonly number = 9;
 }
 
-/** This build or this server lacks what was asked for. */
+/** This build of fencelock or this server does not support the requested feature. */
 export class UnsupportedError extends FencelockError {
     override readonly name = "UnsupportedError";
     readonly code = "ERR_FENCELOCK_UNSUPPORTED";
@@ -174,24 +188,24 @@ export class InternalError extends FencelockError {
     readonly number = 12;
 }
 
-/** Makes the error of a wait with a time limit an {@link AcquireTimeoutError}, too. @internal */
-export function withLimit(error: WouldDeadlockError): WouldDeadlockError {
-    alsoOf.set(error, [AcquireTimeoutError]);
+/** Makes a deadlock error also pass as an {@link AcquireTimeoutError}, for a wait that had a timeout. @internal */
+export function markAsTimeout(error: WouldDeadlockError): WouldDeadlockError {
+    extraClasses.set(error, [AcquireTimeoutError]);
     return error;
 }
 
 /**
- * Makes the error for a loss beside an error of the scope. It also has the class and the fields of that error, so that a program's
- * handlers for it still work.
+ * Creates the error for a body that threw while its lease was lost. It also has the class and the fields of the body's error, so
+ * that the program's handlers for that error still match.
  *
  * @internal
  */
-export function lossBeside(loss: LockLostError, cause: unknown): LockLostError {
+export function lossWithCause(loss: LockLostError, cause: unknown): LockLostError {
     const error = new LockLostError(loss.message, { ...loss, cause });
     if (cause instanceof Error && !(cause instanceof FencelockError)) {
         const own = Object.getOwnPropertyDescriptors(LockLostError.prototype);
         Object.setPrototypeOf(error, Object.create(Object.getPrototypeOf(cause), own));
-        alsoOf.set(error, [LockLostError, FencelockError]);
+        extraClasses.set(error, [LockLostError, FencelockError]);
         for (const [name, value] of Object.entries(cause)) {
             if (!Object.hasOwn(error, name)) {
                 Object.defineProperty(error, name, { value, configurable: true, enumerable: true, writable: true });
@@ -201,10 +215,10 @@ export function lossBeside(loss: LockLostError, cause: unknown): LockLostError {
     return error;
 }
 
-type Details = ErrorDetails & { reason: LossReason };
+type DetailsWithReason = ErrorDetails & { reason: LossReason };
 
-/** The classes by their number. */
-const CLASSES: (new (message: string, details: Details) => FencelockError)[] = [
+/** The error classes, indexed by the number of their kind. */
+const ERROR_CLASSES: (new (message: string, details: DetailsWithReason) => FencelockError)[] = [
     InternalError,
     AcquireTimeoutError,
     WouldDeadlockError,
@@ -220,16 +234,17 @@ const CLASSES: (new (message: string, details: Details) => FencelockError)[] = [
     InternalError,
 ];
 
-/** Makes the error for a failure of the engine. @internal */
+/** Converts a failure of the engine to an error. @internal */
 export function toError(failure: Failure): FencelockError {
     const { message, lock, retryable, ambiguous } = failure;
     const reason = (failure.reason ?? "expired") as LossReason;
-    const known = CLASSES[failure.number] ?? InternalError;
-    return new known(message, { lock, retryable, ambiguous, reason });
+    const detail = failure.detail as ErrorDetail | undefined;
+    const errorClass = ERROR_CLASSES[failure.number] ?? InternalError;
+    return new errorClass(message, { lock, retryable, ambiguous, reason, detail });
 }
 
 /** Returns the engine's result, or throws its error. @internal */
-export function made<T extends object>(outcome: T | Failure): T {
+export function unwrap<T extends object>(outcome: T | Failure): T {
     if ("retryable" in outcome) {
         throw toError(outcome);
     }

@@ -1,5 +1,5 @@
-// The same classes as for CommonJS: two copies would not know each other's errors. By name, since what bundles and tests
-// by Vite takes the default for another thing.
+// Re-exports the CommonJS classes, as `instanceof` would fail between two copies. The names are listed because Vite, which bundles
+// and runs tests, interprets the default export of CommonJS differently.
 export {
     AcquireCancelledError,
     AcquireTimeoutError,

@@ -2,13 +2,18 @@
  * Distributed locks that a service can trust: on Redis, Valkey, PostgreSQL, ZooKeeper or in a file, with a fencing token on
  * every lock, waiters served first come, first served, and a holder that is notified when its lock is lost.
  *
+ * Start with {@link connect}, or with {@link DistributedLock} for a plain `acquire` and `release`. All durations are in ms.
+ *
+ * @example
  * ```ts
+ * import { connect } from "fencelock";
+ *
  * const client = await connect(); // the URL from FENCELOCK_URL
- * await client.lock("orders").using(async (lease) => write(order, lease.fence));
+ * await client.lock("orders").using(async (lease) => {
+ *     console.log(lease.isHeld()); // prints: true
+ * });
  * await client.close();
  * ```
- *
- * All durations are in ms.
  */
 
 export { Client, connect, type Holder, type Inspection, URL_VARIABLE } from "./client.js";
@@ -20,6 +25,7 @@ export {
     BackendError,
     ClosedError,
     DeniedError,
+    type ErrorDetail,
     type ErrorDetails,
     FencelockError,
     InternalError,

@@ -1,34 +1,58 @@
 /** A lease: a lock that is held. */
 
 import { native } from "#binary";
-import { type LossMessage, losses } from "./diagnostics.js";
+import { type LossMessage, lossChannel } from "./diagnostics.js";
 import { FencelockError, LockLostError, type LossReason, NotHeldError, toError } from "./error.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
 import { outcome, port, unwatch, watch } from "./port.js";
 import { quoted } from "./text.js";
 
-/** How many ms the end of a scope waits for the server. */
-const RELEASE_LIMIT = 1000;
+/** How many ms the end of a scope waits for the server to confirm the release. */
+const RELEASE_TIMEOUT_MS = 1000;
 
-/** The leases of signals. A signal keeps its lease from being collected, as the program relies on it. */
-const leases = new WeakMap<AbortSignal, Lease>();
+/** Keeps a lease from being garbage-collected while its signal is reachable, as the program still relies on the lease. */
+const leasesBySignal = new WeakMap<AbortSignal, Lease>();
 
-/** Discards leases that were collected before their release. */
+/** Discards leases that were garbage-collected before their release. */
 const collected = new FinalizationRegistry((number: number) => {
     unwatch(number);
     port.discard(number);
 });
 
 /**
- * A lock that is held, from its grant until it is released or lost.
+ * A held lock, from its grant until it is released or lost. {@link Lock.acquire} returns it.
  *
- * A lease is renewed in the background, also while JavaScript blocks the event loop. While `isHeld()` is true and the backend's
- * assumptions hold, no other client holds the lock. A process can be paused between that check and its write. Where correctness
- * matters, pass `fence` to the resource, and have it reject smaller tokens.
+ * A lease is renewed in the background, even while JavaScript blocks the event loop. While {@link isHeld} is true and the backend's
+ * assumptions hold, no other client holds the lock. But a process can be paused between that check and its write. Where correctness
+ * matters, pass {@link fence} to the protected resource, and have it reject smaller tokens.
  *
- * A lease that is garbage-collected while held is *not* released. Its renewal stops, a warning names the lock, and the lease
- * expires at its deadline.
+ * A lease can be lost, for example in a long outage of the server. Long work should pass on {@link signal}, or call {@link check}
+ * between its steps.
+ *
+ * End a lease with {@link release}, or declare it with `await using`. A lease that is garbage-collected while held is *not* released:
+ * its renewal stops, a warning names the lock, and the lease expires at its deadline.
+ *
+ * @example
+ * ```ts
+ * import { setTimeout as sleep } from "node:timers/promises";
+ * import { connect } from "fencelock";
+ *
+ * // The protected resource rejects the writes of earlier holders.
+ * let highestFence = 0;
+ * function write(order: string, fence: number): void {
+ *     if (fence < highestFence) throw new Error("stale holder");
+ *     highestFence = fence;
+ *     console.log(order); // prints: order 1
+ * }
+ *
+ * await using client = await connect();
+ * await using lease = await client.lock("orders").acquire({ timeout: 5000 });
+ *
+ * await sleep(10, undefined, { signal: lease.signal }); // work that stops if the lease is lost
+ * lease.check();
+ * write("order 1", lease.fence);
+ * ```
  */
 export class Lease implements AsyncDisposable {
     /** The lock's name. */
@@ -38,21 +62,21 @@ export class Lease implements AsyncDisposable {
     /** How many ms the acquire spent in the queue; 0 if its first attempt got the lock. */
     readonly waited: number;
 
-    /** The lock. It keeps the client from being collected, so that the process's exit closes the client. */
+    /** The lock that this lease holds. It keeps the client from being garbage-collected, so the exit of the process still closes it. */
     readonly lock: Lock;
 
-    /** The engine's number of the lease. After the release, the number is free. */
+    /** The lease's number in the engine, which may be reused after the release. */
     readonly #number: number;
-    #released = false;
-    /** Whether `giveUp` has ended the lease. The engine does not know that loss. */
+    #isReleased = false;
+    /** Whether `giveUp` has ended the lease. The engine does not know about that loss. */
     #isGivenUp = false;
     /** Whether `check()` has thrown the loss. */
-    #toldOfLoss = false;
-    /** Whether the channel `fencelock:loss` still has to hear of a loss. */
-    #isOnChannel = false;
+    #hasThrownLoss = false;
+    /** Whether a loss still has to be published on the channel `fencelock:loss`. */
+    #mustPublishLoss = false;
     #controller: AbortController | undefined;
     #loss: FencelockError | undefined;
-    #tell: ((loss: FencelockError) => void) | undefined;
+    #onLost: ((loss: FencelockError) => void) | undefined;
 
     private constructor(number: number, fence: number, waited: number, lock: Lock) {
         this.#number = number;
@@ -61,35 +85,35 @@ export class Lease implements AsyncDisposable {
         this.fence = fence;
         this.waited = waited;
         collected.register(this, number, this);
-        if (losses?.hasSubscribers) {
-            this.#isOnChannel = true;
-            this.#watch();
+        if (lossChannel?.hasSubscribers) {
+            this.#mustPublishLoss = true;
+            this.#watchForLoss();
         }
     }
 
-    /** Makes a lease of the engine's grant. @internal */
+    /** Wraps a lease that the engine has granted. @internal */
     static granted(number: number, fence: number, waited: number, lock: Lock): Lease {
         return new Lease(number, fence, waited, lock);
     }
 
-    /** Whether the lock is held at this moment. It needs no round trip, and is right even after a blocked event loop. */
+    /** Whether the lock is held at this moment. The check needs no round trip, and is correct even after a blocked event loop. */
     isHeld(): boolean {
-        return !this.#released && port.isHeld(this.#number);
+        return !this.#isReleased && port.isHeld(this.#number);
     }
 
-    /** How many ms the lease lasts without renewal; 0 if it is not held. */
+    /** Returns how many ms the lease lasts without another renewal; 0 if it is not held. */
     remaining(): number {
-        return this.#released ? 0 : port.remaining(this.#number);
+        return this.#isReleased ? 0 : port.remaining(this.#number);
     }
 
     /** How many replicas had the lock when it was granted; 0 without `minReplicas`, and after a release. */
     get replicas(): number {
-        return this.#released ? 0 : port.replicas(this.#number);
+        return this.#isReleased ? 0 : port.replicas(this.#number);
     }
 
-    /** This holder's slot, from 0 on. No other holder has the same slot. It is 0 after a release. */
+    /** This holder's slot in a lock with `slots`, counted from 0. No other holder has the same slot. It is 0 after a release. */
     get slot(): number {
-        return this.#released ? 0 : port.slot(this.#number);
+        return this.#isReleased ? 0 : port.slot(this.#number);
     }
 
     /** Returns the lease of the next lock that was acquired together with this one. @internal */
@@ -98,28 +122,28 @@ export class Lease implements AsyncDisposable {
         return new Lease(number, fence, waited, lock);
     }
 
-    /** The secret that the server knows the lease by; empty after a release. @internal */
+    /** The secret that identifies the lease to the server; empty after a release. @internal */
     get ownerToken(): string {
-        return this.#released ? "" : port.ownerToken(this.#number);
+        return this.#isReleased ? "" : port.ownerToken(this.#number);
     }
 
     /** Ends the lease without a release. The lock stays taken until it expires, also after the process has ended. @internal */
     abandon(): void {
-        if (!this.#released) {
-            this.#over();
+        if (!this.#isReleased) {
+            this.#markReleased();
             port.discard(this.#number);
         }
     }
 
-    /** As `abandon`, for a holder that may still be working: it is notified as of any loss. @internal */
+    /** Like `abandon`, but also reports this loss, as the holder may still be working. @internal */
     giveUp(loss: LockLostError): void {
         this.abandon();
         this.#loss = loss;
         this.#isGivenUp = true;
-        this.#lost();
+        this.#reportLoss();
     }
 
-    /** Whether the job of this lease was done before. @internal */
+    /** For the lease of a `once`: whether the job was already done. @internal */
     get isDone(): boolean {
         return port.isDone(this.#number);
     }
@@ -134,7 +158,7 @@ export class Lease implements AsyncDisposable {
         if (this.#isGivenUp) {
             return "expired";
         }
-        return this.#released ? null : ((port.lostReason(this.#number) ?? null) as LossReason | null);
+        return this.#isReleased ? null : ((port.lostReason(this.#number) ?? null) as LossReason | null);
     }
 
     /**
@@ -144,9 +168,9 @@ export class Lease implements AsyncDisposable {
      * @throws {NotHeldError} The lease was released.
      */
     check(): void {
-        const failure = this.#failure();
+        const failure = this.#errorIfNotHeld();
         if (failure) {
-            this.#toldOfLoss = failure instanceof LockLostError;
+            this.#hasThrownLoss = failure instanceof LockLostError;
             throw failure;
         }
     }
@@ -158,11 +182,11 @@ export class Lease implements AsyncDisposable {
     get signal(): AbortSignal {
         if (this.#controller === undefined) {
             this.#controller = new AbortController();
-            leases.set(this.#controller.signal, this);
-            this.#watch();
+            leasesBySignal.set(this.#controller.signal, this);
+            this.#watchForLoss();
         }
-        // The loop may have been blocked since the loss.
-        this.#lost();
+        // A blocked event loop may not have delivered the loss yet.
+        this.#reportLoss();
         return this.#controller.signal;
     }
 
@@ -171,55 +195,55 @@ export class Lease implements AsyncDisposable {
         return this.#loss;
     }
 
-    /** Calls a function when the lease is lost, until its release. That is much cheaper than a signal. @internal */
-    onLost(tell: (loss: FencelockError) => void): void {
-        this.#tell = tell;
-        this.#watch();
+    /** Calls a function if the lease is lost before its release. This is much cheaper than a signal. @internal */
+    onLost(callback: (loss: FencelockError) => void): void {
+        this.#onLost = callback;
+        this.#watchForLoss();
     }
 
-    #watch(): void {
+    #watchForLoss(): void {
         if (this.#isGivenUp) {
             return;
         }
-        // The engine must not keep a lease that the program has dropped.
-        const known = new WeakRef(this);
+        // The watch must not keep a lease alive that the program has dropped.
+        const weakLease = new WeakRef(this);
         watch(this.#number, () => {
-            const lease = known.deref();
+            const lease = weakLease.deref();
             if (lease !== undefined) {
-                lease.#lost();
+                lease.#reportLoss();
             }
         });
     }
 
-    #lost(): void {
+    #reportLoss(): void {
         if (this.#loss === undefined && this.lostReason() !== null) {
-            this.#loss = this.#failure() ?? undefined;
+            this.#loss = this.#errorIfNotHeld() ?? undefined;
         }
         if (this.#loss !== undefined) {
-            this.#tell?.(this.#loss);
+            this.#onLost?.(this.#loss);
             this.#controller?.abort(this.#loss);
-            this.#publish(this.#loss);
+            this.#publishLoss(this.#loss);
         }
     }
 
-    #publish(error: unknown): void {
-        if (this.#isOnChannel && error instanceof LockLostError) {
-            this.#isOnChannel = false;
-            losses?.publish({ lease: this, error } satisfies LossMessage);
+    #publishLoss(error: unknown): void {
+        if (this.#mustPublishLoss && error instanceof LockLostError) {
+            this.#mustPublishLoss = false;
+            lossChannel?.publish({ lease: this, error } satisfies LossMessage);
         }
     }
 
     /** Returns the error for a lease that is not held; `null` if it is held. */
-    #failure(): FencelockError | null {
+    #errorIfNotHeld(): FencelockError | null {
         if (this.#isGivenUp) {
             return this.#loss ?? null;
         }
-        const failure = this.#released ? native.Port.released(this.name) : port.check(this.#number);
+        const failure = this.#isReleased ? native.Port.released(this.name) : port.check(this.#number);
         return failure ? toError(failure) : null;
     }
 
     /**
-     * Renews the lease now, for its full TTL. Background renewal goes on as before.
+     * Renews the lease now, for its full TTL. Background renewal continues as before.
      *
      * @throws {LockLostError} The server refused the renewal, or the lease had ended.
      * @throws {NotHeldError} The lease was released.
@@ -233,68 +257,68 @@ export class Lease implements AsyncDisposable {
     /**
      * Releases the lock. The first waiter gets it at once.
      *
-     * @throws {LockLostError} The lease was lost before.
-     * @throws {NotHeldError} The lease was released before.
-     * @throws {UnavailableError} The server did not confirm the release. It is repeated in the background until the lease ends.
+     * @throws {LockLostError} The lease was already lost, so the work under it may not have been exclusive.
+     * @throws {NotHeldError} The lease was already released.
+     * @throws {UnavailableError} The server did not confirm the release. It is retried in the background until the lease ends.
      */
     release(): Promise<void> {
         return this.#release();
     }
 
     #release(limit?: number): Promise<void> {
-        if (this.#released) {
-            return Promise.reject(this.#failure());
+        if (this.#isReleased) {
+            return Promise.reject(this.#errorIfNotHeld());
         }
         if (this.lock.lingers && port.handOn(this.#number)) {
-            this.#over();
+            this.#markReleased();
             return Promise.resolve();
         }
-        const lost = this.lostReason() === null ? null : this.#failure();
-        const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.#over());
+        const lost = this.lostReason() === null ? null : this.#errorIfNotHeld();
+        const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.#markReleased());
         if (lost === null) {
-            return this.#isOnChannel ? this.#publishingLoss(released) : released;
+            return this.#mustPublishLoss ? this.#publishLossOfRelease(released) : released;
         }
-        // The server may still have the lease, but the caller must know of the loss at once.
+        // The server may still have the lease, so the release continues. The caller gets the loss without waiting for that.
         released.catch(() => undefined);
-        this.#publish(lost);
+        this.#publishLoss(lost);
         return Promise.reject(lost);
     }
 
-    /** The engine's watch does not report a loss that only the answer to the release shows. */
-    async #publishingLoss(released: Promise<void>): Promise<void> {
+    /** Publishes a loss that only the response to the release reveals. The engine's watch does not report such a loss. */
+    async #publishLossOfRelease(released: Promise<void>): Promise<void> {
         try {
             await released;
         } catch (error) {
-            this.#publish(error);
+            this.#publishLoss(error);
             throw error;
         }
     }
 
-    /** Marks the lease as released. Its number is then free. */
-    #over(): void {
-        this.#released = true;
+    /** Marks the lease as released. The engine may then reuse the lease's number. */
+    #markReleased(): void {
+        this.#isReleased = true;
         collected.unregister(this);
         unwatch(this.#number);
     }
 
     /**
-     * Releases the lease at the end of an `await using` scope, unless it was released before. The release waits up to 1 s for the
-     * server's answer, unless `confirmRelease` is off. Without an answer, it logs a warning.
+     * Releases the lease at the end of an `await using` scope, unless it is already released. The release waits up to 1 s for the
+     * server's response, unless `confirmRelease` is off. Without a response, it logs a warning.
      *
-     * @throws {LockLostError} The lease was lost, and `check()` has not thrown that. The language would make a `SuppressedError` of
-     *   two errors.
+     * @throws {LockLostError} The lease was lost, and {@link check} has not thrown that loss. Throwing it twice would give the caller
+     *   a `SuppressedError`.
      */
     async [Symbol.asyncDispose](): Promise<void> {
         const loss = await this.end();
-        if (loss !== undefined && !this.#toldOfLoss) {
+        if (loss !== undefined && !this.#hasThrownLoss) {
             throw loss;
         }
     }
 
-    /** Ends the lease's scope, and returns the error of a loss. Only a wait for the server needs a promise. @internal */
+    /** Releases the lease at the end of a scope, and returns the error of a loss. Returns no promise if there is no wait. @internal */
     end(): Promise<LockLostError | undefined> | undefined {
-        if (this.lock.leavesAtOnce && !this.#released && port.leave(this.#number)) {
-            this.#over();
+        if (this.lock.mayLeaveAtOnce && !this.#isReleased && port.leave(this.#number)) {
+            this.#markReleased();
             return undefined;
         }
         return this.#releaseInScope();
@@ -302,7 +326,7 @@ export class Lease implements AsyncDisposable {
 
     async #releaseInScope(): Promise<LockLostError | undefined> {
         try {
-            await this.#release(RELEASE_LIMIT);
+            await this.#release(RELEASE_TIMEOUT_MS);
         } catch (error) {
             if (error instanceof LockLostError) {
                 return error;
@@ -318,7 +342,7 @@ export class Lease implements AsyncDisposable {
         return undefined;
     }
 
-    /** Shows name, fence and state. */
+    /** Formats the lease for `console.log`: its name, fencing token and state. */
     [Symbol.for("nodejs.util.inspect.custom")](): string {
         const state = this.isHeld() ? "held" : (this.lostReason() ?? "released");
         return `Lease { ${quoted(this.name)}, fence: ${this.fence}, ${state} }`;

@@ -1,11 +1,11 @@
-/** A lock: its name and options. */
+/** `Lock`: a lock's name and options, and the ways to acquire it. */
 
 import { native } from "#binary";
 import { onAbort, reasonOf } from "./abort.js";
-import { getReady } from "./awaiting.js";
+import { prepareStackCheck } from "./async-stack.js";
 import type { Client } from "./client.js";
 import { isObserved, observe } from "./diagnostics.js";
-import { AcquireTimeoutError, InvalidArgumentError, made, withLimit } from "./error.js";
+import { AcquireTimeoutError, InvalidArgumentError, markAsTimeout, unwrap } from "./error.js";
 import { Lease } from "./lease.js";
 import { warn } from "./log.js";
 import type { Lock as Native } from "./native.js";
@@ -16,12 +16,12 @@ import {
     type LockOptions,
     type TryAcquireOptions,
 } from "./options.js";
-import { numbers, outcome, outcomeUnless, port } from "./port.js";
-import { type Body, deadlockOf, inScope, mayDeadlock, runBody } from "./scope.js";
+import { abortableOutcome, numbers, outcome, port } from "./port.js";
+import { type Body, findDeadlock, isInScope, mayDeadlock, runBody } from "./scope.js";
 import { quoted } from "./text.js";
 
-/** The longest pause in ms before a wait checks again whether it waits for itself. */
-const LONGEST_LOOK = 10_000;
+/** The longest interval in ms between two deadlock checks of a wait. */
+const MAX_CHECK_INTERVAL_MS = 10_000;
 
 /** A lease that the engine has delivered, and that its caller has not accepted yet. */
 interface Grant {
@@ -35,63 +35,87 @@ function toGrant(granted: number, lease: number, fence: number, waited: number):
 }
 
 /**
- * A lock's name and options. `Client.lock` makes it.
+ * A named lock and its options. {@link Client.lock} creates it.
  *
- * Use a lock as often as needed, also at the same time. Each acquire returns its own {@link Lease}. Locks are not reentrant: a
- * second acquire waits until the first lease ends. In the body of a `using`, that wait would never end, so the call throws.
+ * Prefer {@link using}, which always releases the lock. {@link acquire} and {@link tryAcquire} return a {@link Lease} that the caller
+ * has to release. Waiters are served in the order of their arrival.
+ *
+ * The object holds nothing itself, so it can be reused and shared by concurrent callers: each acquire returns its own lease. Locks
+ * are not reentrant: a second acquire waits until the first lease ends. In the body of a `using`, that wait would never end, so the
+ * call throws a `WouldDeadlockError`.
+ *
+ * @example
+ * ```ts
+ * import { AcquireTimeoutError, connect } from "fencelock";
+ *
+ * await using client = await connect();
+ * const lock = client.lock("orders", { ttl: 30_000 });
+ *
+ * const result = await lock.using({ timeout: 5000 }, async () => "shipped");
+ * console.log(result); // prints: shipped
+ *
+ * const lease = await lock.acquire();
+ * try {
+ *     console.log(await lock.tryAcquire()); // prints: null
+ *     const error = await lock.acquire({ timeout: 100 }).catch((error: unknown) => error);
+ *     console.log(error instanceof AcquireTimeoutError); // prints: true
+ * } finally {
+ *     await lease.release();
+ * }
+ * ```
  */
 export class Lock {
     /** The lock's name. */
     readonly name: string;
-    /** The lock's client. */
+    /** The client that created this lock. */
     readonly client: Client;
 
     readonly #native: Native;
-    /** Whether a lease lasts until its release. */
-    readonly #lasting: boolean;
-    readonly #hasRoomForOthers: boolean;
-    /** Whether the client may keep the lock between its callers. Then a caller needs no turn of the event loop. @internal */
+    /** Whether a lease lasts until its release: it is renewed, and has no `maxHold`. */
+    readonly #lastsUntilRelease: boolean;
+    readonly #allowsSeveralHolders: boolean;
+    /** Whether the client may keep the lock between its callers. An acquire may then succeed without a round trip. @internal */
     readonly lingers: boolean;
-    /** Whether the end of a scope may need no answer of the server. @internal */
-    readonly leavesAtOnce: boolean;
+    /** Whether the end of a `using` may skip the wait for the server, because of `linger` or `confirmRelease: false`. @internal */
+    readonly mayLeaveAtOnce: boolean;
     readonly #options: LockOptions;
     /** This lock, and those that are acquired with it. */
-    #together: readonly Lock[] = [this];
+    #allLocks: readonly Lock[] = [this];
 
-    private constructor(described: Native, name: string, client: Client, options: LockOptions = {}) {
-        if (!(described instanceof native.Lock)) {
+    private constructor(handle: Native, name: string, client: Client, options: LockOptions = {}) {
+        if (!(handle instanceof native.Lock)) {
             throw new InvalidArgumentError(
                 'a client makes a Lock; write client.lock("orders"), or without a client new DistributedLock("orders")',
             );
         }
         const { renew = true, maxHold, shared = false, slots } = options;
         this.#options = options;
-        this.#native = described;
+        this.#native = handle;
         this.name = name;
         this.client = client;
-        this.#lasting = renew && maxHold === undefined;
-        this.#hasRoomForOthers = shared || slots !== undefined;
+        this.#lastsUntilRelease = renew && maxHold === undefined;
+        this.#allowsSeveralHolders = shared || slots !== undefined;
         this.lingers = options.linger !== undefined;
-        this.leavesAtOnce = this.lingers || options.confirmRelease === false;
+        this.mayLeaveAtOnce = this.lingers || options.confirmRelease === false;
     }
 
-    /** Makes the lock that `Client.lock` describes. @internal */
-    static of(described: Native, name: string, client: Client, options: LockOptions): Lock {
-        return new Lock(described, name, client, options);
+    /** Wraps a lock that the engine has validated. @internal */
+    static of(handle: Native, name: string, client: Client, options: LockOptions): Lock {
+        return new Lock(handle, name, client, options);
     }
 
-    /** Joins this lock with others. Its lease has those of the others. @internal */
+    /** Returns a lock that acquires this one and the others together. `Lease.takeOther` returns the others' leases. @internal */
     withOthers(others: readonly Lock[]): Lock {
-        const described = made(this.#native.withOthers(others.map((other) => other.#native)));
-        const all = new Lock(described, this.name, this.client, this.#options);
-        all.#together = [this, ...others];
+        const handle = unwrap(this.#native.withOthers(others.map((other) => other.#native)));
+        const all = new Lock(handle, this.name, this.client, this.#options);
+        all.#allLocks = [this, ...others];
         return all;
     }
 
-    /** Makes the lock of a job that runs once for each tick. @internal */
+    /** Returns the lock for one tick of a job that runs once. @internal */
     once(tick: string, keep: number | undefined): Lock {
-        const described = made(this.#native.once(tick, keep));
-        return new Lock(described, described.name, this.client, this.#options);
+        const handle = unwrap(this.#native.once(tick, keep));
+        return new Lock(handle, handle.name, this.client, this.#options);
     }
 
     /** Whether this lock and the other one exclude each other. @internal */
@@ -103,11 +127,11 @@ export class Lock {
     /**
      * Acquires the lock, and waits in the queue if it is taken.
      *
-     * @param options The longest wait (ms; default no limit), and a signal that ends the wait.
+     * @param options The timeout (ms; default no limit), and a signal that cancels the wait.
      * @returns The lease. Keep it: a discarded lease is not renewed, and expires.
-     * @throws {AcquireTimeoutError} The time was over, and another client still held the lock.
+     * @throws {AcquireTimeoutError} The timeout passed while another client held the lock.
      * @throws {WouldDeadlockError} The body of a {@link using} that holds the lock awaits this call, which would wait for itself.
-     * @throws {UnavailableError} The server could not be reached, or could not serve, until the timeout; without one, for 30 s.
+     * @throws {UnavailableError} The server was unreachable or could not serve requests until the timeout, or for 30 s without one.
      * @throws {DeniedError} The server refused the password or a command.
      * @throws {ClosedError} The client was closed.
      * @throws {InvalidArgumentError} An option can't be used.
@@ -118,15 +142,15 @@ export class Lock {
         if (isObserved()) {
             return this.#acquireObserved(options ?? {});
         }
-        // Most calls are like this, and must not pay for the checks below.
-        if (options === undefined && !inScope()) {
-            return this.#wait();
+        // The fast path: most calls have no options and no enclosing `using`, and need no checks.
+        if (options === undefined && !isInScope()) {
+            return this.#waitInQueue();
         }
         return this.#acquire(options ?? {});
     }
 
     async #acquireObserved(options: AcquireOptions): Promise<Lease> {
-        // A call with wrong options is no acquire.
+        // A call with invalid options is not reported as an acquire.
         checkAcquire(options);
         return await this.#observe(options, () => this.#acquire(options));
     }
@@ -141,45 +165,45 @@ export class Lock {
         if (signal?.aborted) {
             throw reasonOf(signal);
         }
-        return timeout !== 0 && mayDeadlock(this.#together)
-            ? this.#acquireInside(options)
-            : this.#wait(timeout, signal);
+        return timeout !== 0 && mayDeadlock(this.#allLocks)
+            ? this.#acquireInScope(options)
+            : this.#waitInQueue(timeout, signal);
     }
 
-    #wait(timeout?: number, signal?: AbortSignal): Promise<Lease> {
-        const lease = this.#taken();
+    #waitInQueue(timeout?: number, signal?: AbortSignal): Promise<Lease> {
+        const lease = this.#takeLingering();
         return lease
             ? Promise.resolve(lease)
-            : (this.#accept(this.#native.beginAcquire(timeout), signal) as Promise<Lease>);
+            : (this.#awaitGrant(this.#native.beginAcquire(timeout), signal) as Promise<Lease>);
     }
 
     /**
      * Waits in the context of a `using` that holds the lock. If its body awaits this call, the wait is a deadlock. If the body, or a
      * queue of jobs, only started the call, the wait ends with the body.
      */
-    async #acquireInside({ timeout, signal }: AcquireOptions): Promise<Lease> {
-        // One more may hold the lock, unless a waiter needs it alone.
-        const free = this.#hasRoomForOthers ? await this.#try() : null;
+    async #acquireInScope({ timeout, signal }: AcquireOptions): Promise<Lease> {
+        // A shared lock or a semaphore may have room for another holder, unless an exclusive waiter is queued.
+        const free = this.#allowsSeveralHolders ? await this.#attemptOnce() : null;
         if (free) {
             return free;
         }
-        const ready = await getReady();
-        const found = new AbortController();
-        const over = signal && onAbort(signal, () => found.abort(reasonOf(signal)));
+        const bodyLocation = await prepareStackCheck();
+        const controller = new AbortController();
+        const removeListener = signal && onAbort(signal, () => controller.abort(reasonOf(signal)));
         let waiting: Promise<Lease> | undefined;
-        // The caller may await this later, so the check is repeated.
-        for (let pause = 10; ; pause = Math.min(pause * 10, LONGEST_LOOK)) {
-            const deadlock = deadlockOf(this.#together, ready);
+        // The body may await this call only later, so the check is repeated.
+        for (let pause = 10; ; pause = Math.min(pause * 10, MAX_CHECK_INTERVAL_MS)) {
+            const deadlock = findDeadlock(this.#allLocks, bodyLocation);
             if (deadlock !== undefined) {
                 waiting?.catch(() => undefined);
-                found.abort(deadlock);
-                throw timeout === undefined ? deadlock : withLimit(deadlock);
+                controller.abort(deadlock);
+                throw timeout === undefined ? deadlock : markAsTimeout(deadlock);
             }
-            waiting ??= this.#wait(timeout, found.signal).finally(over);
-            if (await endsWithin(waiting, pause)) {
-                return waiting.catch((error) => this.#explain(error));
+            waiting ??= this.#waitInQueue(timeout, controller.signal).finally(removeListener);
+            if (await settlesWithin(waiting, pause)) {
+                return waiting.catch((error) => this.#addDeadlockHint(error));
             }
-            if (pause === LONGEST_LOOK / 10) {
+            if (pause === MAX_CHECK_INTERVAL_MS / 10) {
                 warn(`a call inside a using() waits for the same lock; if the body awaits that call, neither ends`, {
                     lock: this.name,
                 });
@@ -187,16 +211,16 @@ export class Lock {
         }
     }
 
-    #explain(error: unknown): never {
-        if (error instanceof AcquireTimeoutError && mayDeadlock(this.#together)) {
+    #addDeadlockHint(error: unknown): never {
+        if (error instanceof AcquireTimeoutError && mayDeadlock(this.#allLocks)) {
             const why = "it may have waited for itself, as the using() that started this call still holds the lock";
             throw new AcquireTimeoutError(`${error.message}; ${why}`, error);
         }
         throw error;
     }
 
-    /** Returns a lease if the client keeps the lock and no caller holds it. */
-    #taken(): Lease | null {
+    /** Returns a lease if the lock lingers in this client and no caller holds it. */
+    #takeLingering(): Lease | null {
         const taken = this.lingers ? this.#native.takeLingering() : 0;
         return taken ? Lease.granted(taken, numbers[0] as number, 0, this) : null;
     }
@@ -205,9 +229,9 @@ export class Lock {
      * Awaits the outcome of an acquire. The event loop may have been blocked since the grant, so the engine decides only now whether
      * the caller gets that lease, or the acquire continues.
      */
-    async #accept(number: number, signal?: AbortSignal): Promise<Lease | null> {
+    async #awaitGrant(number: number, signal?: AbortSignal): Promise<Lease | null> {
         for (let next = number; ; ) {
-            const grant = await (signal ? outcomeUnless(next, signal, toGrant) : outcome(next, toGrant));
+            const grant = await (signal ? abortableOutcome(next, signal, toGrant) : outcome(next, toGrant));
             if (grant === null) {
                 return null;
             }
@@ -221,18 +245,20 @@ export class Lock {
     /**
      * Acquires the lock if it is free at this moment.
      *
-     * @param options How long the server may take to answer (ms; default the client's `responseTimeout`, 5000).
+     * @param options How long the server may take to respond (ms; default the client's `responseTimeout`, 5000).
      * @returns The lease, or `null` if another client holds the lock or waits for it.
-     * @throws {UnavailableError} The server can't be reached, or has not answered in time.
+     * @throws {UnavailableError} The server can't be reached, or did not respond in time.
      * @throws The errors of {@link acquire}, except `AcquireTimeoutError` and `WouldDeadlockError`.
      */
     async tryAcquire(options: TryAcquireOptions = {}): Promise<Lease | null> {
         checkTryAcquire(options);
-        return isObserved() ? this.#observe({}, () => this.#try(options.within)) : this.#try(options.within);
+        return isObserved()
+            ? this.#observe({}, () => this.#attemptOnce(options.within))
+            : this.#attemptOnce(options.within);
     }
 
-    #try(within?: number): Promise<Lease | null> {
-        return this.#accept(this.#native.beginTryAcquire(within));
+    #attemptOnce(within?: number): Promise<Lease | null> {
+        return this.#awaitGrant(this.#native.beginTryAcquire(within));
     }
 
     /**
@@ -248,7 +274,7 @@ export class Lock {
      * @throws The errors of {@link acquire} and of the function.
      */
     using<T>(options: AcquireOptions, body: Body<T>): Promise<T>;
-    /** Does the same, and waits without limit. */
+    /** Acquires the lock without a timeout, runs a function with the lease, and releases the lock. */
     using<T>(body: Body<T>): Promise<T>;
     async using<T>(...given: [AcquireOptions, Body<T>] | [Body<T>]): Promise<T> {
         const [options, body] = given.length === 1 ? [{}, given[0]] : given;
@@ -264,12 +290,12 @@ export class Lock {
 
     /** Runs the body of a `using`, and releases the lock. @internal */
     run<T>(lease: Lease, body: Body<T>): Promise<T> {
-        return runBody(lease, body, this.#lasting);
+        return runBody(lease, body, this.#lastsUntilRelease);
     }
 }
 
 /** Whether a promise settles within `ms`. */
-function endsWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
+function settlesWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
     return new Promise((resolve) => {
         const timer = setTimeout(resolve, ms, false);
         const ended = () => {

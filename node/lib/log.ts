@@ -1,10 +1,10 @@
-/** fencelock's log: warnings of Node by default, or calls of a function. */
+/** fencelock's log, which goes to Node's warnings by default, or to the program's listener. */
 
 import { inspect } from "node:util";
 import { native } from "#binary";
 import { InvalidArgumentError } from "./error.js";
 import type { RecordParts } from "./native.js";
-import { quoted, visible } from "./text.js";
+import { escapeControls, quoted } from "./text.js";
 
 /** The severity of a record. */
 export type LogLevel = "error" | "warn" | "info" | "debug" | "trace";
@@ -13,9 +13,9 @@ export type LogLevel = "error" | "warn" | "info" | "debug" | "trace";
 export interface LogRecord {
     /** The severity. */
     level: LogLevel;
-    /** The text. */
+    /** What happened. */
     message: string;
-    /** Details of the text, such as `{ lock: "orders" }`. */
+    /** Structured details, such as `{ lock: "orders" }`. */
     fields: Record<string, string>;
     /** The fencing token of the lease that the record is about. It is `fields.fence` as a number. */
     fence?: number;
@@ -26,7 +26,7 @@ export interface LogRecord {
 }
 
 const LEVELS: LogLevel[] = ["error", "warn", "info", "debug", "trace"];
-const NUMBERS = [
+const NUMERIC_FIELDS = [
     ["fence", "fence"],
     ["held_ms", "heldMs"],
     ["waited_ms", "waitedMs"],
@@ -38,7 +38,7 @@ let listener: ((record: LogRecord) => void) | undefined;
  * Sends fencelock's log to a function. By default, errors and warnings go to `process.emitWarning`, which writes them to standard
  * error: lost leases, failed renewals, discarded leases.
  *
- * Only one environment of a process gets the log: the main thread, if it uses fencelock.
+ * Only one thread of a process receives the log: the main thread, if it uses fencelock.
  *
  * @param listen A function that is called with each record. `undefined` restores the default.
  * @param level The lowest severity that is sent. Default `"warn"`.
@@ -53,47 +53,47 @@ export function setLog(listen: ((record: LogRecord) => void) | undefined, level:
 }
 
 /** Logs a record of the engine. @internal */
-export function record(parts: RecordParts): void {
+export function logEngineRecord(parts: RecordParts): void {
     const fields = Object.fromEntries(parts.fields) as Record<string, string>;
-    const told: LogRecord = { level: parts.level as LogLevel, message: visible(parts.message), fields };
-    for (const [field, property] of NUMBERS) {
+    const record: LogRecord = { level: parts.level as LogLevel, message: escapeControls(parts.message), fields };
+    for (const [field, property] of NUMERIC_FIELDS) {
         if (field in fields) {
-            told[property] = Number(fields[field]);
+            record[property] = Number(fields[field]);
         }
     }
-    tellSafely(told);
+    emitSafely(record);
 }
 
-/** Logs the first error of a function that only watches. @internal */
-export function warnOfListener(who: string, error: unknown): void {
-    const message = `${who} has thrown, and further errors are not logged: ${inspect(error)}`;
-    tellSafely({ level: "warn", message, fields: {} });
+/** Warns that an observer has thrown. Callers report only the first error of each observer. @internal */
+export function warnOfObserverError(observer: string, error: unknown): void {
+    const message = `${observer} has thrown, and further errors are not logged: ${inspect(error)}`;
+    emitSafely({ level: "warn", message, fields: {} });
 }
 
-function tellSafely(told: LogRecord): void {
+function emitSafely(record: LogRecord): void {
     try {
-        tell(told);
+        emit(record);
     } catch (error) {
-        // The error is thrown later, as outcomes for waiting callers may follow this record.
+        // The listener's error is thrown later, so that the outcomes queued behind this record are still delivered.
         process.nextTick(() => {
             throw error;
         });
     }
 }
 
-/** @internal */
-export function tell(told: LogRecord): void {
+/** Passes a record to the listener, or emits it as a warning. @internal */
+export function emit(record: LogRecord): void {
     if (listener !== undefined) {
-        listener(told);
+        listener(record);
         return;
     }
-    const about = Object.entries(told.fields).map(([name, value]) => `${name}=${quoted(value)}`);
-    const text = about.length === 0 ? told.message : `${told.message} (${about.join(", ")})`;
-    // A message may have the lines of a stack.
-    process.emitWarning(text.split("\n").map(visible).join("\n"), "FencelockWarning");
+    const details = Object.entries(record.fields).map(([name, value]) => `${name}=${quoted(value)}`);
+    const text = details.length === 0 ? record.message : `${record.message} (${details.join(", ")})`;
+    // Line breaks are kept, as a message may contain a stack.
+    process.emitWarning(text.split("\n").map(escapeControls).join("\n"), "FencelockWarning");
 }
 
 /** Logs a warning of the TypeScript layer. @internal */
 export function warn(message: string, fields: Record<string, string> = {}): void {
-    tell({ level: "warn", message, fields });
+    emit({ level: "warn", message, fields });
 }

@@ -6,45 +6,45 @@
 import { native } from "#binary";
 import { repeat } from "#runtime";
 import { InvalidArgumentError } from "./error.js";
-import { warnOfListener } from "./log.js";
+import { warnOfObserverError } from "./log.js";
 import type { Meter } from "./native.js";
 
-/** Something that is measured. */
+/** The description of one metric. */
 export interface Instrument {
     /** Its name by OpenTelemetry's conventions, such as `fencelock.wait.duration`. */
     readonly name: string;
     /** A counter only grows, a level rises and falls, and a histogram is a distribution. */
     readonly kind: "counter" | "level" | "histogram";
-    /** `s` for seconds, `1` for a share, or what is counted, in braces. */
+    /** `s` for seconds, `1` for a ratio, or the counted thing in braces. */
     readonly unit: string;
-    /** One sentence for people. */
+    /** A human-readable sentence. */
     readonly description: string;
     /** The upper bounds of the buckets that suit a histogram, in its unit; empty for other kinds. */
     readonly buckets: readonly number[];
 }
 
-/** What was measured of one instrument with the same attributes. */
+/** The values of one instrument for one set of attributes. */
 export interface Series {
     /** The instrument's name. */
     readonly name: string;
     /** The attributes, such as `{ "fencelock.backend": "redis", "fencelock.group": "orders" }`. */
     readonly attributes: Readonly<Record<string, string>>;
     /**
-     * A counter has one value, its growth since the last take. A level has one, its present height. A histogram has its values since
-     * the last take, or a random 2,000 of them. Times are in seconds.
+     * A counter has one value: its increase since the last flush. A level has one: its current value. A histogram has its values
+     * since the last flush, or a random sample of 2,000. Times are in seconds.
      */
     readonly values: readonly number[];
 }
 
-/** A function that gets the series of each take. There may be none. */
+/** A function that receives the series of each flush. The list may be empty. */
 export type Listener = (series: readonly Series[]) => void;
 
-/** The ms between two takes. */
-const INTERVAL = 1000;
+/** The ms between two automatic flushes. */
+const FLUSH_INTERVAL_MS = 1000;
 
 const subscribers = new Set<{ readonly listener: Listener; hasFailed: boolean }>();
-let taker: { readonly meter: Meter; readonly end: () => void } | undefined;
-let isTaking = false;
+let collector: { readonly meter: Meter; readonly end: () => void } | undefined;
+let isFlushing = false;
 
 /** Returns every instrument. */
 export function instruments(): Instrument[] {
@@ -55,19 +55,19 @@ export function instruments(): Instrument[] {
  * Calls a function with the measurements of all clients: every second, at each {@link flush}, and at the exit. Edge workers only have
  * `flush`. Leases and waits that began before the first subscription are not counted.
  *
- * All subscribers of a thread get everything. The native module measures the whole process, and only the thread that has been
- * subscribed for the longest time gets its series. With the WebAssembly module, each thread gets those of its own clients.
+ * Every subscriber of a thread receives all series. The native module measures the whole process, and only the thread with the oldest
+ * subscription receives its series. With the WebAssembly module, each thread receives those of its own clients.
  *
  * @param listener The function. Its first error is logged as a warning, and it stays subscribed.
  * @returns A function that flushes a last time, and unsubscribes.
- * @throws {InvalidArgumentError} The listener is no function.
+ * @throws {InvalidArgumentError} The listener is not a function.
  */
 export function subscribe(listener: Listener): () => void {
     if (typeof listener !== "function") {
         throw new InvalidArgumentError("subscribe() takes a function: measurements.subscribe((series) => …)");
     }
     const subscriber = { listener, hasFailed: false };
-    taker ??= { meter: native.Meter.start(), end: repeat(flush, INTERVAL) };
+    collector ??= { meter: native.Meter.start(), end: repeat(flush, FLUSH_INTERVAL_MS) };
     subscribers.add(subscriber);
     return () => {
         if (subscribers.has(subscriber)) {
@@ -75,32 +75,32 @@ export function subscribe(listener: Listener): () => void {
         }
         subscribers.delete(subscriber);
         if (subscribers.size === 0) {
-            taker?.end();
-            taker?.meter.stop();
-            taker = undefined;
+            collector?.end();
+            collector?.meter.stop();
+            collector = undefined;
         }
     };
 }
 
-/** Passes what was measured to the subscribers now. It does nothing without one, or inside one. */
+/** Passes the measurements to the subscribers now. It does nothing if there are none, or if it is called from a subscriber. */
 export function flush(): void {
-    if (taker === undefined || isTaking) {
+    if (collector === undefined || isFlushing) {
         return;
     }
-    isTaking = true;
+    isFlushing = true;
     try {
-        const series: Series[] = JSON.parse(taker.meter.take());
+        const series: Series[] = JSON.parse(collector.meter.take());
         for (const subscriber of [...subscribers]) {
             const fail = (error: unknown): void => {
                 if (!subscriber.hasFailed) {
                     subscriber.hasFailed = true;
-                    warnOfListener("a subscriber of measurements", error);
+                    warnOfObserverError("a subscriber of measurements", error);
                 }
             };
             try {
                 // An earlier listener may have unsubscribed this one.
                 const result: unknown = subscribers.has(subscriber) && subscriber.listener(series);
-                // An unhandled rejection would end the process, maybe under a lock.
+                // An unhandled rejection would end the process, possibly while it holds a lock.
                 if (result instanceof Promise) {
                     result.catch(fail);
                 }
@@ -109,6 +109,6 @@ export function flush(): void {
             }
         }
     } finally {
-        isTaking = false;
+        isFlushing = false;
     }
 }

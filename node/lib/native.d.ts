@@ -9,6 +9,8 @@ export declare class Client {
   get server(): string
   /** The text before every lock's name. */
   get prefix(): string
+  /** How the backend keeps a lock with a fixed expiry; null if the client can't be used. */
+  get expirySupport(): 'stored' | 'lease' | 'session' | null
   /** Connects the client. */
   beginConnect(): number
   /** Inspects a lock. */
@@ -22,14 +24,14 @@ export declare class Client {
   beginTokenAction(name: string, token: Uint8Array, action: number, time: number, outage?: number | undefined | null): number
   /**
    * Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
-   * release their leases before.
+   * release their leases first.
    */
   beginClose(grace: number): number
 }
 
 /** A lock's name and options. */
 export declare class Lock {
-  /** Describes a lock, and refuses options that can't be used. */
+  /** Creates a lock, and validates its options. */
   static describe(port: Port, client: Client, name: string, parts: LockParts): Lock | Failure
   /** Joins this lock with others. An acquire returns the lease of this one, which has the others. */
   withOthers(others: Array<Lock>): Lock | Failure
@@ -47,13 +49,13 @@ export declare class Lock {
   takeLingering(): number
   /** Acquires the lock, and waits up to `timeout` ms, or without limit. */
   beginAcquire(timeout?: number | undefined | null): number
-  /** Acquires the lock if it is free. The server has `within` ms to answer. */
+  /** Acquires the lock if it is free. The server has `within` ms to respond. */
   beginTryAcquire(within?: number | undefined | null): number
 }
 
-/** An environment's wish for measurements. The engine measures while there is one. */
+/** An environment's subscription to measurements. The engine records them while one exists. */
 export declare class Meter {
-  /** Has the engine measure. */
+  /** Creates a meter, and makes the engine record measurements. */
   static start(): Meter
   /** Returns every instrument, as JSON. */
   static instruments(): string
@@ -105,12 +107,12 @@ export declare class Port {
   /** Makes the error of a lease that was released before. */
   static released(lock: string): Failure
   /**
-   * Releases the lock if the client keeps it, and frees the lease's number. Otherwise it does
-   * nothing, and returns false.
+   * Releases the lease and frees its number, if the client keeps the lock for its next caller
+   * (`linger`). Otherwise it does nothing, and returns false.
    */
   handOn(lease: number): boolean
   /**
-   * Ends the lease's scope, and frees its number, if no answer has to be waited for. Otherwise
+   * Ends the lease's scope and frees its number, if that needs no wait for a response. Otherwise
    * it does nothing, and returns false.
    */
   leave(lease: number): boolean
@@ -126,7 +128,7 @@ export declare class Port {
    * watch does not keep the loop alive.
    */
   watch(lease: number): void
-  /** Drops a lease without a release, so that it expires. The log names a renewed lease's lock. */
+  /** Drops a lease without a release, so that it expires. That is logged if it was being renewed. */
   discard(lease: number): void
   /** Sets the lowest severity of forwarded records: 0 for none, 1 for errors, to 5 for all. */
   static forwardLog(rank: number): void
@@ -147,9 +149,9 @@ export declare class Port {
 export interface ConnectParts {
   /** The text before every lock's name. */
   prefix?: string
-  /** ms. */
+  /** How long connecting may take, in ms. */
   connectTimeout?: number
-  /** ms. */
+  /** How long a response may take, in ms. */
   responseTimeout?: number
   /** The CAs to trust. */
   tlsCa?: string | Uint8Array
@@ -159,7 +161,7 @@ export interface ConnectParts {
   tlsKey?: string | Uint8Array
   /** The name in the server's certificate. */
   tlsServerName?: string
-  /** "1.2" or "1.3". */
+  /** The oldest accepted version of TLS: "1.2" or "1.3". */
   tlsMinVersion?: string
   /** Whether to accept any certificate. */
   dangerAcceptInvalidCerts?: boolean
@@ -167,7 +169,7 @@ export interface ConnectParts {
 
 /** An error of the core. */
 export interface Failure {
-  /** The number of the kind. */
+  /** The error code. */
   number: number
   /** What happened, to which lock, and what to do. */
   message: string
@@ -175,7 +177,7 @@ export interface Failure {
   lock?: string
   /** Whether the same call may succeed later. */
   retryable: boolean
-  /** Whether the server may have carried out the command. */
+  /** Whether the server may have executed the command. */
   ambiguous: boolean
   /** The reason of a loss. */
   reason?: string
@@ -193,9 +195,9 @@ export interface HolderParts {
   slot: number
   /** The fencing token. */
   fence?: number
-  /** ms. */
+  /** The lease's TTL, in ms. */
   ttl?: number
-  /** ms. */
+  /** The time until the lease ends if it is not renewed, in ms. */
   remaining?: number
   /** The holder's label. */
   label: string
@@ -211,15 +213,15 @@ export interface InspectionParts {
 
 /** Options of a lock. Times are in ms. */
 export interface LockParts {
-  /** ms. */
+  /** How long a lease lasts without renewal, in ms. */
   ttl?: number
   /** Whether the lease is renewed. */
   renew?: boolean
-  /** ms. */
+  /** The longest time that a lease is held, in ms. */
   maxHold?: number
   /** The text that `inspect` shows. */
   label?: string
-  /** The kind of lock in measurements. */
+  /** The group under which the lock is measured. */
   group?: string
   /** How many replicas must have the lock. */
   minReplicas?: number
@@ -227,9 +229,9 @@ export interface LockParts {
   shared?: boolean
   /** How many may hold the lock at a time. */
   slots?: number
-  /** ms. */
+  /** How long the client may keep the lock for its own callers while another client waits, in ms. */
   linger?: number
-  /** Whether the end of a scope waits for the server's answer. */
+  /** Whether the end of a scope waits for the server to confirm the release. */
   confirmRelease?: boolean
   /** A fixed expiry in ms; infinity for none. */
   expiry?: number

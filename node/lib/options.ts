@@ -1,4 +1,4 @@
-/** All options, and errors for unknown ones. */
+/** The option types, and their validation. */
 
 import { InvalidArgumentError } from "./error.js";
 import type { ConnectParts, LockParts } from "./native.js";
@@ -10,11 +10,11 @@ export type Pem = string | Uint8Array;
 
 /** How a client connects. */
 export interface ConnectOptions {
-    /** A text before every lock's name in the key. Clients with different prefixes don't exclude each other. Default none. */
+    /** The prefix of every lock's key. Clients with different prefixes don't exclude each other. Default none. */
     prefix?: string | undefined;
     /** How many ms connecting may take. Default 5000. */
     connectTimeout?: number | undefined;
-    /** How many ms an answer may take. Default 5000. */
+    /** How many ms the server may take to respond. Default 5000. */
     responseTimeout?: number | undefined;
     /**
      * The CA certificates to trust instead of the system's: a file's path, or PEM. TLS options need a `rediss://`,
@@ -28,16 +28,16 @@ export interface ConnectOptions {
     tlsKey?: Pem | undefined;
     /** The name that the server's certificate must be for. Default: the URL's host. */
     tlsServerName?: string | undefined;
-    /** The oldest version of TLS to speak. Default `"1.2"`. */
+    /** The oldest version of TLS to accept. Default `"1.2"`. */
     tlsMinVersion?: "1.2" | "1.3" | undefined;
     /**
-     * Whether to accept any certificate. Anybody on the way can then read the password and grant locks, so only use it to
-     * try things out. Default false.
+     * Whether to accept any certificate. An attacker on the network can then read the password and grant locks, so use it only
+     * for experiments. Default false.
      */
     dangerAcceptInvalidCerts?: boolean | undefined;
     /**
-     * Whether to connect at the first use of a lock. Use it for a client that is made at import, without a server. URL and
-     * options are checked at once. Default false.
+     * Whether to connect only when a lock is first used. Use it for a client that is created at import time, when the server may
+     * not be up. The URL and the options are still checked at once. Default false.
      */
     lazy?: boolean | undefined;
 }
@@ -56,7 +56,7 @@ export interface LockOptions {
     renew?: boolean | undefined;
     /** The longest time in ms that a lease is held. Then it is lost, with the reason `max_hold`. Default: no limit. */
     maxHold?: number | undefined;
-    /** A text about the holder that `inspect` shows, at most 128 bytes. Default empty. */
+    /** A description of the holder that `inspect` returns, at most 128 bytes. Default empty. */
     label?: string | undefined;
     /**
      * The kind of lock in measurements and spans, such as `"orders"` for all locks `order-…`: 1 to 64 bytes. Leave ids out, as groups
@@ -84,8 +84,8 @@ export interface LockOptions {
      */
     linger?: number | undefined;
     /**
-     * Whether the end of a `using` waits for the server's answer. Without that wait, a section takes one round trip instead of two. A
-     * loss that only the answer shows is then logged, not thrown. `release()` always waits. Default true.
+     * Whether the end of a `using` waits for the server's response. Without that wait, a section takes one round trip instead of two.
+     * A loss that only the response reveals is then logged, not thrown. `release()` always waits. Default true.
      */
     confirmRelease?: boolean | undefined;
 }
@@ -94,15 +94,15 @@ export interface LockOptions {
 export interface AcquireOptions {
     /** The longest wait in ms; 0 makes one attempt. By default, only an outage of the server ends the wait, after 30 s. */
     timeout?: number | undefined;
-    /** A signal that ends the wait. The promise rejects with the signal's reason, and nothing is left behind. */
+    /** A signal that cancels the wait. The promise rejects with the signal's reason, and the call leaves the queue. */
     signal?: AbortSignal | undefined;
 }
 
-/** How a job runs once. */
+/** Options of `Client.once`. */
 export interface OnceOptions extends AcquireOptions {
-    /** How many ms a dead host keeps the others from the job. Default 10,000. */
+    /** How many ms a crashed host keeps the others from running the job. Default 10,000. */
     ttl?: number | undefined;
-    /** A text about the running host that `inspect` shows. Default empty. */
+    /** A description of the running host that `inspect` returns. Default empty. */
     label?: string | undefined;
     /** The kind of lock in measurements and spans, as in {@link LockOptions.group}. Default `"default"`. */
     group?: string | undefined;
@@ -112,7 +112,7 @@ export interface OnceOptions extends AcquireOptions {
 
 /** How to campaign in an election. */
 export interface ElectionOptions {
-    /** A text about this candidate that `leader()` shows, such as its host. Default empty. */
+    /** A description of this candidate that `leader()` returns, such as its host. Default empty. */
     label?: string | undefined;
     /** The kind of lock in measurements and spans, as in {@link LockOptions.group}. Default `"default"`. */
     group?: string | undefined;
@@ -120,179 +120,195 @@ export interface ElectionOptions {
     ttl?: number | undefined;
 }
 
-/** How to try for a lock. */
+/** Options of `Lock.tryAcquire`. */
 export interface TryAcquireOptions {
-    /** How many ms the server may take to answer. The default, and the most, is the client's `responseTimeout`. */
+    /** How many ms the server may take to respond. The client's `responseTimeout` is the default and the maximum. */
     within?: number | undefined;
 }
 
 /** How to close a client. */
 export interface CloseOptions {
-    /**
-     * How many ms running work may go on. Leases are renewed until they are released or this time is over. Default 0.
-     */
+    /** How many ms running work may continue. Leases are renewed until they are released or this time has passed. Default 0. */
     grace?: number | undefined;
 }
 
-type Check = (value: unknown, what: string) => void;
+type OptionValidator = (value: unknown, what: string) => void;
 
-const CONNECT: Record<keyof ConnectOptions, Check> = {
-    connectTimeout: ms,
-    prefix: text,
-    responseTimeout: ms,
-    tlsCa: pem,
-    tlsCert: pem,
-    tlsKey: pem,
-    tlsServerName: text,
-    tlsMinVersion: text,
-    dangerAcceptInvalidCerts: flag,
-    lazy: flag,
+const CONNECT_VALIDATORS: Record<keyof ConnectOptions, OptionValidator> = {
+    connectTimeout: checkMs,
+    prefix: checkText,
+    responseTimeout: checkMs,
+    tlsCa: checkPem,
+    tlsCert: checkPem,
+    tlsKey: checkPem,
+    tlsServerName: checkText,
+    tlsMinVersion: checkText,
+    dangerAcceptInvalidCerts: checkBoolean,
+    lazy: checkBoolean,
 };
 
-const LOCK: Record<keyof LockOptions, Check> = {
-    ttl: ms,
-    renew: flag,
-    maxHold: ms,
-    label: text,
-    minReplicas: whole,
-    shared: flag,
-    slots: (value, what) => whole(value, what, 1),
-    linger: ms,
-    confirmRelease: flag,
-    group: text,
+const LOCK_VALIDATORS: Record<keyof LockOptions, OptionValidator> = {
+    ttl: checkMs,
+    renew: checkBoolean,
+    maxHold: checkMs,
+    label: checkText,
+    minReplicas: checkInteger,
+    shared: checkBoolean,
+    slots: (value, what) => checkInteger(value, what, 1),
+    linger: checkMs,
+    confirmRelease: checkBoolean,
+    group: checkText,
 };
 
-const ACQUIRE: Record<keyof AcquireOptions, Check> = { timeout: ms, signal: abortable };
+const ACQUIRE_VALIDATORS: Record<keyof AcquireOptions, OptionValidator> = { timeout: checkMs, signal: checkSignal };
 
-const ONCE: Record<keyof OnceOptions, Check> = { ...ACQUIRE, ttl: ms, label: text, group: text, keep: ms };
+const ONCE_VALIDATORS: Record<keyof OnceOptions, OptionValidator> = {
+    ...ACQUIRE_VALIDATORS,
+    ttl: checkMs,
+    label: checkText,
+    group: checkText,
+    keep: checkMs,
+};
 
-const ELECTION: Record<keyof ElectionOptions, Check> = { ttl: ms, label: text, group: text };
+const ELECTION_VALIDATORS: Record<keyof ElectionOptions, OptionValidator> = {
+    ttl: checkMs,
+    label: checkText,
+    group: checkText,
+};
 
-const TRY_ACQUIRE: Record<keyof TryAcquireOptions, Check> = { within: ms };
+const TRY_ACQUIRE_VALIDATORS: Record<keyof TryAcquireOptions, OptionValidator> = { within: checkMs };
 
-const CLOSE: Record<keyof CloseOptions, Check> = { grace: ms };
+const CLOSE_VALIDATORS: Record<keyof CloseOptions, OptionValidator> = { grace: checkMs };
 
-const INSTRUMENTATION = { meterProvider: provider("getMeter"), tracerProvider: provider("getTracer"), enabled: flag };
+const INSTRUMENTATION = {
+    meterProvider: providerCheck("getMeter"),
+    tracerProvider: providerCheck("getTracer"),
+    enabled: checkBoolean,
+};
 
-/** Shortens a value for an error. */
-function shown(value: unknown): string {
+/** Describes a wrong value for an error message. Only numbers are shown, as other values may be secret. */
+function describeValue(value: unknown): string {
     const kind = value === null ? "null" : typeof value;
     return typeof value === "number" ? String(value) : `of type ${kind}`;
 }
 
-function invalid(message: string): never {
+function throwInvalid(message: string): never {
     throw new InvalidArgumentError(message);
 }
 
-/** Refuses a client of a Redis library in the place where other lock libraries take it. */
+/** Refuses a Redis client that is passed where other lock libraries take it, and says where it belongs. */
 function refuseRedisClient(value: unknown): void {
     if (isRedisClient(value)) {
-        invalid(
+        throwInvalid(
             "a client of ioredis or redis is in the wrong place; write connect(redis), or new DistributedLock(name, { client: redis })",
         );
     }
 }
 
-/** Refuses values that are no text. @internal */
-export function text(value: unknown, what: string): asserts value is string {
+/** Throws unless the value is a well-formed string. @internal */
+export function checkText(value: unknown, what: string): asserts value is string {
     if (typeof value !== "string") {
         refuseRedisClient(value);
-        invalid(`${what} is ${shown(value)}; give a string`);
+        throwInvalid(`${what} is ${describeValue(value)}; give a string`);
     }
     // Two names with different lone surrogates would become the same text in UTF-8.
     if (!value.isWellFormed()) {
-        invalid(`${what} has lone surrogates; give a text that UTF-8 can write`);
+        throwInvalid(`${what} has lone surrogates; give a text that UTF-8 can write`);
     }
 }
 
-/** Refuses values that are no duration. @internal */
-export function ms(value: unknown, what: string): asserts value is number {
+/** Throws unless the value is a finite, non-negative number of ms. @internal */
+export function checkMs(value: unknown, what: string): asserts value is number {
     if (typeof value !== "number") {
-        invalid(`${what} is ${shown(value)}; give ms as a number`);
+        throwInvalid(`${what} is ${describeValue(value)}; give ms as a number`);
     }
     if (!(value >= 0 && value < Number.POSITIVE_INFINITY)) {
-        invalid(`${what} is ${value}; give a finite time of 0 or more ms, or leave it out for no limit`);
+        throwInvalid(`${what} is ${value}; give a finite time of 0 or more ms, or leave it out for no limit`);
     }
 }
 
-function flag(value: unknown, what: string): void {
+function checkBoolean(value: unknown, what: string): void {
     if (typeof value !== "boolean") {
-        invalid(`${what} is ${shown(value)}; give true or false`);
+        throwInvalid(`${what} is ${describeValue(value)}; give true or false`);
     }
 }
 
-function whole(value: unknown, what: string, least = 0): void {
+function checkInteger(value: unknown, what: string, least = 0): void {
     if (typeof value !== "number" || !Number.isInteger(value) || value < least || value >= 2 ** 32) {
-        invalid(`${what} is ${shown(value)}; give a whole number from ${least} on`);
+        throwInvalid(`${what} is ${describeValue(value)}; give a whole number from ${least} on`);
     }
 }
 
-function pem(value: unknown, what: string): void {
+function checkPem(value: unknown, what: string): void {
     if (typeof value !== "string" && !(value instanceof Uint8Array)) {
-        invalid(`${what} is ${shown(value)}; give a path, or PEM as a string or Uint8Array`);
+        throwInvalid(`${what} is ${describeValue(value)}; give a path, or PEM as a string or Uint8Array`);
     }
 }
 
-function abortable(value: unknown, what: string): void {
-    // The check looks at methods, as a test's DOM has another class.
+function checkSignal(value: unknown, what: string): void {
+    // Not `instanceof`: the DOM of a test framework has its own AbortSignal class.
     const { aborted, addEventListener } = (value ?? {}) as Partial<AbortSignal>;
     if (typeof aborted !== "boolean" || typeof addEventListener !== "function") {
-        invalid(`${what} is ${shown(value)}; give an AbortSignal`);
+        throwInvalid(`${what} is ${describeValue(value)}; give an AbortSignal`);
     }
 }
 
-function provider(method: string): Check {
+function providerCheck(method: string): OptionValidator {
     return (value, what) => {
         if (typeof (value as Record<string, unknown> | null)?.[method] !== "function") {
-            invalid(`${what} has no ${method}(); give a provider of OpenTelemetry, or leave it out for the global one`);
+            throwInvalid(
+                `${what} has no ${method}(); give a provider of OpenTelemetry, or leave it out for the global one`,
+            );
         }
     };
 }
 
-const IN_LINE = "leave it out: waiters don't poll, as the server notifies the first one in the queue";
-const RENEWED = "leases are renewed in the background";
-const IN_URL = "the URL has it: redis://user:password@host:6379/0";
+const NO_POLLING_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue";
+const RENEWAL_HINT = "leases are renewed in the background";
+const URL_HINT = "the URL has it: redis://user:password@host:6379/0";
 
-/** Options of redlock, redis-semaphore and Redis clients. */
-const ELSEWHERE: Record<string, string> = {
-    retryCount: IN_LINE,
-    retryDelay: IN_LINE,
-    retryInterval: IN_LINE,
-    refreshInterval: RENEWED,
-    automaticExtensionThreshold: RENEWED,
+/** Hints for options that users bring along from redlock, redis-semaphore and Redis clients. */
+const FOREIGN_OPTION_HINTS: Record<string, string> = {
+    retryCount: NO_POLLING_HINT,
+    retryDelay: NO_POLLING_HINT,
+    retryInterval: NO_POLLING_HINT,
+    refreshInterval: RENEWAL_HINT,
+    automaticExtensionThreshold: RENEWAL_HINT,
     onLockLost: "lease.signal aborts when the lease is lost",
-    host: IN_URL,
-    port: IN_URL,
-    username: IN_URL,
-    password: IN_URL,
-    db: IN_URL,
+    host: URL_HINT,
+    port: URL_HINT,
+    username: URL_HINT,
+    password: URL_HINT,
+    db: URL_HINT,
 };
 
-/** Refuses unknown options of a function, with a hint for those of other libraries. @internal */
-export function check(
+/** Validates the options of a function. An unknown option is refused, with a hint if it belongs to another library. @internal */
+export function checkOptions(
     options: unknown,
-    known: Record<string, Check>,
+    known: Record<string, OptionValidator>,
     where: string,
     hints: Record<string, string>,
 ): void {
     if (options === null || typeof options !== "object" || Array.isArray(options)) {
         // The first option of each function is a time in ms.
         const example = `{ ${Object.keys(known)[0]}: ${typeof options === "number" ? options : "…"} }`;
-        invalid(`the options of ${where} are ${shown(options)}; give them by name, such as ${example} (ms)`);
+        throwInvalid(
+            `the options of ${where} are ${describeValue(options)}; give them by name, such as ${example} (ms)`,
+        );
     }
     refuseRedisClient(options);
     if ("aborted" in options) {
-        invalid(`the options of ${where} are an AbortSignal; give it by name: acquire({ signal })`);
+        throwInvalid(`the options of ${where} are an AbortSignal; give it by name: acquire({ signal })`);
     }
     for (const [name, value] of Object.entries(options)) {
-        const checked = Object.hasOwn(known, name) ? known[name] : undefined;
-        if (checked === undefined) {
-            const told = { ...ELSEWHERE, ...hints };
-            const hint = Object.hasOwn(told, name) ? told[name] : `there are ${Object.keys(known).join(", ")}`;
-            invalid(`${where} has no option ${quoted(name)}; ${hint}`);
+        const checkValue = Object.hasOwn(known, name) ? known[name] : undefined;
+        if (checkValue === undefined) {
+            const allHints = { ...FOREIGN_OPTION_HINTS, ...hints };
+            const hint = Object.hasOwn(allHints, name) ? allHints[name] : `there are ${Object.keys(known).join(", ")}`;
+            throwInvalid(`${where} has no option ${quoted(name)}; ${hint}`);
         }
         if (value !== undefined) {
-            checked(value, name);
+            checkValue(value, name);
         }
     }
 }
@@ -304,9 +320,9 @@ const WAIT_HINT =
 /** @internal */
 export function checkConnect(options: ConnectOptions): void {
     if (typeof options === "number") {
-        invalid(`connect() takes no port; ${IN_URL}`);
+        throwInvalid(`connect() takes no port; ${URL_HINT}`);
     }
-    check(options, CONNECT, "connect()", {
+    checkOptions(options, CONNECT_VALIDATORS, "connect()", {
         ttl: TTL_HINT,
         timeout: "there are connectTimeout and responseTimeout",
         keyPrefix: "give prefix",
@@ -318,11 +334,11 @@ export function checkConnect(options: ConnectOptions): void {
 export function connectParts(options: ConnectOptions): ConnectParts {
     checkConnect(options);
     const { tlsCa, tlsCert, tlsKey, lazy: _, ...rest } = options;
-    return { ...rest, ...pems({ tlsCa, tlsCert, tlsKey }) } as ConnectParts;
+    return { ...rest, ...encodePems({ tlsCa, tlsCert, tlsKey }) } as ConnectParts;
 }
 
-/** A path stays a string; PEM becomes bytes. */
-function pems(given: Record<string, Pem | undefined>): Record<string, Pem | undefined> {
+/** Converts PEM text to bytes, as the engine takes every string for a path. */
+function encodePems(given: Record<string, Pem | undefined>): Record<string, Pem | undefined> {
     const bytes = (value: Pem | undefined) =>
         typeof value === "string" && value.includes("-----BEGIN") ? Buffer.from(value) : value;
     return Object.fromEntries(Object.entries(given).map(([name, value]) => [name, bytes(value)]));
@@ -330,7 +346,7 @@ function pems(given: Record<string, Pem | undefined>): Record<string, Pem | unde
 
 /** @internal */
 export function lockParts(options: LockOptions): LockParts {
-    check(options, LOCK, "lock()", {
+    checkOptions(options, LOCK_VALIDATORS, "lock()", {
         timeout: WAIT_HINT,
         duration: WAIT_HINT,
         lockTimeout: WAIT_HINT,
@@ -342,22 +358,22 @@ export function lockParts(options: LockOptions): LockParts {
 
 /** @internal */
 export function checkAcquire(options: AcquireOptions, where = "acquire()"): void {
-    check(options, ACQUIRE, where, { ttl: TTL_HINT });
+    checkOptions(options, ACQUIRE_VALIDATORS, where, { ttl: TTL_HINT });
 }
 
 /** @internal */
 export function checkOnce(options: OnceOptions): void {
-    check(options, ONCE, "once()", {});
+    checkOptions(options, ONCE_VALIDATORS, "once()", {});
 }
 
 /** @internal */
 export function checkElection(options: ElectionOptions): void {
-    check(options, ELECTION, "election()", {});
+    checkOptions(options, ELECTION_VALIDATORS, "election()", {});
 }
 
 /** @internal */
 export function checkTryAcquire(options: TryAcquireOptions): void {
-    check(options, TRY_ACQUIRE, "tryAcquire()", {
+    checkOptions(options, TRY_ACQUIRE_VALIDATORS, "tryAcquire()", {
         timeout: "it does not wait for the lock; give within (ms) for how long the server may take to answer",
         ttl: TTL_HINT,
     });
@@ -366,14 +382,16 @@ export function checkTryAcquire(options: TryAcquireOptions): void {
 /** @internal */
 export function checkInstrumentation(options: unknown): void {
     if (typeof options !== "object" || options === null) {
-        invalid(
-            `the options of FencelockInstrumentation are ${shown(options)}; give { meterProvider, tracerProvider }`,
+        throwInvalid(
+            `the options of FencelockInstrumentation are ${describeValue(options)}; give { meterProvider, tracerProvider }`,
         );
     }
-    check(options, INSTRUMENTATION, "FencelockInstrumentation", {});
+    checkOptions(options, INSTRUMENTATION, "FencelockInstrumentation", {});
 }
 
 /** @internal */
 export function checkClose(options: CloseOptions): void {
-    check(options, CLOSE, "close()", { timeout: "give grace (ms) for how long running work may go on" });
+    checkOptions(options, CLOSE_VALIDATORS, "close()", {
+        timeout: "give grace (ms) for how long running work may go on",
+    });
 }

@@ -21,7 +21,7 @@ import {
 } from "@opentelemetry/api";
 import { type AcquireMessage, setTracer } from "./diagnostics.js";
 import type { Lease } from "./lease.js";
-import { warnOfListener } from "./log.js";
+import { warnOfObserverError } from "./log.js";
 import { flush, instruments, type Series, subscribe } from "./measurements.js";
 import { checkInstrumentation } from "./options.js";
 
@@ -30,31 +30,31 @@ const VERSION: string = require("../package.json").version;
 
 /** Options of a {@link FencelockInstrumentation}. */
 export interface FencelockInstrumentationConfig {
-    /** Whether it begins at once. Default true. */
+    /** Whether recording starts at once. Default true. */
     enabled?: boolean;
-    /** The receiver of metrics. Default: the global provider, also one that is set later. */
+    /** The provider for metrics. Default: the global provider, even if it is set later. */
     meterProvider?: MeterProvider | undefined;
-    /** The receiver of spans. Default: the global provider, also one that is set later. */
+    /** The provider for spans. Default: the global provider, even if it is set later. */
     tracerProvider?: TracerProvider | undefined;
 }
 
-/** The one that is enabled. Two would count everything twice. */
+/** The enabled instrumentation. There is at most one, as two would count everything twice. */
 let active: FencelockInstrumentation | undefined;
 
 /**
  * Records fencelock's measurements as metrics, and a span `fencelock.acquire` for each acquire.
  *
- * It works by itself, and in the `instrumentations` of `NodeSDK` and `registerInstrumentations`. Only one is enabled at a time: a
- * further one takes the place of the one before.
+ * It works on its own, and in the `instrumentations` of `NodeSDK` and `registerInstrumentations`. Only one instance is enabled at a
+ * time: enabling another disables the previous one.
  */
 export class FencelockInstrumentation {
-    /** The name of its scope. */
+    /** The name of the instrumentation scope. */
     readonly instrumentationName: string = SCOPE;
-    /** The version of its scope, which is fencelock's. */
+    /** The version of the instrumentation scope, which is that of fencelock. */
     readonly instrumentationVersion: string = VERSION;
 
     #config: FencelockInstrumentationConfig = {};
-    /** The provider that gets the metrics now. */
+    /** The provider that currently receives the metrics, and the function that stops recording to it. */
     #recording: { readonly provider: MeterProvider; readonly end: (() => void) | undefined } | undefined;
     #hasFailed = false;
 
@@ -66,22 +66,22 @@ export class FencelockInstrumentation {
         }
     }
 
-    /** Begins to record. A second call does nothing. */
+    /** Starts recording. A second call does nothing. */
     enable(): void {
         if (active !== this) {
             active?.disable();
             active = this;
-            setTracer((message) => this.#begin(message));
-            this.#follow();
+            setTracer((message) => this.#startSpan(message));
+            this.#updateMeterProvider();
         }
     }
 
-    /** Records what was measured until now, and stops. Spans that have begun still end. */
+    /** Flushes the measurements so far, and stops recording. Spans that have started still end. */
     disable(): void {
         if (active === this) {
             active = undefined;
             setTracer(undefined);
-            this.#follow();
+            this.#updateMeterProvider();
         }
     }
 
@@ -98,56 +98,56 @@ export class FencelockInstrumentation {
     setConfig(config: FencelockInstrumentationConfig): void {
         checkInstrumentation(config);
         this.#config = { ...config };
-        this.#follow();
+        this.#updateMeterProvider();
     }
 
-    /** Chooses the receiver of metrics. The global provider changes nothing, as `registerInstrumentations` passes it unasked. */
+    /** Sets the provider for metrics. The global provider is ignored, as `registerInstrumentations` passes it by default. */
     setMeterProvider(meterProvider: MeterProvider): void {
         if (meterProvider === metrics.getMeterProvider() || isPlaceholder(meterProvider)) {
-            this.#follow();
+            this.#updateMeterProvider();
         } else {
             this.setConfig({ ...this.#config, meterProvider });
         }
     }
 
-    /** Chooses the receiver of spans, in the same way. */
+    /** Sets the provider for spans. The global provider is ignored, as `registerInstrumentations` passes it by default. */
     setTracerProvider(tracerProvider: TracerProvider): void {
         if (tracerProvider !== trace.getTracerProvider()) {
             this.setConfig({ ...this.#config, tracerProvider });
         }
     }
 
-    /** Moves the metrics to the present provider. The API has no proxy for a later global one, so each acquire looks for it. */
-    #follow(): void {
+    /** Switches to the current meter provider. The API has no proxy for a global one that is set later, so each acquire calls this. */
+    #updateMeterProvider(): void {
         const provider = active === this ? (this.#config.meterProvider ?? metrics.getMeterProvider()) : undefined;
         if (provider !== this.#recording?.provider) {
             this.#recording?.end?.();
             this.#recording = undefined;
             if (provider !== undefined) {
                 const meter = provider.getMeter(SCOPE, VERSION);
-                this.#recording = { provider, end: meter === createNoopMeter() ? undefined : record(meter) };
+                this.#recording = { provider, end: meter === createNoopMeter() ? undefined : startRecording(meter) };
             }
         }
     }
 
-    #begin(message: AcquireMessage): ((lease: Lease | null) => void) | undefined {
-        const span = this.#guarded(() => {
-            this.#follow();
+    #startSpan(message: AcquireMessage): ((lease: Lease | null) => void) | undefined {
+        const span = this.#catchErrors(() => {
+            this.#updateMeterProvider();
             const tracer = (this.#config.tracerProvider ?? trace.getTracerProvider()).getTracer(SCOPE, VERSION);
             const attributes = { "fencelock.lock.name": message.lock.name, "fencelock.group": message.group };
             return tracer.startSpan("fencelock.acquire", { kind: SpanKind.CLIENT, attributes });
         });
-        return span && ((lease) => this.#guarded(() => end(span, message, lease)));
+        return span && ((lease) => this.#catchErrors(() => endSpan(span, message, lease)));
     }
 
-    /** An error of a span processor must not cost the caller its lease. */
-    #guarded<T>(call: () => T): T | undefined {
+    /** Catches and logs errors of OpenTelemetry, so that a failing span processor does not cost the caller its lease. */
+    #catchErrors<T>(call: () => T): T | undefined {
         try {
             return call();
         } catch (error) {
             if (!this.#hasFailed) {
                 this.#hasFailed = true;
-                warnOfListener("OpenTelemetry", error);
+                warnOfObserverError("OpenTelemetry", error);
             }
             return undefined;
         }
@@ -155,14 +155,14 @@ export class FencelockInstrumentation {
 }
 
 /**
- * Whether a provider only stands in for a global one that is not set yet. It then has one meter for all scopes. Its identity says
- * nothing, as the API has one copy for ES modules and one for CommonJS since its version 1.10.
+ * Whether a provider is the placeholder for a global one that is not set yet, which has one meter for all scopes. Comparing identity
+ * would not work, as the API has had separate copies for ES modules and CommonJS since version 1.10.
  */
 function isPlaceholder(provider: MeterProvider): boolean {
     return provider.getMeter(SCOPE, VERSION) === provider.getMeter(SCOPE);
 }
 
-function end(span: Span, { outcome }: AcquireMessage, lease: Lease | null): void {
+function endSpan(span: Span, { outcome }: AcquireMessage, lease: Lease | null): void {
     span.setAttributes({ "fencelock.outcome": outcome });
     if (lease !== null) {
         span.setAttributes({ "fencelock.fence": lease.fence, "fencelock.wait.duration": lease.waited / 1000 });
@@ -172,8 +172,8 @@ function end(span: Span, { outcome }: AcquireMessage, lease: Lease | null): void
     span.end();
 }
 
-/** Passes every measurement to a meter. Returns the function that ends this. */
-function record(meter: Meter): () => void {
+/** Passes every measurement to a meter. Returns a function that stops the recording. */
+function startRecording(meter: Meter): () => void {
     const recorders = new Map<string, (value: number, attributes: Series["attributes"]) => void>();
     const levels = new Map<string, Observable>();
     for (const { name, kind, unit, description, buckets } of instruments()) {
@@ -188,9 +188,9 @@ function record(meter: Meter): () => void {
             recorders.set(name, histogram.record.bind(histogram));
         }
     }
-    let heights: readonly Series[] = [];
+    let levelSeries: readonly Series[] = [];
     const unsubscribe = subscribe((all) => {
-        heights = all.filter(({ name }) => levels.has(name));
+        levelSeries = all.filter(({ name }) => levels.has(name));
         for (const { name, attributes, values } of all) {
             const recorder = recorders.get(name);
             for (const value of values) {
@@ -198,10 +198,10 @@ function record(meter: Meter): () => void {
             }
         }
     });
-    // The SDK calls this before it reads the meter's other instruments, so the flush makes the whole collection current.
+    // The SDK calls this before it reads the meter's other instruments, so flushing here brings all of them up to date.
     const observe: BatchObservableCallback = (result) => {
         flush();
-        for (const { name, attributes, values } of heights) {
+        for (const { name, attributes, values } of levelSeries) {
             result.observe(levels.get(name) as Observable, values[0] as number, attributes);
         }
     };

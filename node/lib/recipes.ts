@@ -1,4 +1,4 @@
-/** Uses of locks: several at once, an election, and a job that runs once. */
+/** Patterns built on locks: several locks at once, a leader election, and a job that runs once. */
 
 import type { Holder } from "./client.js";
 import { InvalidArgumentError } from "./error.js";
@@ -7,18 +7,21 @@ import { Lock } from "./lock.js";
 import { type AcquireOptions, checkAcquire, type TryAcquireOptions } from "./options.js";
 import type { Body } from "./scope.js";
 
-/** Several locks that are held together: all or none. `Client.lockAll` makes it. */
+/** How many locks are read from the iterable: more than the engine accepts, even for a drop-in's semaphore with 1,024 permits. */
+const MAX_LOCKS_READ = 2000;
+
+/** Several locks that are acquired together: all or none. `Client.lockAll` creates it. */
 export class Locks {
     readonly #locks: readonly Lock[];
-    /** The lock that acquires all of them. Its lease has those of the others. */
-    readonly #first: Lock;
+    /** The lock that acquires all of them. Its lease carries the leases of the others. */
+    readonly #combinedLock: Lock;
 
     /** @internal */
     constructor(locks: Iterable<Lock>) {
         const given: Lock[] = [];
         for (const lock of Symbol.iterator in Object(locks) ? locks : []) {
-            // The iterable may be endless. The engine refuses more than 100 locks.
-            if (given.push(lock) > 100) {
+            // The iterable may be endless. The engine refuses too many locks.
+            if (given.push(lock) > MAX_LOCKS_READ) {
                 break;
             }
         }
@@ -29,19 +32,19 @@ export class Locks {
                 'lockAll() takes a list of locks, at least one: client.lockAll([client.lock("a"), client.lock("b")])',
             );
         }
-        this.#first = first.withOthers(others);
+        this.#combinedLock = first.withOthers(others);
     }
 
     /**
      * Acquires all locks, and waits in the queue of each that is taken.
      *
-     * @param options The longest wait for all locks together (ms; default no limit), and a signal that ends the wait.
+     * @param options The timeout for all locks together (ms; default no limit), and a signal that cancels the wait.
      * @returns The leases, in the order of the locks. Release each.
      * @throws The errors of {@link Lock.acquire}. The error names the lock that was taken, and no lock is held.
      */
     async acquire(options: AcquireOptions = {}): Promise<Lease[]> {
         checkAcquire(options);
-        return this.#withOthers(await this.#first.acquire(options));
+        return this.#collectLeases(await this.#combinedLock.acquire(options));
     }
 
     /**
@@ -51,22 +54,29 @@ export class Locks {
      * @throws The errors of {@link Lock.tryAcquire}.
      */
     async tryAcquire(options: TryAcquireOptions = {}): Promise<Lease[] | null> {
-        const first = await this.#first.tryAcquire(options);
-        return first && this.#withOthers(first);
+        const first = await this.#combinedLock.tryAcquire(options);
+        return first && this.#collectLeases(first);
     }
 
-    #withOthers(first: Lease): Lease[] {
+    #collectLeases(first: Lease): Lease[] {
         return [first, ...this.#locks.slice(1).map((lock) => first.takeOther(lock))];
     }
 
     /**
      * Acquires all locks, runs a function with their leases, and releases them.
      *
-     * ```ts
-     * await client.lockAll([from, to]).using(async ([x, y]) => move(x.fence, y.fence));
-     * ```
-     *
      * If a lease is lost, the call rejects with a `LockLostError` at once, as {@link Lock.using} does.
+     *
+     * @example
+     * ```ts
+     * import { connect } from "fencelock";
+     *
+     * await using client = await connect();
+     * const accounts = client.lockAll([client.lock("account-1"), client.lock("account-2")]);
+     * await accounts.using(async (leases) => {
+     *     console.log(leases.map(({ name }) => name).join(" ")); // prints: account-1 account-2
+     * });
+     * ```
      *
      * @param options The options of {@link acquire}.
      * @param body The function to run under the locks.
@@ -74,7 +84,7 @@ export class Locks {
      * @throws The errors of {@link Lock.using}.
      */
     using<T>(options: AcquireOptions, body: (leases: Lease[]) => T | PromiseLike<T>): Promise<T>;
-    /** Does the same, and waits without limit. */
+    /** Acquires all locks without a timeout, runs a function with their leases, and releases them. */
     using<T>(body: (leases: Lease[]) => T | PromiseLike<T>): Promise<T>;
     async using<T>(
         ...given: [AcquireOptions, (leases: Lease[]) => T | PromiseLike<T>] | [(leases: Lease[]) => T | PromiseLike<T>]
@@ -90,7 +100,7 @@ export class Locks {
     }
 }
 
-/** An election. The holder of its lock leads. `Client.election` makes it. */
+/** A leader election: the holder of its lock leads. `Client.election` creates it. */
 export class Election {
     readonly #lock: Lock;
 
@@ -120,7 +130,7 @@ export class Election {
     }
 }
 
-/** Runs a job, unless it was done. Returns whether the job ran here. @internal */
+/** Runs a job, unless it is already done. Returns whether the job ran here. @internal */
 export function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unknown>): Promise<boolean> {
     return lock.using(waiting, async (lease) => {
         if (lease.isDone) {

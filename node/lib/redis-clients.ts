@@ -22,7 +22,7 @@ export interface Login {
     password?: string | null | undefined;
 }
 
-/** What a client says of its servers. @internal */
+/** The connection settings that were read from a Redis client. @internal */
 export interface Settings extends Login {
     kind?: "sentinel" | "cluster";
     hosts: Host[];
@@ -34,18 +34,19 @@ export interface Settings extends Login {
     tls?: Record<string, unknown> | undefined;
     /** The Sentinels' name for the primary. */
     master?: string;
+    /** The login for the Sentinels. */
     sentinelLogin?: Login;
-    /** The reachable address for each announced one. */
+    /** Maps each address that a server announces to the one at which it can be reached. */
     announced?: Record<string, Host> | undefined;
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: the fields differ between libraries and versions, whose types we can't import.
-type Fields = Record<string, any>;
+type UntypedFields = Record<string, any>;
 
-const GIVE_URL = "give fencelock a URL instead, such as redis://localhost:6379/0";
+const URL_ADVICE = "give fencelock a URL instead, such as redis://localhost:6379/0";
 
-/** @internal */
-export function unreadable(what: string, advice = GIVE_URL): never {
+/** Throws the error for a Redis client whose settings fencelock can't use. @internal */
+export function refuseClient(what: string, advice = URL_ADVICE): never {
     throw new InvalidArgumentError(`the Redis client ${what}; ${advice}`);
 }
 
@@ -54,53 +55,55 @@ export function isRedisClient(value: unknown): value is RedisClient {
     return typeof (value as Partial<RedisClient> | null | undefined)?.sendCommand === "function";
 }
 
-/** Whether a value is a real client of a known kind, and no pool or mock. @internal */
+/** Whether a value is a real client of a known kind, rather than a pool or a mock. @internal */
 export function isKnownRedisClient(value: unknown): value is RedisClient {
-    return isRedisClient(value) && readerOf(value) !== undefined;
+    return isRedisClient(value) && findSettingsReader(value) !== undefined;
 }
 
 /** @internal */
 export function readRedisClient(client: RedisClient): Settings {
-    return readerOf(client)?.() ?? unreadable("is a pool, a mock, or not of ioredis, iovalkey or node-redis");
+    return (
+        findSettingsReader(client)?.() ?? refuseClient("is a pool, a mock, or not of ioredis, iovalkey or node-redis")
+    );
 }
 
-function readerOf(client: RedisClient & Fields): (() => Settings) | undefined {
+function findSettingsReader(client: RedisClient & UntypedFields): (() => Settings) | undefined {
     if (client.isCluster === true && Array.isArray(client.startupNodes)) {
-        return () => ioredisCluster(client);
+        return () => readIoredisCluster(client);
     }
-    // A mock may have options that name a real server, but it has no connector. Other mocks have a function for every name.
+    // Require a `connector` object: a mock may have options that name a real server, but its `connector` is missing or a function.
     if (typeof client.connector === "object" && typeof client.options === "object") {
-        return () => ioredis(client);
+        return () => readIoredis(client);
     }
     if (typeof client.connection_options === "object") {
-        return () => nodeRedis3(client);
+        return () => readNodeRedis3(client);
     }
     if ("isPubSubActive" in client) {
-        return () => nodeRedis(client.options ?? {});
+        return () => readNodeRedis(client.options ?? {});
     }
     if ("getSentinelNode" in client) {
-        return () => nodeRedisSentinel(optionsOfSentinel(client));
+        return () => readNodeRedisSentinel(optionsOfSentinel(client));
     }
     if ("masters" in client) {
         return () =>
-            nodeRedisCluster(client._options ?? unreadable("hides its cluster's settings, as node-redis 4 does"));
+            readNodeRedisCluster(client._options ?? refuseClient("hides its cluster's settings, as node-redis 4 does"));
     }
     return undefined;
 }
 
-/** Returns the database of a client that shows its `select()`; otherwise `undefined`. @internal */
-export function selectedDatabase(client: RedisClient & Fields): number | string | undefined {
+/** Returns the database that `select()` has chosen; `undefined` for a client that does not expose it. @internal */
+export function selectedDatabase(client: RedisClient & UntypedFields): number | string | undefined {
     // While ioredis reconnects, only the previous connection has the selected database.
     return client.prevCondition?.select ?? client.condition?.select ?? client.selected_db;
 }
 
-function ioredis(client: RedisClient & Fields): Settings {
+function readIoredis(client: RedisClient & UntypedFields): Settings {
     const { options } = client;
     if (options.Connector) {
-        unreadable("has a custom Connector");
+        refuseClient("has a custom Connector");
     }
     if (options.role === "slave" || options.readOnly) {
-        unreadable("reads from replicas, which grant no locks", "give a client of the primary");
+        refuseClient("reads from replicas, which grant no locks", "give a client of the primary");
     }
     const { username, password, keyPrefix: prefix } = options;
     const common = { username, password, prefix, db: selectedDatabase(client) ?? options.db };
@@ -118,39 +121,39 @@ function ioredis(client: RedisClient & Fields): Settings {
         tls: tlsWithSentinels(serversTls, options.sentinelTLS),
         master: options.name,
         sentinelLogin: { username: options.sentinelUsername, password: options.sentinelPassword },
-        announced: addressMap(options.natMap, "natMap"),
+        announced: readAddressMap(options.natMap, "natMap"),
     };
 }
 
-function tlsOfIoredis(tls: unknown): Fields | undefined {
+function tlsOfIoredis(tls: unknown): UntypedFields | undefined {
     return tls ? (typeof tls === "object" ? tls : {}) : undefined;
 }
 
-function tlsWithSentinels(ofServers: Fields | undefined, ofSentinels: unknown): Fields | undefined {
+function tlsWithSentinels(ofServers: UntypedFields | undefined, ofSentinels: unknown): UntypedFields | undefined {
     if (ofSentinels && !ofServers) {
-        unreadable("uses TLS for its Sentinels but not for its servers", "use TLS for both, or only for the servers");
+        refuseClient("uses TLS for its Sentinels but not for its servers", "use TLS for both, or only for the servers");
     }
     return ofServers;
 }
 
-function addressMap(map: unknown, name: string): Record<string, Host> | undefined {
+function readAddressMap(map: unknown, name: string): Record<string, Host> | undefined {
     if (typeof map === "function") {
-        unreadable(`has a function as its ${name}`, "make it an object, or give a URL with the parameter announced");
+        refuseClient(`has a function as its ${name}`, "make it an object, or give a URL with the parameter announced");
     }
     return (map ?? undefined) as Record<string, Host> | undefined;
 }
 
-function ioredisCluster({ options, startupNodes }: Fields): Settings {
+function readIoredisCluster({ options, startupNodes }: UntypedFields): Settings {
     if (options.useSRVRecords || options.redisOptions?.Connector) {
-        unreadable("finds its servers by SRV records or a custom Connector");
+        refuseClient("finds its servers by SRV records or a custom Connector");
     }
-    const nodes: Fields[] = startupNodes.map(startupNode);
+    const nodes: UntypedFields[] = startupNodes.map(parseStartupNode);
     const hosts = nodes.map(({ host, port }) => ({ host: host || "127.0.0.1", port }));
-    if (!hosts.every(({ host }) => resolvesAsUsual(options.dnsLookup, host))) {
-        unreadable("has a custom dnsLookup");
+    if (!hosts.every(({ host }) => isStandardLookup(options.dnsLookup, host))) {
+        refuseClient("has a custom dnsLookup");
     }
     const { username, password, db, tls } = { ...options.redisOptions, ...nodes[0], db: options.redisOptions?.db };
-    const announced = addressMap(options.natMap, "natMap");
+    const announced = readAddressMap(options.natMap, "natMap");
     return {
         kind: "cluster",
         hosts,
@@ -163,20 +166,20 @@ function ioredisCluster({ options, startupNodes }: Fields): Settings {
     };
 }
 
-/** ioredis takes a port, `host:port`, a URL or an object. */
-function startupNode(node: number | string | Fields): Fields {
+/** Normalizes a startup node of ioredis, which is a port, `host:port`, a URL or an object. */
+function parseStartupNode(node: number | string | UntypedFields): UntypedFields {
     if (typeof node === "object") {
         return node;
     }
     if (/^\d+$/.test(String(node))) {
         return { port: node };
     }
-    const { socket, ...login } = fromUrl(String(node).replace(/^(?!\w+:\/\/)(\/\/)?/, "redis://"));
+    const { socket, ...login } = optionsFromUrl(String(node).replace(/^(?!\w+:\/\/)(\/\/)?/, "redis://"));
     return { host: socket.host, port: socket.port, ...login };
 }
 
-/** Whether a lookup is Node's own, or leaves the name as it is, which clusters with TLS need. */
-function resolvesAsUsual(lookup: Fields[string], host: string): boolean {
+/** Whether a DNS lookup is Node's own, or returns the name unchanged, as is usual for clusters with TLS. */
+function isStandardLookup(lookup: UntypedFields[string], host: string): boolean {
     // OpenTelemetry wraps Node's function, and keeps it as `__original`.
     if (lookup === undefined || (lookup.__original ?? lookup).name === "lookup") {
         return true;
@@ -189,9 +192,9 @@ function resolvesAsUsual(lookup: Fields[string], host: string): boolean {
 }
 
 /** Returns the address and the login of a URL as options of node-redis. */
-function fromUrl(url: string): Fields {
+function optionsFromUrl(url: string): UntypedFields {
     if (!URL.canParse(url)) {
-        unreadable("has an address that can't be read");
+        refuseClient("has an address that can't be read");
     }
     const { hostname, port, protocol, username, password } = new URL(url);
     const socket = { host: hostname.replace(/^\[|\]$/g, ""), port, ...(protocol === "rediss:" && { tls: true }) };
@@ -199,38 +202,38 @@ function fromUrl(url: string): Fields {
     return { socket, ...((username || password) && login) };
 }
 
-function nodeRedis3(client: Fields): Settings {
+function readNodeRedis3(client: UntypedFields): Settings {
     const { options, connection_options: socket } = client;
     if (options.stream) {
-        unreadable("has a custom stream");
+        refuseClient("has a custom stream");
     }
     const login = { username: client.auth_user, password: client.auth_pass };
     const tls = options.tls && socket;
     return { ...login, hosts: [socket], path: socket.path, db: client.selected_db, prefix: options.prefix, tls };
 }
 
-/** A client has merged its URL into these options. */
-function nodeRedis(options: Fields): Settings {
+/** Reads the options of a node-redis client, which has already merged its URL into them. */
+function readNodeRedis(options: UntypedFields): Settings {
     const { socket = {}, username, password } = options;
-    // node-redis also makes a provider of a fixed login.
+    // node-redis also creates a credentials provider for a fixed user and password. Only a provider without them is refused.
     if (options.credentialsProvider && !username && !password) {
-        unreadable(
+        refuseClient(
             "has a credentialsProvider",
             "give fencelock a URL with the login, or with the parameter password_file",
         );
     }
     if (socket.lookup) {
-        unreadable("has a custom lookup");
+        refuseClient("has a custom lookup");
     }
     const tls = socket.tls === true ? socket : undefined;
     const hosts = [{ host: socket.host, port: socket.port }];
     return { hosts, path: socket.path, username, password, db: options.database, prefix: options.keyPrefix, tls };
 }
 
-function nodeRedisCluster({ rootNodes, defaults = {}, nodeAddressMap, keyPrefix }: Fields): Settings {
-    const nodes: Settings[] = rootNodes.map((node: Fields) => {
-        const url = node.url ? fromUrl(node.url) : {};
-        return nodeRedis({
+function readNodeRedisCluster({ rootNodes, defaults = {}, nodeAddressMap, keyPrefix }: UntypedFields): Settings {
+    const nodes: Settings[] = rootNodes.map((node: UntypedFields) => {
+        const url = node.url ? optionsFromUrl(node.url) : {};
+        return readNodeRedis({
             ...defaults,
             ...node,
             ...url,
@@ -238,23 +241,23 @@ function nodeRedisCluster({ rootNodes, defaults = {}, nodeAddressMap, keyPrefix 
         });
     });
     const hosts = nodes.flatMap((node) => node.hosts);
-    const announced = addressMap(nodeAddressMap, "nodeAddressMap");
+    const announced = readAddressMap(nodeAddressMap, "nodeAddressMap");
     return { ...nodes[0], kind: "cluster", hosts, prefix: keyPrefix, announced };
 }
 
-/** The options are private, but `duplicate` passes them to the constructor of the object that it is called on. */
-function optionsOfSentinel(client: Fields): Fields {
-    function Options(options: Fields) {
+/** Extracts the private options of a Sentinel client: `duplicate` passes them to the constructor of its `this`. */
+function optionsOfSentinel(client: UntypedFields): UntypedFields {
+    function Options(options: UntypedFields) {
         return options;
     }
     const standIn = Object.assign(Object.create(Options.prototype), { _self: client._self });
     const options = client.duplicate?.call(standIn);
-    return options?.sentinelRootNodes ? options : unreadable("hides its Sentinels' settings, as node-redis 5 does");
+    return options?.sentinelRootNodes ? options : refuseClient("hides its Sentinels' settings, as node-redis 5 does");
 }
 
-function nodeRedisSentinel(options: Fields): Settings {
-    const servers = nodeRedis(options.nodeClientOptions ?? {});
-    const sentinels = nodeRedis(options.sentinelClientOptions ?? {});
+function readNodeRedisSentinel(options: UntypedFields): Settings {
+    const servers = readNodeRedis(options.nodeClientOptions ?? {});
+    const sentinels = readNodeRedis(options.sentinelClientOptions ?? {});
     return {
         ...servers,
         kind: "sentinel",
@@ -263,6 +266,6 @@ function nodeRedisSentinel(options: Fields): Settings {
         tls: tlsWithSentinels(servers.tls, sentinels.tls),
         master: options.name,
         sentinelLogin: sentinels,
-        announced: addressMap(options.nodeAddressMap, "nodeAddressMap"),
+        announced: readAddressMap(options.nodeAddressMap, "nodeAddressMap"),
     };
 }

@@ -1,10 +1,10 @@
-/** Makes a URL and options of the settings of another library's Redis client. */
+/** Converts the settings of another library's Redis client to a URL and options. */
 
 import { resolve } from "node:path";
 import { type ConnectOptions, checkConnect } from "./options.js";
-import { type Host, type Settings, unreadable } from "./redis-clients.js";
+import { type Host, refuseClient, type Settings } from "./redis-clients.js";
 
-/** Returns what `connect` needs. The given options replace those of the client. @internal */
+/** Returns the arguments for `connect`. The given options override those of the Redis client. @internal */
 export function toTarget(settings: Settings, given: ConnectOptions): [url: string, options: ConnectOptions] {
     checkConnect(given);
     const own: ConnectOptions = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
@@ -21,7 +21,7 @@ function toUrl({ kind, hosts, path, tls, sentinelLogin, announced = {}, ...setti
         sentinel_username: sentinelLogin?.username,
         sentinel_password: sentinelLogin?.password,
         announced: Object.entries(announced)
-            .map(([from, to]) => `${address(splitAddress(from))}=${address(to)}`)
+            .map(([from, to]) => `${formatAddress(splitAddress(from))}=${formatAddress(to)}`)
             .join(","),
     };
     const query = Object.entries(parameters)
@@ -29,25 +29,25 @@ function toUrl({ kind, hosts, path, tls, sentinelLogin, announced = {}, ...setti
         .map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`)
         .join("&");
     if (path && tls) {
-        unreadable("uses TLS on a Unix socket", "leave one of them out");
+        refuseClient("uses TLS on a Unix socket", "leave one of them out");
     }
     const server = path
         ? `redis+unix://${resolve(path).split("/").map(encodeURIComponent).join("/")}`
-        : `${tls ? "rediss" : "redis"}${kind ? `+${kind}` : ""}://${hosts.map(address).join(",")}`;
+        : `${tls ? "rediss" : "redis"}${kind ? `+${kind}` : ""}://${hosts.map(formatAddress).join(",")}`;
     return query ? `${server}?${query}` : server;
 }
 
-/** The libraries write an IPv6 address without brackets before its port. */
+/** Splits `host:port` at the last colon, as the libraries write an IPv6 address without brackets. */
 function splitAddress(text: string): Host {
     const colon = text.lastIndexOf(":");
     return { host: text.slice(0, colon), port: text.slice(colon + 1) };
 }
 
-function address({ host, port }: Host): string {
+function formatAddress({ host, port }: Host): string {
     const [name, number] = [host || "localhost", String(port || 6379)];
     // Other characters would have a meaning in the URL.
     if (!/^[\w.:-]+$/.test(name) || !/^\d+$/.test(number)) {
-        unreadable("has a host or a port that can't be read");
+        refuseClient("has a host or a port that can't be read");
     }
     return name.includes(":") ? `[${name}]:${number}` : `${name}:${number}`;
 }
@@ -56,11 +56,11 @@ function asText(value: string | Uint8Array): string {
     return typeof value === "string" ? value : Buffer.from(value).toString();
 }
 
-/** Joins PEM in the forms that `tls.connect` takes. */
-function pem(value: unknown, name: string): string | undefined {
+/** Joins the forms of PEM that `tls.connect` takes (a string, bytes, or a list of them) into one string. */
+function joinPem(value: unknown, name: string): string | undefined {
     const parts = [value || []].flat();
     if (!parts.every((part) => typeof part === "string" || part instanceof Uint8Array)) {
-        unreadable(
+        refuseClient(
             `has a TLS option ${name} that is no PEM`,
             "give tlsCert and tlsKey: connect(redis, { tlsCert, tlsKey })",
         );
@@ -69,32 +69,44 @@ function pem(value: unknown, name: string): string | undefined {
 }
 
 function tlsOptions(tls: Record<string, unknown>, given: ConnectOptions): ConnectOptions {
-    refuseOtherTls(tls, given);
-    const identity = given.tlsKey === undefined && { tlsCert: pem(tls.cert, "cert"), tlsKey: pem(tls.key, "key") };
+    refuseUnsupportedTls(tls, given);
+    const identity = given.tlsKey === undefined && {
+        tlsCert: joinPem(tls.cert, "cert"),
+        tlsKey: joinPem(tls.key, "key"),
+    };
     return {
         ...identity,
-        tlsCa: given.dangerAcceptInvalidCerts ? undefined : pem(tls.ca, "ca"),
+        tlsCa: given.dangerAcceptInvalidCerts ? undefined : joinPem(tls.ca, "ca"),
         tlsServerName: (tls.servername as string | undefined) || undefined,
         tlsMinVersion: tls.minVersion === "TLSv1.3" ? "1.3" : undefined,
     };
 }
 
-/** Refuses the TLS options that fencelock can't follow, unless a given option replaces them. */
-function refuseOtherTls(tls: Record<string, unknown>, given: ConnectOptions): void {
+/** Refuses the TLS options that fencelock can't honor, unless a given option overrides them. */
+function refuseUnsupportedTls(tls: Record<string, unknown>, given: ConnectOptions): void {
     const { dangerAcceptInvalidCerts: acceptsAll, tlsCa, tlsKey, tlsServerName } = given;
     if (tls.rejectUnauthorized === false && !acceptsAll) {
-        unreadable(
+        refuseClient(
             "does not check the server's certificate",
             "give it the server's CA instead; to accept any certificate, write connect(redis, { dangerAcceptInvalidCerts: true })",
         );
     }
     if (tls.checkServerIdentity && !tlsServerName && !acceptsAll) {
-        unreadable("has its own checkServerIdentity", "give the certificate's name: connect(redis, { tlsServerName })");
+        refuseClient(
+            "has its own checkServerIdentity",
+            "give the certificate's name: connect(redis, { tlsServerName })",
+        );
     }
     if ((tls.secureContext || tls.crl) && !tlsCa && !acceptsAll) {
-        unreadable("has a secureContext or a crl", "give the certificates: connect(redis, { tlsCa, tlsCert, tlsKey })");
+        refuseClient(
+            "has a secureContext or a crl",
+            "give the certificates: connect(redis, { tlsCa, tlsCert, tlsKey })",
+        );
     }
     if ((tls.pfx || tls.passphrase) && !tlsKey) {
-        unreadable("has a pfx or an encrypted key", "give PEM without encryption: connect(redis, { tlsCert, tlsKey })");
+        refuseClient(
+            "has a pfx or an encrypted key",
+            "give PEM without encryption: connect(redis, { tlsCert, tlsKey })",
+        );
     }
 }

@@ -1,13 +1,13 @@
-/** What measurements and traces need of Node, Bun and Deno. Edge workers get `wasm/edge-runtime.ts` instead. */
+/** The runtime services that measurements and traces use in Node, Bun and Deno. Edge workers get `wasm/edge-runtime.ts` instead. */
 
 import { AsyncResource } from "node:async_hooks";
 import * as diagnostics from "node:diagnostics_channel";
 import * as timers from "node:timers";
 
-// These are kept from the beginning, as test frameworks replace them later.
+// Captured at load, as test frameworks may install fake timers later.
 const { setInterval, clearInterval } = timers;
-/** A timer that is made in a caller's asynchronous context would keep that caller's leases from being collected. */
-const nobodys = new AsyncResource("fencelock");
+/** A context without leases. A timer that is created in a caller's context would keep that caller's leases from being collected. */
+const emptyContext = new AsyncResource("fencelock");
 
 /** @internal */
 export const channels: Pick<typeof diagnostics, "channel" | "tracingChannel"> | undefined = diagnostics;
@@ -19,7 +19,7 @@ export const channels: Pick<typeof diagnostics, "channel" | "tracingChannel"> | 
  * @internal
  */
 export function repeat(call: () => void, ms: number): () => void {
-    const timer = nobodys.runInAsyncScope(() => setInterval(call, ms).unref());
+    const timer = emptyContext.runInAsyncScope(() => setInterval(call, ms).unref());
     process.on("exit", call);
     return () => {
         clearInterval(timer);

@@ -1,9 +1,9 @@
-/** The body of a `using`, and the check for deadlocks: inside it, a wait for the same lock would never end. */
+/** Runs the body of a `using`, and detects deadlocks: if the body waits for the same lock, neither can end. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { inspect } from "node:util";
-import { bodiesAwaiting, runAwaited } from "./awaiting.js";
-import { LockLostError, lossBeside, WouldDeadlockError } from "./error.js";
+import { countAwaitingBodies, runAwaited } from "./async-stack.js";
+import { LockLostError, lossWithCause, WouldDeadlockError } from "./error.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
 import { warn } from "./log.js";
@@ -12,7 +12,7 @@ import { quoted } from "./text.js";
 /** A function that runs while a lock is held. */
 export type Body<T> = (lease: Lease) => T | PromiseLike<T>;
 
-/** The body of a `using`, and the one around it. */
+/** A running `using`, linked to the enclosing one. */
 interface Scope {
     readonly lease: Lease;
     readonly outer: Scope | undefined;
@@ -21,7 +21,7 @@ interface Scope {
 const scopes = new AsyncLocalStorage<Scope>();
 
 /** Returns the innermost scope, from this one outwards, that still holds its lock. */
-function held(scope: Scope | undefined): Scope | undefined {
+function nearestHeldScope(scope: Scope | undefined): Scope | undefined {
     let at = scope;
     while (at !== undefined && !at.lease.isHeld()) {
         at = at.outer;
@@ -32,10 +32,10 @@ function held(scope: Scope | undefined): Scope | undefined {
 /**
  * Runs the body of a `using` until it is done or the lease is lost, and releases the lock.
  *
- * @param lasting Whether the lease lasts until the body has ended.
+ * @param lastsUntilRelease Whether the lease lasts until the body has ended. Only then can the body deadlock on its own lock.
  * @internal
  */
-export async function runBody<T>(lease: Lease, body: Body<T>, lasting: boolean): Promise<T> {
+export async function runBody<T>(lease: Lease, body: Body<T>, lastsUntilRelease: boolean): Promise<T> {
     const lost = new Promise<never>((_, reject) => lease.onLost(reject));
     // The loss may arrive after the last use of this promise.
     lost.catch(() => undefined);
@@ -44,20 +44,20 @@ export async function runBody<T>(lease: Lease, body: Body<T>, lasting: boolean):
     try {
         // The loop may have been blocked since the grant. The body must not begin without the lock.
         lease.check();
-        const scope = { lease, outer: held(scopes.getStore()) };
-        work = lasting ? runAwaited(() => scopes.run(scope, body, lease)) : (async () => body(lease))();
+        const scope = { lease, outer: nearestHeldScope(scopes.getStore()) };
+        work = lastsUntilRelease ? runAwaited(() => scopes.run(scope, body, lease)) : (async () => body(lease))();
         outcome = await Promise.race([work, lost]);
     } catch (error) {
         const loss = await lease.end();
         if (loss === undefined) {
             throw error;
         }
-        work?.catch((late) => late !== error && reportLate(lease, late));
+        work?.catch((late) => late !== error && logLateError(lease, late));
         if (error === lease.loss) {
-            // This error was made here, so its stack shows the caller. That of `lease.loss` does not.
+            // `loss` was created in this call, so its stack shows the caller. The stack of `lease.loss` does not.
             throw loss;
         }
-        throw tellsOfLoss(error, lease) ? error : lossBeside(loss, error);
+        throw isLossOf(error, lease) ? error : lossWithCause(loss, error);
     }
     const loss = await lease.end();
     if (loss !== undefined) {
@@ -66,29 +66,29 @@ export async function runBody<T>(lease: Lease, body: Body<T>, lasting: boolean):
     return outcome;
 }
 
-function tellsOfLoss(error: unknown, { name }: Lease): boolean {
+function isLossOf(error: unknown, { name }: Lease): boolean {
     return error instanceof LockLostError && error.lock === name;
 }
 
-/** Logs an error of a body after the loss of its lease. The caller of `using` already has the error of the loss. */
-function reportLate(lease: Lease, error: unknown): void {
-    // Work that the lease's signal stopped has the loss as its error or its cause, or is an AbortError.
+/** Logs an error that a body throws after its lease was lost. The caller of `using` has already been given the loss. */
+function logLateError(lease: Lease, error: unknown): void {
+    // Work that the lease's signal stopped throws the loss, an error caused by it, or an AbortError. Those are expected.
     const { cause, name } = (error ?? {}) as Partial<Error>;
-    if (!tellsOfLoss(error, lease) && !tellsOfLoss(cause, lease) && name !== "AbortError") {
+    if (!isLossOf(error, lease) && !isLossOf(cause, lease) && name !== "AbortError") {
         const text = `the body of a using() threw after its lease was lost: ${inspect(error)}`;
         warn(text, { lock: lease.name });
     }
 }
 
-/** Whether the caller is in any scope. @internal */
-export function inScope(): boolean {
+/** Whether the caller runs in the context of any `using`. @internal */
+export function isInScope(): boolean {
     return scopes.getStore() !== undefined;
 }
 
-/** Returns how many scopes out, from 1 on, a lock is held that excludes this one; 0 if there is none. */
+/** Returns the depth of the nearest scope that holds this lock, where 1 is the innermost; 0 if none holds it. */
 function depthOf(lock: Lock): number {
     let depth = 1;
-    for (let scope = held(scopes.getStore()); scope !== undefined; scope = held(scope.outer)) {
+    for (let scope = nearestHeldScope(scopes.getStore()); scope !== undefined; scope = nearestHeldScope(scope.outer)) {
         if (scope.lease.lock.excludes(lock)) {
             return depth;
         }
@@ -97,20 +97,20 @@ function depthOf(lock: Lock): number {
     return 0;
 }
 
-/** Whether a `using` that holds one of these locks may await the caller. The body may also only have started it. @internal */
+/** Whether the caller is in the context of a `using` that holds one of these locks. Its body need not await the caller. @internal */
 export function mayDeadlock(locks: readonly Lock[]): boolean {
-    return inScope() && locks.some((lock) => depthOf(lock) > 0);
+    return isInScope() && locks.some((lock) => depthOf(lock) > 0);
 }
 
 /**
- * Makes the error of a wait for one of these locks, if the body of the `using` that holds the lock awaits it. A body that only
- * started the wait can end, so that is no deadlock.
+ * Returns a deadlock error if the body of a `using` that holds one of these locks awaits the caller. A body that only started the
+ * wait can still end, so that is not a deadlock.
  *
- * @param ready The result of `getReady`.
+ * @param bodyLocation The result of `prepareStackCheck`.
  * @internal
  */
-export function deadlockOf(locks: readonly Lock[], ready: string | undefined): WouldDeadlockError | undefined {
-    const bodies = bodiesAwaiting(ready);
+export function findDeadlock(locks: readonly Lock[], bodyLocation: string | undefined): WouldDeadlockError | undefined {
+    const bodies = countAwaitingBodies(bodyLocation);
     const lock = locks.find((each) => depthOf(each) > 0 && depthOf(each) <= bodies);
     return (
         lock &&

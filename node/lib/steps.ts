@@ -1,52 +1,62 @@
 /**
- * The owners of leases, if many functions share one `DistributedLock`. A `release()` must end only the caller's lease.
+ * Tracks which function owns which lease when many functions share one `DistributedLock`, so that `release()` ends only the caller's.
  *
- * A function knows its own last step with a lock (an acquire or a release), or the last one before its call. The work that it has
- * started since knows that step, too. So does its caller, if the function took the step before its first `await`.
- * A function does not know a step that an awaited function took after an `await`, as the language hides that. But such a step knows the
- * steps before it.
+ * A step is an acquire or a release. The last step on each lock is kept in the asynchronous context. So a step is visible to the
+ * function that took it, to the work that this function starts later, and to its caller if it was taken before the first `await`.
+ * A step that an awaited function takes after an `await` is not visible to the caller. But each step records the steps before it, so
+ * `isAfter` can still relate the two. That history is a tree, which is stored as branches of consecutive steps.
  */
 
 import { AsyncLocalStorage, executionAsyncResource } from "node:async_hooks";
 import type { Lease } from "./lease.js";
 
-/** For how many locks a function knows its last step. The limit is for functions that run for ever and use ever new locks. */
-const LOCKS = 32;
-/** How many rows may branch off one another, for the same reason. */
-const ROWS = 100;
+/** For how many locks a context keeps the last step. The limit bounds the memory of an endless loop that keeps using new locks. */
+const MAX_LOCKS = 32;
+/** How deeply branches may nest before the history restarts, which bounds the memory of an endless loop. */
+const MAX_DEPTH = 100;
 
-/** Consecutive steps. */
-interface Row {
+/** A run of consecutive steps, which is stored as a count. */
+interface HistoryBranch {
+    /** The index of the newest step. */
     last: number;
-    /** The step before the first one. */
-    readonly from: Place | undefined;
+    /** The step that this branch continues from. */
+    readonly from: HistoryPosition | undefined;
     readonly depth: number;
 }
 
-interface Place {
-    readonly row: Row;
-    readonly at: number;
+/** The position of a step in the history. */
+interface HistoryPosition {
+    readonly branch: HistoryBranch;
+    readonly index: number;
 }
 
-function next(place: Place | undefined): Place {
-    if (place !== undefined && place.at === place.row.last) {
-        place.row.last += 1;
-        return { row: place.row, at: place.row.last };
+function nextPosition(position: HistoryPosition | undefined): HistoryPosition {
+    if (position !== undefined && position.index === position.branch.last) {
+        position.branch.last += 1;
+        return { branch: position.branch, index: position.branch.last };
     }
-    const depth = (place?.row.depth ?? 0) + 1;
-    const row = depth > ROWS ? { last: 0, from: undefined, depth: 0 } : { last: 0, from: place, depth };
-    return { row, at: 0 };
+    const depth = (position?.branch.depth ?? 0) + 1;
+    const branch = depth > MAX_DEPTH ? { last: 0, from: undefined, depth: 0 } : { last: 0, from: position, depth };
+    return { branch, index: 0 };
 }
 
-function previous({ row, at }: Place): Place | undefined {
-    return at === 0 ? row.from : { row, at: at - 1 };
+function previousPosition({ branch, index }: HistoryPosition): HistoryPosition | undefined {
+    return index === 0 ? branch.from : { branch, index: index - 1 };
 }
 
 /**
- * The state of a call of `acquire`, which has `ended` when its lease was released. `released` is a release by the running
- * function itself.
+ * The state of a step. An acquire is `ended` once its lease was released, and `refused` once it has failed and a `release()` was
+ * refused for it. `released` marks a step that is a release by the running function itself.
  */
-type State = "waiting" | "held" | "failed" | "ended" | "released";
+type StepState = "waiting" | "held" | "failed" | "refused" | "ended" | "released";
+
+/** A run of acquires with no release between them, as in a `Promise.all` or a retry loop. */
+interface AcquireRun {
+    /** The last call that got the lock. */
+    winner?: Step;
+    /** How many failed acquires of the run have not been followed by their `release()` yet. */
+    unpairedFailures: number;
+}
 
 /** A call of `acquire`, or a release. */
 export class Step {
@@ -54,86 +64,88 @@ export class Step {
     lease: Lease | null = null;
     /** The error of a failed call. */
     error: unknown;
-    /** The call that held the lock at that time, if the caller knew it. It may be the caller's own, or an unrelated one. */
+    /** The acquire that held the lock during this one, if the caller could see it. It may be the caller's own, or a parallel job's. */
     outer: Step | undefined;
-    /** Whether `outer` was surely the caller's own. */
-    nested = false;
+    /** Whether this acquire was called right after `await` returned from the acquire `outer`, and so by that lease's holder. */
+    isNested = false;
+    /** The run that this acquire is part of. It joins the previous acquire's run if that acquire was still waiting or had failed. */
+    run: AcquireRun = { unpairedFailures: 0 };
     /** The promise that the caller got. */
-    call: Promise<true> | undefined;
-    /** Whether the program awaits that promise. */
-    awaited = false;
-    /** Whether its function has released already. */
-    unwanted = false;
+    promise: Promise<true> | undefined;
+    /** Whether the program has awaited `promise`, or called its `then`. */
+    isAwaited = false;
+    /** Whether `release()` was called before this acquire was awaited. A lease that it still gets is released at once. */
+    isUnwanted = false;
 
-    /** @param place The steps before this one. */
+    /** @param position The position of this step, which identifies the steps before it. */
     constructor(
-        readonly place: Place,
-        public state: State,
+        readonly position: HistoryPosition,
+        public state: StepState,
     ) {}
 
-    /** The last step that is over, for a function that knows this one. */
-    get behind(): Place | undefined {
-        return this.state === "waiting" || this.state === "held" ? previous(this.place) : this.place;
+    /** The position that a later acquire continues from: this step if it has finished, otherwise the one before it. */
+    get lastFinished(): HistoryPosition | undefined {
+        return this.state === "waiting" || this.state === "held" ? previousPosition(this.position) : this.position;
     }
 
-    /** Whether this step began after the other one, in a function that knew the other one. */
+    /** Whether this step is the other one or follows it, that is, began in a function to which the other was visible. */
     isAfter(other: Step): boolean {
-        let place: Place | undefined = this.place;
-        while (place !== undefined && place.row !== other.place.row) {
-            place = place.row.from;
+        let position: HistoryPosition | undefined = this.position;
+        while (position !== undefined && position.branch !== other.position.branch) {
+            position = position.branch.from;
         }
-        return place !== undefined && place.at >= other.place.at;
+        return position !== undefined && position.index >= other.position.index;
     }
 }
 
-type Steps = ReadonlyMap<object, Step>;
+type LastStepByLock = ReadonlyMap<object, Step>;
 
 // All locks share one storage, as each storage slows down every promise of the process in Node 20 and 22.
-const storage = new AsyncLocalStorage<Steps>();
+const storage = new AsyncLocalStorage<LastStepByLock>();
 
-/** Returns the last step with this lock that the running function knows. */
+/** Returns the last step on this lock that is visible to the running function. */
 export function lastStep(lock: object): Step | undefined {
     return storage.getStore()?.get(lock);
 }
 
-/** Returns the held leases that the running function knows: its own, those of its callers, and those of parallel work. */
-export function knownLeases(): Lease[] {
+/** Returns the held leases that are visible to the running function: its own, its callers', and those of parallel work. */
+export function visibleLeases(): Lease[] {
     const steps = [...(storage.getStore()?.values() ?? [])];
     return steps.flatMap(({ lease }) => (lease?.isHeld() ? [lease] : []));
 }
 
 /** Records that the running function calls `acquire`. Call this before anything is awaited. */
-export function beginAcquire(lock: object): Step {
-    return enter(lock, new Step(next(lastStep(lock)?.behind), "waiting"));
+export function recordAcquire(lock: object): Step {
+    return setLastStep(lock, new Step(nextPosition(lastStep(lock)?.lastFinished), "waiting"));
 }
 
 /** Records that the running function releases its own lease. Call this before anything is awaited. */
-export function endOwn(lock: object, own: Step): void {
-    enter(lock, new Step(next(own.place), "released"));
+export function recordRelease(lock: object, own: Step): void {
+    setLastStep(lock, new Step(nextPosition(own.position), "released"));
 }
 
-/** The resource whose earlier steps will be restored. */
-let changed: object | undefined;
+/** The async resource for which a restore of the earlier steps is already scheduled. */
+let restoreScheduledFor: object | undefined;
 
 /** Makes this the last step of the running function, and of the functions that it calls. */
-function enter(lock: object, step: Step): Step {
+function setLastStep(lock: object, step: Step): Step {
     const earlier = storage.getStore();
     const steps = new Map(earlier);
-    // The latest step is at the end.
+    // Deleting first moves the lock to the end of the map, so that the first key is the least recently used.
     steps.delete(lock);
     steps.set(lock, step);
     const [oldest] = steps.keys();
-    if (steps.size > LOCKS) {
+    if (steps.size > MAX_LOCKS) {
         steps.delete(oldest as object);
     }
     storage.enterWith(steps);
-    // Node 20 and 22 keep the steps with the socket or timer of this event, and reuse them for its next event. Node 24 does not.
+    // Node 20 and 22 store the steps on this event's socket or timer, where its next event would find them. Node 24 does not.
     const { kResourceStore: key } = storage as unknown as { kResourceStore?: symbol };
     const resource = executionAsyncResource() as Record<symbol, unknown>;
-    if (key !== undefined && changed !== resource) {
-        changed = resource;
+    if (key !== undefined && restoreScheduledFor !== resource) {
+        restoreScheduledFor = resource;
         Promise.resolve().then(() => {
-            changed = undefined;
+            restoreScheduledFor = undefined;
             resource[key] = earlier;
         });
     }

@@ -1,4 +1,4 @@
-// Writes packages as they are published: one for each platform with what is native, and one that all install.
+// Writes npm packages as they are published: one per platform with the native code, and the main package that users install.
 
 import { copyFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +10,7 @@ const licenses = ["LICENSE-APACHE", "LICENSE-MIT"];
 /** The file with the licences of what is compiled into a package. scripts/release/notices.py writes it. */
 export const NOTICE = "NOTICE-THIRD-PARTY.txt";
 
-/** `x86_64-unknown-linux-gnu` is `linux-x64-gnu` to Node. */
+/** Maps a Rust target to npm's platform fields: `x86_64-unknown-linux-gnu` is `linux-x64-gnu` in Node. */
 function platform(target) {
     const [machine, , system, libc] = target.split("-");
     const cpu = machine === "x86_64" ? "x64" : "arm64";
@@ -24,13 +24,13 @@ function platform(target) {
     }
 }
 
-/** Writes a package with these files, by their names in it, and says where it is. */
+/** Writes a package, and prints its folder. `files` maps each name in the package to its source path. */
 export function writePackage(folder, description, files) {
     mkdirSync(folder, { recursive: true });
     for (const [name, source] of Object.entries(files)) {
         copyFileSync(source, join(folder, name));
     }
-    // Both licences ask to be passed on.
+    // Both licences must be distributed with the code.
     for (const name of licenses) {
         copyFileSync(join(root, name), join(folder, name));
     }
@@ -40,8 +40,8 @@ export function writePackage(folder, description, files) {
 }
 
 /**
- * Writes a package for each platform for which there is something: `native` gives its `source`, the `file` that it is
- * to be, its `notice`, and what else describes it. Returns the dependencies of the package that all install.
+ * Writes a package for each platform whose binary exists. `native` returns the binary's `source`, its `file` name in the package,
+ * its `notice`, and further fields of package.json. Returns the optional dependencies of the main package.
  */
 export function writePlatforms(into, { name: main, license, repository, engines }, native) {
     const dependencies = {};

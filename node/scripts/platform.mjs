@@ -1,6 +1,6 @@
-// Lays out the packages as they are published: the native module in a package of its platform, and `fencelock` without it.
-// Arguments: the folder to make them in. With a target, its native module and the notices for that, only the package of this
-// platform is made.
+// Lays out the packages as they are published: the native module in a package for its platform, and `fencelock` without it.
+// Usage: platform.mjs FOLDER [TARGET LIBRARY NOTICE]. With a target, its native module and that module's third-party notices, only
+// the package for this target is written.
 
 import { cpSync, readFileSync } from "node:fs";
 import { join } from "node:path";

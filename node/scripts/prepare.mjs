@@ -1,5 +1,5 @@
-// npm runs this for `npm install ./node`, for a git URL and in the folder itself, maybe before anything is installed: it needs
-// Node alone. Published packages and tarballs are built already.
+// Builds the package. npm runs this script for `npm install ./node`, for a git URL and in the folder itself, possibly before any
+// dependency is installed, so it uses only Node. Published packages and tarballs are already built.
 
 import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, readdirSync } from "node:fs";
@@ -15,7 +15,7 @@ const buildsNative =
 if (buildsNative || !existsSync(join(here, "dist", "index.mjs"))) {
     const npm = process.env.npm_execpath ? [process.execPath, process.env.npm_execpath] : ["npm"];
     const [program, ...first] = npm;
-    // Scripts would run this one again.
+    // Without `--ignore-scripts`, npm would run this script again.
     const options = ["ci", "--ignore-scripts", "--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
     execFileSync(program, [...first, ...options], { cwd: here, stdio: "inherit" });
     const build = [join(here, "scripts", "build.mjs"), ...(buildsNative ? [] : ["--lib"])];

@@ -1,6 +1,6 @@
 //! The client.
 
-use fencelock::{Holder, Inspection, TokenAction, blocking};
+use fencelock::{ExpirySupport, Holder, Inspection, TokenAction, blocking};
 use napi::Either;
 use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
@@ -30,9 +30,9 @@ pub struct HolderParts {
     pub slot: u32,
     /// The fencing token.
     pub fence: Option<f64>,
-    /// ms.
+    /// The lease's TTL, in ms.
     pub ttl: Option<f64>,
-    /// ms.
+    /// The time until the lease ends if it is not renewed, in ms.
     pub remaining: Option<f64>,
     /// The holder's label.
     pub label: String,
@@ -57,7 +57,7 @@ impl Client {
             client_options(parts).and_then(|options| blocking::Client::lazy(&url, options));
         match described {
             Ok(inner) => {
-                let number = port.keep(&inner);
+                let number = port.register_client(&inner);
                 Either::A(Self { inner, port: port.clone(), number })
             }
             Err(error) => Either::B(error.into()),
@@ -76,26 +76,37 @@ impl Client {
         self.inner.prefix().to_owned()
     }
 
+    /// How the backend keeps a lock with a fixed expiry; null if the client can't be used.
+    #[napi(getter, catch_unwind, ts_return_type = "'stored' | 'lease' | 'session' | null")]
+    pub fn expiry_support(&self) -> Option<&'static str> {
+        self.inner.expiry_support().ok().map(|support| match support {
+            ExpirySupport::Stored => "stored",
+            ExpirySupport::Lease => "lease",
+            ExpirySupport::Session => "session",
+        })
+    }
+
     /// Connects the client.
     #[napi(catch_unwind)]
     pub fn begin_connect(&self) -> u32 {
         self.port.begin(|number, event_loop| {
-            self.inner.begin_connect(event_loop, self.port.outcomes().done(number))
+            self.inner.begin_connect(event_loop, self.port.outcomes().done_callback(number))
         })
     }
 
     /// Inspects a lock.
     #[napi(catch_unwind)]
     pub fn begin_inspect(&self, name: String) -> u32 {
-        self.port
-            .begin(|number, _| self.inner.begin_inspect(&name, self.port.outcomes().seen(number)))
+        self.port.begin(|number, _| {
+            self.inner.begin_inspect(&name, self.port.outcomes().inspect_callback(number))
+        })
     }
 
     /// Releases a lock by force. The outcome says whether it was held.
     #[napi(catch_unwind)]
     pub fn begin_force_release(&self, name: String) -> u32 {
         self.port.begin(|number, _| {
-            self.inner.begin_force_release(&name, self.port.outcomes().forced(number))
+            self.inner.begin_force_release(&name, self.port.outcomes().was_held_callback(number))
         })
     }
 
@@ -112,17 +123,17 @@ impl Client {
     ) -> u32 {
         self.port.begin(|number, event_loop| {
             let (action, outage) = (TokenAction::from_number(action, time)?, outage.map(millis));
-            let done = self.port.outcomes().held(number);
+            let done = self.port.outcomes().held_for_callback(number);
             self.inner.begin_token_action(event_loop, &name, &token, action, outage, done)
         })
     }
 
     /// Ends every wait, releases every lease and closes the connections. Holders have `grace` ms to
-    /// release their leases before.
+    /// release their leases first.
     #[napi(catch_unwind)]
     pub fn begin_close(&self, grace: f64) -> u32 {
         self.port.begin_with(|number, _| {
-            let done = self.port.outcomes().done(number);
+            let done = self.port.outcomes().done_callback(number);
             self.inner.begin_close(millis(grace), move |()| done(Ok(())));
             Ok(None)
         })
@@ -131,7 +142,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        self.port.forget(self.number);
+        self.port.unregister_client(self.number);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::port::Port;
 #[napi(object)]
 #[derive(Debug)]
 pub struct Failure {
-    /// The number of the kind.
+    /// The error code.
     pub number: i32,
     /// What happened, to which lock, and what to do.
     pub message: String,
@@ -18,7 +18,7 @@ pub struct Failure {
     pub lock: Option<String>,
     /// Whether the same call may succeed later.
     pub retryable: bool,
-    /// Whether the server may have carried out the command.
+    /// Whether the server may have executed the command.
     pub ambiguous: bool,
     /// The reason of a loss.
     pub reason: Option<String>,

@@ -1,4 +1,5 @@
-//! Leases by their numbers, as an object for each would cost more than the lock.
+//! Lease methods. JavaScript refers to a lease by number, as a native object for each would cost
+//! more than the acquire.
 
 use fencelock::{LossReason, blocking, completion};
 use fencelock_bridge::Outcome;
@@ -6,7 +7,7 @@ use napi_derive::napi;
 
 use crate::error::Failure;
 use crate::options::{millis, number, to_millis};
-use crate::port::{Own, Port};
+use crate::port::{NodeOutcome, Port};
 
 #[napi]
 impl Port {
@@ -24,7 +25,7 @@ impl Port {
         let lease = self.take(lease);
         self.begin(|number, _| {
             let lease = lease.ok_or_else(|| completion::released(""))?;
-            lease.begin_resume(self.outcomes().tried(number))
+            lease.begin_resume(self.outcomes().try_acquire_callback(number))
         })
     }
 
@@ -76,8 +77,8 @@ impl Port {
     /// Records that the job is done.
     #[napi(catch_unwind)]
     pub fn begin_mark_done(&self, lease: u32) -> u32 {
-        self.begin_of(lease, |lease, number, _| {
-            lease.begin_mark_done(self.outcomes().done(number)).map(Some)
+        self.begin_on_lease(lease, |lease, number, _| {
+            lease.begin_mark_done(self.outcomes().done_callback(number)).map(Some)
         })
     }
 
@@ -99,8 +100,8 @@ impl Port {
         completion::released(&lock).into()
     }
 
-    /// Releases the lock if the client keeps it, and frees the lease's number. Otherwise it does
-    /// nothing, and returns false.
+    /// Releases the lease and frees its number, if the client keeps the lock for its next caller
+    /// (`linger`). Otherwise it does nothing, and returns false.
     #[napi(catch_unwind)]
     pub fn hand_on(&self, lease: u32) -> bool {
         let released = self.lease(lease, |lease| matches!(lease.hand_on(), Some(Ok(()))));
@@ -111,7 +112,7 @@ impl Port {
         released
     }
 
-    /// Ends the lease's scope, and frees its number, if no answer has to be waited for. Otherwise
+    /// Ends the lease's scope and frees its number, if that needs no wait for a response. Otherwise
     /// it does nothing, and returns false.
     #[napi(catch_unwind)]
     pub fn leave(&self, lease: u32) -> bool {
@@ -126,8 +127,8 @@ impl Port {
     /// Renews the lease now.
     #[napi(catch_unwind)]
     pub fn begin_renew(&self, lease: u32) -> u32 {
-        self.begin_of(lease, |lease, number, _| {
-            lease.begin_renew(self.outcomes().done(number)).map(Some)
+        self.begin_on_lease(lease, |lease, number, _| {
+            lease.begin_renew(self.outcomes().done_callback(number)).map(Some)
         })
     }
 
@@ -136,9 +137,10 @@ impl Port {
     #[napi(catch_unwind)]
     pub fn begin_release(&self, lease: u32, limit: Option<f64>) -> u32 {
         let limit = limit.map(millis);
-        self.begin_of(lease, |held, number, event_loop| {
-            let done =
-                self.outcomes().sending(number, move |()| Outcome::Own(Own::Released(lease)));
+        self.begin_on_lease(lease, |held, number, event_loop| {
+            let done = self
+                .outcomes()
+                .callback(number, move |()| Outcome::Custom(NodeOutcome::Released(lease)));
             held.begin_release(event_loop, limit, done).map(|()| None)
         })
     }
@@ -147,11 +149,11 @@ impl Port {
     /// watch does not keep the loop alive.
     #[napi(catch_unwind)]
     pub fn watch(&self, lease: u32) {
-        let lost = self.outcomes().ended(lease);
+        let lost = self.outcomes().lease_end_callback(lease);
         self.lease(lease, |lease| lease.watch_loss(move |reason| lost(Some(reason))));
     }
 
-    /// Drops a lease without a release, so that it expires. The log names a renewed lease's lock.
+    /// Drops a lease without a release, so that it expires. That is logged if it was being renewed.
     #[napi(catch_unwind)]
     pub fn discard(&self, lease: u32) {
         if let Some(lease) = self.take(lease) {

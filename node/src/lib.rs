@@ -14,7 +14,7 @@ mod port;
 mod symbols;
 mod uv;
 
-/// Each lock allocates small values. With glibc's allocator, that takes a tenth of the time of an
-/// acquire and its release.
+/// Each acquire makes many small allocations. With glibc's allocator, they take a tenth of the time
+/// of an acquire and its release.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -20,7 +20,7 @@ pub struct Lock {
 
 #[napi]
 impl Lock {
-    /// Describes a lock, and refuses options that can't be used.
+    /// Creates a lock, and validates its options.
     #[napi(catch_unwind)]
     pub fn describe(
         port: &Port,
@@ -79,7 +79,7 @@ impl Lock {
     /// number, or 0. The first of the port's numbers is then the fencing token.
     #[napi(catch_unwind)]
     pub fn take_lingering(&self) -> u32 {
-        self.inner.take_lingering().map_or(0, |lease| self.port.add_telling(lease))
+        self.inner.take_lingering().map_or(0, |lease| self.port.add_with_fence(lease))
     }
 
     /// Acquires the lock, and waits up to `timeout` ms, or without limit.
@@ -87,16 +87,24 @@ impl Lock {
     pub fn begin_acquire(&self, timeout: Option<f64>) -> u32 {
         let timeout = timeout.map(millis);
         self.port.begin(|number, event_loop| {
-            self.inner.begin_acquire(event_loop, timeout, self.port.outcomes().granted(number))
+            self.inner.begin_acquire(
+                event_loop,
+                timeout,
+                self.port.outcomes().acquire_callback(number),
+            )
         })
     }
 
-    /// Acquires the lock if it is free. The server has `within` ms to answer.
+    /// Acquires the lock if it is free. The server has `within` ms to respond.
     #[napi(catch_unwind)]
     pub fn begin_try_acquire(&self, within: Option<f64>) -> u32 {
         let within = within.map(millis);
         self.port.begin(|number, event_loop| {
-            self.inner.begin_try_acquire(event_loop, within, self.port.outcomes().tried(number))
+            self.inner.begin_try_acquire(
+                event_loop,
+                within,
+                self.port.outcomes().try_acquire_callback(number),
+            )
         })
     }
 }

@@ -1,4 +1,4 @@
-//! fencelock's log for JavaScript. One environment of the process gets the records.
+//! Forwards fencelock's log to JavaScript. The oldest environment of the process gets the records.
 
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 
@@ -6,7 +6,7 @@ use fencelock_bridge::{Outcome, Record, Sender, log};
 use napi_derive::napi;
 use tracing::level_filters::LevelFilter;
 
-use crate::port::{Numbered, Own, Port};
+use crate::port::{NodeOutcome, Numbered, Port};
 
 /// The receivers of this process's environments with their numbers, the oldest first.
 static LISTENERS: Mutex<Vec<(u64, Sender<Numbered>)>> = Mutex::new(Vec::new());
@@ -38,17 +38,17 @@ fn listeners() -> MutexGuard<'static, Vec<(u64, Sender<Numbered>)>> {
     LISTENERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Sends records to an environment, and returns its number.
+/// Registers an environment as a log listener, and returns the listener's number.
 pub(crate) fn listen(sender: Sender<Numbered>) -> u64 {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| {
-        log::divert(|record| {
+        log::set_sink(|record| {
             let first = listeners().first().map(|(_, sender)| sender.clone());
             if let Some(sender) = first {
-                sender.send((0, Ok(Outcome::Own(Own::Log(record)))));
+                sender.send((0, Ok(Outcome::Custom(NodeOutcome::Log(record)))));
             }
         });
-        log::forward(LevelFilter::WARN);
+        log::set_level(LevelFilter::WARN);
     });
     let mut listeners = listeners();
     let number = listeners.last().map_or(0, |(number, _)| number + 1);
@@ -70,7 +70,7 @@ impl Port {
     /// Sets the lowest severity of forwarded records: 0 for none, 1 for errors, to 5 for all.
     #[napi(catch_unwind)]
     pub fn forward_log(rank: u32) {
-        log::forward(match rank {
+        log::set_level(match rank {
             0 => LevelFilter::OFF,
             1 => LevelFilter::ERROR,
             2 => LevelFilter::WARN,

@@ -13,17 +13,17 @@ fn meters() -> MutexGuard<'static, Vec<u64>> {
     METERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// An environment's wish for measurements. The engine measures while there is one.
+/// An environment's subscription to measurements. The engine records them while one exists.
 #[napi]
 #[derive(Debug)]
 pub struct Meter {
-    /// `None` once it is stopped.
+    /// The meter's number; `None` once it is stopped.
     number: Option<u64>,
 }
 
 #[napi]
 impl Meter {
-    /// Has the engine measure.
+    /// Creates a meter, and makes the engine record measurements.
     #[napi(factory, catch_unwind)]
     pub fn start() -> Self {
         let mut meters = meters();

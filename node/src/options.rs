@@ -13,9 +13,9 @@ use napi_derive::napi;
 pub struct ConnectParts {
     /// The text before every lock's name.
     pub prefix: Option<String>,
-    /// ms.
+    /// How long connecting may take, in ms.
     pub connect_timeout: Option<f64>,
-    /// ms.
+    /// How long a response may take, in ms.
     pub response_timeout: Option<f64>,
     /// The CAs to trust.
     pub tls_ca: Option<Either<String, Uint8Array>>,
@@ -25,7 +25,7 @@ pub struct ConnectParts {
     pub tls_key: Option<Either<String, Uint8Array>>,
     /// The name in the server's certificate.
     pub tls_server_name: Option<String>,
-    /// "1.2" or "1.3".
+    /// The oldest accepted version of TLS: "1.2" or "1.3".
     pub tls_min_version: Option<String>,
     /// Whether to accept any certificate.
     pub danger_accept_invalid_certs: Option<bool>,
@@ -35,15 +35,15 @@ pub struct ConnectParts {
 #[napi(object)]
 #[expect(missing_debug_implementations, reason = "napi's arrays have none")]
 pub struct LockParts {
-    /// ms.
+    /// How long a lease lasts without renewal, in ms.
     pub ttl: Option<f64>,
     /// Whether the lease is renewed.
     pub renew: Option<bool>,
-    /// ms.
+    /// The longest time that a lease is held, in ms.
     pub max_hold: Option<f64>,
     /// The text that `inspect` shows.
     pub label: Option<String>,
-    /// The kind of lock in measurements.
+    /// The group under which the lock is measured.
     pub group: Option<String>,
     /// How many replicas must have the lock.
     pub min_replicas: Option<u32>,
@@ -51,9 +51,9 @@ pub struct LockParts {
     pub shared: Option<bool>,
     /// How many may hold the lock at a time.
     pub slots: Option<u32>,
-    /// ms.
+    /// How long the client may keep the lock for its own callers while another client waits, in ms.
     pub linger: Option<f64>,
-    /// Whether the end of a scope waits for the server's answer.
+    /// Whether the end of a scope waits for the server to confirm the release.
     pub confirm_release: Option<bool>,
     /// A fixed expiry in ms; infinity for none.
     pub expiry: Option<f64>,
@@ -65,12 +65,12 @@ pub struct LockParts {
     pub replaces: Option<String>,
 }
 
-/// Converts ms, which TypeScript has checked. A time beyond the clock's range is endless.
+/// Converts ms, which TypeScript has validated. A value out of range becomes `Duration::MAX`.
 pub(crate) fn millis(ms: f64) -> Duration {
     Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)
 }
 
-/// Converts a time to ms. The longest time stands for one without end.
+/// Converts a duration to ms. `Duration::MAX` becomes infinity.
 pub(crate) fn to_millis(time: Duration) -> f64 {
     if time == Duration::MAX { f64::INFINITY } else { time.as_secs_f64() * 1000.0 }
 }

@@ -1,5 +1,5 @@
-//! The outcomes that wait for the loop of their environment (the main thread or a worker), their
-//! operations, and the granted leases.
+//! The port of one Node environment (the main thread or a worker): its running operations, the
+//! outcomes that wait for its event loop, and its leases.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,37 +18,38 @@ use crate::client::InspectionParts;
 use crate::error::Failure;
 use crate::log::{self, RecordParts};
 use crate::options::{number, to_millis};
-use crate::uv::{self, Turns, Watch};
+use crate::uv::{self, LoopCallbacks, Watch};
 
 /// How long the end of an environment waits for its clients to be closed.
-const END_TIME: Duration = Duration::from_millis(1200);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// Outcomes that only JavaScript has.
 #[derive(Debug)]
-pub(crate) enum Own {
-    /// The lease with this number is over.
+pub(crate) enum NodeOutcome {
+    /// The lease with this number was released.
     Released(u32),
     Log(Record),
 }
 
 /// An outcome with the number of its operation, or 0 for an event without an operation.
-pub(crate) type Numbered = fencelock_bridge::Numbered<u32, Own>;
+pub(crate) type Numbered = fencelock_bridge::Numbered<u32, NodeOutcome>;
 
-/// The usual form of an outcome for JavaScript, which needs no new value: the operation's number,
+/// The common form of an outcome, which allocates no JavaScript value: the operation's number,
 /// whether a lease was granted, the lease's number, its fencing token and the ms that it waited.
-type Numbers = [f64; EACH];
+type Numbers = [f64; NUMBERS_PER_OUTCOME];
 
-const EACH: usize = 5;
+const NUMBERS_PER_OUTCOME: usize = 5;
 
 /// The form of other outcomes for JavaScript: the number, whether it failed, and the value.
-type Delivery = (u32, bool, Delivered);
+type Delivery = (u32, bool, DeliveredValue);
 
-type Delivered = Either6<Failure, InspectionParts, Option<&'static str>, RecordParts, bool, f64>;
+type DeliveredValue =
+    Either6<Failure, InspectionParts, Option<&'static str>, RecordParts, bool, f64>;
 
-/// The function of JavaScript that receives the count of [`Numbers`], and the other outcomes.
-type Deliver<'a> = Function<'a, Delivering, ()>;
+/// The JavaScript callback that receives the count of [`Numbers`], and the other outcomes.
+type Deliver<'a> = Function<'a, DeliverArgs, ()>;
 
-type Delivering = FnArgs<(u32, Option<Vec<Delivery>>)>;
+type DeliverArgs = FnArgs<(u32, Option<Vec<Delivery>>)>;
 
 /// One environment's queue of outcomes.
 #[napi]
@@ -60,12 +61,12 @@ struct Inner {
     queue: RefCell<Option<Completions<Numbered>>>,
     sender: Sender<Numbered>,
     watch: RefCell<Option<Watch>>,
-    deliver: FunctionRef<Delivering, ()>,
+    deliver: FunctionRef<DeliverArgs, ()>,
     /// The array for [`Numbers`].
     numbers: RefCell<Float64Array>,
     leases: RefCell<FxHashMap<u32, blocking::Lease>>,
     /// The operations that JavaScript waits for. They keep the loop alive. Dropping one cancels it.
-    under_way: RefCell<FxHashMap<u32, Option<Operation>>>,
+    operations: RefCell<FxHashMap<u32, Option<Operation>>>,
     last: Cell<u32>,
     /// The clients to close when the environment ends.
     clients: RefCell<FxHashMap<u32, blocking::Client>>,
@@ -101,7 +102,7 @@ impl Port {
             deliver: deliver.create_ref()?,
             numbers: RefCell::new(numbers),
             leases: RefCell::default(),
-            under_way: RefCell::default(),
+            operations: RefCell::default(),
             last: Cell::new(0),
             clients: RefCell::default(),
             listener: log::listen(sender),
@@ -113,13 +114,13 @@ impl Port {
     /// Cancels an operation, unless its outcome was delivered. It leaves nothing behind.
     #[napi(catch_unwind)]
     pub fn cancel(&self, number: u32) {
-        self.0.over(number);
+        self.0.remove_operation(number);
     }
 
     /// Closes every client of this environment, and waits up to 1.2 s for that.
     #[napi(catch_unwind)]
     pub fn end(&self) {
-        self.0.ended();
+        self.0.shut_down();
     }
 }
 
@@ -132,8 +133,9 @@ impl Port {
         self.begin_with(|number, event_loop| begin(number, event_loop).map(Some))
     }
 
-    /// As [`begin`](Self::begin), for a lease. `begin` returns `None` if it can't be cancelled.
-    pub(crate) fn begin_of(
+    /// As [`begin`](Self::begin), for an operation on a lease. `begin` returns `None` for an
+    /// operation that can't be cancelled.
+    pub(crate) fn begin_on_lease(
         &self,
         lease: u32,
         begin: impl FnOnce(
@@ -148,7 +150,7 @@ impl Port {
         })
     }
 
-    /// Calls a function with a lease; `None` if the lease is over.
+    /// Calls a function with a lease; `None` if the lease's number has been freed.
     pub(crate) fn lease<T>(
         &self,
         lease: u32,
@@ -162,15 +164,15 @@ impl Port {
         self.0.queue.borrow().as_ref().map(|queue| call(queue.event_loop()))
     }
 
-    /// Keeps a lease, and returns its number.
+    /// Stores a lease, and returns its number.
     pub(crate) fn add(&self, lease: blocking::Lease) -> u32 {
         self.0.add(lease)
     }
 
-    /// As [`add`](Self::add), and writes the fencing token into the array of numbers. A new array
-    /// for the two values would cost more than a lock that the client keeps.
-    pub(crate) fn add_telling(&self, lease: blocking::Lease) -> u32 {
-        self.0.put(&[[number(lease.fence()), 0.0, 0.0, 0.0, 0.0]]);
+    /// As [`add`](Self::add), and writes the fencing token into the shared array. Returning both
+    /// values in a new array would cost more than acquiring a lingering lock.
+    pub(crate) fn add_with_fence(&self, lease: blocking::Lease) -> u32 {
+        self.0.write_numbers(&[[number(lease.fence()), 0.0, 0.0, 0.0, 0.0]]);
         self.0.add(lease)
     }
 
@@ -191,19 +193,20 @@ impl Port {
                 self.0.sender.send((number, Err(error)));
                 None
             });
-            self.0.under_way(number, operation);
+            self.0.add_operation(number, operation);
         }
         number
     }
 
-    /// Closes a client at the environment's end, unless `forget` is called before.
-    pub(crate) fn keep(&self, client: &blocking::Client) -> u32 {
+    /// Registers a client to be closed when the environment ends, unless `unregister_client` is
+    /// called first.
+    pub(crate) fn register_client(&self, client: &blocking::Client) -> u32 {
         let number = self.0.next();
         self.0.clients.borrow_mut().insert(number, client.clone());
         number
     }
 
-    pub(crate) fn forget(&self, number: u32) {
+    pub(crate) fn unregister_client(&self, number: u32) {
         let client = self.0.clients.borrow_mut().remove(&number);
         drop(client);
     }
@@ -227,28 +230,29 @@ impl Inner {
         known
     }
 
-    fn under_way(&self, number: u32, operation: Option<Operation>) {
-        let mut under_way = self.under_way.borrow_mut();
-        under_way.insert(number, operation);
-        if under_way.len() == 1 {
+    fn add_operation(&self, number: u32, operation: Option<Operation>) {
+        let mut operations = self.operations.borrow_mut();
+        operations.insert(number, operation);
+        if operations.len() == 1 {
             self.keep_alive(true);
         }
     }
 
     /// Removes an operation. Returns whether a caller waited for it.
-    fn over(&self, number: u32) -> bool {
-        let mut under_way = self.under_way.borrow_mut();
-        let operation = under_way.remove(&number);
-        if operation.is_some() && under_way.is_empty() {
+    fn remove_operation(&self, number: u32) -> bool {
+        let mut operations = self.operations.borrow_mut();
+        let operation = operations.remove(&number);
+        if operation.is_some() && operations.is_empty() {
             self.keep_alive(false);
         }
-        drop(under_way);
+        drop(operations);
         operation.is_some()
     }
 
-    /// Whether JavaScript still wants an outcome, or the loss of a lease.
-    fn is_wanted(&self, of: u32) -> bool {
-        of == 0 || self.over(of) || self.leases.borrow().contains_key(&of)
+    /// Whether JavaScript still waits for this outcome, log record or loss. This also removes the
+    /// operation.
+    fn is_wanted(&self, id: u32) -> bool {
+        id == 0 || self.remove_operation(id) || self.leases.borrow().contains_key(&id)
     }
 
     fn keep_alive(&self, keep: bool) {
@@ -258,25 +262,25 @@ impl Inner {
     }
 
     /// Ends the environment: cancels its operations, and closes every client.
-    fn ended(&self) {
+    fn shut_down(&self) {
         let Some(queue) = self.queue.take() else { return };
         log::unlisten(self.listener);
         if let Some(watch) = self.watch.take() {
             watch.stop();
         }
-        self.under_way.take();
-        // The queue goes first. Otherwise the clients would wait for answers that no loop reads.
+        self.operations.take();
+        // Drop the queue first. Otherwise the clients would wait for responses that no loop reads.
         drop(queue);
-        let (told, closed) = mpsc::channel();
+        let (closed_sender, closed) = mpsc::channel();
         for client in self.clients.take().into_values() {
-            let told = told.clone();
+            let closed_sender = closed_sender.clone();
             client.begin_close(Duration::ZERO, move |()| {
-                let _ = told.send(());
+                let _ = closed_sender.send(());
             });
         }
-        drop(told);
-        let by = Instant::now() + END_TIME;
-        while closed.recv_timeout(by.saturating_duration_since(Instant::now())).is_ok() {}
+        drop(closed_sender);
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while closed.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_ok() {}
         // Closing the clients has ended these leases.
         self.leases.take();
     }
@@ -285,30 +289,32 @@ impl Inner {
     fn fetch(&self) -> Fetched {
         let outcomes = self.queue.borrow().as_ref().map(Completions::fetch).unwrap_or_default();
         let mut fetched = Fetched::default();
-        for (of, outcome) in outcomes {
-            if !self.is_wanted(of) {
+        for (id, outcome) in outcomes {
+            if !self.is_wanted(id) {
                 continue;
             }
-            let mut others = |failed, other| fetched.others.push((of, failed, other));
-            let nothing = [of.into(), 0.0, 0.0, 0.0, 0.0];
+            let mut others = |failed, other| fetched.others.push((id, failed, other));
+            let nothing = [id.into(), 0.0, 0.0, 0.0, 0.0];
             match outcome {
                 Ok(Outcome::Done | Outcome::Busy) => fetched.numbers.push(nothing),
-                Ok(Outcome::Own(Own::Released(lease))) => {
+                Ok(Outcome::Custom(NodeOutcome::Released(lease))) => {
                     fetched.numbers.push(nothing);
-                    fetched.over.push(lease);
+                    fetched.released.push(lease);
                 }
                 Ok(Outcome::Granted(lease)) => {
                     let (fence, waited) = (number(lease.fence()), to_millis(lease.waited()));
-                    fetched.numbers.push([of.into(), 1.0, self.add(lease).into(), fence, waited]);
+                    fetched.numbers.push([id.into(), 1.0, self.add(lease).into(), fence, waited]);
                 }
-                Ok(Outcome::Seen(seen)) => others(false, Either6::B(seen.into())),
-                Ok(Outcome::Forced(was_held)) => others(false, Either6::E(was_held)),
-                Ok(Outcome::Held(None)) => others(false, Either6::E(false)),
-                Ok(Outcome::Held(Some(valid))) => others(false, Either6::F(to_millis(valid))),
+                Ok(Outcome::Inspected(seen)) => others(false, Either6::B(seen.into())),
+                Ok(Outcome::WasHeld(was_held)) => others(false, Either6::E(was_held)),
+                Ok(Outcome::HeldFor(None)) => others(false, Either6::E(false)),
+                Ok(Outcome::HeldFor(Some(valid))) => others(false, Either6::F(to_millis(valid))),
                 Ok(Outcome::Ended(reason)) => {
                     others(false, Either6::C(reason.map(LossReason::name)));
                 }
-                Ok(Outcome::Own(Own::Log(record))) => others(false, Either6::D(record.into())),
+                Ok(Outcome::Custom(NodeOutcome::Log(record))) => {
+                    others(false, Either6::D(record.into()));
+                }
                 Err(error) => others(true, Either6::A(error.into())),
             }
         }
@@ -317,44 +323,45 @@ impl Inner {
 
     /// Writes numbers into the array that JavaScript reads. Returns their count.
     #[expect(unsafe_code, reason = "the array is JavaScript's")]
-    fn put(&self, numbers: &[Numbers]) -> u32 {
+    fn write_numbers(&self, numbers: &[Numbers]) -> u32 {
         let mut array = self.numbers.borrow_mut();
         // SAFETY: JavaScript runs on this thread, so it reads the array only at other times.
-        let room = unsafe { array.as_mut() };
+        let target = unsafe { array.as_mut() };
         let given = numbers.as_flattened();
-        room[..given.len()].copy_from_slice(given);
+        target[..given.len()].copy_from_slice(given);
         u32::try_from(numbers.len()).unwrap_or(0)
     }
 }
 
-/// The outcomes of one turn.
+/// The outcomes of one iteration of the event loop.
 #[derive(Default)]
 struct Fetched {
     numbers: Vec<Numbers>,
     others: Vec<Delivery>,
     /// Leases to drop after JavaScript has their outcome.
-    over: Vec<u32>,
+    released: Vec<u32>,
 }
 
-impl Turns for Rc<Inner> {
-    fn readable(&self, env: Env) {
-        let Fetched { numbers, others, over } = self.fetch();
+impl LoopCallbacks for Rc<Inner> {
+    fn handle_readable(&self, env: Env) {
+        let Fetched { numbers, others, released } = self.fetch();
         let mut others = Some(others).filter(|others| !others.is_empty());
-        let room = self.numbers.borrow().len() / EACH;
+        let capacity = self.numbers.borrow().len() / NUMBERS_PER_OUTCOME;
         let mut rest = &numbers[..];
         while !rest.is_empty() || others.is_some() {
-            let (now, later) = rest.split_at(rest.len().min(room));
+            let (now, later) = rest.split_at(rest.len().min(capacity));
             rest = later;
-            let arguments = (self.put(now), others.take());
+            let arguments = (self.write_numbers(now), others.take());
             if let Ok(deliver) = self.deliver.borrow_back(&env) {
                 uv::call(env, deliver.raw(), arguments);
             }
         }
-        if !over.is_empty() {
+        if !released.is_empty() {
             let mut leases = self.leases.borrow_mut();
-            let over: Vec<_> = over.into_iter().filter_map(|lease| leases.remove(&lease)).collect();
+            let released: Vec<_> =
+                released.into_iter().filter_map(|lease| leases.remove(&lease)).collect();
             drop(leases);
-            drop(over);
+            drop(released);
         }
     }
 
@@ -366,7 +373,7 @@ impl Turns for Rc<Inner> {
         }
     }
 
-    fn ended(&self) {
-        Inner::ended(self);
+    fn shut_down(&self) {
+        Inner::shut_down(self);
     }
 }

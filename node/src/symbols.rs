@@ -1,21 +1,22 @@
 //! Finds the functions of libuv in the program that has loaded this module.
 
-/// Declares functions of the program, and `is_there`. The system finds them when it loads us.
+/// Declares libuv's functions, and `is_available`. The dynamic linker resolves them when it loads
+/// us.
 #[cfg(unix)]
 macro_rules! libuv {
     ($($functions:tt)*) => {
         unsafe extern "C" { $($functions)* }
 
-        fn is_there() -> bool {
+        fn is_available() -> bool {
             true
         }
     };
 }
 
-/// Declares functions of the program, and `is_there`: call none of them unless that is true.
+/// Declares libuv's functions, and `is_available`: call none of them unless that returns true.
 ///
-/// Windows would want the name of the program's file when we are linked, but `node.exe` may be
-/// renamed. So they are looked up at their first call.
+/// Windows needs the executable's file name at link time, but `node.exe` may be renamed. So each
+/// function is looked up at its first call.
 #[cfg(windows)]
 macro_rules! libuv {
     ($(fn $name:ident($($argument:ident: $kind:ty),* $(,)?) $(-> $result:ty)?;)*) => {
@@ -23,11 +24,11 @@ macro_rules! libuv {
             type Function = unsafe extern "C" fn($($kind),*) $(-> $result)?;
             static FOUND: std::sync::LazyLock<usize> =
                 std::sync::LazyLock::new(|| $crate::symbols::find(stringify!($name)));
-            // SAFETY: `is_there` has found the function, and libuv's header gives it this type.
+            // SAFETY: `is_available` has found the function, and libuv's header gives it this type.
             unsafe { std::mem::transmute::<usize, Function>(*FOUND)($($argument),*) }
         })*
 
-        fn is_there() -> bool {
+        fn is_available() -> bool {
             [$(stringify!($name)),*].into_iter().all(|name| $crate::symbols::find(name) != 0)
         }
     };

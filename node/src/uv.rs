@@ -1,5 +1,5 @@
-//! The used part of libuv: Node's loop watches a descriptor, and calls us before it sleeps. Node's
-//! program includes libuv, whose interface has been the same since version 1.19.
+//! Bindings to the part of libuv that we use: Node's loop watches a descriptor, and calls us before
+//! it sleeps. The Node executable includes libuv, whose interface is unchanged since version 1.19.
 #![expect(unsafe_code, reason = "libuv and the raw Node-API are C")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -19,68 +19,73 @@ const UV_PREPARE: c_int = 9;
 const UV_READABLE: c_int = 1;
 
 #[repr(C)]
-struct Raw {
+struct UvHandle {
     _private: [u8; 0],
 }
 
 libuv! {
     fn uv_version() -> c_uint;
     fn uv_handle_size(kind: c_int) -> usize;
-    fn uv_handle_set_data(handle: *mut Raw, data: *mut c_void);
-    fn uv_handle_get_data(handle: *const Raw) -> *mut c_void;
+    fn uv_handle_set_data(handle: *mut UvHandle, data: *mut c_void);
+    fn uv_handle_get_data(handle: *const UvHandle) -> *mut c_void;
     fn uv_poll_init_socket(
         event_loop: *mut sys::uv_loop_s,
-        handle: *mut Raw,
+        handle: *mut UvHandle,
         socket: Descriptor,
     ) -> c_int;
     fn uv_poll_start(
-        handle: *mut Raw,
+        handle: *mut UvHandle,
         events: c_int,
-        call: unsafe extern "C" fn(*mut Raw, c_int, c_int),
+        call: unsafe extern "C" fn(*mut UvHandle, c_int, c_int),
     ) -> c_int;
-    fn uv_poll_stop(handle: *mut Raw) -> c_int;
-    fn uv_prepare_init(event_loop: *mut sys::uv_loop_s, handle: *mut Raw) -> c_int;
-    fn uv_prepare_start(handle: *mut Raw, call: unsafe extern "C" fn(*mut Raw)) -> c_int;
-    fn uv_ref(handle: *mut Raw);
-    fn uv_unref(handle: *mut Raw);
-    fn uv_close(handle: *mut Raw, call: unsafe extern "C" fn(*mut Raw));
+    fn uv_poll_stop(handle: *mut UvHandle) -> c_int;
+    fn uv_prepare_init(event_loop: *mut sys::uv_loop_s, handle: *mut UvHandle) -> c_int;
+    fn uv_prepare_start(handle: *mut UvHandle, call: unsafe extern "C" fn(*mut UvHandle)) -> c_int;
+    fn uv_ref(handle: *mut UvHandle);
+    fn uv_unref(handle: *mut UvHandle);
+    fn uv_close(handle: *mut UvHandle, call: unsafe extern "C" fn(*mut UvHandle));
 }
 
-/// The calls of a loop to its port, all on the loop's thread.
-pub(crate) trait Turns {
+/// The callbacks from the event loop to its port, all on the loop's thread.
+pub(crate) trait LoopCallbacks {
     /// The descriptor is readable. The port passes the outcomes to JavaScript.
-    fn readable(&self, env: Env);
-    /// The loop has run all ready callbacks. This is also called right after `readable`.
+    fn handle_readable(&self, env: Env);
+    /// The loop has run all ready callbacks. This is also called right after `handle_readable`.
     fn before_sleep(&self);
     /// The environment ends. The loop makes no more calls.
-    fn ended(&self);
+    fn shut_down(&self);
 }
 
 /// A descriptor that the loop of an environment watches, until the environment ends.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    poll: *mut Raw,
+    poll: *mut UvHandle,
 }
 
-/// The data of the two handles and of the hook. It is freed when both handles are closed.
-struct Watched {
+/// The state shared by the two handles and the cleanup hook. It is freed when both handles are
+/// closed.
+struct WatchState {
     env: sys::napi_env,
-    turns: Rc<dyn Turns>,
-    poll: *mut Raw,
-    prepare: *mut Raw,
-    closing: u8,
+    callbacks: Rc<dyn LoopCallbacks>,
+    poll: *mut UvHandle,
+    prepare: *mut UvHandle,
+    open_handles: u8,
     hook: sys::napi_async_cleanup_hook_handle,
 }
 
 impl Watch {
-    /// Calls `turns` when the descriptor is readable. The watch does not keep the loop alive.
-    pub(crate) fn start(env: Env, fd: Descriptor, turns: Rc<dyn Turns>) -> Result<Self> {
-        if !is_there() {
+    /// Calls `callbacks` when the descriptor is readable. The watch does not keep the loop alive.
+    pub(crate) fn start(
+        env: Env,
+        fd: Descriptor,
+        callbacks: Rc<dyn LoopCallbacks>,
+    ) -> Result<Self> {
+        if !is_available() {
             return Err(Error::from_reason("fencelock needs a Node that offers libuv"));
         }
         let event_loop = env.get_uv_event_loop()?;
-        // SAFETY: the loop lives as long as its environment; the handles are of the sizes that
-        // libuv says, and stay where they are until `closed`. What they point to does, too.
+        // SAFETY: the loop lives as long as its environment. The handles have the sizes that libuv
+        // reports, and both they and their data stay in place until `free_handle`.
         unsafe {
             if uv_version() >> 16 != 1 {
                 return Err(Error::from_reason("fencelock needs a Node with libuv 1"));
@@ -94,10 +99,11 @@ impl Watch {
             // This call can't fail.
             uv_prepare_init(event_loop, prepare);
             let hook = null_mut();
-            let watched = Watched { env: env.raw(), turns, poll, prepare, closing: 2, hook };
-            let watched = Box::into_raw(Box::new(watched));
-            uv_handle_set_data(poll, watched.cast());
-            uv_handle_set_data(prepare, watched.cast());
+            let state =
+                WatchState { env: env.raw(), callbacks, poll, prepare, open_handles: 2, hook };
+            let state = Box::into_raw(Box::new(state));
+            uv_handle_set_data(poll, state.cast());
+            uv_handle_set_data(prepare, state.cast());
             uv_prepare_start(prepare, on_prepare);
             uv_unref(prepare);
             uv_unref(poll);
@@ -105,11 +111,11 @@ impl Watch {
                 0 => {}
                 code => return Err(failed(code)),
             }
-            let hook = &raw mut (*watched).hook;
+            let hook = &raw mut (*state).hook;
             check_status!(sys::napi_add_async_cleanup_hook(
                 env.raw(),
                 Some(on_end),
-                watched.cast(),
+                state.cast(),
                 hook
             ))?;
             Ok(Self { poll })
@@ -122,21 +128,21 @@ impl Watch {
         unsafe { uv_poll_stop(self.poll) };
     }
 
-    /// Whether the descriptor keeps the loop alive.
+    /// Sets whether the descriptor keeps the loop alive.
     pub(crate) fn keep_alive(&self, keep: bool) {
         // SAFETY: the handle is open until the environment ends.
         unsafe { if keep { uv_ref(self.poll) } else { uv_unref(self.poll) } }
     }
 }
 
-/// Calls a function of JavaScript from the loop, and runs the work that it has queued.
+/// Calls a JavaScript function from the loop, and then runs the microtasks that it has queued.
 pub(crate) fn call<T: ToNapiValue>(
     env: Env,
     function: sys::napi_value,
     (first, second): (u32, Option<T>),
 ) {
     let raw = env.raw();
-    // SAFETY: called on the loop's thread, within a handle scope, with a function of it.
+    // SAFETY: this runs on the loop's thread, in a handle scope that `function` belongs to.
     unsafe {
         let Ok(first) = u32::to_napi_value(raw, first) else { return };
         let Ok(second) = Option::<T>::to_napi_value(raw, second) else { return };
@@ -160,8 +166,8 @@ pub(crate) fn call<T: ToNapiValue>(
     }
 }
 
-/// Runs work that makes values of JavaScript, and frees the values.
-pub(crate) fn scoped(env: Env, work: impl FnOnce()) {
+/// Runs work in a handle scope, which frees the JavaScript values that the work creates.
+pub(crate) fn with_handle_scope(env: Env, work: impl FnOnce()) {
     let mut scope = null_mut();
     // SAFETY: opened and closed here, in this order, on the loop's thread.
     unsafe {
@@ -174,12 +180,12 @@ pub(crate) fn scoped(env: Env, work: impl FnOnce()) {
 }
 
 fn layout(kind: c_int) -> Layout {
-    // SAFETY: libuv only looks the number up.
+    // SAFETY: `uv_handle_size` only looks up a constant.
     let size = unsafe { uv_handle_size(kind) };
     Layout::from_size_align(size, align_of::<u128>()).unwrap_or(Layout::new::<[u128; 64]>())
 }
 
-fn allocate(kind: c_int) -> *mut Raw {
+fn allocate(kind: c_int) -> *mut UvHandle {
     let layout = layout(kind);
     // SAFETY: no handle has the size 0.
     let memory = unsafe { alloc_zeroed(layout) };
@@ -190,59 +196,59 @@ fn allocate(kind: c_int) -> *mut Raw {
 }
 
 /// Runs work whose panic must not enter libuv's frames.
-fn guarded(work: impl FnOnce()) {
+fn catch_panic(work: impl FnOnce()) {
     if catch_unwind(AssertUnwindSafe(work)).is_err() {
         tracing::error!("a bug in fencelock: a turn of the event loop panicked; please report it");
     }
 }
 
-unsafe extern "C" fn on_readable(handle: *mut Raw, _status: c_int, _events: c_int) {
-    // SAFETY: set by `start`, freed after the handle is closed.
-    let watched = unsafe { &*uv_handle_get_data(handle).cast::<Watched>() };
-    let turns = watched.turns.clone();
-    let env = Env::from_raw(watched.env);
-    guarded(|| scoped(env, || turns.readable(env)));
-    guarded(|| turns.before_sleep());
+unsafe extern "C" fn on_readable(handle: *mut UvHandle, _status: c_int, _events: c_int) {
+    // SAFETY: `start` set the handle's data, which is freed only after the handle is closed.
+    let state = unsafe { &*uv_handle_get_data(handle).cast::<WatchState>() };
+    let callbacks = state.callbacks.clone();
+    let env = Env::from_raw(state.env);
+    catch_panic(|| with_handle_scope(env, || callbacks.handle_readable(env)));
+    catch_panic(|| callbacks.before_sleep());
 }
 
-unsafe extern "C" fn on_prepare(handle: *mut Raw) {
+unsafe extern "C" fn on_prepare(handle: *mut UvHandle) {
     // SAFETY: as in `on_readable`.
-    let watched = unsafe { &*uv_handle_get_data(handle).cast::<Watched>() };
-    guarded(|| watched.turns.before_sleep());
+    let state = unsafe { &*uv_handle_get_data(handle).cast::<WatchState>() };
+    catch_panic(|| state.callbacks.before_sleep());
 }
 
 /// Closes the handles when the environment ends. Each takes one turn of the loop.
 unsafe extern "C" fn on_end(_hook: sys::napi_async_cleanup_hook_handle, data: *mut c_void) {
-    let watched = data.cast::<Watched>();
-    // SAFETY: it is freed in `on_closed`, which libuv calls later.
+    let state = data.cast::<WatchState>();
+    // SAFETY: `state` is freed only in `free_handle`, after libuv has closed both handles.
     unsafe {
-        let (poll, prepare, turns) =
-            ((*watched).poll, (*watched).prepare, (*watched).turns.clone());
-        guarded(|| turns.ended());
+        let (poll, prepare, callbacks) =
+            ((*state).poll, (*state).prepare, (*state).callbacks.clone());
+        catch_panic(|| callbacks.shut_down());
         uv_close(poll, on_poll_closed);
         uv_close(prepare, on_prepare_closed);
     }
 }
 
-unsafe extern "C" fn on_poll_closed(handle: *mut Raw) {
-    // SAFETY: libuv has no use for the handle any more.
-    unsafe { closed(handle, UV_POLL) }
+unsafe extern "C" fn on_poll_closed(handle: *mut UvHandle) {
+    // SAFETY: libuv has closed the handle, and no longer uses it.
+    unsafe { free_handle(handle, UV_POLL) }
 }
 
-unsafe extern "C" fn on_prepare_closed(handle: *mut Raw) {
-    // SAFETY: libuv has no use for the handle any more.
-    unsafe { closed(handle, UV_PREPARE) }
+unsafe extern "C" fn on_prepare_closed(handle: *mut UvHandle) {
+    // SAFETY: libuv has closed the handle, and no longer uses it.
+    unsafe { free_handle(handle, UV_PREPARE) }
 }
 
-unsafe fn closed(handle: *mut Raw, kind: c_int) {
-    // SAFETY: `Watched` is freed with its second handle, both of which were made by `allocate`.
+unsafe fn free_handle(handle: *mut UvHandle, kind: c_int) {
+    // SAFETY: `WatchState` is freed with its second handle, both of which were made by `allocate`.
     unsafe {
-        let watched = uv_handle_get_data(handle).cast::<Watched>();
+        let state = uv_handle_get_data(handle).cast::<WatchState>();
         dealloc(handle.cast(), layout(kind));
-        (*watched).closing -= 1;
-        if (*watched).closing == 0 {
-            let watched = Box::from_raw(watched);
-            sys::napi_remove_async_cleanup_hook(watched.hook);
+        (*state).open_handles -= 1;
+        if (*state).open_handles == 0 {
+            let state = Box::from_raw(state);
+            sys::napi_remove_async_cleanup_hook(state.hook);
         }
     }
 }

@@ -16,33 +16,33 @@ import { client, serve, server } from "./server.mjs";
 serve();
 const outside = AsyncLocalStorage.snapshot();
 
-const refused = (waits: Promise<unknown>) =>
+const assertDeadlock = (waits: Promise<unknown>) =>
     assert.rejects(waits, (error) => {
         assert.ok(error instanceof WouldDeadlockError, String(error));
         assert.match(error.message, /using\(\).*would wait for itself/);
         return true;
     });
 
-test("a wait for the lock whose using() one is in is refused at once", async () => {
+test("an acquire inside a using() of the same lock is refused at once", async () => {
     const other = await connect(`${server.url}?prefix=%61%3A`);
     const outer = client.lock("a:b");
     await outer.using(async () => {
         await pause(1);
         for (const lock of [outer, client.lock("a:b"), other.lock("b")]) {
-            await refused(lock.using(() => undefined));
-            await refused(lock.acquire());
-            await refused(lock.acquire({ timeout: 60_000 }));
-            // Neither of them waits.
+            await assertDeadlock(lock.using(() => undefined));
+            await assertDeadlock(lock.acquire());
+            await assertDeadlock(lock.acquire({ timeout: 60_000 }));
+            // These two calls don't wait, so they can't deadlock.
             assert.equal(await lock.tryAcquire(), null);
             await assert.rejects(lock.acquire({ timeout: 0 }), AcquireTimeoutError);
         }
-        await refused(new DistributedLock("a:b", { client }).acquire());
-        await client.lock("b").using(() => refused(outer.acquire()));
+        await assertDeadlock(new DistributedLock("a:b", { client }).acquire());
+        await client.lock("b").using(() => assertDeadlock(outer.acquire()));
     });
     await other.close();
 });
 
-test("other locks, and leases that end without the body's end, are waited for", async () => {
+test("a body may wait for other locks, and for its own if the lease can end without the body", async () => {
     const own = await connect(server.url, { prefix: "p:" });
     const nested = (outer: Lock, inner: Lock) => outer.using(() => inner.using(() => "inside"));
     assert.equal(await nested(client.lock("c"), client.lock("d")), "inside");
@@ -66,18 +66,18 @@ test("other locks, and leases that end without the body's end, are waited for", 
     await own.close();
 });
 
-test("what a body sets going may wait once the body has ended, or outside of it", async () => {
+test("an acquire that the body starts but does not await is no deadlock", async () => {
     const lock = client.lock("e");
-    const going: Promise<unknown>[] = [];
+    const started: Promise<unknown>[] = [];
     await lock.using(async () => {
-        going.push(outside(() => lock.using(() => "outside")));
-        going.push(lock.using(() => "inside, not awaited"));
-        going.push(pause(100).then(() => lock.using(() => "later")));
+        started.push(outside(() => lock.using(() => "outside")));
+        started.push(lock.using(() => "inside, not awaited"));
+        started.push(pause(100).then(() => lock.using(() => "later")));
     });
-    assert.deepEqual(await Promise.all(going), ["outside", "inside, not awaited", "later"]);
+    assert.deepEqual(await Promise.all(started), ["outside", "inside, not awaited", "later"]);
 });
 
-test("a job that a queue starts in the context of the one before waits for that", async () => {
+test("a job that a queue starts in a body's context waits for the lock", async () => {
     const lock = client.lock("q");
     const jobs: (() => Promise<unknown>)[] = [];
     let busy = false;
@@ -97,25 +97,25 @@ test("a job that a queue starts in the context of the one before waits for that"
     let second: Promise<string> | undefined;
     await lock.using(async () => {
         void add(() => pause(5));
-        // The queue begins the second job where it ended the first: in this body's context.
+        // The queue starts the second job when the first one ends, and so in this body's context.
         second = outside(() => add(() => lock.using({ timeout: 60_000 }, () => "second")));
         await pause(50);
     });
     assert.equal(await second, "second");
 });
 
-test("a call that is awaited later, or beside others, waits for itself all the same", async () => {
+test("a deadlock is found if the call is awaited later, or together with others", async () => {
     await client.lock("l").using(async () => {
         const call = client.lock("l").acquire();
         await pause(1);
-        await refused(call);
-        await refused(Promise.all([pause(1), client.lock("l").using(() => undefined)]));
-        await refused(client.lockAll([client.lock("m"), client.lock("l")]).acquire());
-        await refused(client.lock("m").using(() => client.lock("l").acquire()));
+        await assertDeadlock(call);
+        await assertDeadlock(Promise.all([pause(1), client.lock("l").using(() => undefined)]));
+        await assertDeadlock(client.lockAll([client.lock("m"), client.lock("l")]).acquire());
+        await assertDeadlock(client.lock("m").using(() => client.lock("l").acquire()));
     });
 });
 
-test("a wait for itself that had a time limit is the end of that, too", async () => {
+test("a deadlock error is also an AcquireTimeoutError if the wait had a timeout", async () => {
     await client.lock("t").using(async () => {
         const limited = await client
             .lock("t")
@@ -130,12 +130,12 @@ test("a wait for itself that had a time limit is the end of that, too", async ()
     });
 });
 
-test("a body that throws while its lease is lost: the error is of both classes", async () => {
+test("a body that throws while its lease is lost gives an error of both classes", async () => {
     class OrderError extends Error {
         status = 404;
     }
     const late = client.lock("o", { ttl: 60, renew: false }).using(async () => {
-        // It computes for longer than the lease lasts.
+        // Block the event loop for longer than the lease lasts.
         for (const until = Date.now() + 100; Date.now() < until; );
         throw new OrderError("no such order");
     });
@@ -145,7 +145,7 @@ test("a body that throws while its lease is lost: the error is of both classes",
     assert.ok(error.cause instanceof OrderError);
 });
 
-test("inspect shows the holder, and all of them", async () => {
+test("inspect returns the first holder and the list of holders", async () => {
     await client.lock("i", { label: "billing" }).using(async () => {
         const { holder, holders } = await client.inspect("i");
         assert.equal(holder?.label, "billing");
@@ -154,14 +154,14 @@ test("inspect shows the holder, and all of them", async () => {
     assert.equal((await client.inspect("i")).holder, null);
 });
 
-test("who reads may read again, unless somebody waits to write", async () => {
+test("a reader may acquire again, unless a writer is waiting", async () => {
     const reading = client.lock("r", { shared: true });
     let writing: Promise<string> | undefined;
     await reading.using(() =>
         reading.using(async () => {
             writing = outside(() => client.lock("r").using(() => "written"));
             while ((await client.inspect("r")).waiters === 0);
-            await refused(reading.acquire());
+            await assertDeadlock(reading.acquire());
         }),
     );
     assert.equal(await writing, "written");

@@ -1,4 +1,4 @@
-// Node's diagnostics channels.
+// Tests what fencelock publishes on Node's diagnostics channels.
 
 import assert from "node:assert/strict";
 import { type ChannelListener, subscribe, unsubscribe } from "node:diagnostics_channel";
@@ -9,14 +9,14 @@ import { client, eventually, serve, server } from "./server.mjs";
 serve();
 setLog(() => undefined);
 
-function listen<T>(t: TestContext, name: string, hear: (message: T) => void): () => void {
-    subscribe(name, hear as ChannelListener);
-    const end = () => void unsubscribe(name, hear as ChannelListener);
+function listen<T>(t: TestContext, name: string, listener: (message: T) => void): () => void {
+    subscribe(name, listener as ChannelListener);
+    const end = () => void unsubscribe(name, listener as ChannelListener);
     t.after(end);
     return end;
 }
 
-test("an acquire has the events of a tracing channel", async (t) => {
+test("an acquire publishes the events of a tracing channel", async (t) => {
     const events: string[] = [];
     for (const event of ["start", "end", "error", "asyncStart", "asyncEnd"]) {
         listen<AcquireMessage>(t, `tracing:fencelock:acquire:${event}`, () => events.push(event));
@@ -28,7 +28,7 @@ test("an acquire has the events of a tracing channel", async (t) => {
     await lease.release();
 });
 
-test("the last event alone says how an acquire has ended", async (t) => {
+test("the asyncEnd event carries the outcome of an acquire", async (t) => {
     const ended: AcquireMessage[] = [];
     listen<AcquireMessage>(t, "tracing:fencelock:acquire:asyncEnd", (message) => ended.push(message));
     const lock = client.lock("b", { group: "orders" });
@@ -54,21 +54,21 @@ test("each loss is published once, however it is noticed", async (t) => {
     // The loop is blocked, so the end of the scope is the first to notice.
     const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 250);
     await assert.rejects(client.lock("blocked", { ttl: 200, renew: false }).using(block));
-    // Only the answer to the release shows this loss.
+    // Only the response to the release reveals this loss.
     const deleted = await client.lock("deleted", { ttl: 600_000 }).acquire();
-    await server.ask("DEL deleted");
+    await server.command("DEL deleted");
     await assert.rejects(deleted.release());
     await client.inspect("deleted");
     assert.deepEqual(lost, ["unwatched refused", "blocked expired", "deleted refused"]);
 });
 
-test("measurements are published from the next acquire on, until nobody listens", async (t) => {
-    const heard: measurements.Series[] = [];
+test("measurements are published from the next acquire on, until the last subscriber leaves", async (t) => {
+    const received: measurements.Series[] = [];
     const listeners = process.listenerCount("exit");
-    const end = listen<measurements.Series[]>(t, "fencelock:measurements", (series) => heard.push(...series));
+    const end = listen<measurements.Series[]>(t, "fencelock:measurements", (series) => received.push(...series));
     await client.lock("c").using(() => undefined);
     measurements.flush();
-    assert.deepEqual(heard.find(({ name }) => name === "fencelock.acquires")?.values, [1]);
+    assert.deepEqual(received.find(({ name }) => name === "fencelock.acquires")?.values, [1]);
     assert.equal(process.listenerCount("exit"), listeners + 1);
     end();
     measurements.flush();

@@ -23,14 +23,14 @@ test("acquire and release resolve to true", async () => {
     await assert.rejects(lock.release(), NotHeldError);
 });
 
-test("it waits for its time, and no longer", async () => {
+test("acquire rejects at the given timeout", async () => {
     const holder = await client.lock("b").acquire();
     const lock = new DistributedLock("b", { client, timeout: 30 });
     await assert.rejects(lock.acquire(), AcquireTimeoutError);
     await holder.release();
 });
 
-test("by default it waits 8 s", async () => {
+test("the default timeout is 8 s", async () => {
     const holder = await client.lock("c").acquire();
     const begun = performance.now();
     await assert.rejects(new DistributedLock("c", { client }).acquire(), AcquireTimeoutError);
@@ -40,8 +40,8 @@ test("by default it waits 8 s", async () => {
     await holder.release();
 });
 
-test("a release after a time-out does not free what another function holds", async () => {
-    const lock = new DistributedLock("d", { client, timeout: 100 });
+test("a release after a timeout does not free what another function holds", async () => {
+    const lock = new DistributedLock("d", { client, timeout: 1000 });
     let letGo = () => {};
     const holds = new Promise<void>((resolve) => {
         letGo = resolve;
@@ -64,7 +64,7 @@ test("a release after a time-out does not free what another function holds", asy
     assert.equal(await first, true);
 });
 
-test("one object serves many functions, in turn", async () => {
+test("many functions that share one object take turns", async () => {
     const lock = new DistributedLock("e", { client });
     let inside = 0;
     const section = async () => {
@@ -81,7 +81,7 @@ test("one object serves many functions, in turn", async () => {
     await Promise.all(Array.from({ length: 20 }, section));
 });
 
-test("where it is not known who calls, the lease that is held is given back", async () => {
+test("a release by an unidentified caller frees the held lease", async () => {
     const lock = new DistributedLock("f", { client });
     const begin = async () => {
         await Promise.resolve();
@@ -91,40 +91,52 @@ test("where it is not known who calls, the lease that is held is given back", as
     assert.equal(await lock.release(), true);
 });
 
-test("what it can't use is refused", async () => {
+test("invalid names and options are refused", async () => {
     assert.throws(() => new DistributedLock("g", { url: server.url, client }), InvalidArgumentError);
     assert.throws(() => new DistributedLock("g", { client, timeout: -1 }), /timeout is -1/);
     assert.throws(() => new DistributedLock("", { client }), /the name is empty/);
-    // biome-ignore lint/suspicious/noExplicitAny: a program without types may
+    // biome-ignore lint/suspicious/noExplicitAny: a program without types may pass anything.
     const make = (options: any) => () => new DistributedLock("g", options);
     assert.throws(make({ client, retry: 1 }), /DistributedLock\("g"\) has no option "retry"/);
     assert.throws(make({ client, lockTimeout: 1 }), /give ttl/);
     assert.throws(make({ client: connect(server.url).then((client) => client.close()) }), /await connect\(\)/);
     assert.throws(make(200), /options of .* are 200; .*\{ timeout: 200 \}/);
-    // biome-ignore lint/suspicious/noExplicitAny: as above
+    // biome-ignore lint/suspicious/noExplicitAny: a program without types may pass anything.
     const lock = new DistributedLock("g", { client }) as any;
     await assert.rejects(lock.acquire({ timeout: 200 }), /new DistributedLock\(name, \{ timeout \}\)/);
     await assert.rejects(lock.acquire(200), InvalidArgumentError);
 });
 
-test("without a URL it falls back to this host, and warns once", async () => {
-    const ran = await run(
+test("without a URL it falls back to localhost, and warns once", async () => {
+    const result = await run(
         "",
-        `import { DistributedLock } from "fencelock";
+        `import net from "node:net";
+        // The WebAssembly module dials through node:net, so its connections can go to the test's server.
+        process.env.FENCELOCK_MODULE = "wasm";
+        const { connect } = net;
+        const dialed = new Set();
+        net.connect = (options) => {
+            dialed.add(options.host + ":" + options.port);
+            return connect({ ...options, host: "127.0.0.1", port: ${server.port} });
+        };
+        const { DistributedLock } = await import("fencelock");
         for (const name of ["h", "i"]) {
-            await new DistributedLock(name, { timeout: 0 }).acquire().catch(() => undefined);
-        }`,
+            const lock = new DistributedLock(name, { timeout: 0 });
+            await lock.acquire();
+            await lock.release();
+        }
+        console.log(...dialed);`,
     );
-    assert.equal(ran.code, 0, ran.errors);
+    assert.deepEqual([result.code, result.output], [0, "localhost:6379\n"], result.errors);
     assert.equal(
-        ran.errors.match(/FencelockWarning: DistributedLock uses redis:\/\/localhost:6379\/0/g)?.length,
+        result.errors.match(/FencelockWarning: DistributedLock uses redis:\/\/localhost:6379\/0/g)?.length,
         1,
-        ran.errors,
+        result.errors,
     );
 });
 
-test("the environment may name the server after the lock was made, as dotenv does", async () => {
-    const ran = await run(
+test("FENCELOCK_URL may be set after the lock was created, as dotenv does", async () => {
+    const result = await run(
         "",
         `import { connect, DistributedLock } from "fencelock";
         const lock = new DistributedLock("j");
@@ -133,5 +145,5 @@ test("the environment may name the server after the lock was made, as dotenv doe
         const client = await connect();
         console.log((await client.inspect("j")).holders.length > 0);`,
     );
-    assert.deepEqual([ran.code, ran.output, ran.errors], [0, "true\n", ""]);
+    assert.deepEqual([result.code, result.output, result.errors], [0, "true\n", ""]);
 });

@@ -1,5 +1,5 @@
-// The documentation's examples: TypeScript is compiled, strictly, and each is run as a program of its own. One behind a line with
-// a file's name is left to conformance/docs/test_services.py.
+// Compiles the examples of the manual and of the API documentation with strict settings, and runs each as its own program. An example
+// that follows a comment with a file name is left to conformance/docs/test_services.py.
 
 import assert from "node:assert/strict";
 import { execFile, spawnSync } from "node:child_process";
@@ -16,20 +16,42 @@ let server: Server;
 
 interface Example {
     name: string;
+    /** The name of the program's file, without its extension. */
     program: string;
+    /** The expected standard output; `undefined` if it is not checked. */
+    output?: string;
 }
 
-function examples(): Example[] {
+/** Writes an example that begins at `index` of a file's text as a program. */
+function writeExample(file: string, text: string, index: number, language: string, code: string): Example {
+    const name = `${file}:${text.slice(0, index).split("\n").length}`;
+    const program = name.replaceAll(/\W+/g, "_");
+    writeFileSync(join(FOLDER, `${program}.m${language}`), code);
+    return { name, program };
+}
+
+function writeManualExamples(): Example[] {
     const found: Example[] = [];
     const pages = readdirSync(join(ROOT, "docs")).filter((name) => name.endsWith(".md"));
     for (const file of ["README.md", "node/README.md", ...pages.map((page) => `docs/${page}`)]) {
         const text = readFileSync(join(ROOT, file), "utf8");
         for (const block of text.matchAll(/(?<! -->\n)^```(ts|js)\n(.*?)^```$/gms)) {
-            const line = text.slice(0, block.index).split("\n").length;
-            const name = `${file}:${line}`;
-            const program = name.replaceAll(/\W+/g, "_");
-            writeFileSync(join(FOLDER, `${program}.m${block[1]}`), block[2] as string);
-            found.push({ name, program });
+            found.push(writeExample(file, text, block.index, block[1] as string, block[2] as string));
+        }
+    }
+    return found;
+}
+
+/** Writes each `@example` of the doc comments. Its `// prints:` comments, in order, are its expected output. */
+function writeApiExamples(): Example[] {
+    const found: Example[] = [];
+    for (const source of readdirSync(join(PACKAGE, "lib")).filter((name) => name.endsWith(".ts"))) {
+        const file = `node/lib/${source}`;
+        const text = readFileSync(join(ROOT, file), "utf8");
+        for (const block of text.matchAll(/@example\n *\* ```ts\n(.*?)^ *\* ```$/gms)) {
+            const code = (block[1] as string).replaceAll(/^ *\* ?/gm, "");
+            const output = [...code.matchAll(/\/\/ prints: (.*\n)/g)].map(([, line]) => line).join("");
+            found.push({ ...writeExample(file, text, block.index, "ts", code), output });
         }
     }
     return found;
@@ -37,7 +59,8 @@ function examples(): Example[] {
 
 rmSync(FOLDER, { recursive: true, force: true });
 mkdirSync(FOLDER, { recursive: true });
-const all = examples();
+const manualExamples = writeManualExamples();
+const apiExamples = writeApiExamples();
 
 before(async () => {
     server = await startServer();
@@ -54,16 +77,28 @@ before(async () => {
 
 after(() => server.stop());
 
-test("there are examples", () => assert.ok(all.length > 5));
+test("the manual has examples", () => assert.ok(manualExamples.length > 5));
 
-for (const { name, program } of all) {
+test("Client, Lock and Lease have examples with checked output", () => {
+    for (const file of ["client.ts", "lock.ts", "lease.ts"]) {
+        assert.ok(
+            apiExamples.some(({ name, output }) => name.startsWith(`node/lib/${file}:`) && output),
+            file,
+        );
+    }
+});
+
+for (const { name, program, output } of [...manualExamples, ...apiExamples]) {
     test(name, async () => {
         const env = { ...process.env, FENCELOCK_URL: server.url };
         const options = { env, cwd: FOLDER, timeout: 60_000 };
-        const { stderr } = await promisify(execFile)(process.execPath, [`${program}.mjs`], options);
+        const { stdout, stderr } = await promisify(execFile)(process.execPath, [`${program}.mjs`], options);
         assert.equal(
             stderr.replaceAll(/^.*FencelockWarning: lease lost.*\n|^\(Use `node --trace-warnings.*\n/gm, ""),
             "",
         );
+        if (output !== undefined) {
+            assert.equal(stdout, output);
+        }
     });
 }

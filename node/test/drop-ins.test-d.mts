@@ -1,4 +1,4 @@
-// Only compiled: code that was written for the types of the replaced libraries.
+// Compiled but not run: code that was written for the types of the replaced libraries must still compile.
 
 import { type LockOptions, Mutex } from "fencelock/redis-semaphore";
 import Redlock, {

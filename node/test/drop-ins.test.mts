@@ -1,20 +1,21 @@
-// What all drop-ins share: the wait for a server, and the doubles of tests.
+// Tests what all drop-ins share: waiting for an unavailable server, and the handling of test doubles.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
-import { setLog, UnavailableError } from "fencelock";
+import { ClosedError, setLog, UnavailableError } from "fencelock";
 import { MultiSemaphore, Mutex } from "fencelock/redis-semaphore";
-import Redlock, { Redlock as Sesame } from "fencelock/redlock";
+import Redlock, { ExecutionError, Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { Redis } from "ioredis";
-import { LIMIT, serve, server, startServer, startServerAt } from "./server.mjs";
+import { aborted, client, eventually, LIMIT, serve, server, startServer, startServerAt } from "./server.mjs";
 
 const SHORT = { retryCount: 1, retryDelay: 10, retryJitter: 0 };
-const HASTY = { acquireTimeout: 10, lockTimeout: LIMIT };
+const SHORT_TIMEOUT = { acquireTimeout: 10, lockTimeout: LIMIT };
 
 serve();
 setLog(() => undefined);
@@ -29,8 +30,8 @@ function shortWaits(redis: Redis): Promise<unknown>[] {
         new Redlock([redis], SHORT).acquire(["a"], LIMIT),
         new Redlock([redis], { retryCount: 0 }).acquire(["b", "c"], LIMIT),
         new Redlock4([redis], SHORT).lock("d", LIMIT),
-        new Mutex(redis, "e", { ...HASTY, refreshInterval: 0 }).acquire(),
-        new MultiSemaphore(redis, "f", 3, 2, { ...HASTY, refreshInterval: 0 }).acquire(),
+        new Mutex(redis, "e", { ...SHORT_TIMEOUT, refreshInterval: 0 }).acquire(),
+        new MultiSemaphore(redis, "f", 3, 2, { ...SHORT_TIMEOUT, refreshInterval: 0 }).acquire(),
     ];
 }
 
@@ -43,11 +44,11 @@ function setUrl(t: TestContext, url: string): void {
 }
 
 test("a short wait outlasts a slow server", async () => {
-    await server.ask("CLIENT PAUSE 400");
+    await server.command("CLIENT PAUSE 400");
     await Promise.all(shortWaits(redisAt(server.port)));
 });
 
-test("calls outlast a restart, unless the client keeps no commands", async (t) => {
+test("calls outlast a restart, unless the client's offline queue is off", async (t) => {
     const folder = mkdtempSync(join(tmpdir(), "fencelock-restart-"));
     t.after(() => rmSync(folder, { recursive: true }));
     const first = await startServer("--dir", folder);
@@ -55,26 +56,106 @@ test("calls outlast a restart, unless the client keeps no commands", async (t) =
     const redis = redisAt(first.port);
     const redlock = new Redlock([redis]);
     const [five, four] = [await redlock.acquire(["g"], LIMIT), await new Redlock4([redis]).lock("h", LIMIT)];
-    const mutex = new Mutex(redis, "i", HASTY);
+    const mutex = new Mutex(redis, "i", SHORT_TIMEOUT);
     await mutex.acquire();
     let using: Promise<void> | undefined;
-    await new Promise<void>((isAway) => {
+    await new Promise<void>((onStopped) => {
         using = redlock.using(["j"], LIMIT, async () => {
-            await first.ask("SAVE");
+            await first.command("SAVE");
             await first.stop();
-            isAway();
+            onStopped();
         });
     });
     const all = Promise.all([using, five.extend(LIMIT), four.unlock(), mutex.release(), ...shortWaits(redis)]);
-    const impatient = new Mutex(redisAt(first.port, { enableOfflineQueue: false }), "k", HASTY);
+    const impatient = new Mutex(redisAt(first.port, { enableOfflineQueue: false }), "k", SHORT_TIMEOUT);
     await Promise.race([all, Promise.all([assert.rejects(impatient.acquire(), UnavailableError), pause(300)])]);
     const second = await startServerAt(first.port, "--dir", folder);
     t.after(second.stop);
     await all;
-    assert.deepEqual([await second.ask("EXISTS a g"), await second.ask("EXISTS h mutex:i j")], [":2", ":0"]);
+    assert.deepEqual([await second.command("EXISTS a g"), await second.command("EXISTS h mutex:i j")], [":2", ":0"]);
 });
 
-test("a client with its own version of a method that may change the keys is refused", () => {
+test("closing the Redis client ends waits and refuses acquires, until it connects again", async (t) => {
+    const closers = [(redis: Redis) => new Redlock([redis]).quit(), (redis: Redis) => new Redlock4([redis]).quit()];
+    for (const close of [...closers, (redis: Redis) => Promise.all([redis.quit(), once(redis, "end")])]) {
+        const redis = new Redis(server.url);
+        t.after(() => redis.disconnect());
+        const [five, four] = [new Redlock([redis], { retryCount: 25 }), new Redlock4([redis], { retryCount: 25 })];
+        const mutex = new Mutex(redis, "o", { acquireTimeout: 5000 });
+        const held = await five.acquire(["mutex:o"], LIMIT);
+        const isClosed = (error: Error) => (error.cause ?? error) instanceof ClosedError;
+        const allFail = () =>
+            Promise.all([
+                assert.rejects(five.acquire(["mutex:o"], LIMIT), (e) => e instanceof ExecutionError && isClosed(e)),
+                assert.rejects(four.lock("mutex:o", LIMIT), (e) => e instanceof Redlock4.LockError && isClosed(e)),
+                assert.rejects(mutex.acquire(new AbortController().signal), ClosedError),
+            ]);
+        const waits = allFail();
+        await eventually(async () => (await client.inspect("mutex:o")).waiters === 3, "the waits");
+        await close(redis);
+        await waits;
+        await assert.rejects(held.extend(LIMIT), isClosed);
+        await held.release();
+        await allFail();
+        await eventually(() => redis.status === "end", "the end of the connection");
+        await redis.connect();
+        await (await five.acquire(["mutex:o"], LIMIT)).release();
+    }
+});
+
+test("closing a Redis client while it waits to reconnect ends waits", async (t) => {
+    await server.command("SET mutex:q taken");
+    for (const close of ["disconnect", "quit"] as const) {
+        for (const isCutFirst of [false, true]) {
+            const redis = new Redis(server.url, { retryStrategy: () => LIMIT });
+            t.after(() => redis.disconnect());
+            const id = await redis.client("ID");
+            const cut = () => Promise.all([once(redis, "reconnecting"), server.command(`CLIENT KILL ID ${id}`)]);
+            if (isCutFirst) {
+                await cut();
+            }
+            const waits = Promise.all([
+                assert.rejects(
+                    new Redlock([redis], { retryCount: 25 }).acquire(["mutex:q"], LIMIT),
+                    (error: Error) => error.cause instanceof ClosedError,
+                ),
+                assert.rejects(new Mutex(redis, "q", { acquireTimeout: 5000 }).acquire(), ClosedError),
+            ]);
+            await eventually(async () => (await client.inspect("mutex:q")).waiters === 2, "the waits");
+            if (!isCutFirst) {
+                await cut();
+            }
+            await redis[close]();
+            await waits;
+            await eventually(async () => (await client.inspect("mutex:q")).waiters === 0, "an empty queue");
+        }
+    }
+});
+
+test("the timer of a using extends through an outage until the expiration, and once after a loss", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    const redlock = new Redlock([redisAt(own.port, { enableOfflineQueue: false })]);
+    // With a chosen value, a timer extends the lock.
+    Object.assign(redlock, { _random: () => "chosen" });
+    const extend = t.mock.method(redlock, "extend");
+    const lost = redlock.using(["p"], 1000, async (signal) => {
+        await own.command("DEL p");
+        await aborted(signal);
+    });
+    await assert.rejects(lost, ExecutionError);
+    assert.equal(extend.mock.callCount(), 1);
+    await redlock.using(["p"], 4000, { automaticExtensionThreshold: 2000 }, async (signal, context) => {
+        await own.command("CONFIG SET min-replicas-to-write 1");
+        await eventually(() => extend.mock.callCount() === 2, "the extension");
+        await pause(200);
+        await own.command("CONFIG SET min-replicas-to-write 0");
+        await eventually(() => context.extensions > 0 || signal.aborted, "the end of the extension");
+        assert.deepEqual([signal.aborted, extend.mock.callCount()], [false, 2]);
+    });
+});
+
+test("a client that overrides a method which may change the keys is refused", () => {
     const options = { host: "127.0.0.1", port: server.port, lazyConnect: true };
     const withOwn = (method: string) => {
         class Own extends Redis {}
@@ -90,7 +171,7 @@ test("a client with its own version of a method that may change the keys is refu
     assert.doesNotThrow(() => [new Redlock([withOwn("set")]), new Mutex(withOwn("duplicate"), "a")]);
 });
 
-test("a double only fails at its first use", async (t) => {
+test("a test double fails only on first use", async (t) => {
     setUrl(t, server.url);
     const answersAll = new Proxy({}, { get: () => () => undefined });
     for (const double of [{}, { sendCommand() {} }, answersAll] as never[]) {
@@ -107,13 +188,13 @@ test("a double only fails at its first use", async (t) => {
     }
 });
 
-test("a memory: URL serves doubles, and nothing that may reach a server", async (t) => {
+test("a memory: URL is used for test doubles, but not for clients that may reach a server", async (t) => {
     setUrl(t, "memory:doubles");
     const likeIoredisMock = { shaScripts: {}, keyData: "", evalsha() {} };
     await new Redlock([{} as never]).using(["mutex:m"], LIMIT, async () => {
-        assert.equal(await new Mutex(likeIoredisMock as never, "m", HASTY).tryAcquire(), false);
-        await new Mutex(redisAt(server.port), "m", { ...HASTY, refreshInterval: 0 }).acquire();
-        assert.equal(await server.ask("EXISTS mutex:m"), ":1");
+        assert.equal(await new Mutex(likeIoredisMock as never, "m", SHORT_TIMEOUT).tryAcquire(), false);
+        await new Mutex(redisAt(server.port), "m", { ...SHORT_TIMEOUT, refreshInterval: 0 }).acquire();
+        assert.equal(await server.command("EXISTS mutex:m"), ":1");
     });
     for (const wrapper of [{ evalsha() {} }, { sendCommand() {} }, Promise.resolve({}), server.url]) {
         await assert.rejects(new Mutex(wrapper as never, "n").acquire(), { name: "InvalidArgumentError" });

@@ -6,11 +6,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { type Client, connect } from "fencelock";
-import { PACKAGE, type Server, startServer } from "./server.mjs";
+import { closedPort, PACKAGE, type Server, startServer } from "./server.mjs";
 
 const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "tools/runtimes/node_modules");
 
-/** Takes a lock for each request, or says what is wrong with the URL that it asks for. */
+/** A worker that acquires a lock for each request, and responds with the result or the error. `?url=` chooses the server. */
 const WORKER = `import { connect, measurements } from "fencelock";
 import { FencelockInstrumentation } from "fencelock/otel";
 
@@ -114,18 +114,18 @@ before(async () => {
     worker = spawn(join(RUNTIMES, ".bin/workerd"), ["serve", join(folder, "config.capnp")], {
         stdio: ["ignore", "pipe", "pipe"],
     });
-    let said = "";
+    let output = "";
     address = await new Promise((resolve, reject) => {
         const listen = (text: Buffer) => {
-            said += text;
-            const found = /http:\/\/127\.0\.0\.1:\d+/.exec(said);
+            output += text;
+            const found = /http:\/\/127\.0\.0\.1:\d+/.exec(output);
             if (found) {
                 resolve(found[0]);
             }
         };
         worker.stdout?.on("data", listen);
         worker.stderr?.on("data", listen);
-        worker.on("exit", () => reject(new Error(`workerd has ended: ${said}`)));
+        worker.on("exit", () => reject(new Error(`workerd has ended: ${output}`)));
     });
 });
 
@@ -137,14 +137,14 @@ after(async () => {
     rmSync(folder, { recursive: true });
 });
 
-const fetched = async (query = "") => (await fetch(`${address}/${query}`)).json() as Promise<Record<string, unknown>>;
+const fetchJson = async (query = "") => (await fetch(`${address}/${query}`)).json() as Promise<Record<string, unknown>>;
 
 test("an edge worker shares locks with other clients", async () => {
-    const first = await fetched();
+    const first = await fetchJson();
     assert.deepEqual([first.module, first.isHeld, first.other], ["wasm", true, null]);
     const lease = await client.lock("edge").acquire();
     assert.ok(lease.fence > (first.fence as number));
-    const waiting = Promise.all([fetched(), fetched()]);
+    const waiting = Promise.all([fetchJson(), fetchJson()]);
     while ((await client.inspect("edge")).waiters < 2);
     await lease.release();
     const fences = (await waiting).map(({ fence }) => fence as number);
@@ -152,16 +152,20 @@ test("an edge worker shares locks with other clients", async () => {
 });
 
 test("an edge worker measures the clients of all its requests", async () => {
-    const { acquired } = await fetched("measured");
-    await fetched();
-    await fetched();
-    assert.deepEqual(await fetched("measured"), { acquired: (acquired as number) + 2 });
+    const { acquired } = await fetchJson("measured");
+    await fetchJson();
+    await fetchJson();
+    assert.deepEqual(await fetchJson("measured"), { acquired: (acquired as number) + 2 });
 });
 
-test("an edge worker is told what it can't have", async () => {
-    const refused = await fetched("?url=file:locks");
-    assert.equal(refused.name, "UnsupportedError");
-    const socket = await fetched("?url=redis%2Bunix:///run/redis.sock");
+test("an edge worker gets an error for backends and sockets that it can't use", async () => {
+    const address = `127.0.0.1:${await closedPort()}`;
+    for (const url of ["file:locks", "memory:", `postgres://app@${address}/shop`, `zookeeper://${address}`]) {
+        const refused = await fetchJson(`?url=${url}`);
+        assert.equal(refused.name, "UnsupportedError");
+        assert.match(String(refused.message), /Edge workers have only Redis/);
+    }
+    const socket = await fetchJson("?url=redis%2Bunix:///run/redis.sock");
     assert.equal(socket.name, "UnavailableError");
     assert.match(String(socket.message), /edge workers have no Unix sockets/);
 });

@@ -4,14 +4,14 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { test } from "node:test";
 import * as fencelock from "fencelock";
-import { PACKAGE } from "./server.mjs";
+import { PACKAGE, startServer } from "./server.mjs";
 
-type Listed = { code: string; node: string; node_code: string };
+type TableEntry = { code: string; node: string; node_code: string };
 
-/** The tables of a kind (`kind` or `loss`) in the common list. */
-function listed(table: string): Map<string, Listed> {
+/** Returns the entries of one table (`kind` or `loss`) of conformance/errors.toml, by name. */
+function readTable(table: string): Map<string, TableEntry> {
     const text = readFileSync(join(PACKAGE, "../conformance/errors.toml"), "utf8");
-    const found = new Map<string, Listed>();
+    const found = new Map<string, TableEntry>();
     for (const [, kind, name, body] of text.matchAll(/^\[(\w+)\.(\w+)\]\n((?:\w+ = .*\n)+)/gm)) {
         if (kind === table) {
             const entries = (body as string).matchAll(/^(\w+) = "?([^"\n]*)"?$/gm);
@@ -25,8 +25,8 @@ const require = createRequire(import.meta.url);
 const { native } = require(join(PACKAGE, "dist/binary.js"));
 const { toError } = require(join(PACKAGE, "dist/error.js"));
 
-test("the classes are those of the common list, and of the engine", () => {
-    const kinds = listed("kind");
+test("the error classes match errors.toml and the engine", () => {
+    const kinds = readTable("kind");
     assert.equal(kinds.size, 12);
     const engine = native.Port.errorKinds().map(([number, name]: [number, string]) => [name, number]);
     assert.deepEqual(
@@ -46,13 +46,29 @@ test("the classes are those of the common list, and of the engine", () => {
         assert.deepEqual([error.lock, error.retryable, error.ambiguous], ["n", true, true]);
         assert.match(error.stack ?? "", new RegExp(`^${node}: what`));
     }
-    assert.deepEqual([...listed("loss").keys()], native.Port.lossReasons());
+    assert.deepEqual([...readTable("loss").keys()], native.Port.lossReasons());
 });
 
-test("ES modules and CommonJS get the same classes, and everything", () => {
+test("ES modules and CommonJS export the same names and classes", () => {
     const common = require("fencelock");
     assert.deepEqual(Object.keys(fencelock).sort(), Object.keys(common).sort());
     for (const [name, value] of Object.entries(fencelock)) {
         assert.equal(value, common[name], name);
     }
+});
+
+test("an error has the engine's detail", async (t) => {
+    const server = await startServer();
+    t.after(server.stop);
+    await server.command("ACL SETUSER app on >secret ~other &* +@all");
+    const url = (password: string) => `redis://app:${password}@127.0.0.1:${server.port}`;
+    await using client = await fencelock.connect(url("secret"));
+    await assert.rejects(client.lock("a").tryAcquire(), {
+        name: "DeniedError",
+        detail: "no_permission",
+    });
+    await assert.rejects(
+        fencelock.connect(url("wrong")),
+        (error) => error instanceof fencelock.DeniedError && error.detail === undefined,
+    );
 });

@@ -11,14 +11,24 @@ import {
     setLog,
     UnavailableError,
 } from "fencelock";
-import { aborted, assertWithin, client, eventually, onAbort, serve, server, startServer } from "./server.mjs";
+import {
+    aborted,
+    assertWithin,
+    client,
+    closedPort,
+    eventually,
+    onAbort,
+    serve,
+    server,
+    startServer,
+} from "./server.mjs";
 
 serve();
 
 const waiters = async (name: string) => (await client.inspect(name)).waiters;
-const free = async (name: string) => (await client.inspect(name)).holders.length === 0;
+const isFree = async (name: string) => (await client.inspect(name)).holders.length === 0;
 
-test("a lease tells what it is, and gives the lock back", async () => {
+test("a lease reports its state, and its release frees the lock", async () => {
     const lock = client.lock("a", { ttl: 5000, label: "me" });
     const lease = await lock.acquire();
     assert.equal(lease.name, "a");
@@ -41,13 +51,13 @@ test("a lease tells what it is, and gives the lock back", async () => {
     await assert.rejects(lease.release(), NotHeldError);
     await assert.rejects(lease.renew(), NotHeldError);
     assert.deepEqual([lease.lostReason(), lease.signal.aborted], [null, false]);
-    assert.ok(await free("a"));
+    assert.ok(await isFree("a"));
     const next = await lock.tryAcquire();
     assert.ok(next && next.fence > lease.fence);
     await next.release();
 });
 
-test("a wait ends at its time-out", async () => {
+test("a wait ends at its timeout", async () => {
     const lease = await client.lock("b").acquire();
     await assert.rejects(client.lock("b").acquire({ timeout: 20 }), (error) => {
         assert.ok(error instanceof AcquireTimeoutError);
@@ -72,7 +82,7 @@ test("waiters are served in the order they came", async () => {
             await lease.release();
         };
         waiting.push(lock.acquire().then(served));
-        await eventually(async () => (await waiters("c")) === number, "the waiter in line");
+        await eventually(async () => (await waiters("c")) === number, "the queued waiter");
     }
     await first.release();
     await Promise.all(waiting);
@@ -86,21 +96,21 @@ test("an aborted acquire rejects with the signal's reason, and leaves the queue"
     const lease = await lock.acquire();
     const controller = new AbortController();
     const waiting = lock.acquire({ signal: controller.signal });
-    await eventually(async () => (await waiters("d")) === 1, "the waiter in line");
+    await eventually(async () => (await waiters("d")) === 1, "the queued waiter");
     controller.abort(reason);
     await assert.rejects(waiting, reason);
-    await eventually(async () => (await waiters("d")) === 0, "the empty line");
+    await eventually(async () => (await waiters("d")) === 0, "the empty queue");
     await assert.rejects(lock.acquire({ signal: AbortSignal.timeout(10) }), { name: "TimeoutError" });
     await lease.release();
-    assert.ok(await free("d"));
+    assert.ok(await isFree("d"));
 });
 
-test("a signal may be of another class, as in a test's DOM", async () => {
+test("a signal may be of another class, as in the DOM of a test framework", async () => {
     const lock = client.lock("r");
     const lease = await lock.acquire();
     const signal = Object.assign(new EventTarget(), { aborted: false });
     const waiting = lock.acquire({ signal: signal as unknown as AbortSignal });
-    await eventually(async () => (await waiters("r")) === 1, "the waiter in line");
+    await eventually(async () => (await waiters("r")) === 1, "the queued waiter");
     signal.aborted = true;
     signal.dispatchEvent(new Event("abort"));
     await assert.rejects(waiting, { name: "AbortError" });
@@ -114,7 +124,7 @@ test("an acquire aborted in any phase leaves nothing behind", async () => {
     for (let round = 0; round < 200; round++) {
         const controller = new AbortController();
         const waiting = lock.acquire({ signal: controller.signal });
-        // From right away to well after the answer.
+        // Abort at different moments, from immediately to well after the response.
         for (let turn = 0; turn < round % 6; turn++) {
             await new Promise((next) => setImmediate(next));
         }
@@ -133,12 +143,12 @@ test("an acquire aborted in any phase leaves nothing behind", async () => {
     assert.ok(granted < 200);
 });
 
-test("a grant that came before the abort, but was not delivered yet, is given back", async () => {
+test("an abort releases a grant that has arrived but was not delivered yet", async () => {
     const lock = client.lock("n");
     await client.lock("n", { ttl: 300, renew: false }).acquire();
     const controller = new AbortController();
     const waiting = lock.acquire({ signal: controller.signal });
-    await eventually(async () => (await waiters("n")) === 1, "the waiter in line");
+    await eventually(async () => (await waiters("n")) === 1, "the queued waiter");
     // The first lease ends, and the engine gets the grant.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000);
     controller.abort();
@@ -147,7 +157,7 @@ test("a grant that came before the abort, but was not delivered yet, is given ba
     await next.release();
 });
 
-test("a signal has one listener for all waits, and none of those that are over", async () => {
+test("all waits on a signal share one listener, which is removed after the last", async () => {
     const { signal } = new AbortController();
     let listening = 0;
     const [add, remove] = [signal.addEventListener, signal.removeEventListener];
@@ -162,7 +172,7 @@ test("a signal has one listener for all waits, and none of those that are over",
     const lease = await client.lock("f").acquire({ signal });
     await assert.rejects(client.lock("f").acquire({ signal, timeout: 5 }), AcquireTimeoutError);
     assert.equal(listening, 0);
-    // Node 20 would warn of a leak.
+    // With a listener per wait, Node 20 would warn of a leak.
     const many = Array.from({ length: 50 }, () => client.lock("f").acquire({ signal, timeout: 20 }));
     assert.equal(listening, 1);
     await Promise.allSettled(many);
@@ -170,7 +180,7 @@ test("a signal has one listener for all waits, and none of those that are over",
     await lease.release();
 });
 
-test("using gives what its body returned, and releases", async () => {
+test("using returns the result of its body, and releases the lock", async () => {
     const lock = client.lock("g");
     const held: Lease[] = [];
     const result = await lock.using({ timeout: 1000 }, async (lease) => {
@@ -179,27 +189,27 @@ test("using gives what its body returned, and releases", async () => {
         return lease.fence;
     });
     assert.equal(result, held[0]?.fence);
-    assert.ok(await free("g"));
+    assert.ok(await isFree("g"));
     assert.equal(await lock.using(() => "no promise"), "no promise");
     const reason = new Error("by the body");
     await assert.rejects(
         lock.using(async () => Promise.reject(reason)),
         reason,
     );
-    assert.ok(await free("g"));
+    assert.ok(await isFree("g"));
     await lock.using((lease) => lease.release());
 });
 
-test("using rejects at once when the lease is lost, and its signal tells the body", async () => {
-    const told: unknown[] = [];
+test("using rejects at once when the lease is lost, and aborts the body's signal", async () => {
+    const received: unknown[] = [];
     const never = client.lock("h", { ttl: 100, renew: false }).using(async (lease) => {
-        onAbort(lease.signal, () => told.push(lease.signal.reason));
+        onAbort(lease.signal, () => received.push(lease.signal.reason));
         await new Promise(() => undefined);
     });
     await assert.rejects(never, (error) => {
         assert.ok(error instanceof LockLostError);
         assert.equal(error.reason, "expired");
-        assert.deepEqual(told, [error]);
+        assert.deepEqual(received, [error]);
         return true;
     });
 });
@@ -207,7 +217,7 @@ test("using rejects at once when the lease is lost, and its signal tells the bod
 test("using rejects when the lease was lost by the end of its body", async () => {
     const lock = client.lock("i", { ttl: 60, renew: false });
     const work = lock.using(() => {
-        // Nothing of the loop runs before the body is over.
+        // The event loop is blocked, so the loss is not delivered before the body ends.
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
         return 1;
     });
@@ -224,9 +234,9 @@ test("using rejects when the lease was lost by the end of its body", async () =>
     });
 });
 
-test("what the body of using throws after its lease was lost is a warning, unless the loss stopped it", async () => {
-    const told: string[] = [];
-    setLog(({ message, fields }) => told.push(`${message} ${fields.lock}`));
+test("an error of a body after the loss of its lease is logged, unless the loss caused it", async () => {
+    const received: string[] = [];
+    setLog(({ message, fields }) => received.push(`${message} ${fields.lock}`));
     const lock = client.lock("s", { ttl: 60, renew: false });
     const failing = async ({ signal }: Lease) => {
         await aborted(signal);
@@ -241,12 +251,12 @@ test("what the body of using throws after its lease was lost is a warning, unles
     try {
         await assert.rejects(lock.using(stopped), LockLostError);
         await assert.rejects(lock.using(failing), LockLostError);
-        await eventually(() => told.some((line) => line.includes("TypeError: too late")), "the warning");
+        await eventually(() => received.some((line) => line.includes("TypeError: too late")), "the warning");
     } finally {
         setLog(undefined);
     }
-    const late = told.filter((line) => line.includes("threw after its lease was lost"));
-    assert.equal(late.length, 1, told.join("\n"));
+    const late = received.filter((line) => line.includes("threw after its lease was lost"));
+    assert.equal(late.length, 1, received.join("\n"));
     assert.match(late[0] ?? "", / s$/);
 });
 
@@ -263,19 +273,19 @@ test("await using releases the lease and closes the client", async () => {
     assert.throws(() => outside.check(), NotHeldError);
     assert.equal(outside.lostReason(), null);
     await assert.rejects(closed.lock("j").acquire(), ClosedError);
-    const told: string[] = [];
-    setLog(({ message }) => told.push(message));
+    const received: string[] = [];
+    setLog(({ message }) => received.push(message));
     {
         await using lease = await client.lock("j").acquire();
         await lease.release();
     }
     setLog(undefined);
-    assert.deepEqual(told, [], "a release in the body is nothing to warn of");
+    assert.deepEqual(received, [], "a release in the body is nothing to warn of");
     await assert.rejects(async () => {
         await using lease = await client.lock("j", { ttl: 60, renew: false }).acquire();
         await aborted(lease.signal);
     }, LockLostError);
-    // Not a SuppressedError of two that say the same.
+    // After `check()` has thrown the loss, disposing must not throw it again, which would give a SuppressedError.
     await assert.rejects(async () => {
         await using lease = await client.lock("j", { ttl: 60, renew: false }).acquire();
         await aborted(lease.signal);
@@ -286,8 +296,8 @@ test("await using releases the lease and closes the client", async () => {
 test("a scope waits for the server for 1 s at most, and warns", async () => {
     const own = await startServer();
     const other = await connect(own.url);
-    const told: string[] = [];
-    setLog(({ level, message }) => told.push(`${level} ${message}`));
+    const received: string[] = [];
+    setLog(({ level, message }) => received.push(`${level} ${message}`));
     let begun = 0;
     {
         await using lease = await other.lock("a").acquire();
@@ -298,24 +308,24 @@ test("a scope waits for the server for 1 s at most, and warns", async () => {
     const took = performance.now() - begun;
     assert.ok(took > 900, `${took}`);
     assertWithin(took, 4000);
-    assert.match(told.join(), /warn a release was not confirmed: lock "a"/);
+    assert.match(received.join(), /warn a release was not confirmed: lock "a"/);
     setLog(undefined);
     await other.close();
     await own.stop();
 });
 
-test("tryAcquire waits for the server's answer for as long as it is told to", async () => {
+test("tryAcquire waits for the server's response for the time in `within`", async () => {
     const own = await startServer();
     const other = await connect(own.url);
     own.process.kill("SIGSTOP");
     const begun = performance.now();
     await assert.rejects(other.lock("a").tryAcquire({ within: 100 }), UnavailableError);
     const took = performance.now() - begun;
-    // By itself it is 5 s.
+    // Without `within`, the call would take 5 s.
     assert.ok(took > 90, `${took}`);
     assertWithin(took, 3000);
     own.process.kill("SIGCONT");
-    // Nothing is left behind.
+    // The attempt that timed out must not leave the lock taken.
     const lease = await other.lock("a").acquire({ timeout: 5000 });
     await lease.release();
     await other.close();
@@ -326,7 +336,7 @@ test("closing ends waits and leases", async () => {
     const own = await connect(server.url);
     const lease = await own.lock("k").acquire();
     const waiting = own.lock("k").acquire();
-    await eventually(async () => (await waiters("k")) === 1, "the waiter in line");
+    await eventually(async () => (await waiters("k")) === 1, "the queued waiter");
     const ended = assert.rejects(waiting, ClosedError);
     const lost = aborted(lease.signal);
     await own.close();
@@ -334,10 +344,10 @@ test("closing ends waits and leases", async () => {
     assert.equal(lease.lostReason(), "closed");
     assert.equal(lease.signal.reason.reason, "closed");
     await own.close();
-    assert.ok(await free("k"));
+    assert.ok(await isFree("k"));
 });
 
-test("closing with grace lets running work finish, and begins nothing new", async () => {
+test("closing with grace lets running work finish, and refuses new acquires", async () => {
     const own = await connect(server.url);
     let finish = () => {};
     const work = own.lock("o").using(async (lease) => {
@@ -346,47 +356,47 @@ test("closing with grace lets running work finish, and begins nothing new", asyn
         });
         return lease.isHeld();
     });
-    await eventually(async () => !(await free("o")), "the holder");
+    await eventually(async () => !(await isFree("o")), "the holder");
     const waiting = assert.rejects(own.lock("o").acquire(), ClosedError);
-    await eventually(async () => (await waiters("o")) === 1, "the waiter in line");
+    await eventually(async () => (await waiters("o")) === 1, "the queued waiter");
     let closed = false;
     const closing = own.close({ grace: 60_000 }).then(() => {
         closed = true;
     });
     await waiting;
     await assert.rejects(own.lock("p").tryAcquire(), ClosedError);
-    assert.deepEqual([closed, await free("o")], [false, false]);
+    assert.deepEqual([closed, await isFree("o")], [false, false]);
     finish();
     assert.equal(await work, true);
     await closing;
-    assert.ok(await free("o"));
+    assert.ok(await isFree("o"));
 });
 
-test("when the grace is over, what is held is released", async () => {
+test("held leases are released at the end of the grace period", async () => {
     const own = await connect(server.url);
     const lease = await own.lock("q", { ttl: 60_000 }).acquire();
     await own.close({ grace: 50 });
     assert.equal(lease.lostReason(), "closed");
-    assert.ok(await free("q"));
+    assert.ok(await isFree("q"));
 });
 
-test("a thousand locks at once", async () => {
+test("a thousand locks can be acquired at once", async () => {
     const fences = await Promise.all(
         Array.from({ length: 1000 }, (_, i) => client.lock(`many:${i}`).using((lease) => lease.fence)),
     );
     assert.ok(fences.every((fence) => fence > 0));
 });
 
-test("a server that is not there", async () => {
-    await assert.rejects(connect("redis://127.0.0.1:1"), (error) => {
+test("connect fails with a retryable error if no server listens", async () => {
+    await assert.rejects(connect(`redis://127.0.0.1:${await closedPort()}`), (error) => {
         assert.ok(error instanceof UnavailableError);
         assert.ok(error.retryable);
         return true;
     });
 });
 
-test("a fence that a number can't hold is refused, and nothing is taken", async () => {
-    await server.ask(`SET {l}:fl:f "${Number.MAX_SAFE_INTEGER} 10000 x"`);
+test("a fencing token beyond the safe integers is refused, and the lock stays free", async () => {
+    await server.command(`SET {l}:fl:f "${Number.MAX_SAFE_INTEGER} 10000 x"`);
     await assert.rejects(client.lock("l").acquire(), { code: "ERR_FENCELOCK_BACKEND", message: /fencing token/ });
-    assert.ok(await free("l"));
+    assert.ok(await isFree("l"));
 });

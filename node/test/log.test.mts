@@ -10,7 +10,7 @@ serve();
 const NAME = "Größe\u007f\u009b2J\u202e\u2028\n";
 const SHOWN = String.raw`"Größe\u007f\u009b2J\u202e\u2028\n"`;
 
-test("a warning spells out the control characters of a name", async () => {
+test("a warning escapes the control characters of a name", async () => {
     const lease = await client.lock(NAME).acquire();
     const warned = once(process, "warning");
     await client.forceRelease(NAME);
@@ -20,7 +20,7 @@ test("a warning spells out the control characters of a name", async () => {
     assert.ok(inspect(lease).includes(SHOWN));
 });
 
-test("an error spells out the control characters of a name", async () => {
+test("an error escapes the control characters of a name", async () => {
     await assert.rejects(new DistributedLock(NAME, { client }).release(), (error: Error) =>
         error.message.startsWith(`lock ${SHOWN}: `),
     );

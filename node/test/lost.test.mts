@@ -26,7 +26,7 @@ test("a lease that was lost while the loop was blocked is not held on the next s
     assert.equal(lease.remaining(), 0);
     assert.equal(lease.lostReason(), "expired");
     assert.throws(() => lease.check(), LockLostError);
-    // Asked for, it has been aborted; else it is when the loop turns.
+    // Reading `lease.signal` aborts the signal at once. Otherwise that happens in the next turn of the event loop.
     assert.ok(lease.signal.aborted);
     await eventually(() => fired === 1, "the abort event");
     assert.ok(signal.reason instanceof LockLostError);
@@ -34,11 +34,11 @@ test("a lease that was lost while the loop was blocked is not held on the next s
     assert.equal(signal.reason.lock, "b");
 });
 
-test("a signal fires by itself, once, with a LockLostError", async () => {
+test("a lease's signal aborts with a LockLostError without further calls", async () => {
     const lease = await client.lock("c", { ttl: 80, renew: false }).acquire();
     const { signal } = lease;
     assert.equal(lease.signal, signal);
-    // What the tests wait with does not touch the lease.
+    // `aborted` never calls the lease, so the signal has to abort on its own.
     const reason = await aborted(signal);
     assert.ok(reason instanceof LockLostError);
     assert.equal(lease.isHeld(), false);
@@ -49,7 +49,7 @@ test("a signal fires by itself, once, with a LockLostError", async () => {
 test("a lock that was deleted on the server is lost at the next renewal", async () => {
     const lease = await client.lock("d").acquire();
     const lost = aborted(lease.signal);
-    await server.ask("DEL d");
+    await server.command("DEL d");
     await assert.rejects(lease.renew(), { name: "LockLostError", reason: "refused" });
     await lost;
 });
@@ -71,14 +71,14 @@ test("a signal does not fire when its lease is released", async () => {
     assert.equal(lease.signal.aborted, false);
 });
 
-test("using does not begin its body with a lease that was over before", async () => {
+test("using does not start its body with a lease that has already expired", async () => {
     const work = client.lock("g", { ttl: 1000, renew: false }).using((lease) => lease.isHeld());
-    // The request goes on its way at the end of this turn, and its answer is read after the lease's time.
+    // The request is sent at the end of this turn, and its response is read only after the TTL has passed.
     queueMicrotask(() => queueMicrotask(() => block(1100)));
     assert.equal(await work, true);
 });
 
-test("the loss is told at once, also while the server does not answer", async () => {
+test("using rejects at a loss without waiting for an unresponsive server", async () => {
     let lost = () => {};
     const aborts = new Promise<void>((resolve) => {
         lost = resolve;
@@ -90,7 +90,7 @@ test("the loss is told at once, also while the server does not answer", async ()
     });
     try {
         await aborts;
-        // The end of a scope waits 1 s for an answer, where there is something to wait for.
+        // A wait for the release's response would take 1 s, and so lose this race.
         await assert.rejects(Promise.race([used, pause(700)]), LockLostError);
     } finally {
         server.process.kill("SIGCONT");

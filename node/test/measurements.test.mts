@@ -1,4 +1,4 @@
-// The subscribers of measurements. The conformance suite checks what is measured.
+// Tests the subscribers of measurements. The conformance suite checks what is measured.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -22,14 +22,14 @@ const sum = (values: number[]) => values.reduce((total, value) => total + value,
 
 /** Subscribes until the end of a test. */
 function listen(t: TestContext) {
-    const heard: measurements.Series[] = [];
-    const unsubscribe = measurements.subscribe((series) => heard.push(...series));
+    const received: measurements.Series[] = [];
+    const unsubscribe = measurements.subscribe((series) => received.push(...series));
     t.after(unsubscribe);
     const values = (name: string, group: string) => {
         measurements.flush();
-        return valuesOf(heard, name, group);
+        return valuesOf(received, name, group);
     };
-    return { heard, unsubscribe, values };
+    return { received, unsubscribe, values };
 }
 
 const section = (group: string) => client.lock(group, { group }).using(() => undefined);
@@ -40,7 +40,7 @@ test("the instruments come from the engine", () => {
     assert.throws(() => measurements.subscribe(5 as never), InvalidArgumentError);
 });
 
-test("every subscriber gets everything until it leaves, and nothing is measured without one", async (t) => {
+test("every subscriber gets all series until it unsubscribes, and nothing is measured without one", async (t) => {
     const [first, second] = [listen(t), listen(t)];
     await section("a");
     first.unsubscribe();
@@ -55,12 +55,12 @@ test("every subscriber gets everything until it leaves, and nothing is measured 
 });
 
 test("measurements arrive without a flush", async (t) => {
-    const { heard } = listen(t);
+    const { received } = listen(t);
     await section("b");
-    await eventually(() => valuesOf(heard, ACQUIRES, "b").length > 0, "a take");
+    await eventually(() => valuesOf(received, ACQUIRES, "b").length > 0, "an automatic flush");
 });
 
-test("a subscriber that throws, or flushes, harms no other", async (t) => {
+test("a subscriber that throws or flushes does not affect the others", async (t) => {
     const records: LogRecord[] = [];
     setLog((record) => records.push(record));
     t.after(() => setLog(undefined));
@@ -76,7 +76,7 @@ test("a subscriber that throws, or flushes, harms no other", async (t) => {
     assert.match(records[0]?.message ?? "", /a subscriber of measurements has thrown.*a typo/);
 });
 
-test("an async subscriber that rejects is logged, and ends no process", async (t) => {
+test("an async subscriber that rejects is logged, and does not end the process", async (t) => {
     const records: LogRecord[] = [];
     setLog((record) => records.push(record));
     t.after(() => setLog(undefined));
@@ -91,7 +91,7 @@ test("jobs and elections have a group", async (t) => {
     assert.deepEqual(values(ACQUIRES, "d"), [2]);
 });
 
-test("clients add up, also later ones and closed ones", async (t) => {
+test("the measurements of all clients are summed, including later and closed ones", async (t) => {
     const { values } = listen(t);
     const other = await connect(server.url);
     const leases = [await client.lock("e", { group: "e" }).acquire(), await other.lock("f", { group: "e" }).acquire()];
@@ -105,7 +105,7 @@ test("clients add up, also later ones and closed ones", async (t) => {
 
 test("groups and values are bounded over all clients", async () => {
     const program = `import timers from "node:timers";
-        // Only the flush takes, however long this runs.
+        // Disable the automatic flush, so that one flush gets everything, however long this runs.
         timers.setInterval = () => setInterval(() => undefined, 1000);
         const { connect, measurements, setLog } = await import("fencelock");
         setLog(() => undefined);
@@ -124,7 +124,7 @@ test("groups and values are bounded over all clients", async () => {
     assert.equal(output, "true true 2000\n", errors);
 });
 
-test("a subscriber does not keep the process, and hears of its end", async () => {
+test("a subscriber does not keep the process alive, and gets a last flush at the exit", async () => {
     const program = `import { writeSync } from "node:fs";
         import { connect, measurements, setLog } from "fencelock";
         setLog(() => undefined);
@@ -137,7 +137,7 @@ test("a subscriber does not keep the process, and hears of its end", async () =>
     assert.deepEqual([output, code], ["fencelock.losses", 0], errors);
 });
 
-test("a lease knows how long it has waited, also one of several and after its release", async () => {
+test("a lease reports how long it waited, also in lockAll and after its release", async () => {
     const other = await connect(server.url);
     for (const second of [client, other]) {
         const holder = await client.lock("k").acquire();
@@ -154,7 +154,7 @@ test("a lease knows how long it has waited, also one of several and after its re
     await other.close();
 });
 
-test("the record of a loss has numbers, and its fields stay text", async (t) => {
+test("the log record of a loss has numeric properties, and its fields stay strings", async (t) => {
     const records: LogRecord[] = [];
     setLog((record) => records.push(record));
     t.after(() => setLog(undefined));
@@ -166,7 +166,7 @@ test("the record of a loss has numbers, and its fields stay text", async (t) => 
     assert.deepEqual([fence, typeof heldMs, fields.fence], [lease.fence, "number", `${lease.fence}`]);
 });
 
-/** Subscribes, and answers each order with the acquires that it has heard of. */
+/** A worker that subscribes, and answers each command with the number of acquires that it has received. */
 const THREAD = `const { parentPort, workerData } = require("node:worker_threads");
     const { connect, measurements } = require(workerData.main);
     let count = 0;
@@ -185,31 +185,31 @@ const THREAD = `const { parentPort, workerData } = require("node:worker_threads"
         parentPort.postMessage(count);
     });`;
 
-async function thread(t: TestContext) {
+async function startWorker(t: TestContext) {
     const workerData = { main: join(PACKAGE, "dist/index.js"), url: server.url };
     const worker = new Worker(THREAD, { eval: true, workerData });
     t.after(() => worker.terminate());
-    const order = async (what: "acquire" | "unsubscribe" | "count"): Promise<number> => {
+    const send = async (what: "acquire" | "unsubscribe" | "count"): Promise<number> => {
         worker.postMessage(what);
         return (await once(worker, "message"))[0];
     };
-    await order("count");
-    return { worker, order };
+    await send("count");
+    return { worker, send };
 }
 
-test("threads count nothing twice, and go on when one of them leaves or ends", async (t) => {
-    const [first, second, third] = [await thread(t), await thread(t), await thread(t)];
+test("threads count nothing twice, and measuring continues when one unsubscribes or ends", async (t) => {
+    const [first, second, third] = [await startWorker(t), await startWorker(t), await startWorker(t)];
     const main = listen(t);
     const round = async (...threads: (typeof first)[]) => {
-        await third.order("acquire");
+        await third.send("acquire");
         await section("m");
         const own = sum(main.values(ACQUIRES, "m"));
-        return [...(await Promise.all(threads.map(({ order }) => order("count")))), own];
+        return [...(await Promise.all(threads.map(({ send }) => send("count")))), own];
     };
-    // The native module gives everything to the oldest subscriber. With the other one, each thread has its own.
+    // The native module gives all series to the oldest subscriber. With WebAssembly, each thread gets its own.
     const isNative = client.module === "native";
     assert.deepEqual(await round(first, second, third), isNative ? [2, 0, 0, 0] : [0, 0, 1, 1]);
-    await first.order("unsubscribe");
+    await first.send("unsubscribe");
     assert.deepEqual(await round(first, second, third), isNative ? [2, 2, 0, 0] : [0, 0, 2, 2]);
     await second.worker.terminate();
     assert.deepEqual(await round(third), isNative ? [2, 0] : [3, 3]);

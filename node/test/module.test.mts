@@ -1,28 +1,26 @@
-// What may be wrong with the WebAssembly module, or with its host.
+// Tests the WebAssembly module and its host: traps, the guard thread, clocks, other runtimes, and `memory:` stores.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { test } from "node:test";
-import { eventually, LIMIT, PACKAGE, run, serve, server } from "./server.mjs";
+import { closedPort, eventually, LIMIT, PACKAGE, RUNTIMES, run, serve, server } from "./server.mjs";
 
 serve();
 process.env.FENCELOCK_MODULE = "wasm";
-
-const RUNTIMES = join(process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"), "tools/runtimes/node_modules/.bin");
 
 const BEGIN = `import { createRequire } from "node:module";
     const inside = createRequire(${JSON.stringify(join(PACKAGE, "dist/wasm/"))});
     const { connect } = await import("fencelock");`;
 
-test("a bug in the module ends every call and every lease, and the next call works", async () => {
+test("a trap in the module ends every call and every lease, and the next call works", async () => {
     const program = `${BEGIN}
         const client = await connect();
         const lease = await client.lock("a", { ttl: 300 }).acquire();
         const lost = new Promise((resolve) => lease.signal.addEventListener("abort", resolve));
         const waiting = client.lock("a").acquire().catch((error) => error);
         while ((await client.inspect("a")).waiters === 0);
-        // More than there is.
+        // A length beyond the input buffer makes the module trap.
         inside("./session.js").latestSession().runner.run((calls, now) => calls.inspect(1, 2 ** 30, now));
         await lost;
         console.log((await waiting).name, lease.isHeld(), lease.signal.reason.reason);
@@ -43,7 +41,7 @@ test("a waiter keeps its place while its event loop is blocked", async () => {
         const second = \`import { connect } from "fencelock";
             const client = await connect();
             console.log((await client.lock("place").acquire({ timeout: 6000 }).catch((error) => error)).name);\`;
-        // The holder's lease ends meanwhile, later than the first waiter's last heartbeat promises.
+        // The holder's lease ends during this blocking call, after the first waiter's queue position would have expired unattended.
         console.log(String(spawnSync(process.execPath, ["--input-type=module", "-e", second]).stdout).trim());
         console.log((await first).isHeld(), held.isHeld());
         await client.close();`;
@@ -94,24 +92,24 @@ test("process.exit() releases a lease although the server has forgotten its scri
         socket.on("data", () => process.exit()).write("SCRIPT FLUSH\\r\\n");`;
     const { code, errors } = await run(server.url, program);
     assert.equal(code, 0, errors);
-    await eventually(async () => (await server.ask("EXISTS exit")) === ":0", "the release");
+    await eventually(async () => (await server.command("EXISTS exit")) === ":0", "the release");
 });
 
 test("a module of another version is refused", async () => {
     const program = `${BEGIN}
-        inside("./exports.js").VERSION = 4;
+        inside("./exports.js").VERSION = 6;
         await connect().catch((error) => console.log(error.name, error.message));`;
     const { output, errors } = await run(server.url, program);
     assert.match(
         output,
-        /^UnsupportedError .*speaks version 3 of its interface, and this package 4; install both/,
+        /^UnsupportedError .*speaks version 5 of its interface, and this package 6; install both/,
         errors,
     );
 });
 
-test("a runtime without the permission to connect says so", () => {
+test("a runtime that denies network access gives an error that names the permission", async () => {
     const program = `import { connect } from ${JSON.stringify(join(PACKAGE, "dist/index.mjs"))};
-        await connect("redis://127.0.0.1:1", { connectTimeout: 2000 }).catch((error) => console.log(error.name, error.message));`;
+        await connect("redis://127.0.0.1:${await closedPort()}", { connectTimeout: 2000 }).catch((error) => console.log(error.name, error.message));`;
     const options = ["run", "--allow-env", "--allow-read", "--no-prompt", "--unstable-detect-cjs", "-"];
     const { stdout, stderr } = spawnSync(join(RUNTIMES, "deno"), options, { input: program, encoding: "utf8" });
     assert.match(stdout, /^UnavailableError .*(--allow-net|net access)/, stderr);
@@ -147,10 +145,111 @@ test("a machine that has slept for longer than the TTL has lost its leases", asy
         const lease = await client.lock("b").acquire();
         ahead = -3_600_000;
         console.log(lease.isHeld());
-        // The runtime's own clock stands still meanwhile.
+        // As in a real sleep, only the wall clock advances.
         ahead += 60_000;
         console.log(lease.isHeld(), lease.signal.aborted && lease.signal.reason.reason);
         await client.close();`;
     const { output, errors } = await run(server.url, program);
     assert.equal(output, "true\nfalse expired\n", errors);
+});
+
+test("clients of memory: URLs share a store by its name, and wake each other", async () => {
+    const program = `${BEGIN}
+        const [one, two, apart] = await Promise.all(["a", "a", "b"].map((name) => connect(\`memory:\${name}\`)));
+        // No renewal and no poll is due before the test's limit.
+        const lock = (client) => client.lock("x", { ttl: 3_600_000 });
+        const first = await lock(one).acquire();
+        console.log(await lock(two).tryAcquire(), (await lock(apart).tryAcquire()).isHeld());
+        let waiting;
+        setTimeout(() => (waiting = lock(two).acquire({ timeout: 5000 })));
+        while ((await one.inspect("x")).waiters === 0);
+        await first.release();
+        const second = await waiting;
+        const lost = new Promise((resolve) => second.signal.addEventListener("abort", resolve));
+        const limit = setTimeout(() => process.exit(1), 5000);
+        await one.forceRelease("x");
+        await lost;
+        clearTimeout(limit);
+        console.log(second.fence > first.fence, second.signal.reason.reason);
+        await one.close();
+        console.log((await lock(one).acquire().catch((error) => error)).name, (await lock(two).acquire()).isHeld());`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "null true\ntrue refused\nClosedError true\n", errors);
+});
+
+test("leases of several memory: clients outlast a blocked event loop", async () => {
+    const program = `${BEGIN}
+        const clients = [await connect("memory:"), await connect("memory:")];
+        const leases = await clients[0].lockAll(clients.map((client, at) => client.lock(\`x\${at}\`, { ttl: 1500 }))).acquire();
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000);
+        console.log(...leases.map((lease) => lease.isHeld()), await clients[0].lock("x1").tryAcquire());`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true true null\n", errors);
+});
+
+test("a drop-in takes a lock with a chosen identifier on memory:", async () => {
+    const program = `${BEGIN}
+        const { Mutex } = await import("fencelock/redis-semaphore");
+        const [memory, redis] = [await connect("memory:"), await connect()];
+        console.log(await new Mutex(memory, "a", { identifier: "x" }).tryAcquire(), memory.expirySupport, redis.expirySupport);`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true lease stored\n", errors);
+});
+
+test("the module says when the guard takes over, and pairs send the guard few messages", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        const session = inside("./session.js").latestSession();
+        const { runner } = session;
+        const seconds = () => runner.query((wasm, now) => Math.round((wasm.takeover_at() - now) / 1000));
+        await client.lock("when", { ttl: 600_000, renew: false }).tryAcquire();
+        console.log(runner.state.checkAt, seconds());
+        // Two thirds of the TTL, less the allowance for clock drift, and a twentieth.
+        const lease = await client.lock("renewed", { ttl: 600_000 }).tryAcquire();
+        console.log(seconds() > 400 && seconds() <= 430, runner.state.checkAt <= runner.query((wasm) => wasm.takeover_at()));
+        await lease.release();
+        console.log(seconds());
+        let messages = 0;
+        const { scheduleCheck } = session;
+        session.scheduleCheck = (at) => scheduleCheck.call(session, at, messages++);
+        for (let pair = 0; pair < 200; pair++) await client.lock("pair", { ttl: 60_000 }).using(() => {});
+        console.log(messages > 0 && messages < 5);
+        await client.close();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "Infinity Infinity\ntrue true\nInfinity\ntrue\n", errors);
+});
+
+test("a lease of 100 ms outlasts a blocked event loop", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        // The guard thread starts during this lease.
+        await client.lock("brief", { ttl: 1500 }).using(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500));
+        // The guard has about 30 ms to connect and renew, which a busy machine does not always give it.
+        let isHeld = false;
+        for (let attempt = 0; attempt < 10 && !isHeld; attempt++) {
+            const lease = await client.lock("brief", { ttl: 100 }).acquire();
+            Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);
+            isHeld = lease.isHeld();
+        }
+        console.log(isHeld);
+        await client.close();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true\n", `[timing] the guard did not renew the lease in time: ${errors}`);
+});
+
+test("the guard leaves a late program the time in which it catches up", async () => {
+    const program = `${BEGIN}
+        const client = await connect();
+        await client.lock("late", { ttl: 600_000, renew: false }).tryAcquire();
+        client.lock("late").acquire({ timeout: 600_000 }).catch(() => undefined);
+        while ((await client.inspect("late")).waiters === 0);
+        inside("./session.js").latestSession().runner.query((wasm, now) => {
+            const late = now + 60_000;
+            wasm.catch_up(late);
+            // The time to catch up, and a twentieth of the TTL.
+            console.log(Math.round(wasm.takeover_at() - late));
+        });
+        process.exit();`;
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "600\n", errors);
 });

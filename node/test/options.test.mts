@@ -5,7 +5,7 @@ import { aborted, client, eventually, serve, server, startServer } from "./serve
 
 serve();
 
-/** An error of ours with such a text. */
+/** Returns a validator for an InvalidArgumentError whose message matches all patterns. */
 function refusal(...parts: RegExp[]) {
     return (error: unknown) => {
         assert.ok(error instanceof InvalidArgumentError, String(error));
@@ -16,11 +16,10 @@ function refusal(...parts: RegExp[]) {
     };
 }
 
-// What a program without types may pass.
-// biome-ignore lint/suspicious/noExplicitAny: that is what is tested
+// biome-ignore lint/suspicious/noExplicitAny: these tests pass what a program without types may pass.
 type Any = any;
 
-test("what lock() can't use is refused at once, with what to do", () => {
+test("lock() refuses invalid arguments at once, with advice", () => {
     const lock = (options: Any) => () => client.lock("a", options);
     assert.throws(lock({ timeout: 5 }), refusal(/no option "timeout"/, /ttl/, /acquire\(\{ timeout \}\)/));
     assert.throws(lock({ retryCount: 5 }), refusal(/waiters don't poll/));
@@ -44,7 +43,7 @@ test("what lock() can't use is refused at once, with what to do", () => {
     client.lock("a", { ttl: undefined, renew: undefined, maxHold: undefined, label: undefined });
 });
 
-test("what acquire() can't use is refused, and nothing is sent", async () => {
+test("acquire() refuses invalid arguments, and sends nothing", async () => {
     const lock = client.lock("b");
     const acquire = (options: Any) => lock.acquire(options);
     await assert.rejects(acquire(5000), refusal(/the options of acquire\(\) are 5000/, /\{ timeout: 5000 \} \(ms\)/));
@@ -66,7 +65,7 @@ test("what acquire() can't use is refused, and nothing is sent", async () => {
     assert.deepEqual((await client.inspect("b")).holders, []);
 });
 
-test("a lazy client is made without a server, and a wrong URL is refused at once", async () => {
+test("a lazy client is created without a server, and a wrong URL is refused at once", async () => {
     const stopped = await startServer();
     await stopped.stop();
     const lazy = await connect(stopped.url, { lazy: true });
@@ -78,7 +77,7 @@ test("a lazy client is made without a server, and a wrong URL is refused at once
     await there.close();
 });
 
-test("what connect() can't use is refused", async () => {
+test("connect() refuses invalid arguments", async () => {
     const { FENCELOCK_URL: before } = process.env;
     try {
         delete process.env.FENCELOCK_URL;
@@ -113,7 +112,7 @@ test("what connect() can't use is refused", async () => {
     assert.throws(() => new (Lock as Any)("a"), refusal(/client\.lock\(/));
 });
 
-test("a prefix keeps clients apart, and is not shown", async () => {
+test("a prefix separates clients, and is not part of a lease's name", async () => {
     const own = await connect(server.url, { prefix: "p:" });
     const lease = await own.lock("c").acquire();
     assert.equal(lease.name, "c");
@@ -123,7 +122,7 @@ test("a prefix keeps clients apart, and is not shown", async () => {
     await own.close();
 });
 
-test("a password is not shown", async () => {
+test("errors and inspect() do not show the password", async () => {
     const url = server.url.replace("redis://", "redis://nobody:sesame@");
     const shown: unknown[] = [];
     await assert.rejects(connect(url), (error: Error) => {
@@ -136,7 +135,7 @@ test("a password is not shown", async () => {
     assert.match(inspect(client), /^Client \{ redis:\/\/127\.0\.0\.1:\d+\/0 \}$/);
 });
 
-test("the log goes to whom it is given", async () => {
+test("setLog sends the log to the given listener", async () => {
     const records: string[] = [];
     assert.throws(() => setLog(5 as Any), refusal(/setLog/));
     assert.throws(() => setLog(undefined, "loud" as Any), refusal(/trace/));
@@ -144,7 +143,7 @@ test("the log goes to whom it is given", async () => {
     try {
         const lease = await client.lock("d", { ttl: 60, renew: false }).acquire();
         await aborted(lease.signal);
-        // The signal may have seen the clock before the engine did.
+        // The signal may notice the expiry before the engine logs it.
         await eventually(() => records.length > 0, "the record");
         assert.deepEqual(records, ["warn lease lost d"]);
     } finally {

@@ -1,4 +1,4 @@
-// `fencelock/otel` with OpenTelemetry's SDK.
+// Tests `fencelock/otel` with OpenTelemetry's SDK.
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
@@ -31,7 +31,7 @@ function sdk(t: TestContext) {
     const tracerProvider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(spans)] });
     t.after(() => meterProvider.shutdown());
     const scope = () => exported.getMetrics().at(-1)?.scopeMetrics[0];
-    /** The value in the last export. */
+    /** Returns a metric's value for a group in the last export. */
     const last = (name: string, group: string) => {
         const points = scope()?.metrics.find(({ descriptor }) => descriptor.name === name)?.dataPoints ?? [];
         return points.find(({ attributes }) => attributes["fencelock.group"] === group)?.value;
@@ -49,7 +49,7 @@ function instrumented(t: TestContext) {
 
 const section = (group: string) => client.lock(group, { group }).using(() => undefined);
 
-test("a collection is current, and so is the last export", async (t) => {
+test("every export has current values, including the last one at shutdown", async (t) => {
     const { providers, scope, last, value, instrumentation } = instrumented(t);
     const lease = await client.lock("a", { group: "a" }).acquire();
     assert.deepEqual([await value("fencelock.lease.active", "a"), last("fencelock.acquires", "a")], [1, 1]);
@@ -62,7 +62,7 @@ test("a collection is current, and so is the last export", async (t) => {
     assert.deepEqual([count, buckets.boundaries[0], last("fencelock.lease.active", "a")], [1, 0.0001, 0]);
 });
 
-test("a span covers the wait, is a child of the caller's, and is no parent of its work", async (t) => {
+test("a span covers the wait, is a child of the caller's span, and is not the parent of the body", async (t) => {
     const { providers, spans } = instrumented(t);
     const holder = await client.lock("b").acquire();
     const done = providers.tracerProvider
@@ -107,7 +107,7 @@ test("each way to acquire has one span", async (t) => {
     assert.deepEqual(names, ["try", "z", "job@1", "lead", "simple", "shared", "shared", "hot", "hot"]);
 });
 
-test("a busy lock and giving up are no errors", async (t) => {
+test("the spans of busy and cancelled acquires have no error status", async (t) => {
     const [lock, closed] = [client.lock("c"), await connect(server.url)];
     await closed.close();
     const lease = await lock.acquire();
@@ -145,7 +145,7 @@ test("a deadlock is still found, and an error still shows its caller", async (t)
     assert.equal(spans()[1]?.attributes["error.type"], "would_deadlock");
 });
 
-test("twice counts once, and disable ends it", async (t) => {
+test("two instrumentations count once, and disable stops the recording", async (t) => {
     const { providers, spans, value, instrumentation: first } = instrumented(t);
     const second = new FencelockInstrumentation(providers);
     second.enable();
@@ -172,7 +172,7 @@ test("registerInstrumentations works before the global providers are set", async
     assert.deepEqual([await value("fencelock.acquires", "f"), spans().length], [1, 1]);
 });
 
-test("the placeholder of another copy of the API gives way to the global provider", async (t) => {
+test("the placeholder from another copy of the API is replaced by the global provider", async (t) => {
     const require = createRequire(import.meta.url);
     for (const file of Object.keys(require.cache).filter((name) => name.includes("@opentelemetry/api/"))) {
         delete require.cache[file];
@@ -194,7 +194,7 @@ test("registerInstrumentations passes on its providers", async (t) => {
     assert.deepEqual([await value("fencelock.acquires", "g"), spans().length], [1, 1]);
 });
 
-test("a span processor that throws costs no lease", async (t) => {
+test("a span processor that throws does not fail the acquire", async (t) => {
     const records: LogRecord[] = [];
     setLog((record) => records.push(record));
     t.after(() => setLog(undefined));

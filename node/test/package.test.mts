@@ -1,4 +1,4 @@
-// The package as its users install it: every npm command offline, since it depends on nothing.
+// Tests the package as users install it. Every npm command runs offline, as the package has no dependencies.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
@@ -21,7 +21,7 @@ after(async () => {
     await server.stop();
 });
 
-/** Runs npm; the one that runs this may have left its settings. */
+/** Runs npm without the `npm_*` variables that an enclosing `npm test` may have set. */
 function npm(cwd: string, ...args: string[]): string {
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("npm_")));
     const options = ["--offline", "--no-audit", "--no-fund", "--loglevel=error"];
@@ -31,10 +31,10 @@ function npm(cwd: string, ...args: string[]): string {
 }
 
 function project(name: string): string {
-    const made = join(folder, name);
-    cpSync(join(PACKAGE, "package.json"), join(made, "package.json"));
-    writeFileSync(join(made, "package.json"), '{ "name": "fresh", "version": "1.0.0" }');
-    return made;
+    const path = join(folder, name);
+    cpSync(join(PACKAGE, "package.json"), join(path, "package.json"));
+    writeFileSync(join(path, "package.json"), '{ "name": "fresh", "version": "1.0.0" }');
+    return path;
 }
 
 const WORK = `const client = await connect(process.argv[2]);
@@ -43,28 +43,28 @@ const WORK = `const client = await connect(process.argv[2]);
     await lease.release();
     await client.close();`;
 
-/** Uses the package as it is installed in a project, in both ways. */
-function works(project: string): void {
+/** Checks that the package installed in a project works through both `import` and `require`. */
+function assertWorks(project: string): void {
     writeFileSync(join(project, "a.mjs"), `import { connect } from "fencelock"; ${WORK}`);
     writeFileSync(join(project, "b.cjs"), `const { connect } = require("fencelock"); (async () => { ${WORK} })();`);
     for (const program of ["a.mjs", "b.cjs"]) {
-        const said = execFileSync(process.execPath, [program, server.url], { cwd: project, encoding: "utf8" });
-        assert.equal(said, "true true\n");
+        const output = execFileSync(process.execPath, [program, server.url], { cwd: project, encoding: "utf8" });
+        assert.equal(output, "true true\n");
     }
 }
 
-test("import and require give the same", async () => {
+test("import and require give the same exports", async () => {
     const required = createRequire(import.meta.url)("fencelock");
     assert.deepEqual({ ...(await import("fencelock")) }, { ...required });
 });
 
-test("npm install of the folder", () => {
+test("the package works after npm install of its folder", () => {
     const fresh = project("folder");
     npm(fresh, "install", PACKAGE);
-    works(fresh);
+    assertWorks(fresh);
 });
 
-test("the packed tarball has what is needed and no more, and is installed on its own", () => {
+test("the packed tarball has exactly the needed files, and works on its own", () => {
     const [packed] = JSON.parse(npm(PACKAGE, "pack", "--json", "--pack-destination", folder));
     const names: string[] = packed.files.map(({ path }: { path: string }) => path);
     const native = names.filter((name) => name.endsWith(".node"));
@@ -74,10 +74,10 @@ test("the packed tarball has what is needed and no more, and is installed on its
     }
     assert.ok(names.includes("dist/index.d.mts"));
     const others = names.filter((name) => !/^(dist\/.*\.(js|mjs|ts|mts)|README\.md|package\.json)$/.test(name));
-    assert.deepEqual(others, ["dist/fencelock.wasm", ...native]);
+    assert.deepEqual(others, ["dist/fencelock-redis.wasm", "dist/fencelock.wasm", ...native]);
     const fresh = project("tarball");
     npm(fresh, "install", join(folder, packed.filename));
-    works(fresh);
+    assertWorks(fresh);
 });
 
 test("the native module may come in the package of its platform", () => {
@@ -88,7 +88,7 @@ test("the native module may come in the package of its platform", () => {
     assert.ok(platform);
     const main = JSON.parse(readFileSync(join(published, "fencelock/package.json"), "utf8"));
     assert.equal(main.optionalDependencies[`fencelock-${platform}`], main.version);
-    // What gathers a program's files, as Vercel's does, finds nothing else.
+    // Tools that trace a program's files, such as Vercel's, only find a `require` with a literal name.
     const loads = readFileSync(join(published, "fencelock/dist/binary.js"), "utf8");
     for (const name of Object.keys(main.optionalDependencies)) {
         assert.ok(loads.includes(`require("${name}")`), name);
@@ -99,10 +99,10 @@ test("the native module may come in the package of its platform", () => {
     });
     const fresh = project("platform");
     npm(fresh, "install", "--omit=optional", ...packed);
-    works(fresh);
+    assertWorks(fresh);
     rmSync(join(fresh, "node_modules", `fencelock-${platform}`), { recursive: true });
-    // Without it the WebAssembly module serves as well.
-    works(fresh);
+    // Without the platform's package, the WebAssembly module takes over.
+    assertWorks(fresh);
     const env = { ...process.env, FENCELOCK_MODULE: "native" };
     const failed = spawnSync(process.execPath, ["a.mjs", server.url], { cwd: fresh, encoding: "utf8", env });
     assert.equal(failed.status, 1);

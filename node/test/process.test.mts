@@ -9,32 +9,32 @@ const waiters = async (name: string) => (await client.inspect(name)).waiters;
 
 const CONNECT = 'import { connect } from "fencelock"; const client = await connect();';
 
-/** A program that ends by itself, silently. */
-async function ends(code: string): Promise<number> {
-    const ran = await run(server.url, code);
-    assert.deepEqual([ran.code, ran.signal, ran.errors], [0, null, ""], ran.output);
-    return ran.took;
+/** Runs a program, checks that it exits by itself without errors, and returns how many ms it took. */
+async function runToExit(code: string): Promise<number> {
+    const result = await run(server.url, code);
+    assert.deepEqual([result.code, result.signal, result.errors], [0, null, ""], result.output);
+    return result.took;
 }
 
-test("an idle client does not keep the process", async () => {
-    await ends(CONNECT);
+test("an idle client does not keep the process alive", async () => {
+    await runToExit(CONNECT);
 });
 
 test("importing does not wait for DNS", async () => {
-    // Node's report has the names of all that is connected.
-    await ends('process.report.getReport = () => { throw new Error("asks DNS"); }; await import("fencelock");');
+    // Node's report resolves the host name of every open connection.
+    await runToExit('process.report.getReport = () => { throw new Error("asks DNS"); }; await import("fencelock");');
 });
 
-test("a held lease does not keep the process, and is given back at its end", async () => {
-    await ends(`${CONNECT} globalThis.lease = await client.lock("a").acquire(); lease.signal.onabort = () => {};`);
+test("a held lease does not keep the process alive, and is released at the exit", async () => {
+    await runToExit(`${CONNECT} globalThis.lease = await client.lock("a").acquire(); lease.signal.onabort = () => {};`);
     const lease = await client.lock("a").tryAcquire();
     assert.ok(lease, "the lock is free");
     await lease.release();
 });
 
-test("process.exit() with leases held and waits under way gives all of it back", async () => {
+test("process.exit() releases held leases and cancels pending waits", async () => {
     const lease = await client.lock("b").acquire();
-    await ends(`${CONNECT}
+    await runToExit(`${CONNECT}
         await client.lock("c").acquire();
         client.lock("b").acquire();
         while ((await client.inspect("b")).waiters === 0);
@@ -49,8 +49,8 @@ test("process.exit() with leases held and waits under way gives all of it back",
     await lease.release();
 });
 
-test("the package may be loaded again and again, as test frameworks do, and all of it ends", async () => {
-    await ends(`const require = process.getBuiltinModule("node:module").createRequire(process.cwd() + "/a.js");
+test("the package may be loaded repeatedly, as test frameworks do, and every copy closes at the exit", async () => {
+    await runToExit(`const require = process.getBuiltinModule("node:module").createRequire(process.cwd() + "/a.js");
         globalThis.leases = [];
         for (let copy = 0; copy < 12; copy++) {
             for (const file of Object.keys(require.cache)) delete require.cache[file];
@@ -62,10 +62,10 @@ test("the package may be loaded again and again, as test frameworks do, and all 
     }
 });
 
-test("a process ends with its error though a lease is held", async () => {
-    const ran = await run(server.url, `${CONNECT} await client.lock("e").acquire(); throw new Error("its own");`);
-    assert.equal(ran.code, 1);
-    assert.match(ran.errors, /its own/);
+test("an uncaught error ends the process, and its lease is released", async () => {
+    const result = await run(server.url, `${CONNECT} await client.lock("e").acquire(); throw new Error("its own");`);
+    assert.equal(result.code, 1);
+    assert.match(result.errors, /its own/);
     const lease = await client.lock("e").tryAcquire();
     assert.ok(lease, "the lock is free");
     await lease.release();
@@ -77,17 +77,17 @@ test("a pending acquire keeps the process alive", async () => {
         server.url,
         `${CONNECT} const lease = await client.lock("f").acquire(); console.log("got it");`,
     );
-    await eventually(async () => (await waiters("f")) === 1, "the waiter in line");
-    // Long enough for a process that has nothing to wait for.
+    await eventually(async () => (await waiters("f")) === 1, "the queued waiter");
+    // A process that nothing keeps alive would exit within this time.
     await new Promise((later) => setTimeout(later, 200));
     assert.equal(await waiters("f"), 1);
     await lease.release();
-    const ran = await running;
-    assert.deepEqual([ran.code, ran.output, ran.errors], [0, "got it\n", ""]);
+    const result = await running;
+    assert.deepEqual([result.code, result.output, result.errors], [0, "got it\n", ""]);
 });
 
 test("at SIGTERM, closing with grace lets running work finish, and the process ends", async () => {
-    await ends(`${CONNECT}
+    await runToExit(`${CONNECT}
         process.once("SIGTERM", () => client.close({ grace: 20_000 }));
         await client.lock("l").using(async (lease) => {
             process.kill(process.pid, "SIGTERM");
@@ -97,7 +97,7 @@ test("at SIGTERM, closing with grace lets running work finish, and the process e
     assert.deepEqual((await client.inspect("l")).holders, []);
 });
 
-test("a log listener that throws keeps nothing from whoever waits", async () => {
+test("a log listener that throws does not keep outcomes from waiting callers", async () => {
     const lease = await client.lock("m").acquire();
     const code = `${CONNECT} const { setLog } = await import("fencelock");
         setLog(() => { throw new Error("by the listener"); });
@@ -105,26 +105,26 @@ test("a log listener that throws keeps nothing from whoever waits", async () => 
         await client.lock("n", { ttl: 60, renew: false }).acquire();
         const waits = client.lock("m").acquire({ timeout: 300 }).catch(({ name }) => console.log(name));
         while ((await client.inspect("m")).waiters === 0);
-        // The loss and the end of the wait are told together.
+        // Blocking makes the loss and the timeout arrive in one batch.
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600);
         await waits;`;
-    const ran = await run(server.url, code);
-    assert.deepEqual([ran.code, ran.errors], [0, ""]);
-    assert.deepEqual(ran.output.trim().split("\n").sort(), ["AcquireTimeoutError", "by the listener"]);
+    const result = await run(server.url, code);
+    assert.deepEqual([result.code, result.errors], [0, ""]);
+    assert.deepEqual(result.output.trim().split("\n").sort(), ["AcquireTimeoutError", "by the listener"]);
     await lease.release();
 });
 
-test("the server's end does not hang the process's", async () => {
+test("the process exits although its server has died", async () => {
     const own = await startServer();
     const code = `${CONNECT} await client.lock("g").acquire(); console.log("held"); process.kill(${own.process.pid}, 9);`;
-    const ran = await run(own.url, `${code} process.on("exit", () => console.log("ends"));`);
-    assert.deepEqual([ran.code, ran.signal, ran.output], [0, null, "held\nends\n"]);
-    assertWithin(ran.took, 15_000);
+    const result = await run(own.url, `${code} process.on("exit", () => console.log("ends"));`);
+    assert.deepEqual([result.code, result.signal, result.output], [0, null, "held\nends\n"]);
+    assertWithin(result.took, 15_000);
     await own.stop();
 });
 
-test("a lease that is thrown away does not unlock; it lapses, and a warning tells", async () => {
-    const ran = await run(
+test("a garbage-collected lease is not released: it expires, with a warning", async () => {
+    const result = await run(
         server.url,
         `${CONNECT}
         await client.lock("h", { ttl: 1000 }).acquire();
@@ -139,12 +139,12 @@ test("a lease that is thrown away does not unlock; it lapses, and a warning tell
         "--expose-gc",
         "--no-warnings",
     );
-    assert.equal(ran.code, 0, ran.errors);
-    assert.match(ran.output, /^FencelockWarning .*discarded.*"h".*\ntrue\n$/);
+    assert.equal(result.code, 0, result.errors);
+    assert.match(result.output, /^FencelockWarning .*discarded.*"h".*\ntrue\n$/);
 });
 
-test("whoever has a lease's signal keeps its lease", async () => {
-    const ran = await run(
+test("a reachable signal keeps its lease from being garbage-collected", async () => {
+    const result = await run(
         server.url,
         `${CONNECT}
         const { signal } = await client.lock("i", { ttl: 1000 }).acquire();
@@ -152,11 +152,11 @@ test("whoever has a lease's signal keeps its lease", async () => {
         console.log(signal.aborted, (await client.inspect("i")).holders.length > 0);`,
         "--expose-gc",
     );
-    assert.deepEqual([ran.code, ran.output, ran.errors], [0, "false true\n", ""]);
+    assert.deepEqual([result.code, result.output, result.errors], [0, "false true\n", ""]);
 });
 
-test("many leases and waits leave no memory behind", async () => {
-    const ran = await run(
+test("many leases and waits leak no memory", async () => {
+    const result = await run(
         server.url,
         `${CONNECT}
         const lock = client.lock("j");
@@ -167,16 +167,16 @@ test("many leases and waits leave no memory behind", async () => {
             await sections(n, look);
             console.log((used() - before) >> 20);
         };
-        // The allocator takes what it will have within 24,000 (measured: flat from there on).
+        // Warm up: the allocator grows during the first 24,000 sections, and then stays flat.
         await sections(30000, () => {});
         await more(${LONG ? 20_000 : 12_000}, () => {}, "rss");
-        // By the heap: Node 24 itself keeps some 60 MiB for AbortControllers that are long gone (measured without us).
+        // Measure only the heap: even without fencelock, Node 24 keeps about 60 MiB resident for collected AbortControllers.
         await sections(2000, (lease) => lease.signal);
         await more(${LONG ? 8_000 : 4_000}, (lease) => lease.signal, "heapUsed");`,
         "--expose-gc",
     );
-    assert.equal(ran.code, 0, ran.errors);
-    const [resident, heap] = ran.output.split("\n").map(Number) as [number, number];
+    assert.equal(result.code, 0, result.errors);
+    const [resident, heap] = result.output.split("\n").map(Number) as [number, number];
     assert.ok(resident < 15 && heap < 3, `${resident} MiB more, and with signals ${heap} of heap`);
 });
 
@@ -196,11 +196,11 @@ test("a worker that is terminated while it waits and holds leaves nothing behind
         const worker = new Worker(at, { workerData: server.url });
         await new Promise((said, failed) => worker.once("message", said).once("error", failed));
         if (round % 2 === 0) {
-            await eventually(async () => (await waiters("k")) > 0, "the waiter in line");
+            await eventually(async () => (await waiters("k")) > 0, "the queued waiter");
         }
         await worker.terminate();
     }
-    await eventually(async () => (await waiters("k")) === 0, "the empty line");
+    await eventually(async () => (await waiters("k")) === 0, "the empty queue");
     const held = await client.lock(`held:${server.url}`).acquire({ timeout: 2000 });
     await held.release();
     await lease.release();

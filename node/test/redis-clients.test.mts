@@ -1,4 +1,4 @@
-// `connect` with the client of another library. Each test reads the lock's key by that client, so both use one server and database.
+// Tests `connect` with another library's client. Reading the lock's key through that client proves that both use the same database.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -13,7 +13,7 @@ import { type ConnectOptions, connect, DistributedLock, InvalidArgumentError, ty
 import { Cluster, Redis } from "ioredis";
 import { Valkey } from "iovalkey";
 import { createClient, createClientPool, createCluster, createSentinel } from "redis";
-import { ask, LONG, PACKAGE, type Server, startServer, withServers } from "./server.mjs";
+import { LONG, PACKAGE, type Server, sendCommand, startServer, withServers } from "./server.mjs";
 
 const HOST = "127.0.0.1";
 const PASSWORD = "p@ss:/?#%&=+ä,'x";
@@ -25,7 +25,7 @@ let port: number;
 before(async () => {
     server = await startServer("--unixsocket", socket);
     port = server.port;
-    assert.equal(await server.ask(`ACL SETUSER "us:er" on ">${PASSWORD}" ~* &* +@all`), "+OK");
+    assert.equal(await server.command(`ACL SETUSER "us:er" on ">${PASSWORD}" ~* &* +@all`), "+OK");
 });
 
 after(async () => {
@@ -33,10 +33,14 @@ after(async () => {
     rmSync(folder, { recursive: true });
 });
 
-type Theirs = RedisClient & { get(key: string): Promise<unknown> };
+type OtherClient = RedisClient & { get(key: string): Promise<unknown> };
 
 /** Checks that the client sees the lock that was acquired with its settings, and closes the client. */
-async function sees(redis: Theirs, options?: ConnectOptions, check?: () => Promise<void>): Promise<void> {
+async function assertSeesLock(
+    redis: OtherClient,
+    options?: ConnectOptions,
+    check?: () => Promise<void>,
+): Promise<void> {
     const { destroy, disconnect } = redis as Partial<Record<"destroy" | "disconnect", () => unknown>>;
     try {
         await using client = await connect(redis, options);
@@ -48,26 +52,32 @@ async function sees(redis: Theirs, options?: ConnectOptions, check?: () => Promi
     }
 }
 
-const isAt = (key: string) => async () => assert.equal(await server.ask(`EXISTS ${key}`), ":1");
+const keyExistsCheck = (key: string) => async () => assert.equal(await server.command(`EXISTS ${key}`), ":1");
 
-test("ioredis and iovalkey: address, database, prefix, socket", async () => {
-    await sees(new Redis(port, HOST));
-    await sees(new Redis(`redis://${HOST}:${port}/3`));
-    await sees(new Valkey({ host: HOST, port, db: 4, keyPrefix: "a&b:" }));
-    await sees(new Redis({ host: HOST, port, keyPrefix: "shop:" }), { prefix: undefined }, isAt("shop:seen"));
-    await sees(new Redis({ path: socket, db: 2 }));
+test("connect uses the address, database, prefix and socket of ioredis and iovalkey", async () => {
+    await assertSeesLock(new Redis(port, HOST));
+    await assertSeesLock(new Redis(`redis://${HOST}:${port}/3`));
+    await assertSeesLock(new Valkey({ host: HOST, port, db: 4, keyPrefix: "a&b:" }));
+    await assertSeesLock(
+        new Redis({ host: HOST, port, keyPrefix: "shop:" }),
+        { prefix: undefined },
+        keyExistsCheck("shop:seen"),
+    );
+    await assertSeesLock(new Redis({ path: socket, db: 2 }));
 });
 
-test("ioredis: the database of select()", async () => {
+test("connect uses the database that select() chose in ioredis", async () => {
     const redis = new Redis({ host: HOST, port, db: 1 });
     await redis.select(5);
-    await sees(redis);
+    await assertSeesLock(redis);
 });
 
-test("node-redis: address, database, prefix, socket", async () => {
-    await sees(await createClient({ url: `redis://${HOST}:${port}/3` }).connect());
-    await sees(await createClient({ socket: { host: HOST, port }, database: 4, keyPrefix: "shop:" }).connect());
-    await sees(await createClient({ socket: { path: socket, tls: false }, database: 2 }).connect());
+test("connect uses the address, database, prefix and socket of node-redis", async () => {
+    await assertSeesLock(await createClient({ url: `redis://${HOST}:${port}/3` }).connect());
+    await assertSeesLock(
+        await createClient({ socket: { host: HOST, port }, database: 4, keyPrefix: "shop:" }).connect(),
+    );
+    await assertSeesLock(await createClient({ socket: { path: socket, tls: false }, database: 2 }).connect());
 });
 
 test("a login with odd characters is used, and not shown", async () => {
@@ -91,10 +101,10 @@ test("a login with odd characters is used, and not shown", async () => {
     }
 });
 
-test("options beside the client win, and are checked", async () => {
+test("options override the Redis client's settings, and are validated", async () => {
     const redis = new Redis({ host: HOST, port, keyPrefix: "theirs:", lazyConnect: true });
     await using client = await connect(redis, { prefix: "ours:" });
-    await client.lock("a").using(isAt("ours:a"));
+    await client.lock("a").using(keyExistsCheck("ours:a"));
     await assert.rejects(connect(redis, 5 as never), InvalidArgumentError);
     assert.equal(redis.status, "wait");
 });
@@ -106,7 +116,7 @@ test("DistributedLock shares one client for Redis clients with the same settings
     }) as [DistributedLock, DistributedLock, DistributedLock];
     const clientOf = async (lock: DistributedLock, key: string) => {
         await lock.acquire();
-        await isAt(key)();
+        await keyExistsCheck(key)();
         const client = lock.lease?.lock.client;
         await lock.release();
         return client;
@@ -149,7 +159,7 @@ test("settings that can't be read are refused", async () => {
     }
 });
 
-test("the first nodes of a cluster, in each form", async () => {
+test("the startup nodes of a cluster are read in each of their forms", async () => {
     const nodes = [port, `${HOST}:${port + 1}`, `redis://[::1]:${port + 2}`, { port: port + 3 }];
     const redis = new Cluster(nodes, { lazyConnect: true, dnsLookup: (name, found) => found(null, name) });
     await using client = await connect(redis, { lazy: true });
@@ -157,12 +167,12 @@ test("the first nodes of a cluster, in each form", async () => {
     assert.equal(client.server, `redis+cluster://${hosts}/0`);
 });
 
-/** Starts a server that passes its connections on to a port, and counts the locks that it sees. */
-async function forwarder(t: TestContext, to: number): Promise<{ host: string; port: number; locks: number }> {
+/** Starts a TCP proxy to a port, which counts the writes that contain an owner token. */
+async function startProxy(t: TestContext, to: number): Promise<{ host: string; port: number; locks: number }> {
     const listener = createServer((near) => {
         const far = dial(to, HOST);
         near.on("data", (data) => {
-            made.locks += Number(data.includes("fl1-"));
+            proxy.locks += Number(data.includes("fl1-"));
         });
         for (const [one, other] of [
             [near, far],
@@ -174,8 +184,8 @@ async function forwarder(t: TestContext, to: number): Promise<{ host: string; po
     }).listen(0, HOST);
     t.after(() => void listener.close());
     await once(listener, "listening");
-    const made = { host: HOST, port: (listener.address() as AddressInfo).port, locks: 0 };
-    return made;
+    const proxy = { host: HOST, port: (listener.address() as AddressInfo).port, locks: 0 };
+    return proxy;
 }
 
 const CERTIFICATES = `import sys, trustme
@@ -187,7 +197,7 @@ for name in ("locks.test", "client"):
     made.private_key_pem.write_to_path(f"{sys.argv[1]}/{name}.key")`;
 
 if (LONG) {
-    test("TLS with a CA and a client certificate", async (t) => {
+    test("connect uses the Redis client's CA and client certificate", async (t) => {
         execFileSync(join(process.env.VENV ?? join(PACKAGE, "../.venv"), "bin/python"), ["-c", CERTIFICATES, folder]);
         const free = createServer().listen(0, HOST);
         await once(free, "listening");
@@ -200,24 +210,26 @@ if (LONG) {
         const read = (name: string) => readFileSync(join(folder, name));
         const own = { cert: read("client.cert"), key: String(read("client.key")) };
         const tls = { ...own, ca: [read("ca")], servername: "locks.test" };
-        await sees(new Redis({ ...address, tls }));
-        await sees(await createClient({ socket: { ...address, ...tls, tls: true } }).connect());
-        await sees(new Redis({ ...address, tls: { ...own, rejectUnauthorized: false } }), {
+        await assertSeesLock(new Redis({ ...address, tls }));
+        await assertSeesLock(await createClient({ socket: { ...address, ...tls, tls: true } }).connect());
+        await assertSeesLock(new Redis({ ...address, tls: { ...own, rejectUnauthorized: false } }), {
             dangerAcceptInvalidCerts: true,
         });
         const stranger = new Redis({ ...address, tls: { ...own, servername: "locks.test" }, lazyConnect: true });
         await assert.rejects(connect(stranger), { name: "UnavailableError" });
     });
 
-    test("Sentinels, also with mapped addresses", (t) =>
+    test("connect uses the Redis client's Sentinels and address map", (t) =>
         withServers("sentinel", async (ports) => {
             const sentinels = ports.map((port) => ({ host: HOST, port }));
-            const asked = new Redis(ports[0] as number, HOST);
-            const [said] = (await asked.call("SENTINEL", "MASTERS").finally(() => asked.disconnect())) as string[][];
-            const [name, primary] = [said?.[1] as string, Number(said?.[5])];
-            await sees(new Redis({ sentinels, name, db: 2, keyPrefix: "a:" }));
+            const sentinel = new Redis(ports[0] as number, HOST);
+            const [master] = (await sentinel
+                .call("SENTINEL", "MASTERS")
+                .finally(() => sentinel.disconnect())) as string[][];
+            const [name, primary] = [master?.[1] as string, Number(master?.[5])];
+            await assertSeesLock(new Redis({ sentinels, name, db: 2, keyPrefix: "a:" }));
             const nodeClientOptions = { database: 3 };
-            await sees(
+            await assertSeesLock(
                 await createSentinel({
                     name,
                     sentinelRootNodes: sentinels,
@@ -225,28 +237,28 @@ if (LONG) {
                     keyPrefix: "b:",
                 }).connect(),
             );
-            const way = await forwarder(t, primary);
-            await sees(new Redis({ sentinels, name, natMap: { [`${HOST}:${primary}`]: way } }));
-            assert.ok(way.locks > 0);
-            assert.equal(await ask(primary, "ACL SETUSER app on >sesame ~* &* +@all"), "+OK");
-            await sees(new Redis({ sentinels, name, username: "app", password: "sesame" }));
+            const proxy = await startProxy(t, primary);
+            await assertSeesLock(new Redis({ sentinels, name, natMap: { [`${HOST}:${primary}`]: proxy } }));
+            assert.ok(proxy.locks > 0);
+            assert.equal(await sendCommand(primary, "ACL SETUSER app on >sesame ~* &* +@all"), "+OK");
+            await assertSeesLock(new Redis({ sentinels, name, username: "app", password: "sesame" }));
         }));
 
-    test("a cluster, also with mapped addresses", (t) =>
+    test("connect uses the Redis client's cluster nodes and address map", (t) =>
         withServers("cluster", async (ports) => {
             const redis = new Cluster(ports, { keyPrefix: "a:" });
             await once(redis, "ready");
             const all = redis.nodes().map((node) => node.options.port as number);
-            await sees(redis);
+            await assertSeesLock(redis);
             const rootNodes = ports.map((port) => ({ url: `redis://${HOST}:${port}` }));
-            await sees(await createCluster({ rootNodes, keyPrefix: "b:" }).connect());
-            const ways = await Promise.all(all.map((port) => forwarder(t, port)));
-            const map = Object.fromEntries(ways.map((way, at) => [`${HOST}:${all[at]}`, way]));
-            const first = ways.map(({ host, port }) => ({ host, port }));
-            const seen = () => ways.reduce((sum, way) => sum + way.locks, 0);
-            await sees(new Cluster(first, { natMap: map }));
+            await assertSeesLock(await createCluster({ rootNodes, keyPrefix: "b:" }).connect());
+            const proxies = await Promise.all(all.map((port) => startProxy(t, port)));
+            const map = Object.fromEntries(proxies.map((proxy, at) => [`${HOST}:${all[at]}`, proxy]));
+            const first = proxies.map(({ host, port }) => ({ host, port }));
+            const seen = () => proxies.reduce((sum, proxy) => sum + proxy.locks, 0);
+            await assertSeesLock(new Cluster(first, { natMap: map }));
             const before = seen();
-            await sees(
+            await assertSeesLock(
                 await createCluster({ rootNodes: first.map((socket) => ({ socket })), nodeAddressMap: map }).connect(),
             );
             assert.ok(before > 0 && seen() > before);

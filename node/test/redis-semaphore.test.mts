@@ -1,4 +1,4 @@
-// The drop-in for redis-semaphore, beside the real library.
+// Tests the drop-in for redis-semaphore, also together with the real library.
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -10,7 +10,7 @@ import * as old from "redis-semaphore";
 import { assertWithin, client, eventually, LIMIT, run, serve, server } from "./server.mjs";
 
 const ONCE = { acquireAttemptsLimit: 1, lockTimeout: LIMIT };
-const PATIENT = { acquireTimeout: LIMIT, lockTimeout: LIMIT };
+const LONG_TIMEOUT = { acquireTimeout: LIMIT, lockTimeout: LIMIT };
 
 serve();
 let redis: Redis;
@@ -46,8 +46,8 @@ test("old and new semaphores never have holders together", async () => {
     const theirs = () => new old.Semaphore(redis, "b", 5, ONCE);
     const first = theirs();
     await first.acquire();
-    await assert.rejects(new Semaphore(redis, "b", 5, PATIENT).acquire(), /WRONGTYPE/);
-    await assert.rejects(new MultiSemaphore(redis, "b", 5, 2, PATIENT).acquire(), /WRONGTYPE/);
+    await assert.rejects(new Semaphore(redis, "b", 5, LONG_TIMEOUT).acquire(), /WRONGTYPE/);
+    await assert.rejects(new MultiSemaphore(redis, "b", 5, 2, LONG_TIMEOUT).acquire(), /WRONGTYPE/);
     assert.deepEqual(await redis.zrange("semaphore:b", "0", "-1"), [first.identifier]);
     await first.release();
     for (const _ of ["one holder", "two holders"]) {
@@ -59,7 +59,7 @@ test("old and new semaphores never have holders together", async () => {
 test("a semaphore has no more holders than its limit, also with several permits", async () => {
     let [used, most] = [0, 0];
     const work = async (permits: number) => {
-        await using semaphore = new MultiSemaphore(redis, "c", 4, permits, PATIENT);
+        await using semaphore = new MultiSemaphore(redis, "c", 4, permits, LONG_TIMEOUT);
         await semaphore.acquire();
         used += permits;
         most = Math.max(most, used);
@@ -71,11 +71,44 @@ test("a semaphore has no more holders than its limit, also with several permits"
     await using two = new MultiSemaphore(redis, "c", 4, 2, ONCE);
     await two.acquire();
     assert.equal(await new MultiSemaphore(redis, "c", 4, 3, ONCE).tryAcquire(), false);
-    assert.equal(await holders("semaphore:c"), 2);
+    await eventually(async () => (await holders("semaphore:c")) === 2, "the release of the other permits");
+});
+
+test("a failed attempt for several permits leaves them to the next one", async () => {
+    for (const options of [ONCE, { ...ONCE, lockTimeout: 5000 }, { ...ONCE, refreshInterval: 0 }]) {
+        await using one = new Semaphore(redis, "q", 3, options);
+        await one.acquire();
+        for (let round = 0; round < 30; round++) {
+            assert.equal(await new MultiSemaphore(redis, "q", 3, 3, options).tryAcquire(), false);
+            await using two = new MultiSemaphore(redis, "q", 3, 2, options);
+            assert.equal(await two.tryAcquire(), true);
+        }
+    }
+});
+
+test("a holder may have more than 100 permits", async () => {
+    await using many = new MultiSemaphore(redis, "r", 200, 150, ONCE);
+    await many.acquire();
+    assert.equal(await new MultiSemaphore(redis, "r", 200, 51, ONCE).tryAcquire(), false);
+});
+
+test("a wait for more permits than the limit does not block others", async () => {
+    const abort = new AbortController();
+    const impossible = new MultiSemaphore(redis, "s", 2, 3, LONG_TIMEOUT).acquire(abort.signal);
+    assert.equal(
+        await new MultiSemaphore(redis, "s", 2, 3, {
+            acquireTimeout: 100,
+        }).tryAcquire(),
+        false,
+    );
+    await using both = new MultiSemaphore(redis, "s", 2, 2, ONCE);
+    assert.equal(await both.tryAcquire(), true);
+    abort.abort(new RangeError("enough"));
+    await assert.rejects(impossible, RangeError);
 });
 
 test("tasks may share a mutex, and a signal ends a wait", async () => {
-    const mutex = new Mutex(redis, "d", { ...PATIENT, identifier: "billing" });
+    const mutex = new Mutex(redis, "d", { ...LONG_TIMEOUT, identifier: "billing" });
     await mutex.acquire();
     assert.deepEqual([mutex.identifier, (await client.inspect("mutex:d")).holder?.label], ["billing", "billing"]);
     await assert.rejects(mutex.acquire(AbortSignal.timeout(5)), { name: "TimeoutError", message: /aborted/ });
@@ -86,19 +119,19 @@ test("tasks may share a mutex, and a signal ends a wait", async () => {
 });
 
 test("a loss calls onLockLost once", async () => {
-    const told: unknown[] = [];
+    const received: unknown[] = [];
     const mutex = new Mutex(redis, "e", {
         ...ONCE,
         onLockLost(error) {
-            told.push(this, this.isAcquired, error instanceof LostLockError);
+            received.push(this, this.isAcquired, error instanceof LostLockError);
         },
     });
     await mutex.acquire();
     await client.forceRelease("mutex:e");
-    await eventually(() => told.length > 0, "the call");
+    await eventually(() => received.length > 0, "the call");
     await mutex.release();
     await turn();
-    assert.deepEqual(told, [mutex, false, true]);
+    assert.deepEqual(received, [mutex, false, true]);
 });
 
 test("a dropped mutex is renewed, a fixed expiry outlasts the process, and a loss ends the program", async () => {
@@ -213,7 +246,7 @@ test("a subclass may change the key", async () => {
 });
 
 test("all permits without refresh have their full time after a wait", async () => {
-    const options = { ...PATIENT, refreshInterval: 0 };
+    const options = { ...LONG_TIMEOUT, refreshInterval: 0 };
     const [holder, waiter] = [new Semaphore(redis, "p", 2, options), new MultiSemaphore(redis, "p", 2, 2, options)];
     await holder.acquire();
     const waiting = waiter.acquire();
@@ -228,7 +261,7 @@ test("all permits without refresh have their full time after a wait", async () =
     assert.equal(await holders("semaphore:p"), 0);
 });
 
-test("what is unsafe or impossible is refused", async () => {
+test("unsafe and unsupported arguments are refused", async () => {
     assert.throws(() => new RedlockMutex([redis, redis, redis], "k"), /not a majority/);
     assert.throws(
         () => new Semaphore(redis, "k", 2, { identifier: "mine", acquiredExternally: true }),

@@ -1,5 +1,5 @@
 // Runs the same random calls, pauses and outside changes against redlock and its drop-in, and compares results, holders and expiries.
-// FENCELOCK_SEED repeats a run. docs/drop-ins.md lists the differences that the steps avoid.
+// FENCELOCK_SEED repeats a run. docs/migrating-node.md lists the differences that the steps avoid.
 
 import assert from "node:assert/strict";
 import { createHash, randomInt } from "node:crypto";
@@ -21,7 +21,7 @@ const DURATIONS = [1_800_000, 3_600_000, 7_200_000, 90_000_000];
 /** A duration whose end the step waits for. */
 const BRIEF = 60;
 /** For how many ms an acquire that has failed may still hold some of its resources. */
-const SETTLING = 5000;
+const SETTLING_MS = 5000;
 
 serve();
 setLog(() => undefined);
@@ -31,8 +31,8 @@ interface Library {
     Lock: typeof Lock;
 }
 
-/** What a step has shown: facts that must be equal, and points in time that may differ by the duration of a step. */
-interface Seen {
+/** The observations of a step: facts that must be equal, and timestamps that may differ by the duration of a step. */
+interface Observation {
     facts: unknown[];
     times: number[];
 }
@@ -43,7 +43,7 @@ class Side {
     readonly redlock: Redlock;
     /** The latest lock comes first. */
     readonly locks: Lock[] = [];
-    /** The number of each lock's value, as the values themselves are random. */
+    /** Numbers the lock values in order of appearance, as the values themselves are random. */
     readonly #owners = new Map<string, number>();
     #count = 0;
 
@@ -55,7 +55,7 @@ class Side {
         this.redlock = new library.Redlock([this.redis], { retryCount: 0 });
     }
 
-    add(lock: Lock): Seen {
+    add(lock: Lock): Observation {
         if (!this.#owners.has(lock.value)) {
             this.#owners.set(lock.value, this.#count++);
         }
@@ -63,7 +63,7 @@ class Side {
         return { facts: [lock.resources, this.#owners.get(lock.value)], times: [lock.expiration] };
     }
 
-    async waitFor(resources: string[], duration: number): Promise<Seen> {
+    async waitFor(resources: string[], duration: number): Promise<Observation> {
         const settings = { retryCount: -1, retryDelay: 5, retryJitter: 0 };
         const { value, expiration } = await this.redlock.acquire(resources, duration, settings);
         // The fork's lock keeps these settings, and would retry a failed extension for ever.
@@ -71,8 +71,8 @@ class Side {
     }
 
     /** Returns each key's holder and the end of its expiry. */
-    async keys(): Promise<Seen> {
-        const seen: Seen = { facts: [], times: [] };
+    async keys(): Promise<Observation> {
+        const seen: Observation = { facts: [], times: [] };
         for (const key of KEYS) {
             const [value, left] = await Promise.all([this.redis.get(key), this.redis.pttl(key)]);
             const owner = value === null || value === "foreign" ? value : (this.#owners.get(value) ?? "using");
@@ -83,7 +83,7 @@ class Side {
     }
 }
 
-type Step = [description: string, run: (side: Side) => Promise<Seen | undefined>];
+type Step = [description: string, run: (side: Side) => Promise<Observation | undefined>];
 
 /** Returns a function that picks elements, always the same ones for a seed. */
 function picker(seed: string): <T>(choices: readonly T[]) => T {
@@ -98,7 +98,7 @@ function nextStep(pick: ReturnType<typeof picker>): Step {
     const [key, duration, age] = [pick(KEYS), pick(DURATIONS), pick([0, 0, 0, 1, 1, 2, 5])];
     const resources = pick([[key], [key], ["a", "b"], ["c", "b"], ["b", "c", "a"]]);
     const driftFactor = pick([0.01, 0.01, 0.2]);
-    const withLock = (name: string, run: (side: Side, lock: Lock) => Promise<Seen | undefined>): Step => [
+    const withLock = (name: string, run: (side: Side, lock: Lock) => Promise<Observation | undefined>): Step => [
         `${name}, on the lock of age ${age}`,
         async (side) => side.locks[age] && run(side, side.locks[age]),
     ];
@@ -171,7 +171,7 @@ function nextStep(pick: ReturnType<typeof picker>): Step {
     ]);
 }
 
-async function outcomeOf(side: Side, run: Step[1]): Promise<Seen> {
+async function outcomeOf(side: Side, run: Step[1]): Promise<Observation> {
     const seen = await run(side).catch(async ({ name, message, attempts = [] }) => {
         const votes = [...((await attempts[0])?.votesAgainst.values() ?? [])].map(String);
         return { facts: [name, message, attempts.length, votes], times: [] };
@@ -199,7 +199,7 @@ for (const [name, exported] of [
             const [description, run] = nextStep(pick);
             history.push(description);
             const begun = performance.now();
-            const compare = (expected: Seen, actual: Seen) => {
+            const compare = (expected: Observation, actual: Observation) => {
                 const context = `FENCELOCK_SEED=${SEED}, step ${count}, after:\n${history.slice(-12).join("\n")}`;
                 const both = `old: ${JSON.stringify(expected)}\nnew: ${JSON.stringify(actual)}`;
                 longestStep = Math.max(longestStep, performance.now() - begun);
@@ -213,7 +213,7 @@ for (const [name, exported] of [
             compare(...(await Promise.all([outcomeOf(old, run), outcomeOf(ours, run)])));
             const expected = await old.keys();
             let actual = await ours.keys();
-            while (!isDeepStrictEqual(actual.facts, expected.facts) && performance.now() < begun + SETTLING) {
+            while (!isDeepStrictEqual(actual.facts, expected.facts) && performance.now() < begun + SETTLING_MS) {
                 actual = await ours.keys();
             }
             compare(expected, actual);

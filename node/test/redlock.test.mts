@@ -1,4 +1,4 @@
-// The drop-ins for redlock, beside the real libraries.
+// Tests the drop-ins for redlock, also together with the real libraries.
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
@@ -28,9 +28,9 @@ before(async () => {
 
 after(() => redis.disconnect());
 
-const waiters = (name: string) => eventually(async () => (await client.inspect(name)).waiters > 0, "the wait");
+const waitForWaiter = (name: string) => eventually(async () => (await client.inspect(name)).waiters > 0, "the wait");
 
-test("import and require give the same", async () => {
+test("import and require give the same exports", async () => {
     assert.deepEqual({ ...(await import("fencelock/redlock")) }, { ...require("fencelock/redlock") });
     assert.equal(require("fencelock/redlock4"), Redlock4);
 });
@@ -49,7 +49,7 @@ test("old and new locks exclude each other", async () => {
     }
 });
 
-test("acquire, extend and release", async () => {
+test("a lock can be acquired, extended and released, and a stale one changes nothing", async () => {
     const first = await redlock.acquire(["d", "d"], 60_000);
     assert.equal(await redis.get("d"), first.value);
     assert.equal(first.fence, (await client.inspect("d")).holder?.fence);
@@ -74,9 +74,9 @@ test("a taken resource is a vote and an event, and a waiter gets it at the relea
     assert.ok(error instanceof ExecutionError && events[0] instanceof ResourceLockedError);
     assert.equal(error.attempts.length, 3);
     assert.equal((await error.attempts[0])?.votesAgainst.get(redis), events[0]);
-    // Polling would take longer than the test may.
+    // With this delay, polling would outlast the test's limit.
     const waiting = redlock.acquire(["e"], LIMIT, { retryCount: -1, retryDelay: 10 * LIMIT });
-    await waiters("e");
+    await waitForWaiter("e");
     await held.release();
     assert.ok(((await waiting).fence as number) > (held.fence as number));
 });
@@ -84,7 +84,7 @@ test("a taken resource is a vote and an event, and a waiter gets it at the relea
 test("all resources have their full duration after a wait for one of them", async () => {
     const held = await redlock.acquire(["f2"], LIMIT);
     const waiting = redlock.acquire(["f1", "f2"], LIMIT, { retryCount: -1 });
-    await waiters("f2");
+    await waitForWaiter("f2");
     assert.ok((await redis.pttl("f1")) <= 10_000, "a waiter that is killed would keep f1");
     await held.release();
     await waiting;
@@ -123,14 +123,14 @@ test("using renews, returns the result, and releases", async () => {
 });
 
 test("a loss aborts the signal, and using rejects after the routine", async () => {
-    let told: unknown;
+    let reported: unknown;
     const using = redlock.using(["j", "k"], LIMIT, async (signal) => {
         await client.forceRelease("k");
         await aborted(signal);
-        told = signal.error;
+        reported = signal.error;
     });
     await assert.rejects(using, ExecutionError);
-    assert.ok(told instanceof ExecutionError);
+    assert.ok(reported instanceof ExecutionError);
     assert.equal(await redis.exists("j"), 0);
 });
 
@@ -188,7 +188,7 @@ test("using follows the stubs of a test", async (t) => {
     await eventually(async () => (await redis.exists("q")) === 0, "the expiry");
 });
 
-test("the jitter counts where it is above the delay", async () => {
+test("retryJitter lengthens the wait if it exceeds retryDelay", async () => {
     const held = await redlock.acquire(["r"], LIMIT);
     const settings = { retryCount: 4, retryDelay: 0, retryJitter: 200 };
     const begun = performance.now();
@@ -205,7 +205,7 @@ test("the jitter counts where it is above the delay", async () => {
     await held.release();
 });
 
-test("resources may be none, or no texts", async () => {
+test("the list of resources may be empty, or contain values that are not strings", async () => {
     assert.equal(await redlock.using([], LIMIT, async () => 7), 7);
     await (await (await redlock.acquire([], LIMIT)).extend(LIMIT)).release();
     await (await new Redlock4([redis]).lock([], LIMIT)).unlock();
@@ -225,16 +225,16 @@ test("a server that is down gives the library's errors", async () => {
         error instanceof ExecutionError &&
         error.cause instanceof UnavailableError &&
         error.message.endsWith(error.cause.message);
-    let told: unknown;
+    let reported: unknown;
     four.once("clientError", (error) => {
-        told = error;
+        reported = error;
     });
     await Promise.all([
         assert.rejects(five.acquire(["b"], LIMIT), isOutage),
         assert.rejects(held.release(), isOutage),
         assert.rejects(four.lock("b", LIMIT), Redlock4.LockError),
     ]);
-    assert.ok(told instanceof UnavailableError);
+    assert.ok(reported instanceof UnavailableError);
     await five.quit();
 });
 
@@ -251,7 +251,7 @@ test("the export Redlock uses the database of @sesamecare-oss/redlock", async (t
     assert.throws(() => new Redlock([third], { db: 1 }), /import \{ Redlock \}/);
 });
 
-test("what is unsafe or impossible is refused", async () => {
+test("unsafe and unsupported arguments are refused", async () => {
     const other = new Redis({ host: "127.0.0.1", port: server.port, lazyConnect: true });
     assert.throws(() => new Redlock([redis, other]), /not a majority/);
     assert.throws(() => new Redlock([]), /at least one/);
@@ -289,10 +289,10 @@ test("a replaced _random chooses the value", async () => {
     await lock.unlock();
 });
 
-test("a grant that lapses while the event loop is blocked means more waiting", async () => {
+test("the wait continues if a grant expires while the event loop is blocked", async () => {
     await redis.set("y", "other");
     const waiting = redlock.acquire(["y"], 500, { retryCount: -1 });
-    await waiters("y");
+    await waitForWaiter("y");
     await redis.pexpire("y", 200);
     block(2000);
     const resumed = Date.now();
@@ -304,7 +304,7 @@ test("a waiting using holds its free resources only briefly, and then has its fu
     const using = redlock.using(["z1", "z2"], LIMIT, { retryCount: -1 }, () =>
         Promise.all([redis.pttl("z1"), redis.pttl("z2")]),
     );
-    await waiters("z2");
+    await waitForWaiter("z2");
     const during = await redis.pttl("z1");
     await held.release();
     assert.ok(Math.min(...(await using)) > LIMIT / 2);
@@ -315,7 +315,7 @@ test("version 4 counts the attempts of a wait, and shortens a lock of more than 
     const four = new Redlock4([redis], { retryCount: -1, retryDelay: 10, retryJitter: 0 });
     await redis.set("day", "other");
     const waiting = four.lock("day", 25 * 3_600_000);
-    await waiters("day");
+    await waitForWaiter("day");
     await redis.pexpire("day", 100);
     const lock = await waiting;
     assert.ok(lock.attempts > 5 && (await redis.pttl("day")) > 24 * 3_600_000, `${lock.attempts}`);
@@ -323,29 +323,29 @@ test("version 4 counts the attempts of a wait, and shortens a lock of more than 
     assert.ok((await redis.pttl("day")) <= LIMIT && lock.expiration < Date.now() + LIMIT);
 });
 
-test("version 4: promises and callbacks", async () => {
+test("version 4 supports promises and callbacks", async () => {
     const four = new Redlock4([redis], ONCE);
     const lock: Redlock4.Lock = await four.lock("n", 60_000);
     await assert.rejects(new Old([redis], ONCE).acquire(["n"], LIMIT));
-    const refusal = await new Promise((told) => four.lock("n", LIMIT, told));
+    const refusal = await new Promise((resolve) => four.lock("n", LIMIT, resolve));
     assert.ok(refusal instanceof Redlock4.LockError && refusal.attempts === 1);
     assert.equal(await lock.extend(600_000), lock);
     assert.ok((await redis.pttl("n")) > 60_000 && (lock.fence as number) > 0);
-    assert.equal(await new Promise((told) => lock.unlock(told)), null);
+    assert.equal(await new Promise((resolve) => lock.unlock(resolve)), null);
     await assert.rejects(lock.unlock(), Redlock4.LockError);
     await assert.rejects(lock.extend(1000), { attempts: 0 });
 });
 
-test("a waiter asks for a short lease, and then has its full duration", async () => {
+test("a waiter requests a short lease, and then gets its full duration", async () => {
     const hour = 3_600_000;
     const holder = await redlock.acquire(["long"], hour);
     const waiting = redlock.acquire(["long"], hour, { retryCount: -1 });
-    await waiters("long");
+    await waitForWaiter("long");
     const entries = Object.entries(await redis.hgetall("{long}:fl:w")).filter(([token]) => token.startsWith("fl1-"));
     await holder.release();
     const lock = await waiting;
-    const asked = entries.map(([, entry]) => entry.split(" ")[1]);
-    assert.deepEqual(asked, ["10000"]);
+    const requestedTtls = entries.map(([, entry]) => entry.split(" ")[1]);
+    assert.deepEqual(requestedTtls, ["10000"]);
     assert.ok((await redis.pttl("long")) > hour - LIMIT && lock.expiration > Date.now() + hour * 0.9);
     await lock.release();
     assert.equal(await redis.exists("long"), 0);

@@ -1,4 +1,4 @@
-// An acquire whose lease has ended before its caller ran goes on waiting.
+// Tests that an acquire continues to wait if its lease has ended before its caller runs again.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -19,12 +19,12 @@ setLog(() => undefined);
 async function lapse<T>(name: string, wait: () => Promise<T>): Promise<[Promise<T>, Promise<Lease>]> {
     const waiters = (count: number) =>
         eventually(async () => (await client.inspect(name)).waiters === count, "the wait");
-    await server.ask(`SET ${name} other`);
+    await server.command(`SET ${name} other`);
     const waiting = wait();
     await waiters(1);
     const next = client.lock(name, { ttl: 5000 }).acquire();
     await waiters(2);
-    await server.ask(`PEXPIRE ${name} 200`);
+    await server.command(`PEXPIRE ${name} 200`);
     // The event loop is blocked until the key has the next waiter's long TTL.
     const program = `const socket = require("node:net").connect(${server.port}, "127.0.0.1");
         const ask = () => socket.write("PTTL ${name}\\r\\n");

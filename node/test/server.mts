@@ -1,4 +1,4 @@
-// A Redis of one's own, and programs of their own for what ends a process.
+// Test helpers: a private Redis server, and child processes for tests that end a process.
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,7 +9,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { type Client, connect } from "fencelock";
 
-/** ms that nothing here takes unless it hangs. */
+/** A time in ms that no operation of a test reaches unless it hangs. */
 export const LIMIT = 120_000;
 
 /** Whether repeated tests may take minutes, as in `make test-all`. */
@@ -17,6 +17,12 @@ export const LONG = process.env.FENCELOCK_LONG === "1";
 
 /** The package's folder. */
 export const PACKAGE = fileURLToPath(new URL("../..", import.meta.url));
+
+/** The folder of the programs `bun` and `deno`. */
+export const RUNTIMES = join(
+    process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"),
+    "tools/runtimes/node_modules/.bin",
+);
 
 /** Marks a failure that means only that something took too long; the test runner may repeat it once. */
 const TIMING = "[timing]";
@@ -28,7 +34,7 @@ export function assertWithin(took: number, limit: number): void {
     }
 }
 
-/** Waits until a condition holds that cannot be waited for otherwise. */
+/** Polls until a condition is true, for changes that have no event to await. */
 export async function eventually(condition: () => unknown, what: string): Promise<void> {
     const until = Date.now() + LIMIT;
     while (!(await condition())) {
@@ -39,13 +45,13 @@ export async function eventually(condition: () => unknown, what: string): Promis
     }
 }
 
-/** Blocks the event loop for so many ms. */
+/** Blocks the event loop for `ms`. */
 export function block(ms: number): void {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-/** Sends a command to a Redis, in the inline form, and gives its first line. */
-export function ask(port: number, command: string): Promise<string> {
+/** Sends an inline command to a Redis, and returns the first line of the reply. */
+export function sendCommand(port: number, command: string): Promise<string> {
     return new Promise((resolve, reject) => {
         const socket = dial(port, "127.0.0.1", () => socket.write(`${command}\r\n`));
         socket.once("data", (data) => {
@@ -56,25 +62,30 @@ export function ask(port: number, command: string): Promise<string> {
     });
 }
 
-/** A Redis on a free port, without persistence. It keeps the test file's process, until it is stopped. */
+/** A Redis on a free port, without persistence. It keeps the test process alive until it is stopped. */
 export interface Server {
     readonly url: string;
     readonly port: number;
     readonly process: ChildProcess;
-    ask(command: string): Promise<string>;
+    command(line: string): Promise<string>;
     stop(): Promise<void>;
 }
 
-export async function startServer(...options: string[]): Promise<Server> {
+/** Returns a port of 127.0.0.1 that this process has just bound and closed, so that nothing listens on it. */
+export async function closedPort(): Promise<number> {
     const free = createServer().listen(0, "127.0.0.1");
     await once(free, "listening");
     const { port } = free.address() as AddressInfo;
     free.close();
     await once(free, "close");
-    return startServerAt(port, ...options);
+    return port;
 }
 
-/** Starts a Redis on the port of one that a test has stopped. */
+export async function startServer(...options: string[]): Promise<Server> {
+    return startServerAt(await closedPort(), ...options);
+}
+
+/** Starts a Redis on the given port, for example that of a server that the test has stopped. */
 export async function startServerAt(port: number, ...options: string[]): Promise<Server> {
     const program = process.env.FENCELOCK_REDIS_SERVER ?? "redis-server";
     const server = spawn(program, ["--port", `${port}`, "--bind", "127.0.0.1", "--save", "", ...options], {
@@ -87,16 +98,22 @@ export async function startServerAt(port: number, ...options: string[]): Promise
         }
     };
     process.on("exit", () => server.kill("SIGKILL"));
-    const answers = () =>
-        ask(port, "PING").then(
-            (said) => said === "+PONG",
+    const isUp = () =>
+        sendCommand(port, "PING").then(
+            (reply) => reply === "+PONG",
             () => false,
         );
-    await eventually(answers, "the server's first answer");
-    return { url: `redis://127.0.0.1:${port}/0`, port, process: server, ask: (command) => ask(port, command), stop };
+    await eventually(isUp, "the server's first answer");
+    return {
+        url: `redis://127.0.0.1:${port}/0`,
+        port,
+        process: server,
+        command: (command) => sendCommand(port, command),
+        stop,
+    };
 }
 
-/** Runs a function with the ports of Sentinels or of a cluster, which the conformance suite's program starts. */
+/** Starts Sentinels or a cluster with `fencelock-testserver`, and runs a function with their ports. */
 export async function withServers(
     kind: "sentinel" | "cluster",
     use: (ports: number[]) => Promise<void>,
@@ -114,7 +131,7 @@ export async function withServers(
 
 /** The server of a test file that has called `serve`. */
 export let server: Server;
-/** That file's client. */
+/** The client of a test file that has called `serve`. */
 export let client: Client;
 
 /** Gives a test file a server and a client, for as long as its tests run. */
@@ -129,17 +146,17 @@ export function serve(): void {
     });
 }
 
-/** What a program of its own came to. */
-export interface Ran {
+/** The result of a child process. */
+export interface ProcessResult {
     code: number | null;
     signal: string | null;
     output: string;
     errors: string;
-    /** ms that it took. */
+    /** How many ms the process ran. */
     took: number;
 }
 
-/** Calls back when a signal aborts, or at once: on a busy machine a short lease may be over before anybody listens. */
+/** Calls back when a signal aborts, or at once if it has: on a busy machine, a short lease may end before the test listens. */
 export function onAbort(signal: AbortSignal, call: () => void): void {
     if (signal.aborted) {
         call();
@@ -148,13 +165,13 @@ export function onAbort(signal: AbortSignal, call: () => void): void {
     }
 }
 
-/** Waits until a signal aborts; its reason. */
+/** Waits until a signal aborts, and returns its reason. */
 export function aborted(signal: AbortSignal): Promise<unknown> {
-    return new Promise((told) => onAbort(signal, () => told(signal.reason)));
+    return new Promise((resolve) => onAbort(signal, () => resolve(signal.reason)));
 }
 
-/** Runs an ES module's text as a program of its own, in the package's folder; it has no URL but the one given. */
-export async function run(url: string, code: string, ...flags: string[]): Promise<Ran> {
+/** Runs the source of an ES module in a child process, in the package's folder, with `FENCELOCK_URL` set to `url`. */
+export async function run(url: string, code: string, ...flags: string[]): Promise<ProcessResult> {
     const begun = performance.now();
     const env = { ...process.env, FENCELOCK_URL: url };
     const child = spawn(process.execPath, [...flags, "--input-type=module", "-e", code], { cwd: PACKAGE, env });

@@ -1,15 +1,15 @@
-// An error shows the line of the program that called, though it comes from the engine, long after the call.
+// Tests that an error's stack shows the calling function, although the engine reports the error long after the call.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { connect, DistributedLock } from "fencelock";
-import { client, serve } from "./server.mjs";
+import { client, closedPort, serve } from "./server.mjs";
 
 serve();
 
-/** Fails unless the error of what this function calls names it. */
-async function shownIn(called: () => Promise<unknown>): Promise<void> {
+/** Checks that the call rejects with an error whose stack names the awaiting function. */
+async function assertStackShowsCaller(called: () => Promise<unknown>): Promise<void> {
     const failed = async function theCaller() {
         await called();
     };
@@ -19,31 +19,34 @@ async function shownIn(called: () => Promise<unknown>): Promise<void> {
     });
 }
 
-test("connect", () => shownIn(() => connect("redis://127.0.0.1:1")));
+test("the stack of an error of connect shows the caller", async () => {
+    const url = `redis://127.0.0.1:${await closedPort()}`;
+    await assertStackShowsCaller(() => connect(url));
+});
 
-test("acquire, using and DistributedLock", async () => {
+test("the stack of an error of acquire, using or DistributedLock shows the caller", async () => {
     const lease = await client.lock("a").acquire();
     const lock = client.lock("a");
     const { signal } = new AbortController();
-    await shownIn(() => lock.acquire({ timeout: 5 }));
-    await shownIn(() => lock.acquire({ timeout: 5, signal }));
-    await shownIn(() => lock.using({ timeout: 5 }, () => undefined));
-    await shownIn(() => new DistributedLock("a", { client, timeout: 5 }).acquire());
+    await assertStackShowsCaller(() => lock.acquire({ timeout: 5 }));
+    await assertStackShowsCaller(() => lock.acquire({ timeout: 5, signal }));
+    await assertStackShowsCaller(() => lock.using({ timeout: 5 }, () => undefined));
+    await assertStackShowsCaller(() => new DistributedLock("a", { client, timeout: 5 }).acquire());
     await lease.release();
 });
 
-test("a lease that is lost, and its release", async () => {
+test("the stack of an error of a lost or released lease shows the caller", async () => {
     const lock = client.lock("b", { ttl: 60, renew: false });
-    await shownIn(() => lock.using(() => pause(2000)));
+    await assertStackShowsCaller(() => lock.using(() => pause(2000)));
     const lease = await client.lock("c").acquire();
     await lease.release();
-    await shownIn(() => lease.release());
+    await assertStackShowsCaller(() => lease.release());
 });
 
-test("a call after close", async () => {
+test("the stack of an error after close shows the caller", async () => {
     const own = await connect(`memory:${process.pid}`);
     const lock = own.lock("d");
     await own.close();
-    await shownIn(() => lock.acquire());
-    await shownIn(() => lock.tryAcquire());
+    await assertStackShowsCaller(() => lock.acquire());
+    await assertStackShowsCaller(() => lock.tryAcquire());
 });

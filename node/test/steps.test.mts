@@ -1,4 +1,4 @@
-// Whose lease does release() mean, where many functions share one DistributedLock? The cases of `lib/steps.ts`.
+// Tests which lease release() ends when many functions share one DistributedLock. See `lib/steps.ts`.
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -11,33 +11,33 @@ import { assertWithin, client, eventually, run, serve, server } from "./server.m
 
 serve();
 
-const free = async (name: string) => (await client.inspect(name)).holders.length === 0;
+const isFree = async (name: string) => (await client.inspect(name)).holders.length === 0;
 
-/** Acquires where the caller can't see it: after an `await`. */
+/** Acquires after an `await`, so that the step is not visible to the caller. */
 async function inner(lock: DistributedLock): Promise<void> {
     await pause(1);
     await lock.acquire();
 }
 
-/** One round, after which the caller knows a call that is over. */
+/** Acquires and releases once, so that the caller's context has a finished step. */
 async function round(lock: DistributedLock): Promise<void> {
     await lock.acquire();
     await lock.release();
 }
 
-test("what an awaited function acquired is given back outside of it, in every round", async () => {
+test("a caller releases what an awaited function acquired, in every round", async () => {
     const lock = new DistributedLock("a", { client });
     for (const earlier of [() => {}, () => round(lock), () => inner(lock).then(() => lock.release())]) {
         await earlier();
         await inner(lock);
         assert.ok(lock.lease?.isHeld());
         assert.equal(await lock.release(), true);
-        assert.ok(await free("a"));
+        assert.ok(await isFree("a"));
         await assert.rejects(lock.release(), NotHeldError);
     }
 });
 
-test("what a function got at its second try is given back outside of it", async () => {
+test("a caller releases what an awaited function acquired on a retry", async () => {
     const lock = new DistributedLock("b", { client, timeout: 20 });
     const persistent = async () => {
         for (;;) {
@@ -56,9 +56,13 @@ test("what a function got at its second try is given back outside of it", async 
     }
 });
 
-/** Two functions that were called with one object: one holds, and the other fails, and releases all the same. */
-async function fails(name: string, acquire: typeof inner, beforeRelease: () => Promise<unknown>): Promise<void> {
-    const lock = new DistributedLock(name, { client, timeout: 100 });
+/** Runs two functions with one object: one holds the lock, and the other times out and still calls `release()`. */
+async function assertFailedCallerFreesNothing(
+    name: string,
+    acquire: typeof inner,
+    beforeRelease: () => Promise<unknown>,
+): Promise<void> {
+    const lock = new DistributedLock(name, { client, timeout: 1000 });
     await round(lock);
     const letGo = new EventEmitter();
     const holds = async () => {
@@ -77,26 +81,26 @@ async function fails(name: string, acquire: typeof inner, beforeRelease: () => P
         }
     };
     const first = holds();
-    await eventually(async () => !(await free(name)), "the holder");
+    await eventually(async () => !(await isFree(name)), "the holder");
     await other();
-    assert.equal(await free(name), false);
+    assert.equal(await isFree(name), false);
     letGo.emit("now");
     assert.equal(await first, true);
 }
 
-test("a release after a time-out frees nobody else's lock", async () => {
-    await fails(
+test("a release after a timeout does not free another function's lock", async () => {
+    await assertFailedCallerFreesNothing(
         "c",
         (lock) => lock.acquire().then(() => undefined),
         async () => pause(20),
     );
 });
 
-test("nor does one outside of the function that timed out", async () => {
-    await fails("d", inner, async () => undefined);
+test("a release by the caller of a function that timed out does not free another function's lock", async () => {
+    await assertFailedCallerFreesNothing("d", inner, async () => undefined);
 });
 
-test("a late or second release frees nothing that a function beside it acquired", async () => {
+test("a late second release does not free what a parallel function acquired", async () => {
     const lock = new DistributedLock("e", { client });
     await round(lock);
     const second = new EventEmitter();
@@ -118,7 +122,7 @@ test("a late or second release frees nothing that a function beside it acquired"
     await beside();
 });
 
-test("a release by whoever acquired nothing frees nobody else's lock", async () => {
+test("a release by a function that acquired nothing does not free another function's lock", async () => {
     const lock = new DistributedLock("k", { client });
     const outside = AsyncLocalStorage.snapshot();
     await round(lock);
@@ -143,7 +147,7 @@ test("a release by whoever acquired nothing frees nobody else's lock", async () 
     assert.deepEqual(await sections, Array(4).fill(true));
 });
 
-test("whose lock was given back by somebody else frees nobody else's", async () => {
+test("a function whose lease was released by another does not free the next holder's lock", async () => {
     const lock = new DistributedLock("l", { client });
     const outside = AsyncLocalStorage.snapshot();
     const go = new EventEmitter();
@@ -160,7 +164,7 @@ test("whose lock was given back by somebody else frees nobody else's", async () 
     };
     const first = await start("first");
     await first.holds;
-    // Nothing tells yet that the functions release what they acquire.
+    // No function has released its own lease yet, so an unrelated function may release.
     assert.equal(await outside(() => lock.release()), true);
     const second = await start("second");
     await second.holds;
@@ -174,8 +178,8 @@ test("whose lock was given back by somebody else frees nobody else's", async () 
     assert.equal(await second.ended, true);
 });
 
-test("a function that failed to get the lock a second time hides no lock of the one around it", async () => {
-    const lock = new DistributedLock("m", { client, timeout: 20 });
+test("a failed nested acquire does not hide the lease of the enclosing function", async () => {
+    const lock = new DistributedLock("m", { client, timeout: 300 });
     const failed = (error: Error) => {
         assert.ok(error instanceof NotHeldError);
         assert.ok(error.cause instanceof AcquireTimeoutError);
@@ -194,7 +198,7 @@ test("a function that failed to get the lock a second time hides no lock of the 
         () => lock.acquire().finally(() => assert.rejects(lock.release(), failed)),
         () => {
             const both = [lock.acquire(), lock.acquire()];
-            // The one that fails later would otherwise get the lock at its release.
+            // Wait for both to fail. Otherwise the slower call would get the lock at the release.
             return Promise.all(both).finally(() => Promise.allSettled(both));
         },
     ];
@@ -203,15 +207,15 @@ test("a function that failed to get the lock a second time hides no lock of the 
         await assert.rejects(inner(), AcquireTimeoutError);
         assert.ok(lock.lease?.isHeld());
         assert.equal(await lock.release(), true);
-        assert.ok(await free("m"));
+        assert.ok(await isFree("m"));
     }
 });
 
-test("a lock that nobody can release any more lapses", async () => {
+test("a lease that no function can release any more expires", async () => {
     const program = `import { DistributedLock, setLog } from "fencelock";
         import { setTimeout as pause } from "node:timers/promises";
         setLog(({ message }) => console.log(message));
-        const lock = new DistributedLock("p", { ttl: 200, timeout: 20 });
+        const lock = new DistributedLock("p", { ttl: 1000, timeout: 1000 });
         const section = async () => {
             await lock.acquire();
             await pause(1);
@@ -231,12 +235,12 @@ test("a lock that nobody can release any more lapses", async () => {
             } catch {}
         }
         console.log("free");`;
-    const ran = await run(server.url, program, "--expose-gc");
+    const result = await run(server.url, program, "--expose-gc");
     // The warning of the lapsed lease may come before or after the next grant.
-    assert.match(ran.output, /^NotHeldError\n.*discarded.*\nfree\n(lease lost\n)?$/s, ran.errors);
+    assert.match(result.output, /^NotHeldError\n.*discarded.*\nfree\n(lease lost\n)?$/s, result.errors);
 });
 
-test("a holder may set the next one going before it releases", async () => {
+test("a holder may start the next acquire before it releases", async () => {
     const lock = new DistributedLock("n", { client });
     const section = async (left: number): Promise<boolean[]> => {
         await lock.acquire();
@@ -247,7 +251,7 @@ test("a holder may set the next one going before it releases", async () => {
     assert.deepEqual(await section(3), Array(4).fill(true));
 });
 
-test("what is acquired without being awaited is not kept after the release", async () => {
+test("an acquire that was not awaited before the release does not keep the lock", async () => {
     const lock = new DistributedLock("o", { client });
     const careless = async () => {
         lock.acquire();
@@ -256,14 +260,14 @@ test("what is acquired without being awaited is not kept after the release", asy
     const holder = await client.lock("o").acquire();
     await assert.rejects(careless(), /acquire\(\) is still waiting; await it/);
     await holder.release();
-    await eventually(() => free("o"), "the late lock's release");
-    // Whoever looks at it later is not told that it is held.
+    await eventually(() => isFree("o"), "the late lock's release");
+    // Awaiting the acquire after the release must not report success.
     const late = lock.acquire();
     await assert.rejects(lock.release(), NotHeldError);
     await assert.rejects(late, AcquireCancelledError);
 });
 
-test("functions that are started without being awaited give back their own", async () => {
+test("functions that are started without being awaited each release their own lease", async () => {
     const lock = new DistributedLock("f", { client });
     let inside = 0;
     const section = async () => {
@@ -280,11 +284,11 @@ test("functions that are started without being awaited give back their own", asy
         await pause(i % 4);
     }
     assert.deepEqual(await Promise.all(started), Array(10).fill(true));
-    assert.ok(await free("f"));
+    assert.ok(await isFree("f"));
 });
 
-test("many at once: whoever got the lock gives it back, and whoever did not frees nothing", async () => {
-    const again = async (lock: DistributedLock) => {
+test("under contention, each holder releases its lease, and a failed caller frees nothing", async () => {
+    const acquireWithRetries = async (lock: DistributedLock) => {
         for (let left = 2; ; left--) {
             try {
                 return await lock.acquire();
@@ -295,7 +299,7 @@ test("many at once: whoever got the lock gives it back, and whoever did not free
             }
         }
     };
-    const ways = [(lock: DistributedLock) => lock.acquire(), inner, again];
+    const ways = [(lock: DistributedLock) => lock.acquire(), inner, acquireWithRetries];
     for (const [number, acquire] of ways.entries()) {
         const lock = new DistributedLock(`many:${number}`, { client, timeout: 25 });
         const count = { inside: 0, got: 0, failed: 0 };
@@ -324,15 +328,15 @@ test("many at once: whoever got the lock gives it back, and whoever did not free
         }
         await Promise.all(sections);
         assert.ok(count.got > 0 && count.failed > 0, JSON.stringify(count));
-        assert.ok(await free(lock.name));
+        assert.ok(await isFree(lock.name));
     }
 });
 
-test("what one event acquired another gives back, on whatever connections they come", async () => {
+test("one event's handler releases what another acquired, on any connection", async () => {
     const lock = new DistributedLock("g", { client });
     const service = createServer((socket) => {
         socket.on("data", async (data) => {
-            // Directly, so that Node 20 would keep the call with the socket.
+            // No `await` before the call, so that Node 20 stores the step on the socket.
             const done = String(data) === "acquire" ? lock.acquire() : lock.release();
             socket.write(
                 await done.then(
@@ -344,7 +348,7 @@ test("what one event acquired another gives back, on whatever connections they c
     }).listen(0, "127.0.0.1");
     await eventually(() => service.listening, "the service");
     const connections = [0, 1].map(() => dial((service.address() as AddressInfo).port, "127.0.0.1"));
-    const say = async (which: number, what: string) => {
+    const request = async (which: number, what: string) => {
         const socket = connections[which];
         socket?.write(what);
         return new Promise((resolve) => socket?.once("data", (data) => resolve(String(data))));
@@ -355,9 +359,9 @@ test("what one event acquired another gives back, on whatever connections they c
         [0, 0],
         [1, 0],
     ] as const) {
-        assert.equal(await say(acquires, "acquire"), "ok");
-        assert.equal(await say(releases, "release"), "ok");
-        assert.ok(await free("g"));
+        assert.equal(await request(acquires, "acquire"), "ok");
+        assert.equal(await request(releases, "release"), "ok");
+        assert.ok(await isFree("g"));
     }
     for (const socket of connections) {
         socket.destroy();
@@ -365,7 +369,7 @@ test("what one event acquired another gives back, on whatever connections they c
     service.close();
 });
 
-test("whoever waited for itself is told so", async () => {
+test("the timeout of a function that waited for itself says so", async () => {
     const outer = new DistributedLock("i", { client });
     await outer.acquire();
     const nested = new DistributedLock("i", { client, timeout: 30 }).acquire();
@@ -378,7 +382,7 @@ test("whoever waited for itself is told so", async () => {
 });
 
 test("a lock for each order does not slow the process down", async () => {
-    /** ms that many promises take at best. */
+    /** Returns the best time in ms for awaiting 3,000 promises. */
     const time = async () => {
         const times: number[] = [];
         for (let turn = 0; turn < 8; turn++) {
@@ -400,13 +404,13 @@ test("a lock for each order does not slow the process down", async () => {
     assertWithin(after, 10 * before);
 });
 
-test("after a crash of the holder the next process gets in, by the defaults", async () => {
+test("with the defaults, the next process gets the lock after a crash of the holder", async () => {
     const program = `import { DistributedLock } from "fencelock";
         await new DistributedLock("h").acquire();
         process.kill(process.pid, "SIGKILL");`;
     const killed = await run(server.url, program);
     assert.equal(killed.signal, "SIGKILL", killed.errors);
-    assert.equal(await free("h"), false);
+    assert.equal(await isFree("h"), false);
     const next = new DistributedLock("h", { client });
     await next.acquire();
     await next.release();

@@ -1,4 +1,4 @@
-// The package in the tools of a project: a bundler, and TypeScript with each resolution of modules.
+// Tests the package with a project's tools: a bundler, and TypeScript with each module resolution.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -35,23 +35,23 @@ for (const name of ["package.json", "dist", ...readdirSync(PACKAGE).filter((name
     cpSync(join(PACKAGE, name), join(folder, "project/node_modules/fencelock", name), { recursive: true });
 }
 
-function run(program: string, ...args: string[]): { status: number | null; said: string } {
+function run(program: string, ...args: string[]): { status: number | null; output: string } {
     const env = { ...process.env, FENCELOCK_MODULE: "" };
     const { status, stdout, stderr } = spawnSync(program, args, {
         cwd: join(folder, "project"),
         encoding: "utf8",
         env,
     });
-    return { status, said: stdout + stderr };
+    return { status, output: stdout + stderr };
 }
 
 test("esbuild copies the native module, or stops at it", () => {
     const program = 'require("fencelock").connect("memory:").then((client) => console.log(client.module));';
     writeFileSync(join(folder, "project/main.js"), program);
     const bundle = ["main.js", "--bundle", "--platform=node", "--format=cjs", "--outdir=../out", "--log-level=warning"];
-    assert.match(run(join(RUNTIMES, "esbuild"), ...bundle).said, /No loader is configured for ".node" files/);
-    assert.deepEqual(run(join(RUNTIMES, "esbuild"), ...bundle, "--loader:.node=copy"), { status: 0, said: "" });
-    assert.deepEqual(run(process.execPath, "../out/main.js"), { status: 0, said: "native\n" });
+    assert.match(run(join(RUNTIMES, "esbuild"), ...bundle).output, /No loader is configured for ".node" files/);
+    assert.deepEqual(run(join(RUNTIMES, "esbuild"), ...bundle, "--loader:.node=copy"), { status: 0, output: "" });
+    assert.deepEqual(run(process.execPath, "../out/main.js"), { status: 0, output: "native\n" });
 });
 
 for (const [module, resolution, ...files] of [
@@ -71,6 +71,6 @@ for (const [module, resolution, ...files] of [
         }
         const options = ["--noEmit", "--strict", "--esModuleInterop", "--target", "es2022", "--module", module];
         const checked = run(join(RUNTIMES, "tsc"), ...options, "--moduleResolution", resolution, ...files);
-        assert.deepEqual(checked, { status: 0, said: "" });
+        assert.deepEqual(checked, { status: 0, output: "" });
     });
 }

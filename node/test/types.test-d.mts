@@ -1,4 +1,4 @@
-// Only compiled: what the types must allow, and what they must refuse.
+// Compiled but not run: what the types must allow, and what they must refuse.
 
 import {
     AcquireTimeoutError,
@@ -13,7 +13,7 @@ import {
     type LossReason,
 } from "fencelock";
 
-/** Fails to compile unless the two are the same type. */
+/** Returns a function whose call compiles only if its argument has exactly the type `A`. */
 function same<A>() {
     return <B,>(_value: B, ..._difference: [A] extends [B] ? ([B] extends [A] ? [] : [never]) : [never]) => undefined;
 }
@@ -44,21 +44,21 @@ export async function types(): Promise<void> {
     }
     const code: "ERR_FENCELOCK_ACQUIRE_TIMEOUT" = new AcquireTimeoutError("a").code;
     void code;
-    // Left out is as good as undefined, also for who is strict about it.
+    // An option may be `undefined`, even with `exactOptionalPropertyTypes`.
     client.lock("a", { ttl: undefined });
     await lock.acquire({ timeout: undefined, signal: undefined });
 
     await own.close({ grace: 20_000 });
 
-    // @ts-expect-error -- the wait's limit is no option of the lock
+    // @ts-expect-error -- timeout is not an option of a lock
     client.lock("a", { timeout: 5 });
-    // @ts-expect-error -- nor the TTL one of the wait
+    // @ts-expect-error -- ttl is not an option of an acquire
     await lock.acquire({ ttl: 5 });
     // @ts-expect-error -- a duration is a number of ms
     client.lock("a", { ttl: "10s" });
     // @ts-expect-error -- options are an object
     await lock.acquire(5000);
-    // @ts-expect-error -- a fence is not to be changed
+    // @ts-expect-error -- the fencing token is read-only
     lease.fence = 5;
     // @ts-expect-error -- tryAcquire may give null
     (await lock.tryAcquire()).release();
@@ -66,7 +66,7 @@ export async function types(): Promise<void> {
     await lock.using({ timeout: 5 });
     // @ts-expect-error -- options come second
     await connect({ prefix: "a" });
-    // @ts-expect-error -- the base is not to be made
+    // @ts-expect-error -- the base class is abstract
     new FencelockError("a");
     // @ts-expect-error -- connect() makes clients
     new Client();

@@ -1,5 +1,5 @@
-// The native module on Windows, which scripts/test/windows.sh runs under wine with a server in FENCELOCK_URL.
-// With the argument `return` or `exit` it ends with a lease, and with `look` it expects that lock to be free.
+// A smoke test of the native module on Windows. scripts/test/windows.sh runs it under Wine, with a server in FENCELOCK_URL.
+// With the argument `return` or `exit`, the process ends while it holds a lease. With `look`, it expects that lock to be free.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -1,7 +1,7 @@
-//! Calls that block. They run without the GIL, and signals can end them in the main thread.
+//! Blocking calls. They run without the GIL, and signals can interrupt them in the main thread.
 //!
-//! A thread whose call ends during the interpreter's end can't enter it any more. `PyO3` parks such
-//! a thread. Otherwise the interpreter would end the thread in the middle of Rust's frames.
+//! A thread whose call returns during finalization can't re-enter the interpreter. `PyO3` parks
+//! such a thread, as the interpreter would otherwise terminate it in the middle of Rust's frames.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,9 +11,9 @@ use fencelock::{Error, ErrorKind, fork_generation};
 use pyo3::prelude::*;
 
 use crate::client::Client;
-use crate::error::{failed, make};
+use crate::error::{make_exception, to_exception};
 
-/// Whether the interpreter is about to exit. Then no operation begins any more.
+/// Whether the interpreter is about to exit, after which no new operation may start.
 static EXITING: AtomicBool = AtomicBool::new(false);
 /// The fork generation whose main thread has ended (0: none).
 static MAIN_ENDED: AtomicU64 = AtomicU64::new(0);
@@ -23,58 +23,59 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 thread_local! {
     /// Whether this is Python's main thread, for a fork generation (0: not known).
-    static MAIN: Cell<(u64, bool)> = const { Cell::new((0, false)) };
-    /// Whether signal handlers run, in the middle of a wait.
-    static HANDLING: Cell<bool> = const { Cell::new(false) };
+    static IS_MAIN_THREAD: Cell<(u64, bool)> = const { Cell::new((0, false)) };
+    /// Whether this thread is running signal handlers from within a wait.
+    static IN_SIGNAL_HANDLER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs work that ends something, without the GIL.
-pub(crate) fn finishing<T: Send>(
+/// Runs work without the GIL, even during the interpreter's exit. This is for releases and closing.
+pub(crate) fn run_detached<T: Send>(
     py: Python<'_>,
     work: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    py.detach(work).map_err(|error| failed(py, &error))
+    py.detach(work).map_err(|error| to_exception(py, &error))
 }
 
-/// Runs work that begins something, without the GIL. It is refused at the interpreter's exit.
-pub(crate) fn calling<T: Send>(
+/// Runs work without the GIL. Fails if the interpreter is exiting.
+pub(crate) fn run_unless_exiting<T: Send>(
     py: Python<'_>,
     work: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
     check_running(py)?;
-    finishing(py, work)
+    run_detached(py, work)
 }
 
 /// Refuses to begin an operation when the interpreter is about to exit.
 pub(crate) fn check_running(py: Python<'_>) -> PyResult<()> {
     if EXITING.load(Ordering::Relaxed) {
         let what = "the interpreter is exiting; acquire locks before";
-        return Err(make(py, ErrorKind::Closed, what, None, [false, false], None));
+        return Err(make_exception(py, ErrorKind::Closed, what, None, [false, false], None));
     }
     Ok(())
 }
 
-/// A function that a wait calls to ask whether to end.
+/// A callback that a wait polls; returning true cancels the wait.
 pub(crate) type Interrupt<'a> = Option<&'a mut (dyn FnMut() -> bool + Send)>;
 
-/// As [`calling`], for a wait that signal handlers can end, such as that of Ctrl-C.
-pub(crate) fn waiting<T: Send>(
+/// As [`run_unless_exiting`], for a wait that an exception from a signal handler cancels, as with
+/// Ctrl-C.
+pub(crate) fn run_wait<T: Send>(
     py: Python<'_>,
     work: impl FnOnce(Interrupt<'_>) -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    interruptible(py, |interrupt| calling(py, || work(interrupt)))
+    with_signal_checks(py, |interrupt| run_unless_exiting(py, || work(interrupt)))
 }
 
-/// As [`waiting`]. After the main thread has ended, `_ending.check_wait` is called with `lock` at
+/// As [`run_wait`]. After the main thread has ended, `_ending.check_wait` is called with `lock` at
 /// intervals, and its exception ends the wait. Until then, the wait does not need the GIL.
-pub(crate) fn waiting_checked<T: Send>(
+pub(crate) fn run_checked_wait<T: Send>(
     py: Python<'_>,
     lock: Option<Py<PyAny>>,
     work: impl FnOnce(Interrupt<'_>) -> Result<T, Error> + Send,
 ) -> PyResult<T> {
     let lock = match lock {
-        Some(lock) if !on_main_thread(py)? => lock,
-        _ => return waiting(py, work),
+        Some(lock) if !is_main_thread(py)? => lock,
+        _ => return run_wait(py, work),
     };
     let (mut raised, mut checked_at) = (None, None::<Instant>);
     let mut interrupt = || {
@@ -90,7 +91,7 @@ pub(crate) fn waiting_checked<T: Send>(
         }
         raised.is_some()
     };
-    let outcome = calling(py, || work(Some(&mut interrupt)));
+    let outcome = run_unless_exiting(py, || work(Some(&mut interrupt)));
     if checked_at.is_some() {
         py.import("fencelock._ending")?.call_method0("end_wait")?;
     }
@@ -98,19 +99,19 @@ pub(crate) fn waiting_checked<T: Send>(
     raised.map_or(outcome, Err)
 }
 
-/// Has the waits of [`waiting_checked`] checked from now on.
+/// Enables the periodic checks of [`run_checked_wait`].
 #[pyfunction]
 pub(crate) fn note_main_thread_ended() {
     MAIN_ENDED.store(fork_generation(), Ordering::Relaxed);
 }
 
-/// Makes a call that signal handlers can end. They run only in the main thread, so they never
-/// interrupt the waits of other threads.
-pub(crate) fn interruptible<T>(
+/// Runs a call that signal handlers can interrupt. Handlers run only in the main thread, so the
+/// waits of other threads are never interrupted.
+pub(crate) fn with_signal_checks<T>(
     py: Python<'_>,
     call: impl FnOnce(Interrupt<'_>) -> PyResult<T>,
 ) -> PyResult<T> {
-    if !on_main_thread(py)? {
+    if !is_main_thread(py)? {
         return call(None);
     }
     let mut raised = None;
@@ -118,33 +119,33 @@ pub(crate) fn interruptible<T>(
         raised = Python::attach(|py| handle_signals(py).err());
         raised.is_some()
     };
-    let answer = call(Some(&mut interrupt));
+    let result = call(Some(&mut interrupt));
     // A lease that arrived in spite of the signal is dropped, which releases it.
-    raised.map_or(answer, Err)
+    raised.map_or(result, Err)
 }
 
 /// Runs the handlers of signals that came during a wait.
 fn handle_signals(py: Python<'_>) -> PyResult<()> {
-    if HANDLING.get() {
-        // A signal handler makes this wait.
+    if IN_SIGNAL_HANDLER.get() {
+        // This wait was started by a signal handler.
         py.import("fencelock._own_waits")?.call_method0("refuse_behind_interrupted")?;
     }
-    let before = HANDLING.replace(true);
-    let answer = py.check_signals();
-    HANDLING.set(before);
-    answer
+    let before = IN_SIGNAL_HANDLER.replace(true);
+    let result = py.check_signals();
+    IN_SIGNAL_HANDLER.set(before);
+    result
 }
 
-fn on_main_thread(py: Python<'_>) -> PyResult<bool> {
+fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
     let generation = fork_generation();
-    let (known, main) = MAIN.get();
+    let (known, main) = IS_MAIN_THREAD.get();
     if known == generation {
         return Ok(main);
     }
     let threading = py.import("threading")?;
     let main = threading.call_method0("main_thread")?.getattr("ident")?;
     let main = main.eq(threading.call_method0("get_ident")?)?;
-    MAIN.set((generation, main));
+    IS_MAIN_THREAD.set((generation, main));
     Ok(main)
 }
 
@@ -154,10 +155,14 @@ pub(crate) fn close_all(py: Python<'_>, clients: Vec<Bound<'_, Client>>) {
     EXITING.store(true, Ordering::Relaxed);
     let clients: Vec<_> = clients.into_iter().map(|client| client.get().inner.clone()).collect();
     py.detach(|| {
-        std::thread::scope(|scope| {
-            for client in &clients {
-                scope.spawn(|| client.close());
-            }
-        });
+        // The engine closes the clients: a process at its limits could start no thread for that.
+        let (sender, closed) = std::sync::mpsc::channel::<()>();
+        for client in &clients {
+            let sender = sender.clone();
+            client.begin_close(Duration::ZERO, move |()| drop(sender));
+        }
+        drop(sender);
+        // Nothing is sent, so this returns when the last sender is dropped.
+        let _ = closed.recv();
     });
 }

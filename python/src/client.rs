@@ -4,10 +4,10 @@ use fencelock::{ClientOptions, Holder, Inspection, TokenAction, blocking};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
-use crate::calls::{finishing, interruptible, waiting};
-use crate::error::failed;
-use crate::options::{TlsParts, seconds, text, tls, to_seconds};
-use crate::port::{Operation, Port, begun};
+use crate::calls::{run_detached, run_wait, with_signal_checks};
+use crate::error::to_exception;
+use crate::options::{TlsParts, from_seconds, text, tls, to_seconds};
+use crate::port::{Operation, Port, begin_operation};
 
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Client {
     ) -> PyResult<Self> {
         let url = text(url)?;
         let options = options(py, prefix, connect_timeout, response_timeout, tls)?;
-        let inner = waiting(py, |interrupt| match interrupt {
+        let inner = run_wait(py, |interrupt| match interrupt {
             _ if lazy => blocking::Client::lazy(&url, options),
             Some(interrupt) => blocking::Client::connect_interruptible(&url, options, interrupt),
             None => blocking::Client::connect_with(&url, options),
@@ -61,7 +61,7 @@ impl Client {
     #[pyo3(signature = (name, /))]
     fn inspect(&self, py: Python<'_>, name: &Bound<'_, PyString>) -> PyResult<InspectionParts> {
         let name = text(name)?;
-        let seen = waiting(py, |interrupt| self.inner.inspect_with(&name, interrupt))?;
+        let seen = run_wait(py, |interrupt| self.inner.inspect_with(&name, interrupt))?;
         Ok(inspection_parts(seen))
     }
 
@@ -69,7 +69,7 @@ impl Client {
     #[pyo3(signature = (name, /))]
     fn force_release(&self, py: Python<'_>, name: &Bound<'_, PyString>) -> PyResult<bool> {
         let name = text(name)?;
-        waiting(py, |interrupt| self.inner.force_release_with(&name, interrupt))
+        run_wait(py, |interrupt| self.inner.force_release_with(&name, interrupt))
     }
 
     /// Acts on a lock if this token holds it. Returns for how many seconds the lock is held from the
@@ -84,15 +84,15 @@ impl Client {
         time: f64,
         outage: Option<f64>,
     ) -> PyResult<Option<f64>> {
-        let outage = outage.map(|time| seconds(py, time)).transpose()?;
-        let valid = waiting(py, |interrupt| {
+        let outage = outage.map(|time| from_seconds(py, time)).transpose()?;
+        let valid = run_wait(py, |interrupt| {
             let action = TokenAction::from_number(action, time * 1000.0)?;
             self.inner.token_action(name, token, action, outage, interrupt)
         })?;
         Ok(valid.map(to_seconds))
     }
 
-    /// As `token_action`.
+    /// Starts `token_action`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, name, token, action, time, outage, /))]
     #[expect(clippy::too_many_arguments, reason = "each is an argument of Python's")]
     fn begin_token_action(
@@ -106,10 +106,10 @@ impl Client {
         time: f64,
         outage: Option<f64>,
     ) -> PyResult<Operation> {
-        let outage = outage.map(|time| seconds(py, time)).transpose()?;
-        begun(py, || {
+        let outage = outage.map(|time| from_seconds(py, time)).transpose()?;
+        begin_operation(py, || {
             let action = TokenAction::from_number(action, time * 1000.0)?;
-            let done = port.outcomes.held(number);
+            let done = port.outcomes.held_for_callback(number);
             self.inner.begin_token_action(port.event_loop(), name, token, action, outage, done)
         })
     }
@@ -117,18 +117,18 @@ impl Client {
     /// Releases the lease that has this owner token. Returns whether it was held.
     #[pyo3(signature = (name, token, /))]
     fn release_by_token(&self, py: Python<'_>, name: &str, token: &str) -> PyResult<bool> {
-        waiting(py, |interrupt| self.inner.release_by_token(name, token, interrupt))
+        run_wait(py, |interrupt| self.inner.release_by_token(name, token, interrupt))
     }
 
     /// Keeps the lease that has this owner token for at least `ttl` seconds. Returns whether it was
     /// held.
     #[pyo3(signature = (name, token, ttl, /))]
     fn renew_by_token(&self, py: Python<'_>, name: &str, token: &str, ttl: f64) -> PyResult<bool> {
-        let ttl = seconds(py, ttl)?;
-        waiting(py, |interrupt| self.inner.renew_by_token(name, token, ttl, interrupt))
+        let ttl = from_seconds(py, ttl)?;
+        run_wait(py, |interrupt| self.inner.renew_by_token(name, token, ttl, interrupt))
     }
 
-    /// As `release_by_token`.
+    /// Starts `release_by_token`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, name, token, /))]
     fn begin_release_by_token(
         &self,
@@ -138,11 +138,13 @@ impl Client {
         name: &str,
         token: &str,
     ) -> PyResult<Operation> {
-        let done = port.outcomes.forced(number);
-        begun(py, || self.inner.begin_by_token(port.event_loop(), name, token, None, done))
+        let done = port.outcomes.was_held_callback(number);
+        begin_operation(py, || {
+            self.inner.begin_by_token(port.event_loop(), name, token, None, done)
+        })
     }
 
-    /// As `renew_by_token`.
+    /// Starts `renew_by_token`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, name, token, ttl, /))]
     fn begin_renew_by_token(
         &self,
@@ -153,17 +155,21 @@ impl Client {
         token: &str,
         ttl: f64,
     ) -> PyResult<Operation> {
-        let (ttl, done) = (seconds(py, ttl)?, port.outcomes.forced(number));
-        begun(py, || self.inner.begin_by_token(port.event_loop(), name, token, Some(ttl), done))
+        let (ttl, done) = (from_seconds(py, ttl)?, port.outcomes.was_held_callback(number));
+        begin_operation(py, || {
+            self.inner.begin_by_token(port.event_loop(), name, token, Some(ttl), done)
+        })
     }
 
     /// Connects a lazy client.
     #[pyo3(signature = (port, number, /))]
     fn begin_connect(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {
-        begun(py, || self.inner.begin_connect(port.event_loop(), port.outcomes.done(number)))
+        begin_operation(py, || {
+            self.inner.begin_connect(port.event_loop(), port.outcomes.done_callback(number))
+        })
     }
 
-    /// As `inspect`.
+    /// Starts `inspect`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, name, /))]
     fn begin_inspect(
         &self,
@@ -173,10 +179,12 @@ impl Client {
         name: &Bound<'_, PyString>,
     ) -> PyResult<Operation> {
         let name = text(name)?;
-        begun(py, || self.inner.begin_inspect(&name, port.outcomes.seen(number)))
+        begin_operation(py, || {
+            self.inner.begin_inspect(&name, port.outcomes.inspect_callback(number))
+        })
     }
 
-    /// As `force_release`.
+    /// Starts `force_release`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, name, /))]
     fn begin_force_release(
         &self,
@@ -186,23 +194,27 @@ impl Client {
         name: &Bound<'_, PyString>,
     ) -> PyResult<Operation> {
         let name = text(name)?;
-        begun(py, || self.inner.begin_force_release(&name, port.outcomes.forced(number)))
+        begin_operation(py, || {
+            self.inner.begin_force_release(&name, port.outcomes.was_held_callback(number))
+        })
     }
 
-    /// As `close`.
+    /// Starts `close`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, grace=0.0, /))]
     fn begin_close(&self, py: Python<'_>, port: &Port, number: u64, grace: f64) -> PyResult<()> {
-        let (grace, done) = (seconds(py, grace)?, port.outcomes.done(number));
+        let (grace, done) = (from_seconds(py, grace)?, port.outcomes.done_callback(number));
         self.inner.begin_close(grace, move |()| done(Ok(())));
         Ok(())
     }
 
     /// Ends every wait, releases every lease and closes the connections. Holders have `grace`
-    /// seconds to release their leases before.
+    /// seconds to release their leases first.
     #[pyo3(signature = (grace=0.0, /))]
     fn close(&self, py: Python<'_>, grace: f64) -> PyResult<()> {
-        let grace = seconds(py, grace)?;
-        interruptible(py, |interrupt| finishing(py, || self.inner.close_with(grace, interrupt)))
+        let grace = from_seconds(py, grace)?;
+        with_signal_checks(py, |interrupt| {
+            run_detached(py, || self.inner.close_with(grace, interrupt))
+        })
     }
 }
 
@@ -218,10 +230,10 @@ fn options(
         options = options.prefix(text(prefix)?);
     }
     if let Some(time) = connect_timeout {
-        options = options.connect_timeout(seconds(py, time)?);
+        options = options.connect_timeout(from_seconds(py, time)?);
     }
     if let Some(time) = response_timeout {
-        options = options.response_timeout(seconds(py, time)?);
+        options = options.response_timeout(from_seconds(py, time)?);
     }
     match parts {
         Some(parts) => tls(py, options, parts),
@@ -244,5 +256,5 @@ fn holder_parts(holder: Holder) -> HolderParts {
 #[pyo3(signature = (url, /))]
 pub(crate) fn resolve_url(py: Python<'_>, url: Option<&Bound<'_, PyString>>) -> PyResult<String> {
     let url = url.map(text).transpose()?;
-    fencelock::resolve_url(url.as_deref()).map_err(|error| failed(py, &error))
+    fencelock::resolve_url(url.as_deref()).map_err(|error| to_exception(py, &error))
 }

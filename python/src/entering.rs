@@ -1,5 +1,5 @@
-//! The beginning of `with lock.acquire():`. The lease is the caller's when `acquire` returns, but
-//! the `with` statement releases it only once it has entered. If a signal handler raises an
+//! Protects the start of `with lock.acquire():`. The caller owns the lease when `acquire` returns,
+//! but the `with` statement releases it only once it has entered. If a signal handler raises an
 //! exception between the two, the lock would stay taken for its TTL.
 
 use std::sync::OnceLock;
@@ -8,7 +8,7 @@ use pyo3::intern;
 use pyo3::prelude::*;
 
 use crate::interpreter::calling_frame;
-use crate::leaving::give_back;
+use crate::leaving::release_held_leases;
 
 /// The instruction by which a `with` statement of Python 3.14 fetches `__exit__`.
 const LOAD_SPECIAL: u8 = 95;
@@ -57,7 +57,7 @@ impl Entering {
         self.function.clone_ref(py)
     }
 
-    /// Binds it to an instance, as Python binds functions.
+    /// Binds the decorator to an instance, as Python binds functions.
     fn __get__<'py>(
         slf: &Bound<'py, Self>,
         instance: &Bound<'py, PyAny>,
@@ -67,7 +67,7 @@ impl Entering {
             return Ok(slf.clone().into_any());
         }
         let method =
-            EnteringMethod { entering: slf.clone().unbind(), of: instance.clone().unbind() };
+            EnteringMethod { entering: slf.clone().unbind(), instance: instance.clone().unbind() };
         Ok(Bound::new(slf.py(), method)?.into_any())
     }
 
@@ -76,21 +76,21 @@ impl Entering {
         let py = instance.py();
         let entered = self.function.bind(py).call1((instance,));
         if let Err(error) = &entered
-            // Errors of fencelock mean that nothing is held.
+            // After an error of fencelock, which has this attribute, no lease is held.
             && !error.value(py).hasattr(intern!(py, "ambiguous"))?
         {
-            give_back(instance)?;
+            release_held_leases(instance)?;
         }
         entered
     }
 }
 
-/// An [`Entering`] with the object that is entered.
+/// An [`Entering`] that is bound to an instance.
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
 pub(crate) struct EnteringMethod {
     entering: Py<Entering>,
-    of: Py<PyAny>,
+    instance: Py<PyAny>,
 }
 
 #[pymethods]
@@ -101,6 +101,6 @@ impl EnteringMethod {
     }
 
     fn __call__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.entering.get().__call__(self.of.bind(py))
+        self.entering.get().__call__(self.instance.bind(py))
     }
 }

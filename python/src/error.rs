@@ -5,8 +5,8 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyDict, PyType};
 
-/// The classes by number, and the reasons by name.
-static KNOWN: PyOnceLock<(Py<PyDict>, Py<PyDict>)> = PyOnceLock::new();
+/// The exception classes by error code, and the loss reasons by name.
+static ERROR_TABLES: PyOnceLock<(Py<PyDict>, Py<PyDict>)> = PyOnceLock::new();
 
 /// Registers the exception classes. `fencelock/errors.py` calls this when it is imported.
 #[pyfunction]
@@ -14,27 +14,28 @@ static KNOWN: PyOnceLock<(Py<PyDict>, Py<PyDict>)> = PyOnceLock::new();
 pub(crate) fn use_errors(py: Python<'_>, by_code: Py<PyDict>, reasons: Py<PyDict>) {
     // If a program removes the module from `sys.modules` and imports it again, the first classes
     // stay in use.
-    let _ = KNOWN.set(py, (by_code, reasons));
+    let _ = ERROR_TABLES.set(py, (by_code, reasons));
 }
 
 /// Makes the exception for an error of the core.
-pub(crate) fn failed(py: Python<'_>, error: &Error) -> PyErr {
-    let marks = [error.is_retryable(), error.is_ambiguous()];
-    let exception = make(py, error.kind(), &error.to_string(), error.lock(), marks, error.loss());
+pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
+    let flags = [error.is_retryable(), error.is_ambiguous()];
+    let exception =
+        make_exception(py, error.kind(), &error.to_string(), error.lock(), flags, error.loss());
     let Some(detail) = error.detail() else { return exception };
     exception.value(py).setattr("detail", detail.name()).err().unwrap_or(exception)
 }
 
-/// Makes an exception of a kind. `marks` are retryable and ambiguous.
-pub(crate) fn make(
+/// Makes an exception of the given kind. `flags` is `[retryable, ambiguous]`.
+pub(crate) fn make_exception(
     py: Python<'_>,
     kind: ErrorKind,
     message: &str,
     lock: Option<&str>,
-    marks: [bool; 2],
+    flags: [bool; 2],
     reason: Option<LossReason>,
 ) -> PyErr {
-    build(py, kind, message, lock, marks, reason)
+    build(py, kind, message, lock, flags, reason)
         .map_or_else(|error| error, |exception| PyErr::from_value(exception))
 }
 
@@ -49,7 +50,7 @@ fn build<'py>(
     [retryable, ambiguous]: [bool; 2],
     reason: Option<LossReason>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let known = KNOWN.get(py).ok_or_else(|| not_imported(message))?;
+    let known = ERROR_TABLES.get(py).ok_or_else(|| not_imported(message))?;
     let (classes, reasons) = (known.0.bind(py), known.1.bind(py));
     let class = classes.as_any().get_item(kind.code())?;
     let reason = reason.map(|reason| reasons.as_any().get_item(reason.name())).transpose()?;
@@ -79,14 +80,14 @@ pub(crate) fn make_error<'py>(
     reason: Option<&str>,
 ) -> PyResult<Bound<'py, PyAny>> {
     let kind = ErrorKind::ALL.into_iter().find(|kind| kind.code() == code);
-    let kind = kind.ok_or_else(|| invalid(py, "there is no such kind of error"))?;
+    let kind = kind.ok_or_else(|| invalid_argument(py, "there is no such kind of error"))?;
     let reason = LossReason::ALL.into_iter().find(|known| Some(known.name()) == reason);
     build(py, kind, message, lock, [retryable, ambiguous], reason)
 }
 
 /// Makes the error for an argument that this crate refuses.
-pub(crate) fn invalid(py: Python<'_>, message: &str) -> PyErr {
-    make(py, ErrorKind::InvalidArgument, message, None, [false, false], None)
+pub(crate) fn invalid_argument(py: Python<'_>, message: &str) -> PyErr {
+    make_exception(py, ErrorKind::InvalidArgument, message, None, [false, false], None)
 }
 
 /// Every kind of error: number and name.

@@ -16,12 +16,12 @@ pub(crate) fn next_event(py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
     py.detach(|| queue().next()).map(|event| to_python(py, event)).transpose()
 }
 
-/// As `next_event`.
+/// Sends the result of `next_event` to `port`, without blocking.
 #[pyfunction]
 #[pyo3(signature = (port, number, /))]
 pub(crate) fn begin_next_event(port: &Port, number: u64) {
-    let tell = port.outcomes.sending(number, Outcome::Own);
-    queue().next_then(move |event| tell(Ok(event)));
+    let send = port.outcomes.callback(number, Outcome::Custom);
+    queue().next_then(move |event| send(Ok(event)));
 }
 
 pub(crate) fn to_python(py: Python<'_>, event: Event) -> PyResult<Py<PyAny>> {
@@ -39,14 +39,14 @@ pub(crate) fn to_python(py: Python<'_>, event: Event) -> PyResult<Py<PyAny>> {
     }
 }
 
-/// The number of this process. A forked child has another one.
+/// Returns the fork generation, which differs between a process and its forked child.
 #[pyfunction]
 #[pyo3(name = "fork_generation")]
 pub(crate) fn generation() -> u64 {
     fork_generation()
 }
 
-/// Ends the reader after the events on the queue.
+/// Stops the queue: the reader gets the remaining events, and then `None`.
 #[pyfunction]
 pub(crate) fn stop_events() {
     queue().stop();
@@ -56,7 +56,7 @@ pub(crate) fn stop_events() {
 #[pyfunction]
 #[pyo3(signature = (level, /))]
 pub(crate) fn forward_log(level: i32) {
-    log::forward(match level {
+    log::set_level(match level {
         ..=10 => LevelFilter::DEBUG,
         11..=20 => LevelFilter::INFO,
         21..=30 => LevelFilter::WARN,

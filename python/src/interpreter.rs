@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use pyo3::exceptions::PyImportError;
 use pyo3::{Bound, PyAny, PyResult, Python, ffi};
 
-/// Refuses every interpreter except the main one, in the words of Python, which refuses isolated
-/// ones itself. `PyO3` keeps types and strings of one interpreter, which no other may use.
-pub(crate) fn check() -> PyResult<()> {
+/// Rejects subinterpreters, with the message that Python itself uses for isolated ones. `PyO3`
+/// caches types and strings of one interpreter, which no other may use.
+pub(crate) fn reject_subinterpreter() -> PyResult<()> {
     // SAFETY: we are attached to the interpreter that imports us.
     let number = unsafe { ffi::PyInterpreterState_GetID(ffi::PyInterpreterState_Get()) };
     if number == 0 {
@@ -27,7 +27,7 @@ pub(crate) fn calling_frame(py: Python<'_>) -> Option<Bound<'_, PyAny>> {
     unsafe { Bound::from_borrowed_ptr_or_opt(py, ffi::PyEval_GetFrame().cast()) }
 }
 
-/// A thread that may have ended. Its number is no proof, as the system soon uses it again.
+/// Identifies a thread, and tracks whether it still runs. Its ID alone can't, as IDs are reused.
 #[derive(Debug)]
 pub(crate) struct Thread {
     number: c_ulong,
@@ -41,7 +41,7 @@ thread_local! {
 impl Thread {
     /// The calling thread.
     pub(crate) fn current() -> Self {
-        // SAFETY: it may be called at any time, by any thread.
+        // SAFETY: any thread may call this function at any time.
         let number = unsafe { ffi::PyThread_get_thread_ident() };
         Self { number, running: RUNNING.try_with(Arc::downgrade).unwrap_or_default() }
     }

@@ -8,25 +8,26 @@ use fencelock_bridge::{Event, queue};
 use pyo3::exceptions::PyResourceWarning;
 use pyo3::prelude::*;
 
-use crate::calls::{finishing, interruptible, waiting};
-use crate::error::failed;
+use crate::calls::{run_detached, run_wait, with_signal_checks};
+use crate::error::to_exception;
 use crate::interpreter::Thread;
-use crate::options::seconds;
-use crate::port::{Operation, Port, begun};
+use crate::options::from_seconds;
+use crate::port::{Operation, Port, begin_operation};
 
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
 pub(crate) struct Lease {
     inner: blocking::Lease,
-    /// Whether the caller has the lease. Otherwise, after Ctrl-C, dropping it releases the lock.
-    handed_over: AtomicBool,
+    /// Whether the lease has reached the caller. If not, as after Ctrl-C, dropping it releases the
+    /// lock.
+    has_reached_caller: AtomicBool,
     /// The thread that acquired the lock.
     thread: Thread,
 }
 
 impl From<blocking::Lease> for Lease {
     fn from(inner: blocking::Lease) -> Self {
-        Self { inner, handed_over: AtomicBool::new(false), thread: Thread::current() }
+        Self { inner, has_reached_caller: AtomicBool::new(false), thread: Thread::current() }
     }
 }
 
@@ -52,7 +53,7 @@ impl Lease {
         self.inner.fence()
     }
 
-    /// Seconds in the queue.
+    /// The time that the acquire spent in the queue, in seconds.
     #[getter]
     fn waited(&self) -> f64 {
         self.inner.waited().as_secs_f64()
@@ -67,7 +68,7 @@ impl Lease {
     /// Continues the acquire whose lease was not accepted. The outcome is that of the acquire.
     #[pyo3(signature = (port, number, /))]
     fn begin_resume(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {
-        begun(py, || self.inner.begin_resume(port.outcomes.tried(number)))
+        begin_operation(py, || self.inner.begin_resume(port.outcomes.try_acquire_callback(number)))
     }
 
     /// The lease of the next lock that was acquired together with this one.
@@ -83,20 +84,20 @@ impl Lease {
 
     /// Records that the job is done.
     fn mark_done(&self, py: Python<'_>) -> PyResult<()> {
-        waiting(py, |interrupt| self.inner.mark_done_with(interrupt))
+        run_wait(py, |interrupt| self.inner.mark_done_with(interrupt))
     }
 
-    /// As `mark_done`.
+    /// Starts `mark_done`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, /))]
     fn begin_mark_done(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {
-        begun(py, || self.inner.begin_mark_done(port.outcomes.done(number)))
+        begin_operation(py, || self.inner.begin_mark_done(port.outcomes.done_callback(number)))
     }
 
     fn is_held(&self) -> bool {
         self.inner.is_held()
     }
 
-    /// Seconds.
+    /// The time until the lease ends if it is not renewed, in seconds.
     fn remaining(&self) -> f64 {
         self.inner.remaining().as_secs_f64()
     }
@@ -106,37 +107,39 @@ impl Lease {
     }
 
     fn check(&self, py: Python<'_>) -> PyResult<()> {
-        self.inner.check().map_err(|error| failed(py, &error))
+        self.inner.check().map_err(|error| to_exception(py, &error))
     }
 
     fn renew(&self, py: Python<'_>) -> PyResult<()> {
-        waiting(py, |interrupt| self.inner.renew_with(interrupt))
+        run_wait(py, |interrupt| self.inner.renew_with(interrupt))
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<()> {
-        interruptible(py, |interrupt| finishing(py, || self.inner.release_with(interrupt)))
+        with_signal_checks(py, |interrupt| run_detached(py, || self.inner.release_with(interrupt)))
     }
 
-    /// As `release`, if the client keeps the lock. Otherwise it does nothing, and returns false.
+    /// Releases the lease if the client keeps the lock for its next caller (`linger`). Otherwise it
+    /// does nothing, and returns false.
     fn hand_on(&self, py: Python<'_>) -> PyResult<bool> {
-        let released = self.inner.hand_on().transpose().map_err(|error| failed(py, &error))?;
+        let released =
+            self.inner.hand_on().transpose().map_err(|error| to_exception(py, &error))?;
         Ok(released.is_some())
     }
 
-    /// Ends the lease's scope, if no answer has to be waited for. Otherwise it does nothing, and
+    /// Ends the lease's scope, if that needs no wait for a response. Otherwise it does nothing, and
     /// returns false. The release goes out on this port's connection, or on the thread's.
     #[pyo3(signature = (port, /))]
     fn leave_at_once(&self, port: Option<&Port>) -> bool {
         self.inner.leave_at_once(port.map(Port::event_loop))
     }
 
-    /// As `renew`.
+    /// Starts `renew`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, /))]
     fn begin_renew(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {
-        begun(py, || self.inner.begin_renew(port.outcomes.done(number)))
+        begin_operation(py, || self.inner.begin_renew(port.outcomes.done_callback(number)))
     }
 
-    /// As `release`. The outcome arrives within `limit` seconds, or without limit.
+    /// Starts `release`, and sends its outcome to `port`, within `limit` seconds if that is given.
     #[pyo3(signature = (port, number, limit=None, /))]
     fn begin_release(
         &self,
@@ -145,26 +148,26 @@ impl Lease {
         number: u64,
         limit: Option<f64>,
     ) -> PyResult<()> {
-        let limit = limit.map(|time| seconds(py, time)).transpose()?;
+        let limit = limit.map(|time| from_seconds(py, time)).transpose()?;
         self.inner
-            .begin_release(port.event_loop(), limit, port.outcomes.done(number))
-            .map_err(|error| failed(py, &error))
+            .begin_release(port.event_loop(), limit, port.outcomes.done_callback(number))
+            .map_err(|error| to_exception(py, &error))
     }
 
-    /// Sends the reason of the loss, or `None` after a release.
+    /// When the lease ends, sends the reason of the loss to `port`, or `None` after a release.
     #[pyo3(signature = (port, number, /))]
     fn begin_watch(&self, py: Python<'_>, port: &Port, number: u64) -> PyResult<Operation> {
-        begun(py, || Ok(self.inner.begin_watch(port.outcomes.ended(number))))
+        begin_operation(py, || Ok(self.inner.begin_watch(port.outcomes.lease_end_callback(number))))
     }
 
-    /// Sends the reason of the loss. After a release, nothing is sent.
+    /// Sends the reason of a loss to `port`. After a release, nothing is sent.
     #[pyo3(signature = (port, number, /))]
     fn watch_loss(&self, port: &Port, number: u64) {
-        let lost = port.outcomes.ended(number);
+        let lost = port.outcomes.lease_end_callback(number);
         self.inner.watch_loss(move |reason| lost(Some(reason)));
     }
 
-    /// Releases a lease without a waiting caller. No outcome is sent.
+    /// Releases the lease in the background. No outcome is sent.
     pub(crate) fn give_back(&self) {
         self.inner.give_back();
     }
@@ -192,29 +195,29 @@ impl Lease {
     }
 
     #[getter]
-    fn handed_over(&self) -> bool {
-        self.handed_over.load(Ordering::Relaxed)
+    fn has_reached_caller(&self) -> bool {
+        self.has_reached_caller.load(Ordering::Relaxed)
     }
 
     #[setter]
-    fn set_handed_over(&self, value: bool) {
-        self.handed_over.store(value, Ordering::Relaxed);
+    fn set_has_reached_caller(&self, value: bool) {
+        self.has_reached_caller.store(value, Ordering::Relaxed);
     }
 
-    /// Marks this lease and the others as the caller's, in one step.
+    /// Marks this lease and the others as the caller's, in one step that no signal can interrupt.
     #[setter]
-    fn set_handed_over_with(&self, others: Vec<Py<Self>>) {
+    fn set_has_reached_caller_with(&self, others: Vec<Py<Self>>) {
         for lease in others {
-            lease.get().set_handed_over(true);
+            lease.get().set_has_reached_caller(true);
         }
-        self.set_handed_over(true);
+        self.set_has_reached_caller(true);
     }
 }
 
 /// Collecting a caller's lease does not release it. The lease expires, and a warning names it.
 impl Drop for Lease {
     fn drop(&mut self) {
-        if self.handed_over() && self.inner.is_held() {
+        if self.has_reached_caller() && self.inner.is_held() {
             self.inner.abandon();
             Python::attach(|py| warn_discarded(py, self.inner.name()));
         }
@@ -222,8 +225,8 @@ impl Drop for Lease {
 }
 
 fn warn_discarded(py: Python<'_>, name: &str) {
-    // Python may collect at any moment, also while an exception is under way.
-    let under_way = PyErr::take(py);
+    // Python may collect at any moment, even while an exception is propagating.
+    let pending_error = PyErr::take(py);
     let text = format!(
         "the lease of lock {name:?} was discarded without release, so the lock stays taken until \
          the lease ends; use `with`, or call release()"
@@ -234,7 +237,7 @@ fn warn_discarded(py: Python<'_>, name: &str) {
     if let Err(error) = warned {
         error.write_unraisable(py, None);
     }
-    if let Some(error) = under_way {
+    if let Some(error) = pending_error {
         error.restore(py);
     }
 }

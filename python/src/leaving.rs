@@ -1,6 +1,6 @@
-//! The end of a `with` statement. A signal handler (a time limit, Ctrl-C) may raise an exception
-//! between any two steps of Python code. If that happens in `__exit__` before the release, Python
-//! code would never release the lock. Native code can't be interrupted there.
+//! Protects the end of a `with` statement. A signal handler (a time limit, Ctrl-C) may raise an
+//! exception between any two steps of Python code. If that happens in `__exit__` before the
+//! release, Python code would never release the lock. Native code can't be interrupted there.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -38,7 +38,7 @@ impl Leaving {
         self.function.clone_ref(py)
     }
 
-    /// Binds it, as a function would be.
+    /// Binds the decorator to an instance, as Python binds functions.
     fn __get__<'py>(
         slf: &Bound<'py, Self>,
         instance: &Bound<'py, PyAny>,
@@ -49,8 +49,8 @@ impl Leaving {
         }
         let method = LeavingMethod {
             leaving: slf.clone().unbind(),
-            of: instance.clone().unbind(),
-            is_owed: AtomicBool::new(may_skip_exit(instance)?),
+            instance: instance.clone().unbind(),
+            is_call_pending: AtomicBool::new(may_skip_exit(instance)?),
         };
         Ok(Bound::new(slf.py(), method)?.into_any())
     }
@@ -66,24 +66,24 @@ impl Leaving {
         let py = instance.py();
         let left = self.function.bind(py).call1((instance, exc_type, exc, traceback));
         if let Err(error) = &left
-            // Errors of fencelock come after the release.
+            // An error of fencelock, which has this attribute, is raised only after the release.
             && !error.value(py).hasattr(intern!(py, "ambiguous"))?
         {
             // A lease that can't be found here expires after it is collected.
-            let _ = give_back(instance);
+            let _ = release_held_leases(instance);
         }
         left
     }
 }
 
-/// A [`Leaving`] with the object that is left.
+/// A [`Leaving`] that is bound to an instance.
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
 pub(crate) struct LeavingMethod {
     leaving: Py<Leaving>,
-    of: Py<PyAny>,
+    instance: Py<PyAny>,
     /// Whether a `with` statement has yet to call this, and may drop it instead.
-    is_owed: AtomicBool,
+    is_call_pending: AtomicBool,
 }
 
 #[pymethods]
@@ -100,29 +100,30 @@ impl LeavingMethod {
         exc: &Bound<'py, PyAny>,
         traceback: &Bound<'py, PyAny>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        self.is_owed.store(false, Ordering::Relaxed);
-        self.leaving.get().__call__(self.of.bind(exc.py()), exc_type, exc, traceback)
+        self.is_call_pending.store(false, Ordering::Relaxed);
+        self.leaving.get().__call__(self.instance.bind(exc.py()), exc_type, exc, traceback)
     }
 }
 
 impl Drop for LeavingMethod {
     fn drop(&mut self) {
-        if *self.is_owed.get_mut() {
+        if *self.is_call_pending.get_mut() {
             Python::attach(|py| {
-                let Some(under_way) = PyErr::take(py) else { return };
-                // Errors of fencelock come from `__enter__` itself.
-                if !under_way.value(py).hasattr(intern!(py, "ambiguous")).unwrap_or(false) {
-                    let _ = give_back(self.of.bind(py));
+                let Some(pending_error) = PyErr::take(py) else { return };
+                // An error of fencelock comes from `__enter__` itself, so no lease is held.
+                if !pending_error.value(py).hasattr(intern!(py, "ambiguous")).unwrap_or(false) {
+                    let _ = release_held_leases(self.instance.bind(py));
                 }
-                under_way.restore(py);
+                pending_error.restore(py);
             });
         }
     }
 }
 
-/// Releases the leases that the caller's `with` statement holds by this object: a lease, or a lock
-/// whose entries have the frame that entered. It runs no Python code, as the stack may be full.
-pub(crate) fn give_back(instance: &Bound<'_, PyAny>) -> PyResult<()> {
+/// Releases the leases that the calling `with` statement holds through `instance`. That is a lease,
+/// or a lock whose entries record the frame that entered. No Python code runs, as the stack may be
+/// full.
+pub(crate) fn release_held_leases(instance: &Bound<'_, PyAny>) -> PyResult<()> {
     let py = instance.py();
     let native = |held: &Bound<'_, PyAny>| -> PyResult<()> {
         let leases = match held.cast::<PyTuple>() {
@@ -145,7 +146,7 @@ pub(crate) fn give_back(instance: &Bound<'_, PyAny>) -> PyResult<()> {
         if entry.get_borrowed_item(0)?.is(&frame) {
             inside.call_method1(intern!(py, "remove"), (&entry,))?;
             let held = entry.get_item(1)?;
-            // The entry of a `DistributedLock` has more than the lease.
+            // The entry of a `DistributedLock` wraps its lease.
             let lease = held.getattr_opt(intern!(py, "lease"))?.unwrap_or(held);
             if !lease.is_none() {
                 native(&lease)?;

@@ -14,7 +14,7 @@ mod measurements;
 mod options;
 mod port;
 
-/// Each lock allocates small values, and glibc's allocator is slow with them.
+/// Each acquire makes many small allocations, at which glibc's allocator is slow.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -47,7 +47,7 @@ mod _native {
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
-        super::interpreter::check()?;
+        super::interpreter::reject_subinterpreter()?;
         module.add("DEFAULT_TTL", fencelock::DEFAULT_TTL.as_secs_f64())?;
         module.add("URL_VARIABLE", fencelock::URL_VARIABLE)?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))

@@ -4,12 +4,12 @@ use fencelock::{ErrorKind, Expiry, LockSettings, blocking};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
 
-use crate::calls::{check_running, waiting, waiting_checked};
+use crate::calls::{check_running, run_checked_wait, run_wait};
 use crate::client::Client;
-use crate::error::failed;
+use crate::error::to_exception;
 use crate::lease::Lease;
-use crate::options::{seconds, text};
-use crate::port::{Operation, Port, begun};
+use crate::options::{from_seconds, text};
+use crate::port::{Operation, Port, begin_operation};
 
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct Lock {
 
 #[pymethods]
 impl Lock {
-    /// Describes a lock, and refuses options that can't be used. Durations are in seconds.
+    /// Creates a lock, and validates its options. Durations are in seconds.
     #[new]
     #[pyo3(signature = (
         client, name, ttl, renew, max_hold, label, min_replicas, shared, slots, linger,
@@ -41,14 +41,14 @@ impl Lock {
         confirm_release: bool,
         group: &Bound<'_, PyString>,
     ) -> PyResult<Self> {
-        let time = |time: Option<f64>| time.map(|time| seconds(py, time)).transpose();
+        let time = |time: Option<f64>| time.map(|time| from_seconds(py, time)).transpose();
         let settings = LockSettings {
             group: Some(text(group)?),
-            ttl: Some(seconds(py, ttl)?),
+            ttl: Some(from_seconds(py, ttl)?),
             renew: Some(renew),
             max_hold: time(max_hold)?,
             label: Some(text(label)?),
-            // 0 leaves it to the URL.
+            // With 0, the URL's `min_replicas` applies.
             min_replicas: (min_replicas > 0).then_some(min_replicas),
             shared,
             slots,
@@ -57,11 +57,11 @@ impl Lock {
             ..LockSettings::default()
         };
         let inner = client.inner.lock(text(name)?).settings(&settings);
-        inner.check().map_err(|error| failed(py, &error))?;
+        inner.check().map_err(|error| to_exception(py, &error))?;
         Ok(Self { inner })
     }
 
-    /// Returns this lock with the options that drop-ins need. An infinite `expiry` is none.
+    /// Returns this lock with the options that drop-ins need. An infinite `expiry` means no expiry.
     #[pyo3(signature = (expiry, token, outage, replaces, /))]
     fn for_drop_in(
         &self,
@@ -74,12 +74,12 @@ impl Lock {
         let settings = LockSettings {
             expiry: expiry.map(|time| Expiry::from_millis(time * 1000.0)),
             token: token.map(Into::into),
-            outage: outage.map(|time| seconds(py, time)).transpose()?,
+            outage: outage.map(|time| from_seconds(py, time)).transpose()?,
             replaces,
             ..LockSettings::default()
         };
         let inner = self.inner.clone().settings(&settings);
-        inner.check().map_err(|error| failed(py, &error))?;
+        inner.check().map_err(|error| to_exception(py, &error))?;
         Ok(Self { inner })
     }
 
@@ -88,7 +88,7 @@ impl Lock {
     fn with_others(&self, py: Python<'_>, others: Vec<Bound<'_, Self>>) -> PyResult<Self> {
         let inner =
             self.inner.clone().and(others.into_iter().map(|other| other.get().inner.clone()));
-        inner.check().map_err(|error| failed(py, &error))?;
+        inner.check().map_err(|error| to_exception(py, &error))?;
         Ok(Self { inner })
     }
 
@@ -101,9 +101,9 @@ impl Lock {
         tick: &Bound<'_, PyString>,
         keep: Option<f64>,
     ) -> PyResult<Self> {
-        let keep = keep.map(|time| seconds(py, time)).transpose()?;
+        let keep = keep.map(|time| from_seconds(py, time)).transpose()?;
         let inner = self.inner.clone().once(&text(tick)?, keep);
-        inner.check().map_err(|error| failed(py, &error))?;
+        inner.check().map_err(|error| to_exception(py, &error))?;
         Ok(Self { inner })
     }
 
@@ -113,7 +113,7 @@ impl Lock {
     }
 
     /// Acquires the lock, and waits up to `timeout` seconds, or without limit. `checked` is the
-    /// package's lock, if this wait could keep the program from its end.
+    /// Python-level lock object, if this wait could prevent the program from exiting.
     #[pyo3(signature = (timeout, checked, /))]
     fn acquire(
         &self,
@@ -121,26 +121,28 @@ impl Lock {
         timeout: Option<f64>,
         checked: Option<Py<PyAny>>,
     ) -> PyResult<Lease> {
-        let timeout = timeout.map(|time| seconds(py, time)).transpose()?;
+        let timeout = timeout.map(|time| from_seconds(py, time)).transpose()?;
         let checked = move || checked.as_ref().map(|lock| lock.clone_ref(py));
-        let mut lease = waiting_checked(py, checked(), |interrupt| {
+        let mut lease = run_checked_wait(py, checked(), |interrupt| {
             self.inner.acquire_with(timeout, interrupt)
         })?;
-        // Another thread may have kept the GIL since the grant.
+        // Another thread may have held the GIL for so long since the grant that the lease has
+        // ended.
         while !lease.accept() {
-            lease = waiting_checked(py, checked(), |interrupt| lease.resume_with(interrupt))?;
+            lease = run_checked_wait(py, checked(), |interrupt| lease.resume_with(interrupt))?;
         }
         Ok(lease.into())
     }
 
-    /// Acquires the lock if it is free. The server has `within` seconds to answer.
+    /// Acquires the lock if it is free. The server has `within` seconds to respond.
     #[pyo3(signature = (within, /))]
     fn try_acquire(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Option<Lease>> {
-        let within = within.map(|time| seconds(py, time)).transpose()?;
-        let mut lease = waiting(py, |interrupt| self.inner.try_acquire_with(within, interrupt))?;
-        // Another thread may have kept the GIL since the grant.
+        let within = within.map(|time| from_seconds(py, time)).transpose()?;
+        let mut lease = run_wait(py, |interrupt| self.inner.try_acquire_with(within, interrupt))?;
+        // Another thread may have held the GIL for so long since the grant that the lease has
+        // ended.
         while let Some(ended) = lease.take_if(|lease| !lease.accept()) {
-            lease = waiting(py, |interrupt| match ended.resume_with(interrupt) {
+            lease = run_wait(py, |interrupt| match ended.resume_with(interrupt) {
                 Err(error) if error.kind() == ErrorKind::AcquireTimeout => Ok(None),
                 resumed => resumed.map(Some),
             })?;
@@ -154,7 +156,7 @@ impl Lock {
         Ok(self.inner.take_lingering().map(Lease::from))
     }
 
-    /// As `acquire`.
+    /// Starts `acquire`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, timeout, /))]
     fn begin_acquire(
         &self,
@@ -163,13 +165,17 @@ impl Lock {
         number: u64,
         timeout: Option<f64>,
     ) -> PyResult<Operation> {
-        let timeout = timeout.map(|time| seconds(py, time)).transpose()?;
-        begun(py, || {
-            self.inner.begin_acquire(port.event_loop(), timeout, port.outcomes.granted(number))
+        let timeout = timeout.map(|time| from_seconds(py, time)).transpose()?;
+        begin_operation(py, || {
+            self.inner.begin_acquire(
+                port.event_loop(),
+                timeout,
+                port.outcomes.acquire_callback(number),
+            )
         })
     }
 
-    /// As `try_acquire`.
+    /// Starts `try_acquire`, and sends its outcome to `port`.
     #[pyo3(signature = (port, number, within, /))]
     fn begin_try_acquire(
         &self,
@@ -178,9 +184,13 @@ impl Lock {
         number: u64,
         within: Option<f64>,
     ) -> PyResult<Operation> {
-        let within = within.map(|time| seconds(py, time)).transpose()?;
-        begun(py, || {
-            self.inner.begin_try_acquire(port.event_loop(), within, port.outcomes.tried(number))
+        let within = within.map(|time| from_seconds(py, time)).transpose()?;
+        begin_operation(py, || {
+            self.inner.begin_try_acquire(
+                port.event_loop(),
+                within,
+                port.outcomes.try_acquire_callback(number),
+            )
         })
     }
 }

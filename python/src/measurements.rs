@@ -1,4 +1,4 @@
-//! What the engine measures, for `fencelock/measurements.py`.
+//! The engine's measurements, for `fencelock/measurements.py`.
 
 use fencelock::measurements::{self, Instrument};
 use pyo3::prelude::*;
@@ -9,7 +9,7 @@ type InstrumentParts = (&'static str, &'static str, &'static str, &'static str, 
 /// The instrument's name, the attributes and the values.
 type SeriesParts = (&'static str, Vec<(&'static str, String)>, Vec<f64>);
 
-/// Every instrument.
+/// Lists every instrument.
 #[pyfunction]
 pub(crate) fn instruments() -> Vec<InstrumentParts> {
     let parts = |one: &Instrument| {
@@ -18,14 +18,14 @@ pub(crate) fn instruments() -> Vec<InstrumentParts> {
     Instrument::ALL.iter().map(parts).collect()
 }
 
-/// Begins or ends to keep measurements for `take_measurements`.
+/// Starts or stops recording measurements for `take_measurements`.
 #[pyfunction]
 #[pyo3(signature = (is_on, /))]
 pub(crate) fn keep_measurements(is_on: bool) {
     measurements::keep(is_on);
 }
 
-/// What was measured in this process since the last take, and every level.
+/// Returns this process's measurements since the last call, and the current value of every level.
 #[pyfunction]
 pub(crate) fn take_measurements() -> Vec<SeriesParts> {
     let parts = |series: &measurements::Series| {

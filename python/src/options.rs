@@ -6,15 +6,15 @@ use fencelock::{ClientOptions, Pem, TlsVersion};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
-use crate::error::{failed, invalid};
+use crate::error::{invalid_argument, to_exception};
 
 /// A duration from seconds.
-pub(crate) fn seconds(py: Python<'_>, seconds: f64) -> PyResult<Duration> {
+pub(crate) fn from_seconds(py: Python<'_>, seconds: f64) -> PyResult<Duration> {
     match Duration::try_from_secs_f64(seconds) {
         Ok(time) => Ok(time),
-        // The time is longer than the clock counts.
+        // The time exceeds the range of `Duration`.
         Err(_) if seconds.is_finite() && seconds > 0.0 => Ok(Duration::MAX),
-        Err(_) => Err(invalid(py, "a duration is negative or not a number; give seconds")),
+        Err(_) => Err(invalid_argument(py, "a duration is negative or not a number; give seconds")),
     }
 }
 
@@ -22,13 +22,15 @@ pub(crate) fn seconds(py: Python<'_>, seconds: f64) -> PyResult<Duration> {
 pub(crate) fn text(text: &Bound<'_, PyString>) -> PyResult<String> {
     match text.to_cow() {
         Ok(text) => Ok(text.into_owned()),
-        Err(_) => {
-            Err(invalid(text.py(), "a text has lone surrogates; give one that UTF-8 can write"))
-        }
+        Err(_) => Err(invalid_argument(
+            text.py(),
+            "a text has lone surrogates; give one that UTF-8 can write",
+        )),
     }
 }
 
-/// CA, certificate and key (paths as `str`, PEM as `bytes`), server name, oldest version, danger.
+/// CA, certificate and key (paths as `str`, PEM as `bytes`), server name, minimum TLS version, and
+/// `danger_accept_invalid_certs`.
 pub(crate) type TlsParts<'py> = (
     Option<Bound<'py, PyAny>>,
     Option<Bound<'py, PyAny>>,
@@ -58,7 +60,8 @@ pub(crate) fn tls(
         options = options.tls_server_name(text(&name)?);
     }
     if let Some(version) = min_version {
-        let version = TlsVersion::parse(&text(&version)?).map_err(|error| failed(py, &error))?;
+        let version =
+            TlsVersion::parse(&text(&version)?).map_err(|error| to_exception(py, &error))?;
         options = options.tls_min_version(version);
     }
     if let Some(danger) = danger {
@@ -74,7 +77,7 @@ fn pem(value: &Bound<'_, PyAny>) -> PyResult<Pem> {
     }
 }
 
-/// Converts a time to seconds. The longest time stands for one without end.
+/// Converts a duration to seconds. `Duration::MAX` becomes infinity.
 pub(crate) fn to_seconds(time: Duration) -> f64 {
     if time == Duration::MAX { f64::INFINITY } else { time.as_secs_f64() }
 }

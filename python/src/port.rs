@@ -9,15 +9,15 @@ use pyo3::prelude::*;
 
 use crate::calls::check_running;
 use crate::client::inspection_parts;
-use crate::error::failed;
+use crate::error::to_exception;
 use crate::events;
 use crate::lease::Lease;
 use crate::options::to_seconds;
 
-/// An outcome with its number. Python has one more kind: the next event of the process.
+/// An outcome with its operation's number. Python's extra variant is the process's next event.
 type Numbered = fencelock_bridge::Numbered<u64, Option<Event>>;
 
-/// The outcomes that wait for their loop. A closed loop drops its reader, and the port with it.
+/// The queue of outcomes of one event loop. A closed loop drops its reader, and with it the port.
 /// Leases that arrive later are released.
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Port {
         self.queue.descriptor()
     }
 
-    /// Takes the loop's turn, and returns the outcomes: the operation's number, whether it failed,
+    /// Processes pending I/O, and returns the outcomes: the operation's number, whether it failed,
     /// and its result or exception.
     fn fetch(&self, py: Python<'_>) -> PyResult<Vec<(u64, bool, Py<PyAny>)>> {
         let outcomes = self.queue.fetch().into_iter();
@@ -58,7 +58,7 @@ impl Port {
         self.queue.event_loop().take_unsent()
     }
 
-    /// Sends the gathered requests.
+    /// Sends the buffered requests.
     fn flush(&self) {
         self.queue.event_loop().flush();
     }
@@ -69,14 +69,14 @@ fn to_python(
     outcome: Result<Outcome<Option<Event>>, Error>,
 ) -> PyResult<Py<PyAny>> {
     match outcome {
-        Ok(Outcome::Done | Outcome::Busy | Outcome::Own(None)) => Ok(py.None()),
+        Ok(Outcome::Done | Outcome::Busy | Outcome::Custom(None)) => Ok(py.None()),
         Ok(Outcome::Granted(lease)) => Lease::from(lease).into_py_any(py),
-        Ok(Outcome::Seen(seen)) => inspection_parts(seen).into_py_any(py),
-        Ok(Outcome::Forced(was_held)) => was_held.into_py_any(py),
-        Ok(Outcome::Held(valid)) => valid.map(to_seconds).into_py_any(py),
+        Ok(Outcome::Inspected(seen)) => inspection_parts(seen).into_py_any(py),
+        Ok(Outcome::WasHeld(was_held)) => was_held.into_py_any(py),
+        Ok(Outcome::HeldFor(valid)) => valid.map(to_seconds).into_py_any(py),
         Ok(Outcome::Ended(reason)) => reason.map(LossReason::name).into_py_any(py),
-        Ok(Outcome::Own(Some(event))) => events::to_python(py, event),
-        Err(error) => Ok(failed(py, &error).into_value(py).into_any()),
+        Ok(Outcome::Custom(Some(event))) => events::to_python(py, event),
+        Err(error) => Ok(to_exception(py, &error).into_value(py).into_any()),
     }
 }
 
@@ -86,7 +86,7 @@ impl Port {
     }
 }
 
-/// An operation that is under way for a loop. Collecting this object cancels it.
+/// A running operation of an event loop. It is cancelled when this object is collected.
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
 pub(crate) struct Operation(Mutex<Option<completion::Operation>>);
@@ -100,11 +100,11 @@ impl Operation {
 }
 
 /// Begins an operation. It is refused when the interpreter is about to exit.
-pub(crate) fn begun(
+pub(crate) fn begin_operation(
     py: Python<'_>,
     begin: impl FnOnce() -> Result<completion::Operation, Error>,
 ) -> PyResult<Operation> {
     check_running(py)?;
-    let operation = begin().map_err(|error| failed(py, &error))?;
+    let operation = begin().map_err(|error| to_exception(py, &error))?;
     Ok(Operation(Mutex::new(Some(operation))))
 }

@@ -1,4 +1,4 @@
-"""Private servers, and programs of their own for what ends a process."""
+"""Fixtures: private Redis servers, and subprocesses for tests that exit, fork or get signals."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ import fencelock
 import wine
 
 LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {"asyncio": asyncio.new_event_loop}
-"""The kinds of event loops of this system."""
+"""The event loop factories that are available on this system."""
 if sys.platform == "win32":
     LOOPS["selector"] = asyncio.SelectorEventLoop
 else:
@@ -31,7 +31,7 @@ else:
     LOOPS["uvloop"] = uvloop.new_event_loop
 
 LIMIT = 30.0 if wine.PORT is None else 90.0
-"""Seconds that nothing here takes unless it hangs. Wine takes long to import a large library."""
+"""The seconds after which an operation counts as hung. Imports are slow under wine."""
 
 LONG = os.environ.get("FENCELOCK_LONG") == "1"
 """Whether repeated tests may take minutes, as in `make test-all`."""
@@ -39,16 +39,16 @@ LONG = os.environ.get("FENCELOCK_LONG") == "1"
 TIMING = "[timing]"
 """Marks a failure that means only that something took too long; the test runner may repeat it once.
 
-Tests use it through helpers, because a traceback shows their source, too."""
+Use it only through helpers: a traceback shows the test's source, which would then contain it."""
 
 
 def assert_within(took: float, limit: float, what: str) -> None:
-    """Fails as a matter of timing unless `took` is less than `limit`, both in seconds."""
+    """Fails with the `TIMING` marker unless `took` is less than `limit`, both in seconds."""
     assert took < limit, f"{TIMING} {what} took {took:.3f} s, and the limit is {limit} s"
 
 
 def eventually(condition: Callable[[], object], what: str = "the condition") -> None:
-    """Waits until a condition holds that cannot be waited for otherwise."""
+    """Polls until a condition holds. Use it only where there is no event to wait for."""
     until = time.monotonic() + LIMIT
     while not condition():
         assert time.monotonic() < until, f"{TIMING} {what} did not come true"
@@ -56,7 +56,7 @@ def eventually(condition: Callable[[], object], what: str = "the condition") -> 
 
 
 class Server:
-    """A Redis of one's own on a free port, without persistence."""
+    """A private Redis on a free port, without persistence."""
 
     def __init__(self, *args: str, binary: str | None = None) -> None:
         self.binary = binary or os.environ.get("FENCELOCK_REDIS_SERVER", "redis-server")
@@ -115,9 +115,9 @@ def own_server() -> Iterator[Server]:
     server.stop()
 
 
-ON_A_SERVER = {"server", "own_server", "raw"}
-"""What a test asks for that is about a server, if it is not marked so; the others are run on a
-file, too."""
+SERVER_FIXTURES = {"server", "own_server", "raw"}
+"""Fixtures that restrict a test to Redis, like the mark `server`. Other tests also run on a file.
+"""
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -131,7 +131,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "url" in metafunc.fixturenames:
         marked = {mark.name for mark in metafunc.definition.iter_markers()}
         kinds = ["redis", "file"]
-        if ON_A_SERVER & {*metafunc.fixturenames, *marked}:
+        if SERVER_FIXTURES & {*metafunc.fixturenames, *marked}:
             kinds.remove("file")
         if "file" in marked:
             kinds.remove("redis")
@@ -171,14 +171,14 @@ def client(url: str) -> Iterator[fencelock.Client]:
 
 @pytest.fixture
 def raw(url: str) -> Iterator[redis.Redis]:
-    """A bare connection, for what the server knows."""
+    """A plain redis-py client, to read and change the server's keys."""
     with redis.Redis.from_url(url) as raw:
         yield raw
 
 
 @pytest.fixture
 def name(request: pytest.FixtureRequest) -> str:
-    """A lock of the test's own."""
+    """A lock name that is unique to the test."""
     return re.sub(r"\W+", "_", request.node.name)
 
 
@@ -192,7 +192,7 @@ def seed(monkeypatch: pytest.MonkeyPatch) -> int:
 
 
 def waiters(raw: redis.Redis, name: str) -> int:
-    """How many wait in a lock's queue."""
+    """Returns the number of waiters in a lock's queue."""
     count = raw.zcard(f"{{{name}}}:fl:q")
     assert isinstance(count, int)
     return count
@@ -204,16 +204,16 @@ logging.getLogger("fencelock").addHandler(logging.NullHandler())
 """
 
 
-# Python 3.12 and later warn of every fork beside a thread; without one there is nothing to test.
+# Python 3.12 and later warn of a fork in a process with threads, which these tests do on purpose.
 FORK_IS_MEANT = "ignore:This process:DeprecationWarning"
 
 
-def hear_ctrl_c() -> None:
+def restore_sigint() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 class Program:
-    """A Python program in a process of its own; its lines are events."""
+    """A Python program in a subprocess, whose output the test reads line by line."""
 
     def __init__(self, path: Path, url: str, *args: str) -> None:
         self.process = subprocess.Popen(
@@ -223,8 +223,8 @@ class Program:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            # What runs the tests may ignore it, in the background, say; and that is inherited.
-            preexec_fn=None if sys.platform == "win32" else hear_ctrl_c,
+            # SIGINT is inherited as ignored if the tests run in the background.
+            preexec_fn=None if sys.platform == "win32" else restore_sigint,
         )
 
     def line(self) -> str:
@@ -237,7 +237,7 @@ class Program:
             pytest.fail(f"expected {line!r}, got:\n{got}\n{self.end()[1]}")
 
     def end(self) -> tuple[int, str]:
-        """The exit code and the rest of the output."""
+        """Waits for the exit. Returns the exit code and the rest of the output."""
         try:
             output, _ = self.process.communicate(timeout=LIMIT)
         except subprocess.TimeoutExpired:

@@ -18,25 +18,25 @@ from conftest import LIMIT, Server, eventually
 from fencelock import aio
 
 Main = Callable[[aio.Client], Awaitable[None]]
-Play = Callable[[Main], None]
+RunWithClient = Callable[[Main], None]
 
 
 @pytest.fixture(params=["asyncio", "trio"])
-def play(request: pytest.FixtureRequest, url: str) -> Play:
-    async def limited(main: Main) -> None:
+def run_with_client(request: pytest.FixtureRequest, url: str) -> RunWithClient:
+    async def with_timeout(main: Main) -> None:
         with anyio.fail_after(LIMIT):
             async with aio.connect(url) as client:
                 await main(client)
 
-    return lambda main: anyio.run(limited, main, backend=request.param)
+    return lambda main: anyio.run(with_timeout, main, backend=request.param)
 
 
-async def queued(client: aio.Client, name: str, count: int) -> None:
+async def wait_for_waiters(client: aio.Client, name: str, count: int) -> None:
     while (await client.inspect(name)).waiters != count:
         await anyio.sleep(0.002)
 
 
-def test_tasks_take_turns(play: Play, name: str) -> None:
+def test_tasks_take_turns(run_with_client: RunWithClient, name: str) -> None:
     async def main(client: aio.Client) -> None:
         lock, fences = client.lock(name), list[int]()
 
@@ -53,10 +53,10 @@ def test_tasks_take_turns(play: Play, name: str) -> None:
         assert fences == sorted(set(fences))
         assert len(fences) == 20
 
-    play(main)
+    run_with_client(main)
 
 
-def test_a_cancelled_wait_leaves_the_queue(play: Play, name: str) -> None:
+def test_a_cancelled_wait_leaves_the_queue(run_with_client: RunWithClient, name: str) -> None:
     async def main(client: aio.Client) -> None:
         async def wait() -> None:
             await client.lock(name).acquire()
@@ -64,15 +64,17 @@ def test_a_cancelled_wait_leaves_the_queue(play: Play, name: str) -> None:
         async with client.lock(name):
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(wait)
-                await queued(client, name, 1)
+                await wait_for_waiters(client, name, 1)
                 tasks.cancel_scope.cancel()
-            await queued(client, name, 0)
+            await wait_for_waiters(client, name, 0)
         assert not (await client.inspect(name)).holders
 
-    play(main)
+    run_with_client(main)
 
 
-def test_a_grant_in_a_cancelled_scope_is_released(play: Play, name: str) -> None:
+def test_a_grant_in_a_cancelled_scope_is_released(
+    run_with_client: RunWithClient, name: str
+) -> None:
     async def main(client: aio.Client) -> None:
         lock = client.lock(name, ttl=3600)
         for _ in range(10):
@@ -83,25 +85,27 @@ def test_a_grant_in_a_cancelled_scope_is_released(play: Play, name: str) -> None
         async with lock:
             pass
 
-    play(main)
+    run_with_client(main)
 
 
-def test_a_loss_cancels_the_body(play: Play, name: str) -> None:
+def test_a_loss_cancels_the_body(run_with_client: RunWithClient, name: str) -> None:
     async def main(client: aio.Client) -> None:
-        told = anyio.Event()
+        notified = anyio.Event()
         with pytest.raises(fencelock.LockLostError):
-            async with client.lock(name, on_lost=lambda _: told.set()) as lease:
+            async with client.lock(name, on_lost=lambda _: notified.set()) as lease:
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(client.force_release, name)
                     tasks.start_soon(anyio.sleep_forever)
-        await told.wait()
+        await notified.wait()
         assert await lease.wait_lost() == "refused"
 
-    play(main)
+    run_with_client(main)
 
 
 @pytest.mark.server
-def test_a_loss_leaves_other_exceptions_of_the_body(play: Play, name: str) -> None:
+def test_a_loss_does_not_hide_other_exceptions_of_the_body(
+    run_with_client: RunWithClient, name: str
+) -> None:
     async def fail_at_the_end() -> None:
         try:
             await anyio.sleep_forever()
@@ -116,12 +120,14 @@ def test_a_loss_leaves_other_exceptions_of_the_body(play: Play, name: str) -> No
                 await client.force_release(name)
         assert "no longer has this lease" in raised.value.__notes__[0]
 
-    play(main)
+    run_with_client(main)
 
 
 @pytest.mark.server
 @pytest.mark.parametrize("confirm", [True, False])
-def test_an_outer_cancel_wins_over_a_loss(play: Play, name: str, confirm: bool) -> None:
+def test_an_outer_cancel_wins_over_a_loss(
+    run_with_client: RunWithClient, name: str, confirm: bool
+) -> None:
     async def main(client: aio.Client) -> None:
         lock = client.lock(name, confirm_release=confirm)
         with pytest.raises(fencelock.LockLostError):
@@ -138,11 +144,13 @@ def test_an_outer_cancel_wins_over_a_loss(play: Play, name: str, confirm: bool) 
                     await anyio.sleep(0)
         assert scope.cancelled_caught
 
-    play(main)
+    run_with_client(main)
 
 
 @pytest.mark.server
-def test_a_cancelled_scope_does_not_hide_the_exception_of_the_body(play: Play, name: str) -> None:
+def test_a_cancelled_scope_does_not_hide_the_exception_of_the_body(
+    run_with_client: RunWithClient, name: str
+) -> None:
     async def main(client: aio.Client) -> None:
         with pytest.raises(KeyError), anyio.CancelScope() as scope:
             async with client.lock(name):
@@ -150,7 +158,7 @@ def test_a_cancelled_scope_does_not_hide_the_exception_of_the_body(play: Play, n
                 raise KeyError
         assert not (await client.inspect(name)).holders
 
-    play(main)
+    run_with_client(main)
 
 
 @pytest.mark.unix("SIGSTOP")
@@ -179,7 +187,7 @@ def test_a_release_in_a_cancelled_scope_waits_without_spinning(
 
 
 @pytest.mark.server
-def test_a_cancel_of_asyncio_is_not_lost_beside_that_of_anyio(url: str, name: str) -> None:
+def test_an_asyncio_cancel_survives_a_simultaneous_anyio_cancel(url: str, name: str) -> None:
     async def work(client: aio.Client, scope: anyio.CancelScope) -> None:
         task = asyncio.current_task()
         assert task is not None
@@ -201,7 +209,7 @@ def test_a_cancel_of_asyncio_is_not_lost_beside_that_of_anyio(url: str, name: st
     asyncio.run(main())
 
 
-def test_recipes(play: Play, name: str) -> None:
+def test_recipes_work_on_both_backends(run_with_client: RunWithClient, name: str) -> None:
     async def main(client: aio.Client) -> None:
         both = client.lock_all([client.lock(f"{name}-1"), client.lock(f"{name}-2")])
         for lost, entered in ((f"{name}-1", both), (f"{name}-2", both.acquire())):
@@ -215,11 +223,13 @@ def test_recipes(play: Play, name: str) -> None:
         assert await client.once(name, "tick", lambda: anyio.sleep(0))
         assert not await client.once(name, "tick", lambda: anyio.sleep(0))
 
-    play(main)
+    run_with_client(main)
 
 
 @pytest.mark.file
-def test_a_task_does_not_wait_for_itself(play: Play, name: str, client: fencelock.Client) -> None:
+def test_a_task_does_not_wait_for_itself(
+    run_with_client: RunWithClient, name: str, client: fencelock.Client
+) -> None:
     async def block_the_loop() -> None:
         with pytest.raises(fencelock.WouldDeadlockError, match="another task"):
             client.lock(name).acquire(timeout=LIMIT)
@@ -230,7 +240,7 @@ def test_a_task_does_not_wait_for_itself(play: Play, name: str, client: fenceloc
                 await ours.lock(name).acquire()
             tasks.start_soon(block_the_loop)
 
-    play(main)
+    run_with_client(main)
 
 
 def test_trio_closes_a_forgotten_generator_and_its_lease(
@@ -251,6 +261,6 @@ def test_trio_closes_a_forgotten_generator_and_its_lease(
     trio.run(ours.close)
 
 
-def test_without_a_loop_the_error_is_that_of_asyncio() -> None:
+def test_without_a_loop_asyncios_error_is_raised() -> None:
     with pytest.raises(RuntimeError, match="no running event loop"):
         aio.connect("memory:").send(None)

@@ -1,4 +1,4 @@
-"""Cancelling at every moment: nothing is left behind."""
+"""Cancelling a task at any moment leaves no waiter and no lock behind."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from fencelock import _native
 from fencelock.aio import _port
 
 
-async def settled(condition: Callable[[], object]) -> None:
+async def wait_until(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(30):
         while not condition():
             await asyncio.sleep(0.002)
 
 
-def free(raw: redis.Redis, name: str) -> bool:
+def is_free(raw: redis.Redis, name: str) -> bool:
     return not raw.exists(name) and waiters(raw, name) == 0
 
 
@@ -33,7 +33,7 @@ def test_a_cancelled_wait_leaves_the_queue(run: Run, url: str, name: str, raw: r
             lock = client.lock(name, ttl=60)
             lease = await lock.acquire()
             waiting = asyncio.create_task(lock.acquire())
-            await settled(lambda: waiters(raw, name))
+            await wait_until(lambda: waiters(raw, name))
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
@@ -42,9 +42,9 @@ def test_a_cancelled_wait_leaves_the_queue(run: Run, url: str, name: str, raw: r
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.05), lock.acquire():
                     pytest.fail("not free")
-            await settled(lambda: not waiters(raw, name))
+            await wait_until(lambda: not waiters(raw, name))
             await lease.release()
-            await settled(lambda: free(raw, name))
+            await wait_until(lambda: is_free(raw, name))
 
     run(main())
 
@@ -58,13 +58,13 @@ def test_a_cancel_before_anything_began_sends_nothing(
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
-            assert free(raw, name)
+            assert is_free(raw, name)
 
     run(main())
 
 
 @pytest.mark.parametrize("delivered", [False, True], ids=["on the queue", "delivered"])
-def test_a_cancel_when_the_lease_is_there_already_gives_it_back(
+def test_a_cancel_after_the_grant_releases_the_lease(
     run: Run, url: str, name: str, raw: redis.Redis, delivered: bool
 ) -> None:
     async def main() -> None:
@@ -72,29 +72,29 @@ def test_a_cancel_when_the_lease_is_there_already_gives_it_back(
             lock = client.lock(name, ttl=60)
             task = asyncio.create_task(lock.acquire())
             await asyncio.sleep(0)
-            port = _port._find(asyncio.get_running_loop())
+            port = _port._find_port(asyncio.get_running_loop())
             assert port is not None
-            # The loop stands still; the engine does not.
+            # Block the loop until the engine has acquired the lock.
             while not raw.exists(name):
                 pass
-            await_outcome(port)
+            block_until_readable(port)
             if delivered:
                 port.deliver()
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
-            await settled(lambda: free(raw, name))
-            assert not port.waiting
+            await wait_until(lambda: is_free(raw, name))
+            assert not port.receivers
 
     run(main())
 
 
-def await_outcome(port: _port.Port) -> None:
-    """Blocks until something is on the queue."""
+def block_until_readable(port: _port.Port) -> None:
+    """Blocks until the port has a result to deliver."""
     import select
 
     if (proactor := getattr(port.loop(), "_proactor", None)) is not None:
-        # It takes the socket's bytes at once, so only it can tell.
+        # The proactor consumes the socket's bytes at once, so `select` would not see them.
         proactor.select(30)
         return
     ready = select.select([port.native.fileno()], [], [], 30)[0]
@@ -104,15 +104,15 @@ def await_outcome(port: _port.Port) -> None:
 def test_hundreds_of_cancels_racing_grants_end_with_the_lock_free(
     run: Run, url: str, name: str, raw: redis.Redis, seed: int
 ) -> None:
-    dice = random.Random(seed)
+    rng = random.Random(seed)
 
     async def one(lock: fencelock.aio.Lock) -> bool:
         task = asyncio.create_task(section(lock))
-        for _ in range(dice.randrange(12)):
+        for _ in range(rng.randrange(12)):
             await asyncio.sleep(0)
-        if dice.random() < 0.5:
-            # Some so late that they have had the lock, however slow the machine is.
-            await asyncio.sleep(dice.uniform(0, 0.003) if dice.random() < 0.9 else 0.1)
+        if rng.random() < 0.5:
+            # Cancel some tasks so late that they get the lock, however slow the machine is.
+            await asyncio.sleep(rng.uniform(0, 0.003) if rng.random() < 0.9 else 0.1)
         task.cancel()
         done = (await asyncio.gather(task, return_exceptions=True))[0]
         assert done is None or isinstance(done, asyncio.CancelledError), done
@@ -129,15 +129,17 @@ def test_hundreds_of_cancels_racing_grants_end_with_the_lock_free(
             for _ in range(60):
                 ends += await asyncio.gather(*(one(lock) for _ in range(10)))
             assert 0 < sum(ends) < len(ends), "some were cancelled, some not"
-            await settled(lambda: free(raw, name))
-            port = _port._find(asyncio.get_running_loop())
+            await wait_until(lambda: is_free(raw, name))
+            port = _port._find_port(asyncio.get_running_loop())
             assert port is not None
-            await settled(lambda: not port.waiting)
+            await wait_until(lambda: not port.receivers)
 
     run(main())
 
 
-def test_a_cancelled_release_goes_on(run: Run, url: str, name: str, raw: redis.Redis) -> None:
+def test_a_cancelled_release_still_frees_the_lock(
+    run: Run, url: str, name: str, raw: redis.Redis
+) -> None:
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
             lease = await client.lock(name, ttl=60).acquire()
@@ -147,13 +149,13 @@ def test_a_cancelled_release_goes_on(run: Run, url: str, name: str, raw: redis.R
             with pytest.raises(asyncio.CancelledError):
                 await task
             assert not lease.is_held()
-            await settled(lambda: free(raw, name))
+            await wait_until(lambda: is_free(raw, name))
 
     run(main())
 
 
 @pytest.mark.parametrize("what", ["connect", "inspect", "renew", "wait_lost", "close"])
-def test_what_else_is_cancelled_leaves_nothing(
+def test_cancelling_other_operations_leaves_nothing_behind(
     run: Run, url: str, name: str, raw: redis.Redis, what: str
 ) -> None:
     async def main() -> None:
@@ -175,7 +177,7 @@ def test_what_else_is_cancelled_leaves_nothing(
                 assert lease.lost_reason() == fencelock.LossReason.CLOSED
             else:
                 await lease.release()
-            await settled(lambda: free(raw, name))
+            await wait_until(lambda: is_free(raw, name))
 
     run(main())
 
@@ -189,24 +191,26 @@ def test_a_pending_acquire_that_is_collected_leaves_the_queue(
             lease = await lock.acquire()
             waiting = lock.acquire()
             waiting.send(None)
-            await settled(lambda: waiters(raw, name))
+            await wait_until(lambda: waiters(raw, name))
             waiting.close()
-            await settled(lambda: not waiters(raw, name))
+            await wait_until(lambda: not waiters(raw, name))
             await lease.release()
 
     run(main())
 
 
-def test_a_lease_that_nobody_took_is_not_warned_about(
+def test_an_undelivered_lease_is_released_without_a_warning(
     run: Run, url: str, name: str, raw: redis.Redis
 ) -> None:
-    # Warnings are errors here: what was never handed over is released, not discarded.
+    # Warnings are errors in this suite, so a `ResourceWarning` would fail the test.
     async def main() -> None:
         async with fencelock.aio.connect(url) as client:
-            native = await _port.outcome(client.lock(name, ttl=60)._native.begin_acquire, None)
+            native = await _port.run_operation(
+                client.lock(name, ttl=60)._native.begin_acquire, None
+            )
             assert isinstance(native, _native.Lease)
             del native
             gc.collect()
-            await settled(lambda: free(raw, name))
+            await wait_until(lambda: is_free(raw, name))
 
     run(main())

@@ -1,4 +1,4 @@
-"""Event loops: several, one after the other, closed with something under way, and others' forks."""
+"""Clients across event loops: concurrent, successive, closed during an operation, and forked."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NewLoop = Callable[[], asyncio.AbstractEventLoop]
 LOOPS = pytest.mark.parametrize("new_loop", conftest.LOOPS.values(), ids=list(conftest.LOOPS))
 
 
-def test_one_client_in_one_loop_after_the_other(
+def test_one_client_serves_successive_loops(
     run: Run, url: str, name: str, raw: redis.Redis
 ) -> None:
     clients: list[fencelock.aio.Client] = []
@@ -45,7 +45,7 @@ def test_one_client_in_one_loop_after_the_other(
     assert not raw.exists(name)
 
 
-def test_one_client_in_several_loops_at_once(run: Run, url: str, name: str) -> None:
+def test_one_client_serves_concurrent_loops(run: Run, url: str, name: str) -> None:
     inside: list[int] = []
     seen: list[int] = []
 
@@ -82,24 +82,24 @@ def test_a_lease_may_be_released_in_another_loop(url: str, name: str, raw: redis
         client = await fencelock.aio.connect(url)
         return client, await client.lock(name).acquire()
 
-    async def give(client: fencelock.aio.Client, lease: fencelock.aio.Lease) -> None:
+    async def release(client: fencelock.aio.Client, lease: fencelock.aio.Lease) -> None:
         assert lease.is_held()
         await lease.release()
         assert not raw.exists(name)
         await client.close()
 
-    asyncio.run(give(*asyncio.run(take())))
+    asyncio.run(release(*asyncio.run(take())))
 
 
 @LOOPS
-def test_a_lease_granted_for_a_closed_loop_is_given_back(
+def test_a_lease_granted_for_a_closed_loop_is_released(
     new_loop: NewLoop, url: str, name: str, raw: redis.Redis
 ) -> None:
     loop = new_loop()
-    client = loop.run_until_complete(opened(url))
+    client = loop.run_until_complete(connect_client(url))
     lock = client.lock(name, ttl=60)
     waiting = lock.acquire()
-    # Begun in the loop, which never runs again.
+    # Start the acquire in the loop, which then never runs again.
     loop.run_until_complete(begin(waiting))
     eventually(lambda: raw.exists(name), "the grant")
     loop.close()
@@ -115,7 +115,7 @@ def test_a_waiter_of_a_closed_loop_leaves_the_queue(
     new_loop: NewLoop, url: str, name: str, raw: redis.Redis
 ) -> None:
     holder = new_loop()
-    client = holder.run_until_complete(opened(url))
+    client = holder.run_until_complete(connect_client(url))
     lock = client.lock(name, ttl=60)
     lease = holder.run_until_complete(lock.acquire())
     loop = new_loop()
@@ -130,7 +130,7 @@ def test_a_waiter_of_a_closed_loop_leaves_the_queue(
     holder.close()
 
 
-async def opened(url: str) -> fencelock.aio.Client:
+async def connect_client(url: str) -> fencelock.aio.Client:
     return await fencelock.aio.connect(url)
 
 
@@ -149,7 +149,7 @@ def test_nothing_of_a_closed_loop_is_kept(new_loop: NewLoop, url: str, name: str
     before = len(_port._ports)
     for _ in range(3):
         loop = new_loop()
-        client = loop.run_until_complete(opened(url))
+        client = loop.run_until_complete(connect_client(url))
         loop.run_until_complete(take_and_close(client.lock(name), client))
         loop.close()
         del loop, client
@@ -165,10 +165,10 @@ class NoReaders(asyncio.SelectorEventLoop):
         raise NotImplementedError
 
 
-def test_a_loop_that_cannot_watch_descriptors_is_told_apart(url: str) -> None:
+def test_a_loop_that_cannot_watch_descriptors_is_unsupported(url: str) -> None:
     loop = NoReaders()
     with pytest.raises(fencelock.UnsupportedError, match="NoReaders can't watch descriptors"):
-        loop.run_until_complete(opened(url))
+        loop.run_until_complete(connect_client(url))
     loop.close()
 
 
@@ -218,7 +218,7 @@ print("end", flush=True)
 
 
 @pytest.mark.unix("fork")
-def test_a_forked_child_works_anew(program: Callable[[str], Program]) -> None:
+def test_a_forked_child_reconnects(program: Callable[[str], Program]) -> None:
     forked = program(FORKED)
     for line in (
         "held True",
@@ -250,7 +250,7 @@ asyncio.run(main())
 """
 
 
-def test_at_exit_what_is_held_is_given_back(
+def test_held_leases_are_released_at_exit(
     program: Callable[[str], Program], name: str, raw: redis.Redis
 ) -> None:
     ended = program(EXIT)

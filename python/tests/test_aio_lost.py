@@ -17,11 +17,11 @@ import fencelock
 import fencelock.aio
 from conftest import LIMIT, Run, Server, assert_within
 from fencelock.aio import lease as lease_module
-from fencelock.aio._body import Body
+from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio.lock import OnLoss
 
 
-def current() -> asyncio.Task[object]:
+def current_task() -> asyncio.Task[object]:
     task = asyncio.current_task()
     assert task is not None
     return task
@@ -32,17 +32,17 @@ async def forever() -> None:
     pytest.fail("nothing ended the body")
 
 
-# A key is deleted to lose a lease.
+# These tests lose a lease by deleting its Redis key.
 pytestmark = pytest.mark.server
 
 
 @pytest.fixture
-def lock(url: str, name: str) -> Losable:
-    return Losable(url, name)
+def lock(url: str, name: str) -> LosableLock:
+    return LosableLock(url, name)
 
 
-class Losable:
-    """A lock in a client of its own, whose lease can be made to be lost."""
+class LosableLock:
+    """A lock with its own client, whose lease the test can make the server lose."""
 
     def __init__(self, url: str, name: str) -> None:
         self.url, self.name = url, name
@@ -55,7 +55,7 @@ class Losable:
         self.raw.close()
 
     def lose(self) -> None:
-        """It is noticed at the next renewal."""
+        """Deletes the key. The client notices the loss at its next renewal."""
         self.raw.delete(self.name)
 
 
@@ -72,33 +72,35 @@ async def scope_of(
 
 
 @pytest.mark.parametrize("entered", ["lock", "acquire", "lease"])
-def test_the_body_is_cancelled_and_the_loss_raised(run: Run, lock: Losable, entered: str) -> None:
+def test_the_body_is_cancelled_and_the_loss_raised(
+    run: Run, lock: LosableLock, entered: str
+) -> None:
     async def main() -> None:
-        async with lock.open() as described:
-            scope = await scope_of(described, entered)
+        async with lock.open() as aio_lock:
+            scope = await scope_of(aio_lock, entered)
             with pytest.raises(fencelock.LockLostError) as caught:
                 async with scope as lease:
                     lock.lose()
                     await forever()
             assert caught.value.reason == fencelock.LossReason.REFUSED
             assert isinstance(caught.value.__cause__, asyncio.CancelledError)
-            assert current().cancelling() == 0
+            assert current_task().cancelling() == 0
             assert not lease.is_held()
 
     run(main())
 
 
-def test_on_loss_event_only_tells(run: Run, lock: Losable) -> None:
+def test_on_loss_event_notifies_without_cancelling(run: Run, lock: LosableLock) -> None:
     async def main() -> None:
-        async with lock.open(on_loss="event") as described:
+        async with lock.open(on_loss="event") as aio_lock:
             with pytest.raises(fencelock.LockLostError):
-                async with described as lease:
-                    told = asyncio.Event()
-                    lease.on_lost(lambda lease: told.set())
+                async with aio_lock as lease:
+                    notified = asyncio.Event()
+                    lease.on_lost(lambda lease: notified.set())
                     lock.lose()
                     assert await lease.wait_lost() == fencelock.LossReason.REFUSED
-                    await told.wait()
-            assert current().cancelling() == 0
+                    await notified.wait()
+            assert current_task().cancelling() == 0
 
     run(main())
 
@@ -107,181 +109,183 @@ def test_on_lost_is_called_for_a_lease_that_its_holder_drops_at_once(
     run: Run, url: str, name: str
 ) -> None:
     async def main() -> None:
-        told = asyncio.Event()
+        notified = asyncio.Event()
         async with fencelock.aio.connect(url) as client:
             lock = client.lock(
                 name,
                 max_hold=0.05,
                 linger=0.02,
                 on_loss="event",
-                on_lost=lambda lease: told.set(),
+                on_lost=lambda lease: notified.set(),
             )
             with pytest.raises(fencelock.LockLostError):
                 async with lock as lease:
                     while lease.is_held():
-                        pass  # Nothing can be told meanwhile.
+                        pass  # Block the loop, so that the callback can't run yet.
             del lease
             gc.collect()
-            await asyncio.wait_for(told.wait(), LIMIT)
+            await asyncio.wait_for(notified.wait(), LIMIT)
 
     run(main())
 
 
-def test_a_coroutine_function_is_not_called_back(run: Run, lock: Losable) -> None:
-    async def told(lease: object) -> None:
+def test_on_lost_rejects_a_coroutine_function(run: Run, lock: LosableLock) -> None:
+    async def notified(lease: object) -> None:
         raise AssertionError("nobody awaits this")
 
     async def main() -> None:
-        async with lock.open() as described:
-            async with described as lease:
+        async with lock.open() as aio_lock:
+            async with aio_lock as lease:
                 with pytest.raises(fencelock.InvalidArgumentError, match="coroutine function"):
-                    lease.on_lost(told)
+                    lease.on_lost(notified)
 
     run(main())
 
 
-def test_a_body_that_swallows_the_cancel_is_told_at_its_end(run: Run, lock: Losable) -> None:
+def test_a_body_that_swallows_the_cancel_still_raises_the_loss(run: Run, lock: LosableLock) -> None:
     async def main() -> None:
-        async with lock.open() as described:
+        async with lock.open() as aio_lock:
             with pytest.raises(fencelock.LockLostError):
-                async with described:
+                async with aio_lock:
                     lock.lose()
                     with contextlib.suppress(asyncio.CancelledError):
                         await forever()
-            assert current().cancelling() == 0
+            assert current_task().cancelling() == 0
 
     run(main())
 
 
-def test_an_exception_of_the_body_wins_and_the_loss_is_its_note(run: Run, lock: Losable) -> None:
+def test_an_exception_of_the_body_wins_and_the_loss_is_its_note(
+    run: Run, lock: LosableLock
+) -> None:
     async def main() -> None:
-        async with lock.open() as described:
+        async with lock.open() as aio_lock:
             with pytest.raises(ValueError, match="own") as caught:
-                async with described:
+                async with aio_lock:
                     lock.lose()
                     try:
                         await forever()
                     except asyncio.CancelledError:
                         raise ValueError("own") from None
             assert any("no longer has this lease" in note for note in caught.value.__notes__)
-            assert current().cancelling() == 0
+            assert current_task().cancelling() == 0
 
     run(main())
 
 
 def test_a_cancel_from_outside_wins(
-    run: Run, lock: Losable, monkeypatch: pytest.MonkeyPatch
+    run: Run, lock: LosableLock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lost = Body.lost
+    lost = CancelOnLoss.cancel_block
 
-    def lost_and_cancelled(body: Body, reason: str) -> None:
-        """Has the task cancelled by the loss and by its parent, before it runs again."""
+    def lost_and_cancelled(body: CancelOnLoss, reason: str) -> None:
+        """Cancels the task for the loss and from outside, before it runs again."""
         lost(body, reason)
         tasks[0].cancel()
 
-    async def body(described: fencelock.aio.Lock) -> None:
-        async with described:
+    async def body(aio_lock: fencelock.aio.Lock) -> None:
+        async with aio_lock:
             lock.lose()
             await forever()
 
     async def main() -> None:
-        async with lock.open() as described:
-            tasks.append(asyncio.create_task(body(described)))
+        async with lock.open() as aio_lock:
+            tasks.append(asyncio.create_task(body(aio_lock)))
             with pytest.raises(asyncio.CancelledError):
                 await tasks[0]
             assert tasks[0].cancelled()
             assert tasks[0].cancelling() == 1
 
     tasks: list[asyncio.Task[None]] = []
-    monkeypatch.setattr(Body, "lost", lost_and_cancelled)
+    monkeypatch.setattr(CancelOnLoss, "cancel_block", lost_and_cancelled)
     run(main())
 
 
-def test_inside_a_timeout(run: Run, lock: Losable) -> None:
+def test_a_loss_and_a_timeout_can_be_nested(run: Run, lock: LosableLock) -> None:
     async def main() -> None:
-        async with lock.open() as described:
+        async with lock.open() as aio_lock:
             async with asyncio.timeout(LIMIT) as outer:
                 with pytest.raises(fencelock.LockLostError):
-                    async with described:
+                    async with aio_lock:
                         lock.lose()
                         await forever()
                 await asyncio.sleep(0)
             assert not outer.expired()
-            # The other way round: the deadline ends the body, and the lock is given back.
+            # If the outer timeout expires instead, it ends the block and the lock is released.
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(None) as deadline:
-                    async with described as lease:
+                    async with aio_lock as lease:
                         deadline.reschedule(asyncio.get_running_loop().time())
                         await forever()
             assert not lease.is_held()
             assert not lock.raw.exists(lock.name)
-            # A deadline inside.
-            async with described:
+            # A timeout inside the block does not affect the lease.
+            async with aio_lock:
                 with pytest.raises(TimeoutError):
                     async with asyncio.timeout(0.01):
                         await forever()
-            assert current().cancelling() == 0
+            assert current_task().cancelling() == 0
 
     run(main())
 
 
-def test_a_timeout_at_the_same_moment(run: Run, lock: Losable) -> None:
+def test_a_timeout_at_the_moment_of_the_loss_wins(run: Run, lock: LosableLock) -> None:
     async def main() -> None:
-        async with lock.open() as described:
+        async with lock.open() as aio_lock:
             with pytest.raises(TimeoutError):
-                async with asyncio.timeout(None) as deadline, described as lease:
+                async with asyncio.timeout(None) as deadline, aio_lock as lease:
                     now = asyncio.get_running_loop().time()
                     lease.on_lost(lambda lease: deadline.reschedule(now))
                     lock.lose()
                     try:
                         await forever()
                     finally:
-                        # The deadline's callback runs before the body is left.
+                        # Let the timeout's callback run before the block ends.
                         while not deadline.expired():
                             with contextlib.suppress(asyncio.CancelledError):
                                 await asyncio.sleep(0.001)
                         with contextlib.suppress(asyncio.CancelledError):
                             await asyncio.sleep(0)
-            assert current().cancelling() == 0
+            assert current_task().cancelling() == 0
 
     run(main())
 
 
-def test_inside_a_task_group(run: Run, lock: Losable) -> None:
+def test_a_loss_cancels_a_task_group(run: Run, lock: LosableLock) -> None:
     async def other(ended: list[str]) -> None:
         try:
             await forever()
         finally:
             ended.append("other")
 
-    async def body(described: fencelock.aio.Lock) -> None:
-        async with described:
+    async def body(aio_lock: fencelock.aio.Lock) -> None:
+        async with aio_lock:
             lock.lose()
             await forever()
 
     async def main() -> None:
         ended: list[str] = []
-        async with lock.open() as described:
+        async with lock.open() as aio_lock:
             with pytest.raises(ExceptionGroup) as caught:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(other(ended))
-                    group.create_task(body(described))
+                    group.create_task(body(aio_lock))
             assert caught.group_contains(fencelock.LockLostError)
             assert ended == ["other"]
-            # The group is inside: it is ended by the loss. (The group above has left the task
-            # with a cancel too many, as it does in Python 3.11 and 3.12.)
-            before = current().cancelling()
+            # A loss also cancels a group inside the block. In Python 3.11 and 3.12, the group above
+            # has left the task with one extra cancel request.
+            before = current_task().cancelling()
             with pytest.raises(fencelock.LockLostError):
-                async with described, asyncio.TaskGroup() as group:
+                async with aio_lock, asyncio.TaskGroup() as group:
                     lock.lose()
                     group.create_task(other(ended))
             assert ended == ["other", "other"]
-            assert current().cancelling() == before
+            assert current_task().cancelling() == before
 
     run(main())
 
 
-def test_two_scopes_lost_at_once(run: Run, url: str, name: str) -> None:
+def test_two_simultaneous_losses_raise_the_outer_one(run: Run, url: str, name: str) -> None:
     async def main() -> None:
         with redis.Redis.from_url(url) as raw:
             async with fencelock.aio.connect(url) as client:
@@ -291,12 +295,12 @@ def test_two_scopes_lost_at_once(run: Run, url: str, name: str) -> None:
                         raw.delete(outer.name, inner.name)
                         await forever()
                 assert caught.value.lock == outer.name
-                assert current().cancelling() == 0
+                assert current_task().cancelling() == 0
 
     run(main())
 
 
-def test_a_loss_after_the_end_cancels_nobody(run: Run, url: str, name: str) -> None:
+def test_a_loss_after_the_block_cancels_no_task(run: Run, url: str, name: str) -> None:
     async def main() -> None:
         client = await fencelock.aio.connect(url)
         lease = await client.lock(name).acquire()
@@ -305,12 +309,14 @@ def test_a_loss_after_the_end_cancels_nobody(run: Run, url: str, name: str) -> N
         await client.close()
         for _ in range(10):
             await asyncio.sleep(0)
-        assert current().cancelling() == 0
+        assert current_task().cancelling() == 0
 
     run(main())
 
 
-def test_the_end_survives_cancelling(run: Run, url: str, name: str, raw: redis.Redis) -> None:
+def test_the_release_survives_repeated_cancels(
+    run: Run, url: str, name: str, raw: redis.Redis
+) -> None:
     async def body(lock: fencelock.aio.Lock, entered: asyncio.Event) -> None:
         async with lock:
             entered.set()
@@ -329,14 +335,14 @@ def test_the_end_survives_cancelling(run: Run, url: str, name: str, raw: redis.R
                     task.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await task
-                # Not "soon": when the task has ended, the lock is free.
+                # The lock must be free as soon as the task has ended, without polling.
                 assert not raw.exists(name)
 
     run(main())
 
 
 @pytest.mark.unix("signals")
-def test_an_end_that_the_server_does_not_confirm_takes_a_second(
+def test_an_unconfirmed_release_waits_one_second(
     run: Run, own_server: Server, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""The two APIs are the same, but for what is explained here."""
+"""The synchronous and asynchronous APIs are the same, except for the differences listed here."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ONLY_IN_AIO = {
 ANOTHER_SIGNATURE = {
     "Client.lock": {"on_loss"},
 }
-PLAIN = {
+RETURNS_ENTERING = {
     "connect": "awaited or entered",
     "Lock.acquire": "awaited or entered",
     "Locks.acquire": "awaited or entered",
@@ -35,7 +35,7 @@ PAIRS = [
     (fencelock.Leases, fencelock.aio.Leases),
     (fencelock.Election, fencelock.aio.Election),
 ]
-WAITS = {
+BLOCKING_METHODS = {
     "acquire",
     "try_acquire",
     "release",
@@ -82,19 +82,21 @@ def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> N
     assert list(ours) == list(theirs)
     for name, parameter in ours.items():
         assert parameter == theirs[name], name
-    waits = sync.__name__ in WAITS
-    assert inspect.iscoroutinefunction(aio) == (waits and sync.__qualname__ not in PLAIN)
+    waits = sync.__name__ in BLOCKING_METHODS
+    assert inspect.iscoroutinefunction(aio) == (waits and sync.__qualname__ not in RETURNS_ENTERING)
     result = inspect.signature(aio).return_annotation
     expected = inspect.signature(sync).return_annotation
-    if sync.__name__ == "connect":  # A lazy client is there at once.
+    if sync.__name__ == "connect":  # A lazy client is returned without `await`.
         assert result == f"Entering[{expected}] | {expected}"
         return
-    assert result == (f"Entering[{expected}]" if sync.__qualname__ in PLAIN else expected)
+    assert result == (
+        f"Entering[{expected}]" if sync.__qualname__ in RETURNS_ENTERING else expected
+    )
 
 
 def test_scopes_and_decorators_are_there_in_both() -> None:
     for sync, aio in PAIRS:
-        if sync is fencelock.Election:  # Its campaigns are entered.
+        if sync is fencelock.Election:  # An election is entered through `campaign`.
             continue
         assert hasattr(sync, "__enter__")
         assert not hasattr(sync, "__aenter__")

@@ -1,4 +1,4 @@
-"""A grant that ends while the waiter's event loop is busy means more waiting, not a dead lease."""
+"""A waiter whose grant expires while its event loop is blocked queues again."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import fencelock, fencelock.aio
 name, url = sys.argv[1], os.environ["FENCELOCK_URL"]
 
 def block():
-    # This stops the whole loop, until the test writes a line.
+    # Blocks the whole loop until the test writes a line.
     print("busy", flush=True)
     sys.stdin.readline()
 """

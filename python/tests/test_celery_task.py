@@ -40,7 +40,7 @@ def define(app: Any, run: Any = None, **options: Any) -> Any:
 
 
 def deliver(task: Any, *args: object, id: str = "id-1", retries: int = 0) -> list[Any]:
-    """Runs a task as a worker does. Returns the headers of what it has queued."""
+    """Runs a task as a worker does. Returns the headers of the messages that it queued."""
     request = {"id": id, "retries": retries, "args": args, "kwargs": {}, "called_directly": False}
     build_tracer(task.name, task, app=task.app)(id, args, {}, request)
     with task.app.connection() as broker, broker.SimpleQueue(task.app.main, no_ack=True) as queue:
@@ -80,7 +80,9 @@ def test_wrong_options_fail_at_once(app: Any, options: dict[str, Any]) -> None:
         define(app, **options)
 
 
-def test_a_call_says_what_it_lacks(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_without_a_lock_name_or_server_fails_with_advice(
+    app: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for wrong in ("c{}", "c{0}", "c{customer.id}", "c{customer[0]}", "c{"):
         with pytest.raises(fencelock.InvalidArgumentError, match="lock_name"):
             define(app, name=wrong, lock_name=wrong)(1)
@@ -111,7 +113,9 @@ def test_a_task_is_no_duplicate_of_its_earlier_run(app: Any, client: fencelock.C
         assert [again["id"] for again in deliver(task, 1)] == ["id-1"]
 
 
-def test_a_retry_does_not_count(app: Any, client: fencelock.Client) -> None:
+def test_a_retry_for_a_taken_lock_does_not_count_against_max_retries(
+    app: Any, client: fencelock.Client
+) -> None:
     task = define(app, lock_name="a", when_locked="retry", max_retries=2)
     with client.lock("a"):
         (again,) = deliver(task, 1, retries=2)
@@ -143,7 +147,9 @@ def test_each_thread_has_its_lease(app: Any) -> None:
         assert list(pool.map(task, [1, 2])) == ["c1", "c2"]
 
 
-def test_a_loss_fails_the_task_only_by_a_check(app: Any, client: fencelock.Client) -> None:
+def test_a_loss_fails_the_task_only_if_it_checks_the_lease(
+    app: Any, client: fencelock.Client
+) -> None:
     def lose(task: Any) -> str:
         client.force_release("a")
         if task.request.args[0]:

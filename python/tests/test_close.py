@@ -13,7 +13,7 @@ import fencelock.aio
 from conftest import LIMIT, Program, Run, eventually
 
 
-def waits(client: fencelock.Client, name: str) -> Callable[[], bool]:
+def has_waiter(client: fencelock.Client, name: str) -> Callable[[], bool]:
     return lambda: client.inspect(name).waiters == 1
 
 
@@ -23,13 +23,13 @@ def test_grace_lets_running_work_finish(url: str, client: fencelock.Client, name
     lease = lock.acquire()
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(lock.acquire)
-        eventually(waits(client, name), "the wait")
+        eventually(has_waiter(client, name), "the wait")
         closed = pool.submit(closing.close, grace=LIMIT)
         with pytest.raises(fencelock.ClosedError):
             waiting.result(LIMIT)
         with pytest.raises(fencelock.ClosedError):
             lock.try_acquire()
-        # Still renewed: it outlives its TTL.
+        # The lease is still renewed, so it outlives its TTL.
         with pytest.raises(fencelock.AcquireTimeoutError):
             client.lock(name).acquire(timeout=1)
         assert not closed.done()
@@ -37,7 +37,7 @@ def test_grace_lets_running_work_finish(url: str, client: fencelock.Client, name
         closed.result(LIMIT)
 
 
-def test_what_outlasts_the_grace_is_released(url: str, name: str) -> None:
+def test_a_lease_that_outlasts_the_grace_is_released(url: str, name: str) -> None:
     closing = fencelock.connect(url)
     lease = closing.lock(name).acquire()
     closing.close(grace=0.05)
@@ -46,19 +46,19 @@ def test_what_outlasts_the_grace_is_released(url: str, name: str) -> None:
         closing.close(grace=-1)
 
 
-def test_asyncio_has_it_too(run: Run, url: str, name: str) -> None:
+def test_grace_lets_running_tasks_finish(run: Run, url: str, name: str) -> None:
     async def main() -> None:
         client = await fencelock.aio.connect(url)
         lease = await client.lock(name).acquire()
-        given_up = asyncio.create_task(client.close(grace=LIMIT))
+        cancelled = asyncio.create_task(client.close(grace=LIMIT))
         with pytest.raises(fencelock.ClosedError):
             while True:
                 async with client.lock(f"{name}-free"):
                     pass
-        given_up.cancel()
+        cancelled.cancel()
         with pytest.raises(asyncio.CancelledError):
-            await given_up
-        # It goes on all the same.
+            await cancelled
+        # The client keeps closing although the call was cancelled.
         closed = asyncio.create_task(client.close(grace=LIMIT))
         await asyncio.sleep(0.05)
         assert lease.is_held()
@@ -218,7 +218,7 @@ asyncio.run(main())
 def test_signal_handler_lets_the_work_finish(
     program: Callable[[str], Program], client: fencelock.Client, name: str, code: str
 ) -> None:
-    """What a handler interrupts could not go on while the handler waits for its end."""
+    """`close` must not wait in a handler, as the interrupted work can't continue meanwhile."""
     assert program(code).end() == (0, "told to stop\n" * 2)
     client.lock(name).acquire(timeout=0).release()
 
@@ -270,6 +270,6 @@ def test_a_service_stops_between_two_leases(
     assert program(SERVICE).end() == (0, "told to stop\n")
     with client.lock("nightly-report"):
         standby = program(SERVICE)
-        eventually(waits(client, "nightly-report"), "the standby")
+        eventually(has_waiter(client, "nightly-report"), "the standby")
         standby.process.terminate()
         assert standby.end() == (0, "told to stop\n")

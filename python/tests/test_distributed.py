@@ -28,13 +28,13 @@ def in_thread(work: Callable[[], T]) -> T:
         return pool.submit(work).result(LIMIT)
 
 
-def test_acquire_takes_and_keeps(name: str, raw: redis.Redis) -> None:
+def test_acquire_holds_and_renews_until_release(name: str, raw: redis.Redis) -> None:
     lock = DistributedLock(name, ttl=2)
     assert lock.acquire() is True
     token = raw.get(name)
     lease = lock.lease
     assert lease is not None
-    # Renewed in the background, although nobody else refers to the lease.
+    # The lease is renewed in the background.
     fence, first = lease.fence, lease.remaining()
     for _ in range(3):
         while lease.remaining() <= first:
@@ -86,8 +86,8 @@ def test_acquire_raises_after_the_blocking_timeout(name: str) -> None:
     assert waiter.release()
 
 
-def test_acquire_may_say_how_long_to_wait(name: str) -> None:
-    """In the words of threading, of redis-py and of `Lock.acquire`."""
+def test_acquire_takes_a_timeout(name: str) -> None:
+    """The timeout may be given as in `threading`, as in redis-py, or as in `Lock.acquire`."""
     holder, waiter = DistributedLock(name), DistributedLock(name, blocking_timeout=None)
     waits: list[Callable[[], bool]] = [
         lambda: waiter.acquire(timeout=0.05),
@@ -114,14 +114,14 @@ def test_acquire_may_say_how_long_to_wait(name: str) -> None:
     ],
     ids=repr,
 )
-def test_arguments_of_acquire_that_make_no_sense_are_refused(name: str, arguments: Any) -> None:
+def test_invalid_arguments_of_acquire_are_rejected(name: str, arguments: Any) -> None:
     lock = DistributedLock(name)
     with pytest.raises(fencelock.InvalidArgumentError):
         lock.acquire(**arguments)
     assert not lock.locked()
 
 
-def test_tells_who_holds_it(name: str) -> None:
+def test_locked_and_owned_report_the_holder(name: str) -> None:
     lock, other = DistributedLock(name), DistributedLock(name)
     assert not lock.locked()
     with lock:
@@ -131,7 +131,7 @@ def test_tells_who_holds_it(name: str) -> None:
     assert (lock.locked(), lock.owned()) == (False, False)
 
 
-def test_fence_is_there_while_it_is_held(name: str) -> None:
+def test_fence_is_available_only_while_held(name: str) -> None:
     lock = DistributedLock(name)
     with lock as first:
         fence = first.fence
@@ -155,7 +155,7 @@ def test_reacquire_renews(name: str, raw: redis.Redis) -> None:
         assert left > 5000
 
 
-def test_the_blocking_timeout_is_8_s_unless_said() -> None:
+def test_the_default_blocking_timeout_is_8_s() -> None:
     assert DistributedLock("a")._limit == 8.0
     assert DistributedLock("a", blocking_timeout=None)._limit is None
 
@@ -171,7 +171,9 @@ time.sleep(60)
 """
 
 
-def test_successor_of_a_killed_holder_gets_in(program: Callable[[str], Program], name: str) -> None:
+def test_successor_of_a_killed_holder_acquires(
+    program: Callable[[str], Program], name: str
+) -> None:
     holder = program(KILLED)
     holder.expect("ready")
     holder.process.kill()
@@ -202,7 +204,7 @@ def test_release_by_another_thread_after_its_time_out_frees_nothing(
         except fencelock.AcquireTimeoutError as error:
             caught.append(error.kind)
         finally:
-            # What careless callers write.
+            # Careless callers release even after a timeout.
             try:
                 lock.release()
             except fencelock.NotHeldError as error:
@@ -219,7 +221,7 @@ def test_release_by_another_thread_after_its_time_out_frees_nothing(
 def test_any_thread_releases_if_it_is_not_thread_local(name: str, raw: redis.Redis) -> None:
     lock = DistributedLock(name, thread_local=False, blocking_timeout=0.1)
     assert lock.acquire()
-    # It may wait: any thread may release meanwhile.
+    # This waits instead of raising `WouldDeadlockError`, as any thread may release meanwhile.
     with pytest.raises(fencelock.AcquireTimeoutError):
         in_thread(lock.acquire)
     assert in_thread(lock.release)
@@ -284,7 +286,7 @@ def dependency(lock: DistributedLock) -> Iterator[None]:
 
 
 def test_with_releases_in_whatever_thread_it_ends(name: str, raw: redis.Redis) -> None:
-    """As web frameworks run a synchronous dependency: each step on any thread of a pool."""
+    """Web frameworks run each step of a synchronous dependency on any thread of a pool."""
     lock = DistributedLock(name)
     with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
 
@@ -295,7 +297,7 @@ def test_with_releases_in_whatever_thread_it_ends(name: str, raw: redis.Redis) -
         in_request(one, next, first).result(LIMIT)
         with pytest.raises(fencelock.NotHeldError):
             in_request(other, lock.release).result(LIMIT)
-        # The next request waits on the very thread that entered for the first.
+        # The second request waits on the same thread that entered for the first.
         waiting = in_request(one, next, second)
         eventually(lambda: waiters(raw, name) == 1, "the second request's wait")
         in_request(other, next, first, None).result(LIMIT)
@@ -305,7 +307,7 @@ def test_with_releases_in_whatever_thread_it_ends(name: str, raw: redis.Redis) -
         assert not raw.exists(name)
 
 
-def test_with_that_is_over_frees_nobody_else(name: str, raw: redis.Redis) -> None:
+def test_with_does_not_release_the_lease_of_another_block(name: str, raw: redis.Redis) -> None:
     lock = DistributedLock(name)
     first, second = dependency(lock), dependency(lock)
     next(first)
@@ -317,7 +319,7 @@ def test_with_that_is_over_frees_nobody_else(name: str, raw: redis.Redis) -> Non
     assert not raw.exists(name)
 
 
-def test_body_may_release_and_acquire_anew(name: str, raw: redis.Redis) -> None:
+def test_body_may_release_and_acquire_again(name: str, raw: redis.Redis) -> None:
     lock = DistributedLock(name)
     with lock:
         lock.release()
@@ -330,7 +332,7 @@ def test_body_may_release_and_acquire_anew(name: str, raw: redis.Redis) -> None:
     assert not raw.exists(name)
 
 
-def test_exit_tells_a_loss(name: str, raw: redis.Redis) -> None:
+def test_exit_raises_a_loss(name: str, raw: redis.Redis) -> None:
     lock = DistributedLock(name)
     with pytest.raises(fencelock.LockLostError), lock:
         raw.delete(name)
@@ -341,7 +343,7 @@ def test_exit_tells_a_loss(name: str, raw: redis.Redis) -> None:
 
 
 class Counting(DistributedLock):
-    """A subclass as users write it."""
+    """A typical user's subclass."""
 
     def __init__(self, lock_name: str, owner: str) -> None:
         super().__init__(lock_name, ttl=3)
@@ -356,28 +358,28 @@ class Counting(DistributedLock):
 def test_subclasses_work_and_pickle(name: str) -> None:
     with Counting(name, "me") as lock:
         assert lock.taken == 1
-        twin = pickle.loads(pickle.dumps(lock))
-        assert (twin.lock_name, twin.owner, twin.taken) == (name, "me", 1)
-        assert twin.lease is None
+        copy = pickle.loads(pickle.dumps(lock))
+        assert (copy.lock_name, copy.owner, copy.taken) == (name, "me", 1)
+        assert copy.lease is None
         with pytest.raises(fencelock.NotHeldError):
-            twin.release()
-        assert twin.acquire(blocking=False) is False
+            copy.release()
+        assert copy.acquire(blocking=False) is False
         assert lock.lease is not None
         assert lock.lease.is_held()
-    assert twin.acquire()
-    assert twin.release()
+    assert copy.acquire()
+    assert copy.release()
 
 
 def test_pickles_as_its_options(name: str, url: str) -> None:
     lock = DistributedLock(name, url=url, ttl=3, blocking_timeout=None, thread_local=False)
-    twin = pickle.loads(pickle.dumps(lock))
+    copy = pickle.loads(pickle.dumps(lock))
     for key in ("lock_name", "_url", "_ttl", "_limit", "_thread_local"):
-        assert getattr(twin, key) == getattr(lock, key)
+        assert getattr(copy, key) == getattr(lock, key)
     with pytest.raises(TypeError), fencelock.connect(url) as client:
         pickle.dumps(DistributedLock(name, client=client))
 
 
-def test_lock_name_is_an_attribute_that_counts(name: str, raw: redis.Redis) -> None:
+def test_changing_lock_name_changes_the_lock(name: str, raw: redis.Redis) -> None:
     lock = DistributedLock("something else")
     lock.lock_name = name
     with lock:
@@ -401,15 +403,15 @@ def test_one_client_per_url(own_server: Server, url: str) -> None:
     assert client_of(DistributedLock("a", url=own_server.url)) is not shared
 
 
-def test_without_any_url_localhost_is_used_lazily_and_told_once(
+def test_without_a_url_localhost_is_used_lazily_with_one_warning(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.delenv("FENCELOCK_URL")
-    monkeypatch.setattr(_distributed, "_told", [])
+    monkeypatch.setattr(_distributed, "_warned_of_default_url", [])
     locks = [DistributedLock("a") for _ in range(3)]
     assert {lock._lock._client.server for lock in locks} == {"redis://localhost:6379/0"}
-    told = [record for record in caplog.records if "FENCELOCK_URL" in record.getMessage()]
-    assert [record.levelno for record in told] == [logging.WARNING]
+    warnings = [record for record in caplog.records if "FENCELOCK_URL" in record.getMessage()]
+    assert [record.levelno for record in warnings] == [logging.WARNING]
 
 
 def test_thread_that_ends_without_release_frees_nothing(name: str, raw: redis.Redis) -> None:

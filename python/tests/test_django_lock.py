@@ -8,12 +8,12 @@ import pytest
 
 from conftest import Program
 
-# Django's settings belong to a process.
+# Django's settings are global, so the test runs in its own process.
 CACHES = """
 import asyncio, os, sys
 from django.conf import settings
 from django.core.cache import caches
-import fencelock
+import fencelock, redis
 
 url, name = os.environ["FENCELOCK_URL"], sys.argv[1]
 REDIS, VALKEY = "django_redis.cache.RedisCache", "django_valkey.cache.ValkeyCache"
@@ -22,11 +22,21 @@ def cache(backend, client=None, **more):
     options = {"CLIENT_CLASS": client} if client else {}
     return {"BACKEND": backend, "LOCATION": url, "KEY_PREFIX": "shop", "OPTIONS": options} | more
 
+class OwnLock(redis.lock.Lock):
+    pass
+
+class OwnRedis(redis.Redis):
+    def lock(self, *args, **options):
+        return super().lock(*args, lock_class=OwnLock, **options)
+
+own_class = cache(REDIS, "fencelock.django.redis.DefaultClient")
+own_class["OPTIONS"]["REDIS_CLIENT_CLASS"] = "__main__.OwnRedis"
 shards = [url, url.removesuffix("0") + "1"]
 memory = fencelock.connect("memory:")
 settings.configure(CACHES={
     "old": cache(REDIS),
     "default": cache(REDIS, "fencelock.django.redis.DefaultClient"),
+    "own class": own_class,
     "herd": cache(REDIS, "fencelock.django.redis.HerdClient"),
     "valkey": cache(VALKEY, "fencelock.django.valkey.DefaultClient"),
     "own": cache("fencelock.django.cache.RedisCache"),
@@ -57,6 +67,7 @@ exclude("memory", "own memory", name)
 for new, has_expiry in (("default", False), ("renewed", True), ("own renewed", True)):
     with caches[new].lock(name) as lock:
         assert (lock.redis.pttl(lock.name) > 0) == has_expiry, new
+assert type(caches["own class"].lock(name)) is OwnLock
 
 async def main():
     async with await caches["async"].lock(name, timeout=60) as lock:

@@ -9,9 +9,12 @@ from pathlib import Path
 
 import pytest
 
+import fencelock.aio
+
 README = Path(__file__).parents[1] / "README.md"
 MODULES = ["", ".client", ".lock", ".lease", "._distributed"]
 MODULES += [".aio", ".aio.client", ".aio.lock", ".aio.lease", ".measurements", ".otel"]
+MODULES += [".recipes", ".aio.recipes"]
 
 pytestmark = pytest.mark.usefixtures("url")
 
@@ -23,6 +26,17 @@ def test_examples_in_docstrings(module: str) -> None:
     )
     assert outcome.attempted > 0
     assert outcome.failed == 0
+
+
+@pytest.mark.parametrize("module", [fencelock, fencelock.aio], ids=["sync", "aio"])
+@pytest.mark.parametrize("class_name", ["Client", "Lock", "Lease"])
+def test_main_classes_have_an_example_and_document_each_member(
+    module: object, class_name: str
+) -> None:
+    cls = getattr(module, class_name)
+    assert doctest.DocTestParser().get_examples(cls.__doc__)
+    public = [name for name in dir(cls) if not name.startswith("_")]
+    assert [name for name in public if not getattr(cls, name).__doc__] == []
 
 
 def blocks() -> list[str]:

@@ -1,4 +1,4 @@
-"""The web services of the documentation: who has paid is told so, whatever became of the lease."""
+"""The documentation's web services confirm a committed payment even if the lease is then lost."""
 
 from __future__ import annotations
 
@@ -74,21 +74,21 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("service", [DJANGO, FASTAPI], ids=["django", "fastapi"])
-def test_who_has_paid_is_told_so_if_the_lease_is_lost(
+def test_a_payment_is_confirmed_although_the_lease_is_lost(
     service: str, url: str, tmp_path: Path
 ) -> None:
     for name, code in FILE.findall(PAGE.read_text()):
         file = tmp_path / name.partition("/")[2]
         file.parent.mkdir(exist_ok=True)
         file.write_text(code)
-    told = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", service],
         env=os.environ | {"FENCELOCK_URL": url, "PYTHONPATH": path(tmp_path)},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert told.stdout == "200 True\n", told.stderr
+    assert result.stdout == "200 True\n", result.stderr
 
 
 def path(folder: Path) -> str:

@@ -1,16 +1,19 @@
-"""The main thread ends, and others go on: they keep their locks, and no wait keeps the program."""
+"""After the main thread ends, other threads keep their locks, and no deadlock blocks the exit."""
 
 from __future__ import annotations
 
 import signal
+import sys
 import time
 from collections.abc import Callable
 from multiprocessing import get_all_start_methods
+from pathlib import Path
 
 import pytest
 
 import fencelock
 from conftest import LIMIT, Program, eventually
+from fencelock._no_gil import NO_GIL
 
 BEGIN = """
 import asyncio, signal, sys, threading, time
@@ -26,9 +29,24 @@ def work(lock=lock):
             print("worked", flush=True)
     except fencelock.FencelockError as error:
         print(type(error).__name__, error, flush=True)
+
+async def awork():
+    try:
+        async with fencelock.aio.connect(lazy=True).lock(sys.argv[1]):
+            print("worked", flush=True)
+    except fencelock.FencelockError as error:
+        print(type(error).__name__, error, flush=True)
+
+def beside(function, *args, daemon=False):
+    thread = threading.Thread(target=function, args=args, daemon=daemon)
+    thread.start()
+    return thread
+
+def joining(function, daemon=False):
+    beside(function, daemon=daemon).join()
 """
 
-LEFT_BY = {
+DEADLOCKED_WAITERS = {
     "a thread of a pool": "lease = lock.acquire(); ThreadPoolExecutor().submit(work)",
     "a thread": "lease = lock.acquire(); threading.Thread(target=work).start()",
     "one of several locks": """
@@ -69,17 +87,199 @@ threading.Thread(target=threading.Event().wait, daemon=True).start()
 lease = lock.acquire()
 threading.Thread(target=work).start()
 """,
+    "a thread that another one joins": "lease = lock.acquire(); beside(joining, work)",
+    "a daemon thread that another one joins": """
+lease = lock.acquire()
+beside(joining, work, True)
+""",
+    "a joined thread, beside a busy daemon thread": """
+fencelock._ending.DAEMON_GRACE = 0.5
+threading.Thread(target=time.sleep, args=[600], daemon=True).start()
+lease = lock.acquire()
+beside(joining, work)
+""",
+    "a thread that the holder joins": "beside(lock(joining), work)",
+    "a future whose result a thread awaits": """
+lease = lock.acquire()
+beside(ThreadPoolExecutor().submit(work).result)
+""",
+    "a task": "lease = lock.acquire(); beside(asyncio.run, awork())",
+    "a task, in a thread that another one joins": """
+lease = lock.acquire()
+beside(joining, lambda: asyncio.run(awork()))
+""",
+    "a task of a group": """
+async def main():
+    async with asyncio.TaskGroup() as group:
+        group.create_task(awork())
+
+lease = lock.acquire()
+beside(asyncio.run, main())
+""",
+    "a task, after another one of its loop": """
+async def main():
+    lease = await asyncio.create_task(fencelock.aio.connect(lazy=True).lock(sys.argv[1]).acquire())
+    await awork()
+
+beside(asyncio.run, main())
+""",
+    "a task of trio": "import trio; lease = lock.acquire(); beside(trio.run, awork)",
+    "a task of uvloop": """
+import uvloop
+fencelock._ending.DAEMON_GRACE = 0.5
+lease = lock.acquire()
+beside(uvloop.run, awork())
+""",
 }
 
+NEEDS_FRAMES = ("join", "future", "group", "trio", "its loop")
 
-@pytest.mark.parametrize("waits", LEFT_BY)
+
+@pytest.mark.parametrize("waits", DEADLOCKED_WAITERS)
 def test_wait_for_the_lock_of_an_ended_thread_fails(
     program: Callable[[str], Program], client: fencelock.Client, name: str, waits: str
 ) -> None:
-    code, output = program(BEGIN + LEFT_BY[waits]).end()
+    if NO_GIL and any(word in waits for word in NEEDS_FRAMES):
+        pytest.skip("without the GIL, the frames of other threads can't be read")
+    if sys.platform != "linux" and ("trio" in waits or "uvloop" in waits):
+        pytest.skip("the loop is only recognized or installed on Linux")
+    code, output = program(BEGIN + DEADLOCKED_WAITERS[waits]).end()
     assert (code, output.count("\n")) == (0, 1), output
     assert output.startswith(f"WouldDeadlockError lock {name!r}: "), output
     assert client.inspect(name).holder is None
+
+
+DROP_INS = """
+import os, tempfile, redis, redis.asyncio, fencelock.filelock
+URL, path = os.environ["FENCELOCK_URL"], os.path.join({folder!r}, "a.lock")
+os.environ["FENCELOCK_URL"] = "file:" + path + ".db"
+
+def report(function, *args):
+    try:
+        function(*args)
+    except Exception as error:
+        print(type(error).__name__, "would never end" in str(error), flush=True)
+
+def renewed(library=redis, kind=fencelock.redis):
+    return kind.Lock(library.from_url(URL), sys.argv[1], renew=True)
+"""
+
+IN_DROP_IN = {
+    "redis-py": ("renewed().acquire(); beside(report, renewed().acquire)", "LockError"),
+    "redis-py's asyncio": (
+        """
+renewed().acquire()
+beside(report, asyncio.run, renewed(redis.asyncio, fencelock.redis.asyncio).acquire())
+""",
+        "LockError",
+    ),
+    "FileLock": (
+        """
+held = fencelock.filelock.FileLock(path).acquire()
+beside(report, fencelock.filelock.FileLock(path).acquire)
+""",
+        "WouldDeadlockError",
+    ),
+    "AsyncFileLock": (
+        """
+held = fencelock.filelock.FileLock(path).acquire()
+beside(report, asyncio.run, fencelock.filelock.AsyncFileLock(path).acquire())
+""",
+        "WouldDeadlockError",
+    ),
+}
+
+
+@pytest.mark.server
+@pytest.mark.parametrize("waits", IN_DROP_IN)
+def test_wait_in_a_drop_in_fails(
+    program: Callable[[str], Program], tmp_path: Path, waits: str
+) -> None:
+    code, error = IN_DROP_IN[waits]
+    begin = BEGIN + DROP_INS.format(folder=str(tmp_path))
+    assert program(begin + code).end() == (0, f"{error} True\n")
+
+
+RELEASED_LATER = {
+    "by a timer of the loop": """
+async def main():
+    asyncio.get_running_loop().call_later(2.5, lease.release)
+    await awork()
+
+beside(asyncio.run, main())
+""",
+    "by a timer of trio": """
+import trio
+
+async def main():
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(awork)
+        await trio.sleep(2.5)
+        lease.release()
+
+beside(trio.run, main)
+""",
+    "after a message on a socket": """
+import socket, subprocess
+
+async def main():
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+    waiter = asyncio.create_task(awork())
+    sleep = [sys.executable, "-c", "import time; time.sleep(2.5)"]
+    with theirs:
+        child = subprocess.Popen(sleep, stdout=theirs)
+    with ours, child:
+        await asyncio.get_running_loop().sock_recv(ours, 1)
+    lease.release()
+    await waiter
+
+beside(asyncio.run, main())
+""",
+    "after a wait with a timeout": """
+async def main():
+    waiter = asyncio.create_task(awork())
+    try:
+        await fencelock.aio.connect(lazy=True).lock(sys.argv[1]).acquire(timeout=2.5)
+    except fencelock.AcquireTimeoutError:
+        lease.release()
+    await waiter
+
+beside(asyncio.run, main())
+""",
+    "after a join with a timeout": "beside(lambda: (beside(work).join(2.5), lease.release()))",
+    "after an event that a daemon thread sets": """
+done = threading.Event()
+beside(lambda: (time.sleep(2.5), done.set()), daemon=True)
+beside(joining, lambda: (done.wait(), lease.release()))
+beside(work)
+""",
+}
+
+
+@pytest.mark.server
+@pytest.mark.unix("a socket as a child's output")
+@pytest.mark.parametrize("released", RELEASED_LATER)
+def test_wait_continues_while_a_thread_can_wake_up(
+    program: Callable[[str], Program], released: str
+) -> None:
+    begin = f"{BEGIN}fencelock._ending.DAEMON_GRACE = 0.2\nlease = lock.acquire()\n"
+    code, output = program(begin + RELEASED_LATER[released]).end()
+    assert (code, output.splitlines()[-1]) == (0, "worked"), output
+
+
+IN_A_CHAIN = """
+lease, inner = lock.acquire(), client.lock(sys.argv[1] + "-2")
+has_inner = threading.Event()
+beside(inner(lambda: (has_inner.set(), work())))
+has_inner.wait()
+beside(work, inner)
+"""
+
+
+def test_wait_behind_a_failed_one_succeeds(program: Callable[[str], Program]) -> None:
+    code, output = program(BEGIN + IN_A_CHAIN).end()
+    assert (code, output.split()[0], output.split()[-1]) == (0, "WouldDeadlockError", "worked")
 
 
 AFTER_THE_FAILURE = """
@@ -95,24 +295,24 @@ threading.Thread(target=recover).start()
 """
 
 
-def test_failed_wait_leaves_the_lease_and_the_client_as_they_are(
+def test_failed_wait_leaves_the_lease_and_the_client_usable(
     program: Callable[[str], Program],
 ) -> None:
     code, output = program(BEGIN + AFTER_THE_FAILURE).end()
     assert (code, output.splitlines()[1:]) == (0, ["held True", "worked"]), output
 
 
-ENDS_BY_ITSELF = {
+EXPIRING_LEASES = {
     "a lease without renewal": "lease = client.lock(sys.argv[1], ttl=1, renew=False).acquire()",
     "a lease with max_hold": "lease = client.lock(sys.argv[1], max_hold=1).acquire()",
 }
 
 
-@pytest.mark.parametrize("lease", ENDS_BY_ITSELF)
-def test_wait_for_a_lease_that_ends_by_itself_goes_on(
+@pytest.mark.parametrize("lease", EXPIRING_LEASES)
+def test_wait_for_an_expiring_lease_continues(
     program: Callable[[str], Program], lease: str
 ) -> None:
-    code = f"{BEGIN}{ENDS_BY_ITSELF[lease]}\nthreading.Thread(target=work).start()"
+    code = f"{BEGIN}{EXPIRING_LEASES[lease]}\nthreading.Thread(target=work).start()"
     assert program(code).end() == (0, "worked\n")
 
 
@@ -123,15 +323,15 @@ threading.Thread(target=work, args=[slots]).start()
 """
 
 
-def test_wait_for_the_slot_of_another_process_goes_on(
+def test_wait_for_the_slot_of_another_process_continues(
     program: Callable[[str], Program], client: fencelock.Client, name: str
 ) -> None:
     with client.lock(name, slots=2):
-        going_on = program(BEGIN + ONE_SLOT)
+        running = program(BEGIN + ONE_SLOT)
         eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-        # The wait is checked several times meanwhile.
+        # Give the watcher time for several checks.
         time.sleep(1)
-    assert going_on.end() == (0, "worked\n")
+    assert running.end() == (0, "worked\n")
 
 
 STORED_DEEP = """
@@ -150,15 +350,15 @@ threading.Thread(target=work).start()
 def test_lease_of_a_daemon_thread_is_kept_wherever_it_is_stored(
     program: Callable[[str], Program], client: fencelock.Client, name: str
 ) -> None:
-    going_on = program(BEGIN + STORED_DEEP)
+    running = program(BEGIN + STORED_DEEP)
     eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-    # The wait is checked several times meanwhile.
+    # Give the watcher time for several checks.
     time.sleep(2)
-    output = going_on.process.communicate("\n", timeout=LIMIT)[0]
+    output = running.process.communicate("\n", timeout=LIMIT)[0]
     assert output == "held True\nworked\n", "[broken promise] released under a working thread"
 
 
-JOINED = """
+BESIDE_A_RUNNING_THREAD = """
 import logging
 logging.basicConfig(stream=sys.stdout, format="%(message)s")
 fencelock._ending.DAEMON_GRACE = 0.2
@@ -171,16 +371,16 @@ threading.Thread(target=lambda: (sys.stdin.readline(), lease.release())).start()
 def test_wait_beside_a_running_thread_is_logged(
     program: Callable[[str], Program], name: str
 ) -> None:
-    going_on = program(BEGIN + JOINED)
-    assert going_on.line().startswith(f"lock {name!r}: a thread waits for it")
-    assert going_on.process.communicate("\n", timeout=LIMIT)[0] == "worked\n"
+    running = program(BEGIN + BESIDE_A_RUNNING_THREAD)
+    assert running.line().startswith(f"lock {name!r}: a thread waits for it")
+    assert running.process.communicate("\n", timeout=LIMIT)[0] == "worked\n"
 
 
-GOES_ON = """
+IN_USE_BY_A_THREAD = """
 lease = lock.acquire()
 
 def keep():
-    # Under the lease of the main thread, which has passed it on.
+    # This thread works under the lease that the main thread acquired.
     sys.stdin.readline()
     print("held", lease.is_held(), flush=True)
     lease.release()
@@ -190,14 +390,14 @@ threading.Thread(target=work).start()
 """
 
 
-def test_what_threads_work_under_is_kept(
+def test_lease_in_use_by_another_thread_is_kept(
     program: Callable[[str], Program], client: fencelock.Client, name: str
 ) -> None:
-    going_on = program(BEGIN + GOES_ON)
+    running = program(BEGIN + IN_USE_BY_A_THREAD)
     eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-    # Some looks at who waits.
+    # Give the watcher time for several checks.
     time.sleep(1.5)
-    assert going_on.process.communicate("\n", timeout=LIMIT)[0] == "held True\nworked\n"
+    assert running.process.communicate("\n", timeout=LIMIT)[0] == "held True\nworked\n"
 
 
 PASSED_ON = {
@@ -224,15 +424,15 @@ del order
 
 
 @pytest.mark.parametrize("to", PASSED_ON)
-def test_what_was_passed_on_is_kept(
+def test_lease_passed_to_a_waiting_thread_is_kept(
     program: Callable[[str], Program], client: fencelock.Client, name: str, to: str
 ) -> None:
     with client.lock(f"{name}-2"):
-        going_on = program(BEGIN + PASSED_ON[to] + "threading.Thread(target=work).start()")
+        running = program(BEGIN + PASSED_ON[to] + "threading.Thread(target=work).start()")
         eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-        # Some looks at who waits.
+        # Give the watcher time for several checks.
         time.sleep(1.5)
-    assert going_on.end() == (0, "held True\nworked\n")
+    assert running.end() == (0, "held True\nworked\n")
 
 
 INTERRUPTED = """

@@ -28,10 +28,11 @@ def test_every_kind_of_the_core_has_its_class() -> None:
 
 
 def test_no_python_code_runs_while_rust_makes_an_error() -> None:
-    # A daemon thread that runs any when the interpreter exits would abort the process.
+    # A daemon thread that ran Python code here during the interpreter's exit would abort the
+    # process.
     called: list[str] = []
     before = sys.getprofile()
-    # What the garbage collector calls may come at any time.
+    # The garbage collector could run unrelated finalizers at any time.
     gc.disable()
     sys.setprofile(lambda frame, event, _: called.append(f"{event} {frame.f_code.co_name}"))
     made = [_native.make_error(cls.code, "w", None, False, False, None) for cls in CLASSES]
@@ -43,7 +44,7 @@ def test_no_python_code_runs_while_rust_makes_an_error() -> None:
     assert [type(error) for error in made] == CLASSES
 
 
-def test_the_classes_are_those_of_the_common_list() -> None:
+def test_the_classes_match_errors_toml() -> None:
     listed = tomllib.loads(ERRORS_TOML.read_text())["kind"]
     assert {name: kind["code"] for name, kind in listed.items()} == {
         cls.kind: cls.code for cls in CLASSES
@@ -71,7 +72,7 @@ def test_every_class_is_exported() -> None:
         (fencelock.InvalidArgumentError, ValueError),
     ],
 )
-def test_some_are_what_python_has_for_the_case(
+def test_errors_subclass_the_matching_builtin(
     cls: type[fencelock.FencelockError], base: type[Exception]
 ) -> None:
     with pytest.raises(base, match=r"^what$"):

@@ -41,7 +41,7 @@ def test_the_key_is_in_the_fake(fake: str, library: str) -> None:
         _ = lock.fence
     with lock:
         assert lock.fence > first
-    # A test must not pass with what a real server's lock refuses.
+    # The fake must reject whatever a real server's lock rejects.
     with pytest.raises(fencelock.InvalidArgumentError, match="fl1-"):
         lock.acquire(token="fl1-mine")
     assert lock.acquire(token="mine")
@@ -49,7 +49,7 @@ def test_the_key_is_in_the_fake(fake: str, library: str) -> None:
 
 
 @pytest.mark.parametrize(("fake", "library"), KINDS)
-def test_asyncio(fake: str, library: str) -> None:
+def test_the_async_lock_works_on_the_fake(fake: str, library: str) -> None:
     async def main() -> None:
         theirs = getattr(fakeredis, fake.replace("Fake", "FakeAsync"))(
             server=fakeredis.FakeServer()
@@ -67,7 +67,7 @@ def test_asyncio(fake: str, library: str) -> None:
     asyncio.run(main())
 
 
-def test_a_real_pool_stays_real(raw: redis.Redis, name: str) -> None:
+def test_a_fake_client_with_a_real_pool_uses_the_server(raw: redis.Redis, name: str) -> None:
     theirs: Any = fakeredis.FakeRedis(connection_pool=raw.connection_pool)
     with theirs.lock(name, lock_class=fencelock.redis.Lock):
         assert raw.exists(f"{{{name}}}:fl:f")
@@ -91,5 +91,5 @@ for cache in caches.all():
 
 
 @pytest.mark.server
-def test_djangos_caches(program: Callable[[str], Program]) -> None:
+def test_django_caches_work_on_the_fake(program: Callable[[str], Program]) -> None:
     assert program(DJANGO).end() == (0, "")

@@ -1,4 +1,4 @@
-"""The dependency for FastAPI. The tests are the ASGI server, to see the order of events."""
+"""The dependency for FastAPI. The tests act as the ASGI server, to see the order of events."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ Invoice = Annotated[Lease, locked("invoice-{number}", timeout=0)]
 
 
 async def call(app: FastAPI, path: str, sent: Callable[[], object] = int) -> tuple[int, Any, Any]:
-    """The status, body and headers of the answer."""
+    """Sends a GET request. Returns the status, body and headers of the response."""
     messages: list[MutableMapping[str, Any]] = []
 
     async def receive() -> dict[str, Any]:
@@ -54,43 +54,43 @@ def test_one_request_at_a_time(client: fencelock.Client, kind: str, backend: str
         lease.check()
         return lease.fence
 
-    def ask(number: str) -> tuple[int, Any, Any]:
+    def request(number: str) -> tuple[int, Any, Any]:
         return anyio.run(call, app, f"/v1/{kind}/{number}", backend=backend)
 
     app.include_router(router, prefix="/v1")
     with client.lock("invoice-17") as before:
-        assert [ask(number)[0] for number in ("17", "017", "18")] == [409, 409, 200]
-    assert ask("17")[1] > before.fence
+        assert [request(number)[0] for number in ("17", "017", "18")] == [409, 409, 200]
+    assert request("17")[1] > before.fence
     assert not client.inspect("invoice-17").holders
-    status, body, _ = ask("x")
+    status, body, _ = request("x")
     assert (status, body["detail"][0]["loc"]) == (422, ["path", "number"])
 
 
 @pytest.mark.parametrize("scope", ["request", "function"])
-def test_the_moment_of_the_release(client: fencelock.Client, scope: Any) -> None:
+def test_scope_decides_when_the_lock_is_released(client: fencelock.Client, scope: Any) -> None:
     app, held = FastAPI(), {}
 
-    def look(moment: str) -> None:
+    def record_state(moment: str) -> None:
         held[moment] = bool(client.inspect("a").holders)
 
     def session(moment: str) -> Any:
         def commit_at_the_end() -> Iterator[None]:
             yield
-            look(moment)
+            record_state(moment)
 
         return Depends(commit_at_the_end)
 
     @app.get("/", dependencies=[session("earlier"), locked("a", scope=scope), session("later")])
     def handler() -> None:
-        look("handler")
+        record_state("handler")
 
-    get(app, "/", lambda: look("response"))
-    look("end")
+    get(app, "/", lambda: record_state("response"))
+    record_state("end")
     late = dict.fromkeys(["response", "earlier", "later"], scope == "request")
     assert held == {"handler": True, "end": False} | late
 
 
-def test_a_loss_changes_the_answer_only_by_a_check(client: fencelock.Client) -> None:
+def test_a_loss_changes_the_response_only_if_the_handler_checks(client: fencelock.Client) -> None:
     app = FastAPI()
 
     @app.get("/{number}")
@@ -128,7 +128,7 @@ def test_failures_and_cancels_release(client: fencelock.Client) -> None:
     assert not client.inspect("invoice-0").holders + client.inspect("invoice-1").holders
 
 
-def test_without_a_server_the_answer_is_503(own_server: Server) -> None:
+def test_without_a_server_the_response_is_503(own_server: Server) -> None:
     app, client = FastAPI(), aio.connect(own_server.url, lazy=True, connect_timeout=0.1)
     app.get("/", dependencies=[locked("a", client=client, timeout=0)])(lambda: None)
     own_server.kill()
@@ -137,7 +137,7 @@ def test_without_a_server_the_answer_is_503(own_server: Server) -> None:
     asyncio.run(client.close())
 
 
-def test_names_and_options(client: fencelock.Client) -> None:
+def test_names_and_options_are_validated(client: fencelock.Client) -> None:
     app = FastAPI()
 
     def name(user: str) -> str:

@@ -1,4 +1,4 @@
-"""`fencelock.filelock`, beside the real filelock. conformance/suites has that package's tests."""
+"""`fencelock.filelock` with the real filelock, whose own tests run in conformance/suites."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_old_and_new_exclude_each_other(path: Path, client: fencelock.Client) ->
     assert waiter.result()
 
 
-def test_the_locks_count_as_filelocks(path: Path) -> None:
+def test_the_locks_are_instances_of_filelocks_classes(path: Path) -> None:
     blocking: object = FileLock(path)
     awaiting: object = AsyncFileLock(path)
     assert isinstance(blocking, filelock.BaseFileLock)
@@ -85,7 +85,7 @@ def test_a_lost_lease_lets_nobody_in(path: Path, client: fencelock.Client) -> No
 def test_a_lease_that_ends_just_before_the_file_is_locked_is_not_used(
     path: Path, client: fencelock.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    try_file, stale = FileLock._try_file, list[int]()
+    try_file, stale = FileLock._try_lock_file, list[int]()
 
     def lose_first(lock: FileLock, file: str, lease: fencelock.Lease) -> bool:
         if not stale:
@@ -94,11 +94,32 @@ def test_a_lease_that_ends_just_before_the_file_is_locked_is_not_used(
             eventually(lambda: not lease.is_held())
         return try_file(lock, file, lease)
 
-    monkeypatch.setattr(FileLock, "_try_file", lose_first)
+    monkeypatch.setattr(FileLock, "_try_lock_file", lose_first)
     assert fence_of(path) > stale[0]
 
 
-def test_it_is_reentrant_and_knows_a_deadlock(path: Path) -> None:
+ACROSS_TASKS = """
+import asyncio
+from fencelock.filelock import FileLock
+
+async def main():
+    try:
+        FileLock({path!r}).acquire()
+    except RuntimeError as error:
+        print(str(error).split(":")[0])
+
+with FileLock({path!r}):
+    asyncio.run(main())
+"""
+
+
+def test_a_task_detects_a_deadlock_with_its_thread(
+    path: Path, program: Callable[[str], Program]
+) -> None:
+    assert program(ACROSS_TASKS.format(path=str(path))).end() == (0, "Deadlock\n")
+
+
+def test_the_lock_is_reentrant_and_detects_a_deadlock(path: Path) -> None:
     lock = FileLock(path, is_singleton=True)
 
     @lock
@@ -115,7 +136,7 @@ def test_it_is_reentrant_and_knows_a_deadlock(path: Path) -> None:
         FileLock(path, 5, is_singleton=True)
 
 
-def test_threads_share_a_hold_only_if_asked(path: Path) -> None:
+def test_threads_share_a_hold_only_without_thread_local(path: Path) -> None:
     with ThreadPoolExecutor() as pool:
         with FileLock(path) as lock, pytest.raises(filelock.Timeout):
             pool.submit(lock.acquire, 0).result()
@@ -217,3 +238,80 @@ def test_a_link_is_refused(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(OSError, match="symbolic link"):
             FileLock(tmp_path / "link").acquire(timeout=0)
+
+
+DAEMON_WAITER = """
+import os, threading, time
+os.makedirs(os.path.dirname(PATH), exist_ok=True)
+os.environ["FENCELOCK_URL"] = "file:" + PATH + ".db"
+import fencelock
+from fencelock.filelock import FileLock, _holds
+
+held, client = FileLock(PATH), fencelock.connect()
+held.acquire()
+threading.Thread(target=FileLock(PATH).acquire, daemon=True).start()
+while not client.inspect(_holds.lock_name(_holds.resolve(PATH))).waiters:
+    time.sleep(0.01)
+# The thread gets time to log whatever it would.
+fencelock._events.at_stop(lambda: time.sleep(0.3))
+"""
+
+
+def test_a_daemon_thread_that_waits_at_the_exit_reports_no_failure(
+    program: Callable[[str], Program], path: Path
+) -> None:
+    logs = "import logging; logging.getLogger('fencelock').addHandler(logging.lastResort)\n"
+    code, output = program(f"PATH = {str(path)!r}\n{logs}{DAEMON_WAITER}").end()
+    assert code == 0, output
+    assert "the system's lock alone" not in output
+
+
+WITHOUT_THREADS = """
+import asyncio, os
+os.environ["FENCELOCK_URL"] = "file:" + PATH + ".db"
+# No thread of the extension can get a stack of this size.
+os.environ["RUST_MIN_STACK"] = str(2**60)
+from fencelock.filelock import AsyncFileLock, FileLock
+
+async def in_asyncio():
+    async with AsyncFileLock(PATH, timeout=2):
+        print("held")
+
+for _ in range(5):
+    with FileLock(PATH, timeout=2):
+        print("held")
+    asyncio.run(in_asyncio())
+"""
+
+
+@pytest.mark.unix("a thread's stack size")
+def test_without_the_engines_thread_the_systems_lock_is_used(
+    program: Callable[[str], Program], path: Path
+) -> None:
+    assert program(f"PATH = {str(path)!r}\n{WITHOUT_THREADS}").end() == (0, "held\n" * 10)
+
+
+WITHOUT_PYTHON_THREADS = """
+import asyncio, logging, os, threading
+os.environ["FENCELOCK_URL"] = "file:" + PATH + ".db"
+logging.getLogger("fencelock").addHandler(logging.lastResort)
+# No thread of Python can get a stack of this size.
+threading.stack_size(2**60)
+from fencelock.filelock import FileLock, Timeout
+
+with FileLock(PATH, timeout=2):
+    for _ in range(3):
+        try:
+            FileLock(PATH).acquire(timeout=0.05)
+        except Timeout:
+            print("timeout")
+"""
+
+
+@pytest.mark.unix("a thread's stack size")
+def test_without_threads_a_wait_for_an_own_lock_times_out_and_warns_once(
+    program: Callable[[str], Program], tmp_path: Path
+) -> None:
+    code, output = program(f"PATH = {str(tmp_path / 'a')!r}\n{WITHOUT_PYTHON_THREADS}").end()
+    assert (code, output.count("timeout\n")) == (0, 3), output
+    assert output.count("can't start its thread") == 1, output

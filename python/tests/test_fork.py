@@ -37,7 +37,7 @@ if os.fork() == 0:
             assert error.reason is fencelock.LossReason.FORKED
         else:
             raise AssertionError(call)
-    # Everything works anew: locks, waiting, callbacks.
+    # Locks, waits and callbacks all work in the child.
     with free as own:
         own.on_lost(lost.put)
         assert client.lock(free.name).try_acquire() is None
@@ -65,7 +65,7 @@ print("parent", flush=True)
 """
 
 
-def test_child_connects_anew_and_the_lease_stays_with_the_parent(
+def test_child_reconnects_and_the_lease_stays_with_the_parent(
     program: Callable[[str], Program],
 ) -> None:
     forking = program(LIVE)
@@ -87,7 +87,7 @@ try:
     with lock as lease:
         child = os.fork()
         if child == 0:
-            # Not inside: what the parent entered is the parent's, and waited for.
+            # The parent's scope is not the child's, so this waits and is no deadlock.
             with lock as later:
                 assert later.fence > lease.fence
             assert own.acquire(blocking=False) is False
@@ -222,7 +222,7 @@ def lose(told):
 
 first = lose(slow)
 entered.wait()
-# These events stay on the queue of the parent.
+# The event thread is blocked, so this lease's events stay in the parent's queue.
 second = lose(slow)
 while second.is_held():
     pass
@@ -241,5 +241,5 @@ go_on.set()
 """
 
 
-def test_child_does_not_hear_its_parents_events(program: Callable[[str], Program]) -> None:
+def test_child_does_not_receive_its_parents_events(program: Callable[[str], Program]) -> None:
     program(PENDING).expect("records 1")

@@ -1,5 +1,7 @@
-"""Forks while other threads connect, lock and close: engine threads begin and end meanwhile, and no
-child is left with a lock that such a thread had."""
+"""Forks while other threads connect, lock and close.
+
+Engine threads start and end meanwhile. No child may inherit a mutex that one of them had locked.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ lease = own.lock(f"{name}-own").acquire()
 for number in range(forks):
     pid = os.fork()
     if pid == 0:
-        # A child that hangs is ended by it, and so seen.
+        # The alarm kills a child that hangs, which fails the test.
         signal.alarm(30)
         status = 1
         try:

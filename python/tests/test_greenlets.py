@@ -24,7 +24,7 @@ in_real_thread = gevent.get_hub().threadpool.apply
 LIBUV = "import os\nos.environ['GEVENT_LOOP'] = 'libuv'" + GEVENT
 EVENTLET = """
 import warnings
-# That it is deprecated.
+# eventlet warns that it is deprecated.
 warnings.simplefilter("ignore")
 import eventlet
 eventlet.monkey_patch()
@@ -84,7 +84,7 @@ def test_greenlets_exclude_each_other(green: Green) -> None:
     assert green(EXCLUDE).end() == (0, "done\n")
 
 
-GIVEN_UP = """
+INTERRUPTED_WAITS = """
 client = fencelock.connect()
 lock = client.lock(name, ttl=600)
 lease = lock.acquire()
@@ -102,7 +102,7 @@ until(lambda: client.inspect(name).waiters == 1)
 kill(waiting)
 until(lambda: client.inspect(name).waiters == 0)
 
-# Killed while the grant is on its way, at some moment or other.
+# Kill the waiter at various moments while the grant is in flight.
 got = []
 for round in range(40):
     waiting = spawn(lambda: got.append(lock.acquire()))
@@ -119,10 +119,10 @@ print("done")
 
 
 def test_greenlet_that_gives_up_leaves_nothing_behind(green: Green) -> None:
-    assert green(GIVEN_UP).end() == (0, "timeout\ndone\n")
+    assert green(INTERRUPTED_WAITS).end() == (0, "timeout\ndone\n")
 
 
-ALL_ELSE = """
+AS_THREADS = """
 client = fencelock.connect()
 lock = client.lock(name, ttl=1)
 own = fencelock.DistributedLock(name + "-own", blocking_timeout=20)
@@ -161,12 +161,12 @@ print("done")
 
 
 @pytest.mark.server
-def test_greenlets_are_threads_for_everything_else(
+def test_each_greenlet_counts_as_a_thread(
     green: Green, client: fencelock.Client, name: str
 ) -> None:
     output = "not held\nwould deadlock\nwould deadlock\ndone\n"
-    assert green(ALL_ELSE).end() == (0, output)
-    # Given back at the exit.
+    assert green(AS_THREADS).end() == (0, output)
+    # The program's exit has released the lock.
     client.lock(name).acquire(timeout=0).release()
 
 
@@ -234,7 +234,7 @@ print("parent")
 
 
 @pytest.mark.server
-def test_fork_beside_greenlets(green: Green) -> None:
+def test_greenlets_work_after_a_fork(green: Green) -> None:
     assert green(FORK).end() == (0, "child\nparent\n")
 
 
@@ -279,7 +279,7 @@ start_thread = monkey.get_original("_thread", "start_new_thread")
 ended = []
 
 def work():
-    # A hub comes with the first wait, and ends with its thread.
+    # The first wait creates this thread's hub.
     time.sleep(0)
     lock.acquire().release()
     gevent.get_hub().destroy(destroy_loop=True)

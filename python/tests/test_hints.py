@@ -1,4 +1,4 @@
-"""Who comes from redis-py, or forgets a word, is told what to write."""
+"""Errors tell users of redis-py, and users who make a common mistake, what to write instead."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def test_options_of_redis_pys_client_are_explained(client: fencelock.Client, opt
         client.lock("a", **given)
 
 
-def test_a_lock_is_told_from_its_lease(client: fencelock.Client) -> None:
+def test_lease_attributes_on_a_lock_are_explained(client: fencelock.Client) -> None:
     lock: Any = client.lock("a")
     with lock as lease:
-        for name in _hints.OF_LEASE:
+        for name in _hints.LEASE_ATTRIBUTES:
             assert hasattr(lease, name)
             with pytest.raises(AttributeError, match=rf"lease\.{name}"):
                 getattr(lock, name)
@@ -50,19 +50,19 @@ def test_a_lock_is_told_from_its_lease(client: fencelock.Client) -> None:
         _ = lock.nonsense
 
 
-def test_what_is_only_explained_is_not_offered(client: fencelock.Client) -> None:
+def test_hints_are_not_listed_as_attributes(client: fencelock.Client) -> None:
     lock = client.lock("a")
     assert "acquire" in dir(lock)
     assert "acquire" in dir(fencelock.Lock)
     for name in _hints.NOT_IN_LOCK:
         assert not hasattr(lock, name)
         assert name not in dir(lock)
-        # Completion and mocks look there.
+        # Completion and mocks call `dir` on the class.
         assert name not in dir(fencelock.Lock)
 
 
 @pytest.mark.parametrize("module", [fencelock, fencelock.aio])
-def test_classes_that_are_not_called_say_what_is(module: Any, client: fencelock.Client) -> None:
+def test_direct_construction_names_the_factory(module: Any, client: fencelock.Client) -> None:
     with pytest.raises(TypeError, match=rf"{module.__name__}\.connect\(url\)"):
         module.Client("memory:")
     for arguments in (["a"], [client, "a"], []):
@@ -91,7 +91,7 @@ def test_distributed_lock_takes_or_explains_the_options_of_redis_pys() -> None:
 
 
 @pytest.mark.usefixtures("url")
-def test_several_are_explained_at_once_and_slips_are_pythons() -> None:
+def test_several_options_are_explained_at_once_and_typos_raise_type_error() -> None:
     given: Any = {"timeout": 10, "sleep": 0.1}
     with pytest.raises(fencelock.InvalidArgumentError, match=r"give ttl .*no sleep \(leave it out"):
         DistributedLock("a", **given)
@@ -112,7 +112,7 @@ def test_redis_pys_order_of_arguments_is_corrected() -> None:
         GIVEN["first"](redis.Redis(port=1))
 
 
-def test_clients_of_ours_have_a_place_of_their_own(client: fencelock.Client) -> None:
+def test_misplaced_arguments_of_distributed_lock_are_explained(client: fencelock.Client) -> None:
     wrong: Any = client
     for call in (GIVEN["first"], GIVEN["second"]):
         with pytest.raises(fencelock.InvalidArgumentError, match="client=client"):
@@ -124,7 +124,7 @@ def test_clients_of_ours_have_a_place_of_their_own(client: fencelock.Client) -> 
         DistributedLock("a", seconds)
 
 
-SLIPS: dict[str, tuple[str, Callable[[Any], object]]] = {
+MISTAKES: dict[str, tuple[str, Callable[[Any], object]]] = {
     "bytes": ("decode()", lambda client: client.lock(b"a")),
     "number": ("str(…)", lambda client: client.lock(17)),
     "decorator": ("function; give a str", lambda client: client.lock(lambda: None)),
@@ -134,14 +134,14 @@ SLIPS: dict[str, tuple[str, Callable[[Any], object]]] = {
 }
 
 
-@pytest.mark.parametrize("slip", SLIPS)
-def test_advice_is_what_helps(client: fencelock.Client, slip: str) -> None:
-    advice, call = SLIPS[slip]
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_common_mistakes_get_specific_advice(client: fencelock.Client, mistake: str) -> None:
+    advice, call = MISTAKES[mistake]
     with pytest.raises(fencelock.InvalidArgumentError, match=re.escape(advice)):
         call(client)
 
 
-def test_aio_is_there_without_an_import_and_imported_when_used() -> None:
+def test_aio_is_imported_at_its_first_use() -> None:
     code = """
 import sys, fencelock
 assert "asyncio" not in sys.modules
@@ -164,13 +164,13 @@ async def enter(manager: Any) -> None:
 
 
 def refused(hint: str) -> AbstractContextManager[object]:
-    """Python 3.14 and later refuse the wrong kind of `with` in their own words."""
+    """Expects the hint, or from Python 3.14 on the interpreter's own error for the wrong `with`."""
     if sys.version_info >= (3, 14):
         return pytest.raises(TypeError, match="context manager protocol")
     return pytest.raises(AttributeError, match=hint)
 
 
-def test_with_and_async_with_are_told_apart(
+def test_the_wrong_kind_of_with_is_explained(
     client: fencelock.Client, run: Callable[[Any], None], url: str
 ) -> None:
     with client.lock("a") as lease:

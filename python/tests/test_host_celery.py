@@ -30,7 +30,7 @@ fences = []
 @app.task
 def work():
     with lock as lease:
-        # The others come meanwhile, and wait.
+        # The other tasks arrive meanwhile, and wait.
         time.sleep(0.01)
         fences.append(lease.fence)
         if len(fences) == 10:
@@ -62,7 +62,7 @@ def test_tasks_exclude_each_other(tmp_path: Path, url: str, name: str) -> None:
         numbers = [int(fence) for fence in fences.read_text().split()]
         assert numbers == sorted(set(numbers))
     finally:
-        # Its own shutdown takes 5 s.
+        # A graceful shutdown would take 5 s.
         worker.kill()
         worker.wait()
         print(log.read_text())

@@ -1,4 +1,4 @@
-"""Hosts that become daemons as Celery does: fork twice, and close every descriptor."""
+"""Programs that daemonize as Celery does: they fork twice, and close every descriptor."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ used = [int(number) for number in os.listdir("/proc/self/fd")]
 
 def daemon():
     os.closerange(0, os.sysconf("SC_OPEN_MAX"))
-    # Files and sockets under each number that something of ours had.
+    # Reuse every descriptor number that fencelock had, for the program's own files and sockets.
     foreign = []
     while len(foreign) <= max(used) + 8:
         file = os.open(f"{report}.{len(foreign)}", os.O_RDWR | os.O_CREAT)
@@ -47,7 +47,7 @@ def daemon():
             pass
         else:
             raise AssertionError
-    # What workers of a daemon do.
+    # Fork workers, as a daemon does.
     for _ in range(2):
         pid = os.fork()
         if pid == 0:
@@ -98,7 +98,7 @@ print("parent", flush=True)
 """
 
 
-def test_daemon_that_closes_every_descriptor_works_anew(
+def test_daemon_that_closes_every_descriptor_reconnects(
     program: Callable[[str], Program],
 ) -> None:
     daemon = program(DAEMON)
@@ -107,7 +107,7 @@ def test_daemon_that_closes_every_descriptor_works_anew(
     assert daemon.end() == (0, "")
 
 
-STRIPPED = """
+CLOSES_DESCRIPTORS = """
 import os, sys, threading, time
 from pathlib import Path
 import fencelock
@@ -123,8 +123,8 @@ client = fencelock.connect(response_timeout=20)
 lock = client.lock(sys.argv[1], ttl=1.5)
 lease = lock.acquire()
 used = [int(number) for number in os.listdir("/proc/self/fd")]
-# A thread that is on its way into a system call can't be told any more that the number is not its
-# own now: all of them sleep, and none did anything between two looks. The lease was just renewed.
+# A thread that is entering a system call can't notice that its descriptor was closed. So wait until
+# all threads sleep, none ran between two reads, and the lease was just renewed.
 before, now = None, others()
 while (
     now != before
@@ -135,12 +135,12 @@ while (
     before, now = now, others()
 os.closerange(3, os.sysconf("SC_OPEN_MAX"))
 if time.monotonic() - looked > 0.1:
-    # The machine stood still in between, and the next renewal may be under way: once more.
+    # The machine stalled in between, and the next renewal may be in flight. Start over.
     os.execv(sys.executable, sys.orig_argv)
 flags = os.O_RDWR | os.O_CREAT
 foreign = [os.open(f"{__file__}.{number}", flags) for number in range(max(used) + 8)]
 identities = [os.fstat(number) for number in foreign]
-# The look for closed descriptors is made once per tick of this clock.
+# The engine checks for closed descriptors once per tick of this clock.
 tick = time.clock_gettime(CLOCK_MONOTONIC_COARSE)
 while time.clock_gettime(CLOCK_MONOTONIC_COARSE) == tick:
     pass
@@ -150,7 +150,7 @@ try:
 except fencelock.LockLostError as error:
     print(error.reason, flush=True)
 assert not lease.is_held()
-# It lapses, and is renewed when it is held again.
+# The old lease expires, and a new one can be acquired and renewed.
 with lock as own:
     own.renew()
     assert client.inspect(lock.name).holders[0].fence == own.fence
@@ -166,17 +166,17 @@ print("done", flush=True)
 
 
 @pytest.mark.server
-def test_every_descriptor_is_closed_without_a_fork(program: Callable[[str], Program]) -> None:
-    stripped = program(STRIPPED)
-    stripped.expect("forked")
-    stripped.expect("done")
-    code, output = stripped.end()
+def test_closing_every_descriptor_counts_as_a_fork(program: Callable[[str], Program]) -> None:
+    process = program(CLOSES_DESCRIPTORS)
+    process.expect("forked")
+    process.expect("done")
+    code, output = process.end()
     assert code == 0, output
 
 
-# SQLite keeps what it knows of a file for as long as the process lives: there it can't begin anew.
-STRIPPED_OF_A_FILE = (
-    STRIPPED.split("# It lapses")[0]
+# SQLite keeps its state for a file as long as the process lives, so a file store can't recover.
+CLOSES_DESCRIPTORS_OF_A_FILE = (
+    CLOSES_DESCRIPTORS.split("# The old lease expires")[0]
     + """
 try:
     lock.acquire()
@@ -192,9 +192,11 @@ print("done", flush=True)
 
 
 @pytest.mark.file
-def test_every_descriptor_is_closed_under_a_file(program: Callable[[str], Program]) -> None:
-    stripped = program(STRIPPED_OF_A_FILE)
+def test_closing_every_descriptor_makes_a_file_store_unavailable(
+    program: Callable[[str], Program],
+) -> None:
+    process = program(CLOSES_DESCRIPTORS_OF_A_FILE)
     for line in ("forked", "told", "done"):
-        stripped.expect(line)
-    code, output = stripped.end()
+        process.expect(line)
+    code, output = process.end()
     assert code == 0, output

@@ -1,4 +1,4 @@
-"""The interpreter's exit again and again, in every way: it never hangs and never aborts."""
+"""The interpreter exits repeatedly and in every way, and never hangs or aborts."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from conftest import FORK_IS_MEANT, LIMIT, LONG, QUIET
 
 pytestmark = pytest.mark.unix("fork")
 
-# Of each of ten ways. On a busy machine an exit takes a second or two, and a test may take 120.
+# Rounds for each way to exit. On a busy machine an exit takes 1 to 2 s, and a test may take 120 s.
 ROUNDS = 40 if LONG else 4
 
 BUSY = """
 import contextlib, os, signal, sys, threading
 import fencelock
 
-# Who runs the tests in the background may have it ignored.
+# SIGINT is inherited as ignored if the tests run in the background.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 name = sys.argv[1]
 client = fencelock.connect()
-# Nobody's death is waited for: what is left lapses soon.
+# Short TTLs, so that the leases of a killed process expire soon.
 leases = [client.lock(f"{name}-{number}", ttl=1.5).acquire() for number in range(3)]
 leases[0].on_lost(lambda lease: None)
 many = [fencelock.connect() for _ in range(2)]
@@ -37,7 +37,7 @@ def wait(timeout=None):
 
 def pairs(count):
     lock = client.lock(f"{name}-pairs", ttl=1.5)
-    # What the exit finds between the two is lost.
+    # If the exit comes between acquire and release, the lease is lost.
     with contextlib.suppress(fencelock.ClosedError, fencelock.LockLostError):
         for _ in range(count):
             lock.acquire().release()
@@ -76,9 +76,9 @@ WAYS = {
     ),
 }
 KILLED = ("os._exit", "os._exit in a thread", "termination")
-"""Ways that leave no time to give anything back."""
-TOLD = {"raise": "RuntimeError: meant\n", "Ctrl-C": "KeyboardInterrupt\n"}
-"""How the last lines of standard error end."""
+"""The ways to exit that leave no time to release anything."""
+STDERR_ENDINGS = {"raise": "RuntimeError: meant\n", "Ctrl-C": "KeyboardInterrupt\n"}
+"""The expected end of standard error, for the ways that write to it."""
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -88,7 +88,7 @@ def test_exit_never_hangs_or_aborts(url: str, raw: redis.Redis, tmp_path: Path, 
     path.write_text(QUIET + BUSY + leave)
     for number in range(ROUNDS):
         name = f"exit-{way}-{number}"
-        # A hang fails by its time-out.
+        # A hang fails through the timeout.
         ended = subprocess.run(
             [sys.executable, "-X", "faulthandler", "-W", FORK_IS_MEANT, str(path), name],
             capture_output=True,
@@ -99,8 +99,8 @@ def test_exit_never_hangs_or_aborts(url: str, raw: redis.Redis, tmp_path: Path, 
         assert ended.returncode == expected, ended.stderr
         assert "Fatal" not in ended.stderr
         assert "panicked" not in ended.stderr
-        if way in TOLD:
-            assert ended.stderr.endswith(TOLD[way])
+        if way in STDERR_ENDINGS:
+            assert ended.stderr.endswith(STDERR_ENDINGS[way])
         else:
             assert ended.stderr == ""
         if way not in KILLED:

@@ -1,5 +1,7 @@
-"""Hosts that open and close the files of a store themselves: by another SQLite, or by a second copy
-of this very library. That gives record locks of the process on those files back."""
+"""Programs that open a store's files through another SQLite, or a second copy of fencelock.
+
+Closing such a file drops all of the process's POSIX record locks on it.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +82,7 @@ print("counted")
 
 @pytest.mark.file
 @pytest.mark.parametrize(("host", "counts"), [(ANOTHER_SQLITE, 3), (ANOTHER_COPY, 4)])
-def test_the_store_is_used_by_another_copy_too(
+def test_the_store_excludes_while_another_library_opens_it(
     program: Callable[[str], Program], tmp_path: Path, host: str, counts: int
 ) -> None:
     count = tmp_path / "count"
@@ -97,7 +99,7 @@ import os, sys
 import fencelock
 
 lease = fencelock.connect().lock("x", ttl=5).acquire()
-# The engine may complain there that its descriptors are gone.
+# Silence the engine, which may report that its descriptors are gone.
 os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
 os.closerange(3, os.sysconf("SC_OPEN_MAX"))
 print("closed", flush=True)

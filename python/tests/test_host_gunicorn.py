@@ -1,4 +1,4 @@
-"""gunicorn --preload: a client made and used in the master, and in the workers that it forks."""
+"""gunicorn --preload: a client created and used in the master, and then in its forked workers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ import fencelock
 
 client = fencelock.connect()
 lock = client.lock(os.environ["LOCK"], ttl=4)
-# The master's, for as long as it lives.
+# The master holds this lease for as long as it lives.
 lease = lock.acquire()
 
 def wait():
@@ -51,7 +51,7 @@ def app(environ, start_response):
 """
 
 
-# A worker that is told to leave before it listens to signals stays.
+# A worker ignores a signal that arrives before it has set its handlers, so log when it is ready.
 CONFIGURATION = """
 def post_worker_init(worker):
     worker.log.info("Worker ready")
@@ -116,7 +116,7 @@ def gunicorn(
     gunicorn.process.wait()
     gunicorn.reader.join(LIMIT)
     for pid in gunicorn.booted:
-        # Workers see that their master is gone, but not at once.
+        # Workers notice their master's death only after a while.
         try:
             os.kill(pid, signal.SIGKILL)
         except ProcessLookupError:
@@ -133,7 +133,7 @@ def test_preloaded_client_serves_master_and_workers(
     before = connections(raw)
     gunicorn.wait_for("Worker ready", WORKERS)
     started = time.monotonic()
-    # The workers have not been asked for anything: these are the master's.
+    # The workers have had no request yet, so the new connections are the master's.
     masters = connections(raw) - before
     assert masters
     (holder,) = client.inspect(name).holders
@@ -147,7 +147,7 @@ def test_preloaded_client_serves_master_and_workers(
         assert ([each.id for each in seen.holders], seen.waiters) == ([holder.id], 1)
 
     check()
-    # Every worker leaves and is replaced; the preloaded application stays.
+    # SIGHUP replaces every worker, and keeps the preloaded application.
     gunicorn.process.send_signal(signal.SIGHUP)
     gunicorn.wait_for("Worker ready", 2 * WORKERS)
     gunicorn.wait_for("Worker exiting", WORKERS)
@@ -155,7 +155,7 @@ def test_preloaded_client_serves_master_and_workers(
     os.kill(gunicorn.booted[-1], signal.SIGKILL)
     gunicorn.wait_for("Worker ready", 2 * WORKERS + 1)
     check()
-    # Beyond the TTL: it was renewed all along, over connections that nobody disturbed.
+    # Later, the lease is still held, and the master still has its original connections.
     eventually(lambda: time.monotonic() - started > 3, "three seconds")
     check()
     assert masters <= connections(raw)

@@ -16,7 +16,7 @@ import fencelock
 # Python 3.15 warns of its own `__mp_main__` when a worker formats a traceback.
 warnings.filterwarnings("ignore", "Module globals is missing a __spec__.loader")
 name, method, path = sys.argv[1], {method!r}, __file__ + ".count"
-# Made anew where a process starts afresh, inherited where it is forked.
+# A spawned worker creates its own client, and a forked worker inherits this one.
 client = fencelock.connect()
 lock = client.lock(name, ttl=5)
 
@@ -56,11 +56,11 @@ def main():
         counted = list(pool.map(count, range(30)))
         assert os.getpid() not in [pid for pid, _ in counted]
         fences += [fence for _, fence in counted]
-        # An error comes back whole.
+        # An error keeps its attributes across processes.
         error = pool.submit(fail).exception()
         assert type(error) is fencelock.AcquireTimeoutError, error
         assert error.lock == name + "-held" and error.kind == "acquire_timeout"
-        # What belongs to this process is refused on its way to another.
+        # Clients, locks and leases can't be sent to another process.
         for thing in (client, lock, lease):
             error = pool.submit(print, thing).exception()
             assert type(error) is TypeError and "can't be pickled" in str(error), error
@@ -79,7 +79,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.parametrize("method", get_all_start_methods())
-def test_workers_share_a_lock_and_leave_their_parents(
+def test_workers_share_a_lock_and_do_not_disturb_the_parents_lease(
     program: Callable[[str], Program], method: str
 ) -> None:
     workers = program(WORKERS.format(method=method))
@@ -93,7 +93,7 @@ import fencelock
 
 def work():
     client = fencelock.connect()
-    # The first stays with its client for a while, the second is never released.
+    # The first lock lingers in the client, and the second is never released.
     with client.lock(sys.argv[1], ttl=60, linger=1):
         pass
     kept.append(client.lock(sys.argv[1] + "-held", ttl=60).acquire())

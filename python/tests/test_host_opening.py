@@ -1,4 +1,4 @@
-"""Processes that make one store at the same moment."""
+"""Processes that create the same store at the same moment."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PROCESSES = 8
 
 
 def take(store: Path, at: float) -> int:
-    """Takes a lock in a store, in a forked child; gives its exit status."""
+    """Acquires a lock in a forked child at the time `at`. Returns the child's exit status."""
     while time.monotonic() < at:
         pass
     try:
@@ -30,7 +30,7 @@ def take(store: Path, at: float) -> int:
 
 
 @pytest.mark.filterwarnings(FORK_IS_MEANT)
-def test_a_store_that_others_make_at_this_moment_is_no_strange_file(tmp_path: Path) -> None:
+def test_concurrent_creation_of_a_store_succeeds(tmp_path: Path) -> None:
     for number in range(ROUNDS):
         store, at = tmp_path / f"{number}.db", time.monotonic() + 0.01
         children = []

@@ -1,4 +1,4 @@
-"""Signal handlers that raise, as time limits and Ctrl-C do, at whatever step of a `with`."""
+"""Signal handlers that raise at any step of a `with`, as timeouts and Ctrl-C do."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ import pytest
 import fencelock
 
 
-class OutOfTimeError(Exception):
-    """What the handler raises."""
+class AlarmError(Exception):
+    """The exception that the signal handler raises."""
 
 
 @pytest.fixture
 def _time_limits() -> Iterator[None]:
     def end(_signal: int, _frame: FrameType | None) -> None:
-        raise OutOfTimeError
+        raise AlarmError
 
     before = signal.signal(signal.SIGALRM, end)
     yield
@@ -42,16 +42,16 @@ KINDS: dict[str, Callable[[fencelock.Client, str], AbstractContextManager[object
 def test_a_time_limit_leaves_no_lock_taken(client: fencelock.Client, name: str, kind: str) -> None:
     interrupted = 0
     for number in range(2000):
-        with suppress(OutOfTimeError):
+        with suppress(AlarmError):
             with KINDS[kind](client, name):
-                # Steps of 1 µs around what leaving takes.
+                # Vary the delay in steps of 1 µs, to hit every step of `__exit__`.
                 signal.setitimer(signal.ITIMER_REAL, 1e-6 + number % 100 * 1e-6)
             if signal.setitimer(signal.ITIMER_REAL, 0)[0] == 0:
-                # It is on its way, or came where an exception is ignored.
+                # The signal is pending, or arrived where exceptions are ignored.
                 time.sleep(0.02)
             continue
         interrupted += 1
-        # Less than the TTL, after which it would be free anyway.
+        # The timeout is below the TTL, after which the lock would be free anyway.
         client.lock(name).acquire(timeout=5).release()
     assert interrupted > 100
 
@@ -92,5 +92,5 @@ def test_a_handler_does_not_wait_behind_the_wait_that_it_interrupted(
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
     held.release()
-    # Neither of the two waits is left in the line.
+    # Neither of the two waits is left in the queue.
     client.lock(name).acquire(timeout=5).release()

@@ -1,4 +1,4 @@
-"""A subinterpreter, as mod_wsgi makes one for each application, is told why it is not served."""
+"""In a subinterpreter, such as those of mod_wsgi, the import fails with advice."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ except ImportError:
     import _xxsubinterpreters as _interpreters
     make = lambda: _interpreters.create(isolated=False)
 
-# As mod_wsgi does it, for each application.
+# mod_wsgi creates one subinterpreter for each application.
 for _ in range(2):
     _interpreters.run_string(make(), '''
 try:
@@ -27,7 +27,7 @@ except ImportError as error:
 
 
 @pytest.mark.parametrize("first", ["", "import fencelock\n"], ids=["alone", "beside the main one"])
-def test_a_subinterpreter_is_told_what_to_do(first: str) -> None:
+def test_import_in_a_subinterpreter_fails_with_advice(first: str) -> None:
     code = [sys.executable, "-W", "ignore", "-c", first + MAKE]
     lines = subprocess.check_output(code, text=True).splitlines()
     assert len(lines) == 2

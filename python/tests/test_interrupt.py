@@ -55,7 +55,7 @@ def test_ctrl_c_ends_a_wait_and_leaves_the_queue(
         sent = time.monotonic()
         waiting.process.send_signal(signal.SIGINT)
         waiting.expect("interrupted")
-        # The program reads the clock itself, so that the way back to this process does not count.
+        # The program reads the clock itself, so that the pipe's latency does not count.
         assert_within(float(waiting.line()) - sent, 0.1, "the interrupt")
         eventually(lambda: waiters(raw, name) == 0, "leaving the queue")
         waiting.expect("closed")
@@ -74,7 +74,7 @@ print("acquired", flush=True)
 """
 
 
-def test_handler_that_returns_lets_the_wait_go_on(
+def test_wait_continues_after_a_handler_that_returns(
     client: fencelock.Client, name: str, raw: redis.Redis, program: Callable[[str], Program]
 ) -> None:
     with client.lock(name):
@@ -104,7 +104,7 @@ try:
     {call}
 except KeyboardInterrupt:
     print("interrupted", flush=True)
-# What was under way goes on in the background, or is taken back.
+# The interrupted operation completes or is undone in the background.
 lock.acquire(timeout=20).release()
 if lease.is_held():
     lease.renew()
@@ -150,7 +150,7 @@ lock = fencelock.connect().lock(sys.argv[1])
 lock.try_acquire()
 
 def fork():
-    # Not the main thread; in the child it is.
+    # This is not the main thread, but it becomes the child's.
     lock.try_acquire()
     if os.fork() == 0:
         print(os.getpid(), flush=True)
@@ -228,7 +228,7 @@ for _ in range(300):
         armed = False
     if lease is not None and lease.is_held():
         lease.release()
-    # A lease that the interrupt took from us gives itself back, in the background.
+    # A lease that the interrupt kept from the caller is released in the background.
     lock.acquire(timeout=5).release()
 print("done", flush=True)
 """
@@ -269,7 +269,7 @@ for turn in range(1000):
         signal.setitimer(signal.ITIMER_REAL, 0)
     except Interrupt:
         pass
-    # What was interrupted is given back in the background.
+    # Interrupted acquires are undone in the background.
     for lock in [*locks, client.lock(f"{{name}}@{{turn}}")]:
         lock.acquire(timeout=5).release()
 print("done", flush=True)
@@ -278,7 +278,7 @@ print("done", flush=True)
 
 @pytest.mark.parametrize("kind", ["lock_all", "once"])
 @pytest.mark.usefixtures("seed")
-def test_signal_at_any_moment_leaves_none_of_several(
+def test_signal_at_any_moment_of_a_recipe_leaves_no_lock(
     program: Callable[[str], Program], kind: str
 ) -> None:
     looping = program(RECIPES.format(kind=kind))
@@ -325,7 +325,7 @@ print("done", flush=True)
 def test_signal_at_any_moment_of_a_scope_leaves_no_lock(
     program: Callable[[str], Program], scope: str
 ) -> None:
-    """Also between the two steps of `with lock.acquire()`."""
+    """This includes the moment between `acquire` and `__enter__` in `with lock.acquire()`."""
     looping = program(SCOPES.format(scope=scope))
     looping.expect("done")
     assert looping.end() == (0, "")
@@ -335,7 +335,8 @@ AFTER_ENTER = """
 import _thread, signal, sys, time
 import fencelock
 
-# The signal is due at the last step of `__enter__`. Python would handle it at once after a call.
+# Make the signal pending at the last step of `__enter__`. After a plain call, Python would handle
+# it at once, so `map` makes the call.
 fencelock.lease.begin_scope = lambda *_: [*map(_thread.interrupt_main, [signal.SIGINT])]
 lease = fencelock.connect().lock(sys.argv[1], ttl=600).acquire()
 try:
@@ -383,7 +384,7 @@ def times(call):
         def interrupt():
             sent.append(time.monotonic())
             os.kill(os.getpid(), signal.SIGINT)
-        # At any moment of the call: there is no event in the middle of it.
+        # Interrupt after a random delay, as the call offers no event to wait for.
         timer = threading.Timer(random.uniform(0.02, 0.12), interrupt)
         timer.start()
         try:
@@ -412,7 +413,7 @@ leases[0].release()
 
 
 @pytest.mark.usefixtures("seed")
-def test_ctrl_c_is_heard_within_100_ms(own_server: Server, name: str, tmp_path: Path) -> None:
+def test_ctrl_c_interrupts_within_100_ms(own_server: Server, name: str, tmp_path: Path) -> None:
     path = tmp_path / "latency.py"
     path.write_text(LATENCY)
     pid, rounds = str(own_server.process.pid), str(30 if LONG else 8)
@@ -425,25 +426,25 @@ def test_ctrl_c_is_heard_within_100_ms(own_server: Server, name: str, tmp_path: 
         *("waiting", "acquire", "release", "renew", "inspect", "connect")
     ]
     for what, *taken in figures:
-        # All of them within 100 ms, were the machine not shared with others.
+        # Every call would take under 100 ms on an idle machine, but this one may be shared.
         assert_within(statistics.median(map(float, taken)) / 1000, 0.1, f"the median {what}")
         assert_within(float(taken[-1]) / 1000, 2, f"the slowest {what}")
 
 
-def test_a_closed_client_does_not_say_that_it_renews_again(
+def test_a_closed_client_logs_no_failed_renewal(
     own_server: Server, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     def interrupt(*_: object) -> None:
         raise InterruptedError
 
     before = signal.signal(signal.SIGALRM, interrupt)
-    # By the end of the second client, the log has all about the first.
+    # Once the second client has closed, the log has all records of the first.
     for number in range(2):
         client = fencelock.connect(own_server.url, response_timeout=LIMIT)
         lease = client.lock(f"{name}-{number}", ttl=1000).acquire()
         own_server.process.send_signal(signal.SIGSTOP)
         signal.setitimer(signal.ITIMER_REAL, 0.05)
-        # The renewal goes on without its caller.
+        # The renewal continues without its caller.
         with pytest.raises(InterruptedError):
             lease.renew()
         client.close()

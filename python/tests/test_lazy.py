@@ -1,4 +1,4 @@
-"""A client that is made at import, where no server may be."""
+"""Lazy clients, which can be created at import time without a server."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_a_lazy_client_of_asyncio_is_made_without_an_event_loop(own_server: Serv
 
 
 @pytest.mark.parametrize("connect", [fencelock.connect, fencelock.aio.connect])
-def test_what_is_wrong_is_refused_at_once(connect: Callable[..., object]) -> None:
+def test_invalid_options_are_rejected_at_once(connect: Callable[..., object]) -> None:
     for url in ["", "http://h", "redis://h/one"]:
         with pytest.raises(fencelock.InvalidArgumentError):
             connect(url, lazy=True)
@@ -55,7 +55,7 @@ def test_what_is_wrong_is_refused_at_once(connect: Callable[..., object]) -> Non
         connect("memory:", lazy="yes")
 
 
-def test_locks_without_end_are_refused() -> None:
+def test_lock_all_rejects_an_infinite_iterable() -> None:
     client = fencelock.connect("memory:", lazy=True)
     with pytest.raises(fencelock.InvalidArgumentError, match="100"):
         client.lock_all(client.lock(f"{number}") for number in itertools.count())

@@ -13,7 +13,7 @@ import fencelock
 from conftest import LIMIT, Server, eventually
 
 
-def test_check_tells_released_from_lost(
+def test_check_distinguishes_released_from_lost(
     client: fencelock.Client, name: str, raw: redis.Redis
 ) -> None:
     lock = client.lock(name)
@@ -70,15 +70,15 @@ def test_on_lost_is_called_once_on_a_thread_of_its_own(
 ) -> None:
     calls: queue.Queue[tuple[fencelock.Lease, str]] = queue.Queue()
 
-    def told(lease: fencelock.Lease) -> None:
+    def on_lost(lease: fencelock.Lease) -> None:
         calls.put((lease, threading.current_thread().name))
 
     lease = client.lock(name, ttl=1).acquire()
-    lease.on_lost(told)
+    lease.on_lost(on_lost)
     raw.delete(name)
     assert calls.get(timeout=LIMIT) == (lease, "fencelock-events")
-    # Registered after the loss: called all the same.
-    lease.on_lost(told)
+    # A callback that is registered after the loss is called too.
+    lease.on_lost(on_lost)
     assert calls.get(timeout=LIMIT)[0] is lease
     assert calls.empty()
 
@@ -91,7 +91,7 @@ def test_on_lost_is_not_called_for_a_release(
     lock.acquire().release()
     lease = lock.acquire()
     raw.delete(name)
-    # Events come in order: the first lease's would be here before the second one's.
+    # Events are ordered, so a callback for the first lease would have arrived first.
     assert calls.get(timeout=LIMIT) is lease
     assert calls.empty()
 
@@ -107,11 +107,13 @@ def test_on_lost_is_called_for_a_lease_that_its_holder_drops_at_once(
 ) -> None:
     busy, go_on = threading.Event(), threading.Event()
 
-    def hold_up(_lease: fencelock.Lease) -> None:
+    def block_event_thread(_lease: fencelock.Lease) -> None:
         busy.set()
         go_on.wait(LIMIT)
 
-    first = client.lock(name + "-first", ttl=0.05, renew=False, on_lost=hold_up).acquire()
+    first = client.lock(
+        name + "-first", ttl=0.05, renew=False, on_lost=block_event_thread
+    ).acquire()
     assert busy.wait(LIMIT)
     assert not first.is_held()
     lost: queue.Queue[fencelock.Lease] = queue.Queue()
@@ -122,14 +124,14 @@ def test_on_lost_is_called_for_a_lease_that_its_holder_drops_at_once(
     assert lost.get(timeout=LIMIT).fence == fence
 
 
-def test_what_cannot_be_called_back_is_refused_at_once(client: fencelock.Client, name: str) -> None:
+def test_invalid_callbacks_are_rejected_at_once(client: fencelock.Client, name: str) -> None:
     with client.lock(name) as lease:
-        for callback in (None, 7, asyncio.sleep, Awaited()):
+        for callback in (None, 7, asyncio.sleep, AsyncCallable()):
             with pytest.raises(fencelock.InvalidArgumentError, match="on_lost"):
                 lease.on_lost(callback)  # type: ignore[arg-type]
 
 
-class Awaited:
+class AsyncCallable:
     async def __call__(self, lease: fencelock.Lease) -> None:
         raise AssertionError("nobody awaits this")
 
@@ -180,7 +182,7 @@ def test_discarded_lease_warns_and_does_not_unlock(
     )
 
 
-def test_lease_discarded_by_an_exception_leaves_it_alone(
+def test_discarding_a_lease_does_not_replace_the_pending_exception(
     client: fencelock.Client, name: str
 ) -> None:
     lock = client.lock(name, ttl=1.5)
@@ -188,10 +190,10 @@ def test_lease_discarded_by_an_exception_leaves_it_alone(
         print(lock.acquire(), 1 / 0)
 
 
-def test_released_or_lost_lease_is_collected_in_silence(
+def test_released_or_lost_lease_is_collected_without_a_warning(
     client: fencelock.Client, name: str, raw: redis.Redis
 ) -> None:
-    # Warnings are errors here.
+    # Warnings are errors in this suite.
     client.lock(name).acquire().release()
     lease = client.lock(name).acquire()
     raw.delete(name)
@@ -226,7 +228,7 @@ def test_unreachable_server_is_a_connection_error(own_server: Server, name: str)
     with pytest.raises(ConnectionError, match=name) as caught:
         lease.release()
     assert isinstance(caught.value, fencelock.UnavailableError)
-    # The work is done: whoever began anew would do it twice.
+    # Not retryable: the work is done, and a caller that started over would do it twice.
     assert not caught.value.retryable
     with pytest.raises(fencelock.UnavailableError) as refused:
         fencelock.connect(own_server.url, connect_timeout=1)

@@ -33,7 +33,7 @@ def test_acquire_excludes_until_release(client: fencelock.Client, name: str) -> 
     again.release()
 
 
-def test_timeout_tells_who_waited(client: fencelock.Client, name: str) -> None:
+def test_timeout_error_names_the_lock(client: fencelock.Client, name: str) -> None:
     lock = client.lock(name)
     lease = lock.acquire()
     with pytest.raises(TimeoutError, match=name) as caught:
@@ -67,7 +67,9 @@ def test_confirm_release_is_an_option_of_the_lock(client: fencelock.Client, name
         lock.acquire(confirm_release=False)  # type: ignore[arg-type]
 
 
-def test_lock_keeps_what_it_was_described_with(client: fencelock.Client, name: str) -> None:
+def test_lock_exposes_its_options_as_read_only_properties(
+    client: fencelock.Client, name: str
+) -> None:
     lock = client.lock(name, ttl=timedelta(seconds=2), renew=False, max_hold=3, label="nightly")
     assert (lock.name, lock.ttl, lock.renew, lock.max_hold) == (name, 2.0, False, 3.0)
     assert (lock.label, lock.min_replicas) == ("nightly", 0)
@@ -85,20 +87,23 @@ def test_lock_keeps_what_it_was_described_with(client: fencelock.Client, name: s
 
 
 @pytest.mark.unix("signals")
-def test_a_try_has_a_bound_of_its_own(own_server: Server, name: str) -> None:
-    async def tried() -> None:
+def test_try_acquire_honours_within(own_server: Server, name: str) -> None:
+    async def try_in_asyncio() -> None:
         async with fencelock.aio.connect(own_server.url, response_timeout=LIMIT) as client:
-            with stopped(own_server):
+            with expect_unavailable(own_server):
                 await client.lock(name).try_acquire(within=0.1)
 
-    with fencelock.connect(own_server.url, response_timeout=LIMIT) as client, stopped(own_server):
+    with (
+        fencelock.connect(own_server.url, response_timeout=LIMIT) as client,
+        expect_unavailable(own_server),
+    ):
         client.lock(name).try_acquire(within=0.1)
-    asyncio.run(tried())
+    asyncio.run(try_in_asyncio())
 
 
 @contextmanager
-def stopped(server: Server) -> Iterator[None]:
-    """Holds that the body soon finds the server unavailable."""
+def expect_unavailable(server: Server) -> Iterator[None]:
+    """Pauses the server, and expects the block to raise `UnavailableError` soon."""
     started = time.monotonic()
     server.process.send_signal(signal.SIGSTOP)
     with pytest.raises(fencelock.UnavailableError):
@@ -153,7 +158,7 @@ def test_exception_of_the_body_wins_and_notes_the_loss(
     assert "no longer has this lease" in caught.value.__notes__[0]
 
 
-def test_loss_that_the_body_raises_is_told_once(
+def test_loss_that_the_body_raises_is_reported_once(
     client: fencelock.Client, name: str, raw: redis.Redis
 ) -> None:
     with pytest.raises(fencelock.LockLostError) as caught, client.lock(name) as lease:
@@ -231,12 +236,12 @@ def without_owner(lock: fencelock.Lock) -> Iterator[fencelock.Lease]:
 
 
 @pytest.mark.parametrize("use", [with_statement, with_exit_stack, without_owner])
-def test_with_that_ends_in_anothers_thread_frees_nobody_else(
+def test_with_that_ends_in_another_thread_releases_only_its_own_lease(
     client: fencelock.Client,
     name: str,
     use: Callable[[fencelock.Lock], Iterator[fencelock.Lease]],
 ) -> None:
-    """As web frameworks run a synchronous dependency: each step on any thread of a pool."""
+    """Web frameworks run each step of a synchronous dependency on any thread of a pool."""
     lock = client.lock(name)
     with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
         first, second = use(lock), use(lock)
@@ -249,14 +254,14 @@ def test_with_that_ends_in_anothers_thread_frees_nobody_else(
 
 
 class AlwaysHeld:
-    """As a lease whose loss was not noticed yet."""
+    """A fake lease that never notices a loss."""
 
     def is_held(self) -> bool:
         return True
 
 
-class Entered:
-    """Enters as a `Lock`, but lets everybody in."""
+class FakeLock:
+    """A fake lock that tracks its `with` blocks as `Lock` does, but excludes no caller."""
 
     def __init__(self) -> None:
         self.entries: Entries[AlwaysHeld] = Entries("n")
@@ -268,13 +273,13 @@ class Entered:
         return lease
 
     def __exit__(self, *_: object) -> None:
-        entry = self.entries.entry()
-        self.entries.end(entry)
+        entry = self.entries.find_exiting()
+        self.entries.remove(entry)
         self.left.append(entry[1])
 
 
-class Around:
-    """A class as users write it, one object for all."""
+class Wrapper:
+    """A user's context manager that wraps a lock, with one instance for all callers."""
 
     def __init__(self, lock: Any) -> None:
         self.lock = lock
@@ -287,7 +292,7 @@ class Around:
 
 
 class Service:
-    """One that keeps what it has entered."""
+    """A user's class that enters the lock in one method and exits it in another."""
 
     def __init__(self, lock: Any) -> None:
         self.stack = ExitStack()
@@ -306,10 +311,10 @@ def with_service(lock: Any) -> Iterator[Any]:
     service.stop()
 
 
-@pytest.mark.parametrize("around", [lambda lock: lock, Around])
+@pytest.mark.parametrize("around", [lambda lock: lock, Wrapper])
 @pytest.mark.parametrize("use", [with_statement, with_exit_stack, with_service])
-def test_each_leaves_its_own(use: Callable[[Any], Iterator[Any]], around: Any) -> None:
-    lock = Entered()
+def test_each_block_exits_its_own_entry(use: Callable[[Any], Iterator[Any]], around: Any) -> None:
+    lock = FakeLock()
     shared = around(lock)
     users = [use(shared) for _ in range(3)]
     leases = [next(user) for user in users]
@@ -318,8 +323,8 @@ def test_each_leaves_its_own(use: Callable[[Any], Iterator[Any]], around: Any) -
     assert lock.left == [leases[1], leases[0], leases[2]]
 
 
-def test_leaving_is_refused_where_it_could_free_anothers_lock() -> None:
-    lock = Entered()
+def test_an_ambiguous_exit_is_rejected() -> None:
+    lock = FakeLock()
     users = [without_owner(lock) for _ in range(2)]  # type: ignore[arg-type]
     for user in users:
         next(user)
@@ -328,7 +333,7 @@ def test_leaving_is_refused_where_it_could_free_anothers_lock() -> None:
     assert len(lock.entries.inside) == 2
 
 
-def test_asyncio_leaves_what_it_entered(run: Run, url: str, name: str) -> None:
+def test_async_with_releases_its_own_lease(run: Run, url: str, name: str) -> None:
     async def use(lock: fencelock.aio.Lock) -> AsyncIterator[fencelock.aio.Lease]:
         async with lock as lease:
             yield lease
@@ -381,7 +386,9 @@ def test_decorated_function_holds_the_lock(client: fencelock.Client, name: str) 
     assert not client.inspect(name).holders
 
 
-def test_decorated_function_that_calls_itself_is_told(client: fencelock.Client, name: str) -> None:
+def test_recursive_decorated_function_raises_would_deadlock(
+    client: fencelock.Client, name: str
+) -> None:
     @client.lock(name)
     def again() -> None:
         again()
@@ -410,7 +417,7 @@ class _Deferred:
     [_coroutine, _async_generator, _generator, _Deferred(), 7],
     ids=["coroutine", "async generator", "generator", "deferred object", "number"],
 )
-def test_what_runs_later_is_not_decorated(
+def test_decorator_rejects_coroutines_generators_and_non_callables(
     client: fencelock.Client, name: str, function: Callable[..., object]
 ) -> None:
     with pytest.raises(TypeError):
@@ -431,7 +438,7 @@ def test_redis_py_is_excluded_and_excludes(
     lock.acquire(timeout=LIMIT).release()
 
 
-def test_closed_client_says_so(url: str, name: str) -> None:
+def test_closed_client_raises_closed_error(url: str, name: str) -> None:
     client = fencelock.connect(url)
     lock = client.lock(name)
     lease = lock.acquire()

@@ -14,7 +14,7 @@ logger = logging.getLogger("fencelock")
 
 
 class Records(logging.Handler):
-    """Keeps what is logged."""
+    """A handler that collects log records in a queue."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -111,7 +111,7 @@ start, threading.Thread.start = threading.Thread.start, refuse
 client = fencelock.connect()
 lost = queue.SimpleQueue()
 leases = [client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire()]
-assert leases[0].is_held() and not fencelock._events.running
+assert leases[0].is_held() and not fencelock._events.started_generation
 threading.Thread.start = start
 leases.append(client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire())
 assert [lost.get(timeout=20) for _ in leases] == leases
@@ -123,9 +123,9 @@ class Exits(logging.Handler):
 
 logger = logging.getLogger("fencelock")
 logger.addHandler(Exits())
-# Another client, whose first loss is logged at once.
+# A new client logs its first loss at once.
 leases.append(fencelock.connect().lock(sys.argv[1], ttl=0.1, renew=False).acquire())
-while fencelock._events.running:
+while fencelock._events.started_generation:
     pass
 lease = client.lock(sys.argv[1], ttl=0.1, renew=False, on_lost=lost.put).acquire()
 assert lost.get(timeout=20) is lease
@@ -133,31 +133,33 @@ print("done")
 """
 
 
-def test_callbacks_outlive_what_ends_their_thread(program: Callable[[str], Program]) -> None:
+def test_event_thread_restarts_after_a_failed_start_or_an_exit(
+    program: Callable[[str], Program],
+) -> None:
     assert program(NO_THREADS).end() == (0, "done\n")
 
 
-def test_what_nobody_listens_to_is_not_written(
+def test_records_below_the_log_level_are_dropped(
     url: str,
     name: str,
     raw: redis.Redis,
     records: Records,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    told: queue.Queue[fencelock.Lease] = queue.Queue()
+    notified: queue.Queue[fencelock.Lease] = queue.Queue()
     monkeypatch.setattr(logger, "level", logging.CRITICAL)
     logger.manager._clear_cache()  # type: ignore[attr-defined]
     with fencelock.connect(url) as client:
         lease = lose(client, name, raw)
-        lease.on_lost(told.put)
-        # Events come in order: the line would be here before the callback.
-        assert told.get(timeout=LIMIT) is lease
+        lease.on_lost(notified.put)
+        # Events are ordered, so a log record would have arrived before the callback.
+        assert notified.get(timeout=LIMIT) is lease
         monkeypatch.undo()
         logger.manager._clear_cache()  # type: ignore[attr-defined]
         assert records.queue.empty()
     with fencelock.connect(url) as client:
         lose(client, name, raw)
-        # Clients of other tests may have something to say, too.
+        # Clients of other tests may log too.
         while name not in records.queue.get(timeout=LIMIT).getMessage():
             pass
 

@@ -21,25 +21,25 @@ from test_greenlets import EVENTLET, GEVENT
 pytestmark = pytest.mark.server
 
 
-def values(heard: Sequence[Series], name: str, group: str) -> list[float]:
+def values(collected: Sequence[Series], name: str, group: str) -> list[float]:
     return [
         value
-        for series in heard
+        for series in collected
         if series.name == f"fencelock.{name}" and series.attributes["fencelock.group"] == group
         for value in series.values
     ]
 
 
 @pytest.fixture
-def heard() -> Iterator[list[Series]]:
-    heard: list[Series] = []
-    unsubscribe = measurements.subscribe(heard.extend)
-    yield heard
+def collected() -> Iterator[list[Series]]:
+    collected: list[Series] = []
+    unsubscribe = measurements.subscribe(collected.extend)
+    yield collected
     unsubscribe()
 
 
 def test_every_way_to_acquire_has_a_group(
-    client: fencelock.Client, url: str, name: str, heard: list[Series]
+    client: fencelock.Client, url: str, name: str, collected: list[Series]
 ) -> None:
     async def in_asyncio() -> None:
         async with fencelock.aio.connect(url) as client:
@@ -57,7 +57,7 @@ def test_every_way_to_acquire_has_a_group(
         pass
     asyncio.run(in_asyncio())
     measurements.flush()
-    assert sum(values(heard, "acquires", "ways")) == 7
+    assert sum(values(collected, "acquires", "ways")) == 7
     assert client.lock(name).group == "default"
 
 
@@ -67,17 +67,17 @@ def test_a_bad_group_is_refused(client: fencelock.Client, group: Any) -> None:
         client.lock("a", group=group)
 
 
-def test_a_wait_is_measured(client: fencelock.Client, name: str, heard: list[Series]) -> None:
+def test_a_wait_is_measured(client: fencelock.Client, name: str, collected: list[Series]) -> None:
     lock = client.lock(name, group="waits")
     with ThreadPoolExecutor() as pool:
         with lock as first:
             waiter = pool.submit(lock.acquire, LIMIT)
-            # Nobody flushes here: the thread takes by itself.
-            eventually(lambda: 1 in values(heard, "waiter.active", "waits"), "the waiter")
+            # No `flush` here: the collector thread must report by itself.
+            eventually(lambda: 1 in values(collected, "waiter.active", "waits"), "the waiter")
         with waiter.result() as second:
             measurements.flush()
     assert first.waited == 0 < second.waited < LIMIT
-    assert values(heard, "wait.duration", "waits") == [pytest.approx(second.waited)]
+    assert values(collected, "wait.duration", "waits") == [pytest.approx(second.waited)]
 
 
 @pytest.mark.parametrize("error", [KeyError, SystemExit, asyncio.CancelledError])
@@ -106,7 +106,7 @@ def test_subscribers_are_independent(
     assert [sum(values(one, "acquires", "several")) for one in (early, late)] == [2, 3]
     assert values(late, "losses", "several") == values(early, "losses", "several") == [0] * 6
     assert caplog.text.count("a listener of measurements failed") == 1
-    assert measurements._taker is None
+    assert measurements._collector_token is None
 
 
 def test_a_listener_may_unsubscribe_itself() -> None:
@@ -133,7 +133,7 @@ def test_a_listener_must_be_a_plain_function() -> None:
         measurements.subscribe(listener)
 
 
-UNHEARD = """
+NO_LISTENER = """
 import sys, threading
 import fencelock
 
@@ -144,7 +144,7 @@ with fencelock.connect().lock(sys.argv[1]):
 
 
 def test_nothing_is_loaded_without_a_listener(program: Callable[[str], Program]) -> None:
-    assert program(UNHEARD).end() == (0, "[]\n['MainThread', 'fencelock-events']\n")
+    assert program(NO_LISTENER).end() == (0, "[]\n['MainThread', 'fencelock-events']\n")
 
 
 EXIT = """
@@ -173,7 +173,7 @@ if "gevent" in sys.modules:
     ["", *(pytest.param(host, marks=pytest.mark.unix("greenlets")) for host in (GEVENT, EVENTLET))],
     ids=["threads", "gevent", "eventlet"],
 )
-def test_the_taker_lets_a_program_end_and_the_exit_flushes(
+def test_the_collector_does_not_block_the_exit_and_the_exit_flushes(
     program: Callable[[str], Program], host: str
 ) -> None:
     assert program(host + EXIT).end() == (0, "held 1\n")
@@ -189,7 +189,7 @@ def listen(taken):
     with mutex:
         if not inside.is_set():
             inside.set()
-            # The fork comes meanwhile.
+            # The fork happens during this sleep.
             time.sleep(0.2)
         heard.extend(
             series.attributes["fencelock.group"]

@@ -1,4 +1,4 @@
-"""Who is inside a scope of a lock and waits for the same lock is told, and nobody else is."""
+"""A caller that waits inside its own scope of a lock gets `WouldDeadlockError`; others wait."""
 
 from __future__ import annotations
 
@@ -68,12 +68,12 @@ def test_wait_inside_ones_own_scope_is_refused(enter: Enter, name: str) -> None:
 
 
 @pytest.mark.usefixtures("url")
-def test_wait_for_what_others_end_goes_on(name: str) -> None:
+def test_wait_is_allowed_if_another_caller_can_release(name: str) -> None:
     def times_out(wait: Callable[..., object]) -> None:
         with pytest.raises(fencelock.AcquireTimeoutError):
             wait(timeout=0.05)
 
-    # Anybody may release it.
+    # Any thread may release a plain lease, or a lock without `thread_local`.
     lease = lock(name).acquire()
     times_out(lock(name).acquire)
     lease.release()
@@ -81,16 +81,16 @@ def test_wait_for_what_others_end_goes_on(name: str) -> None:
     shared.acquire()
     times_out(lock(name).acquire)
     shared.release()
-    # Another thread's.
+    # The scope belongs to another thread.
     with lock(name) as lease, ThreadPoolExecutor(1) as pool:
         pool.submit(times_out, lock(name).acquire).result(LIMIT)
-        # A thread of a web framework's, which enters for a request, and goes on to the next.
+        # A web framework's thread enters for one request, and then serves the next.
         lease.release()
         entered = lock(name)
         pool.submit(copy_context().run, entered.__enter__).result(LIMIT)
         pool.submit(times_out, lock(name).acquire).result(LIMIT)
         entered.__exit__(None, None, None)
-    # Over, or ending by itself.
+    # The scope's lease is already released, or expires by itself.
     with lock(name) as lease:
         lease.release()
         with lock(name):
@@ -103,8 +103,8 @@ def test_wait_for_what_others_end_goes_on(name: str) -> None:
 
 
 @pytest.mark.usefixtures("url")
-def test_wait_on_a_thread_that_has_entered_for_another_request(name: str) -> None:
-    """As a web framework does it: enters and leaves on any thread of a pool, in no context."""
+def test_a_thread_that_entered_for_another_request_may_wait(name: str) -> None:
+    """A web framework enters and exits on any thread of a pool, without a separate context."""
 
     @contextmanager
     def dependency() -> Iterator[None]:
@@ -127,7 +127,7 @@ lock = fencelock.connect().lock(sys.argv[1])
 with lock:
     child = os.fork()
     if child == 0:
-        # Inside its parent's scope, which is none of its own.
+        # The parent's scope is not the child's, so this waits.
         with fencelock.connect().lock(sys.argv[1]):
             try:
                 lock.acquire()
@@ -144,7 +144,7 @@ def test_forked_child_waits_for_its_parent(program: Callable[[str], Program]) ->
 
 
 @pytest.mark.usefixtures("url")
-def test_in_asyncio_it_goes_by_task(run: Run, name: str) -> None:
+def test_in_asyncio_a_scope_belongs_to_its_task(run: Run, name: str) -> None:
     async def main() -> None:
         first, second = await fencelock.aio.connect(), await fencelock.aio.connect()
         inner = second.lock(name)
@@ -157,14 +157,14 @@ def test_in_asyncio_it_goes_by_task(run: Run, name: str) -> None:
                 with pytest.raises(fencelock.WouldDeadlockError, match=name):
                     await wait()
             with pytest.raises(fencelock.WouldDeadlockError):
-                # It would block the loop, too.
+                # A blocking acquire is rejected too, as it would stall the loop.
                 lock(name).acquire()
             assert await inner.try_acquire() is None
 
         async with first.lock(name):
             await refused()
             with pytest.raises(fencelock.AcquireTimeoutError):
-                # In a task of its own.
+                # Another task may wait.
                 await asyncio.create_task(inner.acquire(timeout=0.05))
         async with first.lock(name).acquire(timeout=LIMIT):
             await refused()
@@ -231,7 +231,7 @@ def test_wait_that_blocks_the_loop_of_the_holder_is_refused(
 
 
 @pytest.mark.usefixtures("url")
-def test_who_reads_may_read_again_unless_somebody_waits_to_write(name: str) -> None:
+def test_a_reader_may_read_again_unless_a_writer_waits(name: str) -> None:
     reading = lock(name, shared=True)
     with ThreadPoolExecutor() as pool:
         with reading, reading:
@@ -244,7 +244,7 @@ def test_who_reads_may_read_again_unless_somebody_waits_to_write(name: str) -> N
 
 
 @pytest.mark.usefixtures("url")
-def test_a_task_that_reads_may_read_again_unless_somebody_waits_to_write(name: str) -> None:
+def test_a_reading_task_may_read_again_unless_a_writer_waits(name: str) -> None:
     async def main() -> None:
         async with await fencelock.aio.connect() as client:
             reading = client.lock(name, shared=True)

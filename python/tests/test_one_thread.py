@@ -1,4 +1,4 @@
-"""Contexts and threads that go from one task to the next: whoever waits is told what is so."""
+"""Deadlock detection when threads and contexts are reused by successive tasks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def lock(name: str) -> fencelock.Lock:
     return fencelock.connect().lock(name)
 
 
-def test_a_wait_behind_which_the_release_stands_in_line_is_told(
+def test_a_wait_that_blocks_its_own_release_logs_a_warning(
     name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Django runs all synchronous code on one thread."""
@@ -32,7 +32,7 @@ def test_a_wait_behind_which_the_release_stands_in_line_is_told(
         lease = await sync_to_async(lock(name).acquire)()
         waiting = asyncio.create_task(sync_to_async(lock(name).acquire)())
         await asyncio.to_thread(eventually, lambda: "sync_to_async" in caplog.text, "the warning")
-        # Where it is released by another thread, the wait goes on.
+        # If another thread releases the lease, the wait succeeds.
         lease.release()
         second = await waiting
         with pytest.raises(fencelock.AcquireTimeoutError, match="thread_sensitive=False"):
@@ -44,7 +44,7 @@ def test_a_wait_behind_which_the_release_stands_in_line_is_told(
         asyncio.run(main())
 
 
-def test_the_cause_is_that_of_the_thread(name: str) -> None:
+def test_the_advice_depends_on_the_kind_of_thread(name: str) -> None:
     held = lock(name).acquire()
     with pytest.raises(fencelock.AcquireTimeoutError, match="release it before"):
         lock(name).acquire(timeout=0.01)
@@ -75,10 +75,10 @@ def on_any_thread_by_django(wait: Callable[[], Any]) -> Any:
 
 
 @pytest.mark.parametrize("begin", [on_a_thread, on_djangos_thread, on_any_thread_by_django])
-def test_a_wait_that_is_begun_inside_gets_the_lock_afterwards(
+def test_a_wait_started_inside_a_scope_gets_the_lock_afterwards(
     begin: Callable[[Callable[[], Any]], Any], name: str
 ) -> None:
-    """Its context is the holder's, but it is somebody else who waits."""
+    """The waiter inherits the holder's context, but is another thread or task."""
 
     async def main() -> None:
         async with fencelock.aio.connect() as client:
@@ -97,8 +97,8 @@ def test_a_wait_that_is_begun_inside_gets_the_lock_afterwards(
     asyncio.run(main())
 
 
-def test_who_entered_on_a_pools_thread_is_not_its_next_caller(name: str) -> None:
-    """asgiref gives the context of what ran on a thread to the task, and to what that begins."""
+def test_a_scope_entered_on_a_pool_thread_does_not_affect_its_next_job(name: str) -> None:
+    """asgiref copies a thread's context back to the task, and so to whatever that task starts."""
 
     async def main() -> None:
         entered = lock(name)
@@ -115,7 +115,7 @@ def test_who_entered_on_a_pools_thread_is_not_its_next_caller(name: str) -> None
 
 
 def test_a_later_task_or_thread_is_not_taken_for_an_earlier_one(name: str) -> None:
-    """Python and the system give their numbers to the next one at once."""
+    """Python and the system reuse the ids of ended tasks and threads at once."""
 
     async def enter(entered: fencelock.aio.Lock) -> Any:
         await entered.__aenter__()
@@ -153,7 +153,7 @@ def test_a_later_task_or_thread_is_not_taken_for_an_earlier_one(name: str) -> No
     entered.__exit__(None, None, None)
 
 
-def test_the_true_deadlock_is_told_through_async_to_sync(name: str) -> None:
+def test_a_real_deadlock_is_detected_through_async_to_sync(name: str) -> None:
     async def wait() -> None:
         async with fencelock.aio.connect() as client, client.lock(name):
             with pytest.raises(fencelock.WouldDeadlockError):

@@ -43,7 +43,7 @@ def test_durations_are_seconds_or_timedelta(
         assert 4 < lease.remaining() < 5
 
 
-def test_a_timeout_beyond_all_clocks_is_none(client: fencelock.Client, name: str) -> None:
+def test_a_huge_timeout_is_accepted(client: fencelock.Client, name: str) -> None:
     client.lock(name).acquire(timeout=1e300).release()
 
 
@@ -90,7 +90,7 @@ def test_names_are_any_text(client: fencelock.Client, name: str) -> None:
         assert client.inspect(name).holders
 
 
-def test_forgotten_await_is_told(url: str) -> None:
+def test_forgotten_await_is_explained(url: str) -> None:
     connecting: Any = fencelock.aio.connect(url)
     with pytest.raises(AttributeError, match="await it"):
         connecting.lock("a")
@@ -105,7 +105,7 @@ def test_bad_urls_are_refused(bad: Any) -> None:
         fencelock.connect(bad)
 
 
-def test_what_a_place_for_locks_lacks_is_said() -> None:
+def test_an_option_that_the_backend_lacks_is_unsupported() -> None:
     with fencelock.connect("memory:") as client, pytest.raises(fencelock.UnsupportedError):
         client.lock("a", min_replicas=1).acquire()
 
@@ -122,7 +122,7 @@ def test_without_a_url_the_variable_is_used(
         fencelock.connect()
 
 
-def test_prefixes_keep_apart(client: fencelock.Client, url: str, name: str) -> None:
+def test_prefixes_separate_locks(client: fencelock.Client, url: str, name: str) -> None:
     with fencelock.connect(url, prefix="p:") as other, client.lock(name), other.lock(name) as mine:
         assert mine.name == name
         assert client.inspect(f"p:{name}").holders
@@ -133,7 +133,7 @@ def test_prefixes_keep_apart(client: fencelock.Client, url: str, name: str) -> N
 @pytest.mark.parametrize(
     "bad", ["x" * 10_000_000, 10**6000, [7] * 1_000_000], ids=["text", "number", "list"]
 )
-def test_an_error_repeats_little_of_what_it_refuses(bad: Any) -> None:
+def test_an_error_shortens_the_rejected_value(bad: Any) -> None:
     with fencelock.connect("memory:") as client:
         refusals: list[Callable[[], object]] = [
             lambda: client.lock("a", ttl=bad),

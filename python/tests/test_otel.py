@@ -1,4 +1,4 @@
-"""Metrics and spans, as OpenTelemetry's SDK gets them."""
+"""Metrics and spans, as OpenTelemetry's SDK receives them."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Sdk:
         return [point.value for point in self.points(name, group)]
 
     def outcomes(self) -> list[tuple[object, object]]:
-        """The outcome and the type of error of each span."""
+        """Returns the outcome and the error type of each finished span, and clears the spans."""
         found: list[tuple[object, object]] = []
         for span in self.exporter.get_finished_spans():
             attributes = span.attributes or {}
@@ -80,7 +80,7 @@ ACQUIRED, BUSY, CANCELLED = ("acquired", None), ("busy", None), ("cancelled", No
 TIMEOUT = ("acquire_timeout", "acquire_timeout")
 
 
-def test_a_collection_is_current(client: fencelock.Client, name: str, sdk: Sdk) -> None:
+def test_a_collection_has_current_values(client: fencelock.Client, name: str, sdk: Sdk) -> None:
     with client.lock(name, group="current"):
         assert sdk.values("lease.active", "current") == [1]
     with sdk.tracers.get_tracer("test").start_as_current_span("another request"):
@@ -186,7 +186,9 @@ def test_an_interrupted_export_leaves_no_lock_behind(
     eventually(lambda: kept and not client.inspect(name).holders, "the release")
 
 
-def test_it_can_be_repeated_moved_and_undone(client: fencelock.Client, name: str, sdk: Sdk) -> None:
+def test_instrument_can_be_repeated_moved_and_undone(
+    client: fencelock.Client, name: str, sdk: Sdk
+) -> None:
     lock, other = client.lock(name, group="again"), Sdk()
     sdk.instrument()
     with lock:
@@ -210,7 +212,7 @@ def test_swapped_providers_are_refused(sdk: Sdk) -> None:
         otel.instrument(sdk.tracers, sdk.meters)  # type: ignore[arg-type]
 
 
-LATE = """
+LATE_PROVIDERS = """
 import sys
 import fencelock
 from opentelemetry import metrics, trace
@@ -243,7 +245,7 @@ lease = lock.acquire()
 
 def test_late_providers_get_a_current_export_at_the_exit(program: Callable[[str], Program]) -> None:
     lines = ["acquire", "acquires [1]", "lease.active [1]", f"losses {[0] * 6}"]
-    assert program(LATE).end() == (0, "".join(f"fencelock.{line}\n" for line in lines))
+    assert program(LATE_PROVIDERS).end() == (0, "".join(f"fencelock.{line}\n" for line in lines))
 
 
 def test_a_missing_package_is_named(program: Callable[[str], Program]) -> None:
@@ -251,7 +253,7 @@ def test_a_missing_package_is_named(program: Callable[[str], Program]) -> None:
     assert "pip install 'fencelock[otel]'" in program(code).end()[1].splitlines()[-1]
 
 
-UNAWARE = """
+UNINSTRUMENTED = """
 import fencelock
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider, export
@@ -264,10 +266,10 @@ fencelock.connect("memory:").lock("a").acquire().release()
 
 
 @pytest.mark.unix("the launcher of another package")
-def test_the_launcher_finds_it() -> None:
+def test_opentelemetry_instrument_finds_the_entry_point() -> None:
     launcher = Path(sys.executable).with_name("opentelemetry-instrument")
     done = subprocess.run(
-        [launcher, sys.executable, "-c", UNAWARE],
+        [launcher, sys.executable, "-c", UNINSTRUMENTED],
         env={name: text for name, text in os.environ.items() if not name.startswith("OTEL_")},
         capture_output=True,
         text=True,

@@ -85,7 +85,7 @@ def passed(folder: Path, first: str = "pass", **files: str) -> str:
     return done.stdout + done.stderr
 
 
-def test_only_tests_that_ask_get_the_store(tmp_path: Path) -> None:
+def test_only_tests_that_request_the_fixture_get_the_store(tmp_path: Path) -> None:
     assert "\n3 passed in" in passed(tmp_path, test_it=BY_NAME)
 
 

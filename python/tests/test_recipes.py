@@ -1,4 +1,4 @@
-"""What is made of locks, as Python's users write it."""
+"""The Python-specific behaviour of `once`, `lock_all` and shared locks."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ def test_a_job_of_a_task_may_be_a_plain_function(run: Run, url: str, name: str) 
     run(main())
 
 
-def test_what_is_no_lock_is_refused(client: fencelock.Client, name: str) -> None:
+def test_lock_all_rejects_other_types(client: fencelock.Client, name: str) -> None:
     locks: Any = [name]
     with pytest.raises(fencelock.InvalidArgumentError, match="another one of fencelock:"):
         client.lock_all(locks)
 
 
-def test_a_reader_inside_a_reader_is_told_of_the_writer(
+def test_a_nested_readers_error_mentions_the_waiting_writer(
     client: fencelock.Client, name: str
 ) -> None:
     reading = client.lock(name, shared=True)

@@ -21,10 +21,10 @@ import valkey.asyncio
 
 import fencelock
 from conftest import LONG, Server, eventually
-from test_tls import Secured
+from test_tls import TlsServer
 
 HOST = "127.0.0.1"
-ODD = "p@ss:/?#% &=+ü"
+ODD_PASSWORD = "p@ss:/?#% &=+ü"
 
 CLIENTS: dict[str, Any] = {
     "redis": redis.Redis,
@@ -35,8 +35,8 @@ CLIENTS: dict[str, Any] = {
 every_library = pytest.mark.parametrize("library", CLIENTS)
 
 
-def locks_on(theirs: Any, raw: redis.Redis, **options: Any) -> None:
-    """Checks that a client made of theirs has its keys where `raw` has."""
+def assert_locks_on(theirs: Any, raw: redis.Redis, **options: Any) -> None:
+    """Checks that a client created from `theirs` stores its keys in the database of `raw`."""
     with raw, fencelock.connect(theirs, **options) as client, client.lock("where"):
         assert raw.exists("where")
 
@@ -56,7 +56,7 @@ def test_address_and_database_are_read(library: str, server: Server) -> None:
         pool(host=HOST, port=str(server.port), db="3"),
         sys.modules[library].BlockingConnectionPool(host=HOST, port=server.port, db=3),
     ):
-        locks_on(theirs, redis.Redis(HOST, server.port, 3))
+        assert_locks_on(theirs, redis.Redis(HOST, server.port, 3))
 
 
 def test_asyncio_and_distributed_lock_take_a_client(server: Server, name: str) -> None:
@@ -70,7 +70,7 @@ def test_asyncio_and_distributed_lock_take_a_client(server: Server, name: str) -
         first = fencelock.DistributedLock(name, raw)
         second = fencelock.DistributedLock(name, client=raw)
         for lock in (first, second, pickle.loads(pickle.dumps(first))):
-            assert lock._used is first._used
+            assert lock._active_client is first._active_client
             with lock:
                 assert raw.exists(name)
 
@@ -78,47 +78,49 @@ def test_asyncio_and_distributed_lock_take_a_client(server: Server, name: str) -
 def test_a_login_may_have_any_characters(own_server: Server) -> None:
     address: dict[str, Any] = {"host": HOST, "port": own_server.port}
     with redis.Redis(**address) as raw:
-        raw.execute_command("ACL", "SETUSER", "a@b", "on", f">{ODD}", "~*", "&*", "+@all")
-        raw.config_set("requirepass", f"other{ODD}")
-    provider = redis.UsernamePasswordCredentialProvider("a@b", ODD)
+        raw.execute_command("ACL", "SETUSER", "a@b", "on", f">{ODD_PASSWORD}", "~*", "&*", "+@all")
+        raw.config_set("requirepass", f"other{ODD_PASSWORD}")
+    provider = redis.UsernamePasswordCredentialProvider("a@b", ODD_PASSWORD)
     logins: list[dict[str, Any]] = [
-        {"username": "a@b", "password": ODD},
-        {"password": f"other{ODD}".encode()},
+        {"username": "a@b", "password": ODD_PASSWORD},
+        {"password": f"other{ODD_PASSWORD}".encode()},
         {"credential_provider": provider},
     ]
     for login in logins:
-        locks_on(redis.Redis(**address, **login), redis.Redis(**address, **login))
+        assert_locks_on(redis.Redis(**address, **login), redis.Redis(**address, **login))
     with pytest.raises(fencelock.DeniedError):
-        fencelock.connect(redis.Redis(**address, password=ODD))
+        fencelock.connect(redis.Redis(**address, password=ODD_PASSWORD))
 
 
 @pytest.fixture(scope="module")
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
-    secured = Secured(tmp_path_factory.mktemp("tls"))
-    yield secured
-    secured.server.stop()
+def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsServer]:
+    tls_server = TlsServer(tmp_path_factory.mktemp("tls"))
+    yield tls_server
+    tls_server.server.stop()
 
 
 @pytest.mark.unix("a Unix socket")
 @every_library
-def test_a_unix_socket(library: str, secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(secured.socket.parent)
-    theirs = CLIENTS[library](unix_socket_path=secured.socket.name, db=4)
-    locks_on(theirs, redis.Redis(HOST, secured.server.port, 4))
+def test_a_unix_socket_is_read(
+    library: str, tls_server: TlsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tls_server.socket.parent)
+    theirs = CLIENTS[library](unix_socket_path=tls_server.socket.name, db=4)
+    assert_locks_on(theirs, redis.Redis(HOST, tls_server.server.port, 4))
 
 
 @every_library
-def test_tls_options_are_read(library: str, secured: Secured, tmp_path: Path) -> None:
+def test_tls_options_are_read(library: str, tls_server: TlsServer, tmp_path: Path) -> None:
     def locks(given: dict[str, Any], **settings: Any) -> None:
-        theirs = CLIENTS[library](host=HOST, port=secured.port, ssl=True, **settings)
-        locks_on(theirs, redis.Redis(HOST, secured.server.port), **given)
+        theirs = CLIENTS[library](host=HOST, port=tls_server.port, ssl=True, **settings)
+        assert_locks_on(theirs, redis.Redis(HOST, tls_server.server.port), **given)
 
-    own = {"ssl_certfile": str(secured.cert), "ssl_keyfile": str(secured.key)}
+    own = {"ssl_certfile": str(tls_server.cert), "ssl_keyfile": str(tls_server.key)}
     both = tmp_path / "both.pem"
-    both.write_bytes(secured.key.read_bytes() + secured.cert.read_bytes())
-    locks({}, ssl_ca_certs=str(secured.ca), ssl_min_version=ssl.TLSVersion.TLSv1_3, **own)
-    locks({}, ssl_ca_data=secured.ca.read_text(), ssl_certfile=str(both))
-    locks({"tls_ca": secured.ca}, ssl_ca_certs="missing.pem", **own)
+    both.write_bytes(tls_server.key.read_bytes() + tls_server.cert.read_bytes())
+    locks({}, ssl_ca_certs=str(tls_server.ca), ssl_min_version=ssl.TLSVersion.TLSv1_3, **own)
+    locks({}, ssl_ca_data=tls_server.ca.read_text(), ssl_certfile=str(both))
+    locks({"tls_ca": tls_server.ca}, ssl_ca_certs="missing.pem", **own)
     locks({"danger_accept_invalid_certs": True}, ssl_cert_reqs="none", **own)
     for off in ("none", None, ssl.CERT_NONE):
         with pytest.raises(fencelock.InvalidArgumentError, match="danger_accept_invalid_certs"):
@@ -148,46 +150,48 @@ class Sentinel(Server):
 
 @pytest.mark.unix("a Sentinel, which is not started under wine")
 def test_sentinels_are_asked_for_the_primary(request: pytest.FixtureRequest) -> None:
-    primary = Server("--requirepass", ODD)
+    primary = Server("--requirepass", ODD_PASSWORD)
     request.addfinalizer(primary.stop)
     sentinel = Sentinel(primary)
     request.addfinalizer(sentinel.stop)
     for library in CLIENTS:
         manager = sys.modules[library].Sentinel(
-            [(HOST, sentinel.port)], sentinel_kwargs={"password": "s&=@"}, password=ODD
+            [(HOST, sentinel.port)], sentinel_kwargs={"password": "s&=@"}, password=ODD_PASSWORD
         )
-        locks_on(manager.master_for("locks", db=5), redis.Redis(HOST, primary.port, 5, ODD))
+        assert_locks_on(
+            manager.master_for("locks", db=5), redis.Redis(HOST, primary.port, 5, ODD_PASSWORD)
+        )
 
 
 if LONG:  # A new cluster needs 2 s before it serves.
 
     @pytest.mark.unix("a cluster, which is not started under wine")
-    def test_a_cluster(request: pytest.FixtureRequest) -> None:
+    def test_a_cluster_is_read(request: pytest.FixtureRequest) -> None:
         options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
-        options += ["--cluster-announce-ip", HOST, "--requirepass", ODD]
+        options += ["--cluster-announce-ip", HOST, "--requirepass", ODD_PASSWORD]
         node = Server(*options, binary="redis-server")
         request.addfinalizer(node.stop)
-        raw: Any = redis.Redis(HOST, node.port, password=ODD)
+        raw: Any = redis.Redis(HOST, node.port, password=ODD_PASSWORD)
         raw.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         eventually(lambda: raw.cluster("info")["cluster_state"] == "ok", "the cluster")
         kinds: list[Any] = [redis.RedisCluster, valkey.ValkeyCluster]
         for kind, lock_class in zip(
             kinds, (fencelock.redis.Lock, fencelock.valkey.Lock), strict=True
         ):
-            with kind(host=HOST, port=node.port, password=ODD) as theirs:
-                locks_on(theirs, raw)
+            with kind(host=HOST, port=node.port, password=ODD_PASSWORD) as theirs:
+                assert_locks_on(theirs, raw)
                 with theirs.lock("é", timeout=60, lock_class=lock_class) as lock:
                     assert lock.extend(1)
                     assert lock.owned()
             with kind(
-                host=HOST, port=node.port, password=ODD, address_remap=lambda at: at
+                host=HOST, port=node.port, password=ODD_PASSWORD, address_remap=lambda at: at
             ) as theirs:
                 with pytest.raises(fencelock.InvalidArgumentError, match="announced"):
                     fencelock.connect(theirs)
 
         async def main(kind: Any) -> None:
-            async with kind(host=HOST, port=node.port, password=ODD) as theirs:
-                locks_on(theirs, raw)
+            async with kind(host=HOST, port=node.port, password=ODD_PASSWORD) as theirs:
+                assert_locks_on(theirs, raw)
 
         asyncio.run(main(redis.asyncio.RedisCluster))
         asyncio.run(main(valkey.asyncio.ValkeyCluster))
@@ -233,10 +237,10 @@ UNREADABLE: dict[str, Callable[[], Any]] = {
 }
 
 
-@pytest.mark.parametrize("told", UNREADABLE)
-def test_what_cant_be_read_is_refused(told: str) -> None:
-    with pytest.raises(fencelock.InvalidArgumentError, match=told) as caught:
-        fencelock.connect(UNREADABLE[told](), lazy=True)
+@pytest.mark.parametrize("message", UNREADABLE)
+def test_unsupported_settings_are_rejected(message: str) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=message) as caught:
+        fencelock.connect(UNREADABLE[message](), lazy=True)
     assert "secret" not in "".join(traceback.format_exception(caught.value))
 
 

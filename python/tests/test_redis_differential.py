@@ -1,7 +1,7 @@
 """Runs the same random steps on redis-py's lock and on the drop-in, and compares the outcomes.
 
 Each side has a key of its own on one real Redis. The steps leave out only the differences that
-docs/drop-ins.md lists.
+docs/migrating-python.md lists.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ from conftest import LIMIT, LONG, eventually, waiters
 SEQUENCES = 150 if LONG else 8
 STEPS = 40
 
-# A time is a multiple of 100 s, which no sequence lasts, or so short that the test waits for its
-# end. So no result depends on the speed of the machine.
+# A TTL is either a multiple of 100 s, which outlasts any sequence, or so short that the test waits
+# for it to expire. So no result depends on the speed of the machine.
 SHORT = 0.06
 TIMEOUTS = [None, SHORT, 100, 100, 300, 90_000, 10**9]
 EXTENSIONS = [SHORT, 100, 200, 90_000]
@@ -46,7 +46,7 @@ class Side:
     is_queued: bool
 
     def holder(self) -> object:
-        """The key's value. A random token stands for the objects that have it."""
+        """Returns the key's value, or for a random token, which lock objects have it."""
         value = self.raw.get(self.key)
         is_random = value is not None and len(value) > 20
         return [lock.local.token == value for lock in self.locks] if is_random else value
@@ -148,8 +148,8 @@ async def compare(old: Side, new: Side, rng: random.Random, shortens: bool) -> N
 def test_the_drop_in_behaves_as_redis_py(
     is_async: bool, has_client: bool, seed: int, raw: Any, url: str, client: fencelock.Client
 ) -> None:
-    # With an own client, the drop-in follows redis-py 8.2, where no extension ends a lock.
-    shortens = not has_client or redis.VERSION >= (8, 2)
+    # The drop-in follows redis-py 8.2, where no extension ends a lock.
+    shortens = redis.VERSION >= (8, 2)
 
     async def main() -> None:
         async with AsyncExitStack() as stack:

@@ -1,4 +1,4 @@
-"""`fencelock.redis.Lock` and its twins. redis-py's own tests run in conformance/suites."""
+"""`fencelock.redis.Lock` and its variants. redis-py's own tests run in conformance/suites."""
 
 from __future__ import annotations
 
@@ -24,28 +24,28 @@ import fencelock
 from conftest import LIMIT, Program, Run, Server, eventually, waiters
 from fencelock._drop_in import base, holdings
 
-Make = Callable[..., Any]
-UNTYPED: Make = fencelock.redis.Lock
+LockFactory = Callable[..., Any]
+UNTYPED: LockFactory = fencelock.redis.Lock
 
 REPLACE = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PEXPIRE', KEYS[1], ARGV[2])"
 """A script for `extend` that sets the expiry, as that of celery-redbeat does."""
 
 
 @pytest.fixture
-def ours(raw: redis.Redis, name: str) -> Make:
+def make_lock(raw: redis.Redis, name: str) -> LockFactory:
     return functools.partial(raw.lock, name, lock_class=fencelock.redis.Lock)
 
 
-def left(raw: Any, name: str) -> float:
+def seconds_left(raw: Any, name: str) -> float:
     return float(raw.pttl(name)) / 1000
 
 
-def test_a_waiter_asks_for_a_short_lease_and_then_has_its_full_time(
-    raw: Any, name: str, ours: Make
+def test_a_waiter_queues_with_a_short_ttl_and_then_gets_its_full_timeout(
+    raw: Any, name: str, make_lock: LockFactory
 ) -> None:
     """The server also grants the lock to a waiter whose process is stopped."""
 
-    def asked_for() -> list[bytes]:
+    def queued_ttls() -> list[bytes]:
         eventually(lambda: raw.zcard(f"{{{name}}}:fl:q") == 1)
         entries = raw.hgetall(f"{{{name}}}:fl:w")
         return [entry.split()[1] for token, entry in entries.items() if token.startswith(b"fl1-")]
@@ -58,27 +58,27 @@ def test_a_waiter_asks_for_a_short_lease_and_then_has_its_full_time(
 
     given = raw.connection_pool.connection_kwargs
     address = {key: given[key] for key in ("host", "port", "db")}
-    waiter = ours(timeout=3600, thread_local=False)
+    waiter = make_lock(timeout=3600, thread_local=False)
     for wait in (waiter.acquire, lambda: asyncio.run(in_asyncio())):
         thread = threading.Thread(target=wait)
-        with ours():
+        with make_lock():
             thread.start()
-            ttls = asked_for()
+            ttls = queued_ttls()
         thread.join()
         assert ttls == [b"10000"]
-        assert left(raw, name) > 3500
+        assert seconds_left(raw, name) > 3500
         waiter.release()
         assert not raw.exists(name)
 
 
-def test_old_and_new_locks_exclude_each_other(raw: Any, name: str, ours: Make) -> None:
-    old, new = raw.lock(name, timeout=60), ours(timeout=60)
+def test_old_and_new_locks_exclude_each_other(raw: Any, name: str, make_lock: LockFactory) -> None:
+    old, new = raw.lock(name, timeout=60), make_lock(timeout=60)
     assert issubclass(fencelock.redis.Lock, redis.lock.Lock)
     with old:
         assert not new.acquire(blocking=False)
         assert not new.acquire(blocking_timeout=0.01)
         assert not new.acquire(blocking_timeout=-1)
-        with pytest.raises(LockError), ours(blocking=False):
+        with pytest.raises(LockError), make_lock(blocking=False):
             pass
     with new:
         first = new.fence
@@ -90,10 +90,10 @@ def test_old_and_new_locks_exclude_each_other(raw: Any, name: str, ours: Make) -
         _ = new.fence
 
 
-def test_a_waiter_stands_in_the_queue(raw: Any, name: str, ours: Make) -> None:
-    waiter = ours(sleep=3600, blocking_timeout=LIMIT, thread_local=False)
+def test_a_waiter_joins_the_queue(raw: Any, name: str, make_lock: LockFactory) -> None:
+    waiter = make_lock(sleep=3600, blocking_timeout=LIMIT, thread_local=False)
     thread = threading.Thread(target=waiter.acquire)
-    with ours():
+    with make_lock():
         thread.start()
         eventually(lambda: waiters(raw, name) == 1)
     thread.join()
@@ -114,9 +114,11 @@ def test_a_short_wait_lets_a_slow_server_answer(own_server: Server) -> None:
         asyncio.run(main())
 
 
-def test_a_lock_without_a_timeout_has_no_expiry(raw: Any, name: str, ours: Make) -> None:
-    with ours():
-        assert not ours().acquire(blocking_timeout=0.01)
+def test_a_lock_without_a_timeout_has_no_expiry(
+    raw: Any, name: str, make_lock: LockFactory
+) -> None:
+    with make_lock():
+        assert not make_lock().acquire(blocking_timeout=0.01)
         assert raw.pttl(name) == -1
 
 
@@ -124,22 +126,22 @@ def test_renew_renews_only_a_lock_without_a_timeout(
     raw: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(base, "RENEWED_TTL", 3.0)
-    ours = functools.partial(fencelock.redis.Lock, raw, name, renew=True)
-    with ours(timeout=0) as lock:
+    make_lock = functools.partial(fencelock.redis.Lock, raw, name, renew=True)
+    with make_lock(timeout=0) as lock:
         assert lock.reacquire()
         with pytest.raises(LockNotOwnedError):
             lock.extend(600)
-    assert ours().acquire()
+    assert make_lock().acquire()
     gc.collect()
     assert raw.pexpire(name, 60_000)
-    eventually(lambda: left(raw, name) <= 3, "a renewal")
-    other = ours()
+    eventually(lambda: seconds_left(raw, name) <= 3, "a renewal")
+    other = make_lock()
     other.local.token = raw.get(name).decode()
     other.release()
     assert not raw.exists(name)
     assert other.local.token is None
     # A timeout below 50 ms is rounded up.
-    short = ours(timeout=0.001)
+    short = make_lock(timeout=0.001)
     assert short.acquire()
     eventually(lambda: not short.locked(), "the expiry")
     with pytest.raises(LockNotOwnedError) as caught:
@@ -172,13 +174,13 @@ def test_a_timeout_outlasts_object_and_process(
 ) -> None:
     assert program(THROTTLES).end() == (0, "")
     for suffix in ("dropped", "left", "kept", "entered"):
-        assert left(raw, name + suffix) > 500
+        assert seconds_left(raw, name + suffix) > 500
     assert raw.pttl(f"{name}endless") == -1
     assert not raw.exists(f"{name}renewed")
 
 
-def test_a_token_works_in_another_process(raw: Any, name: str, ours: Make) -> None:
-    first, second = ours(timeout=60), ours(timeout=600)
+def test_a_token_works_in_another_process(raw: Any, name: str, make_lock: LockFactory) -> None:
+    first, second = make_lock(timeout=60), make_lock(timeout=600)
     first.acquire()
     second.local.token = first.local.token.decode()
     # Only the token is left, as in another process.
@@ -186,12 +188,12 @@ def test_a_token_works_in_another_process(raw: Any, name: str, ours: Make) -> No
     gc.collect()
     assert second.reacquire()
     assert second.extend(600)
-    assert not ours().acquire(blocking=False)
-    assert 1100 < left(raw, name) <= 1200
+    assert not make_lock().acquire(blocking=False)
+    assert 1100 < seconds_left(raw, name) <= 1200
     token = second.local.token
     second.release()
     second.local.token = token
-    with ours(timeout=60) as third:
+    with make_lock(timeout=60) as third:
         for call in (second.reacquire, second.release):
             with pytest.raises(LockNotOwnedError):
                 call()
@@ -199,26 +201,28 @@ def test_a_token_works_in_another_process(raw: Any, name: str, ours: Make) -> No
 
 
 def test_a_lease_of_an_earlier_release_keeps_its_extension(
-    client: fencelock.Client, raw: Any, name: str, ours: Make
+    client: fencelock.Client, raw: Any, name: str, make_lock: LockFactory
 ) -> None:
-    lease, lock = client.lock(name, ttl=60, renew=False).acquire(), ours(timeout=600)
+    lease, lock = client.lock(name, ttl=60, renew=False).acquire(), make_lock(timeout=600)
     lease._native.abandon()
     for extend in (lock.reacquire, lambda: lock.extend(600)):
         lock.local.token = raw.get(name)
         assert extend()
         assert client.lock(name).try_acquire() is None
-        assert left(raw, name) > 500
+        assert seconds_left(raw, name) > 500
         lock.release()
         client.lock(name, ttl=60, renew=False).acquire()._native.abandon()
 
 
-def test_a_chosen_token_is_stored_and_excludes_itself(raw: Any, name: str, ours: Make) -> None:
-    first, second = ours(timeout=60), ours(timeout=60)
+def test_a_chosen_token_is_stored_and_excludes_itself(
+    raw: Any, name: str, make_lock: LockFactory
+) -> None:
+    first, second = make_lock(timeout=60), make_lock(timeout=60)
     assert first.acquire(token="größe")
     fence = first.fence
     assert raw.get(name) == first.local.token == "größe".encode()
     assert not second.acquire(token="größe", blocking_timeout=0.01)
-    ours().do_release("größe")
+    make_lock().do_release("größe")
     assert second.acquire(token="größe")
     assert first.fence == fence < second.fence, "[broken promise] two holders share a fence"
 
@@ -228,7 +232,42 @@ def test_parallel_extensions_add_up(raw: Any, name: str, client: fencelock.Clien
         with UNTYPED(raw, name, timeout=100, thread_local=False, client=own) as lock:
             with ThreadPoolExecutor(8) as pool:
                 assert all(pool.map(lock.extend, [100] * 40))
-            assert 4000 < left(raw, name) <= 4100
+            assert 4000 < seconds_left(raw, name) <= 4100
+
+
+def test_an_extension_is_one_request_of_the_engine(own_server: Server) -> None:
+    raw: Any = redis.Redis.from_url(own_server.url)
+
+    def scripts() -> int:
+        counts = raw.info("commandstats")
+        return sum(counts.get(f"cmdstat_{one}", {}).get("calls", 0) for one in ("eval", "evalsha"))
+
+    with raw, fencelock.connect(own_server.url) as client:
+        for own in (None, client):
+            with UNTYPED(raw, "a", timeout=100, client=own) as lock:
+                # The first call loads the script into the server.
+                lock.extend(1)
+                before = scripts()
+                assert lock.extend(100)
+                assert lock.extend(300, replace_ttl=True)
+                assert lock.reacquire()
+                assert scripts() - before == 3
+                assert not any(raw.script_exists(lock.lua_extend.sha, lock.lua_reacquire.sha))
+
+
+def test_an_extension_neither_ends_a_lock_nor_gives_it_an_expiry(
+    raw: Any, name: str, client: fencelock.Client
+) -> None:
+    for own in (None, client):
+        with UNTYPED(raw, name, timeout=100, client=own) as lock:
+            for time, replaces in ((-1000, False), (-1000, True), (0, True), (0.0001, True)):
+                assert lock.extend(time, replace_ttl=replaces)
+                assert 50 < seconds_left(raw, name) <= 100, "[broken promise] the lock has ended"
+            raw.persist(name)
+            for replaces in (False, True):
+                with pytest.raises(LockNotOwnedError, match="no timeout"):
+                    lock.extend(1, replace_ttl=replaces)
+                assert raw.pttl(name) == -1
 
 
 def test_own_scripts_run(raw: Any, name: str, client: fencelock.Client) -> None:
@@ -243,7 +282,7 @@ def test_own_scripts_run(raw: Any, name: str, client: fencelock.Client) -> None:
             assert lock.extend(600)
             assert lock.extend(600)
             assert client.lock(name).try_acquire() is None
-            assert 500 < left(raw, name) <= 600
+            assert 500 < seconds_left(raw, name) <= 600
     assert raw.get(f"{name}:count") == b"2"
 
 
@@ -255,8 +294,8 @@ def test_a_client_that_may_change_keys_is_refused(url: str, raw: Any, name: str)
     subclassed, patched = Tenant.from_url(url), redis.Redis.from_url(url)
     vars(patched)["execute_command"] = subclassed.execute_command
     with subclassed, patched:
-        for theirs, told in ((subclassed, "Tenant.set"), (patched, "execute_command")):
-            with pytest.raises(fencelock.InvalidArgumentError, match=told):
+        for theirs, message in ((subclassed, "Tenant.set"), (patched, "execute_command")):
+            with pytest.raises(fencelock.InvalidArgumentError, match=message):
                 fencelock.redis.Lock(theirs, name).acquire()
         with fencelock.connect(subclassed, prefix="tenant:") as client:
             with fencelock.redis.Lock(subclassed, name, timeout=60, client=client):
@@ -273,12 +312,12 @@ def test_a_clients_own_evalsha_sees_the_release(url: str, raw: Any, name: str) -
     assert not raw.exists(name)
 
 
-def test_tokens_pass_between_old_and_new_locks(raw: Any, name: str, ours: Make) -> None:
-    old, new = raw.lock(name, timeout=60), ours(timeout=60)
+def test_tokens_pass_between_old_and_new_locks(raw: Any, name: str, make_lock: LockFactory) -> None:
+    old, new = raw.lock(name, timeout=60), make_lock(timeout=60)
     old.acquire()
     new.local.token = old.local.token
     assert new.extend(600)
-    assert left(raw, name) > 600
+    assert seconds_left(raw, name) > 600
     new.release()
     assert new.acquire(blocking=False)
     old.do_release(new.local.token)
@@ -286,23 +325,26 @@ def test_tokens_pass_between_old_and_new_locks(raw: Any, name: str, ours: Make) 
         new.release()
 
 
-def test_an_extension_may_shorten(raw: Any, name: str, ours: Make) -> None:
-    with ours(timeout=90_000) as lock:
+def test_an_extension_may_shorten(raw: Any, name: str, make_lock: LockFactory) -> None:
+    with make_lock(timeout=90_000) as lock:
         fence = lock.fence
-        assert left(raw, name) > 89_000
+        assert seconds_left(raw, name) > 89_000
         assert lock.extend(60, replace_ttl=True)
-        assert 0 < left(raw, name) <= 60
+        assert 0 < seconds_left(raw, name) <= 60
         assert lock.fence == fence
     assert not raw.exists(name)
 
 
 @pytest.mark.parametrize(
-    ("told", "call"),
+    ("message", "call"),
     [
-        ("fl1-", lambda ours: ours().acquire(token="fl1-mine")),
-        ("random token", lambda ours: UNTYPED(ours().redis, "a", renew=True).acquire(token="a")),
-        ("positive", lambda ours: ours(timeout=-1).acquire()),
-        ("number of seconds", lambda ours: ours(timeout="5").acquire()),
+        ("fl1-", lambda make_lock: make_lock().acquire(token="fl1-mine")),
+        (
+            "random token",
+            lambda make_lock: UNTYPED(make_lock().redis, "a", renew=True).acquire(token="a"),
+        ),
+        ("positive", lambda make_lock: make_lock(timeout=-1).acquire()),
+        ("number of seconds", lambda make_lock: make_lock(timeout="5").acquire()),
         ("fencelock.Client", lambda _: UNTYPED(redis.Redis(port=1), "a", client=1)),
         ("use fencelock.valkey", lambda _: fencelock.redis.Lock(valkey.Valkey(port=1), "a")),
         (
@@ -313,9 +355,11 @@ def test_an_extension_may_shorten(raw: Any, name: str, ours: Make) -> None:
         ),
     ],
 )
-def test_a_refusal_is_no_lock_error(told: str, call: Callable[[Make], object], ours: Make) -> None:
-    with pytest.raises(fencelock.InvalidArgumentError, match=told) as caught:
-        call(ours)
+def test_an_invalid_argument_is_no_lock_error(
+    message: str, call: Callable[[LockFactory], object], make_lock: LockFactory
+) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=message) as caught:
+        call(make_lock)
     assert not isinstance(caught.value, LockError)
 
 
@@ -339,11 +383,11 @@ def test_no_override_is_ignored(raw: Any, name: str) -> None:
             with pytest.raises(fencelock.InvalidArgumentError, match="patch acquire instead"):
                 lock.acquire()
     old = type("Old", (redis.lock.Lock,), {"do_release": lambda *_: None})
-    for bases, members, told in (
+    for bases, members, message in (
         ((fencelock.redis.Lock,), {"do_acquire": lambda *_: True}, "do_acquire"),
         ((fencelock.redis.Lock, old), {}, "make Old the first base"),
     ):
-        with pytest.raises(fencelock.InvalidArgumentError, match=told):
+        with pytest.raises(fencelock.InvalidArgumentError, match=message):
             type("Own", bases, members)(raw, name).acquire()
     assert type("Own", (old, fencelock.redis.Lock), {})(raw, name, timeout=1).acquire()
     awaiting = fencelock.redis.asyncio.Lock(redis.asyncio.Redis(port=1), name)
@@ -364,7 +408,7 @@ def test_names_are_encoded_as_by_redis_py(raw: Any, url: str) -> None:
             lock.acquire()
 
 
-def test_errors_of_the_server_are_redis_pys(own_server: Server) -> None:
+def test_server_errors_become_redis_py_errors(own_server: Server) -> None:
     raw: Any = redis.Redis.from_url(own_server.url)
     raw.execute_command("ACL", "SETUSER", "few", "on", ">a", "~other*", "&*", "+@all")
     raw.hset("hash", "a", 1)
@@ -387,7 +431,7 @@ def test_errors_of_the_server_are_redis_pys(own_server: Server) -> None:
 
 
 def test_the_documented_rights_suffice(own_server: Server) -> None:
-    page = Path(__file__).parents[2] / "docs/migrating.md"
+    page = Path(__file__).parents[2] / "docs/migrating-python.md"
     [addition] = re.findall(r"^    (ACL SETUSER app ~\{app.*)", page.read_text("utf-8"), re.M)
     admin: Any = redis.Redis.from_url(own_server.url)
     admin.execute_command(*"ACL SETUSER app on >a resetchannels ~app:* +@all".split())
@@ -404,16 +448,18 @@ def test_the_documented_rights_suffice(own_server: Server) -> None:
         waiter.release()
 
 
-def test_locks_share_a_client_and_leave_nothing(url: str, raw: Any, name: str, ours: Make) -> None:
-    assert fencelock.redis.Lock(redis.Redis.from_url(url), "a")._client is ours()._client
-    known = len(holdings._known), len(holdings._renewed)
+def test_locks_share_a_client_and_leave_nothing(
+    url: str, raw: Any, name: str, make_lock: LockFactory
+) -> None:
+    assert fencelock.redis.Lock(redis.Redis.from_url(url), "a")._client is make_lock()._client
+    known = len(holdings._by_token), len(holdings._renewed)
     for timeout in (None, 60):
         with UNTYPED(raw, name, timeout, renew=True):
             pass
-    ours(timeout=60).acquire()
-    # Without the GIL, only the collector frees what a `threading.local` has.
+    make_lock(timeout=60).acquire()
+    # Without the GIL, only the garbage collector frees the values of a `threading.local`.
     gc.collect()
-    assert (len(holdings._known), len(holdings._renewed)) <= known
+    assert (len(holdings._by_token), len(holdings._renewed)) <= known
 
 
 def test_a_client_of_fencelock_needs_no_redis(tmp_path: Any, name: str) -> None:
@@ -433,15 +479,18 @@ def test_a_client_of_fencelock_needs_no_redis(tmp_path: Any, name: str) -> None:
 
 def test_other_stores_renew_an_endless_lock_and_refuse_the_rest(raw: Any, name: str) -> None:
     with fencelock.connect("memory:") as client:
-        ours = functools.partial(fencelock.redis.Lock, raw, name, client=client)
-        with ours() as lock:
+        make_lock = functools.partial(fencelock.redis.Lock, raw, name, client=client)
+        with make_lock() as lock:
             assert lock.owned()
             assert lock.local.holding.is_renewed
         with pytest.raises(fencelock.UnsupportedError, match="24 h"):
-            ours(timeout=90_000).acquire()
+            make_lock(timeout=90_000).acquire()
         with pytest.raises(fencelock.UnsupportedError, match="token"):
-            ours(timeout=60).acquire(token="mine")
-        with ours(timeout=60) as lock, pytest.raises(fencelock.UnsupportedError, match="shorter"):
+            make_lock(timeout=60).acquire(token="mine")
+        with (
+            make_lock(timeout=60) as lock,
+            pytest.raises(fencelock.UnsupportedError, match="shorter"),
+        ):
             lock.extend(1, replace_ttl=True)
         lock.lua_extend = raw.register_script(REPLACE)
         with pytest.raises(fencelock.InvalidArgumentError, match="lua_extend"):
@@ -469,7 +518,7 @@ r.close()
 
 @pytest.mark.server
 @pytest.mark.unix("fork")
-def test_a_child_releases_only_when_told(program: Callable[[str], Program]) -> None:
+def test_a_forked_child_releases_only_explicitly(program: Callable[[str], Program]) -> None:
     assert program(FORK).end() == (0, "")
 
 
@@ -511,7 +560,9 @@ def test_valkey_py_gets_its_own_errors(url: str, raw: Any, name: str) -> None:
 
 
 @pytest.mark.parametrize("library", ["redis", "valkey"])
-def test_asyncio(library: str, url: str, raw: Any, name: str, run: Run) -> None:
+def test_the_async_lock_acquires_extends_and_releases(
+    library: str, url: str, raw: Any, name: str, run: Run
+) -> None:
     module: Any = {"redis": redis, "valkey": valkey}[library]
 
     async def main() -> None:
@@ -524,9 +575,9 @@ def test_asyncio(library: str, url: str, raw: Any, name: str, run: Run) -> None:
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(second.acquire(), 0.01)
             assert await first.extend(600)
-            assert left(raw, name) > 600
+            assert seconds_left(raw, name) > 600
             assert await first.reacquire()
-            assert left(raw, name) <= 60
+            assert seconds_left(raw, name) <= 60
             assert await first.owned()
             waiting, fence = asyncio.create_task(second.acquire()), first.fence
         assert await waiting
@@ -537,3 +588,46 @@ def test_asyncio(library: str, url: str, raw: Any, name: str, run: Run) -> None:
         await theirs.aclose()
 
     run(main())
+
+
+DAEMON_WAITERS = """
+import asyncio, os, sys, threading, time
+import redis, redis.asyncio
+import fencelock, fencelock.redis.asyncio
+
+url, name = os.environ["FENCELOCK_URL"], sys.argv[1]
+r = redis.Redis.from_url(url)
+r.set(name, "taken", ex=600)
+
+async def in_asyncio():
+    await fencelock.redis.asyncio.Lock(redis.asyncio.Redis.from_url(url), name).acquire()
+
+for wait in (fencelock.redis.Lock(r, name).acquire, lambda: asyncio.run(in_asyncio())):
+    threading.Thread(target=wait, daemon=True).start()
+while r.zcard("{%s}:fl:q" % name) < 2:
+    time.sleep(0.01)
+r.close()
+# The threads get time to print whatever they would.
+fencelock._events.at_stop(lambda: time.sleep(0.3))
+"""
+
+
+def test_daemon_threads_that_wait_at_the_exit_are_silent(
+    program: Callable[[str], Program], raw: Any, name: str
+) -> None:
+    assert program(DAEMON_WAITERS).end() == (0, "")
+    assert waiters(raw, name) == 0
+
+
+def test_a_password_that_is_changed_in_the_pool_is_used(own_server: Server) -> None:
+    with redis.Redis.from_url(own_server.url) as admin:
+        run: Any = admin.execute_command
+        run("ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all")
+        with redis.Redis.from_url(own_server.url, username="app", password="old") as raw:
+            held = fencelock.redis.Lock(raw, "a")
+            assert held.acquire()
+            run("ACL", "SETUSER", "app", "resetpass", ">new")
+            run("CLIENT", "KILL", "USER", "app")
+            raw.connection_pool.connection_kwargs["password"] = "new"
+            held.release()
+            assert fencelock.redis.Lock(raw, "a").acquire(blocking=False)

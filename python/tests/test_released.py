@@ -1,4 +1,4 @@
-"""Programs, pickles and results of the earlier releases keep working beside the better ones."""
+"""Programs and pickles written against earlier releases keep working."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from fencelock import Holder, Inspection
 HOLDER = Holder("1", False, 7, 10.0, 9.5, "billing")
 
 
-def test_the_only_holder_has_a_name(client: fencelock.Client, name: str) -> None:
+def test_inspection_has_the_attribute_holder(client: fencelock.Client, name: str) -> None:
     assert client.inspect(name).holder is None
     with client.lock(name, label="billing") as lease:
         holder = client.inspect(name).holder
@@ -31,7 +31,7 @@ def test_the_only_holder_has_a_name(client: fencelock.Client, name: str) -> None
 
 
 @pytest.mark.parametrize("seen", [("a", HOLDER, 0), ("a", (HOLDER,), 0)], ids=["one", "all"])
-def test_an_inspection_is_made_as_in_each_release(seen: tuple[Any, ...]) -> None:
+def test_inspection_takes_the_arguments_of_each_release(seen: tuple[Any, ...]) -> None:
     made = Inspection(*seen)
     assert (made.holder, made.holders) == (HOLDER, (HOLDER,))
     assert made == Inspection(name="a", holder=HOLDER, waiters=0)
@@ -41,7 +41,7 @@ def test_an_inspection_is_made_as_in_each_release(seen: tuple[Any, ...]) -> None
 
 
 class State:
-    """Pickles as an object of an earlier release, whose state this is."""
+    """Pickles as an object of class `kind` with the state of an earlier release."""
 
     def __init__(self, kind: type[object], state: list[object]) -> None:
         self.kind, self.state = kind, state
@@ -62,8 +62,8 @@ def test_pickles_of_each_release_are_read() -> None:
 
 
 @pytest.mark.usefixtures("url")
-def test_who_would_wait_for_himself_with_a_limit_is_told_of_it_as_of_any(name: str) -> None:
-    """A helper that finds the lock busy, and skips its work, may be called by the holder."""
+def test_a_deadlock_with_a_timeout_is_also_a_timeout_error(name: str) -> None:
+    """The holder may call a helper that catches the timeout, and skips its work."""
     client = fencelock.connect()
     distributed = fencelock.DistributedLock(name)
     with client.lock(name):
@@ -74,7 +74,7 @@ def test_who_would_wait_for_himself_with_a_limit_is_told_of_it_as_of_any(name: s
             assert isinstance(caught.value, TimeoutError)
             assert (caught.value.kind, caught.value.lock) == ("would_deadlock", name)
             assert pickle.loads(pickle.dumps(caught.value)).lock == name
-        # Without a limit no time was over.
+        # Without a timeout, the error is no `TimeoutError`.
         with pytest.raises(fencelock.WouldDeadlockError) as endless:
             client.lock(name).acquire()
         assert not isinstance(endless.value, TimeoutError)
@@ -86,7 +86,7 @@ def acquire_all(client: fencelock.Client, name: str) -> Any:
 
 
 @pytest.mark.usefixtures("url")
-def test_the_limits_of_asyncio_are_limits(name: str) -> None:
+def test_a_deadlock_under_an_asyncio_timeout_is_a_timeout_error(name: str) -> None:
     async def main() -> None:
         async with fencelock.aio.connect() as client:
             lock = client.lock(name)
@@ -107,24 +107,24 @@ CLASSES = [
 
 
 @pytest.mark.parametrize("cls", CLASSES, ids=lambda cls: f"{cls.__module__}.{cls.__name__}")
-def test_whatever_a_class_lists_it_has(cls: type[object]) -> None:
-    """Mocks, documentation and debuggers read all that `dir` names."""
+def test_every_name_in_dir_can_be_read(cls: type[object]) -> None:
+    """Mocks, documentation tools and debuggers read every name that `dir` lists."""
     assert [name for name in dir(cls) if not hasattr(cls, name)] == []
     assert inspect.getmembers(cls)
     assert mock.create_autospec(cls)
 
 
-def test_a_generator_function_is_told_of_a_loss(client: fencelock.Client, name: str) -> None:
-    told = []
+def test_a_generator_function_works_as_on_lost(client: fencelock.Client, name: str) -> None:
+    events = []
 
     def on_lost(lease: fencelock.Lease) -> Iterator[None]:
-        told.append(lease.name)
+        events.append(lease.name)
         yield
-        told.append("to its end")
+        events.append("to its end")
 
     lease = client.lock(name, on_lost=on_lost).acquire()
     client.force_release(name)
-    eventually(lambda: told == [name, "to its end"], "the callback")
+    eventually(lambda: events == [name, "to its end"], "the callback")
     with pytest.raises(fencelock.LockLostError):
         lease.release()
 

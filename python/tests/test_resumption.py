@@ -1,4 +1,4 @@
-"""An acquire returns no lease that has ended while its caller could not run."""
+"""An acquire never returns a lease that expired while its caller could not run."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def send_line(program: Program) -> None:
 
 
 @pytest.mark.parametrize("caller", [THREAD, TASK, GREENLET], ids=["thread", "task", "greenlet"])
-def test_a_caller_that_stood_still_waits_again(
+def test_a_stalled_caller_queues_again(
     caller: str,
     client: fencelock.Client,
     raw: redis.Redis,

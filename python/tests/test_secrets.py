@@ -1,4 +1,4 @@
-"""Neither passwords nor owner tokens are shown to anybody."""
+"""Passwords and owner tokens appear in no `repr`, error or log record."""
 
 from __future__ import annotations
 

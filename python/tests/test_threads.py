@@ -1,4 +1,4 @@
-"""Threads that run at the same time. Only free-threaded Python makes most of these tests hard."""
+"""Threads that run in parallel. Most of these races can only occur in free-threaded Python."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def together(work):
         return sum(pool.map(work, range(THREADS)))
 """
 
-CROWDS = {
+RACES = {
     "one holder at a time": """
 count, locks = 0, [client.lock("a", linger=0.01), fencelock.DistributedLock("a", client=client)]
 
@@ -110,9 +110,9 @@ assert sum(counted) == expected
 
 
 @pytest.mark.file
-@pytest.mark.parametrize("crowd", CROWDS)
-def test_a_crowd_of_threads(program: Callable[[str], Program], crowd: str) -> None:
-    assert program(BEGIN + CROWDS[crowd]).end() == (0, "")
+@pytest.mark.parametrize("race", RACES)
+def test_parallel_threads_do_not_race(program: Callable[[str], Program], race: str) -> None:
+    assert program(BEGIN + RACES[race]).end() == (0, "")
 
 
 CONTEXT = """
@@ -133,7 +133,7 @@ def test_callbacks_lack_the_context_of_the_first_caller(program: Callable[[str],
     assert program(CONTEXT).end() == (0, "None\n")
 
 
-def test_the_import_leaves_the_gil_as_it_is() -> None:
+def test_the_import_does_not_enable_the_gil() -> None:
     code = """
 import sys
 is_on = getattr(sys, "_is_gil_enabled", lambda: True)

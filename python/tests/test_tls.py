@@ -1,4 +1,4 @@
-"""`rediss://` and `redis+unix://`, and their options as Python takes them."""
+"""`rediss://` and `redis+unix://` URLs, and the TLS options of `connect`."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ import wine
 from conftest import Server
 
 
-class Secured:
-    """A server that speaks TLS on another port, and wants a client certificate."""
+class TlsServer:
+    """A server with a second port for TLS, which requires a client certificate."""
 
     def __init__(self, folder: Path) -> None:
         authority = trustme.CA()
@@ -40,7 +40,7 @@ class Secured:
             "--tls-ca-cert-file": self.ca,
             "--unixsocket": self.socket,
         }
-        # The servers that come as wheels have no TLS; Debian's has.
+        # The Redis binaries from wheels lack TLS, so use the system's.
         arguments = [str(word) for option in options.items() for word in option]
         self.server = Server(*arguments, binary="redis-server")
 
@@ -50,44 +50,46 @@ class Secured:
 
 
 @pytest.fixture(scope="module")
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
-    secured = Secured(tmp_path_factory.mktemp("tls"))
-    yield secured
-    secured.server.stop()
+def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsServer]:
+    tls_server = TlsServer(tmp_path_factory.mktemp("tls"))
+    yield tls_server
+    tls_server.server.stop()
 
 
-def works(url: str, **options: Any) -> None:
+def assert_can_lock(url: str, **options: Any) -> None:
     with fencelock.connect(url, **options) as client, client.lock("a") as lease:
         assert lease.is_held()
         assert client.lock("a").try_acquire() is None
 
 
-def test_paths_and_pem_are_taken(secured: Secured) -> None:
-    works(secured.url, tls_ca=secured.ca, tls_cert=secured.cert, tls_key=secured.key)
-    works(
-        secured.url,
-        tls_ca=str(secured.ca),
-        tls_cert=secured.cert.read_bytes(),
-        tls_key=secured.key.read_text(),
+def test_paths_and_pem_are_accepted(tls_server: TlsServer) -> None:
+    assert_can_lock(
+        tls_server.url, tls_ca=tls_server.ca, tls_cert=tls_server.cert, tls_key=tls_server.key
+    )
+    assert_can_lock(
+        tls_server.url,
+        tls_ca=str(tls_server.ca),
+        tls_cert=tls_server.cert.read_bytes(),
+        tls_key=tls_server.key.read_text(),
         tls_server_name="127.0.0.1",
         tls_min_version="1.3",
         danger_accept_invalid_certs=False,
     )
 
 
-def test_the_url_may_say_it_all(secured: Secured) -> None:
-    query = f"tls_ca={secured.ca}&tls_cert={secured.cert}&tls_key={secured.key}"
-    works(f"{secured.url}?{query}")
-    with fencelock.DistributedLock("a", url=f"{secured.url}?{query}") as lock:
+def test_tls_options_can_be_in_the_url(tls_server: TlsServer) -> None:
+    query = f"tls_ca={tls_server.ca}&tls_cert={tls_server.cert}&tls_key={tls_server.key}"
+    assert_can_lock(f"{tls_server.url}?{query}")
+    with fencelock.DistributedLock("a", url=f"{tls_server.url}?{query}") as lock:
         assert lock.lease is not None
         assert lock.lease.is_held()
 
 
-def test_only_danger_takes_whoever_answers(secured: Secured) -> None:
-    own: dict[str, Any] = {"tls_cert": secured.cert, "tls_key": secured.key}
+def test_an_untrusted_certificate_needs_danger_accept_invalid_certs(tls_server: TlsServer) -> None:
+    own: dict[str, Any] = {"tls_cert": tls_server.cert, "tls_key": tls_server.key}
     with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
-        fencelock.connect(secured.url, **own)
-    works(secured.url, danger_accept_invalid_certs=True, **own)
+        fencelock.connect(tls_server.url, **own)
+    assert_can_lock(tls_server.url, danger_accept_invalid_certs=True, **own)
 
 
 def trust_in_windows(ca: Path) -> None:
@@ -103,26 +105,28 @@ def trust_in_windows(ca: Path) -> None:
 
 @pytest.mark.windows
 @pytest.mark.skipif(wine.PORT is None, reason="it would change what a real user trusts")
-def test_the_cas_of_windows_are_trusted(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    # These would take the place of the system's store.
+def test_the_cas_of_windows_are_trusted(
+    tls_server: TlsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # These variables would replace the system's certificate store.
     for variable in ("SSL_CERT_FILE", "SSL_CERT_DIR"):
         monkeypatch.delenv(variable, raising=False)
-    own: dict[str, Any] = {"tls_cert": secured.cert, "tls_key": secured.key}
+    own: dict[str, Any] = {"tls_cert": tls_server.cert, "tls_key": tls_server.key}
     with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
-        fencelock.connect(secured.url, **own)
-    trust_in_windows(secured.ca)
-    works(secured.url, **own)
+        fencelock.connect(tls_server.url, **own)
+    trust_in_windows(tls_server.ca)
+    assert_can_lock(tls_server.url, **own)
 
 
-def test_a_missing_client_certificate_is_denied(secured: Secured) -> None:
+def test_a_missing_client_certificate_is_denied(tls_server: TlsServer) -> None:
     with pytest.raises(fencelock.DeniedError, match="tls_cert"):
-        fencelock.connect(secured.url, tls_ca=secured.ca)
+        fencelock.connect(tls_server.url, tls_ca=tls_server.ca)
 
 
 @pytest.mark.unix("Unix sockets")
-def test_a_unix_socket(secured: Secured) -> None:
-    works(f"unix://{secured.socket}?db=1")
-    works(f"redis+unix://{secured.socket}")
+def test_a_unix_socket_works(tls_server: TlsServer) -> None:
+    assert_can_lock(f"unix://{tls_server.socket}?db=1")
+    assert_can_lock(f"redis+unix://{tls_server.socket}")
 
 
 @pytest.mark.parametrize(
@@ -136,7 +140,7 @@ def test_a_unix_socket(secured: Secured) -> None:
         ({"danger_accept_invalid_certs": "no"}, "danger_accept_invalid_certs"),
     ],
 )
-def test_what_cannot_be_used_is_refused(options: dict[str, Any], word: str) -> None:
+def test_invalid_tls_options_are_rejected(options: dict[str, Any], word: str) -> None:
     with pytest.raises(fencelock.InvalidArgumentError, match=word):
         fencelock.connect("rediss://127.0.0.1:1", **options)
 
@@ -146,11 +150,11 @@ def test_tls_options_are_refused_without_tls(url: str) -> None:
         fencelock.connect(url, tls_ca=b"-----BEGIN CERTIFICATE-----")
 
 
-def test_a_key_is_never_shown(secured: Secured) -> None:
-    key = secured.key.read_text()
+def test_a_key_is_never_shown(tls_server: TlsServer) -> None:
+    key = tls_server.key.read_text()
     secret = key.splitlines()[1]
     broken = key.replace("-----END", "-----ENDE")
     for given in (broken, broken.encode()):
         with pytest.raises(fencelock.InvalidArgumentError) as caught:
-            fencelock.connect(secured.url, tls_cert=secured.cert, tls_key=given)
+            fencelock.connect(tls_server.url, tls_cert=tls_server.cert, tls_key=given)
         assert secret not in str(caught.value) + repr(caught.value)

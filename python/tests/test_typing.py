@@ -1,4 +1,4 @@
-"""The types: our own package, a user's program, and the stubs beside the binary."""
+"""Type-checks the package and a user's program, and compares the stubs with the extension."""
 
 from __future__ import annotations
 

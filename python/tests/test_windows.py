@@ -1,4 +1,4 @@
-"""What is different on Windows."""
+"""Behaviour that is specific to Windows."""
 
 from __future__ import annotations
 

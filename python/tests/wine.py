@@ -1,7 +1,8 @@
-"""Servers for tests that run under wine, which can start no program of Linux and wait for it.
+"""Redis servers for tests under wine, which can't start a Linux program and wait for it.
 
-Linux runs this file as a program. It prints a port, and starts a Redis for each connection to it.
-The Redis is killed when its connection ends, and this program when its input does.
+This file runs as a program on the Linux side. It prints a port, and starts a Redis for each
+connection to that port. A Redis is killed when its connection ends, and this program exits when its
+input does.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ PORT = os.environ.get("FENCELOCK_WINE_SERVERS")
 
 
 class Remote:
-    """A server on the side of Linux, with the few methods of `Popen` that tests use."""
+    """A server on the Linux side, with the few methods of `Popen` that tests use."""
 
     def __init__(self, arguments: list[str]) -> None:
         self.connection = socket.create_connection(("127.0.0.1", int(PORT or 0)))
@@ -41,17 +42,17 @@ class Remote:
             self.connection.close()
 
 
-def on_linux(argument: str) -> str:
-    """Translates a path of Windows."""
+def to_linux_path(argument: str) -> str:
+    """Translates a Windows path to the Linux side's. Other arguments are returned unchanged."""
     if argument[1:3] != ":\\":
         return argument
     drive = f"{os.environ['WINEPREFIX']}/dosdevices/{argument[:2].lower()}"
     return drive + argument[2:].replace("\\", "/")
 
 
-class Starter(socketserver.StreamRequestHandler):
+class StartServerHandler(socketserver.StreamRequestHandler):
     def handle(self) -> None:
-        arguments = map(on_linux, json.loads(self.rfile.readline()))
+        arguments = map(to_linux_path, json.loads(self.rfile.readline()))
         with tempfile.TemporaryDirectory(prefix="fencelock-test-") as folder:
             command = ["redis-server", *arguments]
             with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as server:
@@ -62,7 +63,7 @@ class Starter(socketserver.StreamRequestHandler):
 
 
 if __name__ == "__main__":
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Starter) as starter:
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), StartServerHandler) as starter:
         print(starter.server_address[1], flush=True)
         threading.Thread(target=starter.serve_forever).start()
         sys.stdin.read()

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds what the Go module is tested with: the C library, installed below target/, and the driver.
+# Builds what the Go module's tests need: the C library, installed below target/, and the driver.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -9,7 +9,7 @@ scripts/setup/setup.sh go
 
 prefix="$CARGO_TARGET_DIR/installed"
 scripts/install/c-library.sh --build
-# The header may have changed alone.
+# The header may have changed even if the library has not.
 if [[ "$(native_folder)/libfencelock_c.a" -nt "$prefix/lib/libfencelock.a" ]] ||
     ! cmp -s include/fencelock.h "$prefix/include/fencelock.h"; then
     PREFIX="$prefix" scripts/install/c-library.sh

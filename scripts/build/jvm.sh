@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds what Java and Kotlin are tested with, as far as it has changed: the packages, into the local Maven
+# Builds what the Java and Kotlin tests need, if it has changed: the packages, which go into the local Maven
 # repository, and the drivers.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 
-# Whether a file is older than anything in these folders.
+# is_stale FILE FOLDER…: succeeds if FILE is missing, or older than a file in the folders.
 is_stale() {
     [[ ! -e "$1" || -n "$(find "${@:2}" -name target -prune -o -newer "$1" -type f -print -quit)" ]]
 }
@@ -15,7 +15,7 @@ maven() {
     local log="$CARGO_TARGET_DIR/maven.log"
     limited 900 mvn --batch-mode "$@" >"$log" 2>&1 || {
         grep -E 'ERROR|FAIL|Tests run' "$log" | head -60 >&2
-        fail "mvn $* (all of it: $log)"
+        fail "mvn $* (full log: $log)"
     }
 }
 

@@ -10,9 +10,9 @@ commit="$(git rev-parse --quiet --verify "$wanted^{commit}" 2>/dev/null)" ||
 folder="$CARGO_TARGET_DIR/releases/$commit"
 host="$(rustc --print host-tuple)"
 
-# Copies the compiled registry crates that the release uses from one folder of cargo's to another. The release must not be
-# built in our own target folder: cargo identifies a workspace's crates by their relative paths and judges them by file
-# times, so it would take old code for new, or new for old. Cargo still checks each copy, and rebuilds what does not match.
+# Copies the release's compiled registry crates from one cargo target folder to another. The release must not be built in
+# our own target folder: cargo identifies workspace crates by relative path and checks them by file time, so it would
+# confuse old and new code. Cargo still checks each copy, and rebuilds what does not match.
 copy_dependencies() (
     [[ -d "$1/.fingerprint" ]] || exit 0
     mkdir -p "$2"/{.fingerprint,build,deps}

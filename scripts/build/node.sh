@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds the Node package in its folder (node/), as far as what it is built from has changed.
-# node.sh lib: only the JavaScript around the native module. FENCELOCK_PROFILE says how cargo builds that.
+# Builds the Node package in node/, if its sources have changed. FENCELOCK_PROFILE is cargo's profile.
+#   node.sh lib    builds only the JavaScript, without the native module
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 cd node
 
-# node_modules/ as package-lock.json says.
+# Installs node_modules/ if package-lock.json has changed.
 install_tools() {
     cmp -s package-lock.json node_modules/.stamp && return
     say "installing node/package-lock.json (npm ci)"
@@ -14,7 +14,7 @@ install_tools() {
     cp package-lock.json node_modules/.stamp
 }
 
-# What something is built from, as one line: the names of a target, a folder to keep it in, and files.
+# Prints a hash of the toolchain, the build settings, and the given files and folders.
 fingerprint() {
     {
         node --version
@@ -24,13 +24,13 @@ fingerprint() {
     } | sha256sum
 }
 
-# Builds something if it is not there or its fingerprint has changed.
+# build TARGET OUTPUT SOURCE…: builds TARGET if OUTPUT is missing, or the sources' fingerprint has changed.
 build() {
     local what="$1" made="$2" stamp="build/.$1-stamp" now
     local profile="${FENCELOCK_PROFILE:-release}" before
     now="$(fingerprint "${@:3}")"
     before="$(cat "$stamp" 2>/dev/null || true)"
-    # What was built as release serves for everything.
+    # A release build also serves the other profiles.
     if [[ "$before" == "release $now" || "$before" == "$profile $now" ]] && compgen -G "$made" >/dev/null; then
         return
     fi
@@ -41,7 +41,7 @@ build() {
         cat "build/$what.log" >&2
         fail "the Node package could not be built"
     }
-    # Building may have written a file that it is built from.
+    # Compute the fingerprint again, because the build may have written one of its own sources.
     echo "$profile $(fingerprint "${@:3}")" >"$stamp"
 }
 
@@ -53,8 +53,8 @@ install_tools
 if [[ "${1:-}" != lib ]]; then
     build native "fencelock.*.node" src lib/native.d.ts build.rs Cargo.toml ../Cargo.toml ../Cargo.lock \
         ../core/Cargo.toml ../core/src ../bindings/bridge
-    # By these lint knows that the declarations are current, and fmt that it need not build.
+    # These hashes let lint and fmt see that the declarations are current, without a build.
     find src lib/native.d.ts -type f -print0 | sort -z | xargs -0 sha256sum >sources.sha256
 fi
-build lib dist/index.mjs lib ../bindings/wasm/fencelock.wasm
+build lib dist/index.mjs lib ../bindings/wasm/*.wasm
 [[ "${1:-}" == lib ]] || build test build/test/server.mjs test lib

@@ -1,7 +1,7 @@
-"""Draws the README's pictures, docs/pictures/*.svg. `--check` only tells whether they are as drawn.
+"""Draws the README's pictures, docs/pictures/*.svg. `--check` only checks that they are current.
 
-Each has colours for a light page and for a dark one. It stands on a card of its own, so that
-it can also be read where the two don't match.
+Each picture has a light and a dark colour scheme. It also has its own background, so that it stays
+readable if the page uses the other scheme.
 """
 
 from __future__ import annotations
@@ -33,23 +33,25 @@ STYLE = "".join(
 
 
 class Picture:
-    """An SVG file in the making: shapes and texts, from the back to the front."""
+    """Builds an SVG file from shapes and texts, added from back to front."""
 
-    def __init__(self, height: int, described: str) -> None:
+    def __init__(self, height: int, description: str) -> None:
         self.parts = [
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" '
             f'font-family="system-ui, sans-serif" font-size="15" role="img" '
-            f'aria-label="{escape(described)}">',
+            f'aria-label="{escape(description)}">',
             f"<style>@media (prefers-color-scheme: dark) {{{STYLE}}}</style>",
             f'<rect x="1" y="1" width="{WIDTH - 2}" height="{height - 2}" rx="10" fill="{CARD}" '
             f'stroke="{LINE}"/>',
         ]
 
-    def text(self, x: float, y: float, text: str, color: str = INK, more: str = "") -> None:
-        self.parts.append(f'<text x="{x}" y="{y}" fill="{color}" {more}>{escape(text)}</text>')
+    def text(self, x: float, y: float, text: str, color: str = INK, attributes: str = "") -> None:
+        self.parts.append(
+            f'<text x="{x}" y="{y}" fill="{color}" {attributes}>{escape(text)}</text>'
+        )
 
     def bar(self, x: float, y: float, width: float, text: str, color: str, fill: str) -> None:
-        """A time in which something lasts."""
+        """Draws a labelled bar for a period of time."""
         self.parts.append(
             f'<rect x="{x}" y="{y}" width="{width}" height="30" rx="4" fill="{fill}" '
             f'stroke="{color}"/>'
@@ -60,7 +62,7 @@ class Picture:
         self.parts.append(f'<path d="M{x} {y}L{to_x} {to_y}" stroke="{color}" fill="none"/>')
 
     def arrow(self, x: float, y: float, to_y: float, color: str) -> None:
-        """Something that is sent, down or up."""
+        """Draws a vertical arrow for a message."""
         tip = 7 if to_y > y else -7
         self.parts.append(
             f'<path d="M{x} {y}V{to_y - tip}" stroke="{color}" stroke-width="2"/>'
@@ -70,19 +72,19 @@ class Picture:
     def dot(self, x: float, y: float, color: str) -> None:
         self.parts.append(f'<circle cx="{x}" cy="{y}" r="4.5" fill="{color}"/>')
 
-    def finished(self) -> str:
+    def to_svg(self) -> str:
         return "\n".join([*self.parts, "</svg>", ""])
 
 
 def fence() -> str:
-    """A holder that slept too long, and the table that rejects its write."""
+    """Draws a holder that pauses past its lease, and the table that rejects its write."""
     picture = Picture(
         262,
         "A holds the lock under fence 7 and is paused. Its lease ends, and B gets the lock under "
         "fence 8 and writes. When A wakes up, its write under fence 7 is rejected.",
     )
     for y, name in (45, "A"), (105, "B"), (205, "your table"):
-        picture.text(22, y, name, more='font-weight="600" font-size="14"')
+        picture.text(22, y, name, attributes='font-weight="600" font-size="14"')
     picture.bar(110, 25, 120, "holds, fence 7", GREEN, HELD)
     picture.bar(230, 25, 415, "", QUIET, IDLE)
     picture.text(322, 45, "paused, and does not know how long", QUIET)
@@ -99,11 +101,11 @@ def fence() -> str:
     picture.text(655, 156, "fence 7, too late", RED)
     picture.text(645, 222, "rejected: 7 < 8", RED, 'text-anchor="middle" font-weight="600"')
     picture.text(790, 248, "time →", QUIET, 'text-anchor="end" font-size="13"')
-    return picture.finished()
+    return picture.to_svg()
 
 
 def waiting() -> str:
-    """Asking again and again, beside being called."""
+    """Draws a waiter that polls, beside a waiter that is notified."""
     picture = Picture(
         222,
         "A waiter that polls every 100 ms gets a lock that has been free for a while. "
@@ -114,19 +116,19 @@ def waiting() -> str:
     picture.bar(230, 15, freed - 230, "", QUIET, IDLE)
     picture.line(freed, 12, freed, 200, AMBER)
     picture.text(freed + 6, 35, "released", AMBER)
-    picture.text(22, 90, "polls every 100 ms", more='font-weight="600"')
+    picture.text(22, 90, "polls every 100 ms", attributes='font-weight="600"')
     for x in range(240, freed, 75):
         picture.dot(x, 85, RED)
     picture.dot(540, 85, GREEN)
     picture.bar(547, 70, 243, "holds", GREEN, HELD)
     picture.text(freed + 6, 90, "free", QUIET, 'font-size="13"')
-    picture.text(22, 165, "fencelock: is notified", more='font-weight="600"')
+    picture.text(22, 165, "fencelock: is notified", attributes='font-weight="600"')
     picture.dot(240, 160, QUIET)
     picture.line(240, 160, freed, 160, QUIET)
     picture.text(252, 152, "in the queue", QUIET, 'font-size="13"')
     picture.bar(freed + 4, 145, 790 - freed - 4, "holds", GREEN, HELD)
     picture.text(790, 208, "time →", QUIET, 'text-anchor="end" font-size="13"')
-    return picture.finished()
+    return picture.to_svg()
 
 
 def main() -> int:

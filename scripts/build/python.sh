@@ -27,8 +27,8 @@ say "building and installing the Python package (pip install ./python)"
 rm -f "$stamp"
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
-# The other packages name the target too, so that they share the dependencies' builds. The build takes minutes, so the
-# names of the crates show its progress.
+# Naming the target, as the other packages do, lets them share compiled dependencies. The build takes minutes, so the
+# names of the crates are printed as progress.
 CARGO_BUILD_TARGET="$(rustc --print host-tuple)" MATURIN_PEP517_ARGS="--profile $profile" \
     pip_install --verbose ./python 2>&1 | tee "$log" |
     sed --unbuffered -n 's/^ *Compiling \([^ ]* [^ ]*\).*/    \1/p' || {

@@ -7,11 +7,11 @@ book="$CARGO_TARGET_DIR/book" pages="$CARGO_TARGET_DIR/book/pages"
 
 files="$("${PYTHON:-python3}" scripts/lint/links.py --site)"
 
-say "building the site (the first time mdBook as well, which takes some minutes)"
+say "building the site (the first run also builds mdBook, which takes some minutes)"
 mdbook="$(tool_folder mdbook)/bin/mdbook"
 
-# mdBook takes pages from one folder only. So that the links of GitHub hold there, too, it gets a copy
-# in which every file lies where it does here; and docs/SUMMARY.md, with its links seen from the top.
+# mdBook reads pages from one folder only. Copy the files there in the repository's layout, so that relative links
+# work as on GitHub, and make the links of docs/SUMMARY.md relative to the root.
 rm -rf "$book"
 mkdir -p "$pages"
 xargs --delimiter='\n' cp --parents --target-directory="$pages" <<<"$files"

@@ -1,7 +1,7 @@
-"""Puts the results of torture runs into docs/bench/torture.md: torture_page.py REPORT.json…
+"""Writes the results of torture runs to conformance/torture/results.md: torture_page.py REPORT…
 
-Each report is what `make torture REPORT=FILE` wrote. The table and the figures between the marks
-are replaced; nothing is taken from anywhere else. PostgreSQL has a table of its own, as its runs
+Each report comes from `make torture REPORT=FILE`. The table and figures between the markers are
+replaced, using only these reports. PostgreSQL has a table of its own, as its runs
 have other faults and one more check. A table for which no report is given stays as it is.
 """
 
@@ -13,7 +13,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "bench" / "torture.md"
+PAGE = Path(__file__).resolve().parents[2] / "conformance" / "torture" / "results.md"
 BEGIN, END = "<!-- results: scripts/build/torture_page.py -->", "<!-- end of results -->"
 BEGIN_POSTGRES = "<!-- results on PostgreSQL: scripts/build/torture_page.py -->"
 
@@ -58,7 +58,7 @@ def results(reports: list[Report]) -> str:
         " assumptions | outside: all; an older holder's write was rejected; was accepted"
         " | old tokens rejected; updates lost without the check | longest recovery | violations |",
         "|" + "---|" * 11,
-        *(row(server, of_server) for server, of_server in by_server.items()),
+        *(row(server, server_reports) for server, server_reports in by_server.items()),
         *([row("all", reports)] if len(by_server) > 1 else []),
     ]
     faults: Counter[str] = Counter()
@@ -66,15 +66,15 @@ def results(reports: list[Report]) -> str:
     for report in reports:
         faults.update(report["faults"])
         losses.update(report["losses"])
-    counted = ", ".join(f"{kind} {count}" for kind, count in sorted(faults.items()))
-    told = ", ".join(f"{reason} {count}" for reason, count in sorted(losses.items()))
+    fault_counts = ", ".join(f"{kind} {count}" for kind, count in sorted(faults.items()))
+    reasons = ", ".join(f"{reason} {count}" for reason, count in sorted(losses.items()))
     commits = " ".join(sorted({f"{report['version']} ({report['commit']})" for report in reports}))
     late = max(report["worst_telling_ns"] for report in reports)
     lines += [
         "",
-        f"Faults by kind: {counted}.",
+        f"Faults by kind: {fault_counts}.",
         "",
-        f"Holders notified of a loss: {told}; without renewal at most {seconds(late)} after the"
+        f"Holders notified of a loss: {reasons}; without renewal at most {seconds(late)} after the"
         f" deadline ({sum(report['ends'] for report in reports):,} checked). Grants checked for"
         f" their order: {sum(report['orders'] for report in reports):,}; recoveries checked:"
         f" {sum(report['recoveries'] for report in reports):,}. fencelock {commits}.",
@@ -90,10 +90,10 @@ def main() -> None:
     for report in reports:
         begin = BEGIN_POSTGRES if report["server"].startswith("PostgreSQL") else BEGIN
         tables.setdefault(begin, []).append(report)
-    for begin, of_table in tables.items():
+    for begin, table_reports in tables.items():
         before, rest = PAGE.read_text().split(begin)
         after = rest.split(END, 1)[1]
-        PAGE.write_text(f"{before}{begin}\n{results(of_table)}\n{END}{after}")
+        PAGE.write_text(f"{before}{begin}\n{results(table_reports)}\n{END}{after}")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Writes the Kotlin and Ruby that call bindings/uniffi, which uniffi generates, if a source has changed. Both are
-# committed. The first time takes a minute.
-# uniffi.sh --check: fails if a source has changed since then. uniffi.sh --compare: generates, and fails on a difference.
+# Generates the Kotlin and Ruby bindings of bindings/uniffi, if a source has changed. Both are committed. The first run
+# takes a minute.
+#   uniffi.sh --check      fails if a source is newer than the generated files
+#   uniffi.sh --compare    generates them, and fails on a difference
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -20,7 +21,7 @@ case "${1:-}" in
     ;;
 esac
 
-# What is built to be installed has no symbols, by which uniffi finds the calls.
+# Use a debug build, because release builds strip the symbols that uniffi reads.
 cargo build --quiet --locked -p fencelock-uniffi
 cargo run --quiet --locked --manifest-path bindings/uniffi/generate/Cargo.toml -- \
     "$CARGO_TARGET_DIR/debug/libfencelock_uniffi.so" "${arguments[@]}"

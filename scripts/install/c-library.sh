@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the C library and installs it: make install [PREFIX=/usr/local] [DESTDIR=…] [LIBDIR=…]
 # FENCELOCK_PROFILE is cargo's profile. CARGO_BUILD_TARGET is another Linux to build for (scripts/release/dist.sh).
-# c-library.sh --build installs nothing.
+# c-library.sh --build only builds.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -16,13 +16,13 @@ source=bindings/c
 [[ "$prefix" == /* && "$libdir" == "$prefix"/* ]] ||
     fail "PREFIX must be an absolute path, and LIBDIR below it"
 for tool in cargo ld objcopy; do
-    command -v "$tool" >/dev/null || fail "$tool is missing; Debian's gcc and rustup bring it"
+    command -v "$tool" >/dev/null || fail "$tool is missing; install Debian's gcc, and rustup"
 done
 
-# As the Python and Node packages are built: what all use is built once.
+# Name the target, as the Python and Node builds do, so that all share compiled dependencies.
 target="${CARGO_BUILD_TARGET:-$(rustc --print host-tuple)}"
 built="$CARGO_TARGET_DIR/$target/${profile/#dev/debug}"
-# Beside the rlib that others link the compiler would do without link-time optimization. Only a release has that.
+# Building an rlib as well would disable link-time optimization, which only the release profile uses.
 without_rlib=()
 [[ "$profile" != release ]] || without_rlib=(--crate-type "cdylib,staticlib")
 cargo rustc --locked --quiet --profile "$profile" --target "$target" -p fencelock-c --lib "${without_rlib[@]}"
@@ -31,18 +31,18 @@ version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
 abi="$(sed -n 's/^#define FENCELOCK_ABI_VERSION //p' include/fencelock.h)"
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
-# What Rust's standard library needs of the system; the compiler knows it for a static library.
+# Ask rustc which system libraries a static Rust library needs.
 : >"$work/empty.rs"
 private_libs="$(rustc --crate-type staticlib --print native-static-libs --target "$target" -C target-feature=-crt-static \
     --out-dir "$work" "$work/empty.rs" 2>&1 | sed -n 's/^note: native-static-libs: //p')"
-[[ -n "$private_libs" ]] || fail "rustc does not tell what a static library needs"
+[[ -n "$private_libs" ]] || fail "rustc did not print the system libraries that a static library needs"
 
-# The static library: one object that shows nothing but our functions. Everything else in it
-# (Rust's standard library, what its crates bundle) would meet its like in the same program.
+# The static library is one object that exports only our functions. Its other symbols (Rust's standard
+# library, bundled C code) could clash with another copy in the same program.
 object="$built/fencelock.o"
 if [[ "$built/libfencelock_c.a" -nt "$object" || "$source/symbols.txt" -nt "$object" || "$ROOT/scripts/install/c-library.sh" -nt "$object" ]]; then
     ld -r --force-group-allocation -o "$work/whole.o" --whole-archive "$built/libfencelock_c.a"
-    # The compiler's own representation of it would confuse tools that know another version's.
+    # Remove the embedded LLVM bitcode, which would confuse tools of another LLVM version.
     objcopy --strip-debug --remove-section=.llvmbc --remove-section=.llvmcmd \
         --keep-global-symbols="$source/symbols.txt" "$work/whole.o" "$object.$$"
     mv "$object.$$" "$object"
@@ -57,7 +57,7 @@ fill() {
         -e "s|@PRIVATE_LIBS@|$private_libs|g" "$source/install/$1.in" >"$work/$1"
 }
 fill fencelock.pc
-# For programs that are to run where there is nothing but libc.
+# Link libgcc statically, for programs that must run with only libc.
 private_libs="${private_libs//-lgcc_s/-static-libgcc}"
 fill fencelock-static.pc
 fill fencelock-config.cmake

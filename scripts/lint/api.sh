@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# Compares what programs can use with the last release (conformance/released), and fails on a break. Additions are none.
-# Without arguments: C, Python, Node and Go, which need not be built for it.
-# api.sh jvm|ruby: what their tests have built.
-# api.sh rust: the crate; takes minutes.
-# api.sh renew NAME: makes today's API that of the last release. NAME is the start of its commit's hash.
+# Compares the public APIs with the last release (conformance/released), and fails on a breaking change.
+#   api.sh               C, Python, Node and Go, which need no build
+#   api.sh jvm|ruby      these packages, as their tests have built them
+#   api.sh rust          the crate; takes minutes
+#   api.sh renew NAME    records today's API as the last release; NAME is the start of its commit's hash
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 released=conformance/released
 python="$VENV/bin/python"
-# apidiff calls the `go` that it finds.
+# apidiff runs the `go` on the PATH.
 PATH="$(dirname "$(command -v "$GO")"):$PATH"
 
-# The declarations of the Node package. Private fields would make two classes with the same members differ. The output
-# folder stays that of the build: by it the compiler finds the source of "#binary".
+# Writes the Node package's declarations to a folder, without private fields, which would make equal classes incompatible.
+# `outDir` stays that of the build, because the compiler resolves "#binary" through it.
 declare_node() {
     rm -rf "$1"
     node/node_modules/.bin/tsc -p node/tsconfig.build.json --emitDeclarationOnly --removeComments \
@@ -24,9 +24,9 @@ declare_node() {
 apidiff() { "$(tool_folder apidiff)/bin/apidiff" "$@"; }
 
 go_breaks() {
-    local told
-    told="$(cd bindings/go && apidiff -incompatible "$ROOT/$released/go/fencelock.export" .)"
-    [[ -z "$told" ]] || { echo "$told" && return 1; }
+    local changes
+    changes="$(cd bindings/go && apidiff -incompatible "$ROOT/$released/go/fencelock.export" .)"
+    [[ -z "$changes" ]] || { echo "$changes" && return 1; }
 }
 
 node_breaks() {
@@ -49,7 +49,7 @@ rust_breaks() {
 renew() {
     local header="$released/c/$1/include" name commit
     commit="$(git rev-parse --verify "$1^{commit}")"
-    # A snapshot replaces that of the release before, so it must have everything that that one had.
+    # The new snapshot replaces the previous one, so first check that it breaks nothing.
     for name in "" jvm ruby; do scripts/lint/api.sh "$name"; done
     mkdir -p "$header"
     for name in fencelock.h fencelock.hpp; do git show "$commit:include/$name" >"$header/$name"; done
@@ -63,7 +63,7 @@ renew() {
 }
 
 failed=()
-# Runs one comparison; the rest go on if it fails.
+# Runs one comparison, and records a failure without stopping.
 compare() {
     echo "-- the released $1"
     "${@:2}" || failed+=("$1")

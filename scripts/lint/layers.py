@@ -1,30 +1,40 @@
-"""Holds the direction between the rooms of the core: each uses those after it, and none before."""
+"""Checks that the core's layers depend only downwards, and that the lower ones do no I/O."""
 
 import re
 import sys
 from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2] / "core" / "src"
-# What users touch comes first, and may use all of them.
-ROOMS = ["session", "decisions", "backend", "process", "base"]
+# From top to bottom. The public API is above all layers, and may use each of them.
+NATIVE = ["session", "driver", "embedded", "process"]
+LAYERS = [*NATIVE, "portable", "decisions", "protocol", "base"]
+IO = re.compile(r"\b(?:Moment::now|std::(?:fs|thread)|net::\w*Stream|tokio::(?:net|time|spawn))\b")
+# A driver must not depend on a specific backend.
+BACKENDS = re.compile(r"\bprotocol::(?:\{[^;]*?\b)?(?:redis|postgres|zookeeper|memory)\b")
 
 
-def upward(room: str) -> re.Pattern[str]:
-    """Finds uses of modules that come before this room, in whatever a `use` lists."""
-    at_top = [path.stem for path in SOURCE.iterdir() if path.stem not in (*ROOMS, "lib")]
-    before = "|".join(at_top + ROOMS[: ROOMS.index(room)])
-    return re.compile(rf"\bcrate::(?:\{{[^;]*?\b)?(?:{before})\b(?:::|;|,|\}})")
+def upward_use_pattern(layer: str) -> re.Pattern[str]:
+    """Returns a pattern that finds uses of higher layers, also inside a grouped `use`."""
+    at_top = [path.stem for path in SOURCE.iterdir() if path.stem not in (*LAYERS, "lib")]
+    above = "|".join(at_top + LAYERS[: LAYERS.index(layer)])
+    return re.compile(rf"\bcrate::(?:\{{[^;]*?\b)?(?:{above})\b(?:::|;|,|\}})")
+
+
+def forbidden_patterns(layer: str) -> list[re.Pattern[str]]:
+    extra = {"driver": [BACKENDS], "portable": [IO], "decisions": [IO], "protocol": [IO]}
+    return [upward_use_pattern(layer), *extra.get(layer, [])]
 
 
 def main() -> int:
     found = [
         f"{path.relative_to(SOURCE)}:{text[: use.start()].count(chr(10)) + 1}: {use[0]}"
-        for room in ROOMS
-        for path in sorted((SOURCE / room).rglob("*.rs"))
-        # A file of tests may use the public API.
-        if path.name != "tests.rs"
-        for text in [path.read_text()]
-        for use in upward(room).finditer(text)
+        for layer in LAYERS
+        for path in sorted((SOURCE / layer).rglob("*.rs"))
+        # Tests may use the public API.
+        if not path.name.endswith("tests.rs")
+        for text in [re.split(r"#\[cfg\(test\)\]\n(?:#.*\n)*mod tests \{", path.read_text())[0]]
+        for pattern in forbidden_patterns(layer)
+        for use in pattern.finditer(text)
     ]
     print(*found, sep="\n", end="\n" if found else "")
     return 1 if found else 0

@@ -77,7 +77,7 @@ def site_pages(pages: dict[str, str]) -> set[str]:
     return {link.target for link in links_of(SUMMARY, pages[SUMMARY])}
 
 
-def faults(pages: dict[str, str], files: set[str]) -> Iterator[str]:
+def find_errors(pages: dict[str, str], files: set[str]) -> Iterator[str]:
     """`pages` has the text of each Markdown file, and `files` all paths of the repository."""
     folders = {parent.as_posix() for file in files for parent in Path(file).parents}
     anchors = {page: anchors_of(text) for page, text in pages.items()}
@@ -102,7 +102,7 @@ def main() -> int:
     listed = subprocess.check_output(command, cwd=ROOT, text=True).split("\0")
     files = {file for file in listed if (ROOT / file).is_file()}
     pages = {file: (ROOT / file).read_text() for file in sorted(files) if file.endswith(".md")}
-    if found := list(faults(pages, files)):
+    if found := list(find_errors(pages, files)):
         print(*found, sep="\n", file=sys.stderr)
         return 1
     if sys.argv[1:] == ["--site"]:

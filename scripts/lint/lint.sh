@@ -12,7 +12,7 @@ bin="$VENV/bin"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 passed=0 failed=0
 
-# Runs a command, and shows its output if it fails. A run goes on after a failure, so that it shows all there is.
+# Runs a command, and shows its output if it fails. The run continues, so that it reports every failure.
 attempt() {
     local output command="$*"
     output="$("$@" 2>&1 </dev/null)" && return
@@ -25,7 +25,7 @@ check() { ! attempt "$@" || passed=$((passed + 1)); }
 inside() (cd "$1" && "${@:2}")
 
 # Runs a command with the files that match git's pathspecs, committed or not: with_files COMMAND… -- PATHSPEC…
-# What is released stays as it was.
+# The released snapshots are excluded, as they must not change.
 with_files() {
     local command=() files=() file
     while [[ "$1" != -- ]]; do command+=("$1") && shift; done
@@ -156,6 +156,7 @@ lint_rust() {
     check clippy --workspace --all-targets
     check clippy -p fencelock --no-default-features --lib --test without_features
     check clippy -p fencelock-wasm --target wasm32-unknown-unknown
+    check clippy -p fencelock-wasm --no-default-features --target wasm32-unknown-unknown
 }
 fix_rust() { cargo_fmt; }
 lint_macos() { check scripts/lint/macos.sh; }

@@ -8,9 +8,9 @@ source "$(dirname "$0")/../common.sh"
 source scripts/setup/cross.sh
 target=aarch64-apple-darwin
 crates=(-p fencelock-cli -p fencelock-c -p fencelock-uniffi -p fencelock-python -p fencelock-node)
-# With the compiler of the tests, their macros and build scripts need not be built again.
+# Prefer the tests' compiler, whose macros and build scripts are already built.
 rustup target add "$target" >/dev/null 2>&1 || export CARGO_TARGET_DIR="$CROSS/check"
 use_rust_for "$target"
-# A check needs nothing of what is written in C, so `true` compiles it.
+# `cargo check` links nothing, so `true` can stand in for the C compiler.
 CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true cargo check --quiet --locked --target "$target" "${crates[@]}"
 say "macOS: the engine, the command and the bindings compile"

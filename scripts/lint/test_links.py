@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import pytest
-from links import SUMMARY, faults
+from links import SUMMARY, find_errors
 
 OTHER = "# `try_acquire` & [more](a.md)\n## Twice\n## Twice\n```sh\n# comment\n```\n"
 ADDRESS = "https://github.com/fencelock/fencelock/blob/main"
 
 
-def faults_with(text: str, page: str = "docs/a.md") -> list[str]:
+def errors_with(text: str, page: str = "docs/a.md") -> list[str]:
     pages = {SUMMARY: "[A](a.md) [B](b.md)", "docs/a.md": "", "docs/b.md": OTHER, "c/README.md": ""}
     pages[page] = text
-    return list(faults(pages, {*pages, "c/main.c"}))
+    return list(find_errors(pages, {*pages, "c/main.c"}))
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def faults_with(text: str, page: str = "docs/a.md") -> list[str]:
     ],
 )
 def test_good_links_pass(text: str) -> None:
-    assert faults_with(text) == []
+    assert errors_with(text) == []
 
 
 @pytest.mark.parametrize(
@@ -44,14 +44,14 @@ def test_good_links_pass(text: str) -> None:
     ],
 )
 def test_broken_link_is_reported_with_its_line(text: str, reason: str) -> None:
-    (fault,) = faults_with(f"```\ncode\n```\n\n{text}")
+    (fault,) = errors_with(f"```\ncode\n```\n\n{text}")
     assert fault.startswith("docs/a.md:5: ")
     assert reason in fault
 
 
 def test_page_outside_the_site_may_link_to_any_page_or_folder() -> None:
-    assert faults_with("[x](../c/README.md) [x](../c)", "d/README.md") == []
+    assert errors_with("[x](../c/README.md) [x](../c)", "d/README.md") == []
 
 
 def test_page_in_docs_must_be_in_the_summary() -> None:
-    assert faults_with("", "docs/new.md") == [f"docs/new.md: this page is not in {SUMMARY}"]
+    assert errors_with("", "docs/new.md") == [f"docs/new.md: this page is not in {SUMMARY}"]

@@ -55,7 +55,7 @@ fun lock(sign: Char = '"') = fail("$name is given back") // Who has it?
 """
 
 
-def found(path: Path, text: str) -> list[tuple[int, str]]:
+def problems_in(path: Path, text: str) -> list[tuple[int, str]]:
     """The line and the advice of each fault."""
     path.write_text(text)
     faults = [fault.removeprefix(f"{path}:").split(": ", 1) for fault in check(path)]
@@ -63,7 +63,7 @@ def found(path: Path, text: str) -> list[tuple[int, str]]:
 
 
 def test_prose_is_checked_and_code_in_it_is_not(tmp_path: Path) -> None:
-    assert found(tmp_path / "page.md", MANUAL) == [
+    assert problems_in(tmp_path / "page.md", MANUAL) == [
         (5, "write a noun as the subject"),
         (5, "write queue, next waiter"),
         (5, "write is notified"),
@@ -73,7 +73,7 @@ def test_prose_is_checked_and_code_in_it_is_not(tmp_path: Path) -> None:
 
 
 def test_comments_and_messages_are_checked_and_tests_are_not(tmp_path: Path) -> None:
-    assert found(tmp_path / "code.rs", CODE) == [
+    assert problems_in(tmp_path / "code.rs", CODE) == [
         (1, "write a noun as the subject"),
         (5, "write otherwise"),
         (6, "write holder, waiter, client"),
@@ -81,13 +81,13 @@ def test_comments_and_messages_are_checked_and_tests_are_not(tmp_path: Path) -> 
 
 
 def test_each_language_has_its_own_comments_and_strings(tmp_path: Path) -> None:
-    assert found(tmp_path / "lock.py", PYTHON) == [
+    assert problems_in(tmp_path / "lock.py", PYTHON) == [
         (1, "write otherwise"),
         (6, "write holder, waiter, client"),
         (9, "write a noun as the subject"),
         (11, "write only, except"),
     ]
-    assert found(tmp_path / "Lock.kt", KOTLIN) == [
+    assert problems_in(tmp_path / "Lock.kt", KOTLIN) == [
         (2, "write queue, next waiter"),
         (5, "write release"),
     ]
@@ -95,7 +95,9 @@ def test_each_language_has_its_own_comments_and_strings(tmp_path: Path) -> None:
 
 def test_long_sentences_and_messages_are_found(tmp_path: Path) -> None:
     sentence = " ".join(["word"] * 35)
-    assert found(tmp_path / "page.md", f"{sentence}. {sentence}.") == []
-    assert found(tmp_path / "page.md", f"{sentence} more.") == [(1, "36 words, please divide it")]
+    assert problems_in(tmp_path / "page.md", f"{sentence}. {sentence}.") == []
+    assert problems_in(tmp_path / "page.md", f"{sentence} more.") == [
+        (1, "36 words, please divide it")
+    ]
     message = f'fail("{"a" * 201}", "{"a" * 200}")'
-    assert found(tmp_path / "code.rs", message) == [(1, "201 characters, please shorten it")]
+    assert problems_in(tmp_path / "code.rs", message) == [(1, "201 characters, please shorten it")]

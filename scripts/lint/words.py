@@ -4,9 +4,9 @@
 It reads README.md, CHANGELOG.md and docs/*.md, and the comments, errors and log messages of the
 crates and of every language's package. A sentence begins with a noun: client, holder, waiter,
 server. There is one word for one thing: queue, waiter, holder, lease, fencing token, TTL, acquire,
-release, renew, hand over, lose. A script sees only a part of that.
+release, renew, hand over, lose. This script can check only some of these rules.
 
-words.py [FILES]: all of these, or only these files.
+words.py [FILES]: checks these files, or all of the above.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ CODE = [
     "bindings/jvm/*/src/main/*.java",
 ]
 # Tests, and the files that uniffi generates.
-OTHERS = re.compile(r"(?:^|[/_])tests?[/.]|fencelock_calls\.")
+EXCLUDED = re.compile(r"(?:^|[/_])tests?[/.]|fencelock_calls\.")
 # The longest sentence of the manual, in words.
 LONGEST_SENTENCE = 35
 # The longest part of a message, in characters. Many have two: what happened, and what to do.
 LONGEST_MESSAGE = 200
 
-# A hit, and what to write instead.
+# Each pattern to reject, and what to write instead.
 WORDS = [
     (r"\bwhoever\b", "holder, waiter, client"),
     (r"(?:^|(?<=[.!?] ))(?:Who|One (?:that|who))\b(?![^.!?]*\?)", "a noun as the subject"),
@@ -82,7 +82,7 @@ def prose(markdown: str) -> Iterator[Passage]:
             words.append(re.sub(r"^\s*(?:[-*]|\d+\.|>) ", "", line).strip())
 
 
-def tokens(comment: str, quotes: str) -> re.Pattern[str]:
+def compile_token_pattern(comment: str, quotes: str) -> re.Pattern[str]:
     """Finds comments and strings. Python's docstrings count as comments."""
     return re.compile(
         rf"""(?P<comment>(?:^[ \t]*{comment}[^\n]*\n)+|{comment}[^\n]*|/\*.*?\*/|\"{{3}}.*?\"{{3}})
@@ -93,18 +93,18 @@ def tokens(comment: str, quotes: str) -> re.Pattern[str]:
     )
 
 
-HASHES = tokens(r"\#", "\"'")
-SLASHES = tokens("//", '"`')
-MARKS = re.compile(r'^[ \t]*(?://[/!]?|#|/\*+|\*/?|"""|)[ \t]*', re.M)
+HASH_COMMENT_TOKENS = compile_token_pattern(r"\#", "\"'")
+SLASH_COMMENT_TOKENS = compile_token_pattern("//", '"`')
+COMMENT_MARKERS = re.compile(r'^[ \t]*(?://[/!]?|#|/\*+|\*/?|"""|)[ \t]*', re.M)
 
 
-def texts(code: str, token_of: re.Pattern[str]) -> Iterator[Passage]:
+def texts(code: str, token_pattern: re.Pattern[str]) -> Iterator[Passage]:
     """Comments and strings, without those of Rust's tests."""
     code = re.split(r"^#\[cfg\(.*\btest\b.*\)\]\n(?:#.*\n)*mod ", code, maxsplit=1, flags=re.M)[0]
-    for token in token_of.finditer(code):
+    for token in token_pattern.finditer(code):
         line = code.count("\n", 0, token.start()) + 1
         if token["comment"]:
-            comment = MARKS.sub("", token["comment"])
+            comment = COMMENT_MARKERS.sub("", token["comment"])
             yield from (
                 Passage(line + found.line - 1, found.text, "comment") for found in prose(comment)
             )
@@ -112,8 +112,8 @@ def texts(code: str, token_of: re.Pattern[str]) -> Iterator[Passage]:
             yield Passage(line, re.sub(r"\\\n\s*", "", token["message"]), "message")
 
 
-def faults(passage: Passage) -> Iterator[str]:
-    """What is wrong with a passage, and what to write instead."""
+def find_problems(passage: Passage) -> Iterator[str]:
+    """Yields each problem of a passage, with what to write instead."""
     plain = re.sub(r"`[^`]*`", "CODE", passage.text)
     plain = re.sub(r"\]\([^)]*\)", "]", plain).replace("**", "").replace("[", "").replace("]", "")
     for pattern, better in WORDS:
@@ -132,16 +132,22 @@ def faults(passage: Passage) -> Iterator[str]:
 
 def check(path: Path) -> list[str]:
     text = path.read_text()
-    token_of = HASHES if path.suffix in {".py", ".pyi", ".rb"} else SLASHES
-    passages = prose(text) if path.suffix == ".md" else texts(text, token_of)
+    token_pattern = (
+        HASH_COMMENT_TOKENS if path.suffix in {".py", ".pyi", ".rb"} else SLASH_COMMENT_TOKENS
+    )
+    passages = prose(text) if path.suffix == ".md" else texts(text, token_pattern)
     name = path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
-    return [f"{name}:{passage.line}: {fault}" for passage in passages for fault in faults(passage)]
+    return [
+        f"{name}:{passage.line}: {fault}"
+        for passage in passages
+        for fault in find_problems(passage)
+    ]
 
 
 def main() -> None:
-    listed = ["git", "ls-files", *MANUAL, *CODE]
+    listed = ["git", "ls-files", *MANUAL, *CODE, ":!bindings/go/internal/module"]
     names = sys.argv[1:] or subprocess.check_output(listed, cwd=ROOT, text=True).splitlines()
-    found = [fault for name in names if not OTHERS.search(name) for fault in check(ROOT / name)]
+    found = [fault for name in names if not EXCLUDED.search(name) for fault in check(ROOT / name)]
     sys.exit("\n".join(found) or 0)
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Adds what is published to dist/: dist.sh [PART…]. Without a part: python node command c common.
+# Builds the published packages into dist/: dist.sh [PART…]. Without a part: python node command c common.
 #   python, node, c   the wheel, the npm package with the native module, the archive of the C library
 #   free-threaded     the wheel for Python 3.14 without the GIL
 #   command           the program `fencelock`, as a wheel and as an npm package
@@ -24,7 +24,7 @@ case "$target" in
 *-apple-darwin) so=dylib ;;
 *-windows-*) lib='' so=dll exe=.exe ;;
 esac
-# MinGW's build is only tried, under wine. Node looks for it under the name of what is published.
+# The MinGW build is only for tests under wine. Node looks for it under the published MSVC name.
 npm_target="${target/windows-gnu/windows-msvc}"
 
 notices() { "${PYTHON:-python3}" scripts/release/notices.py "$1" "$target" >"$2"; }
@@ -66,7 +66,7 @@ dist_c() {
     local name="fencelock-c-$version-$target"
     if [[ "$target" == *-linux-* ]]; then
         CARGO_BUILD_TARGET="$target" DESTDIR="$work" PREFIX="/$name" scripts/install/c-library.sh
-        # It is unpacked anywhere.
+        # Make the pkg-config files relocatable, since users unpack the archive anywhere.
         # shellcheck disable=SC2016 # these are pkg-config's variables
         sed -i -e 's|^prefix=.*|prefix=${pcfiledir}/../..|' -e "s|/$name|\${prefix}|" "$work/$name"/lib/pkgconfig/*.pc
     else
@@ -107,11 +107,11 @@ dist_common() {
     (cd python && maturin sdist --out "$dist")
     (cd bindings/cli && maturin sdist --out "$dist")
     scripts/build/node.sh lib
-    # The layout also has a package for a module that `make build-node` has left.
+    # Pack only the main package: the layout may also have one for a module that `make build-node` left behind.
     node node/scripts/platform.mjs "$work/main" >/dev/null
     npm pack --silent --pack-destination "$dist" "$work/main/fencelock" >/dev/null
     npm_packages bindings/cli/npm/packages.mjs
-    # scripts/release/test-sources.sh builds it.
+    # No verification here, because scripts/release/test-sources.sh builds the packaged crate.
     cargo package --quiet --locked --allow-dirty --no-verify -p fencelock
     cp "$CARGO_TARGET_DIR/package/fencelock-$version.crate" "$dist"
 }

@@ -6,7 +6,7 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 dist="$(realpath "${DIST:-dist}")" key="${MAVEN_GPG_KEY:-}" passphrase="${MAVEN_GPG_PASSPHRASE:-}"
-# Maven's plugins have no business with them.
+# Hide the secrets from Maven's plugins.
 unset MAVEN_GPG_KEY MAVEN_GPG_PASSPHRASE
 [[ -d "$dist/native" ]] || fail "$dist/native is missing; run scripts/release/dist.sh gem for each platform first"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)"
@@ -14,7 +14,7 @@ work="$(mktemp -d)"
 export GNUPGHOME="$work/keys"
 trap 'gpgconf --kill gpg-agent; rm -rf "$work"' EXIT
 
-# A copy is built, so that nothing of an earlier build gets in.
+# Build a clean copy, so that no output of an earlier build gets into the jars.
 git ls-files -z bindings/jvm | xargs -0 cp --parents -t "$work"
 jvm="$work/bindings/jvm" resources=src/main/resources
 modules=(fencelock shedlock spring-integration spring-boot-starter)

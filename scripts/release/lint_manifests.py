@@ -29,7 +29,7 @@ def read(name: str) -> str:
     return (ROOT / name).read_text("utf-8")
 
 
-def faults(tag: str | None) -> Iterator[str]:
+def find_errors(tag: str | None) -> Iterator[str]:
     for name, before in VERSIONS.items():
         found = re.search(rf"{before}([\w.-]+)", read(name))
         # A Go module may require several of ours.
@@ -48,10 +48,10 @@ def faults(tag: str | None) -> Iterator[str]:
     built = set(re.findall(r"target: ([\w-]+)", read(".github/workflows/release.yml")))
     if not built == set(node["napi"]["targets"]) == set(PLATFORMS):
         yield "release.yml, node/package.json and lint_packages.py name different platforms"
-    # Go copies this one file into a module.
+    # Go copies only LICENSE into a module, so that file must contain both licences.
     if not all(read(name) in read("LICENSE") for name in ("LICENSE-MIT", "LICENSE-APACHE")):
         yield "LICENSE lacks the text of LICENSE-MIT or LICENSE-APACHE"
 
 
 if __name__ == "__main__":
-    sys.exit("\n".join(faults(sys.argv[1] if len(sys.argv) > 1 else None)) or 0)
+    sys.exit("\n".join(find_errors(sys.argv[1] if len(sys.argv) > 1 else None)) or 0)

@@ -48,24 +48,24 @@ def unpack(name: str, data: bytes) -> Files:
     return unpack("data.tar.gz", files["data.tar.gz"]) if name.endswith(".gem") else files
 
 
-def elf_faults(data: bytes, is_musl: bool) -> Iterator[str]:
+def check_elf(data: bytes, is_musl: bool) -> Iterator[str]:
     with tempfile.NamedTemporaryFile() as file:
         file.write(data)
         file.flush()
         command = ["readelf", "--wide", "--segments", "--dynamic", "--version-info", "--relocs"]
-        said = subprocess.check_output([*command, file.name], text=True)
-    for needed in re.findall(r"\(NEEDED\).*\[(.*)\]", said):
+        output = subprocess.check_output([*command, file.name], text=True)
+    for needed in re.findall(r"\(NEEDED\).*\[(.*)\]", output):
         if not (needed == "libc.so" if is_musl else GLIBC_FILES.fullmatch(needed)):
             yield f"needs {needed}"
-    versions = {(int(a), int(b)) for a, b in re.findall(r"Name: GLIBC_(\d+)\.(\d+)", said)}
+    versions = {(int(a), int(b)) for a, b in re.findall(r"Name: GLIBC_(\d+)\.(\d+)", output)}
     if versions and (is_musl or max(versions) > NEWEST_GLIBC):
         yield "needs glibc {}.{}".format(*max(versions))
-    is_program = "program interpreter" in said
-    if is_musl and not is_program and re.search(r"STATIC_TLS|R_\w+_(TPOFF|TLS_TPREL)", said):
+    is_program = "program interpreter" in output
+    if is_musl and not is_program and re.search(r"STATIC_TLS|R_\w+_(TPOFF|TLS_TPREL)", output):
         yield "has initial-exec TLS, which musl refuses to load"
 
 
-def mach_o_faults(data: bytes) -> Iterator[str]:
+def check_mach_o(data: bytes) -> Iterator[str]:
     at = 32
     for _ in range(int.from_bytes(data[16:20], "little")):
         kind, size, name = (int.from_bytes(data[at + i : at + i + 4], "little") for i in (0, 4, 8))
@@ -76,8 +76,8 @@ def mach_o_faults(data: bytes) -> Iterator[str]:
         at += size
 
 
-def binary_faults(where: str, data: bytes) -> Iterator[str]:
-    """Faults of a library or program. Its package's name or its path says what it is for."""
+def check_binary(where: str, data: bytes) -> Iterator[str]:
+    """Yields the problems of a binary. `where`, its package and path, names its platform."""
     is_mac, is_windows = re.search("darwin|macosx", where), re.search(r"win32|win_|windows", where)
     if not data.startswith(MACH_O if is_mac else PE if is_windows else ELF):
         yield "is for another system"
@@ -86,12 +86,12 @@ def binary_faults(where: str, data: bytes) -> Iterator[str]:
     if is_arm != bool(re.search("aarch64|arm64", where)):
         yield "is for another processor"
     if is_mac:
-        yield from mach_o_faults(data)
+        yield from check_mach_o(data)
     elif not is_windows:
-        yield from elf_faults(data, "musl" in where)
+        yield from check_elf(data, "musl" in where)
 
 
-def package_faults(name: str, files: Files) -> Iterator[str]:
+def check_package(name: str, files: Files) -> Iterator[str]:
     by_name = {path.rpartition("/")[2]: data for path, data in files.items()}
     for licence in ("LICENSE-MIT", "LICENSE-APACHE"):
         if by_name.get(licence, b"").split() != (ROOT / licence).read_bytes().split():
@@ -103,15 +103,15 @@ def package_faults(name: str, files: Files) -> Iterator[str]:
         yield "has nothing compiled"
     for path, data in compiled.items():
         if not data.startswith(WASM):
-            yield from (f"{path} {fault}" for fault in binary_faults(f"{name}/{path}", data))
+            yield from (f"{path} {fault}" for fault in check_binary(f"{name}/{path}", data))
     if name.endswith(".tgz"):
-        # npm compares it with the repository in which the workflow runs.
+        # npm compares this URL with the repository in which the workflow runs.
         url = json.loads(files["package/package.json"]).get("repository", {}).get("url")
         if url != f"git+{REPOSITORY}.git":
             yield f"names the repository {url}"
 
 
-def bundle_faults(files: Files, complete: bool) -> Iterator[str]:
+def check_bundle(files: Files, complete: bool) -> Iterator[str]:
     """Faults of the bundle for Maven Central: central.sonatype.org/publish/requirements."""
     for module in ("-parent", "", "-shedlock", "-spring-integration", "-spring-boot-starter"):
         artifact = f"fencelock{module}"
@@ -128,14 +128,14 @@ def bundle_faults(files: Files, complete: bool) -> Iterator[str]:
                 yield f"{base}.pom lacks <{field}>"
         if jars and f"{base}.jar" in files:
             jar = unpack(".jar", files[f"{base}.jar"])
-            yield from (f"{artifact}: {fault}" for fault in package_faults(artifact, jar))
+            yield from (f"{artifact}: {fault}" for fault in check_package(artifact, jar))
             count = sum(path.endswith((".so", ".dylib")) for path in jar)
             wanted = sum(bool(gem) for *_, gem in PLATFORMS.values()) if complete else 1
             if artifact == "fencelock" and count < wanted:
                 yield f"the jar has {count} native libraries, not {wanted}"
 
 
-def expected() -> Iterator[str]:
+def expected_patterns() -> Iterator[str]:
     """Patterns for all files of a release."""
     yield from (f"fencelock-{VERSION}.{end}" for end in ("tar.gz", "tgz", "crate"))
     yield from (f"fencelock_cli-{VERSION}.tar.gz", f"fencelock-cli-{VERSION}.tgz")
@@ -149,8 +149,8 @@ def expected() -> Iterator[str]:
             yield f"fencelock-{VERSION}-{gem}.gem"
 
 
-def faults(folder: Path, complete: bool) -> Iterator[str]:
-    known = {pattern: list(folder.glob(pattern)) for pattern in expected()}
+def find_errors(folder: Path, complete: bool) -> Iterator[str]:
+    known = {pattern: list(folder.glob(pattern)) for pattern in expected_patterns()}
     if complete:
         yield from (f"{pattern} is missing" for pattern, found in known.items() if not found)
     packages = sorted(path for path in folder.iterdir() if path.is_file())
@@ -162,7 +162,7 @@ def faults(folder: Path, complete: bool) -> Iterator[str]:
             continue
         files = unpack(path.name, path.read_bytes())
         is_bundle = path.suffix == ".zip"
-        found = bundle_faults(files, complete) if is_bundle else package_faults(path.name, files)
+        found = check_bundle(files, complete) if is_bundle else check_package(path.name, files)
         yield from (f"{path.name}: {fault}" for fault in found)
     print(f"{len(packages)} packages checked")
 
@@ -170,4 +170,4 @@ def faults(folder: Path, complete: bool) -> Iterator[str]:
 if __name__ == "__main__":
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    sys.exit("\n".join(faults(Path(sys.argv[1]), "--complete" in sys.argv)) or 0)
+    sys.exit("\n".join(find_errors(Path(sys.argv[1]), "--complete" in sys.argv)) or 0)

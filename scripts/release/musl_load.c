@@ -1,5 +1,5 @@
-// Loads libraries as Python, Node, Ruby and Java do: after the start. With the last one it takes a
-// lock, if that has the C interface.
+// Loads libraries with dlopen, as Python, Node, Ruby and Java do. If the last one has the C
+// interface, takes a lock with it.
 #include <dlfcn.h>
 #include <fencelock.h>
 #include <stdio.h>

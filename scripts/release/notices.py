@@ -1,4 +1,4 @@
-"""Prints the licences of all that is compiled into a crate's library or program.
+"""Prints the licences of all third-party code in a crate's library or program.
 
 notices.py CRATE TARGET...
 """
@@ -30,8 +30,8 @@ def cargo(*arguments: str) -> str:
     return subprocess.check_output(command, cwd=ROOT, encoding="utf-8")
 
 
-def linked(crate: str, targets: list[str]) -> list[Package]:
-    """The crates of others. The metadata alone would count the features of the whole workspace."""
+def find_linked_crates(crate: str, targets: list[str]) -> list[Package]:
+    """Returns the linked third-party crates. `cargo metadata` alone would unify all features."""
     edges = ["--edges=normal,no-proc-macro", "--prefix=none", "--color=never"]
     tree = cargo("tree", f"--package={crate}", *edges, *(f"--target={one}" for one in targets))
     used = {tuple(line.split()[:2]) for line in tree.splitlines()}
@@ -43,7 +43,7 @@ def linked(crate: str, targets: list[str]) -> list[Package]:
 
 
 def licences(package: Package) -> list[str]:
-    """The texts that a crate comes with, also for the C code in it."""
+    """Returns the licence texts that a crate ships, including those of its C code."""
     folder = Path(package["manifest_path"]).parent
     files = [one for one in sorted(folder.rglob("*")) if LICENCE_FILE.match(one.name)]
     texts = [one.read_text("utf-8", "replace").strip() for one in files if one.is_file()]
@@ -51,7 +51,7 @@ def licences(package: Package) -> list[str]:
 
 
 def standard_licence(package: Package) -> str:
-    """Some crates only name their licence."""
+    """Returns a text for a crate that names its licence, but ships no file."""
     if "MIT" in package["license"]:
         terms = (ROOT / "LICENSE-MIT").read_text("utf-8")
         authors = ", ".join(package["authors"]) or f"the authors of {package['name']}"
@@ -77,4 +77,4 @@ def notices(packages: list[Package]) -> str:
 if __name__ == "__main__":
     if len(sys.argv) < 3:
         sys.exit(__doc__)
-    sys.stdout.buffer.write(notices(linked(sys.argv[1], sys.argv[2:])).encode())
+    sys.stdout.buffer.write(notices(find_linked_crates(sys.argv[1], sys.argv[2:])).encode())

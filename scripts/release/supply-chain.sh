@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# What we build on: licences, sources and known weaknesses of dependencies, and lock files. Where a
-# database of weaknesses can't be reached it says so, and fails only in CI or if
-# FENCELOCK_NEED_ADVISORIES is set.
-# supply-chain.sh lock: writes Python's lock files anew, after a change of the lists.
+# Checks the dependencies' licences, sources and known vulnerabilities, and the lock files. An unreachable
+# advisory database is reported, and is a failure only in CI or if FENCELOCK_NEED_ADVISORIES is set.
+#   supply-chain.sh lock    regenerates Python's lock files after a change of the requirements
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -20,7 +19,7 @@ if [[ "${1:-}" == lock ]]; then
     exit
 fi
 
-# Runs one check; the rest go on if it fails.
+# Runs one check, and records a failure without stopping.
 check() {
     say "$*"
     "$@" || failed+=("$*")
@@ -43,9 +42,9 @@ cargo_deny="$(tool_folder cargo-deny)/bin/cargo-deny"
 deny() { "$cargo_deny" --config deny.toml --manifest-path "$1" --locked check "${@:2}"; }
 for manifest in "${manifests[@]}"; do check deny "$manifest" licenses bans sources; done
 
-# --- known weaknesses ----------------------------------------------------------------------------
+# Known vulnerabilities.
 
-say "weaknesses of crates (RustSec's database, a repository on GitHub)"
+say "vulnerabilities of crates (RustSec's database, a repository on GitHub)"
 if "$cargo_deny" --config deny.toml fetch db >/dev/null 2>&1; then
     for manifest in "${manifests[@]}"; do
         check deny "$manifest" advisories
@@ -67,7 +66,7 @@ npm_audit() {
 for folder in "${node_folders[@]}"; do check npm_audit "$folder"; done
 
 python="$(tool_folder pip-audit)"
-# Of what the package's index knows nothing, pip-audit says so and goes on.
+# pip-audit skips packages for which the index has no data, so count those as not checked.
 pip_audit() {
     local answer skipped
     answer="$("$python/bin/pip-audit" --requirement "$1.lock" --no-deps --disable-pip \

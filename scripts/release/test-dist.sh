@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs this machine's packages from dist/ (or DIST) without Rust, as users do, and runs the pages' examples. It prints the
-# seconds from nothing to the first lock, without the download, and the sizes.
-# test-dist.sh [PART…], of python node command c gem jar. Without a part: the first four, which `make dist` builds.
+# Installs this machine's packages from dist/ (or DIST) without Rust, as users do, and runs the pages' examples. It prints
+# each package's sizes, and the time to install it and take a first lock.
+#   test-dist.sh [PART…]    parts: python node command c gem jar; by default the first four, which `make dist` builds
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -99,7 +99,7 @@ check_jar() {
     first_lock Java java_lock
     echo "Java: $(kilobytes "$jar") kB to download, $(kilobytes jars) kB with its dependencies"
     [[ "$host" == *-linux-* ]] || return 0
-    # A JVM that looks as if it ran on musl must ask for musl's library. It gets this machine's under that name.
+    # A JVM that appears to run on musl must load the musl library. Give it this machine's library under that name.
     jar --extract --file "$jar"
     local folder="linux-${host%%-*}"
     folder="${folder/_/-}"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Has musl's own loader load or run everything for Alpine in dist/ (or DIST). It needs no Alpine, only Debian's musl.
+# Loads or runs every musl package in dist/ (or DIST) with musl's own loader. It needs no Alpine, only Debian's musl.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -16,7 +16,7 @@ use_zig "$cpu-unknown-linux-musl"
 cd "$work"
 "$ZIG_CC" -dynamic -Wall -Werror -I"$ROOT/include" "$ROOT/scripts/release/musl_load.c" -o load
 
-# Loads a library. Debian has no Python and no Node for musl, so empty symbols stand for theirs.
+# Loads a library. Debian has no Python or Node for musl, so dummy symbols stand in for theirs.
 load() {
     readelf --wide --dyn-syms "$2" | awk '$7 == "UND" && $8 ~ /^(_?Py|napi_|uv_)/ { print "char " $8 "[1024];" }' >host.c
     "$ZIG_CC" -shared host.c -o host.so

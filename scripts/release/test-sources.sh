@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs fencelock from its sources as users do, and takes a lock: from a git URL, which is a clone of HEAD, and from the
 # source packages in dist/ (or DIST). FENCELOCK_PROFILE is cargo's profile, by default the unoptimised one.
-# test-sources.sh [PART…], of go npm_without_rust npm pip bundler cargo sdists crate. Without a part: all.
+#   test-sources.sh [PART…]    parts: go npm_without_rust npm pip bundler cargo sdists crate; by default all
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -18,7 +18,7 @@ git init --quiet --bare --initial-branch=main fencelock.git
 git -C "$ROOT" push --quiet "$work/fencelock.git" HEAD:refs/heads/main
 url="file://$work/fencelock.git"
 
-# The WebAssembly module has no `file:`.
+# Start a Redis, because the WebAssembly module does not support `file:`.
 port="$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0)); print(s.getsockname()[1])')"
 "${FENCELOCK_REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port "$port" --save '' >redis.log &
 trap 'kill "$redis"; chmod -R u+w "$work"; rm -rf "$work"' EXIT
@@ -28,11 +28,11 @@ until grep -qs 'Ready to accept' redis.log; do
     sleep 0.1
 done
 
-# Runs a command that must fail with these words.
-refuses() {
-    local said
-    ! said="$("${@:2}" 2>&1)" || fail "this should have failed: ${*:2}"
-    grep -F -- "$1" <<<"$said" || fail "the error does not say \"$1\": $said"
+# expect_failure TEXT COMMAND…: checks that the command fails, and prints TEXT.
+expect_failure() {
+    local output
+    ! output="$("${@:2}" 2>&1)" || fail "this should have failed: ${*:2}"
+    grep -F -- "$1" <<<"$output" || fail "the error does not say \"$1\": $output"
 }
 
 # Gets the modules at a version into a new project, and runs their examples.
@@ -56,8 +56,8 @@ go_project() {
 
 from_go() (
     module=github.com/fencelock/fencelock/bindings/go
-    # Go asks git alone for these modules, and git takes the clone for the repository. The other modules come from Go's cache, if
-    # they are there. Ours stay out of it, where they would pass for the released ones.
+    # Go fetches our modules through git, which is redirected to the clone. Other modules come from Go's cache if possible.
+    # Ours go into a temporary cache, because in the real one they would pass for released versions.
     GOPROXY="file://$("$GO" env GOMODCACHE)/cache/download,$("$GO" env GOPROXY)"
     export GOPROXY GOMODCACHE="$work/go-modules" GOPRIVATE=github.com/fencelock GIT_ALLOW_PROTOCOL=file GIT_CONFIG_COUNT=1
     export GIT_CONFIG_KEY_0="url.$url.insteadOf" GIT_CONFIG_VALUE_0=https://github.com/fencelock/fencelock
@@ -79,7 +79,7 @@ from_npm_without_rust() (
     forbid_rust
     npm_install npm-wasm
     FENCELOCK_URL="$redis_url" node example.mjs
-    refuses "has no locks on files" node example.mjs
+    expect_failure "has no locks on files" node example.mjs
 )
 
 from_npm() (
@@ -111,7 +111,7 @@ from_bundler() (
     "$ROOT/scripts/setup/tool.sh" ruby-bundler
     mkdir bundler
     cd bundler
-    # The gems that are installed serve, so that no registry is needed.
+    # Use the installed gems, so that no registry is needed.
     GEM_PATH="$(gem env path)"
     export GEM_PATH GEM_HOME="$PWD/gems" BUNDLE_USER_HOME="$PWD/home" BUNDLE_SILENCE_ROOT_WARNING=1
     echo "gem 'fencelock', git: '$url', branch: 'main'" >Gemfile
@@ -122,7 +122,7 @@ from_bundler() (
 cargo_add() (
     cargo new --quiet --vcs none "$1"
     cd "$1"
-    # With these versions the dependencies are built already.
+    # With our lock file, the dependencies are already built.
     cp "$ROOT/Cargo.lock" .
     printf '[profile.dev]\ndebug = false\n' >>Cargo.toml
     cargo add --quiet fencelock "${@:2}"

@@ -21,7 +21,7 @@ source scripts/release/first_lock.sh
 unset PYTHONDONTWRITEBYTECODE
 export FENCELOCK_MODULE=native
 
-# A program of the virtual environment. Like Python, it needs a pipe for its output.
+# Runs a program of the virtual environment. Like Python, it needs a pipe for its output.
 in_venv() { windows_run "venv/Scripts/$1.exe" "${@:2}" </dev/null 2>&1 | cat; }
 pip_install() { in_venv python -m pip install --quiet --no-index "$1"; }
 python_lock() { pip_install "$1" && in_venv python -W error example.py; }

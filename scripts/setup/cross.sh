@@ -5,7 +5,7 @@ CROSS="$CARGO_TARGET_DIR/cross"
 # The oldest glibc that the packages run on: that of RHEL 8 and Debian 10.
 GLIBC=2.28
 
-# Names the linker for a target.
+# use_linker TARGET LINKER: sets cargo's linker for a target.
 use_linker() { export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$1")_LINKER=$2"; }
 
 # conda-forge has no standard library for musl. It is built once from its source, and put where rustc looks for it.
@@ -23,7 +23,7 @@ build_std() {
     touch "$lib/installed"
 }
 
-# Provides a Rust that knows a target: the one on the PATH if it does, otherwise conda-forge's, otherwise by rustup.
+# Provides a Rust that supports a target: the one on the PATH if it does, otherwise conda-forge's, otherwise by rustup.
 use_rust_for() {
     local target="$1" version=1.96 std
     [[ ! -d "$(rustc --print sysroot)/lib/rustlib/$target" ]] || return 0
@@ -52,8 +52,8 @@ use_dist_tools() {
     export PATH="$tools/bin:$tools/Scripts:$PATH" CARGO_ZIGBUILD_ZIG_PATH="$tools/ziglang/zig"
 }
 
-# Has zig compile and link for a target, and names that compiler in ZIG_CC. `cargo zigbuild` and `maturin --zig` each
-# bring a linker of their own, so cargo would build everything anew for each.
+# Makes zig the compiler and linker for a target, and sets ZIG_CC. `cargo zigbuild` and `maturin --zig` would each use
+# a linker wrapper of their own, so cargo would rebuild everything for each.
 use_zig() {
     local target="$1" zig_target more=""
     case "$target" in
@@ -74,7 +74,7 @@ use_zig() {
     use_linker "$target" "$ZIG_CC"
 }
 
-# zig knows macOS's C library, but not its frameworks. These stubs list what the crates that bind them declare.
+# zig ships macOS's C library, but not its frameworks. Write stubs with the symbols that the binding crates declare.
 use_framework_stubs() {
     local framework crate source symbols folder frameworks="$CROSS/frameworks"
     for framework in Security:security-framework-sys CoreFoundation:core-foundation-sys; do
@@ -97,8 +97,8 @@ END
     done
 }
 
-# Prepares for `cargo build --target TARGET`. Linux builds by zig, and other systems by their own tools. What zig builds has
-# a folder of its own, since it would replace what the tests use.
+# Prepares for `cargo build --target TARGET`. Linux builds with zig, and other systems with their own tools. zig's builds get
+# a separate folder, since they would replace the tests' builds.
 use_target() {
     local target="$1"
     use_dist_tools

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what parts of the project need for their builds and tests, as far as it is missing. It builds nothing of ours.
+# Installs the missing tools that parts of the project need for their builds and tests. It does not build fencelock.
 #   setup.sh PART…    the parts are the functions `set_up_*` below
 # shellcheck disable=SC2317 # The part's name selects the function.
 set -euo pipefail
@@ -16,7 +16,7 @@ set_up_rust() {
     install gcc
 }
 
-# An empty .venv.
+# Creates an empty .venv.
 set_up_venv() (
     lock "$TOOLS/venv.lock"
     ! "$VENV/bin/python" -m pip --version >/dev/null 2>&1 || return 0
@@ -26,7 +26,7 @@ set_up_venv() (
     quiet "$python" -m venv --clear "$VENV" || fail "could not make .venv"
 )
 
-# .venv with pytest, the linters and the libraries that tests import.
+# Installs pytest, the linters and the libraries that tests import into .venv.
 set_up_pytest() {
     local list=python/requirements-dev.lock stamp="$VENV/.tools-stamp"
     set_up_venv
@@ -42,7 +42,7 @@ set_up_pytest() {
 set_up_redis() { install redis-server openssl procps; }
 set_up_postgres() { install postgresql pgbouncer; }
 set_up_zookeeper() { install default-jdk-headless zookeeper; }
-set_up_core() { install valgrind strace; }
+set_up_core() { install valgrind strace nutcracker; }
 set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
 set_up_node() { install nodejs npm runtimes; }

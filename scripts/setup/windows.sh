@@ -4,16 +4,16 @@
 #   windows.sh cargo test -p fencelock --lib    cargo for x86_64-pc-windows-gnu, with wine as its runner
 #   windows.sh msvc clippy -p fencelock         cargo for x86_64-pc-windows-msvc: it can check, but not link
 #   windows.sh run PROGRAM.exe ARGUMENTS        a program under wine
-#   windows.sh python ARGUMENTS                 Python for Windows; `node` likewise
+#   windows.sh python|node ARGUMENTS            Python or Node for Windows
 #   windows.sh stop                             ends wine's server, and with it all programs that it runs
-# Whoever sources this has these as functions: windows_cargo, windows_msvc and so on.
+# A script that sources this file gets these as functions: windows_cargo, windows_msvc and so on.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../common.sh"
 
 WINDOWS="${FENCELOCK_WINDOWS_DIR:-$CARGO_TARGET_DIR/windows}"
 WINDOWS_TARGET=x86_64-pc-windows-gnu
-# shellcheck disable=SC2034 # for those who source this
+# shellcheck disable=SC2034 # Used by the scripts that source this file.
 WINDOWS_BUILT="$WINDOWS/build/$WINDOWS_TARGET/debug"
 windows_rust_version=1.96
 windows_rust="$WINDOWS/rust-$windows_rust_version"
@@ -78,8 +78,8 @@ windows_install() {
     ) 9>"$WINDOWS/installing"
 }
 
-# Wine's own processes keep the output of the program that starts them open, so they are started here. They stay for a minute
-# after the last program, which spares the next one seconds.
+# Starts wine's background processes without our stdout, which they would keep open. They stay for a minute after the last
+# program, which saves the next one some seconds.
 windows_start() {
     if wineserver --persistent=60 </dev/null >/dev/null 2>&1; then wine cmd /c exit </dev/null >/dev/null 2>&1; fi
 }
@@ -97,9 +97,9 @@ windows_cargo() {
     CARGO_BUILD_TARGET="$WINDOWS_TARGET" CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER=wine windows_rust_env cargo "$@"
 }
 
-# What is written in C is left out, as Microsoft's compiler is not here.
+# Runs cargo for the MSVC target. C code is skipped, as Microsoft's compiler is not available.
 windows_msvc() {
-    # A build script insists on finding the library that it has asked for.
+    # Build scripts check that their archive exists, so this fake archiver creates an empty one.
     local archiver="$WINDOWS/empty-library"
     if [[ ! -x "$archiver" ]]; then
         cat >"$archiver" <<'SH'
@@ -112,7 +112,7 @@ SH
         windows_rust_env cargo "$@"
 }
 
-# With MinGW, napi's build insists on Node's library. The module takes nothing from it, so an empty one serves.
+# With MinGW, napi's build requires libnode.dll. The module imports nothing from it, so an empty one is enough.
 windows_install_libnode() {
     mkdir -p "$WINDOWS/libnode"
     [[ -e "$WINDOWS/libnode/libnode.dll" ]] ||
@@ -122,7 +122,7 @@ windows_install_libnode() {
 windows_install_python() { conda_forge "$WINDOWS/python" --platform win-64 python=3.11; }
 windows_install_node() { conda_forge "$WINDOWS/node" --platform win-64 nodejs=20; }
 
-# Both die without a standard input and output that wine can make a handle of: a pipe is one.
+# Python and Node crash unless wine can make handles for their stdin and stdout, which it can for a pipe.
 windows_python() {
     windows_install_python
     windows_run "$WINDOWS/python/python.exe" "$@" </dev/null 2>&1 | cat

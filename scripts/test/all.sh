@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# What takes longer than CI may. Everything runs, and what failed is named at the end.
-# all.sh REGEX: only the parts whose names match; all.sh '' names them all.
+# Runs the checks that are too long for CI. It continues after a failure, and lists the failed parts at the end.
+#   all.sh REGEX    runs only the parts whose names match; all.sh '' lists all parts
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 unset FENCELOCK_URL
-# From here on what is tested is what is published.
+# Test the optimised builds, which are the ones that get published.
 export FENCELOCK_PROFILE=release
 summary="$(mktemp)"
 # The suites that run.sh runs share one limit on repeated tests.
@@ -14,7 +14,7 @@ trap 'rm -f "$summary" "$tally" "$log"' EXIT
 failed=() only="${1-.}"
 [[ -z "$only" ]] || "$0" '' | grep -E -- "$only" >/dev/null || fail "no part matches $only; $0 '' names them all"
 
-# Runs one check, and keeps its lines that sum up for the end.
+# Runs one check, and saves its summary lines for the end.
 run() {
     local name="$1" started="$SECONDS"
     shift
@@ -24,50 +24,50 @@ run() {
     limited 3600 "$@" 2>&1 | tee "$log" | tee >(grep -aE '^test result: |^=+ .*(passed|failed|error).* in |not guarded$|^fuzz [a-z_]+: |^suite [^ ]+: |^NOT RUN|^[0-9]+ passed, [0-9]+ failed|^torture: |^overlaps |^faults |: first lock after [0-9.]+ s$| kB to download, |^[^ ]+ (pass|fail) [0-9]+$' |
         grep -v ' 0 passed; 0 failed' | sed "s/^/    /" >>"$summary") || failed+=("$name")
     echo "$name: $((SECONDS - started)) s" | tee -a "$summary"
-    # A part that passes may have printed this for a bug that it planted itself.
+    # Only in a failed part: a passing one may have printed the marker for a bug that it injected on purpose.
     [[ "${failed[*]: -1}" != "$name" ]] || ! grep -aF '[broken promise]' "$log" || fail "a promise is broken: $name"
 }
 
 [[ "$only" != . ]] || { scripts/setup/setup.sh all rails && scripts/build/all.sh; }
-# Longer counts where a scenario or a test has two.
+# Tests and scenarios that have a short and a long variant run the long one.
 export FENCELOCK_LONG=1
 export FENCELOCK_KVROCKS="${only:+$(tool_folder kvrocks)/bin/kvrocks}"
 
-# Prints the program of a server that speaks Redis' protocol. A mere list of the parts installs nothing.
+# Prints the path of a Redis-compatible server. It installs nothing when the parts are only listed.
 server_program() { [[ -z "$only" ]] || echo "$(tool_folder "$1")/bin/${1%%-*}-server"; }
 
 FENCELOCK_CONFORMANCE_ON=redis,file,zookeeper,sentinel,cluster run "all servers: Debian's" \
     cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance -p fencelock-reference
-# Another server, or another way to it, is met by what moves a connection's bytes: a thread, a runtime
-# and an event loop. The languages that share these would only meet it again.
-shells=rust-blocking,rust-async,python-aio
+# Other servers and transports are tested with one driver per kind of I/O: a thread, a runtime and an event loop.
+# The other languages use the same I/O code.
+io_drivers=rust-blocking,rust-async,python-aio
 for name in valkey redis-8 redis-6.2; do
     program="$(server_program "$name")"
-    # Its clock must stand still to the µs, and other servers go by more clocks than one.
+    # The oracle needs a server clock that is frozen to the µs, and the other servers use several clocks.
     [[ "$name" != redis-6.2 ]] || FENCELOCK_REDIS_SERVER="$program" run "the fake and the oracle on $name" \
         cargo test --locked -p fencelock-reference </dev/null
-    FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_REDIS_SERVER="$program" run "all servers: $name" \
+    FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$io_drivers" FENCELOCK_REDIS_SERVER="$program" run "all servers: $name" \
         cargo test --locked --no-fail-fast -p fencelock -p fencelock-conformance </dev/null
 done
 for via in tls unix resp2; do
-    FENCELOCK_CONFORMANCE_VIA="$via" FENCELOCK_CONFORMANCE_WITH="$shells" run "the conformance suite by $via" \
+    FENCELOCK_CONFORMANCE_VIA="$via" FENCELOCK_CONFORMANCE_WITH="$io_drivers" run "the conformance suite by $via" \
         cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 done
 FENCELOCK_CONFORMANCE_ON=zookeeper FENCELOCK_CONFORMANCE_ENSEMBLE=3 run "the conformance suite on three ZooKeepers" \
     cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
-# Debian's Redis has played behind Sentinels and as a cluster above.
+# Debian's Redis has already run behind Sentinels and as a cluster, above.
 valkey="$(server_program valkey)"
 for on in sentinel cluster; do
-    FENCELOCK_CONFORMANCE_ON="$on" FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_REDIS_SERVER="$valkey" run "the conformance suite on $on: Valkey" \
+    FENCELOCK_CONFORMANCE_ON="$on" FENCELOCK_CONFORMANCE_WITH="$io_drivers" FENCELOCK_REDIS_SERVER="$valkey" run "the conformance suite on $on: Valkey" \
         cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 done
 FENCELOCK_CONFORMANCE_ON=postgres run "the conformance suite on Debian's PostgreSQL" \
     cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 postgres="${only:+$(tool_folder postgres-18)/bin}"
 FENCELOCK_POSTGRES_BIN="$postgres" run "the engine on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock --test engine -- postgres::
-FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_POSTGRES_BIN="$postgres" \
+FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$io_drivers" FENCELOCK_POSTGRES_BIN="$postgres" \
     run "the conformance suite on PostgreSQL 18" cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
-FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$shells" FENCELOCK_CONFORMANCE_POOLER=transaction \
+FENCELOCK_CONFORMANCE_ON=postgres FENCELOCK_CONFORMANCE_WITH="$io_drivers" FENCELOCK_CONFORMANCE_POOLER=transaction \
     run "the conformance suite through PgBouncer" cargo test --locked --no-fail-fast -p fencelock-conformance --test scenarios
 run "Go, long" scripts/test/run.sh --tally "$tally" test-go
 for version in $(scripts/setup/tool.sh --list | grep -E '^(python|ruby|jdk|go|rust)-[0-9]'); do
@@ -88,7 +88,7 @@ if [[ "$(uname -sm)" == "Linux x86_64" ]]; then
 else
     cannot_run "other versions of Node, which are installed only on Linux x86-64"
 fi
-# Two minutes each (`make torture` takes as long as you like); where a run finds something it says what, and where its log is.
+# Two minutes each; `make torture` can run longer. A run that finds a violation prints it, with the path of its log.
 # The reports are what scripts/build/torture_page.py publishes.
 run "torture on Debian's Redis" env SECONDS_=120 REPORT=target/torture-redis.json scripts/test/torture.sh
 run "torture on Valkey" env SECONDS_=120 REPORT=target/torture-valkey.json \
@@ -113,7 +113,7 @@ run "the crate without its features" cargo test --locked -p fencelock --no-defau
 run "Windows, under wine" scripts/test/windows.sh
 run "Windows: the packages, installed under wine" scripts/release/test-windows-dist.sh
 # The steps of release.yml. Packages for other platforms are not optimised, as nothing measures them.
-export DIST="$CARGO_TARGET_DIR/release-played"
+export DIST="$CARGO_TARGET_DIR/release-dry-run"
 [[ ! "release: built for glibc" =~ ${only:-^$} ]] || rm -rf "$DIST"
 run "release: the manifests" scripts/release/release.sh manifests
 run "release: built for glibc" scripts/release/dist.sh common python node command c gem
@@ -133,9 +133,9 @@ run "the peers' adapters: go vet" env GOTOOLCHAIN=local GOFLAGS=-mod=readonly "$
 run "the released Rust crate: cargo-semver-checks" scripts/lint/api.sh rust
 run "the documentation as a site" scripts/build/site.sh
 run "the demo" "$VENV/bin/python" demo/demo.py
-run "the figures, quickly: no contender may fail" "$VENV/bin/python" bench/run.py --quick
+run "the benchmarks, quickly: no contender may fail" "$VENV/bin/python" bench/run.py --quick
 
-say "in all:"
+say "summary:"
 cat "$summary"
 grep -o '"repeated": \[".*\]' "$tally" || true
 [[ ${#failed[@]} == 0 ]] || {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Fuzzes: fuzz.sh [SECONDS [TARGET…]], so many seconds a target (default 60), all targets unless some
-# are named. What breaks a promise is left in target/fuzz/found/TARGET, to be put in the corpus with
-# the fix. FENCELOCK_FUZZ_KEEP=1 adds to the corpus what reached something new.
+# Fuzzes the given targets, or all, for SECONDS each (default 60): fuzz.sh [SECONDS [TARGET…]]
+# Failing inputs are saved in target/fuzz/found/TARGET; add them to the corpus with the fix.
+# FENCELOCK_FUZZ_KEEP=1 adds the inputs that reached new code to the corpus.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -11,14 +11,14 @@ targets=("$@")
 known=(fuzz/corpus/*)
 [[ ${#targets[@]} -gt 0 ]] || targets=("${known[@]##*/}")
 
-# libFuzzer's coverage, by flags that the stable compiler takes (cargo-fuzz's, less the sanitizer).
-# With a target named they hold for the program alone, not for build scripts.
+# Enable libFuzzer's coverage on the stable compiler, with cargo-fuzz's flags except the sanitizer.
+# With --target, the flags apply only to the program, and not to build scripts.
 host="$(rustc --print host-tuple)"
 flags=(-Cpasses=sancov-module -Ccodegen-units=1 -Cdebug-assertions -Coverflow-checks)
 for argument in level=4 inline-8bit-counters pc-table trace-compares; do
     flags+=("-Cllvm-args=-sanitizer-coverage-$argument")
 done
-# Conditions stay apart, so that each can be seen to be met.
+# Keep LLVM from merging branches, so that each condition has its own coverage.
 flags+=(-Cllvm-args=-simplifycfg-branch-fold-threshold=0)
 out="$CARGO_TARGET_DIR/fuzz"
 program="$out/$host/release/fuzz"
@@ -31,7 +31,7 @@ for target in "${targets[@]}"; do
     [[ -d "$corpus" ]] || fail "$target is no target; there are: ${known[*]##*/}"
     mkdir -p "$work" "$found"
     log="$out/$target.log"
-    # Its first folder is where new inputs go; the others are only read.
+    # libFuzzer writes new inputs to the first folder, and only reads the others.
     if FENCELOCK_FUZZ_TARGET="$target" "$program" -max_total_time="$seconds" -max_len=2048 \
         -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 -artifact_prefix="$found/" \
         "$work" "$corpus" >"$log" 2>&1; then

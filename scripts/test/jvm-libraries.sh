@@ -4,7 +4,7 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
-# The starter would prefer it to the tests' servers.
+# The Spring Boot starter would prefer this URL to the tests' servers.
 unset FENCELOCK_URL
 scripts/build/jvm.sh
 for generation in boot3 boot4; do

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Tests the shipped alerts and the dashboard's queries. `setup.sh cli` brings Prometheus.
-#   monitoring.sh [PICTURE]    also plots the dashboard's graphs into this file
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 
 promtool check rules --lint=all --lint-fatal docs/monitoring/rules.yml
 promtool test rules docs/monitoring/rules.test.yml
-FENCELOCK_LONG=1 FENCELOCK_DASHBOARD_PICTURE="${1:-}" exec "$VENV/bin/python" -m pytest conformance/docs/test_monitoring.py
+FENCELOCK_LONG=1 exec "$VENV/bin/python" -m pytest conformance/docs/test_monitoring.py

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Takes each rule of conformance/rules.toml out, one at a time, and checks that its test fails.
+"""Removes each rule of conformance/rules.toml in turn, and checks that its test then fails.
 
 Works in a copy of the tree.
 
-protocol_rules.py [WORDS]: only the rules with these words in them.
-protocol_rules.py --texts: only whether what each rule's change replaces is there; quick.
+protocol_rules.py [WORDS]: only the rules that contain these words.
+protocol_rules.py --texts: only checks that the source text of each mutation exists, which is quick.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 COPY = ROOT / "target" / "rules" / "tree"
 BUILT = ROOT / "target" / "rules" / "build"
-# A test that waits for what never comes has failed as well.
+# A test that hangs for this long counts as failed.
 LIMIT_S = 60
 
 
 def copy_tree() -> None:
-    """The files that git knows, as they are now.
+    """Copies the work tree's files, except those that git ignores.
 
-    Unchanged ones keep their times, so that little is built again.
+    Unchanged files keep their modification times, so that little is rebuilt.
     """
     listed = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.check_output(listed, cwd=ROOT, text=True).split("\0")
@@ -46,7 +46,7 @@ def copy_tree() -> None:
 
 
 def cargo(arguments: list[str], *, build_only: bool) -> tuple[bool | None, str]:
-    """Whether it went well (None: not in time), and the end of what it printed."""
+    """Returns whether `cargo test` succeeded (None on a timeout), and the end of its output."""
     environment = os.environ | {"CARGO_TARGET_DIR": str(BUILT)}
     split = arguments.index("--") if "--" in arguments else len(arguments)
     command = ["cargo", "test", "--locked", *arguments[:split]]
@@ -73,7 +73,7 @@ def cargo(arguments: list[str], *, build_only: bool) -> tuple[bool | None, str]:
 
 
 def build_arguments(arguments: list[str]) -> list[str]:
-    """Without the test's name, which would be built for as well."""
+    """Returns the arguments that select what to build, without the test's name."""
     kept = [
         a
         for i, a in enumerate(arguments)
@@ -82,17 +82,17 @@ def build_arguments(arguments: list[str]) -> list[str]:
     return kept[: kept.index("--")] if "--" in kept else kept
 
 
-def misplaced(rule: dict[str, str]) -> str | None:
-    """What is wrong with the text that the rule's change replaces, if anything."""
+def check_mutation_text(rule: dict[str, str]) -> str | None:
+    """Returns an error unless the text that the mutation replaces occurs exactly once."""
     count = (ROOT / rule["file"]).read_text().count(rule["find"])
     return None if count == 1 else f"{rule['file']} has its text {count} times, not once"
 
 
 def check(rule: dict[str, str]) -> str | None:
-    """What is wrong, if anything."""
-    wrong = misplaced(rule)
-    if wrong:
-        return wrong
+    """Applies a rule's mutation, and returns an error unless its test fails."""
+    error = check_mutation_text(rule)
+    if error:
+        return error
     path = COPY / rule["file"]
     text = path.read_text()
     arguments = rule["test"].split()
@@ -114,26 +114,30 @@ def check(rule: dict[str, str]) -> str | None:
 def main() -> None:
     rules = tomllib.loads((ROOT / "conformance" / "rules.toml").read_text())["rule"]
     if sys.argv[1:] == ["--texts"]:
-        stale = [f"{rule['rule']}: {misplaced(rule)}" for rule in rules if misplaced(rule)]
+        stale = [
+            f"{rule['rule']}: {check_mutation_text(rule)}"
+            for rule in rules
+            if check_mutation_text(rule)
+        ]
         sys.exit("\n".join(stale) or 0)
     copy_tree()
     words = " ".join(sys.argv[1:])
     failures = 0
-    chosen = [rule for rule in rules if words in rule["rule"]]
-    # With every rule in place each test passes: else its failing says nothing.
-    for test in sorted({rule["test"] for rule in chosen}):
+    selected = [rule for rule in rules if words in rule["rule"]]
+    # Each test must pass without mutations, or its failure would prove nothing.
+    for test in sorted({rule["test"] for rule in selected}):
         built, output = cargo(build_arguments(test.split()), build_only=True)
         passed, output = cargo(test.split(), build_only=False) if built else (False, output)
         if not passed:
             failures += 1
             print(f"FAILED with every rule in place: {test}\n{output}", flush=True)
-    for rule in chosen:
-        wrong = check(rule)
-        failures += wrong is not None
-        said = "ok    " if wrong is None else "FAILED"
-        print(said, rule["rule"], wrong or "", flush=True)
-    print(f"{len(chosen)} rules, each taken out once: {failures} not guarded")
-    sys.exit(1 if failures or not chosen else 0)
+    for rule in selected:
+        error = check(rule)
+        failures += error is not None
+        status = "ok    " if error is None else "FAILED"
+        print(status, rule["rule"], error or "", flush=True)
+    print(f"{len(selected)} rules, each taken out once: {failures} not guarded")
+    sys.exit(1 if failures or not selected else 0)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
-"""Checks that what the site's pages link to is there (files, and headings in them), that they load
-nothing from elsewhere, and, in chromium, that the reader's language is remembered."""
+"""Checks the built site: its links lead to existing files and headings, it loads nothing from other
+hosts, and it remembers the reader's language (in chromium)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from pathlib import Path
 from threading import Thread
 from urllib.parse import unquote, urlsplit
 
-# Chooses Go on one page, and says in the title what another page shows then.
-TRY = """<iframe></iframe><script>
+# Selects Go on one page, and writes into the title which language another page then shows.
+PROBE_PAGE = """<iframe></iframe><script>
 const open = (page) => new Promise((opened) => {
     const frame = document.querySelector("iframe");
     frame.onload = () => opened(frame.contentDocument);
@@ -35,19 +35,19 @@ const open = (page) => new Promise((opened) => {
 
 
 class Page(HTMLParser):
-    """A page's links, and the places in it that can be linked to."""
+    """A page's links, the resources that it loads, and its anchors."""
 
     def __init__(self, file: Path) -> None:
         super().__init__()
         self.links: list[str] = []
         self.loaded: list[str] = []
-        self.places = {""}
+        self.anchors = {""}
         self.feed(file.read_text())
 
     def handle_starttag(self, tag: str, attributes: list[tuple[str, str | None]]) -> None:
         for name, value in attributes:
             if name == "id" and value:
-                self.places.add(value)
+                self.anchors.add(value)
             if name in ("href", "src") and value:
                 self.links.append(value)
                 if tag != "a":
@@ -55,7 +55,7 @@ class Page(HTMLParser):
 
 
 class Site(SimpleHTTPRequestHandler):
-    """Serves the site, and TRY beside it."""
+    """Serves the site, and PROBE_PAGE beside it."""
 
     def do_GET(self) -> None:
         if self.path != "/try":
@@ -64,7 +64,7 @@ class Site(SimpleHTTPRequestHandler):
         self.send_response(200)
         self.send_header("Content-Type", "text/html")
         self.end_headers()
-        self.wfile.write(TRY.encode())
+        self.wfile.write(PROBE_PAGE.encode())
 
     def log_message(self, *_: object) -> None:
         pass
@@ -90,7 +90,7 @@ def remembers_language(browser: str, site: Path) -> bool:
 
 def main() -> int:
     site = Path(sys.argv[1]).resolve()
-    # The page for what is not found is written for a server's top folder.
+    # Skip 404.html, whose links are relative to a server's root.
     pages = {file: Page(file) for file in site.rglob("*.html") if file.name != "404.html"}
     broken = set()
     for file, page in pages.items():
@@ -102,8 +102,8 @@ def main() -> int:
             if parts.scheme or parts.netloc:
                 continue
             target = (file.parent / unquote(parts.path)).resolve() if parts.path else file
-            there = target in pages and unquote(parts.fragment) in pages[target].places
-            if not there and (target in pages or not target.is_file()):
+            exists = target in pages and unquote(parts.fragment) in pages[target].anchors
+            if not exists and (target in pages or not target.is_file()):
                 broken.add(f"{file.relative_to(site)} links to {link}, which is not there")
     browser = shutil.which("chromium")
     if not browser:

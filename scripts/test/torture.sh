@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tortures fencelock: SECONDS_ (60), SEED (random), BACKEND (redis, file, zookeeper, sentinel,
-# cluster or postgres), FAULTS (kinds of them, commas between; all), REPORT (a JSON file).
-# FENCELOCK_REDIS_SERVER names another server than redis-server, FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL.
+# Runs the torture test. Variables: SECONDS_ (60), SEED (random), BACKEND (redis, file, zookeeper, sentinel, cluster or
+# postgres), FAULTS (comma-separated kinds; all by default), REPORT (a JSON file to write).
+# FENCELOCK_REDIS_SERVER names another Redis program, and FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"

@@ -38,9 +38,15 @@ check_package_is_the_release
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 status=0
+# The last release has the bugs that these two scenarios look for in their first role.
+known_bugs=(
+    --skip a_retried_release_leaves_the_next_holders_slot::last-release
+    --skip a_retried_acquire_takes_only_one_slot::last-release
+)
 # The engine is the same in every language, and Rust's driver starts fastest.
 FENCELOCK_LAST_RELEASE="$python" FENCELOCK_CONFORMANCE_ON="$backends" FENCELOCK_CONFORMANCE_WITH=rust-async \
-    FENCELOCK_CONFORMANCE_ONLY=last-release cargo test --locked --workspace --test scenarios -- "$@" | tee "$log" || status=$?
+    FENCELOCK_CONFORMANCE_ONLY=last-release cargo test --locked --workspace --test scenarios -- "${known_bugs[@]}" "$@" |
+    tee "$log" || status=$?
 read -r passed failed < <(sed -nE 's/^test result: \w+\. ([0-9]+) passed; ([0-9]+) failed.*/\1 \2/p' "$log") ||
     fail "the scenarios ended without a result"
 [[ $((passed + failed)) != 0 ]] || fail "no scenario ran"

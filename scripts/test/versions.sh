@@ -13,8 +13,8 @@ work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 status=0
 
-# Plays the scenarios in which a language's runtime matters: waits, callbacks, the collector, forks and the exit.
-play() {
+# Runs the scenarios in which a language's runtime matters: waits, callbacks, garbage collection, forks and the exit.
+run_scenarios() {
     local scenarios
     for scenarios in fences_grow a_cancelled_wait a_discarded_lease a_forced_release a_forked_child exit_of_a measured_acquires; do
         FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$1" \
@@ -31,7 +31,7 @@ install_package() {
         cp -r "$VENV"/lib/python3*/site-packages/*fencelock* "$packages"
         return
     fi
-    # In the usual folder, each of the two Pythons would have PyO3 built anew.
+    # Use a separate target folder, or the two Pythons would keep rebuilding PyO3 for each other.
     CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" "$VENV/bin/maturin" build --quiet --locked --profile quick \
         --target "$(rustc --print host-tuple)" --manifest-path python/Cargo.toml --interpreter "$home/bin/python" \
         --compatibility linux --out "$work"
@@ -44,7 +44,7 @@ test_python() {
     local chosen=
     [[ "$name" != *t ]] || chosen='not gevent and not libuv and not test_host_celery'
     "$home/bin/python" -m pytest -q -p no:cacheprovider -k "$chosen" python || status=1
-    FENCELOCK_PYTHON="$home/bin/python" play python-sync,python-aio
+    FENCELOCK_PYTHON="$home/bin/python" run_scenarios python-sync,python-aio
 }
 
 # Bundler lets a program load only the gems that are declared.
@@ -57,7 +57,7 @@ test_ruby() {
     # Minitest would also load the plugin of Debian's Rails, which needs gems with C.
     export MT_NO_PLUGINS=1
     GEM_PATH="$(ruby -e 'puts Gem.default_dir'):/usr/share/rubygems-integration/all" ruby -rlogger bindings/ruby/test/test_measurements.rb || status=1
-    play ruby
+    run_scenarios ruby
 }
 
 # Runs the documentation's example, which must print its line and no warning.
@@ -85,15 +85,15 @@ test_jdk() {
     FENCELOCK_JAVA="$home/bin/java" scripts/test/run.sh jvm jvm-shedlock || status=1
     check_native_access
     # Another Java's archive of classes would make the driver print a warning among its answers.
-    PATH="$home/bin:$PATH" JDK_JAVA_OPTIONS=-Xlog:disable play jvm
+    PATH="$home/bin:$PATH" JDK_JAVA_OPTIONS=-Xlog:disable run_scenarios jvm
 }
 
 test_go() {
     GOTOOLCHAIN="$(head -1 "$home/VERSION")"
     export GOTOOLCHAIN
-    # The race detector has its turn on the usual Go.
+    # Skip the race detector, which already runs on the default Go.
     FENCELOCK_LONG=0 scripts/test/run.sh test-go || status=1
-    # Other tests get the drivers of the usual Go back.
+    # Rebuild the drivers with the default Go, for the other tests.
     env -u GOTOOLCHAIN scripts/build/go.sh
 }
 

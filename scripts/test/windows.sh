@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Tests what is built for Windows, under wine. Servers run on the side of Linux. Everything runs, and what failed is named at the end.
+# Tests the Windows builds under wine, with servers on Linux. It continues after a failure, and lists the failed parts at the end.
 # windows.sh REGEX [ARGUMENTS]: only the parts whose names match; the arguments go to pytest or to the scenarios.
 set -euo pipefail
 # shellcheck source=scripts/setup/windows.sh
 source "scripts/setup/windows.sh"
-# Python starts slowly under wine if it may not keep what it has compiled.
+# Python starts slowly under wine unless it can cache its bytecode.
 unset FENCELOCK_URL FENCELOCK_LONG PYTHONDONTWRITEBYTECODE
 only="${1:-.}" arguments=("${@:2}") failed=()
 programs="$WINDOWS/programs"
-# It has the name of what is published, so it must not stay.
+# This test build has the published module's name, so it is removed at the end.
 node_module=node/fencelock.win32-x64-msvc.node
 trap 'rm -f "$node_module"' EXIT
 # Wine's version of Windows is older than Node wants.
@@ -45,7 +45,7 @@ serve() {
     export FENCELOCK_URL
 }
 
-# Compiles a program of C or C++ into the folder of programs: its name, then sources and options.
+# compile NAME SOURCE_OR_OPTION…: compiles a C or C++ program into $programs.
 compile() {
     local compiler=(x86_64-w64-mingw32-gcc -std=gnu11)
     [[ "$2" != *.cpp ]] || compiler=(x86_64-w64-mingw32-g++-posix -std=c++17 -include windows.h)
@@ -82,9 +82,9 @@ check_msvc() {
     windows_msvc clippy --quiet --locked -p fencelock -p fencelock-c -p fencelock-python -p fencelock-node -- -D warnings
 }
 
-test_engine() { windows_cargo test --quiet --locked -p fencelock -p fencelock-bridge --lib -- --skip backend::embedded::tests::; }
+test_engine() { windows_cargo test --quiet --locked -p fencelock -p fencelock-bridge --lib -- --skip embedded::tests::; }
 
-test_store() { windows_cargo test --quiet --locked -p fencelock -p fencelock-bridge --lib backend::embedded::tests::; }
+test_store() { windows_cargo test --quiet --locked -p fencelock -p fencelock-bridge --lib embedded::tests::; }
 
 test_c() {
     local name ending
@@ -132,7 +132,7 @@ test_node() {
     windows_node node/test/windows.mjs
 }
 
-# Scenarios of each kind that cross what is different on Windows: sockets, wake-ups, the clock and the end of the process.
+# The scenarios that exercise what differs on Windows: sockets, wake-ups, the clock and process exit.
 on_servers=(
     a_holder_excludes_others a_lease_is_renewed a_blocked_program_keeps_its_lease a_cancelled_wait_leaves_nothing fifo
     a_wait_ends_at_its_timeout a_forced_release many_sections_never_overlap close_ends_waits exit_of_a_holder exit_of_a_waiter
@@ -150,7 +150,7 @@ on_a_file=(
 
 scenarios() { cargo test --locked -p fencelock-conformance --test scenarios -- "$@"; }
 
-# Plays the scenarios of these names.
+# Runs the scenarios with these names.
 test_scenarios() {
     export FENCELOCK_CONFORMANCE_WINE="$programs"
     export FENCELOCK_CONFORMANCE_ON="${FENCELOCK_CONFORMANCE_ON:-redis,sentinel,cluster,postgres,zookeeper}"
@@ -164,7 +164,7 @@ test_scenarios() {
     scenarios --test-threads 4 "${arguments[@]}"
 }
 
-# These tests run on the side of Linux, and share the helpers of the command's other tests.
+# These tests run on Linux, and share the helpers of the command's other tests.
 test_command() {
     windows_cargo build --quiet --locked -p fencelock-cli
     cargo build --quiet --locked --workspace --bin fencelock-testserver

@@ -1,4 +1,4 @@
-// The barest commands: a lock of SET NX PX and compare-and-delete, a round trip, and BLPOP.
+// The simplest baselines: a lock of SET NX PX and compare-and-delete, a round trip, and BLPOP.
 #include "floor.h"
 
 static const char *const RELEASE =

@@ -1,4 +1,4 @@
-// One connection and what goes over it. hiredis sets TCP_NODELAY itself, as all contenders do.
+// The baselines' connection and commands. hiredis sets TCP_NODELAY, which all contenders use.
 #include "floor.h"
 #include <errno.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-// What the floors share: one connection, scripts, tokens.
+// What the baselines share: connections, scripts and tokens.
 #ifndef FLOOR_H
 #define FLOOR_H
 
@@ -7,17 +7,17 @@
 
 enum { SHA_ROOM = 41, TOKEN_ROOM = 64, KEY_ROOM = 300 };
 
-// Each thread has its own.
+// The current thread's connection for commands.
 extern _Thread_local redisContext *conn;
-// For what is told unasked.
+// The current thread's connection for Pub/Sub messages.
 extern _Thread_local redisContext *signals;
 
 void connect_by(const char *url);
 redisContext *connected(void);
 
-// The next reply, or the end of the program if it is an error.
+// Returns the next reply, or exits if the reply is an error.
 redisReply *reply_of(redisContext *from, const char *command);
-// Argument vectors, not format strings: parsing a format would be a cost of ours, not of the lock.
+// Takes an argument vector, because parsing a format string would add to the measured time.
 redisReply *call(int argc, const char **argv);
 long long call_for_number(int argc, const char **argv);
 void load(const char *text, char sha[SHA_ROOM]);
@@ -35,7 +35,7 @@ struct words {
   const char *word[16];
 };
 
-// fencelock's own two commands.
+// fencelock's acquire and release commands for one lock.
 struct our_lock {
   char name[KEY_ROOM], fence[KEY_ROOM], queue[KEY_ROOM], waiters[KEY_ROOM];
 };

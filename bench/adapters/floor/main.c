@@ -1,6 +1,6 @@
-// The floors: the least that a lock on Redis can cost, in C on hiredis. Protocol: bench/README.md.
+// Baselines: the least that a lock on Redis can cost, in C on hiredis. Protocol: bench/README.md.
 //   floor           SET NX PX and compare-and-delete by EVALSHA; a waiter retries without a pause
-//   push            waiters in a list, and a release that grants to the first and tells it
+//   push            waiters in a list; a release grants the lock to the first and notifies it
 //   push-threads    the same with a thread and two connections for each waiter
 //   pipelined       floor's two commands for many locks at once, pipelined
 //   pipelined-ours  the same with fencelock's own scripts

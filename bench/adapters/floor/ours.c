@@ -7,7 +7,7 @@
 
 static char acquire_sha[SHA_ROOM], release_sha[SHA_ROOM], token[TOKEN_ROOM];
 
-// A file of fencelock's scripts.
+// Reads one of fencelock's Lua files.
 static char *file(const char *name) {
   char path[1024], *text = calloc(1, 1 << 16);
   snprintf(path, sizeof path, LUA "/%s.lua", name);
@@ -18,7 +18,7 @@ static char *file(const char *name) {
   return text;
 }
 
-// One of fencelock's scripts as its clients put it together (core/src/backend/redis/scripts.rs).
+// Assembles a script as fencelock does (core/src/protocol/redis/scripts.rs), and loads it.
 static void load_ours(const char *name, char sha[SHA_ROOM]) {
   static const char *const parts[] = {"quick", "common"};
   char mark[32], *text = file(name);

@@ -1,6 +1,6 @@
-// Many locks in flight over one connection, by pipelining: each lock's next command is appended as
-// soon as the reply to its last one is read, and what was appended is written when all that came
-// has been read. The replies come in the commands' order, so each belongs to the next lock in turn.
+// Pipelines many locks over one connection. A lock's next command is buffered as soon as its last
+// reply is read, and the buffer is sent when no more replies are ready. Replies arrive in the order
+// of the commands, so each belongs to the next lock in turn.
 #include "floor.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,7 +10,7 @@ struct task {
   char token[TOKEN_ROOM];
 };
 
-// How a lock is asked for; the reply that grants it.
+// A lock's commands, and the reply that means a grant.
 struct commands {
   struct words (*acquire)(const struct task *), (*release)(const struct task *);
   int (*granted)(const redisReply *);
@@ -31,7 +31,7 @@ static void append(struct words words) {
     die("%s: %s", words.word[0], conn->errstr);
 }
 
-// The next reply that is here already; if there is none, first writes what waits to be written.
+// Returns the next reply. If none is buffered, sends the pending commands first.
 static redisReply *next_reply(void) {
   void *reply = NULL;
   if (redisGetReplyFromReader(conn, &reply) == REDIS_OK && reply == NULL)

@@ -1,6 +1,6 @@
-// A push hand-off: waiters stand in a list, and the script that releases grants to the first of
-// them and tells it, on the channel of its process. No lease, no fence, and a waiter that crashed
-// is granted the lock all the same: the least that a fair lock can cost, not a safe one.
+// A push hand-off: waiters queue in a list, and the release script grants the lock to the first and
+// notifies its channel. There is no renewal and no fencing token, and a crashed waiter is still
+// granted the lock. This is the least that a fair lock can cost, and it is not safe.
 #include "floor.h"
 #include <pthread.h>
 #include <stdio.h>
@@ -44,7 +44,7 @@ static void name_queue(char queue[KEY_ROOM], const char *lock) {
   snprintf(queue, KEY_ROOM, "%s:queue", lock);
 }
 
-// The grant that comes next; whose it is.
+// Waits for the next grant, and stores its token in `owner`.
 static void await_grant(char owner[TOKEN_ROOM]) {
   redisReply *message = reply_of(signals, "SUBSCRIBE");
   if (message->type != REDIS_REPLY_ARRAY || message->elements != 3)
@@ -53,7 +53,7 @@ static void await_grant(char owner[TOKEN_ROOM]) {
   freeReplyObject(message);
 }
 
-// Whether it was granted at once; else the token stands in line.
+// Returns whether the lock was granted at once. Otherwise the token is queued.
 static int ask(const char *lock, const char *owner) {
   char queue[KEY_ROOM];
   name_queue(queue, lock);
@@ -81,7 +81,7 @@ static void acquire(const char *lock) {
 
 static void release(const char *lock) { give_back(lock, token); }
 
-// All wait on the one connection, and each gives the lock back as soon as it is told.
+// All waiters share one connection, and each releases the lock as soon as it is granted.
 static void crowd(const char *lock, int waiters, struct section *sections) {
   char owner[TOKEN_ROOM];
   for (int i = 0; i < waiters; i++) {
@@ -119,7 +119,7 @@ static void *one_section(void *argument) {
   return NULL;
 }
 
-// Each waits in a thread of its own, which the grant has to wake.
+// Each waiter has its own thread, which the grant has to wake.
 static void crowd_of_threads(const char *lock, int waiters, struct section *sections) {
   struct waiter *all = calloc((size_t)waiters, sizeof *all);
   pthread_barrier_t connected;

@@ -1,4 +1,4 @@
-// Command fencelock-bench has Go's locks on Redis as contenders; the line protocol is in
+// Command fencelock-bench is the adapter for Go's locks on Redis; the line protocol is in
 // bench/README.md.
 package main
 
@@ -21,7 +21,7 @@ func main() {
 	}
 }
 
-// connect makes a client of one server, or of a cluster whose scheme says so.
+// connect returns a client for one server, or for a cluster if the URL's scheme names one.
 func connect(url string) (redis.UniversalClient, error) {
 	if host, isCluster := strings.CutPrefix(url, "redis+cluster://"); isCluster {
 		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{host}}), nil

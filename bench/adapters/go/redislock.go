@@ -8,8 +8,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// newRedislock is bsm/redislock with the pause between attempts that its documentation shows: at
-// its defaults it tries once. A context without an end would have it give up after the TTL.
+// newRedislock uses bsm/redislock with the retry delay that its documentation shows, since by
+// default it tries once. Without a deadline in the context, it would give up after the TTL.
 func newRedislock(farEnd context.Context, client redis.UniversalClient) contender {
 	const pause = 100 * time.Millisecond
 	locks := redislock.New(client)

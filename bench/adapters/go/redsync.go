@@ -8,7 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// newRedsync is redsync on one server at its defaults, but without an end to the attempts.
+// newRedsync uses redsync on one server with its defaults, except for unlimited attempts.
 func newRedsync(client redis.UniversalClient) contender {
 	locks := redsync.New(goredis.NewPool(client))
 	return contender{

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// now is CLOCK_MONOTONIC, which all processes share; time.Now does not give its number.
+// now reads CLOCK_MONOTONIC, which all processes share; time.Now does not expose its value.
 func now() int64 {
 	var clock unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &clock); err != nil {
@@ -29,7 +29,7 @@ func (wanted lock) section(hold time.Duration) (section, error) {
 		return section{}, err
 	}
 	if hold > 0 {
-		// The thread, and not the goroutine alone.
+		// Block the thread, as the other adapters do, and not only the goroutine.
 		pause := unix.NsecToTimespec(hold.Nanoseconds())
 		if err := unix.Nanosleep(&pause, nil); err != nil && !errors.Is(err, unix.EINTR) {
 			return section{}, err
@@ -81,7 +81,7 @@ func loop(wanted lock, until int64, hold time.Duration) (string, error) {
 	return listed(moments), nil
 }
 
-// crowd has so many goroutines wait for one lock, each with its own description of it.
+// crowd makes `waiters` goroutines wait for one lock, each with its own lock object.
 func (s *server) crowd(name string, waiters int64) (string, error) {
 	begun := make(chan struct{}, waiters)
 	sections, failures := make(chan section, waiters), make(chan error, waiters)
@@ -108,7 +108,7 @@ func (s *server) crowd(name string, waiters int64) (string, error) {
 	return listed(moments), err
 }
 
-// flight runs so many goroutines at once, each with a lock of its own.
+// flight runs `tasks` goroutines at once, each with a lock of its own.
 func (s *server) flight(name string, tasks, count int64) (string, error) {
 	failures := make(chan error, tasks)
 	locks := make([]lock, tasks)

@@ -21,7 +21,7 @@ type contender struct {
 	pollMs int
 	// describe makes a lock of this name, for one goroutine at a time.
 	describe func(name string) lock
-	// scope makes one whose release waits for no answer; nil if there is none.
+	// scope makes a lock whose release waits for no reply. It is nil if the library has none.
 	scope func(name string) lock
 }
 
@@ -49,7 +49,7 @@ func serve(who contender) error {
 	return requests.Err()
 }
 
-// described gives the lock of a name, the same one each time.
+// described returns the cached lock object for a name.
 func (s *server) described(name string) lock {
 	if s.known[name] == nil {
 		s.known[name] = s.who.describe(name)
@@ -115,7 +115,7 @@ func parse(words []string) ([]int64, error) {
 	return numbers, nil
 }
 
-// hold acquires and keeps; when acquire had returned.
+// hold acquires and keeps the lock, and returns the time at which acquire returned.
 func (s *server) hold(name string) (int64, error) {
 	free, err := s.described(name)()
 	acquired := now()

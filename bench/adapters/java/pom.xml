@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Maven has no lock file: every version is said here, the plugins' too. -->
+<!-- Maven has no lock file, so every version is pinned here, including the plugins'. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.fencelock</groupId>
@@ -12,7 +12,7 @@
   </properties>
 
   <dependencies>
-    <!-- From bindings/jvm: mvn install. -->
+    <!-- Installed by `mvn install` in bindings/jvm. -->
     <dependency>
       <groupId>io.github.fencelock</groupId>
       <artifactId>fencelock</artifactId>

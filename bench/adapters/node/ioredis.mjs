@@ -1,4 +1,4 @@
-// Bare ioredis: SET NX PX and compare-and-delete, a fresh token each time. Its waiter asks again every 10 ms.
+// Bare ioredis: SET NX PX and compare-and-delete, with a fresh token each time. A waiter polls every 10 ms.
 
 import { randomBytes } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";

@@ -1,4 +1,4 @@
-// redlock, with the least that its users wait: its default delays, but without limit.
+// redlock, with its default retry delays, but unlimited retries.
 
 import { Redis } from "ioredis";
 import Redlock from "redlock";

@@ -1,4 +1,4 @@
-// redis-semaphore's Mutex, with its defaults: 10 s, renewed each 8 s, its waiters asking each 10 ms.
+// redis-semaphore's Mutex, with its defaults: a TTL of 10 s, renewal every 8 s, and polling every 10 ms.
 
 import { Redis } from "ioredis";
 import { Mutex } from "redis-semaphore";
@@ -18,7 +18,7 @@ await serve(
         pollMs: 10,
         keep: {
             async take(name, ttl) {
-                // Its own share of the TTL: renewed after four fifths.
+                // Like its default, renew after four fifths of the TTL.
                 const options = { lockTimeout: ttl, refreshInterval: ttl * 0.8, onLockLost: () => {} };
                 const mutex = new Mutex(redis, name, options);
                 await mutex.acquire();

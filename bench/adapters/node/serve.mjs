@@ -19,9 +19,9 @@ function sleep(ms) {
 const AT_ONCE = 1000;
 
 /**
- * Answers the runner until it closes our standard input. `acquire` waits without limit. `keep`: how a lease of its own
- * TTL in ms is taken that is renewed (`take`), and whether it is held yet (`isHeld`). `scope`: one scope that doesn't
- * wait for its release.
+ * Serves the runner's requests until stdin closes. `acquire` waits without limit. `keep.take` acquires a renewed lease
+ * with a TTL in ms, and `keep.isHeld` checks that it is still held. `scope` runs one scope that doesn't wait for its
+ * release.
  */
 export async function serve(name, acquire, release, { pollMs = 0, keep, scope, end = () => {} } = {}) {
     const ops = `pair,handoff,loop,flight,cycle,crowd${keep ? ",keep" : ""}${scope ? ",scope" : ""}`;
@@ -137,7 +137,7 @@ export async function serve(name, acquire, release, { pollMs = 0, keep, scope, e
 /** The address for ioredis. */
 export const url = process.argv.at(-1);
 
-/** Each lock described once. */
+/** Memoizes `describe`, so that each name has one lock object. */
 export function described(describe) {
     const known = new Map();
     return (name) => {

@@ -1,4 +1,4 @@
-// @sesamecare-oss/redlock, with its default delays, but without limit.
+// @sesamecare-oss/redlock, with its default retry delays, but unlimited retries.
 
 import { Redlock } from "@sesamecare-oss/redlock";
 import { Redis } from "ioredis";

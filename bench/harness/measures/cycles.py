@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from harness.child import Child
-from harness.entrant import Entrant
-from harness.figures import Panel, head, row
-from harness.measure import Measure, RoundLimits
+from harness.adapter_process import AdapterProcess
+from harness.figures import row, table_header
+from harness.measure import Measure, Results, RoundLimits
+from harness.participant import Participant
 
-# For a turn: the figures come from the number of cycles, not from the time.
-LEAST_S, LONGEST_S = 1.0, 30.0
+# Limits of a turn's duration. The figures depend on the number of cycles, not on the time.
+MIN_TURN_S, MAX_TURN_S = 1.0, 30.0
 BATCH_S = 0.25
 
 
@@ -27,7 +27,7 @@ class Reading:
 
 @dataclass(frozen=True)
 class Growth:
-    """At a tenth of the cycles, when all is warm, and at the end."""
+    """Readings after a tenth of the cycles, when the process is warm, and at the end."""
 
     early: Reading
     late: Reading
@@ -43,36 +43,40 @@ class Cycles(Measure[Growth]):
     name = "memory and descriptors after many cycles"
     operation = "cycle"
     minutes = 1
-    # More cycles in the time.
-    beside_server = True
+    # Sharing the server's core fits more cycles into the time.
+    shares_server_core = True
 
     def __init__(self, cycles: int | None) -> None:
         super().__init__()
         self._cycles = cycles
-        self._seconds = LONGEST_S
+        self._seconds = MAX_TURN_S
 
     def run(
-        self, entrants: Sequence[Entrant], rounds: RoundLimits, seconds: float, dice: random.Random
+        self,
+        participants: Sequence[Participant],
+        rounds: RoundLimits,
+        seconds: float,
+        rng: random.Random,
     ) -> None:
-        able = sum(self.takes(entrant) for entrant in entrants)
-        self._seconds = min(LONGEST_S, max(LEAST_S, seconds / max(1, able)))
-        super().run(entrants, RoundLimits(1, 1), seconds, dice)
+        eligible = sum(self.is_eligible(participant) for participant in participants)
+        self._seconds = min(MAX_TURN_S, max(MIN_TURN_S, seconds / max(1, eligible)))
+        super().run(participants, RoundLimits(1, 1), seconds, rng)
 
-    def turn(self, entrant: Entrant) -> Growth:
-        child = entrant.start()
+    def turn(self, participant: Participant) -> Growth:
+        child = participant.start()
         try:
-            entrant.warm_up([child])
-            return self._watch(child, entrant.lock)
+            participant.warm_up([child])
+            return self._watch(child, participant.lock)
         finally:
             child.stop()
 
-    def _watch(self, child: Child, lock: str) -> Growth:
+    def _watch(self, child: AdapterProcess, lock: str) -> Growth:
         begun, done, batch = time.monotonic(), 0, 20
         early = None
         while True:
             if self._cycles:
                 batch = min(batch, max(1, self._cycles // 10), self._cycles - done)
-            nanos = int(child.ask(f"cycle {lock} {batch}")[0])
+            nanos = int(child.request(f"cycle {lock} {batch}")[0])
             done += batch
             batch = max(1, round(batch * BATCH_S * 1e9 / nanos))
             share = (time.monotonic() - begun) / self._seconds
@@ -91,27 +95,20 @@ class Cycles(Measure[Growth]):
             for name, turns in self.turns.items()
         }
 
-    def panels(self, figures: dict[str, dict[str, Any]]) -> list[Panel]:
-        grown = {
-            name: (found["late"]["resident_bytes"] - found["early"]["resident_bytes"]) / 1024
-            for name, found in figures.items()
-        }
-        ends = {name: found["late"]["resident_bytes"] / 1024 for name, found in figures.items()}
-        return [Panel("memory at the end, KiB", ends), Panel("grown by, KiB", grown, log=False)]
-
-    def table(self, figures: dict[str, dict[str, Any]]) -> list[str]:
-        lines = head(
+    @staticmethod
+    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+        lines = table_header(
             "contender", "cycles", "KiB at a tenth", "KiB at the end", "bytes per cycle",
             "descriptors at a tenth", "at the end",
         )  # fmt: skip
-        for name, found in figures.items():
-            early, late = found["early"], found["late"]
+        for name, result in figures.items():
+            early, late = result["early"], result["late"]
             cells = [
                 name,
                 f"{late['cycles']:,}",
                 f"{early['resident_bytes'] // 1024:,}",
                 f"{late['resident_bytes'] // 1024:,}",
-                f"{found['bytes_per_cycle']:.3f}",
+                f"{result['bytes_per_cycle']:.3f}",
                 str(early["descriptors"]),
                 str(late["descriptors"]),
             ]

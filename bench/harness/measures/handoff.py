@@ -1,4 +1,4 @@
-"""M2: the lock goes to and fro between two processes, and each waits for the other's release."""
+"""M2: two processes pass a lock back and forth, each waiting for the other's release."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from harness.child import Child, Failed
+from harness.adapter_process import AdapterProcess, ContenderError
 from harness.contenders import PUSH, TRIP
-from harness.entrant import Entrant
-from harness.figures import Panel, head, ratio_cell, row, summary, time_cells
-from harness.measure import Measure
+from harness.figures import ratio_cell, row, summary, table_header, time_cells
+from harness.measure import Measure, Results
+from harness.participant import Participant
 from harness.server import Counts, Server
 
-# Who sleeps so long between two attempts spends a turn on sleeping, and so has a shorter one.
+# A contender that polls this slowly spends its turn asleep, so it gets fewer hand-offs per turn.
 SLOW_MS = 100
 SLOW_SHARE = 0.4
 
 
 @dataclass(frozen=True)
 class Pause:
-    """How long a waiter is left alone before the release, so that it surely waits."""
+    """The random delay before a release, which ensures that the waiter is really waiting."""
 
-    dice: random.Random
+    rng: random.Random
     low_ms: float
     high_ms: float
 
-    def take(self, waiter: Child) -> None:
-        # Who polls is released at any moment of its period alike; without this, the fixed part
-        # of the pause would decide how long a poller still sleeps.
+    def sleep_for(self, waiter: AdapterProcess) -> None:
+        # The extra delay spreads releases evenly over a polling waiter's period. Without it, the
+        # fixed part of the pause would decide how much longer that waiter sleeps.
         period_ms = int(waiter.features["poll_ms"])
-        pause_ms = self.dice.uniform(self.low_ms, self.high_ms) + self.dice.uniform(0, period_ms)
+        pause_ms = self.rng.uniform(self.low_ms, self.high_ms) + self.rng.uniform(0, period_ms)
         time.sleep(pause_ms / 1000)
 
 
@@ -54,73 +54,72 @@ class HandOff(Measure[HandOffs]):
         self._pause = pause
         self._server = server
 
-    def takes(self, entrant: Entrant) -> bool:
-        return super().takes(entrant) or (entrant.name == TRIP and entrant.can("pair"))
+    def is_eligible(self, participant: Participant) -> bool:
+        return super().is_eligible(participant) or (
+            participant.name == TRIP and participant.supports("pair")
+        )
 
-    def turn(self, entrant: Entrant) -> HandOffs:
-        if entrant.name == TRIP:
-            return self._trips(entrant)
-        holder, waiter = entrant.one, entrant.other
-        holder.ask(f"hold {entrant.lock}")
-        self._hand_over(entrant.lock, holder, waiter)  # the warm-up
+    def turn(self, participant: Participant) -> HandOffs:
+        if participant.name == TRIP:
+            return self._time_round_trips(participant)
+        holder, waiter = participant.first, participant.second
+        holder.request(f"hold {participant.lock}")
+        self._hand_over(participant.lock, holder, waiter)  # the warm-up
         before = self._server.counts()
         nanos = []
         slow = int(waiter.features["poll_ms"]) >= SLOW_MS
         for _ in range(math.ceil(self._handoffs * (SLOW_SHARE if slow else 1))):
             holder, waiter = waiter, holder
-            nanos.append(self._hand_over(entrant.lock, holder, waiter))
+            nanos.append(self._hand_over(participant.lock, holder, waiter))
         counts = self._server.counts().since(before)
-        waiter.ask(f"free {entrant.lock}")
+        waiter.request(f"free {participant.lock}")
         return HandOffs(nanos, counts)
 
-    def _hand_over(self, lock: str, holder: Child, waiter: Child) -> int:
-        """From just before the release in one process to the return of acquire in the other."""
+    def _hand_over(self, lock: str, holder: AdapterProcess, waiter: AdapterProcess) -> int:
+        """Returns the ns from the release in one process to the return of acquire in the other."""
         waiter.send(f"wait {lock}")
-        waiter.answer("waiting")
-        self._pause.take(waiter)
-        released = int(holder.ask(f"free {lock}")[0])
-        acquired = int(waiter.answer()[0])
+        waiter.read_reply("waiting")
+        self._pause.sleep_for(waiter)
+        released = int(holder.request(f"free {lock}")[0])
+        acquired = int(waiter.read_reply()[0])
         if acquired < released:
-            raise Failed("acquire returned before the holder began to release")
+            raise ContenderError("acquire returned before the holder began to release")
         return acquired - released
 
-    def _trips(self, entrant: Entrant) -> HandOffs:
-        """Bare round trips, each after such a pause."""
+    def _time_round_trips(self, participant: Participant) -> HandOffs:
+        """Times bare round trips, each after the same pause as a hand-off."""
         before, nanos = self._server.counts(), []
         for _ in range(self._handoffs):
-            self._pause.take(entrant.one)
-            nanos.append(int(entrant.one.ask(f"pair {entrant.lock} 1")[0]))
+            self._pause.sleep_for(participant.first)
+            nanos.append(int(participant.first.request(f"pair {participant.lock} 1")[0]))
         return HandOffs(nanos, self._server.counts().since(before))
 
     def figures(self) -> dict[str, dict[str, Any]]:
         push = self.turns.get(PUSH)
-        floor = [turn.nanos for turn in push] if push else None
+        baseline_turns = [turn.nanos for turn in push] if push else None
         return {
-            name: summary([turn.nanos for turn in turns], floor) | {"per_section": each(turns)}
+            name: summary([turn.nanos for turn in turns], baseline_turns)
+            | {"per_section": load_per_section(turns)}
             for name, turns in self.turns.items()
         }
 
-    def panels(self, figures: dict[str, dict[str, Any]]) -> list[Panel]:
-        times = {name: found["p50_ns"] / 1e3 for name, found in figures.items()}
-        tails = {name: found["p99_ns"] / 1e3 for name, found in figures.items()}
-        return [Panel("µs, median and (line) p99", times, tails)]
-
-    def table(self, figures: dict[str, dict[str, Any]]) -> list[str]:
-        low, high = self._pause.low_ms, self._pause.high_ms
+    @staticmethod
+    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+        low, high = results["settings"]["pause"]
         lines = [f"Released {low:g} to {high:g} ms after the waiter began to wait.", ""]
-        lines += head(
+        lines += table_header(
             "contender", "p50 µs", "p99 µs", "mean µs", f"ratio to {PUSH}",
-            "requests per section", "of these script calls",
+            "requests per section", "script calls per section",
         )  # fmt: skip
-        for name, found in figures.items():
-            section = found["per_section"]
+        for name, result in figures.items():
+            section = result["per_section"]
             counts = (str(section["requests"]), str(section["script_calls"]))
-            lines.append(row(name, *time_cells(found), ratio_cell(found), *counts))
+            lines.append(row(name, *time_cells(result), ratio_cell(result), *counts))
         return lines
 
 
-def each(turns: list[HandOffs]) -> dict[str, Any]:
-    """What one contended section (an acquire that waits, and a release) asks of the server."""
+def load_per_section(turns: list[HandOffs]) -> dict[str, Any]:
+    """Returns the server's load per contended section (a waiting acquire and a release)."""
     sections = sum(len(turn.nanos) for turn in turns)
     calls: dict[str, float] = {}
     for turn in turns:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import Any
 
 from harness.contenders import FLOOR
-from harness.entrant import Entrant
-from harness.figures import Panel, head, ratio_cell, row, summary, time_cells
-from harness.measure import Measure
+from harness.figures import ratio_cell, row, summary, table_header, time_cells
+from harness.measure import Measure, Results
+from harness.participant import Participant
 
 
-def samples(entrant: Entrant, request: str, count: int) -> list[int]:
-    """How many ns each of so many pairs or scopes takes."""
-    # The warm-up: caches were filled by somebody else since this one's last turn.
-    entrant.one.ask(f"{request} {entrant.lock} {max(10, count // 5)}")
-    return [int(n) for n in entrant.one.ask(f"{request} {entrant.lock} {count}")]
+def samples(participant: Participant, request: str, count: int) -> list[int]:
+    """Returns the duration in ns of each of `count` pairs or scopes."""
+    # Warm up: other contenders have filled the CPU caches since this one's last turn.
+    participant.first.request(f"{request} {participant.lock} {max(10, count // 5)}")
+    return [int(n) for n in participant.first.request(f"{request} {participant.lock} {count}")]
 
 
 class Pair(Measure[list[int]]):
@@ -22,27 +22,23 @@ class Pair(Measure[list[int]]):
     name = "an uncontended pair (acquire and release)"
     operation = "pair"
     minutes = 1.0
-    # Wake-ups from core to core, which vary, would be most of what is measured.
-    beside_server = True
+    # On separate cores, the varying cost of cross-core wake-ups would dominate the result.
+    shares_server_core = True
 
     def __init__(self, pairs: int) -> None:
         super().__init__()
         self._pairs = pairs
 
-    def turn(self, entrant: Entrant) -> list[int]:
-        return samples(entrant, "pair", self._pairs)
+    def turn(self, participant: Participant) -> list[int]:
+        return samples(participant, "pair", self._pairs)
 
     def figures(self) -> dict[str, dict[str, Any]]:
-        floor = self.turns.get(FLOOR)
-        return {name: summary(turns, floor) for name, turns in self.turns.items()}
+        baseline_turns = self.turns.get(FLOOR)
+        return {name: summary(turns, baseline_turns) for name, turns in self.turns.items()}
 
-    def panels(self, figures: dict[str, dict[str, Any]]) -> list[Panel]:
-        times = {name: found["p50_ns"] / 1e3 for name, found in figures.items()}
-        tails = {name: found["p99_ns"] / 1e3 for name, found in figures.items()}
-        return [Panel("µs, median and (line) p99", times, tails)]
-
-    def table(self, figures: dict[str, dict[str, Any]]) -> list[str]:
-        lines = head("contender", "p50 µs", "p99 µs", "mean µs", f"ratio to {FLOOR}")
-        for name, found in figures.items():
-            lines.append(row(name, *time_cells(found), ratio_cell(found)))
+    @staticmethod
+    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+        lines = table_header("contender", "p50 µs", "p99 µs", "mean µs", f"ratio to {FLOOR}")
+        for name, result in figures.items():
+            lines.append(row(name, *time_cells(result), ratio_cell(result)))
         return lines

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from harness.contenders import FLOOR
-from harness.entrant import Entrant
 from harness.measures.pair import Pair, samples
+from harness.participant import Participant
 
 
 class Scope(Pair):
@@ -13,16 +13,16 @@ class Scope(Pair):
     operation = "scope"
     minutes = 0.5
 
-    def takes(self, entrant: Entrant) -> bool:
-        return entrant.name == FLOOR or super().takes(entrant)
+    def is_eligible(self, participant: Participant) -> bool:
+        return participant.name == FLOOR or super().is_eligible(participant)
 
-    def turn(self, entrant: Entrant) -> list[int]:
-        return samples(entrant, "pair" if entrant.name == FLOOR else "scope", self._pairs)
+    def turn(self, participant: Participant) -> list[int]:
+        return samples(participant, "pair" if participant.name == FLOOR else "scope", self._pairs)
 
 
-class ScopeApart(Scope):
+class ScopeOnOtherCore(Scope):
     """M11: the server has a core of its own, and releases the lock while the client goes on."""
 
     key = "m11"
-    name = "such a scope, with a server on another core"
-    beside_server = False
+    name = "a scope that does not wait for its release, with the server on another core"
+    shares_server_core = False

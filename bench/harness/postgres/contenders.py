@@ -1,4 +1,4 @@
-"""The contenders on PostgreSQL. Ours are taken as cargo last built them, and say their profile."""
+"""The contenders on PostgreSQL. fencelock's use cargo's latest build, and name its profile."""
 
 from __future__ import annotations
 
@@ -33,8 +33,10 @@ CHECKS = {
 }
 
 
-def last_built(name: str, how: str, profiles: tuple[str, ...] = ("release", "quick")) -> Path:
-    """The newest file of this name that cargo has built; its folder is named after the profile."""
+def find_latest_build(
+    name: str, how: str, profiles: tuple[str, ...] = ("release", "quick")
+) -> Path:
+    """Returns cargo's newest build of a file. Its folder is named after the profile."""
     places = [f"{target}{profile}/{name}" for profile in profiles for target in ("", "*-linux-*/")]
     found = [path for place in places for path in CARGO_TARGET.glob(place)]
     if not found:
@@ -43,32 +45,32 @@ def last_built(name: str, how: str, profiles: tuple[str, ...] = ("release", "qui
 
 
 def _python_profile() -> str:
-    """scripts/build/python.sh notes how it has built the package."""
+    """Returns the profile that scripts/build/python.sh recorded for the installed package."""
     stamp = Path(VENV_PYTHON).parent.parent / ".package-stamp"
     return stamp.read_text().split()[0] if stamp.exists() else "profile unknown"
 
 
-def _psycopg(name: str, about: str, adapter: str, *arguments: str) -> Contender:
-    """The psycopg of .venv lacks the part in C, without which the peer would be slower."""
+def _psycopg(name: str, description: str, adapter: str, *arguments: str) -> Contender:
+    """Runs on psycopg's binary build, since the pure Python one in .venv would be slower."""
     # mypy skips folders of this name when it checks bench/.
     folder = OUT / f"psycopg-{PSYCOPG}/site-packages"
     pip = [VENV_PYTHON, "-m", "pip", "--disable-pip-version-check", "install", "--quiet"]
     install = [*pip, "--target", str(folder), f"psycopg[binary]=={PSYCOPG}"]
     command = ["env", f"PYTHONPATH={folder}", VENV_PYTHON, str(ADAPTERS / adapter), *arguments]
-    return Contender(name, about, command, None if folder.is_dir() else install)
+    return Contender(name, description, command, None if folder.is_dir() else install)
 
 
-def _java(name: str, about: str, warm_pairs: int, *arguments: str) -> Contender:
+def _java(name: str, description: str, warm_pairs: int, *arguments: str) -> Contender:
     build = ["mvn", "--quiet", "--batch-mode", "--file", str(ADAPTERS / "java"), "compile"]
     command = ["java", f"-Djna.library.path={NATIVE / PLATFORM}", f"-Dwarm.pairs={warm_pairs}"]
     command += ["-cp", f"{OUT}/java/classes:{OUT}/java/lib/*", "Serve", *arguments]
     jdk = Tool("javac", ("--version",), (17,))
-    return Contender(name, about, command, build, needs=(jdk, Tool("mvn")))
+    return Contender(name, description, command, build, needs=(jdk, Tool("mvn")))
 
 
-def _ruby(name: str, about: str, which: str, setting: str) -> Contender:
+def _ruby(name: str, description: str, which: str, setting: str) -> Contender:
     command = ["env", setting, "ruby", str(ADAPTERS / "locks.rb"), which]
-    return Contender(name, about, command, needs=(Tool("ruby"),))
+    return Contender(name, description, command, needs=(Tool("ruby"),))
 
 
 def _gem() -> Contender:
@@ -83,8 +85,8 @@ def _gem() -> Contender:
 
 
 def locks(quick: bool) -> list[Contender]:
-    adapter = last_built("fencelock-bench", "cargo build --release -p fencelock-bench")
-    library = last_built("libfencelock_uniffi.so", "make setup")
+    adapter = find_latest_build("fencelock-bench", "cargo build --release -p fencelock-bench")
+    library = find_latest_build("libfencelock_uniffi.so", "make setup")
     (NATIVE / PLATFORM).mkdir(parents=True, exist_ok=True)
     shutil.copy(library, NATIVE / PLATFORM)
     rust, python, others = adapter.parent.name, _python_profile(), library.parent.name
@@ -111,9 +113,9 @@ def locks(quick: bool) -> list[Contender]:
 
 
 def writers() -> list[Contender]:
-    """Each way to call `check`, with a commit that waits for the disk and one that does not."""
+    """Returns a contender for each way to call `check`, with `synchronous_commit` on and off."""
     return [
-        _psycopg(f"{check}-{synchronous}", about, "writing_py.py", check, synchronous)
-        for check, about in CHECKS.items()
+        _psycopg(f"{check}-{synchronous}", description, "writing_py.py", check, synchronous)
+        for check, description in CHECKS.items()
         for synchronous in ("on", "off")
     ]

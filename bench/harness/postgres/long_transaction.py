@@ -1,4 +1,4 @@
-"""What each kind of lock costs the server, before and while a long transaction keeps dead rows."""
+"""Measures each lock kind's server cost, before and while a long transaction keeps dead rows."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import fencelock
 
 from harness.postgres.server import Postgres
 
-# Does so many acquires and releases.
+# Performs the given number of acquires and releases.
 Rounds = Callable[[int], None]
 Workload = Callable[[fencelock.Client], AbstractContextManager[Rounds]]
 
@@ -59,7 +59,7 @@ WORKLOADS: dict[str, Workload] = {
 
 
 def measure(server: Postgres, workload: Workload, timed: int, between: int) -> tuple[float, float]:
-    """The server's processor time for a round in ns: as usual, and `between` rounds later."""
+    """Returns the server's CPU ns per round: normally, and `between` rounds into a transaction."""
     url = server.new_database()
     with fencelock.connect(url) as client, workload(client) as rounds:
         rounds(timed)

@@ -33,7 +33,7 @@ class Postgres:
         return subprocess.check_output(command, text=True).strip()
 
     def new_database(self) -> str:
-        """Its URL. Each contender gets one, as a message wakes all listeners of a database."""
+        """Returns a new database's URL. Contenders can't share one: NOTIFY wakes all listeners."""
         self._databases += 1
         self.sql(f"CREATE DATABASE bench{self._databases}")
         return f"{self._url.rpartition('/')[0]}/bench{self._databases}"
@@ -49,24 +49,24 @@ class Postgres:
             yield
 
     def make_durable(self) -> None:
-        """Takes back the tests' `fsync=off`."""
+        """Undoes the test server's `fsync=off`."""
         self.sql(*(f"ALTER SYSTEM SET {setting} = on" for setting in DURABILITY))
         self.sql("SELECT pg_reload_conf()", "CHECKPOINT")
-        # What was written so far would otherwise go to the disk beside the measured commits.
+        # Flush earlier writes now, or they would compete with the measured commits.
         subprocess.run(["sync", "--file-system", self._data], check=True)
         for setting in DURABILITY:
             if self.sql(f"SHOW {setting}") != "on":
                 raise RuntimeError(f"PostgreSQL's {setting} is not on")
 
-    def about(self) -> str:
+    def description(self) -> str:
         version = self.sql("SHOW server_version").split()[0]
         shown = (*DURABILITY[:2], "shared_buffers")
         settings = ", ".join(f"`{name}={self.sql(f'SHOW {name}')}`" for name in shown)
         kind = subprocess.check_output(["df", "--output=fstype", self._data], text=True).split()[-1]
         return f"PostgreSQL {version} on {kind} ({settings})"
 
-    def processor_s(self) -> float:
-        """Processor time of all its processes, also of those that have ended."""
+    def cpu_seconds(self) -> float:
+        """Returns the CPU time of all server processes, including those that have exited."""
         ticks = 0
         for stat in Path("/proc").glob("[0-9]*/stat"):
             with suppress(FileNotFoundError, ProcessLookupError):
@@ -76,5 +76,5 @@ class Postgres:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def stop(self) -> None:
-        """The end of its input makes it stop the server and remove the files."""
+        """Closes the test server's stdin, so that it stops PostgreSQL and removes the files."""
         self._process.communicate()

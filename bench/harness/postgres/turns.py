@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from harness import sections
-from harness.child import Child, Failed
-from harness.entrant import Entrant
+from harness.adapter_process import AdapterProcess, ContenderError
+from harness.participant import Participant
 from harness.postgres.server import Postgres
 
 PAIRS, WAITERS, PROCESSES = 50, 200, 20
@@ -19,93 +19,93 @@ SLACK_NS = 10_000_000
 TTL_S = 10
 
 
-def pairs(entrant: Entrant) -> list[int]:
-    entrant.one.ask(f"pair {entrant.lock} 10")
-    return [int(word) for word in entrant.one.ask(f"pair {entrant.lock} {PAIRS}")]
+def pairs(participant: Participant) -> list[int]:
+    participant.first.request(f"pair {participant.lock} 10")
+    return [int(word) for word in participant.first.request(f"pair {participant.lock} {PAIRS}")]
 
 
-def hand_offs(entrant: Entrant) -> list[int]:
-    """From the call of release to the return of acquire in another process."""
-    poll_s = int(entrant.one.features["poll_ms"]) / 1000
+def hand_offs(participant: Participant) -> list[int]:
+    """Returns the times from a release to the return of acquire in another process."""
+    poll_s = int(participant.first.features["poll_ms"]) / 1000
     took = []
-    holder, waiter = entrant.one, entrant.other
-    holder.ask(f"hold {entrant.lock}")
+    holder, waiter = participant.first, participant.second
+    holder.request(f"hold {participant.lock}")
     for _ in range(4 if poll_s else 10):
-        waiter.send(f"wait {entrant.lock}")
-        waiter.answer("waiting")
-        # The release meets all moments of a poller's period alike.
+        waiter.send(f"wait {participant.lock}")
+        waiter.read_reply("waiting")
+        # Spread the releases evenly over a polling waiter's period.
         time.sleep(random.uniform(0.005, 0.03) + random.uniform(0, poll_s))
-        released = int(holder.ask(f"free {entrant.lock}")[0])
-        took.append(int(waiter.answer()[0]) - released)
+        released = int(holder.request(f"free {participant.lock}")[0])
+        took.append(int(waiter.read_reply()[0]) - released)
         holder, waiter = waiter, holder
-    holder.ask(f"free {entrant.lock}")
+    holder.request(f"free {participant.lock}")
     if min(took) < 0:
-        raise Failed("an acquire returned before the release began")
+        raise ContenderError("an acquire returned before the release began")
     return took
 
 
 @dataclass(frozen=True)
-class Drained:
+class DrainResult:
     hand_off: float
     overtaken: int
-    """So many waiters acquired after one that had asked later."""
+    """The number of waiters that acquired after a waiter that had arrived later."""
 
 
-def _connections(entrant: Entrant, children: Sequence[Child], count: int) -> None:
-    if entrant.can("connections"):
+def _connections(participant: Participant, children: Sequence[AdapterProcess], count: int) -> None:
+    if participant.supports("connections"):
         for child in children:
-            child.ask(f"connections {entrant.lock} {count}")
+            child.request(f"connections {participant.lock} {count}")
 
 
-def drain(entrant: Entrant, processes: int) -> Drained:
-    """The first process holds the lock until the others' waiters have all asked, by turns."""
-    holder, *children = entrant.children[: processes + 1]
+def drain(participant: Participant, processes: int) -> DrainResult:
+    """Queues waiters from the processes in rotation, then releases and times the hand-offs."""
+    holder, *children = participant.children[: processes + 1]
     each = WAITERS // processes
-    _connections(entrant, children, each)
-    holder.ask(f"hold {entrant.lock}")
+    _connections(participant, children, each)
+    holder.request(f"hold {participant.lock}")
     for child in children:
-        child.send(f"trickle {entrant.lock} {each} {GAP_US * processes}")
+        child.send(f"trickle {participant.lock} {each} {GAP_US * processes}")
         time.sleep(GAP_US / 1e6)
     for child in children:
-        child.answer("waiting")
+        child.read_reply("waiting")
     time.sleep(0.1)
-    released = int(holder.ask(f"free {entrant.lock}")[0])
-    served = sorted(section for child in children for section in sections.parse(child.answer()))
+    released = int(holder.request(f"free {participant.lock}")[0])
+    served = sorted(section for child in children for section in sections.parse(child.read_reply()))
     # The server has no room for the connections of two such contenders.
-    _connections(entrant, children, 1)
+    _connections(participant, children, 1)
     if len(served) != WAITERS or served[0].acquired < released or sections.overlaps(served):
-        raise Failed("a waiter was not served, or two held the lock at once")
+        raise ContenderError("a waiter was not served, or two held the lock at once")
     overtaken = sum(
         any(before.requested > section.requested + SLACK_NS for before in served[:place])
         for place, section in enumerate(served)
     )
-    return Drained((served[-1].acquired - released) / WAITERS, overtaken)
+    return DrainResult((served[-1].acquired - released) / WAITERS, overtaken)
 
 
 @dataclass(frozen=True)
-class Renewed:
+class RenewalResult:
     server: float
-    """The share of a core that it used."""
+    """The share of a core that the server used."""
     client: float
     lost: int
 
 
-def renew(entrant: Entrant, server: Postgres, leases: int, end: float) -> Renewed:
-    """Three renewals of each lease. It takes longer than a TTL, so one without them is lost."""
-    request = "hoard" if entrant.can("hoard") else "keep"
+def renew(participant: Participant, server: Postgres, leases: int, end: float) -> RenewalResult:
+    """Measures three renewals per lease. That outlasts the TTL, so unrenewed leases are lost."""
+    request = "hoard" if participant.supports("hoard") else "keep"
     to_acquire_s = end - time.monotonic() - TTL_S - 1
     if to_acquire_s < 1:
-        raise Failed("the run has no time left")
-    child = entrant.start()
+        raise ContenderError("the run has no time left")
+    child = participant.start()
     try:
         ttl_ms = TTL_S * 1000
-        child.send(f"{request} {entrant.lock}:{leases} {leases} {ttl_ms} {ttl_ms + 200}")
-        child.answer("keeping", limit_s=to_acquire_s)
-        start, before = time.monotonic(), server.processor_s()
+        child.send(f"{request} {participant.lock}:{leases} {leases} {ttl_ms} {ttl_ms + 200}")
+        child.read_reply("keeping", limit_s=to_acquire_s)
+        start, before = time.monotonic(), server.cpu_seconds()
         time.sleep(TTL_S)
-        share = (server.processor_s() - before) / (time.monotonic() - start)
-        wall, busy, lost = map(int, child.answer())
-        return Renewed(share, busy / wall, lost)
+        share = (server.cpu_seconds() - before) / (time.monotonic() - start)
+        wall, busy, lost = map(int, child.read_reply())
+        return RenewalResult(share, busy / wall, lost)
     finally:
         child.kill()
         child.stop()

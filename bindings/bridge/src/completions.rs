@@ -1,4 +1,4 @@
-//! The outcomes of one event loop's operations, until the loop's turn.
+//! Queues the outcomes of an event loop's operations until the loop fetches them.
 
 use std::io;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use fencelock::{Descriptor, EventLoop, fork_generation};
 
 use crate::inbox::Inbox;
 
-/// The receiving end, for the loop. Dropping it drops all outcomes that were not fetched, and later
-/// ones.
+/// The receiving end, owned by the event loop. Dropping it drops all outcomes that were not
+/// fetched, and any that arrive later.
 #[derive(Debug)]
 pub struct Completions<T> {
     event_loop: EventLoop,
@@ -47,13 +47,13 @@ impl<T> Completions<T> {
         Sender(Arc::clone(&self.inbox))
     }
 
-    /// Makes the descriptor readable without a new outcome, for a reader that left some for later.
+    /// Makes the descriptor readable without a new outcome, for a reader that has unprocessed ones.
     pub fn wake(&self) {
         self.inbox.wake();
     }
 
-    /// Takes the loop's turn, and returns all outcomes. It does not block. In a forked child it
-    /// returns none.
+    /// Processes the event loop's pending I/O, and returns all outcomes. It does not block. In a
+    /// forked child it returns none.
     pub fn fetch(&self) -> Vec<T> {
         if self.generation != fork_generation() {
             return Vec::new();
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn many_results_are_one_wake_up() {
+    fn many_results_cause_one_wake_up() {
         let queue = Completions::new().unwrap();
         let sender = queue.sender();
         assert_eq!(queue.fetch(), [0; 0], "nothing there, and no blocking");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_fetches_is_dropped() {
+    fn unfetched_results_are_dropped_with_the_queue() {
         let queue = Completions::new().unwrap();
         let sender = queue.sender();
         let result = Arc::new(());

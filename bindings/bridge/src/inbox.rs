@@ -1,4 +1,4 @@
-//! Results on their way to an event loop. The sender of the first one wakes the loop.
+//! Buffers results for an event loop. The sender of the first result wakes the loop.
 
 use std::mem::{replace, take};
 use std::sync::PoisonError;
@@ -13,7 +13,7 @@ pub(crate) struct Inbox<T> {
 #[derive(Debug)]
 struct State<T> {
     results: Vec<T>,
-    /// Whether the reader has been woken, or reads already.
+    /// Whether the reader has been woken or is already fetching, so that no wake-up is needed.
     woken: bool,
     closed: bool,
 }
@@ -55,9 +55,9 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Takes the loop's turn, and returns all results.
+    /// Runs `turn`, which processes the loop's pending I/O, and returns all results.
     pub(crate) fn fetch(&self, turn: impl FnOnce()) -> Vec<T> {
-        // Results that arrive from here on are found below.
+        // Results that arrive during `turn` need no wake-up, as they are taken below.
         self.state().woken = true;
         turn();
         let mut state = self.state();

@@ -1,4 +1,4 @@
-//! The common part of the bindings for Python and Node:
+//! The common part of the bindings for C, Python and Node:
 //!
 //! - a queue of events and log records. The engine's threads fill it, and a thread of the language
 //!   reads it, so the engine never enters an interpreter.

@@ -1,4 +1,4 @@
-//! fencelock's log. Rust writes it through `tracing`, and this module passes it to the language.
+//! Forwards the log records that fencelock writes through `tracing` to the host language.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -13,23 +13,23 @@ use tracing::{Level, Metadata, Subscriber};
 use crate::queue::{Event, Record, queue};
 
 /// The rank of the lowest severity that is forwarded; 0 forwards nothing.
-static MOST: AtomicUsize = AtomicUsize::new(0);
+static MAX_RANK: AtomicUsize = AtomicUsize::new(0);
 
 type Sink = Box<dyn Fn(Record) + Send + Sync>;
 
 static SINK: OnceLock<Sink> = OnceLock::new();
 
-/// Sends records to a function instead of the queue. Only the first call counts. The function runs
-/// on the thread that writes the record, and must be quick.
-pub fn divert(sink: impl Fn(Record) + Send + Sync + 'static) {
+/// Sends records to a function instead of the queue. Only the first call has an effect. The
+/// function runs on the thread that writes the record, and must not block.
+pub fn set_sink(sink: impl Fn(Record) + Send + Sync + 'static) {
     let _ = SINK.set(Box::new(sink));
 }
 
 /// Sets the lowest severity of forwarded records. If this library already has a `tracing`
-/// subscriber, that one stays.
-pub fn forward(level: LevelFilter) {
+/// subscriber, that subscriber is kept.
+pub fn set_level(level: LevelFilter) {
     static INSTALL: std::sync::Once = std::sync::Once::new();
-    MOST.store(level.into_level().map_or(0, rank), Ordering::Relaxed);
+    MAX_RANK.store(level.into_level().map_or(0, rank), Ordering::Relaxed);
     INSTALL.call_once(|| {
         let _ = tracing::subscriber::set_global_default(Forwarder);
     });
@@ -52,7 +52,7 @@ struct Forwarder;
 
 impl Subscriber for Forwarder {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // This is not "always", as the level may change without tracing's locks.
+        // `always` would be cached, but the level can change without `tracing` being notified.
         if metadata.is_event() && metadata.target().starts_with("fencelock") {
             Interest::sometimes()
         } else {
@@ -61,15 +61,15 @@ impl Subscriber for Forwarder {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        rank(*metadata.level()) <= MOST.load(Ordering::Relaxed)
+        rank(*metadata.level()) <= MAX_RANK.load(Ordering::Relaxed)
             && metadata.target().starts_with("fencelock")
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
         let mut record =
             Record { level: *event.metadata().level(), message: String::new(), fields: Vec::new() };
-        event.record(&mut Collect(&mut record));
-        record.message = visible(record.message);
+        event.record(&mut FieldCollector(&mut record));
+        record.message = escape_controls(record.message);
         match SINK.get() {
             Some(sink) => sink(record),
             None => queue().push(Event::Log(record)),
@@ -89,9 +89,9 @@ impl Subscriber for Forwarder {
     fn exit(&self, _: &Id) {}
 }
 
-/// Spells out the characters that a terminal may obey, as a message may quote a server or a path.
-/// Fields stay as they are, for structured logs; each language quotes them in its line.
-fn visible(message: String) -> String {
+/// Escapes the characters that a terminal may interpret, as a message may quote a server or a path.
+/// Fields stay unchanged, for structured logs; each language quotes them when it formats a line.
+fn escape_controls(message: String) -> String {
     let is_control = |letter: char| {
         letter.is_control()
             || matches!(letter, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -105,9 +105,9 @@ fn visible(message: String) -> String {
     message.chars().map(shown).collect()
 }
 
-struct Collect<'a>(&'a mut Record);
+struct FieldCollector<'a>(&'a mut Record);
 
-impl Visit for Collect<'_> {
+impl Visit for FieldCollector<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
             "message" => self.0.message = format!("{value:?}"),
@@ -128,14 +128,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_grave_enough_and_ours_is_forwarded() {
-        forward(LevelFilter::WARN);
+    fn only_our_records_of_the_set_level_are_forwarded() {
+        set_level(LevelFilter::WARN);
         tracing::warn!(target: "fencelock::lease", lock = "a b", count = 3, "lease {}", "lost");
         tracing::info!(target: "fencelock::lease", "not grave enough");
         tracing::error!(target: "redis", "not ours");
-        forward(LevelFilter::OFF);
+        set_level(LevelFilter::OFF);
         tracing::error!(target: "fencelock", "nobody listens");
-        forward(LevelFilter::DEBUG);
+        set_level(LevelFilter::DEBUG);
         tracing::debug!(target: "fencelock", "grave enough {}", "now\n\u{9b}\u{202e}ö");
         queue().stop();
         let events: Vec<_> = std::iter::from_fn(|| queue().next()).collect();

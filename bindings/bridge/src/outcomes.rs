@@ -1,4 +1,4 @@
-//! The outcomes of an event loop's operations, each with its number.
+//! The outcomes of an event loop's operations, each tagged with the operation's number.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use fencelock::{Error, Inspection, LossReason, blocking};
 
 use crate::Sender;
 
-/// The outcome of an operation. `Own` has the kinds of one language.
+/// The outcome of an operation. `Custom` holds the variants that are specific to one language.
 #[derive(Debug)]
-pub enum Outcome<Own> {
+pub enum Outcome<Custom> {
     /// The operation is done, without a result.
     Done,
     /// A lock was acquired.
@@ -16,82 +16,86 @@ pub enum Outcome<Own> {
     /// Another client holds the lock.
     Busy,
     /// A lock was inspected.
-    Seen(Inspection),
+    Inspected(Inspection),
     /// A lock was released by force. The value says whether it was held.
-    Forced(bool),
-    /// A call by token has ended: how long the lock is held, or `None` if the token did not hold it.
-    Held(Option<Duration>),
-    /// A lease is over: lost for this reason, or released.
+    WasHeld(bool),
+    /// The result of a call by owner token: how long the lock stays held, or `None` if the token
+    /// did not hold it.
+    HeldFor(Option<Duration>),
+    /// A lease has ended: it was lost for this reason, or released if `None`.
     Ended(Option<LossReason>),
     /// An outcome that only this language has.
-    Own(Own),
+    Custom(Custom),
 }
 
 /// An operation's number, and its outcome.
-pub type Numbered<N, Own> = (N, Result<Outcome<Own>, Error>);
+pub type Numbered<N, Custom> = (N, Result<Outcome<Custom>, Error>);
 
-impl<N: Send + 'static, Own: Send + 'static> Sender<Numbered<N, Own>> {
-    /// Makes the function that an operation calls at its end. `outcome` converts the result.
-    pub fn sending<T, F: FnOnce(T) -> Outcome<Own> + Send + 'static>(
+impl<N: Send + 'static, Custom: Send + 'static> Sender<Numbered<N, Custom>> {
+    /// Returns the completion callback of an operation. `outcome` converts its result.
+    pub fn callback<T, F: FnOnce(T) -> Outcome<Custom> + Send + 'static>(
         &self,
         number: N,
         outcome: F,
-    ) -> impl FnOnce(Result<T, Error>) + Send + 'static + use<T, F, N, Own> {
+    ) -> impl FnOnce(Result<T, Error>) + Send + 'static + use<T, F, N, Custom> {
         let sender = self.clone();
         move |result| sender.send((number, result.map(outcome)))
     }
 
-    /// The same for an operation without a result.
-    pub fn done(&self, number: N) -> impl FnOnce(Result<(), Error>) + Send + 'static + use<N, Own> {
-        self.sending(number, |()| Outcome::Done)
-    }
-
-    /// The same for an acquire.
-    pub fn granted(
+    /// Returns the completion callback of an operation without a result.
+    pub fn done_callback(
         &self,
         number: N,
-    ) -> impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<N, Own> {
-        self.sending(number, Outcome::Granted)
+    ) -> impl FnOnce(Result<(), Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, |()| Outcome::Done)
     }
 
-    /// The same for one attempt at a lock, and for a resumed acquire.
-    pub fn tried(
+    /// Returns the completion callback of an acquire.
+    pub fn acquire_callback(
         &self,
         number: N,
-    ) -> impl FnOnce(Result<Option<blocking::Lease>, Error>) + Send + 'static + use<N, Own> {
-        self.sending(number, |lease: Option<_>| lease.map_or(Outcome::Busy, Outcome::Granted))
+    ) -> impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, Outcome::Granted)
     }
 
-    /// The same for an inspection.
-    pub fn seen(
+    /// Returns the completion callback of a single attempt at a lock, or of a resumed acquire.
+    pub fn try_acquire_callback(
         &self,
         number: N,
-    ) -> impl FnOnce(Result<Inspection, Error>) + Send + 'static + use<N, Own> {
-        self.sending(number, Outcome::Seen)
+    ) -> impl FnOnce(Result<Option<blocking::Lease>, Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, |lease: Option<_>| lease.map_or(Outcome::Busy, Outcome::Granted))
     }
 
-    /// The same for a release by force.
-    pub fn forced(
+    /// Returns the completion callback of an inspection.
+    pub fn inspect_callback(
         &self,
         number: N,
-    ) -> impl FnOnce(Result<bool, Error>) + Send + 'static + use<N, Own> {
-        self.sending(number, Outcome::Forced)
+    ) -> impl FnOnce(Result<Inspection, Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, Outcome::Inspected)
     }
 
-    /// The same for a call by token.
-    pub fn held(
+    /// Returns the completion callback of a release by force.
+    pub fn was_held_callback(
         &self,
         number: N,
-    ) -> impl FnOnce(Result<Option<Duration>, Error>) + Send + 'static + use<N, Own> {
-        self.sending(number, Outcome::Held)
+    ) -> impl FnOnce(Result<bool, Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, Outcome::WasHeld)
     }
 
-    /// Makes the function that is called at the end of a lease.
-    pub fn ended(
+    /// Returns the completion callback of a call by owner token.
+    pub fn held_for_callback(
         &self,
         number: N,
-    ) -> impl FnOnce(Option<LossReason>) + Send + 'static + use<N, Own> {
-        let tell = self.sending(number, Outcome::Ended);
-        move |reason| tell(Ok(reason))
+    ) -> impl FnOnce(Result<Option<Duration>, Error>) + Send + 'static + use<N, Custom> {
+        self.callback(number, Outcome::HeldFor)
+    }
+
+    /// Returns the callback for the end of a lease.
+    pub fn lease_end_callback(
+        &self,
+        number: N,
+    ) -> impl FnOnce(Option<LossReason>) + Send + 'static + use<N, Custom> {
+        let send = self.callback(number, Outcome::Ended);
+        move |reason| send(Ok(reason))
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use fencelock::fork_generation;
 
-/// A value that is made at its first use. A forked child makes its own, and never touches the
-/// parent's value, which may be locked for ever. For the same reason, this type has no mutex.
+/// A lazily created value. A forked child creates its own, and never touches the parent's value,
+/// which may stay locked forever. For the same reason, this type has no mutex.
 #[derive(Debug)]
-pub struct PerProcess<T>(ArcSwapOption<Made<T>>);
+pub struct PerProcess<T>(ArcSwapOption<Entry<T>>);
 
 #[derive(Debug)]
-struct Made<T> {
+struct Entry<T> {
     generation: u64,
     value: Arc<T>,
 }
@@ -23,19 +23,20 @@ impl<T> Default for PerProcess<T> {
 }
 
 impl<T> PerProcess<T> {
-    /// Makes an empty place.
+    /// Creates an empty cell.
     pub const fn new() -> Self {
         Self(ArcSwapOption::const_empty())
     }
 
-    /// Returns the value of this process, if it was made.
+    /// Returns the value of this process, if it has been created.
     pub fn get(&self) -> Option<Arc<T>> {
-        let made = self.0.load();
-        let made = made.as_ref().filter(|made| made.generation == fork_generation())?;
-        Some(made.value.clone())
+        let entry = self.0.load();
+        let entry = entry.as_ref().filter(|entry| entry.generation == fork_generation())?;
+        Some(entry.value.clone())
     }
 
-    /// Returns the value of this process. If two threads make it at once, one drops its own.
+    /// Returns the value of this process, and creates it if needed. If two threads race to create
+    /// it, the loser drops its own.
     ///
     /// # Errors
     ///
@@ -44,13 +45,13 @@ impl<T> PerProcess<T> {
         let generation = fork_generation();
         loop {
             let current = self.0.load_full();
-            if let Some(made) = &current
-                && made.generation == generation
+            if let Some(entry) = &current
+                && entry.generation == generation
             {
-                return Ok(made.value.clone());
+                return Ok(entry.value.clone());
             }
             let value = Arc::new(make()?);
-            let fresh = Arc::new(Made { generation, value: value.clone() });
+            let fresh = Arc::new(Entry { generation, value: value.clone() });
             let before = self.0.compare_and_swap(&current, Some(fresh));
             if before.as_ref().map(Arc::as_ptr) == current.as_ref().map(Arc::as_ptr) {
                 std::mem::forget(current);
@@ -61,11 +62,11 @@ impl<T> PerProcess<T> {
 
     /// Removes the value; `None` if this process has none.
     pub fn take(&self) -> Option<Arc<T>> {
-        let made = self.0.swap(None)?;
-        if made.generation == fork_generation() {
-            return Some(made.value.clone());
+        let entry = self.0.swap(None)?;
+        if entry.generation == fork_generation() {
+            return Some(entry.value.clone());
         }
-        std::mem::forget(made);
+        std::mem::forget(entry);
         None
     }
 }

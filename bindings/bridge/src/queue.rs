@@ -10,12 +10,12 @@ use crate::per_process::PerProcess;
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// How many log records are kept for a slow or absent reader. Further ones are dropped.
-const RECORDS_MOST: usize = 1000;
+const MAX_RECORDS: usize = 1000;
 
-/// An event of the engine for a language.
+/// An event from the engine to the host language.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The lease that was watched under this number is lost.
+    /// The lease that was watched under this number was lost.
     Lost(u64),
     /// A line for the language's log.
     Log(Record),
@@ -47,7 +47,7 @@ struct State {
     reader: Option<Reader>,
 }
 
-/// A function that gets the next event, for languages without a waiting thread.
+/// A callback for the next event, for languages without a thread that can wait.
 struct Reader(Box<dyn FnOnce(Option<Event>) + Send>);
 
 impl std::fmt::Debug for Reader {
@@ -77,7 +77,7 @@ impl Queue {
             return read(Some(event));
         }
         if let Event::Log(_) = event {
-            if state.records >= RECORDS_MOST {
+            if state.records >= MAX_RECORDS {
                 return;
             }
             state.records += 1;
@@ -100,7 +100,7 @@ impl Queue {
     }
 
     /// Calls `read` with the result of [`next`](Self::next): now, or on the thread that pushes the
-    /// next event. `read` must be quick.
+    /// next event. `read` must not block.
     pub fn next_then(&self, read: impl FnOnce(Option<Event>) + Send + 'static) {
         let mut state = self.state();
         let event = state.take();
@@ -112,7 +112,7 @@ impl Queue {
         }
     }
 
-    /// Ends the reader after the events on the queue.
+    /// Stops the queue: the reader gets the remaining events, and then `None`.
     pub fn stop(&self) {
         let mut state = self.state();
         state.stopped = true;
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_may_not_wait_is_called() {
+    fn next_then_calls_back_with_one_event() {
         let queue = Queue::default();
         let (sender, read) = std::sync::mpsc::channel();
         let next = || {
@@ -183,15 +183,15 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_records_is_cut_but_no_loss_is_dropped() {
+    fn excess_log_records_are_dropped_but_losses_are_kept() {
         let queue = Queue::default();
-        for _ in 0..=RECORDS_MOST {
+        for _ in 0..=MAX_RECORDS {
             queue.push(record());
         }
         queue.push(Event::Lost(1));
         queue.stop();
         let events: Vec<_> = std::iter::from_fn(|| queue.next()).collect();
-        assert_eq!(events.len(), RECORDS_MOST + 1);
+        assert_eq!(events.len(), MAX_RECORDS + 1);
         assert_eq!(events.last(), Some(&Event::Lost(1)));
         queue.push(record());
         assert_eq!(queue.next(), Some(record()), "room again once read");

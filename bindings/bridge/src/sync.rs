@@ -1,4 +1,4 @@
-//! The types with which threads share the queues. The crate `conformance/interleavings` replaces
-//! them by loom's.
+//! The synchronisation primitives of the queues. The crate `conformance/interleavings` replaces
+//! them with loom's.
 
 pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};

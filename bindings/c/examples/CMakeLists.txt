@@ -1,4 +1,4 @@
-# The examples as a program of one's own would be built.
+# Builds the examples as a user's project would.
 cmake_minimum_required(VERSION 3.16)
 project(fencelock_examples C CXX)
 

@@ -1,4 +1,4 @@
-// Locks in an event loop (epoll): nothing here blocks but epoll_wait.
+// Locks in an event loop (epoll): only epoll_wait blocks.
 #include <fencelock.h>
 #include <stdio.h>
 #include <string.h>
@@ -19,10 +19,10 @@ static void failed(const char *what, fencelock_error *error) {
   fencelock_error_free(error);
 }
 
-// The lock is ours: work, then give it back, which is told by another event.
+// The lock is held: do the work, then release it. Another event reports the release.
 static void granted(struct job *job) {
   fencelock_error *error = NULL;
-  // A loss on the way would be an event, too.
+  // Report a loss of the lease as an event, too.
   if (fencelock_lease_watch(job->lease, job, &error) != FENCELOCK_OK)
     failed("watch", error);
   printf("%s: held\n", job->name);
@@ -40,7 +40,7 @@ static void handle(fencelock_event *event) {
   fencelock_event_kind(event, &kind, NULL);
   fencelock_event_userdata(event, &userdata, NULL);
   struct job *job = userdata;
-  // As the call would have answered that the event is about.
+  // The status is the one that the blocking call would have returned.
   int32_t status = fencelock_event_outcome(event, &lease, &error);
   if (status != FENCELOCK_OK)
     failed(job->name, error);
@@ -54,7 +54,7 @@ static void handle(fencelock_event *event) {
   }
 }
 
-// Takes every event that is there.
+// Handles all pending events.
 static void drain(fencelock_client *client) {
   fencelock_event *event = NULL;
   while (fencelock_next_event(client, &event, NULL) == FENCELOCK_OK && event != NULL) {
@@ -86,7 +86,7 @@ int main(void) {
   struct job jobs[JOBS] = {{0}};
   for (int i = 0; i < JOBS; i++) {
     jobs[i].name = NAMES[i];
-    // 5 s; what comes of it is an event with this job.
+    // Wait for 5 s at most. The result comes as an event with this job as its userdata.
     if (fencelock_begin_acquire(client, NAMES[i], strlen(NAMES[i]), 5000, NULL, &jobs[i], &error) !=
         FENCELOCK_OK) {
       failed(NAMES[i], error);
@@ -101,7 +101,7 @@ int main(void) {
 
   for (int i = 0; i < JOBS; i++)
     fencelock_lease_free(jobs[i].lease);
-  // Out of the loop before the client closes it.
+  // Remove the descriptor from the loop before the client closes it.
   epoll_ctl(loop, EPOLL_CTL_DEL, descriptor, NULL);
   fencelock_client_free(client);
   return 0;

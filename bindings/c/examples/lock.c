@@ -1,10 +1,10 @@
-// Takes a lock, works under it, and gives it back.
+// Acquires a lock, works under it, and releases it.
 #include <fencelock.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
-// Says what went wrong, and frees it.
+// Prints an error, and frees it.
 static int failed(const char *what, fencelock_error *error) {
   fprintf(stderr, "%s: %s\n", what, fencelock_error_message(error));
   fencelock_error_free(error);
@@ -14,14 +14,14 @@ static int failed(const char *what, fencelock_error *error) {
 static int work(fencelock_client *client, const char *name) {
   fencelock_error *error = NULL;
   fencelock_lease *lease = NULL;
-  // Waits in line for 5 s at most; NULL: TTL 10 s, renewed in the background.
+  // Waits in the queue for 5 s at most; NULL options: TTL 10 s, renewed in the background.
   if (fencelock_acquire(client, name, strlen(name), 5000, NULL, &lease, &error) != FENCELOCK_OK)
     return failed("acquire", error);
 
   uint64_t fence = 0;
   fencelock_lease_fence(lease, &fence, NULL);
   printf("writing under fence %" PRIu64 "\n", fence);
-  // Before each step: is it still ours?
+  // Before each step, check that the lock is still held.
   int status = 0;
   if (fencelock_lease_check(lease, &error) != FENCELOCK_OK)
     status = failed("check", error);

@@ -1,4 +1,4 @@
-// The same in C++17: scopes release, errors are exceptions.
+// Acquires a lock in C++17: a scope releases its lease, and errors are exceptions.
 #include <fencelock.hpp>
 #include <iostream>
 
@@ -11,7 +11,7 @@ int main() {
       auto lease = client.acquire("invoice-17", fencelock::Options().ttl(10s), 5s);
       std::cout << "writing under fence " << lease.fence() << '\n';
       lease.check();   // throws once the lease is lost
-      lease.release(); // tells how it went; without it the scope's end releases
+      lease.release(); // reports errors; without it the scope's end releases
     }
     if (auto lease = client.try_acquire("invoice-17")) // does not wait
       std::cout << "free, so taken\n";

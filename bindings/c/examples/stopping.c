@@ -1,4 +1,4 @@
-// Works until SIGTERM or Ctrl-C, and finishes what it has begun.
+// Works until SIGTERM or Ctrl-C, and finishes the current job before it exits.
 #include <fencelock.h>
 #include <inttypes.h>
 #include <pthread.h>
@@ -17,7 +17,7 @@ static void *close_when_told(void *client) {
 }
 
 int main(void) {
-  // Before any thread begins: each inherits it, and the signals wait for sigwait.
+  // Block the signals before any thread starts, so that only sigwait receives them.
   sigemptyset(&stopping);
   sigaddset(&stopping, SIGTERM);
   sigaddset(&stopping, SIGINT);

@@ -1,5 +1,5 @@
-//! The boundary to C: no panic crosses it, and no pointer is followed unlooked at. What the
-//! pointers of the exports must be, the header says at its top.
+//! The boundary to C: no panic crosses it, and pointers are checked before they are dereferenced.
+//! The top of the header states the requirements on pointer arguments.
 
 use std::any::Any;
 use std::ffi::c_char;
@@ -8,57 +8,58 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::codes::FENCELOCK_OK;
 use crate::error::{Failure, fencelock_error};
 
-/// Does an export's work: gives its status, and describes a failure where that is asked for.
-pub(crate) fn guard(
+/// Runs the body of an export, and returns its status. A failure or a panic is stored in `error`,
+/// unless that is NULL.
+pub(crate) fn run_export(
     export: &str,
     error: *mut *mut fencelock_error,
     work: impl FnOnce() -> Result<(), Failure>,
 ) -> i32 {
-    match caught(export, work) {
+    match catch_panic(export, work) {
         Ok(Ok(())) => FENCELOCK_OK,
         Ok(Err(failure)) | Err(failure) => failure.report(error),
     }
 }
 
-/// Does the work of an export that has an answer instead of a status: `otherwise` in need.
-pub(crate) fn answer<T>(export: &str, otherwise: T, work: impl FnOnce() -> T) -> T {
-    caught(export, work).unwrap_or(otherwise)
+/// Runs the body of an export that returns a value instead of a status; `otherwise` after a panic.
+pub(crate) fn run_value_export<T>(export: &str, otherwise: T, work: impl FnOnce() -> T) -> T {
+    catch_panic(export, work).unwrap_or(otherwise)
 }
 
-fn caught<T>(export: &str, work: impl FnOnce() -> T) -> Result<T, Failure> {
+fn catch_panic<T>(export: &str, work: impl FnOnce() -> T) -> Result<T, Failure> {
     catch_unwind(AssertUnwindSafe(|| {
-        inject(export);
+        inject_panic(export);
         work()
     }))
     .map_err(|panic| {
-        let failure = Failure::internal(format!("{export} panicked: {}", told(&*panic)));
-        // Dropping what was thrown may panic as well.
-        if let Err(again) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
-            std::mem::forget(again);
+        let failure = Failure::internal(format!("{export} panicked: {}", panic_message(&*panic)));
+        // Dropping the panic's payload may panic as well.
+        if let Err(second_panic) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
+            std::mem::forget(second_panic);
         }
         failure
     })
 }
 
-fn told(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given")
 }
 
 #[cfg(not(feature = "panic-injection"))]
-fn inject(_: &str) {}
+fn inject_panic(_: &str) {}
 
 #[cfg(feature = "panic-injection")]
-fn inject(export: &str) {
+fn inject_panic(export: &str) {
     let wanted = std::env::var_os("FENCELOCK_PANIC_IN");
     assert!(wanted.is_none_or(|name| name != export), "injected");
 }
 
-/// Where a result goes, on success only.
+/// An out-parameter, which is written only on success.
 pub(crate) struct Out<T>(*mut T);
 
 impl<T> Out<T> {
-    /// Refuses NULL: asked for before anything is done, so that nothing gets lost.
+    /// Rejects NULL. Call it before any side effect, so that no result can be lost.
     pub(crate) fn new(pointer: *mut T, name: &str) -> Result<Self, Failure> {
         if pointer.is_null() {
             return Err(Failure::invalid(format!(
@@ -69,24 +70,24 @@ impl<T> Out<T> {
     }
 
     pub(crate) fn set(self, value: T) {
-        // SAFETY: not NULL; the header asks for a pointer that can be written to.
+        // SAFETY: the pointer is not NULL, and the header requires it to be writable.
         unsafe { self.0.write(value) };
     }
 }
 
-/// The longest text that is looked at, in bytes: far above any name or URL. A wrong length, or an end that is missing,
-/// is an error before it leads to memory of others.
-const LONGEST_TEXT: usize = 64 * 1024;
-/// The same for certificates and keys, of which a text may have hundreds.
-const LONGEST_PEM: usize = 16 * 1024 * 1024;
+/// The maximum length of a string in bytes, far above any name or URL. It turns a wrong length or a
+/// missing NUL into an error before much unrelated memory is read.
+const MAX_TEXT_LEN: usize = 64 * 1024;
+/// The maximum length of a PEM text, which may contain hundreds of certificates.
+const MAX_PEM_LEN: usize = 16 * 1024 * 1024;
 
-/// Certificates or a key by pointer and length.
+/// Borrows certificates or a key from a pointer and a length.
 pub(crate) fn pem<'a>(
     pointer: *const c_char,
     length: usize,
     name: &str,
 ) -> Result<&'a [u8], Failure> {
-    bytes(pointer, length, name, LONGEST_PEM)
+    bytes(pointer, length, name, MAX_PEM_LEN)
 }
 
 fn bytes<'a>(
@@ -106,35 +107,36 @@ fn bytes<'a>(
             "the length of {name} is {length}, above the maximum of {longest} bytes"
         )));
     }
-    // SAFETY: not NULL and of a possible length; the header asks for so many readable bytes, which
-    // nobody changes during the call.
+    // SAFETY: the pointer is not NULL and the length is bounded. The header requires `length`
+    // readable bytes that don't change during the call.
     Ok(unsafe { std::slice::from_raw_parts(pointer.cast(), length) })
 }
 
-/// A token by pointer and length, which may have any bytes.
+/// Borrows a token, which may contain any bytes, from a pointer and a length.
 pub(crate) fn token_bytes<'a>(pointer: *const c_char, length: usize) -> Result<&'a [u8], Failure> {
-    bytes(pointer, length, "token", LONGEST_TEXT)
+    bytes(pointer, length, "token", MAX_TEXT_LEN)
 }
 
-/// A text by pointer and length.
+/// Borrows a UTF-8 string from a pointer and a length.
 pub(crate) fn text<'a>(
     pointer: *const c_char,
     length: usize,
     name: &str,
 ) -> Result<&'a str, Failure> {
-    utf8(bytes(pointer, length, name, LONGEST_TEXT)?, name)
+    utf8(bytes(pointer, length, name, MAX_TEXT_LEN)?, name)
 }
 
-/// A text that ends at its first NUL.
+/// Borrows a NUL-terminated UTF-8 string.
 pub(crate) fn c_text<'a>(pointer: *const c_char, name: &str) -> Result<&'a str, Failure> {
     if pointer.is_null() {
         return Err(Failure::invalid(format!("{name} is NULL")));
     }
-    // SAFETY: not NULL; the header asks for a text that ends in NUL, and this stops there.
-    let length = unsafe { libc::strnlen(pointer, LONGEST_TEXT + 1) };
-    if length > LONGEST_TEXT {
+    // SAFETY: the pointer is not NULL. The header requires a terminating NUL, where `strnlen`
+    // stops.
+    let length = unsafe { libc::strnlen(pointer, MAX_TEXT_LEN + 1) };
+    if length > MAX_TEXT_LEN {
         return Err(Failure::invalid(format!(
-            "{name} has no terminating NUL within {LONGEST_TEXT} bytes"
+            "{name} has no terminating NUL within {MAX_TEXT_LEN} bytes"
         )));
     }
     text(pointer, length, name)

@@ -1,4 +1,4 @@
-//! The thread that calls back: engine threads must not wait for a program's code.
+//! The thread that runs the program's callbacks, so that engine threads never wait for its code.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -20,18 +20,18 @@ pub type fencelock_lost_callback = Option<unsafe extern "C" fn(userdata: *mut c_
 pub type fencelock_log_callback =
     Option<unsafe extern "C" fn(userdata: *mut c_void, level: i32, message: *const c_char)>;
 
-/// A function to call, and what to call it with: an address in the program's hands.
+/// A C function, and the opaque `userdata` address that is passed to it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Callback<F = unsafe extern "C" fn(*mut c_void, i32)> {
     pub(crate) function: F,
     pub(crate) userdata: usize,
 }
 
-/// What may be called, in this process.
+/// The callbacks that are registered in this process.
 #[derive(Debug, Default)]
 pub(crate) struct Callbacks {
     state: Mutex<State>,
-    over: Condvar,
+    callback_returned: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -50,13 +50,13 @@ enum Running {
 }
 
 thread_local! {
-    static CALLING: Cell<bool> = const { Cell::new(false) };
+    static IS_CALLBACK_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Fails on the thread that calls back: to block there would hold up every other callback, and
-/// wait for ever where one of those is what it waits for.
-pub(crate) fn refuse_inside() -> Result<(), Failure> {
-    if CALLING.get() {
+/// Fails on the callback thread. Blocking there would delay every other callback, and deadlock if
+/// the call waits for one of them.
+pub(crate) fn refuse_in_callback() -> Result<(), Failure> {
+    if IS_CALLBACK_THREAD.get() {
         return Err(Failure::would_deadlock(
             "called from a callback, which must not block; call it from another thread",
         ));
@@ -64,7 +64,7 @@ pub(crate) fn refuse_inside() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Those of this process.
+/// Returns the callback registry of this process.
 pub(crate) fn callbacks() -> Arc<Callbacks> {
     static CALLBACKS: PerProcess<Callbacks> = PerProcess::new();
     let Ok(callbacks) = CALLBACKS.get_or_try(|| Ok::<_, Infallible>(Callbacks::default()));
@@ -76,7 +76,7 @@ impl Callbacks {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the thread, if it does not run yet.
+    /// Starts the callback thread, unless it is already running.
     pub(crate) fn start(self: &Arc<Self>) -> Result<(), Failure> {
         let mut state = self.state();
         if state.started {
@@ -94,11 +94,11 @@ impl Callbacks {
     }
 
     fn serve(&self) {
-        CALLING.set(true);
+        IS_CALLBACK_THREAD.set(true);
         // The queue is never stopped.
         while let Some(event) = queue().next() {
             match event {
-                // What the program gave may be destroyed by now.
+                // During exit, the program's `userdata` may already be destroyed.
                 _ if process_is_ending() => {}
                 Event::Lost(number) => self.call_lost(number),
                 Event::Log(record) => self.call_log(&record),
@@ -106,7 +106,7 @@ impl Callbacks {
         }
     }
 
-    pub(crate) fn remember(&self, callback: Callback) -> u64 {
+    pub(crate) fn register(&self, callback: Callback) -> u64 {
         let mut state = self.state();
         state.last += 1;
         let number = state.last;
@@ -114,8 +114,9 @@ impl Callbacks {
         number
     }
 
-    /// A lease ended: it was lost, or released.
-    pub(crate) fn ended(&self, number: u64, reason: Option<LossReason>) {
+    /// Handles the end of a lease: schedules the callback after a loss, and removes it after a
+    /// release.
+    pub(crate) fn handle_lease_end(&self, number: u64, reason: Option<LossReason>) {
         let mut state = self.state();
         if reason.is_none() {
             state.lost.remove(&number);
@@ -126,23 +127,23 @@ impl Callbacks {
         }
     }
 
-    /// Calls it no more; waits for its end if it is just running.
-    pub(crate) fn forget(&self, number: u64) {
+    /// Unregisters a loss callback, and waits for it to return if it is running.
+    pub(crate) fn unregister(&self, number: u64) {
         let mut state = self.state();
         state.lost.remove(&number);
         self.wait_for(state, Running::Lost(number));
     }
 
-    /// Writes the log with another function, or with none.
-    pub(crate) fn log_with(&self, log: Option<Callback<Writer>>) {
+    /// Replaces or removes the log callback, and waits for the old one to return if it is running.
+    pub(crate) fn set_log_callback(&self, log: Option<Callback<Writer>>) {
         let mut state = self.state();
         state.log = log;
         self.wait_for(state, Running::Log);
     }
 
     fn wait_for(&self, mut state: MutexGuard<'_, State>, running: Running) {
-        while state.running == Some(running) && !CALLING.get() {
-            state = self.over.wait(state).unwrap_or_else(PoisonError::into_inner);
+        while state.running == Some(running) && !IS_CALLBACK_THREAD.get() {
+            state = self.callback_returned.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
@@ -151,10 +152,10 @@ impl Callbacks {
         let Some((callback, reason)) = state.lost.remove(&number) else { return };
         state.running = Some(Running::Lost(number));
         drop(state);
-        // SAFETY: the program gave both to be called with each other, and no call that frees the
-        // lease has returned.
+        // SAFETY: the program registered this function with this `userdata`, and no call that frees
+        // the lease has returned.
         unsafe { (callback.function)(pointer(callback.userdata), loss_code(reason)) };
-        self.done();
+        self.finish_callback();
     }
 
     fn call_log(&self, record: &Record) {
@@ -162,19 +163,19 @@ impl Callbacks {
         let Some(log) = state.log else { return };
         state.running = Some(Running::Log);
         drop(state);
-        // SAFETY: the program gave both to be called with each other, and no call that replaces
-        // them has returned.
+        // SAFETY: the program registered this function with this `userdata`, and no call that
+        // replaces them has returned.
         unsafe { log.function.write(pointer(log.userdata), record) };
-        self.done();
+        self.finish_callback();
     }
 
-    fn done(&self) {
+    fn finish_callback(&self) {
         self.state().running = None;
-        self.over.notify_all();
+        self.callback_returned.notify_all();
     }
 }
 
-/// The program's own address, which only the program follows.
+/// Restores the program's `userdata` pointer, which this library never dereferences.
 pub(crate) fn pointer(userdata: usize) -> *mut c_void {
     std::ptr::with_exposed_provenance_mut(userdata)
 }

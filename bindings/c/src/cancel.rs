@@ -1,14 +1,14 @@
-//! What ends a wait from another thread.
+//! Cancel tokens, which end a wait from another thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use fencelock::fork_generation;
 
-use crate::boundary::{Out, guard};
+use crate::boundary::{Out, run_export};
 use crate::error::fencelock_error;
 use crate::handle::{self, Kind, Registry};
-use crate::queue::Begun;
+use crate::queue::PendingAcquire;
 
 /// A cancel token. When it is fired, it ends every wait that uses it, and later ones at once.
 #[derive(Debug)]
@@ -19,8 +19,8 @@ pub struct fencelock_cancel {
 #[derive(Debug)]
 pub(crate) struct Cancel {
     fired: AtomicBool,
-    /// The operations that began with it, which have to be cancelled, too.
-    begun: Mutex<Vec<Weak<Begun>>>,
+    /// The background acquires that use this token, and are cancelled when it fires.
+    begun: Mutex<Vec<Weak<PendingAcquire>>>,
     generation: u64,
 }
 
@@ -34,9 +34,9 @@ impl Cancel {
         self.fired.load(Ordering::Acquire)
     }
 
-    /// Ends this, too, when it is fired.
-    pub(crate) fn covers(&self, begun: &Arc<Begun>) {
-        // What the parent began does not go on here, and the list may be locked for ever.
+    /// Registers a background acquire, so that firing the token cancels it.
+    pub(crate) fn register(&self, begun: &Arc<PendingAcquire>) {
+        // In a forked child, the parent's operations don't continue, and the list may stay locked.
         if self.generation == fork_generation() {
             let mut list = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
             if list.len() % 64 == 63 {
@@ -44,7 +44,7 @@ impl Cancel {
             }
             list.push(Arc::downgrade(begun));
         }
-        // Fired in between it may have missed this one.
+        // If the token fired before the registration, `fire` has missed this acquire.
         if self.is_fired() {
             begun.cancel();
         }
@@ -81,7 +81,7 @@ pub unsafe extern "C" fn fencelock_cancel_new(
     cancel: *mut *mut fencelock_cancel,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_cancel_new", error, || {
+    run_export("fencelock_cancel_new", error, || {
         let cancel = Out::new(cancel, "cancel")?;
         cancel.set(handle::hand_out(Arc::new(Cancel::new()))?);
         Ok(())
@@ -99,7 +99,7 @@ pub unsafe extern "C" fn fencelock_cancel_fire(
     cancel: *mut fencelock_cancel,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_cancel_fire", error, || {
+    run_export("fencelock_cancel_fire", error, || {
         let cancel = Arc::clone(&*handle::find::<Arc<Cancel>>(cancel)?);
         cancel.fire();
         Ok(())
@@ -112,5 +112,7 @@ pub unsafe extern "C" fn fencelock_cancel_fire(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_cancel_free(cancel: *mut fencelock_cancel) -> i32 {
-    guard("fencelock_cancel_free", std::ptr::null_mut(), || handle::free::<Arc<Cancel>>(cancel))
+    run_export("fencelock_cancel_free", std::ptr::null_mut(), || {
+        handle::free::<Arc<Cancel>>(cancel)
+    })
 }

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use fencelock::{blocking, resolve_url};
 
-use crate::boundary::{Out, c_text, guard};
-use crate::callbacks::refuse_inside;
+use crate::boundary::{Out, c_text, run_export};
+use crate::callbacks::refuse_in_callback;
 use crate::client_options::{ClientSettings, fencelock_client_options};
 use crate::error::{Failure, fencelock_error};
 use crate::events::Events;
 use crate::handle::{self, Kind, Registry};
 
-/// A client of one server or store, which gives locks.
+/// A client of one server or store, through which locks are acquired.
 #[derive(Debug)]
 pub struct fencelock_client {
     _opaque: [u8; 0],
 }
 
-/// What a client and its leases share.
+/// The state that a client shares with its leases.
 pub(crate) struct Client {
     pub(crate) inner: blocking::Client,
     pub(crate) events: Events,
@@ -62,7 +62,7 @@ fn connect(url: &str, settings: ClientSettings) -> Result<blocking::Client, Fail
 /// When the process ends by a return from `main` or by `exit`, its clients are closed as by
 /// `fencelock_client_close`, and callbacks are no longer called.
 ///
-/// After a `fork`, the child's copy connects anew at its first use. Leases stay with the parent.
+/// After a `fork`, the child's copy reconnects at its first use. Leases stay with the parent.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` for a URL that can't be read or options out of range,
 /// `FENCELOCK_UNAVAILABLE`, `FENCELOCK_DENIED`, `FENCELOCK_CANCELLED`; `FENCELOCK_WOULD_DEADLOCK`
@@ -74,11 +74,11 @@ pub unsafe extern "C" fn fencelock_connect(
     client: *mut *mut fencelock_client,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_connect", error, || {
+    run_export("fencelock_connect", error, || {
         let client = Out::new(client, "client")?;
         let url = if url.is_null() { None } else { Some(c_text(url, "url")?) };
         let settings = ClientSettings::of(options)?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         let inner = connect(&resolve_url(url)?, settings)?;
         client.set(handle::hand_out(Arc::new(Client { inner, events: Events::new() }))?);
         Ok(())
@@ -95,9 +95,9 @@ pub unsafe extern "C" fn fencelock_client_close(
     client: *mut fencelock_client,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_client_close", error, || {
+    run_export("fencelock_client_close", error, || {
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        refuse_inside()?;
+        refuse_in_callback()?;
         client.inner.close();
         client.events.end();
         Ok(())
@@ -119,16 +119,16 @@ pub unsafe extern "C" fn fencelock_client_close_within(
     grace_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_client_close_within", error, || {
+    run_export("fencelock_client_close_within", error, || {
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
-        refuse_inside()?;
+        refuse_in_callback()?;
         client.inner.close_within(Duration::from_millis(grace_ms));
         client.events.end();
         Ok(())
     })
 }
 
-/// Gives the descriptor for an event loop. It is readable (poll, epoll, kqueue) when
+/// Gets the descriptor for an event loop. It is readable (poll, epoll, kqueue) when
 /// `fencelock_next_event` has an event. Don't read from it. The client owns the descriptor, and
 /// closes it when the client is freed, so remove it from the loop before. A forked child has
 /// another descriptor. On Windows it is a `SOCKET`, for `WSAPoll` and `select`. Any thread.
@@ -140,7 +140,7 @@ pub unsafe extern "C" fn fencelock_client_fd(
     fd: *mut c_int,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_client_fd", error, || {
+    run_export("fencelock_client_fd", error, || {
         let fd = Out::new(fd, "fd")?;
         fd.set(handle::find::<Arc<Client>>(client)?.events.queue()?.descriptor());
         Ok(())
@@ -155,5 +155,7 @@ pub unsafe extern "C" fn fencelock_client_fd(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_client_free(client: *mut fencelock_client) -> i32 {
-    guard("fencelock_client_free", std::ptr::null_mut(), || handle::free::<Arc<Client>>(client))
+    run_export("fencelock_client_free", std::ptr::null_mut(), || {
+        handle::free::<Arc<Client>>(client)
+    })
 }

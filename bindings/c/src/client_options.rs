@@ -7,11 +7,11 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use fencelock::{ClientOptions, Pem, TlsVersion};
 
-use crate::boundary::{self, Out, c_text, guard, text};
+use crate::boundary::{self, Out, c_text, run_export, text};
 use crate::cancel::{Cancel, fencelock_cancel};
 use crate::error::{Failure, fencelock_error};
 use crate::handle::{self, Kind, Registry};
-use crate::options::{change, token};
+use crate::options::{find_cancel_token, update_options};
 
 /// Options of a client. An option that is not set has its default.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Kind for ArcSwap<ClientSettings> {
 }
 
 impl ClientSettings {
-    /// As [`Settings::of`].
+    /// Copies the current settings behind a handle; NULL gives the defaults.
     pub(crate) fn of(handle: *const fencelock_client_options) -> Result<Self, Failure> {
         let found = handle::find_or_none::<ArcSwap<Self>>(handle)?;
         Ok(found.map_or_else(Self::default, |options| Self::clone(&options.load())))
@@ -46,13 +46,13 @@ impl ClientSettings {
 }
 
 /// Changes a client's options.
-fn change_client(
+fn update_client_options(
     export: &str,
     options: *mut fencelock_client_options,
     error: *mut *mut fencelock_error,
     how: impl FnOnce(ClientOptions) -> Result<ClientOptions, Failure>,
 ) -> i32 {
-    change(export, options, error, |settings: &mut ClientSettings| {
+    update_options(export, options, error, |settings: &mut ClientSettings| {
         settings.options = how(settings.options.clone())?;
         Ok(())
     })
@@ -67,7 +67,7 @@ pub unsafe extern "C" fn fencelock_client_options_new(
     options: *mut *mut fencelock_client_options,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_client_options_new", error, || {
+    run_export("fencelock_client_options_new", error, || {
         let options = Out::new(options, "options")?;
         options.set(handle::hand_out(ArcSwap::from_pointee(ClientSettings::default()))?);
         Ok(())
@@ -85,7 +85,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_prefix(
     prefix_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_prefix", options, error, |options| {
+    update_client_options("fencelock_client_options_set_prefix", options, error, |options| {
         Ok(options.prefix(text(prefix, prefix_len, "prefix")?))
     })
 }
@@ -100,12 +100,15 @@ pub unsafe extern "C" fn fencelock_client_options_set_connect_timeout_ms(
     timeout_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_connect_timeout_ms", options, error, |options| {
-        Ok(options.connect_timeout(Duration::from_millis(timeout_ms)))
-    })
+    update_client_options(
+        "fencelock_client_options_set_connect_timeout_ms",
+        options,
+        error,
+        |options| Ok(options.connect_timeout(Duration::from_millis(timeout_ms))),
+    )
 }
 
-/// Limits how long an answer may take, in ms: 1 to 3,600,000. For a lease, it is never longer than
+/// Limits how long a response may take, in ms: 1 to 3,600,000. For a lease, it is never longer than
 /// the lease allows. Default 5,000. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -115,9 +118,12 @@ pub unsafe extern "C" fn fencelock_client_options_set_response_timeout_ms(
     timeout_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_response_timeout_ms", options, error, |options| {
-        Ok(options.response_timeout(Duration::from_millis(timeout_ms)))
-    })
+    update_client_options(
+        "fencelock_client_options_set_response_timeout_ms",
+        options,
+        error,
+        |options| Ok(options.response_timeout(Duration::from_millis(timeout_ms))),
+    )
 }
 
 /// Sets the CA certificates to trust instead of the system's. `path` ends in NUL, and names a PEM
@@ -131,7 +137,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca_file(
     path: *const c_char,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_ca_file", options, error, |options| {
+    update_client_options("fencelock_client_options_set_tls_ca_file", options, error, |options| {
         Ok(options.tls_ca(Pem::file(c_text(path, "path")?)))
     })
 }
@@ -147,7 +153,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_ca_pem(
     pem_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_ca_pem", options, error, |options| {
+    update_client_options("fencelock_client_options_set_tls_ca_pem", options, error, |options| {
         Ok(options.tls_ca(Pem::text(boundary::pem(pem, pem_len, "pem")?)))
     })
 }
@@ -162,7 +168,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_cert_file(
     path: *const c_char,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_cert_file", options, error, |options| {
+    update_client_options("fencelock_client_options_set_tls_cert_file", options, error, |options| {
         Ok(options.tls_cert(Pem::file(c_text(path, "path")?)))
     })
 }
@@ -178,7 +184,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_cert_pem(
     pem_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_cert_pem", options, error, |options| {
+    update_client_options("fencelock_client_options_set_tls_cert_pem", options, error, |options| {
         Ok(options.tls_cert(Pem::text(boundary::pem(pem, pem_len, "pem")?)))
     })
 }
@@ -193,7 +199,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_key_file(
     path: *const c_char,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_key_file", options, error, |options| {
+    update_client_options("fencelock_client_options_set_tls_key_file", options, error, |options| {
         Ok(options.tls_key(Pem::file(c_text(path, "path")?)))
     })
 }
@@ -209,7 +215,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_key_pem(
     pem_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_key_pem", options, error, |options| {
+    update_client_options("fencelock_client_options_set_tls_key_pem", options, error, |options| {
         Ok(options.tls_key(Pem::text(boundary::pem(pem, pem_len, "pem")?)))
     })
 }
@@ -224,9 +230,12 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_server_name(
     name: *const c_char,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_server_name", options, error, |options| {
-        Ok(options.tls_server_name(c_text(name, "name")?))
-    })
+    update_client_options(
+        "fencelock_client_options_set_tls_server_name",
+        options,
+        error,
+        |options| Ok(options.tls_server_name(c_text(name, "name")?)),
+    )
 }
 
 /// Sets the oldest version of TLS that the client accepts: "1.2" or "1.3", ending in NUL. Default
@@ -239,13 +248,16 @@ pub unsafe extern "C" fn fencelock_client_options_set_tls_min_version(
     version: *const c_char,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client("fencelock_client_options_set_tls_min_version", options, error, |options| {
-        Ok(options.tls_min_version(TlsVersion::parse(c_text(version, "version")?)?))
-    })
+    update_client_options(
+        "fencelock_client_options_set_tls_min_version",
+        options,
+        error,
+        |options| Ok(options.tls_min_version(TlsVersion::parse(c_text(version, "version")?)?)),
+    )
 }
 
-/// Not 0 accepts any certificate of the server. Anybody on the way can then read the password and
-/// grant locks, so only use it to try things out. Default 0. Any thread.
+/// A non-zero value accepts any server certificate. An attacker on the network path can then read
+/// the password and grant locks, so use it only for testing. Default 0. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -254,7 +266,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_danger_accept_invalid_cert
     accept: i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change_client(
+    update_client_options(
         "fencelock_client_options_set_danger_accept_invalid_certs",
         options,
         error,
@@ -262,8 +274,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_danger_accept_invalid_cert
     )
 }
 
-/// Not 0 makes `fencelock_connect` only check URL and options; the client connects at its first
-/// use. Default 0. Any thread.
+/// A non-zero value makes `fencelock_connect` only validate the URL and the options; the client
+/// connects at its first use. Default 0. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -272,10 +284,15 @@ pub unsafe extern "C" fn fencelock_client_options_set_lazy(
     lazy: i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_client_options_set_lazy", options, error, |settings: &mut ClientSettings| {
-        settings.lazy = lazy != 0;
-        Ok(())
-    })
+    update_options(
+        "fencelock_client_options_set_lazy",
+        options,
+        error,
+        |settings: &mut ClientSettings| {
+            settings.lazy = lazy != 0;
+            Ok(())
+        },
+    )
 }
 
 /// Sets the token that ends `fencelock_connect`; NULL for none. The token may be freed after the
@@ -288,12 +305,12 @@ pub unsafe extern "C" fn fencelock_client_options_set_cancel(
     cancel: *mut fencelock_cancel,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change(
+    update_options(
         "fencelock_client_options_set_cancel",
         options,
         error,
         |settings: &mut ClientSettings| {
-            settings.cancel = token(cancel)?;
+            settings.cancel = find_cancel_token(cancel)?;
             Ok(())
         },
     )
@@ -306,7 +323,7 @@ pub unsafe extern "C" fn fencelock_client_options_set_cancel(
 pub unsafe extern "C" fn fencelock_client_options_free(
     options: *mut fencelock_client_options,
 ) -> i32 {
-    guard("fencelock_client_options_free", std::ptr::null_mut(), || {
+    run_export("fencelock_client_options_free", std::ptr::null_mut(), || {
         handle::free::<ArcSwap<ClientSettings>>(options)
     })
 }

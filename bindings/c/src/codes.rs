@@ -1,12 +1,12 @@
-//! The numbers that the header gives names to. A test compares them with `errors.toml`.
+//! The numeric constants of the header. A test compares them with `errors.toml`.
 
 /// Success. Every other status is a number of the list below, and never reused.
 pub const FENCELOCK_OK: i32 = 0;
-/// The time to wait was over, and another client still held the lock.
+/// The timeout elapsed while another client still held the lock.
 pub const FENCELOCK_ACQUIRE_TIMEOUT: i32 = 1;
 /// The call would wait for itself.
 pub const FENCELOCK_WOULD_DEADLOCK: i32 = 2;
-/// There is nothing to release: it was released before.
+/// The lease has already been released.
 pub const FENCELOCK_NOT_HELD: i32 = 3;
 /// The lease was lost; `fencelock_error_loss` and `fencelock_lease_lost_reason` say why.
 pub const FENCELOCK_LOST: i32 = 4;
@@ -20,9 +20,9 @@ pub const FENCELOCK_CANCELLED: i32 = 7;
 pub const FENCELOCK_CLOSED: i32 = 8;
 /// A handle, an argument, an option or the URL is wrong; nothing was done.
 pub const FENCELOCK_INVALID_ARGUMENT: i32 = 9;
-/// This build or this server lacks what was asked for.
+/// This build or this server does not support the request.
 pub const FENCELOCK_UNSUPPORTED: i32 = 10;
-/// The server answered with an error.
+/// The server responded with an error.
 pub const FENCELOCK_BACKEND: i32 = 11;
 /// A bug in fencelock.
 pub const FENCELOCK_INTERNAL: i32 = 12;
@@ -58,12 +58,15 @@ pub const FENCELOCK_TOKEN_CHECK: i32 = 0;
 pub const FENCELOCK_TOKEN_RELEASE: i32 = 1;
 /// Sets the expiry to `time_ms` from now, or removes it for `INT64_MAX`. 0 releases the lock.
 pub const FENCELOCK_TOKEN_SET: i32 = 2;
-/// Adds `time_ms` to the expiry, which may be negative. A lock without an expiry stays as it is.
+/// Adds `time_ms` to the expiry, which may be negative. A lock without an expiry stays as it is,
+/// and so does one that would have no time left.
 pub const FENCELOCK_TOKEN_ADD: i32 = 3;
 /// As `fencelock_renew_by_token`.
 pub const FENCELOCK_TOKEN_AT_LEAST: i32 = 4;
 /// Releases the lock by force if its holder has the id that is given as the token.
 pub const FENCELOCK_TOKEN_RELEASE_HOLDER: i32 = 5;
+/// Sets the expiry to `time_ms` from now, which is above 0. A lock without an expiry stays as it is.
+pub const FENCELOCK_TOKEN_REPLACE: i32 = 6;
 
 /// A timeout without a limit.
 pub const FENCELOCK_FOREVER: u64 = u64::MAX;
@@ -91,9 +94,9 @@ pub const FENCELOCK_LOG_TRACE: i32 = 5;
 /// The number that `fencelock_abi_version` returns if header and library fit together.
 pub const FENCELOCK_ABI_VERSION: u32 = 0;
 
-/// An instrument whose series has one value: its growth since the last take, which may be 0.
+/// An instrument whose series has one value: its increase since the last take, which may be 0.
 pub const FENCELOCK_INSTRUMENT_COUNTER: i32 = 1;
-/// An instrument whose series has one value, in every take: its present height.
+/// An instrument whose series has one value in every take: its current value.
 pub const FENCELOCK_INSTRUMENT_LEVEL: i32 = 2;
 /// An instrument whose series has its values since the last take, or a random 2,000 of them.
 pub const FENCELOCK_INSTRUMENT_HISTOGRAM: i32 = 3;

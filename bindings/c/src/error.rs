@@ -1,11 +1,11 @@
-//! What went wrong, for C.
+//! Errors, and their handles for C.
 
 use std::borrow::Cow;
 use std::ffi::{CString, c_char};
 
 use fencelock::{Error, ErrorDetail, ErrorKind, LossReason};
 
-use crate::boundary::{Out, answer, guard};
+use crate::boundary::{Out, run_export, run_value_export};
 use crate::codes::{FENCELOCK_DETAIL_NONE, FENCELOCK_INVALID_ARGUMENT, FENCELOCK_LOSS_NONE};
 use crate::handle::{self, Kind, Registry};
 
@@ -16,27 +16,27 @@ pub struct fencelock_error {
     _opaque: [u8; 0],
 }
 
-/// An error on its way to C.
+/// An error that has not been handed to C yet.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Its kind.
+    /// The kind of error.
     pub kind: ErrorKind,
     /// What happened, to which lock, and what to do.
     pub message: Cow<'static, str>,
-    /// The lock that it is about.
+    /// The lock that the error is about, if any.
     pub lock: Option<String>,
     /// Whether the same call may succeed later.
     pub retryable: bool,
-    /// Whether the command may have been carried out.
+    /// Whether the server may have executed the command.
     pub ambiguous: bool,
     /// Why the lease was lost.
     pub loss: Option<LossReason>,
-    /// What sets it apart from others of its kind.
+    /// What distinguishes the error from others of its kind.
     pub detail: Option<ErrorDetail>,
 }
 
-/// An error that C has.
-pub(crate) struct Reported {
+/// The value behind a `fencelock_error` handle.
+pub(crate) struct ErrorState {
     pub(crate) failure: Failure,
     message: CString,
 }
@@ -85,25 +85,27 @@ impl Failure {
         Self::new(ErrorKind::Closed, message)
     }
 
-    /// The loss of a lease that is not there any more.
+    /// Builds the error for the loss of a lease that has since been freed.
     pub(crate) fn lost(reason: LossReason) -> Self {
         let message = format!("the lease was lost ({}); stop the protected work", reason.name());
         Self { loss: Some(reason), ..Self::new(ErrorKind::Lost, message) }
     }
 
-    pub(crate) fn cancelled(lock: &str) -> Self {
-        let message = format!("lock {lock:?}: the wait was cancelled; nothing is left behind");
-        Self { lock: Some(lock.to_owned()), ..Self::new(ErrorKind::Cancelled, message) }
+    /// `lock` is `None` for an acquire of several locks, which may have waited for any of them.
+    pub(crate) fn cancelled(lock: Option<&str>) -> Self {
+        let prefix = lock.map(|lock| format!("lock {lock:?}: ")).unwrap_or_default();
+        let message = format!("{prefix}the wait was cancelled; nothing is left behind");
+        Self { lock: lock.map(str::to_owned), ..Self::new(ErrorKind::Cancelled, message) }
     }
 
-    /// Gives it to C, if that wants it; the status.
+    /// Stores a handle for this error in `error`, unless that is NULL, and returns the status code.
     pub(crate) fn report(self, error: *mut *mut fencelock_error) -> i32 {
         let code = self.kind.code();
         if let Ok(error) = Out::new(error, "error") {
             let text = self.message.replace('\0', "\\0");
             let message = CString::new(text).unwrap_or_default();
-            // Without room for it the status must do.
-            if let Ok(handle) = handle::hand_out(Reported { failure: self, message }) {
+            // If no handle is available, the caller gets only the status code.
+            if let Ok(handle) = handle::hand_out(ErrorState { failure: self, message }) {
                 error.set(handle);
             }
         }
@@ -111,13 +113,13 @@ impl Failure {
     }
 }
 
-impl Kind for Reported {
+impl Kind for ErrorState {
     type Opaque = fencelock_error;
     const NUMBER: u64 = 1;
     const NAME: &'static str = "fencelock_error";
 
     fn registry() -> &'static Registry<Self> {
-        static ERRORS: Registry<Reported> = Registry::new();
+        static ERRORS: Registry<ErrorState> = Registry::new();
         &ERRORS
     }
 }
@@ -126,8 +128,8 @@ impl Kind for Reported {
 /// handle, `FENCELOCK_INVALID_ARGUMENT`. Any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_error_code(error: *const fencelock_error) -> i32 {
-    answer("fencelock_error_code", ErrorKind::Internal.code(), || {
-        handle::find::<Reported>(error)
+    run_value_export("fencelock_error_code", ErrorKind::Internal.code(), || {
+        handle::find::<ErrorState>(error)
             .map_or(FENCELOCK_INVALID_ARGUMENT, |error| error.failure.kind.code())
     })
 }
@@ -137,15 +139,15 @@ pub unsafe extern "C" fn fencelock_error_code(error: *const fencelock_error) -> 
 /// says so. Any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_error_message(error: *const fencelock_error) -> *const c_char {
-    answer("fencelock_error_message", c"a bug in fencelock".as_ptr(), || {
-        handle::find::<Reported>(error)
+    run_value_export("fencelock_error_message", c"a bug in fencelock".as_ptr(), || {
+        handle::find::<ErrorState>(error)
             .map_or(c"not a fencelock_error".as_ptr(), |error| error.message.as_ptr())
     })
 }
 
-/// Gives the name of the lock that the error is about: UTF-8 of this length, without a NUL at its
-/// end. If it is about none, NULL and 0. The error owns the text, which is valid until the error is
-/// freed. Any thread.
+/// Gets the name of the lock that the error is about: `*name_len` bytes of UTF-8, without a NUL at
+/// the end. For an error without a lock, NULL and 0. The error owns the text, which is valid until
+/// the error is freed. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -154,9 +156,9 @@ pub unsafe extern "C" fn fencelock_error_lock(
     name: *mut *const c_char,
     name_len: *mut usize,
 ) -> i32 {
-    guard("fencelock_error_lock", std::ptr::null_mut(), || {
+    run_export("fencelock_error_lock", std::ptr::null_mut(), || {
         let (name, length) = (Out::new(name, "name")?, Out::new(name_len, "name_len")?);
-        let error = handle::find::<Reported>(error)?;
+        let error = handle::find::<ErrorState>(error)?;
         let lock = error.failure.lock.as_deref();
         name.set(lock.map_or(std::ptr::null(), |lock| lock.as_ptr().cast()));
         length.set(lock.map_or(0, str::len));
@@ -172,14 +174,14 @@ pub unsafe extern "C" fn fencelock_error_retryable(
     error: *const fencelock_error,
     retryable: *mut i32,
 ) -> i32 {
-    guard("fencelock_error_retryable", std::ptr::null_mut(), || {
+    run_export("fencelock_error_retryable", std::ptr::null_mut(), || {
         let retryable = Out::new(retryable, "retryable")?;
-        retryable.set(i32::from(handle::find::<Reported>(error)?.failure.retryable));
+        retryable.set(i32::from(handle::find::<ErrorState>(error)?.failure.retryable));
         Ok(())
     })
 }
 
-/// Whether the server may have carried out the command, although its answer never came: 1 or 0. Any
+/// Whether the server may have executed the command, although no response arrived: 1 or 0. Any
 /// thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -188,9 +190,9 @@ pub unsafe extern "C" fn fencelock_error_ambiguous(
     error: *const fencelock_error,
     ambiguous: *mut i32,
 ) -> i32 {
-    guard("fencelock_error_ambiguous", std::ptr::null_mut(), || {
+    run_export("fencelock_error_ambiguous", std::ptr::null_mut(), || {
         let ambiguous = Out::new(ambiguous, "ambiguous")?;
-        ambiguous.set(i32::from(handle::find::<Reported>(error)?.failure.ambiguous));
+        ambiguous.set(i32::from(handle::find::<ErrorState>(error)?.failure.ambiguous));
         Ok(())
     })
 }
@@ -204,9 +206,9 @@ pub unsafe extern "C" fn fencelock_error_loss(
     error: *const fencelock_error,
     loss: *mut i32,
 ) -> i32 {
-    guard("fencelock_error_loss", std::ptr::null_mut(), || {
+    run_export("fencelock_error_loss", std::ptr::null_mut(), || {
         let loss = Out::new(loss, "loss")?;
-        loss.set(loss_code(handle::find::<Reported>(error)?.failure.loss));
+        loss.set(loss_code(handle::find::<ErrorState>(error)?.failure.loss));
         Ok(())
     })
 }
@@ -219,9 +221,9 @@ pub unsafe extern "C" fn fencelock_error_detail(
     error: *const fencelock_error,
     detail: *mut i32,
 ) -> i32 {
-    guard("fencelock_error_detail", std::ptr::null_mut(), || {
+    run_export("fencelock_error_detail", std::ptr::null_mut(), || {
         let detail = Out::new(detail, "detail")?;
-        let found = handle::find::<Reported>(error)?.failure.detail;
+        let found = handle::find::<ErrorState>(error)?.failure.detail;
         detail.set(found.map_or(FENCELOCK_DETAIL_NONE, |found| found as i32));
         Ok(())
     })
@@ -232,10 +234,10 @@ pub unsafe extern "C" fn fencelock_error_detail(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_error_free(error: *mut fencelock_error) -> i32 {
-    guard("fencelock_error_free", std::ptr::null_mut(), || handle::free::<Reported>(error))
+    run_export("fencelock_error_free", std::ptr::null_mut(), || handle::free::<ErrorState>(error))
 }
 
-/// The number of a reason, `FENCELOCK_LOSS_NONE` for none.
+/// Returns the `FENCELOCK_LOSS_…` constant for a reason, or `FENCELOCK_LOSS_NONE`.
 pub fn loss_code(reason: Option<LossReason>) -> i32 {
     reason.map_or(FENCELOCK_LOSS_NONE, |reason| reason as i32)
 }

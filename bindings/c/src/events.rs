@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use fencelock::{LossReason, blocking};
 use fencelock_bridge::PerProcess;
 
-use crate::boundary::{Out, guard};
+use crate::boundary::{Out, run_export};
 use crate::callbacks::pointer;
 use crate::cancel::Cancel;
 use crate::client::{Client, fencelock_client};
@@ -24,15 +24,15 @@ pub struct fencelock_event {
     _opaque: [u8; 0],
 }
 
-/// Something to tell, and with what.
-pub(crate) struct Happening {
+/// An event in a client's queue, with the `userdata` of the call that it belongs to.
+pub(crate) struct QueuedEvent {
     pub(crate) userdata: usize,
-    pub(crate) what: What,
+    pub(crate) what: Payload,
     /// The token that ends an acquire, which is resumed if its lease can't be accepted.
     pub(crate) cancel: Option<Arc<Cancel>>,
 }
 
-pub(crate) enum What {
+pub(crate) enum Payload {
     Acquired(Result<Lease, Failure>),
     Released(Result<(), Failure>),
     Lost(Loss),
@@ -45,43 +45,49 @@ pub(crate) struct Loss {
     pub(crate) wanted: Arc<AtomicBool>,
 }
 
-/// A client's queue, made when it is asked for.
+/// A client's event queue, which is created at its first use.
 pub(crate) struct Events {
     queue: PerProcess<Queue>,
     /// Whether the client was closed: operations that have begun still report their outcome.
-    last: AtomicBool,
-    /// Whether it was freed.
-    closed: AtomicBool,
+    client_closed: AtomicBool,
+    /// Whether the client's handle was freed.
+    client_freed: AtomicBool,
 }
 
 impl Events {
     pub(crate) const fn new() -> Self {
         Self {
             queue: PerProcess::new(),
-            last: AtomicBool::new(false),
-            closed: AtomicBool::new(false),
+            client_closed: AtomicBool::new(false),
+            client_freed: AtomicBool::new(false),
         }
     }
 
-    fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
+    fn is_client_freed(&self) -> bool {
+        self.client_freed.load(Ordering::Acquire)
     }
 
-    /// Nothing is begun any more, as the client is closed.
+    /// Marks the client as closed, and wakes the reader of its events.
     pub(crate) fn end(&self) {
-        self.last.store(true, Ordering::Release);
+        self.client_closed.store(true, Ordering::Release);
         if let Some(queue) = self.queue.get() {
             queue.wake();
         }
     }
 
-    /// The next event; an error if none can come any more.
-    pub(crate) fn next(&self, queue: &Queue) -> Result<Option<Happening>, Failure> {
-        // Asked first: what is decided meanwhile is in the queue then.
-        let is_last = self.is_closed() || self.last.load(Ordering::Acquire) && !queue.is_busy();
+    /// Whether the client was closed, so that its reader of events may have stopped.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.client_closed.load(Ordering::Acquire)
+    }
+
+    /// Returns the next event, if any. Fails if the client is closed and no more events can arrive.
+    pub(crate) fn next(&self, queue: &Queue) -> Result<Option<QueuedEvent>, Failure> {
+        // Check this before reading, so that an outcome that arrives meanwhile is in the queue.
+        let is_last = self.is_client_freed()
+            || self.client_closed.load(Ordering::Acquire) && !queue.is_busy();
         match queue.next() {
             // An acquire may have been resumed just now.
-            None if is_last && (self.is_closed() || !queue.is_busy()) => {
+            None if is_last && (self.is_client_freed() || !queue.is_busy()) => {
                 Err(Failure::closed("the client was closed: it has no more events"))
             }
             next => Ok(next),
@@ -89,15 +95,15 @@ impl Events {
     }
 
     pub(crate) fn queue(&self) -> Result<Arc<Queue>, Failure> {
-        if self.is_closed() {
+        if self.is_client_freed() {
             return Err(Failure::invalid("the lease's client was freed, so it has no more events"));
         }
         self.queue.get_or_try(Queue::new)
     }
 
-    /// What was begun is cancelled, and what was not fetched is dropped.
+    /// Cancels the running operations, and drops the events that were not fetched.
     pub(crate) fn close(&self) {
-        self.closed.store(true, Ordering::Release);
+        self.client_freed.store(true, Ordering::Release);
         if let Some(queue) = self.queue.take() {
             queue.give_up();
             // Threads that wait for events have to see that no more will come.
@@ -106,62 +112,63 @@ impl Events {
     }
 }
 
-impl Happening {
-    /// Gives it to C.
+impl QueuedEvent {
+    /// Creates the event's handle for C.
     pub(crate) fn hand_out(self) -> Result<*mut fencelock_event, Failure> {
         let (kind, userdata) = (self.kind(), self.userdata);
-        handle::hand_out(Told { kind, userdata, what: Mutex::new(Some(self.what)) })
+        handle::hand_out(EventState { kind, userdata, what: Mutex::new(Some(self.what)) })
     }
 
     pub(crate) fn is_wanted(&self) -> bool {
         match &self.what {
-            What::Lost(loss) => loss.wanted.load(Ordering::Acquire),
-            What::Acquired(_) | What::Released(_) => true,
+            Payload::Lost(loss) => loss.wanted.load(Ordering::Acquire),
+            Payload::Acquired(_) | Payload::Released(_) => true,
         }
     }
 
     pub(crate) fn kind(&self) -> i32 {
         match self.what {
-            What::Acquired(_) => FENCELOCK_EVENT_ACQUIRE,
-            What::Released(_) => FENCELOCK_EVENT_RELEASE,
-            What::Lost(_) => FENCELOCK_EVENT_LOST,
+            Payload::Acquired(_) => FENCELOCK_EVENT_ACQUIRE,
+            Payload::Released(_) => FENCELOCK_EVENT_RELEASE,
+            Payload::Lost(_) => FENCELOCK_EVENT_LOST,
         }
     }
 }
 
-impl What {
-    /// What the call would have answered that it is about: the lease of an acquire.
+impl Payload {
+    /// Converts the event to the result of the equivalent blocking call; an acquire yields its
+    /// lease.
     pub(crate) fn outcome(self) -> Result<Option<Lease>, Failure> {
         match self {
             Self::Acquired(outcome) => outcome.map(Some),
             Self::Released(outcome) => outcome.map(|()| None),
-            Self::Lost(loss) => Err(loss.told()),
+            Self::Lost(loss) => Err(loss.to_failure()),
         }
     }
 }
 
 impl Loss {
-    /// In the core's words, while there is a lease to ask.
-    fn told(&self) -> Failure {
+    /// Returns the core's error while the lease still exists, and a generic one otherwise.
+    fn to_failure(&self) -> Failure {
         let lease = self.lease.upgrade().and_then(|lease| lease.check().err());
         lease.map_or_else(|| Failure::lost(self.reason), Failure::from)
     }
 }
 
-/// An event that C has; empty once its outcome was taken.
-struct Told {
+/// The value behind a `fencelock_event` handle. Its payload is `None` once the outcome was taken.
+struct EventState {
     kind: i32,
     userdata: usize,
-    what: Mutex<Option<What>>,
+    what: Mutex<Option<Payload>>,
 }
 
-impl Kind for Told {
+impl Kind for EventState {
     type Opaque = fencelock_event;
     const NUMBER: u64 = 5;
     const NAME: &'static str = "fencelock_event";
 
     fn registry() -> &'static Registry<Self> {
-        static EVENTS: Registry<Told> = Registry::new();
+        static EVENTS: Registry<EventState> = Registry::new();
         &EVENTS
     }
 }
@@ -177,7 +184,7 @@ pub unsafe extern "C" fn fencelock_next_event(
     event: *mut *mut fencelock_event,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_next_event", error, || {
+    run_export("fencelock_next_event", error, || {
         let event = Out::new(event, "event")?;
         let next = handle::find::<Arc<Client>>(client)?.events.queue()?.next();
         event.set(match next {
@@ -197,9 +204,9 @@ pub unsafe extern "C" fn fencelock_event_kind(
     kind: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_event_kind", error, || {
+    run_export("fencelock_event_kind", error, || {
         let kind = Out::new(kind, "kind")?;
-        kind.set(handle::find::<Told>(event)?.kind);
+        kind.set(handle::find::<EventState>(event)?.kind);
         Ok(())
     })
 }
@@ -213,14 +220,15 @@ pub unsafe extern "C" fn fencelock_event_userdata(
     userdata: *mut *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_event_userdata", error, || {
+    run_export("fencelock_event_userdata", error, || {
         let userdata = Out::new(userdata, "userdata")?;
-        userdata.set(pointer(handle::find::<Told>(event)?.userdata));
+        userdata.set(pointer(handle::find::<EventState>(event)?.userdata));
         Ok(())
     })
 }
 
-/// Returns what the call that the event is about would have returned, and gives its lease: once.
+/// Returns the status of the operation that the event reports, and gets its lease. It can be called
+/// once for each event.
 ///
 /// `FENCELOCK_EVENT_ACQUIRE`: as `fencelock_acquire`; on success, free `*lease` with
 /// `fencelock_lease_free`. `FENCELOCK_EVENT_RELEASE`: as `fencelock_release`.
@@ -235,13 +243,13 @@ pub unsafe extern "C" fn fencelock_event_outcome(
     lease: *mut *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_event_outcome", error, || {
-        let event = handle::find::<Told>(event)?;
+    run_export("fencelock_event_outcome", error, || {
+        let event = handle::find::<EventState>(event)?;
         let lease = match event.kind {
             FENCELOCK_EVENT_ACQUIRE => Some(Out::new(lease, "lease")?),
             _ => None,
         };
-        // Not waited for: a fork may have left it locked.
+        // Don't block on the mutex: a fork may have left it locked.
         let what = event.what.try_lock().ok().and_then(|mut what| what.take());
         let what = what.ok_or_else(|| Failure::invalid("the event's outcome was taken before"))?;
         if let (Some(taken), Some(lease)) = (what.outcome()?, lease) {
@@ -256,5 +264,5 @@ pub unsafe extern "C" fn fencelock_event_outcome(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_event_free(event: *mut fencelock_event) -> i32 {
-    guard("fencelock_event_free", std::ptr::null_mut(), || handle::free::<Told>(event))
+    run_export("fencelock_event_free", std::ptr::null_mut(), || handle::free::<EventState>(event))
 }

@@ -1,4 +1,4 @@
-//! Names with values, for C: the fields of a log record, and the attributes of a series.
+//! Name-value pairs for C: the fields of a log record, and the attributes of a series.
 
 use std::ffi::c_char;
 
@@ -6,9 +6,9 @@ use std::ffi::c_char;
 #[repr(C)]
 #[derive(Debug)]
 pub struct fencelock_field {
-    /// Its name, such as `lock` or `fencelock.group`. It ends in NUL.
+    /// The field's name, such as `lock` or `fencelock.group`. It ends in NUL.
     pub name: *const c_char,
-    /// Its value as a text. It ends in NUL, and contains one if the lock's name or group does.
+    /// The value as text. It ends in NUL, and also contains one if the lock's name or group does.
     pub text: *const c_char,
     /// The length of `text` in bytes, without the last NUL.
     pub text_len: usize,
@@ -16,7 +16,8 @@ pub struct fencelock_field {
     pub number: i64,
 }
 
-/// The address of a list; NULL if it is empty. Rust's own address for that is one that Go takes for corrupt.
+/// Returns a slice's address, or NULL if it is empty: Go rejects Rust's dangling pointer as
+/// corrupt.
 pub(crate) fn address<T>(list: &[T]) -> *const T {
     list.first().map_or(std::ptr::null(), |_| list.as_ptr())
 }
@@ -26,7 +27,7 @@ pub(crate) fn address<T>(list: &[T]) -> *const T {
 pub(crate) struct Texts(Vec<Vec<u8>>);
 
 impl Texts {
-    /// A copy of the text that ends in NUL.
+    /// Stores a NUL-terminated copy of the text, and returns its address.
     pub(crate) fn lend(&mut self, text: &str) -> *const c_char {
         let copy = [text.as_bytes(), &[0]].concat();
         let address = copy.as_ptr().cast();
@@ -35,7 +36,7 @@ impl Texts {
     }
 
     pub(crate) fn field(&mut self, name: &str, text: &str) -> fencelock_field {
-        // The name decides, as a lock may be called "7".
+        // Decide by the field's name and not its value, as a lock may be called "7".
         let is_number = name == "fence" || name.ends_with("_ms");
         let number = text.parse().ok().filter(|_| is_number).unwrap_or(-1);
         fencelock_field {

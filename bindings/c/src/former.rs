@@ -1,62 +1,62 @@
-//! Former names and signatures, which stay: programs that were written and compiled with them go on.
+//! Former names and signatures, kept so that programs built against them keep working.
 //!
-//! An early build of 0.1.0 knew one holder, and its functions had no index. Others by the same names have one. Both
-//! kinds of programs load this library, so each of these functions serves both: a small number is an index, an
-//! address is where the first kind wants its result. The header has a macro for each, which counts the arguments of
-//! what is compiled anew.
+//! An early build of 0.1.0 supported one holder, and its inspection functions had no index. Later
+//! functions of the same names have one. Both kinds of programs load this library, so each function
+//! serves both: a small second argument is an index, and an address is the old out-parameter. For
+//! newly compiled code, the header has a macro for each function that counts its arguments.
 
 use std::ffi::c_char;
 
 use fencelock::Inspection;
 
-use crate::boundary::{Out, guard};
+use crate::boundary::{Out, run_export};
 use crate::error::fencelock_error;
 use crate::handle;
 use crate::inspection::{
-    Asked, fence_of, fencelock_inspection, foreign_of, id_of, label_of, remaining_of, slot_of,
-    ttl_of,
+    HolderQuery, fence_of, fencelock_inspection, foreign_of, id_of, label_of, remaining_of,
+    slot_of, ttl_of,
 };
 
-/// Below this Linux maps nothing (`vm.mmap_min_addr`), and no inspection has so many holders.
+/// Linux maps nothing below this address (`vm.mmap_min_addr`), and no lock has this many holders.
 #[cfg(unix)]
 const FIRST_ADDRESS: usize = 1 << 16;
 
-/// Whether a program can have given this as the address of a result, and not as an index that is too large.
+/// Whether the argument is a mapped address, as opposed to an index, even one that is out of range.
 #[cfg(unix)]
 fn is_address(number: usize) -> bool {
     if number < FIRST_ADDRESS {
         return false;
     }
-    // SAFETY: it has no arguments, and changes nothing.
+    // SAFETY: `sysconf` takes no pointers, and has no side effects.
     let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     let Ok(page) = usize::try_from(page) else { return false };
     let start = std::ptr::without_provenance_mut(number - number % page);
-    // SAFETY: it follows no address, and changes no memory: it fails where there is none.
+    // SAFETY: `msync` neither dereferences nor changes the page; it fails if that is unmapped.
     unsafe { libc::msync(start, 1, libc::MS_ASYNC) == 0 }
 }
 
-/// No program of the first kind was ever built for Windows.
+/// Always false: no program with the old signatures was ever built for Windows.
 #[cfg(windows)]
 fn is_address(_: usize) -> bool {
     false
 }
 
-/// Reads the arguments after the inspection, with an index or without: the holder that is asked
-/// about, and the address of the result.
-fn read<T>(
+/// Decodes the arguments of either signature. Returns the requested holder, and the out-parameter.
+fn decode_arguments<T>(
     inspection: *const fencelock_inspection,
     second: usize,
     third: *mut T,
     fourth: *mut *mut fencelock_error,
-) -> (Asked, *mut T) {
+) -> (HolderQuery, *mut T) {
     if is_address(second) {
         let out = std::ptr::with_exposed_provenance_mut(second);
-        return (Asked { inspection, index: 0, error: third.cast() }, out);
+        return (HolderQuery { inspection, index: 0, error: third.cast() }, out);
     }
-    (Asked { inspection, index: second, error: fourth }, third)
+    (HolderQuery { inspection, index: second, error: fourth }, third)
 }
 
-/// Whether anybody held it: 1 or 0. `fencelock_inspection_holders` says how many. Any thread.
+/// Whether the lock was held: 1 or 0. `fencelock_inspection_holders` counts the holders. Any
+/// thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -65,7 +65,7 @@ pub unsafe extern "C" fn fencelock_inspection_held(
     held: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_inspection_held", error, || {
+    run_export("fencelock_inspection_held", error, || {
         let held = Out::new(held, "held")?;
         held.set(i32::from(!handle::find::<Inspection>(inspection)?.holders.is_empty()));
         Ok(())
@@ -74,7 +74,7 @@ pub unsafe extern "C" fn fencelock_inspection_held(
 
 /// The former name of `fencelock_inspection_holder_id`, for the first holder. Any thread.
 ///
-/// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if nobody held it.
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if the lock was free.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_inspection_holder(
     inspection: *const fencelock_inspection,
@@ -82,8 +82,8 @@ pub unsafe extern "C" fn fencelock_inspection_holder(
     id_len: *mut usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    let asked = Asked { inspection, index: 0, error };
-    asked.tell_text("fencelock_inspection_holder", (id, id_len, "id"), id_of)
+    let query = HolderQuery { inspection, index: 0, error };
+    query.read_text("fencelock_inspection_holder", (id, id_len, "id"), id_of)
 }
 
 /// The former name of `fencelock_inspection_holder_slot`. Any thread.
@@ -96,10 +96,15 @@ pub unsafe extern "C" fn fencelock_inspection_slot(
     slot: *mut u32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    Asked { inspection, index, error }.tell("fencelock_inspection_slot", (slot, "slot"), slot_of)
+    HolderQuery { inspection, index, error }.read_field(
+        "fencelock_inspection_slot",
+        (slot, "slot"),
+        slot_of,
+    )
 }
 
-/// The former name of `fencelock_inspection_holder_fence`. Without `index` it tells of the first holder. Any thread.
+/// The former name of `fencelock_inspection_holder_fence`. Without `index` it reads the first
+/// holder. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
 #[unsafe(no_mangle)]
@@ -109,11 +114,12 @@ pub unsafe extern "C" fn fencelock_inspection_fence(
     fence: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    let (asked, fence) = read(inspection, index, fence, error);
-    asked.tell("fencelock_inspection_fence", (fence, "fence"), fence_of)
+    let (query, fence) = decode_arguments(inspection, index, fence, error);
+    query.read_field("fencelock_inspection_fence", (fence, "fence"), fence_of)
 }
 
-/// The former name of `fencelock_inspection_holder_foreign`. Without `index` it tells of the first holder. Any thread.
+/// The former name of `fencelock_inspection_holder_foreign`. Without `index` it reads the first
+/// holder. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
 #[unsafe(no_mangle)]
@@ -123,11 +129,12 @@ pub unsafe extern "C" fn fencelock_inspection_foreign(
     foreign: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    let (asked, foreign) = read(inspection, index, foreign, error);
-    asked.tell("fencelock_inspection_foreign", (foreign, "foreign"), foreign_of)
+    let (query, foreign) = decode_arguments(inspection, index, foreign, error);
+    query.read_field("fencelock_inspection_foreign", (foreign, "foreign"), foreign_of)
 }
 
-/// The former name of `fencelock_inspection_holder_ttl_ms`. Without `index` it tells of the first holder. Any thread.
+/// The former name of `fencelock_inspection_holder_ttl_ms`. Without `index` it reads the first
+/// holder. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
 #[unsafe(no_mangle)]
@@ -137,11 +144,12 @@ pub unsafe extern "C" fn fencelock_inspection_ttl_ms(
     ttl_ms: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    let (asked, ttl_ms) = read(inspection, index, ttl_ms, error);
-    asked.tell("fencelock_inspection_ttl_ms", (ttl_ms, "ttl_ms"), ttl_of)
+    let (query, ttl_ms) = decode_arguments(inspection, index, ttl_ms, error);
+    query.read_field("fencelock_inspection_ttl_ms", (ttl_ms, "ttl_ms"), ttl_of)
 }
 
-/// The former name of `fencelock_inspection_holder_remaining_ms`. Without `index` it tells of the first holder. Any thread.
+/// The former name of `fencelock_inspection_holder_remaining_ms`. Without `index` it reads the
+/// first holder. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
 #[unsafe(no_mangle)]
@@ -151,11 +159,16 @@ pub unsafe extern "C" fn fencelock_inspection_remaining_ms(
     remaining_ms: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    let (asked, remaining_ms) = read(inspection, index, remaining_ms, error);
-    asked.tell("fencelock_inspection_remaining_ms", (remaining_ms, "remaining_ms"), remaining_of)
+    let (query, remaining_ms) = decode_arguments(inspection, index, remaining_ms, error);
+    query.read_field(
+        "fencelock_inspection_remaining_ms",
+        (remaining_ms, "remaining_ms"),
+        remaining_of,
+    )
 }
 
-/// The former name of `fencelock_inspection_holder_label`. Without `index` it tells of the first holder. Any thread.
+/// The former name of `fencelock_inspection_holder_label`. Without `index` it reads the first
+/// holder. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
 #[unsafe(no_mangle)]
@@ -169,8 +182,12 @@ pub unsafe extern "C" fn fencelock_inspection_label(
     let export = "fencelock_inspection_label";
     if is_address(index) {
         let text = std::ptr::with_exposed_provenance_mut(index);
-        let asked = Asked { inspection, index: 0, error: label_len.cast() };
-        return asked.tell_text(export, (text, label.cast(), "label"), label_of);
+        let query = HolderQuery { inspection, index: 0, error: label_len.cast() };
+        return query.read_text(export, (text, label.cast(), "label"), label_of);
     }
-    Asked { inspection, index, error }.tell_text(export, (label, label_len, "label"), label_of)
+    HolderQuery { inspection, index, error }.read_text(
+        export,
+        (label, label_len, "label"),
+        label_of,
+    )
 }

@@ -1,9 +1,9 @@
-//! Handles: what C sees as a pointer is a number that stands for a place in a registry, never an
-//! address. It counts how often the place was used before, so that a handle that was freed is
-//! recognised, and says what kind of thing it is of.
+//! Handles. What C sees as a pointer is never an address: it encodes the index of a slot in a
+//! registry, the slot's generation, and the kind of value. So a handle that was freed, or is of
+//! another kind, is detected.
 //!
-//! No mutex: a thread that holds one at a fork would leave it locked in the child. A place whose
-//! thing is in use by a thread at that moment is never used again in the child.
+//! There is no mutex, as a thread that holds one during a fork would leave it locked in the child.
+//! A slot that a thread is using at that moment is never reused in the child.
 
 use std::ops::Deref;
 use std::ptr;
@@ -12,60 +12,63 @@ use std::sync::atomic::Ordering;
 use crate::error::Failure;
 use crate::sync::{AtomicPtr, AtomicU32, AtomicU64, UnsafeCell};
 
-/// No address that x86-64 or arm64 programs have begins like this: to follow it is a fault.
-const MARK: u64 = 0b10 << 62;
+/// The top bits of every handle. No valid address on x86-64 or arm64 has them, so a dereference
+/// faults.
+const HANDLE_TAG: u64 = 0b10 << 62;
 const KIND_SHIFT: u32 = 58;
 const GENERATION_SHIFT: u32 = 26;
-/// So many handles of one kind at a time, 67 million.
-const PLACES_MOST: u32 = 1 << GENERATION_SHIFT;
-/// The first chunk has so many places, each further one twice as many.
-const CHUNK: u32 = 64;
+/// The maximum number of live handles of one kind: 67 million.
+const MAX_SLOTS: u32 = 1 << GENERATION_SHIFT;
+/// The number of slots in the first chunk. Each further chunk is twice as large as the one before.
+const FIRST_CHUNK_LEN: u32 = 64;
 const CHUNKS: usize = 21;
-/// In a place's state: not freed. Below it is the number of calls that use it.
+/// The bit of a slot's state that is set until the handle is freed. The lower bits count its users.
 const LIVE: u64 = 1 << 31;
 
 const _: () = assert!(usize::BITS == 64, "handles need 64 bits");
 
-/// A kind of thing that C has handles of.
+/// A type of value that C refers to by handles.
 pub(crate) trait Kind: Send + Sync + Sized + 'static {
-    /// What C calls it.
+    /// The opaque type that C sees.
     type Opaque;
-    /// Below 16.
+    /// The kind's tag in a handle: unique, and below 16.
     const NUMBER: u64;
-    /// For messages.
+    /// The C type's name, for error messages.
     const NAME: &'static str;
 
-    /// Where things of this kind are.
+    /// Returns the registry that stores the values of this kind.
     fn registry() -> &'static Registry<Self>;
 
-    /// What ends when it is freed, although another call may use it still.
+    /// Called when the handle is freed, even if other calls are still using the value.
     fn retire(&self) {}
 }
 
-/// The places of one kind.
+/// The slots of one kind.
 pub(crate) struct Registry<T> {
-    chunks: [AtomicPtr<Place<T>>; CHUNKS],
-    /// How many places were handed out at all.
+    chunks: [AtomicPtr<Slot<T>>; CHUNKS],
+    /// The number of slots that have ever been allocated.
     count: AtomicU32,
-    /// The first vacant place + 1, 0 for none; above it how often it changed.
-    vacant: AtomicU64,
+    /// The head of the free list. The low half is the first slot's index + 1, or 0 for none. The
+    /// high half counts changes, against the ABA problem.
+    free_list: AtomicU64,
 }
 
-struct Place<T> {
-    /// The generation, [`LIVE`], and the number of calls that use it.
+struct Slot<T> {
+    /// The generation, [`LIVE`], and the number of calls that are using the value.
     state: AtomicU64,
-    /// The next vacant place + 1.
+    /// The index + 1 of the next slot in the free list.
     next: AtomicU32,
     value: UnsafeCell<Option<T>>,
 }
 
-// SAFETY: a place's value is written by the one thread that took it from the vacant ones, before
-// it is live, and by the one that found it freed and unused; in between it is only shared.
+// SAFETY: a slot's value is written only by the thread that allocated the slot, before it is live,
+// and by the thread that found it freed and unused. In between, all access is shared.
 unsafe impl<T: Send + Sync> Sync for Registry<T> {}
 
-/// A thing in use: it is dropped when it was freed and nobody uses it any more.
-pub(crate) struct Used<T: Kind> {
-    place: &'static Place<T>,
+/// A counted reference to a handle's value. The value is dropped once the handle has been freed and
+/// the last reference is gone.
+pub(crate) struct HandleRef<T: Kind> {
+    slot: &'static Slot<T>,
     index: u32,
 }
 
@@ -74,64 +77,73 @@ impl<T: Kind> Registry<T> {
         Self {
             chunks: [const { AtomicPtr::new(ptr::null_mut()) }; CHUNKS],
             count: AtomicU32::new(0),
-            vacant: AtomicU64::new(0),
+            free_list: AtomicU64::new(0),
         }
     }
 
-    /// The chunk of a place, and where in it.
+    /// Returns a slot's chunk, and its offset in that chunk.
     fn locate(index: u32) -> (usize, usize) {
-        let shifted = index + CHUNK;
-        let chunk = shifted.ilog2() - CHUNK.ilog2();
-        (chunk as usize, (shifted - (CHUNK << chunk)) as usize)
+        let shifted = index + FIRST_CHUNK_LEN;
+        let chunk = shifted.ilog2() - FIRST_CHUNK_LEN.ilog2();
+        (chunk as usize, (shifted - (FIRST_CHUNK_LEN << chunk)) as usize)
     }
 
-    fn place(&'static self, index: u32) -> Option<&'static Place<T>> {
+    fn slot(&'static self, index: u32) -> Option<&'static Slot<T>> {
         let (chunk, offset) = Self::locate(index);
         let chunk = self.chunks.get(chunk)?.load(Ordering::Acquire);
         // SAFETY: a chunk is never freed, and `locate` stays within its length.
         (!chunk.is_null()).then(|| unsafe { &*chunk.add(offset) })
     }
 
-    /// A place that was never used, its chunk made if need be.
-    fn fresh(&'static self) -> Option<(u32, &'static Place<T>)> {
-        let take = |count| (count < PLACES_MOST).then_some(count + 1);
+    /// Allocates a slot that was never used, and creates its chunk if needed.
+    fn allocate_new(&'static self) -> Option<(u32, &'static Slot<T>)> {
+        let take = |count| (count < MAX_SLOTS).then_some(count + 1);
         let index = self.count.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
         let (number, _) = Self::locate(index);
         let chunk = &self.chunks[number];
         if chunk.load(Ordering::Acquire).is_null() {
-            let places: Box<[Place<T>]> = (0..CHUNK << number).map(|_| Place::new()).collect();
-            let made = Box::into_raw(places);
-            let (none, first) = (ptr::null_mut(), made.cast::<Place<T>>());
+            let slots: Box<[Slot<T>]> =
+                (0..FIRST_CHUNK_LEN << number).map(|_| Slot::new()).collect();
+            let made = Box::into_raw(slots);
+            let (none, first) = (ptr::null_mut(), made.cast::<Slot<T>>());
             let set = chunk.compare_exchange(none, first, Ordering::AcqRel, Ordering::Acquire);
             if set.is_err() {
-                // SAFETY: another thread was first; nobody knows this one.
+                // SAFETY: another thread installed its chunk first, so ours was never shared.
                 drop(unsafe { Box::from_raw(made) });
             }
         }
-        Some((index, self.place(index)?))
+        Some((index, self.slot(index)?))
     }
 
-    fn pop(&'static self) -> Option<(u32, &'static Place<T>)> {
-        let mut head = self.vacant.load(Ordering::Acquire);
+    fn pop(&'static self) -> Option<(u32, &'static Slot<T>)> {
+        let mut head = self.free_list.load(Ordering::Acquire);
         loop {
-            let index = (low(head)).checked_sub(1)?;
-            let place = self.place(index)?;
-            let next = changed(head, place.next.load(Ordering::Relaxed));
-            match self.vacant.compare_exchange_weak(head, next, Ordering::AcqRel, Ordering::Acquire)
-            {
-                Ok(_) => return Some((index, place)),
+            let index = (low_half(head)).checked_sub(1)?;
+            let slot = self.slot(index)?;
+            let next = next_head(head, slot.next.load(Ordering::Relaxed));
+            match self.free_list.compare_exchange_weak(
+                head,
+                next,
+                Ordering::AcqRel,
+                Ordering::Acquire,
+            ) {
+                Ok(_) => return Some((index, slot)),
                 Err(now) => head = now,
             }
         }
     }
 
-    fn push(&self, index: u32, place: &Place<T>) {
-        let mut head = self.vacant.load(Ordering::Acquire);
+    fn push(&self, index: u32, slot: &Slot<T>) {
+        let mut head = self.free_list.load(Ordering::Acquire);
         loop {
-            place.next.store(low(head), Ordering::Relaxed);
-            let next = changed(head, index + 1);
-            match self.vacant.compare_exchange_weak(head, next, Ordering::AcqRel, Ordering::Acquire)
-            {
+            slot.next.store(low_half(head), Ordering::Relaxed);
+            let next = next_head(head, index + 1);
+            match self.free_list.compare_exchange_weak(
+                head,
+                next,
+                Ordering::AcqRel,
+                Ordering::Acquire,
+            ) {
                 Ok(_) => return,
                 Err(now) => head = now,
             }
@@ -139,96 +151,100 @@ impl<T: Kind> Registry<T> {
     }
 }
 
-fn low(word: u64) -> u32 {
+fn low_half(word: u64) -> u32 {
     u32::try_from(word & u64::from(u32::MAX)).unwrap_or(0)
 }
 
-fn changed(head: u64, index: u32) -> u64 {
+fn next_head(head: u64, index: u32) -> u64 {
     ((head >> 32).wrapping_add(1) << 32) | u64::from(index)
 }
 
-impl<T> Place<T> {
+impl<T> Slot<T> {
     fn new() -> Self {
         Self { state: AtomicU64::new(0), next: AtomicU32::new(0), value: UnsafeCell::new(None) }
     }
 }
 
-/// Gives a thing to C; it lives until [`free`].
+/// Registers a value, and returns its handle for C. The value lives until [`free`].
 pub(crate) fn hand_out<T: Kind>(value: T) -> Result<*mut T::Opaque, Failure> {
     let registry = T::registry();
-    let Some((index, place)) = registry.pop().or_else(|| registry.fresh()) else {
+    let Some((index, slot)) = registry.pop().or_else(|| registry.allocate_new()) else {
         return Err(Failure::internal(format!("there are too many handles of a {}", T::NAME)));
     };
-    // SAFETY: the place is vacant and was taken by this thread: nobody else looks at it.
-    place.value.with_mut(|place| unsafe { *place = Some(value) });
-    let generation = place.state.load(Ordering::Relaxed) >> 32;
-    place.state.store((generation << 32) | LIVE, Ordering::Release);
-    let handle =
-        MARK | (T::NUMBER << KIND_SHIFT) | (generation << GENERATION_SHIFT) | u64::from(index);
+    // SAFETY: this thread has allocated the slot, which is not live yet, so access is exclusive.
+    slot.value.with_mut(|slot| unsafe { *slot = Some(value) });
+    let generation = slot.state.load(Ordering::Relaxed) >> 32;
+    slot.state.store((generation << 32) | LIVE, Ordering::Release);
+    let handle = HANDLE_TAG
+        | (T::NUMBER << KIND_SHIFT)
+        | (generation << GENERATION_SHIFT)
+        | u64::from(index);
     Ok(ptr::without_provenance_mut(usize::try_from(handle).unwrap_or(0)))
 }
 
-/// What a handle stands for, for the length of a call.
-pub(crate) fn find<T: Kind>(handle: *const T::Opaque) -> Result<Used<T>, Failure> {
+/// Resolves a handle, and keeps its value alive until the result is dropped.
+pub(crate) fn find<T: Kind>(handle: *const T::Opaque) -> Result<HandleRef<T>, Failure> {
     let wrong = |what: &str| Failure::invalid(format!("the handle of a {} {what}", T::NAME));
     if handle.is_null() {
         return Err(wrong("is NULL"));
     }
     let handle = handle.addr() as u64;
-    if (handle ^ MARK) >> KIND_SHIFT != T::NUMBER {
+    if (handle ^ HANDLE_TAG) >> KIND_SHIFT != T::NUMBER {
         return Err(wrong("is not valid: it is of another kind, or never existed"));
     }
     let freed = || wrong("was freed before");
-    let generation = u64::from(low(handle >> GENERATION_SHIFT));
-    let index = low(handle) & (PLACES_MOST - 1);
-    let place = T::registry().place(index).ok_or_else(freed)?;
+    let generation = u64::from(low_half(handle >> GENERATION_SHIFT));
+    let index = low_half(handle) & (MAX_SLOTS - 1);
+    let slot = T::registry().slot(index).ok_or_else(freed)?;
     let use_it = |state| (state >> 32 == generation && state & LIVE != 0).then_some(state + 1);
-    let used = place.state.fetch_update(Ordering::Acquire, Ordering::Relaxed, use_it);
-    used.map(|_| Used { place, index }).map_err(|_| freed())
+    let used = slot.state.fetch_update(Ordering::Acquire, Ordering::Relaxed, use_it);
+    used.map(|_| HandleRef { slot, index }).map_err(|_| freed())
 }
 
-/// As [`find`]; NULL stands for none.
-pub(crate) fn find_or_none<T: Kind>(handle: *const T::Opaque) -> Result<Option<Used<T>>, Failure> {
+/// As [`find`], but returns `None` for NULL.
+pub(crate) fn find_or_none<T: Kind>(
+    handle: *const T::Opaque,
+) -> Result<Option<HandleRef<T>>, Failure> {
     if handle.is_null() { Ok(None) } else { find(handle).map(Some) }
 }
 
-/// Ends a handle; NULL is none. What it stands for is dropped when no call uses it any more.
+/// Invalidates a handle; NULL does nothing. The value is dropped when no call is using it any more.
 pub(crate) fn free<T: Kind>(handle: *mut T::Opaque) -> Result<(), Failure> {
     let Some(used) = find_or_none::<T>(handle)? else { return Ok(()) };
     // Another thread may have freed it since.
-    if used.place.state.fetch_and(!LIVE, Ordering::AcqRel) & LIVE == 0 {
+    if used.slot.state.fetch_and(!LIVE, Ordering::AcqRel) & LIVE == 0 {
         return Err(Failure::invalid(format!("the handle of a {} was freed before", T::NAME)));
     }
     used.retire();
     Ok(())
 }
 
-impl<T: Kind> Deref for Used<T> {
+impl<T: Kind> Deref for HandleRef<T> {
     type Target = T;
 
     #[expect(clippy::panic, reason = "a bug; the boundary catches it")]
     fn deref(&self) -> &T {
-        // SAFETY: while it is in use nobody writes.
-        match self.place.value.with(|value| unsafe { &*value }) {
+        // SAFETY: the value is not written while a reference to the slot exists.
+        match self.slot.value.with(|value| unsafe { &*value }) {
             Some(value) => value,
             None => panic!("a live place is empty"),
         }
     }
 }
 
-impl<T: Kind> Drop for Used<T> {
+impl<T: Kind> Drop for HandleRef<T> {
     fn drop(&mut self) {
-        let before = self.place.state.fetch_sub(1, Ordering::AcqRel);
+        let before = self.slot.state.fetch_sub(1, Ordering::AcqRel);
         if before & LIVE != 0 || before & (LIVE - 1) != 1 {
             return;
         }
-        // SAFETY: freed, and this was the last call that used it: nobody else looks at it.
-        let value = self.place.value.with_mut(|value| unsafe { (*value).take() });
+        // SAFETY: the handle was freed and this was its last user, so access is exclusive.
+        let value = self.slot.value.with_mut(|value| unsafe { (*value).take() });
         let generation = (before >> 32) + 1;
-        // A place whose generations are used up stays empty, so that no handle comes back.
+        // A slot whose generations are exhausted is retired, so that no handle value repeats.
         if u32::try_from(generation).is_ok() {
-            self.place.state.store(generation << 32, Ordering::Release);
-            T::registry().push(self.index, self.place);
+            self.slot.state.store(generation << 32, Ordering::Release);
+            T::registry().push(self.index, self.slot);
         }
         drop(value);
     }
@@ -262,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_use_is_dropped_by_its_last_user_once() {
+    fn a_freed_value_is_dropped_once_by_its_last_user() {
         let dropped = Arc::new(AtomicUsize::new(0));
         let handle = hand_out(Thing(dropped.clone())).unwrap();
         let used = find::<Thing>(handle).unwrap();
@@ -274,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_that_race_to_free_a_thing_free_it_once_and_old_handles_stay_dead() {
+    fn racing_frees_succeed_once_and_stale_handles_stay_invalid() {
         const ROUNDS: usize = 2000;
         let (dropped, freed) = (Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
         for _ in 0..ROUNDS {
@@ -302,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_many_and_none_is_given_out_twice() {
+    fn many_handles_are_all_distinct() {
         let dropped = Arc::new(AtomicUsize::new(0));
         let handles: Vec<_> =
             (0..5000).map(|_| hand_out(Thing(dropped.clone())).unwrap()).collect();

@@ -1,16 +1,16 @@
-//! What a lock looks like to an observer, and what an operator can do about it.
+//! Inspection of a lock, and release by force.
 
 use std::ffi::c_char;
 use std::sync::Arc;
 
 use fencelock::{Holder, Inspection};
 
-use crate::boundary::{Out, guard, text};
-use crate::callbacks::refuse_inside;
+use crate::boundary::{Out, run_export, text};
+use crate::callbacks::refuse_in_callback;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
 use crate::error::{Failure, fencelock_error};
-use crate::handle::{self, Kind, Registry, Used};
+use crate::handle::{self, HandleRef, Kind, Registry};
 
 /// The holders and the number of waiters of a lock, at one moment.
 #[derive(Debug)]
@@ -29,36 +29,36 @@ impl Kind for Inspection {
     }
 }
 
-/// The holder that is asked about, and the address of the error.
-pub(crate) struct Asked {
+/// The arguments that every getter of a holder has: the inspection, the index, and `error`.
+pub(crate) struct HolderQuery {
     pub(crate) inspection: *const fencelock_inspection,
     pub(crate) index: usize,
     pub(crate) error: *mut *mut fencelock_error,
 }
 
-impl Asked {
-    /// Does the work of an export that tells one thing of a holder: where it goes, and what it is called.
-    pub(crate) fn tell<T>(
+impl HolderQuery {
+    /// Runs an export that reads one field of a holder into `out`. `name` is for error messages.
+    pub(crate) fn read_field<T>(
         self,
         export: &str,
         (out, name): (*mut T, &str),
         read: impl FnOnce(&Holder) -> T,
     ) -> i32 {
-        guard(export, self.error, || {
+        run_export(export, self.error, || {
             let out = Out::new(out, name)?;
             out.set(read(holder(&handle::find(self.inspection)?, self.index)?));
             Ok(())
         })
     }
 
-    /// The same for a text, which stays with the inspection.
-    pub(crate) fn tell_text(
+    /// Runs an export that reads one string of a holder. The inspection keeps owning the string.
+    pub(crate) fn read_text(
         self,
         export: &str,
         (out, length, name): (*mut *const c_char, *mut usize, &str),
         read: impl FnOnce(&Holder) -> &str,
     ) -> i32 {
-        guard(export, self.error, || {
+        run_export(export, self.error, || {
             let out = Out::new(out, name)?;
             let length = Out::new(length, &format!("{name}_len"))?;
             let seen = handle::find(self.inspection)?;
@@ -70,7 +70,7 @@ impl Asked {
     }
 }
 
-fn holder(seen: &Used<Inspection>, index: usize) -> Result<&Holder, Failure> {
+fn holder(seen: &HandleRef<Inspection>, index: usize) -> Result<&Holder, Failure> {
     let holders = &seen.holders;
     holders.get(index).ok_or_else(|| {
         let nobody = if holders.is_empty() { "nobody held the lock: " } else { "" };
@@ -113,9 +113,9 @@ pub(crate) fn id_of(holder: &Holder) -> &str {
     &holder.id
 }
 
-/// Shows the holders of a lock and the number of its waiters, without taking part. Blocks for the
-/// response timeout at most (5 s by default). `name` is as with `fencelock_acquire`. On success,
-/// free `*inspection` with `fencelock_inspection_free`. Any thread.
+/// Gets the holders of a lock and the number of its waiters, without joining the queue. Blocks for
+/// the response timeout at most (5 s by default). `name` is as with `fencelock_acquire`. On
+/// success, free `*inspection` with `fencelock_inspection_free`. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`, `FENCELOCK_UNAVAILABLE`, `FENCELOCK_DENIED`,
 /// `FENCELOCK_CLOSED`, `FENCELOCK_BACKEND`; `FENCELOCK_WOULD_DEADLOCK` from a callback.
@@ -127,11 +127,11 @@ pub unsafe extern "C" fn fencelock_inspect(
     inspection: *mut *mut fencelock_inspection,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_inspect", error, || {
+    run_export("fencelock_inspect", error, || {
         let inspection = Out::new(inspection, "inspection")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
         let name = text(name, name_len, "name")?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         inspection.set(handle::hand_out(client.inner.inspect(name)?)?);
         Ok(())
     })
@@ -156,11 +156,11 @@ pub unsafe extern "C" fn fencelock_force_release(
     was_held: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_force_release", error, || {
+    run_export("fencelock_force_release", error, || {
         let was_held = Out::new(was_held, "was_held")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
         let name = text(name, name_len, "name")?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         was_held.set(i32::from(client.inner.force_release(name)?));
         Ok(())
     })
@@ -176,7 +176,7 @@ pub unsafe extern "C" fn fencelock_inspection_holders(
     count: *mut usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_inspection_holders", error, || {
+    run_export("fencelock_inspection_holders", error, || {
         let count = Out::new(count, "count")?;
         count.set(handle::find::<Inspection>(inspection)?.holders.len());
         Ok(())
@@ -192,7 +192,7 @@ pub unsafe extern "C" fn fencelock_inspection_waiters(
     waiters: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_inspection_waiters", error, || {
+    run_export("fencelock_inspection_waiters", error, || {
         let waiters = Out::new(waiters, "waiters")?;
         waiters.set(handle::find::<Inspection>(inspection)?.waiters);
         Ok(())
@@ -210,7 +210,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_fence(
     fence: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    Asked { inspection, index, error }.tell(
+    HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_fence",
         (fence, "fence"),
         fence_of,
@@ -227,7 +227,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_foreign(
     foreign: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    Asked { inspection, index, error }.tell(
+    HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_foreign",
         (foreign, "foreign"),
         foreign_of,
@@ -245,7 +245,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_ttl_ms(
     ttl_ms: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    Asked { inspection, index, error }.tell(
+    HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_ttl_ms",
         (ttl_ms, "ttl_ms"),
         ttl_of,
@@ -263,7 +263,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_remaining_ms(
     remaining_ms: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    Asked { inspection, index, error }.tell(
+    HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_remaining_ms",
         (remaining_ms, "remaining_ms"),
         remaining_of,
@@ -280,7 +280,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_slot(
     slot: *mut u32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    Asked { inspection, index, error }.tell(
+    HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_slot",
         (slot, "slot"),
         slot_of,
@@ -300,7 +300,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_label(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     let text = (label, label_len, "label");
-    Asked { inspection, index, error }.tell_text(
+    HolderQuery { inspection, index, error }.read_text(
         "fencelock_inspection_holder_label",
         text,
         label_of,
@@ -320,7 +320,11 @@ pub unsafe extern "C" fn fencelock_inspection_holder_id(
     error: *mut *mut fencelock_error,
 ) -> i32 {
     let text = (id, id_len, "id");
-    Asked { inspection, index, error }.tell_text("fencelock_inspection_holder_id", text, id_of)
+    HolderQuery { inspection, index, error }.read_text(
+        "fencelock_inspection_holder_id",
+        text,
+        id_of,
+    )
 }
 
 /// Frees an inspection; NULL does nothing. Any thread.
@@ -328,7 +332,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_id(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_inspection_free(inspection: *mut fencelock_inspection) -> i32 {
-    guard("fencelock_inspection_free", std::ptr::null_mut(), || {
+    run_export("fencelock_inspection_free", std::ptr::null_mut(), || {
         handle::free::<Inspection>(inspection)
     })
 }

@@ -1,4 +1,4 @@
-//! One holding of a lock.
+//! Leases: their accessors, renewal, release, and notification of a loss.
 
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use fencelock::{blocking, completion, fork_generation};
 
-use crate::boundary::{Out, guard};
-use crate::callbacks::{Callback, callbacks, fencelock_lost_callback, refuse_inside};
+use crate::boundary::{Out, run_export};
+use crate::callbacks::{Callback, callbacks, fencelock_lost_callback, refuse_in_callback};
 use crate::client::Client;
 use crate::error::{Failure, fencelock_error, loss_code};
 use crate::handle::{self, Kind, Registry};
@@ -23,7 +23,7 @@ pub struct fencelock_lease {
 pub(crate) struct Lease {
     pub(crate) inner: Arc<blocking::Lease>,
     pub(crate) client: Arc<Client>,
-    /// Whether an event loop took it, and its next request goes by the loop's connection.
+    /// Whether the lease came from an event loop, whose connection then also sends its release.
     of_loop: bool,
     generation: u64,
     /// Whether the lease's handle still exists: after it was freed, no callback may run.
@@ -49,7 +49,8 @@ impl Lease {
         Self { of_loop: true, ..Self::new(inner, client) }
     }
 
-    /// Keeps a list of this lease, which no fork has left locked.
+    /// Adds an item to one of this lease's lists. A forked child skips that, as the list may be
+    /// locked.
     fn keep<T>(&self, list: &Mutex<Vec<T>>, item: T) {
         if self.generation == fork_generation() {
             list.lock().unwrap_or_else(PoisonError::into_inner).push(item);
@@ -73,7 +74,7 @@ impl Kind for Lease {
             let mut numbers = self.callbacks.lock().unwrap_or_else(PoisonError::into_inner);
             let numbers = std::mem::take(&mut *numbers);
             for number in numbers {
-                callbacks().forget(number);
+                callbacks().unregister(number);
             }
             if self.of_loop
                 && let Ok(queue) = self.client.events.queue()
@@ -94,7 +95,7 @@ pub unsafe extern "C" fn fencelock_lease_fence(
     fence: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_fence", error, || {
+    run_export("fencelock_lease_fence", error, || {
         let fence = Out::new(fence, "fence")?;
         fence.set(handle::find::<Lease>(lease)?.inner.fence());
         Ok(())
@@ -111,7 +112,7 @@ pub unsafe extern "C" fn fencelock_lease_waited_us(
     waited_us: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_waited_us", error, || {
+    run_export("fencelock_lease_waited_us", error, || {
         let waited_us = Out::new(waited_us, "waited_us")?;
         let waited = handle::find::<Lease>(lease)?.inner.waited().as_nanos().div_ceil(1000);
         waited_us.set(u64::try_from(waited).unwrap_or(u64::MAX));
@@ -120,7 +121,7 @@ pub unsafe extern "C" fn fencelock_lease_waited_us(
 }
 
 /// How many replicas had the lease when the lock was acquired, if
-/// `fencelock_options_set_min_replicas` asked for some. Otherwise 0. Any thread.
+/// `fencelock_options_set_min_replicas` required some. Otherwise 0. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -129,7 +130,7 @@ pub unsafe extern "C" fn fencelock_lease_replicas(
     replicas: *mut u32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_replicas", error, || {
+    run_export("fencelock_lease_replicas", error, || {
         let replicas = Out::new(replicas, "replicas")?;
         replicas.set(handle::find::<Lease>(lease)?.inner.replicas());
         Ok(())
@@ -146,7 +147,7 @@ pub unsafe extern "C" fn fencelock_lease_slot(
     slot: *mut u32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_slot", error, || {
+    run_export("fencelock_lease_slot", error, || {
         let slot = Out::new(slot, "slot")?;
         slot.set(handle::find::<Lease>(lease)?.inner.slot().into());
         Ok(())
@@ -165,7 +166,7 @@ pub unsafe extern "C" fn fencelock_lease_next(
     next: *mut *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_next", error, || {
+    run_export("fencelock_lease_next", error, || {
         let next = Out::new(next, "next")?;
         let lease = handle::find::<Lease>(lease)?;
         next.set(match lease.inner.take_other() {
@@ -189,7 +190,7 @@ pub unsafe extern "C" fn fencelock_lease_is_done(
     done: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_is_done", error, || {
+    run_export("fencelock_lease_is_done", error, || {
         let done = Out::new(done, "done")?;
         done.set(i32::from(handle::find::<Lease>(lease)?.inner.is_done()));
         Ok(())
@@ -208,14 +209,14 @@ pub unsafe extern "C" fn fencelock_lease_mark_done(
     lease: *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_mark_done", error, || {
+    run_export("fencelock_lease_mark_done", error, || {
         let lease = handle::find::<Lease>(lease)?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         Ok(lease.inner.mark_done_with(None)?)
     })
 }
 
-/// Whether the lock is held at this moment: 1 or 0. The call reads the clock, and asks no server.
+/// Whether the lock is held at this moment: 1 or 0. The call reads the clock, and sends no request.
 /// Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`. A lost or released lease is no error here; for that, see
@@ -226,7 +227,7 @@ pub unsafe extern "C" fn fencelock_lease_is_held(
     held: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_is_held", error, || {
+    run_export("fencelock_lease_is_held", error, || {
         let held = Out::new(held, "held")?;
         held.set(i32::from(handle::find::<Lease>(lease)?.inner.is_held()));
         Ok(())
@@ -243,7 +244,7 @@ pub unsafe extern "C" fn fencelock_lease_remaining_ms(
     remaining_ms: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_remaining_ms", error, || {
+    run_export("fencelock_lease_remaining_ms", error, || {
         let remaining_ms = Out::new(remaining_ms, "remaining_ms")?;
         let remaining = handle::find::<Lease>(lease)?.inner.remaining().as_millis();
         remaining_ms.set(u64::try_from(remaining).unwrap_or(u64::MAX));
@@ -261,15 +262,15 @@ pub unsafe extern "C" fn fencelock_lease_lost_reason(
     reason: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_lost_reason", error, || {
+    run_export("fencelock_lease_lost_reason", error, || {
         let reason = Out::new(reason, "reason")?;
         reason.set(loss_code(handle::find::<Lease>(lease)?.inner.loss()));
         Ok(())
     })
 }
 
-/// Succeeds while the lock is held. Call it before each step of the protected work. The call asks
-/// no server. Any thread.
+/// Succeeds while the lock is held. Call it before each step of the protected work. The call sends
+/// no request. Any thread.
 ///
 /// Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD` after a release, `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -277,7 +278,9 @@ pub unsafe extern "C" fn fencelock_lease_check(
     lease: *const fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_check", error, || Ok(handle::find::<Lease>(lease)?.inner.check()?))
+    run_export("fencelock_lease_check", error, || {
+        Ok(handle::find::<Lease>(lease)?.inner.check()?)
+    })
 }
 
 /// Renews the lease now, for its full TTL. Blocks for the response timeout at most (5 s by
@@ -291,9 +294,9 @@ pub unsafe extern "C" fn fencelock_lease_renew(
     lease: *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_renew", error, || {
+    run_export("fencelock_lease_renew", error, || {
         let lease = handle::find::<Lease>(lease)?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         Ok(lease.inner.renew()?)
     })
 }
@@ -311,15 +314,15 @@ pub unsafe extern "C" fn fencelock_release(
     lease: *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_release", error, || {
+    run_export("fencelock_release", error, || {
         let lease = handle::find::<Lease>(lease)?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         Ok(lease.inner.release()?)
     })
 }
 
 /// Ends the lease's scope. That is `fencelock_release`, unless
-/// `fencelock_options_set_confirm_release` has turned the wait for the answer off. Then the release
+/// `fencelock_options_set_confirm_release` has turned off the wait for the reply. Then the release
 /// is sent, and repeated in the background until the server has it. The lease still has to be
 /// freed. Any thread.
 ///
@@ -330,9 +333,9 @@ pub unsafe extern "C" fn fencelock_leave(
     lease: *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_leave", error, || {
+    run_export("fencelock_leave", error, || {
         let lease = handle::find::<Lease>(lease)?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         Ok(lease.inner.leave()?)
     })
 }
@@ -349,7 +352,7 @@ pub unsafe extern "C" fn fencelock_begin_release(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_begin_release", error, || {
+    run_export("fencelock_begin_release", error, || {
         let lease = handle::find::<Lease>(lease)?;
         lease.client.events.queue()?.release(&lease.inner, userdata.expose_provenance())
     })
@@ -366,7 +369,7 @@ pub unsafe extern "C" fn fencelock_lease_watch(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_watch", error, || {
+    run_export("fencelock_lease_watch", error, || {
         let lease = handle::find::<Lease>(lease)?;
         let watch = lease.client.events.queue()?.watch(&lease, userdata.expose_provenance());
         lease.keep(&lease.watches, watch);
@@ -388,19 +391,20 @@ pub unsafe extern "C" fn fencelock_lease_on_lost(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_on_lost", error, || {
+    run_export("fencelock_lease_on_lost", error, || {
         let function = callback.ok_or_else(|| Failure::invalid("callback is NULL"))?;
         let lease = handle::find::<Lease>(lease)?;
         let callbacks = callbacks();
         callbacks.start()?;
         let number =
-            callbacks.remember(Callback { function, userdata: userdata.expose_provenance() });
+            callbacks.register(Callback { function, userdata: userdata.expose_provenance() });
         lease.keep(&lease.callbacks, number);
         if !lease.wanted.load(Ordering::Acquire) {
-            // Freed meanwhile by another thread, which may have missed this one.
-            callbacks.forget(number);
+            // Another thread freed the lease meanwhile, and may have missed this callback.
+            callbacks.unregister(number);
         }
-        let watch = lease.inner.begin_watch(move |reason| callbacks.ended(number, reason));
+        let watch =
+            lease.inner.begin_watch(move |reason| callbacks.handle_lease_end(number, reason));
         lease.keep(&lease.watches, watch);
         Ok(())
     })
@@ -416,7 +420,7 @@ pub unsafe extern "C" fn fencelock_lease_abandon(
     lease: *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_abandon", error, || {
+    run_export("fencelock_lease_abandon", error, || {
         handle::find::<Lease>(lease)?.inner.abandon();
         Ok(())
     })
@@ -437,9 +441,9 @@ pub unsafe extern "C" fn fencelock_lease_abandon_for(
     keep: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_abandon_for", error, || {
+    run_export("fencelock_lease_abandon_for", error, || {
         let lease = handle::find::<Lease>(lease)?;
-        refuse_inside()?;
+        refuse_in_callback()?;
         Ok(lease.inner.abandon_for(Duration::from_millis(keep))?)
     })
 }
@@ -451,5 +455,5 @@ pub unsafe extern "C" fn fencelock_lease_abandon_for(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if it was freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_free(lease: *mut fencelock_lease) -> i32 {
-    guard("fencelock_lease_free", std::ptr::null_mut(), || handle::free::<Lease>(lease))
+    run_export("fencelock_lease_free", std::ptr::null_mut(), || handle::free::<Lease>(lease))
 }

@@ -1,8 +1,8 @@
 //! fencelock for C: thin functions over the blocking API, and over its completions for event
-//! loops. What a lock is stays in the core.
+//! loops. All lock logic is in the core.
 //!
-//! The documentation of the exports is that of the header, `include/fencelock.h`, which is
-//! generated from here. The conventions stand at its top (`cbindgen.toml`).
+//! The doc comments of the exports become the generated header, `include/fencelock.h`. The
+//! conventions are at its top, and come from `cbindgen.toml`.
 #![expect(unsafe_code, reason = "this is the boundary to C")]
 #![expect(non_camel_case_types, reason = "C's names")]
 #![expect(clippy::missing_safety_doc, reason = "the header's top says what pointers must be")]

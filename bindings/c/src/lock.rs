@@ -1,4 +1,4 @@
-//! Taking locks.
+//! The functions that acquire a lock.
 
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use fencelock::{Error, blocking};
 
-use crate::boundary::{Out, guard, text};
-use crate::callbacks::refuse_inside;
+use crate::boundary::{Out, run_export, text};
+use crate::callbacks::refuse_in_callback;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
 use crate::error::{Failure, fencelock_error};
@@ -15,14 +15,14 @@ use crate::handle;
 use crate::lease::{Lease, fencelock_lease};
 use crate::options::{Settings, fencelock_options};
 
-/// What an acquire was asked for with.
-pub(crate) struct Wish {
+/// The validated arguments of an acquire.
+pub(crate) struct AcquireArgs {
     pub(crate) client: Arc<Client>,
     pub(crate) lock: blocking::Lock,
     settings: Settings,
 }
 
-impl Wish {
+impl AcquireArgs {
     pub(crate) fn read(
         client: *mut fencelock_client,
         name: *const c_char,
@@ -31,26 +31,28 @@ impl Wish {
     ) -> Result<Self, Failure> {
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
         let settings = Settings::of(options)?;
-        let lock = settings.describe(client.inner.lock(text(name, name_len, "name")?));
+        let lock = settings.apply_to(client.inner.lock(text(name, name_len, "name")?));
         Ok(Self { client, lock, settings })
     }
 
-    /// Blocks until it is decided, with what the token says as interrupt.
-    fn carry_out<T>(
+    /// Runs a blocking acquire, which the cancel token of the options can interrupt.
+    fn run_blocking<T>(
         &self,
         call: impl FnOnce(Option<&mut (dyn FnMut() -> bool + Send)>) -> Result<T, Error>,
     ) -> Result<T, Failure> {
-        refuse_inside()?;
-        let answer = match &self.settings.cancel {
+        refuse_in_callback()?;
+        let result = match &self.settings.cancel {
             None => call(None),
-            Some(cancel) if cancel.is_fired() => return Err(Failure::cancelled(self.lock.name())),
+            Some(cancel) if cancel.is_fired() => {
+                return Err(Failure::cancelled(self.lock.sole_name()));
+            }
             Some(cancel) => call(Some(&mut || cancel.is_fired())),
         };
-        Ok(answer?)
+        Ok(result?)
     }
 }
 
-pub(crate) fn patience(timeout_ms: u64) -> Option<Duration> {
+pub(crate) fn to_timeout(timeout_ms: u64) -> Option<Duration> {
     (timeout_ms != FENCELOCK_FOREVER).then(|| Duration::from_millis(timeout_ms))
 }
 
@@ -75,12 +77,12 @@ pub unsafe extern "C" fn fencelock_acquire(
     lease: *mut *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_acquire", error, || {
+    run_export("fencelock_acquire", error, || {
         let lease = Out::new(lease, "lease")?;
-        let wish = Wish::read(client, name, name_len, options)?;
-        let timeout = patience(timeout_ms);
-        let taken = wish.carry_out(|interrupt| wish.lock.acquire_with(timeout, interrupt))?;
-        lease.set(handle::hand_out(Lease::new(taken, &wish.client))?);
+        let args = AcquireArgs::read(client, name, name_len, options)?;
+        let timeout = to_timeout(timeout_ms);
+        let taken = args.run_blocking(|interrupt| args.lock.acquire_with(timeout, interrupt))?;
+        lease.set(handle::hand_out(Lease::new(taken, &args.client))?);
         Ok(())
     })
 }
@@ -99,14 +101,14 @@ pub unsafe extern "C" fn fencelock_try_acquire(
     lease: *mut *mut fencelock_lease,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_try_acquire", error, || {
+    run_export("fencelock_try_acquire", error, || {
         let lease = Out::new(lease, "lease")?;
-        let wish = Wish::read(client, name, name_len, options)?;
-        let within = wish.settings.try_within;
-        let taken = wish.carry_out(|interrupt| wish.lock.try_acquire_with(within, interrupt))?;
+        let args = AcquireArgs::read(client, name, name_len, options)?;
+        let within = args.settings.try_within;
+        let taken = args.run_blocking(|interrupt| args.lock.try_acquire_with(within, interrupt))?;
         lease.set(match taken {
             None => std::ptr::null_mut(),
-            Some(taken) => handle::hand_out(Lease::new(taken, &wish.client))?,
+            Some(taken) => handle::hand_out(Lease::new(taken, &args.client))?,
         });
         Ok(())
     })
@@ -129,14 +131,14 @@ pub unsafe extern "C" fn fencelock_begin_acquire(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_begin_acquire", error, || {
-        let wish = Wish::read(client, name, name_len, options)?;
-        let queue = wish.client.events.queue()?;
-        let cancel = wish.settings.cancel.clone();
+    run_export("fencelock_begin_acquire", error, || {
+        let args = AcquireArgs::read(client, name, name_len, options)?;
+        let queue = args.client.events.queue()?;
+        let cancel = args.settings.cancel.clone();
         queue.acquire(
-            &wish.client,
-            &wish.lock,
-            patience(timeout_ms),
+            &args.client,
+            &args.lock,
+            to_timeout(timeout_ms),
             cancel,
             userdata.expose_provenance(),
         )

@@ -7,7 +7,7 @@ use fencelock_bridge::Record;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
-use crate::boundary::guard;
+use crate::boundary::run_export;
 use crate::callbacks::{Callback, callbacks, fencelock_log_callback};
 use crate::codes::{
     FENCELOCK_LOG_DEBUG, FENCELOCK_LOG_ERROR, FENCELOCK_LOG_INFO, FENCELOCK_LOG_OFF,
@@ -32,7 +32,7 @@ pub struct fencelock_log_record {
     pub field_count: usize,
 }
 
-/// Called for each entry of the log. All that it points to is valid during the call.
+/// Called for each log record. The record and its strings are valid only during the call.
 pub type fencelock_record_callback =
     Option<unsafe extern "C" fn(userdata: *mut c_void, record: *const fencelock_log_record)>;
 
@@ -52,12 +52,12 @@ pub unsafe extern "C" fn fencelock_set_log(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_set_log", error, || set(level, callback.map(Writer::Lines), userdata))
+    run_export("fencelock_set_log", error, || set(level, callback.map(Writer::Lines), userdata))
 }
 
 /// As `fencelock_set_log`, for a structured log: the callback gets the message and its fields
-/// apart. A process has one callback for its log, so each of the two functions replaces that of the
-/// other. Any thread.
+/// separately. A process has one log callback, so each of the two functions replaces the other's.
+/// Any thread.
 ///
 /// Errors: as `fencelock_set_log`.
 #[unsafe(no_mangle)]
@@ -67,7 +67,7 @@ pub unsafe extern "C" fn fencelock_set_log_records(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_set_log_records", error, || {
+    run_export("fencelock_set_log_records", error, || {
         set(level, callback.map(Writer::Records), userdata)
     })
 }
@@ -76,17 +76,17 @@ fn set(level: i32, writer: Option<Writer>, userdata: *mut c_void) -> Result<(), 
     let filter = filter(level)?;
     let callbacks = callbacks();
     let Some(function) = writer else {
-        fencelock_bridge::log::forward(LevelFilter::OFF);
-        callbacks.log_with(None);
+        fencelock_bridge::log::set_level(LevelFilter::OFF);
+        callbacks.set_log_callback(None);
         return Ok(());
     };
     callbacks.start()?;
-    callbacks.log_with(Some(Callback { function, userdata: userdata.expose_provenance() }));
-    fencelock_bridge::log::forward(filter);
+    callbacks.set_log_callback(Some(Callback { function, userdata: userdata.expose_provenance() }));
+    fencelock_bridge::log::set_level(filter);
     Ok(())
 }
 
-/// The program's function for the log.
+/// The program's log callback, in one of its two forms.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Writer {
     Lines(unsafe extern "C" fn(*mut c_void, i32, *const c_char)),
@@ -96,7 +96,8 @@ pub(crate) enum Writer {
 impl Writer {
     /// # Safety
     ///
-    /// The program must have given the function and `userdata` together, and still allow the call.
+    /// The program must have registered the function with `userdata`, and not have replaced it
+    /// since.
     pub(crate) unsafe fn write(self, userdata: *mut c_void, record: &Record) {
         let mut texts = Texts::default();
         let (level, line) = (level_code(record.level), texts.lend(&line(record)));

@@ -1,28 +1,28 @@
-//! What the engine measures, for C. The program takes it when it wants: no thread is started.
+//! The engine's measurements for C. The program polls for them, so no thread is started.
 
 use std::ffi::{c_char, c_void};
 
 use fencelock::measurements::{self, Instrument, Kind, Series};
 
-use crate::boundary::guard;
+use crate::boundary::run_export;
 use crate::codes::{
     FENCELOCK_INSTRUMENT_COUNTER, FENCELOCK_INSTRUMENT_HISTOGRAM, FENCELOCK_INSTRUMENT_LEVEL,
 };
 use crate::error::{Failure, fencelock_error};
 use crate::fields::{Texts, address, fencelock_field};
 
-/// Something that fencelock measures. Its texts end in NUL. Later versions may add members at the
+/// A metric that fencelock records. Its texts end in NUL. Later versions may add members at the
 /// end.
 #[repr(C)]
 #[derive(Debug)]
 pub struct fencelock_instrument {
     /// One of `FENCELOCK_INSTRUMENT_…`.
     pub kind: i32,
-    /// Its name by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
+    /// The name, by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
     pub name: *const c_char,
-    /// `s` for seconds, `1` for a share, or what is counted, in braces.
+    /// `s` for seconds, `1` for a ratio, or the counted thing in braces.
     pub unit: *const c_char,
-    /// One sentence for people.
+    /// A human-readable description, one sentence long.
     pub description: *const c_char,
     /// The upper bounds of the buckets that suit a histogram, in its unit.
     pub buckets: *const f64,
@@ -30,47 +30,48 @@ pub struct fencelock_instrument {
     pub bucket_count: usize,
 }
 
-/// What was measured of one instrument with the same attributes. Later versions may add members at
+/// The measurements of one instrument with one set of attributes. Later versions may add members at
 /// the end.
 #[repr(C)]
 #[derive(Debug)]
 pub struct fencelock_series {
-    /// What was measured.
+    /// The instrument that the series belongs to.
     pub instrument: *const fencelock_instrument,
-    /// Its attributes, such as `fencelock.group`. An instrument always has the same names.
+    /// The attributes, such as `fencelock.group`. All series of an instrument have the same names.
     pub attributes: *const fencelock_field,
     /// The number of `attributes`.
     pub attribute_count: usize,
-    /// Its values, in the instrument's unit. The instrument's kind says what they mean.
+    /// The values, in the instrument's unit. Their meaning depends on the instrument's kind.
     pub values: *const f64,
     /// The number of `values`, at least 1.
     pub value_count: usize,
 }
 
-/// Called for each instrument. All that it points to is valid during the call.
+/// Called for each instrument, which is valid only during the call.
 pub type fencelock_instrument_callback =
     Option<unsafe extern "C" fn(userdata: *mut c_void, instrument: *const fencelock_instrument)>;
 
-/// Called for each series. All that it points to is valid during the call.
+/// Called for each series, which is valid only during the call.
 pub type fencelock_series_callback =
     Option<unsafe extern "C" fn(userdata: *mut c_void, series: *const fencelock_series)>;
 
-/// Begins (not 0) or ends (0) measuring, for all clients of this process. Default 0. Beginning
-/// drops what was not taken before. The memory is bounded, also if the program never takes. A
-/// forked child goes on measuring, and has none of its parent's measurements. Any thread.
+/// Starts (non-zero) or stops (0, the default) recording measurements for all clients of this
+/// process. Starting drops measurements that were not taken. Memory is bounded, even if the program
+/// never takes any. A forked child keeps recording, without its parent's measurements. Any thread.
 ///
-/// Errors: none but `FENCELOCK_INTERNAL`.
+/// Errors: only `FENCELOCK_INTERNAL`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_measure(on: i32, error: *mut *mut fencelock_error) -> i32 {
-    guard("fencelock_measure", error, || {
+    run_export("fencelock_measure", error, || {
         measurements::keep(on != 0);
         Ok(())
     })
 }
 
-/// Takes what was measured since the last take, and every level. Take about once a second, in one
-/// place of the program: a measurement is given once. The callback runs for each series on the
-/// calling thread, before this call returns. It may call any function of fencelock. Any thread.
+/// Takes the measurements since the last take, and the current value of every level. Call it about
+/// once a second, from one place in the program: each measurement is returned once. The callback
+/// runs for each series on the calling thread, before this call returns. It may call any function
+/// of fencelock. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if `callback` is NULL.
 #[unsafe(no_mangle)]
@@ -79,17 +80,18 @@ pub unsafe extern "C" fn fencelock_take_measurements(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_take_measurements", error, || {
+    run_export("fencelock_take_measurements", error, || {
         let callback = callback.ok_or_else(no_callback)?;
         for series in measurements::take() {
-            // SAFETY: the program gave both to be called with each other during this call.
+            // SAFETY: the program passed this callback with this `userdata` for use during this
+            // call.
             lend_series(&series, |series| unsafe { callback(userdata, series) });
         }
         Ok(())
     })
 }
 
-/// Lists all that fencelock can measure. The callback runs for each instrument on the calling
+/// Lists every instrument that fencelock has. The callback runs for each instrument on the calling
 /// thread, before this call returns. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if `callback` is NULL.
@@ -99,10 +101,11 @@ pub unsafe extern "C" fn fencelock_list_instruments(
     userdata: *mut c_void,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_list_instruments", error, || {
+    run_export("fencelock_list_instruments", error, || {
         let callback = callback.ok_or_else(no_callback)?;
         for &instrument in Instrument::ALL {
-            // SAFETY: the program gave both to be called with each other during this call.
+            // SAFETY: the program passed this callback with this `userdata` for use during this
+            // call.
             lend_instrument(instrument, |instrument| unsafe { callback(userdata, instrument) });
         }
         Ok(())

@@ -1,5 +1,4 @@
-//! Options of the locks that are taken. They are put together by calls, so that new ones need no new
-//! layout.
+//! Options of a lock. They are built by setters, so that adding one does not change the ABI.
 
 use std::ffi::c_char;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use fencelock::{Expiry, LockSettings, blocking};
 
-use crate::boundary::{Out, guard, text, token_bytes};
+use crate::boundary::{Out, run_export, text, token_bytes};
 use crate::cancel::{Cancel, fencelock_cancel};
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
@@ -21,14 +20,14 @@ pub struct fencelock_options {
     _opaque: [u8; 0],
 }
 
-/// The same for Rust, and what a call is made with.
+/// The value behind a `fencelock_options` handle: the options of a lock and of its acquire.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Those of the lock itself.
+    /// The options of the lock itself.
     pub lock: LockSettings,
     /// As [`blocking::Lock::once`]: the tick, and for how long it is remembered.
     pub(crate) once: Option<(String, Option<Duration>)>,
-    /// As [`blocking::Lock::and`].
+    /// The locks to acquire together with this one: see [`blocking::Lock::and`].
     pub(crate) others: Vec<blocking::Lock>,
     pub(crate) try_within: Option<Duration>,
     pub(crate) cancel: Option<Arc<Cancel>>,
@@ -46,13 +45,13 @@ impl Kind for ArcSwap<Settings> {
 }
 
 impl Settings {
-    /// Those behind a handle as they are now; NULL: the defaults.
+    /// Copies the current settings behind a handle; NULL gives the defaults.
     pub(crate) fn of(handle: *const fencelock_options) -> Result<Self, Failure> {
         let found = handle::find_or_none::<ArcSwap<Self>>(handle)?;
         Ok(found.map_or_else(Self::default, |options| Self::clone(&options.load())))
     }
 
-    pub(crate) fn describe(&self, mut lock: blocking::Lock) -> blocking::Lock {
+    pub(crate) fn apply_to(&self, mut lock: blocking::Lock) -> blocking::Lock {
         lock = lock.settings(&self.lock);
         if let Some((tick, keep)) = &self.once {
             lock = lock.once(tick, *keep);
@@ -61,8 +60,8 @@ impl Settings {
     }
 }
 
-/// Changes what is behind a handle.
-pub(crate) fn change<T: Clone>(
+/// Runs a setter: copies the options behind a handle, applies `how`, and stores the result.
+pub(crate) fn update_options<T: Clone>(
     export: &str,
     options: *mut <ArcSwap<T> as Kind>::Opaque,
     error: *mut *mut fencelock_error,
@@ -71,7 +70,7 @@ pub(crate) fn change<T: Clone>(
 where
     ArcSwap<T>: Kind,
 {
-    guard(export, error, || {
+    run_export(export, error, || {
         let options = handle::find::<ArcSwap<T>>(options)?;
         let mut changed = T::clone(&options.load());
         how(&mut changed)?;
@@ -80,7 +79,9 @@ where
     })
 }
 
-pub(crate) fn token(cancel: *mut fencelock_cancel) -> Result<Option<Arc<Cancel>>, Failure> {
+pub(crate) fn find_cancel_token(
+    cancel: *mut fencelock_cancel,
+) -> Result<Option<Arc<Cancel>>, Failure> {
     Ok(handle::find_or_none::<Arc<Cancel>>(cancel)?.map(|cancel| Arc::clone(&cancel)))
 }
 
@@ -94,7 +95,7 @@ pub unsafe extern "C" fn fencelock_options_new(
     options: *mut *mut fencelock_options,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_options_new", error, || {
+    run_export("fencelock_options_new", error, || {
         let options = Out::new(options, "options")?;
         options.set(handle::hand_out(ArcSwap::from_pointee(Settings::default()))?);
         Ok(())
@@ -112,10 +113,15 @@ pub unsafe extern "C" fn fencelock_options_set_try_within_ms(
     within_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_try_within_ms", options, error, |settings: &mut Settings| {
-        settings.try_within = Some(Duration::from_millis(within_ms));
-        Ok(())
-    })
+    update_options(
+        "fencelock_options_set_try_within_ms",
+        options,
+        error,
+        |settings: &mut Settings| {
+            settings.try_within = Some(Duration::from_millis(within_ms));
+            Ok(())
+        },
+    )
 }
 
 /// Sets how long a lease lasts without renewal, and so how long a crashed holder blocks the others.
@@ -129,7 +135,7 @@ pub unsafe extern "C" fn fencelock_options_set_ttl_ms(
     ttl_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_ttl_ms", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_ttl_ms", options, error, |settings: &mut Settings| {
         settings.lock.ttl = Some(Duration::from_millis(ttl_ms));
         Ok(())
     })
@@ -145,7 +151,7 @@ pub unsafe extern "C" fn fencelock_options_set_renew(
     renew: i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_renew", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_renew", options, error, |settings: &mut Settings| {
         settings.lock.renew = Some(renew != 0);
         Ok(())
     })
@@ -162,11 +168,16 @@ pub unsafe extern "C" fn fencelock_options_set_max_hold_ms(
     max_hold_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_max_hold_ms", options, error, |settings: &mut Settings| {
-        settings.lock.max_hold =
-            (max_hold_ms != FENCELOCK_FOREVER).then(|| Duration::from_millis(max_hold_ms));
-        Ok(())
-    })
+    update_options(
+        "fencelock_options_set_max_hold_ms",
+        options,
+        error,
+        |settings: &mut Settings| {
+            settings.lock.max_hold =
+                (max_hold_ms != FENCELOCK_FOREVER).then(|| Duration::from_millis(max_hold_ms));
+            Ok(())
+        },
+    )
 }
 
 /// Sets a text that `fencelock_inspect` shows of the holder: UTF-8 of at most 128 bytes, copied.
@@ -180,15 +191,15 @@ pub unsafe extern "C" fn fencelock_options_set_label(
     label_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_label", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_label", options, error, |settings: &mut Settings| {
         settings.lock.label = Some(text(label, label_len, "label")?.to_owned());
         Ok(())
     })
 }
 
-/// Sets the kind of lock under which it is measured, such as "orders": UTF-8 of 1 to 64 bytes,
-/// copied. It should contain no id, as a process tells 100 groups apart. The length is checked when
-/// a lock is acquired. Default "default". Any thread.
+/// Sets the group under which the lock is measured, such as "orders": UTF-8 of 1 to 64 bytes,
+/// copied. It should contain no id, as a process distinguishes only 100 groups. The length is
+/// checked when a lock is acquired. Default "default". Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -198,14 +209,14 @@ pub unsafe extern "C" fn fencelock_options_set_group(
     group_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_group", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_group", options, error, |settings: &mut Settings| {
         settings.lock.group = Some(text(group, group_len, "group")?.to_owned());
         Ok(())
     })
 }
 
-/// Sets whether `fencelock_leave` waits for the server's answer: 1, the default, or 0. Without that
-/// wait, a critical section takes one round trip instead of two. A loss that only the answer shows
+/// Sets whether `fencelock_leave` waits for the server's reply: 1, the default, or 0. Without that
+/// wait, a critical section takes one round trip instead of two. A loss that only the reply shows
 /// is then logged as a warning. `fencelock_release` always waits. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -215,15 +226,20 @@ pub unsafe extern "C" fn fencelock_options_set_confirm_release(
     confirm: i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_confirm_release", options, error, |settings: &mut Settings| {
-        settings.lock.confirm_release = Some(confirm != 0);
-        Ok(())
-    })
+    update_options(
+        "fencelock_options_set_confirm_release",
+        options,
+        error,
+        |settings: &mut Settings| {
+            settings.lock.confirm_release = Some(confirm != 0);
+            Ok(())
+        },
+    )
 }
 
-/// Sets how many of a Redis' replicas must have the lock before an acquire returns. If fewer answer
-/// in time, the lock is released, and the error `FENCELOCK_UNAVAILABLE` gives their number. The
-/// lease is also renewed only while so many replicas have it. Default 0. Any thread.
+/// Sets how many Redis replicas must have the lock before an acquire returns. If fewer confirm in
+/// time, the lock is released, and the error `FENCELOCK_UNAVAILABLE` gives their number. The lease
+/// is also renewed only while that many replicas have it. Default 0. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -232,10 +248,15 @@ pub unsafe extern "C" fn fencelock_options_set_min_replicas(
     count: u32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_min_replicas", options, error, |settings: &mut Settings| {
-        settings.lock.min_replicas = Some(count);
-        Ok(())
-    })
+    update_options(
+        "fencelock_options_set_min_replicas",
+        options,
+        error,
+        |settings: &mut Settings| {
+            settings.lock.min_replicas = Some(count);
+            Ok(())
+        },
+    )
 }
 
 /// Sets whether others may hold the lock at the same time, if they also set it: 1 or 0. Without it,
@@ -248,7 +269,7 @@ pub unsafe extern "C" fn fencelock_options_set_shared(
     shared: i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_shared", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_shared", options, error, |settings: &mut Settings| {
         settings.lock.shared = shared != 0;
         Ok(())
     })
@@ -264,7 +285,7 @@ pub unsafe extern "C" fn fencelock_options_set_slots(
     count: u32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_slots", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_slots", options, error, |settings: &mut Settings| {
         settings.lock.slots = Some(count);
         Ok(())
     })
@@ -282,7 +303,7 @@ pub unsafe extern "C" fn fencelock_options_set_linger_ms(
     linger_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_linger_ms", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_linger_ms", options, error, |settings: &mut Settings| {
         settings.lock.linger = Some(Duration::from_millis(linger_ms));
         Ok(())
     })
@@ -300,7 +321,7 @@ pub unsafe extern "C" fn fencelock_options_set_expiry_ms(
     expiry_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_expiry_ms", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_expiry_ms", options, error, |settings: &mut Settings| {
         settings.lock.expiry = Some(match expiry_ms {
             FENCELOCK_FOREVER => Expiry::Never,
             ms => Expiry::After(Duration::from_millis(ms)),
@@ -321,7 +342,7 @@ pub unsafe extern "C" fn fencelock_options_set_token(
     token_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_token", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_token", options, error, |settings: &mut Settings| {
         settings.lock.token = Some(token_bytes(token, token_len)?.into());
         Ok(())
     })
@@ -338,7 +359,7 @@ pub unsafe extern "C" fn fencelock_options_set_outage_ms(
     outage_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_outage_ms", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_outage_ms", options, error, |settings: &mut Settings| {
         settings.lock.outage = Some(Duration::from_millis(outage_ms));
         Ok(())
     })
@@ -356,7 +377,7 @@ pub unsafe extern "C" fn fencelock_options_set_replaces(
     holder_id_len: usize,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_replaces", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_replaces", options, error, |settings: &mut Settings| {
         settings.lock.replaces = Some(text(holder_id, holder_id_len, "holder_id")?.to_owned());
         Ok(())
     })
@@ -377,10 +398,10 @@ pub unsafe extern "C" fn fencelock_options_add_lock(
     other: *const fencelock_options,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_add_lock", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_add_lock", options, error, |settings: &mut Settings| {
         let client = handle::find::<Arc<Client>>(client)?;
         let lock = client.inner.lock(text(name, name_len, "name")?);
-        settings.others.push(Settings::of(other)?.describe(lock));
+        settings.others.push(Settings::of(other)?.apply_to(lock));
         Ok(())
     })
 }
@@ -400,7 +421,7 @@ pub unsafe extern "C" fn fencelock_options_set_once(
     keep_ms: u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_once", options, error, |settings: &mut Settings| {
+    update_options("fencelock_options_set_once", options, error, |settings: &mut Settings| {
         let keep = (keep_ms != 0).then(|| Duration::from_millis(keep_ms));
         settings.once = Some((text(tick, tick_len, "tick")?.to_owned(), keep));
         Ok(())
@@ -417,8 +438,8 @@ pub unsafe extern "C" fn fencelock_options_set_cancel(
     cancel: *mut fencelock_cancel,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    change("fencelock_options_set_cancel", options, error, |settings: &mut Settings| {
-        settings.cancel = token(cancel)?;
+    update_options("fencelock_options_set_cancel", options, error, |settings: &mut Settings| {
+        settings.cancel = find_cancel_token(cancel)?;
         Ok(())
     })
 }
@@ -428,7 +449,7 @@ pub unsafe extern "C" fn fencelock_options_set_cancel(
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` if they were freed before.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_options_free(options: *mut fencelock_options) -> i32 {
-    guard("fencelock_options_free", std::ptr::null_mut(), || {
+    run_export("fencelock_options_free", std::ptr::null_mut(), || {
         handle::free::<ArcSwap<Settings>>(options)
     })
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use fencelock::TokenAction;
 
-use crate::boundary::{Out, c_text, guard, text, token_bytes};
-use crate::callbacks::refuse_inside;
+use crate::boundary::{Out, c_text, run_export, text, token_bytes};
+use crate::callbacks::refuse_in_callback;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_FOREVER;
 use crate::error::{Failure, fencelock_error};
@@ -32,7 +32,7 @@ pub unsafe extern "C" fn fencelock_lease_owner_token(
     token: *mut fencelock_owner_token,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_lease_owner_token", error, || {
+    run_export("fencelock_lease_owner_token", error, || {
         let token = Out::new(token, "token")?;
         let secret = handle::find::<Lease>(lease)?.inner.owner_token();
         if secret.len() > 31 || !secret.is_ascii() || secret.contains('\0') {
@@ -63,11 +63,11 @@ pub unsafe extern "C" fn fencelock_release_by_token(
     was_held: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_release_by_token", error, || {
+    run_export("fencelock_release_by_token", error, || {
         let was_held = Out::new(was_held, "was_held")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
         let (name, token) = (text(name, name_len, "name")?, c_text(token, "token")?);
-        refuse_inside()?;
+        refuse_in_callback()?;
         was_held.set(i32::from(client.inner.release_by_token(name, token, None)?));
         Ok(())
     })
@@ -88,11 +88,11 @@ pub unsafe extern "C" fn fencelock_renew_by_token(
     was_held: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_renew_by_token", error, || {
+    run_export("fencelock_renew_by_token", error, || {
         let was_held = Out::new(was_held, "was_held")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
         let (name, token) = (text(name, name_len, "name")?, c_text(token, "token")?);
-        refuse_inside()?;
+        refuse_in_callback()?;
         let ttl = Duration::from_millis(ttl_ms);
         was_held.set(i32::from(client.inner.renew_by_token(name, token, ttl, None)?));
         Ok(())
@@ -121,7 +121,7 @@ pub unsafe extern "C" fn fencelock_token_action(
     valid_ms: *mut u64,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_token_action", error, || {
+    run_export("fencelock_token_action", error, || {
         let (was_held, valid_ms) =
             (Out::new(was_held, "was_held")?, Out::new(valid_ms, "valid_ms")?);
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
@@ -130,7 +130,7 @@ pub unsafe extern "C" fn fencelock_token_action(
         let time = if time_ms == i64::MAX { f64::INFINITY } else { time_ms as f64 };
         let action = TokenAction::from_number(action.cast_unsigned(), time)?;
         let outage = (outage_ms != 0).then(|| Duration::from_millis(outage_ms));
-        refuse_inside()?;
+        refuse_in_callback()?;
         let valid = client.inner.token_action(name, token, action, outage, None)?;
         was_held.set(i32::from(valid.is_some()));
         valid_ms.set(valid.unwrap_or_default().as_millis().try_into().unwrap_or(FENCELOCK_FOREVER));

@@ -12,12 +12,12 @@ use fencelock_bridge::{Completions, Sender};
 use crate::cancel::Cancel;
 use crate::client::Client;
 use crate::error::Failure;
-use crate::events::{Happening, Loss, What};
+use crate::events::{Loss, Payload, QueuedEvent};
 use crate::lease::Lease;
-use crate::lock::Wish;
-use crate::threads::Threads;
+use crate::lock::AcquireArgs;
+use crate::threads::RequestLimiter;
 
-/// One of a number, until it is dropped.
+/// Adds one to a counter until it is dropped.
 struct Counted(Arc<AtomicUsize>);
 
 impl Counted {
@@ -33,38 +33,39 @@ impl Drop for Counted {
     }
 }
 
-/// What came of a call whose first step the calling thread has made itself.
+/// The outcome of a call whose first step the calling thread has made itself.
 pub(crate) enum Started<T, C> {
     Done(T),
-    /// An event will tell; this ends it.
+    /// An event will report the outcome. The value cancels the call.
     Begun(C),
 }
 
 pub(crate) struct Queue {
-    completions: Completions<Happening>,
-    threads: Threads,
-    sender: Sender<Happening>,
-    ready: Mutex<VecDeque<Happening>>,
-    begun: Arc<Mutex<HashMap<u64, Arc<Begun>>>>,
-    /// The number of calls beside these that may still report an outcome.
+    completions: Completions<QueuedEvent>,
+    threads: RequestLimiter,
+    sender: Sender<QueuedEvent>,
+    ready: Mutex<VecDeque<QueuedEvent>>,
+    begun: Arc<Mutex<HashMap<u64, Arc<PendingAcquire>>>>,
+    /// How many other calls may still report an outcome.
     unreported: Arc<AtomicUsize>,
     last: AtomicU64,
 }
 
-/// An acquire that was begun: decided once, by its outcome or by a cancel.
-pub(crate) struct Begun {
+/// An acquire in progress. Its outcome or a cancel ends it, whichever comes first.
+pub(crate) struct PendingAcquire {
     number: u64,
-    lock: String,
+    /// The name for the error of a cancel; `None` for several locks.
+    lock: Option<String>,
     userdata: usize,
-    sender: Sender<Happening>,
+    sender: Sender<QueuedEvent>,
     cancel: Option<Arc<Cancel>>,
     decided: AtomicBool,
     operation: Mutex<Option<completion::Operation>>,
-    /// Where it is kept until it is decided.
-    among: Weak<Mutex<HashMap<u64, Arc<Begun>>>>,
+    /// The queue's map, which holds this acquire until it ends.
+    among: Weak<Mutex<HashMap<u64, Arc<PendingAcquire>>>>,
 }
 
-impl std::fmt::Debug for Begun {
+impl std::fmt::Debug for PendingAcquire {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Begun").field("lock", &self.lock).finish_non_exhaustive()
     }
@@ -82,7 +83,7 @@ impl Queue {
         Ok(Self {
             sender: completions.sender(),
             completions,
-            threads: Threads::default(),
+            threads: RequestLimiter::default(),
             ready: Mutex::default(),
             begun: Arc::default(),
             unreported: Arc::default(),
@@ -106,7 +107,7 @@ impl Queue {
         self.completions.event_loop().wait(within)
     }
 
-    /// Whether something was begun that is not decided yet.
+    /// Whether any operation is still in progress.
     pub(crate) fn is_busy(&self) -> bool {
         self.unreported.load(Ordering::Acquire) > 0 || !open(&self.begun).is_empty()
     }
@@ -119,9 +120,9 @@ impl Queue {
     }
 
     /// The next event. The program runs now, so it accepts a lease here, or its acquire is resumed.
-    pub(crate) fn next(&self) -> Option<Happening> {
+    pub(crate) fn next(&self) -> Option<QueuedEvent> {
         let mut next = self.fetch()?;
-        while let What::Acquired(Ok(lease)) = &next.what
+        while let Payload::Acquired(Ok(lease)) = &next.what
             && !lease.inner.accept()
         {
             self.resume(lease, next.userdata, next.cancel.clone());
@@ -130,8 +131,30 @@ impl Queue {
         Some(next)
     }
 
+    /// Resumes the acquire of a lease that was handed out before. Returns the token that ends it.
+    pub(crate) fn resume_late(
+        &self,
+        lease: &Lease,
+        userdata: usize,
+    ) -> Result<Arc<Cancel>, Failure> {
+        // Until an operation is registered, this keeps the reader of events from ending at a close.
+        let _calling = Counted::among(&self.unreported);
+        if lease.client.events.has_ended() {
+            return Err(Failure::closed("the client was closed before the acquire could return"));
+        }
+        let cancel = Arc::new(Cancel::new());
+        self.resume(lease, userdata, Some(cancel.clone()));
+        Ok(cancel)
+    }
+
     fn resume(&self, lease: &Lease, userdata: usize, cancel: Option<Arc<Cancel>>) {
-        let (begun, done) = self.begin(&lease.client, lease.inner.name(), userdata, cancel);
+        let is_cancelled = cancel.as_ref().is_some_and(|cancel| cancel.is_fired());
+        let (begun, done) = self.begin(&lease.client, Some(lease.inner.name()), userdata, cancel);
+        // The offer must not be claimed: a claim with a chosen token can't always be undone.
+        if is_cancelled {
+            lease.inner.give_back();
+            return begun.cancel();
+        }
         let done = |outcome: Result<Option<_>, _>| {
             // Only an acquire that began as a try ends without a lease or an error.
             if let Some(outcome) = outcome.transpose() {
@@ -144,7 +167,7 @@ impl Queue {
         }
     }
 
-    fn fetch(&self) -> Option<Happening> {
+    fn fetch(&self) -> Option<QueuedEvent> {
         let mut ready = open(&self.ready);
         let fetched = ready.is_empty();
         if fetched {
@@ -163,17 +186,18 @@ impl Queue {
         Some(next)
     }
 
-    /// The number of an acquire that begins now, and the callback for its outcome.
+    /// Registers an acquire that begins now, and returns it with the callback for its outcome.
     fn begin(
         &self,
         client: &Arc<Client>,
-        lock: &str,
+        lock: Option<&str>,
         userdata: usize,
         cancel: Option<Arc<Cancel>>,
-    ) -> (Arc<Begun>, impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<>) {
-        let begun = Arc::new(Begun {
+    ) -> (Arc<PendingAcquire>, impl FnOnce(Result<blocking::Lease, Error>) + Send + 'static + use<>)
+    {
+        let begun = Arc::new(PendingAcquire {
             number: self.last.fetch_add(1, Ordering::Relaxed),
-            lock: lock.to_owned(),
+            lock: lock.map(str::to_owned),
             cancel,
             userdata,
             sender: self.sender.clone(),
@@ -200,7 +224,7 @@ impl Queue {
         cancel: Option<Arc<Cancel>>,
         userdata: usize,
     ) -> Result<(), Failure> {
-        let (begun, done) = self.begin(client, lock.name(), userdata, cancel);
+        let (begun, done) = self.begin(client, lock.sole_name(), userdata, cancel);
         match lock.begin_acquire(self.completions.event_loop(), timeout, done) {
             Ok(operation) => begun.keep(operation),
             Err(error) => {
@@ -211,22 +235,22 @@ impl Queue {
         Ok(())
     }
 
-    /// As [`acquire`](Self::acquire), but the calling thread makes the first attempt if it may block; a token
-    /// that ends what is left to do, if anything is.
+    /// As [`acquire`](Self::acquire), but the calling thread makes the first attempt if it may
+    /// block. If the acquire continues in the background, this returns its cancel token.
     pub(crate) fn acquire_or_begin(
         &self,
-        wish: &Wish,
+        args: &AcquireArgs,
         timeout: Option<Duration>,
         may_block: bool,
         userdata: usize,
     ) -> Result<Started<Lease, Arc<Cancel>>, Failure> {
-        let (client, lock) = (&wish.client, &wish.lock);
+        let (client, lock) = (&args.client, &args.lock);
         // Until an operation is registered, this keeps the reader of events from ending at a close.
         let _calling = Counted::among(&self.unreported);
         let mut begun = None;
         let mut done = || {
             let (registered, done) =
-                self.begin(client, lock.name(), userdata, Some(Arc::new(Cancel::new())));
+                self.begin(client, lock.sole_name(), userdata, Some(Arc::new(Cancel::new())));
             begun = Some(registered);
             done
         };
@@ -252,8 +276,8 @@ impl Queue {
         Ok(Started::Begun(cancel))
     }
 
-    /// As [`release`](Self::release), but the calling thread asks the server if it may block; false if an
-    /// event tells how it went.
+    /// As [`release`](Self::release), but the calling thread sends the request if it may block.
+    /// Returns false if an event will report the outcome.
     pub(crate) fn release_or_begin(
         &self,
         lease: &blocking::Lease,
@@ -278,12 +302,12 @@ impl Queue {
         Ok(lease.leave_at_once(event_loop) || self.release_or_begin(lease, may_block, userdata)?)
     }
 
-    /// What a release that begins now tells its outcome to.
+    /// Returns the callback for the outcome of a release that begins now.
     fn released(&self, userdata: usize) -> impl FnOnce(Result<(), Error>) + Send + 'static {
         let (sender, telling) = (self.sender.clone(), Counted::among(&self.unreported));
         move |outcome| {
-            let what = What::Released(outcome.map_err(Failure::from));
-            sender.send(Happening { userdata, what, cancel: None });
+            let what = Payload::Released(outcome.map_err(Failure::from));
+            sender.send(QueuedEvent { userdata, what, cancel: None });
             drop(telling);
         }
     }
@@ -303,8 +327,8 @@ impl Queue {
         let known = Arc::downgrade(&lease.inner);
         lease.inner.begin_watch(move |reason| {
             if let Some(reason) = reason {
-                let what = What::Lost(Loss { lease: known, reason, wanted });
-                sender.send(Happening { userdata, what, cancel: None });
+                let what = Payload::Lost(Loss { lease: known, reason, wanted });
+                sender.send(QueuedEvent { userdata, what, cancel: None });
             }
         })
     }
@@ -317,11 +341,11 @@ impl Drop for Queue {
     }
 }
 
-impl Begun {
+impl PendingAcquire {
     fn decide(&self, outcome: Result<Lease, Failure>) {
         if !self.decided.swap(true, Ordering::AcqRel) {
-            let what = What::Acquired(outcome);
-            self.sender.send(Happening {
+            let what = Payload::Acquired(outcome);
+            self.sender.send(QueuedEvent {
                 userdata: self.userdata,
                 what,
                 cancel: self.cancel.clone(),
@@ -330,21 +354,21 @@ impl Begun {
         }
     }
 
-    /// Ends it, unless it is decided.
+    /// Ends the acquire with `Cancelled`, unless it has ended.
     pub(crate) fn cancel(&self) {
-        self.decide(Err(Failure::cancelled(&self.lock)));
+        self.decide(Err(Failure::cancelled(self.lock.as_deref())));
     }
 
-    /// Keeps what dropping cancels, and lets the cancel token end it.
+    /// Stores the operation, which a drop cancels, and registers with the cancel token.
     fn keep(self: &Arc<Self>, operation: completion::Operation) {
         let mut kept = open(&self.operation);
-        // Decided before, nobody would take it out.
+        // If the acquire has already ended, nothing would remove the operation again.
         if !self.decided.load(Ordering::Acquire) {
             *kept = Some(operation);
         }
         drop(kept);
         if let Some(cancel) = &self.cancel {
-            cancel.covers(self);
+            cancel.register(self);
         }
     }
 
@@ -371,7 +395,11 @@ mod tests {
         let queue = Queue::new().unwrap();
         assert!(!is_readable(&queue));
         for userdata in 0..3 {
-            queue.sender.send(Happening { userdata, what: What::Released(Ok(())), cancel: None });
+            queue.sender.send(QueuedEvent {
+                userdata,
+                what: Payload::Released(Ok(())),
+                cancel: None,
+            });
         }
         for userdata in 0..3 {
             assert!(is_readable(&queue), "{userdata}");

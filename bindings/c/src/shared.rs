@@ -1,4 +1,4 @@
-//! The same handles for Rust: `bindings/uniffi` gives them to languages that call the functions here, too.
+//! The C handles as a Rust API, for `bindings/uniffi`, whose languages also call the C functions.
 #![expect(
     clippy::missing_errors_doc,
     reason = "a handle that is none is InvalidArgument everywhere"
@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use fencelock::blocking;
 
 use crate::client::Client;
-use crate::error::{Failure, Reported};
+use crate::error::{ErrorState, Failure};
 use crate::events::Events;
 use crate::handle::{self, Kind};
 use crate::options::Settings;
@@ -25,12 +25,12 @@ fn pointer<T>(number: i64) -> *mut T {
     without_provenance_mut(usize::try_from(number.cast_unsigned()).unwrap_or(0))
 }
 
-/// Gives a client to C.
+/// Registers a client, and returns its `fencelock_client` handle.
 pub fn client(inner: fencelock::Client) -> Result<i64, Failure> {
     number(Arc::new(Client { inner: blocking::Client::from(inner), events: Events::new() }))
 }
 
-/// The client that a handle stands for.
+/// Returns the client behind a handle.
 pub fn client_of(handle: i64) -> Result<fencelock::Client, Failure> {
     Ok(fencelock::Client::clone(handle::find::<Arc<Client>>(pointer(handle))?.inner.as_ref()))
 }
@@ -45,12 +45,12 @@ impl fmt::Debug for Closing {
 }
 
 impl Closing {
-    /// The client that a handle stands for.
+    /// Resolves the handle of the client to close.
     pub fn of(handle: i64) -> Result<Self, Failure> {
         Ok(Self(Arc::clone(&*handle::find::<Arc<Client>>(pointer(handle))?)))
     }
 
-    /// What is to be closed.
+    /// Returns the client to close.
     pub fn client(&self) -> &fencelock::Client {
         self.0.inner.as_ref()
     }
@@ -62,21 +62,21 @@ impl Drop for Closing {
     }
 }
 
-/// Gives options to C, as far as they are set here.
+/// Registers the options that `set` fills in, and returns their `fencelock_options` handle.
 pub fn options(set: impl FnOnce(&mut Settings)) -> Result<i64, Failure> {
     let mut settings = Settings::default();
     set(&mut settings);
     number(ArcSwap::from_pointee(settings))
 }
 
-/// The error of an argument that is wrong.
+/// Builds an error for an invalid argument.
 pub fn invalid(message: String) -> Failure {
     Failure::invalid(message)
 }
 
-/// Reads an error that C has, and frees it.
+/// Reads the error behind a handle, and frees the handle.
 pub fn take_error(handle: i64) -> Result<Failure, Failure> {
-    let failure = handle::find::<Reported>(pointer(handle))?.failure.clone();
-    handle::free::<Reported>(pointer(handle))?;
+    let failure = handle::find::<ErrorState>(pointer(handle))?.failure.clone();
+    handle::free::<ErrorState>(pointer(handle))?;
     Ok(failure)
 }

@@ -1,10 +1,10 @@
-//! What the handles' registry shares between threads. The crate `conformance/interleavings` runs
-//! the registry with loom's in their place.
+//! The synchronisation primitives of the handle registry. The crate `conformance/interleavings`
+//! replaces them with loom's.
 
 use std::cell;
 pub(crate) use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
 
-/// A value to which another rule limits the access.
+/// `std::cell::UnsafeCell` with the interface of loom's.
 pub(crate) struct UnsafeCell<T>(cell::UnsafeCell<T>);
 
 impl<T> UnsafeCell<T> {
@@ -12,12 +12,12 @@ impl<T> UnsafeCell<T> {
         Self(cell::UnsafeCell::new(value))
     }
 
-    /// Looks at it.
+    /// Runs `look` with a pointer for reading the value.
     pub(crate) fn with<R>(&self, look: impl FnOnce(*const T) -> R) -> R {
         look(self.0.get())
     }
 
-    /// Changes it.
+    /// Runs `change` with a pointer for writing the value.
     pub(crate) fn with_mut<R>(&self, change: impl FnOnce(*mut T) -> R) -> R {
         change(self.0.get())
     }

@@ -1,5 +1,5 @@
-//! For languages whose callers are many, and whose threads are few: a call does at once what it can, and
-//! leaves the rest to events.
+//! Calls for languages in which many callers share few threads. A call completes on the calling
+//! thread if it can do so quickly, and otherwise reports its result by an event.
 
 use std::ffi::{c_char, c_void};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,28 +9,28 @@ use std::{io, ptr};
 
 use fencelock::blocking;
 
-use crate::boundary::{Out, guard};
-use crate::callbacks::{pointer, refuse_inside};
+use crate::boundary::{Out, run_export};
+use crate::callbacks::{pointer, refuse_in_callback};
 use crate::cancel::fencelock_cancel;
 use crate::client::{Client, fencelock_client};
 use crate::codes::FENCELOCK_OK;
 use crate::error::{Failure, fencelock_error};
-use crate::events::Happening;
+use crate::events::QueuedEvent;
 use crate::handle;
 use crate::lease::{Lease, fencelock_lease};
-use crate::lock::{Wish, patience};
+use crate::lock::{AcquireArgs, to_timeout};
 use crate::options::fencelock_options;
 use crate::queue::{Queue, Started};
 
-/// The result of a call, all at once: for languages in which each call of C is slow.
+/// The whole result of a call in one struct, for languages in which each call into C is slow.
 #[repr(C)]
 #[derive(Debug)]
 pub struct fencelock_outcome {
-    /// Of an event, one of `FENCELOCK_EVENT_…`; 0 if there is none.
+    /// For an event, one of `FENCELOCK_EVENT_…`; 0 if there is no event.
     pub kind: i32,
-    /// Of an event, the status of the operation that it reports.
+    /// For an event, the status of the operation that it reports.
     pub status: i32,
-    /// Of an event, the `userdata` of the call that it answers.
+    /// For an event, the `userdata` of the call that began the operation.
     pub userdata: *mut c_void,
     /// A lease that was granted, to be freed with `fencelock_lease_free`; otherwise NULL.
     pub lease: *mut fencelock_lease,
@@ -39,7 +39,7 @@ pub struct fencelock_outcome {
     /// A token that ends the wait that has begun, to be freed with `fencelock_cancel_free`;
     /// otherwise NULL.
     pub cancel: *mut fencelock_cancel,
-    /// Of an event whose status is not `FENCELOCK_OK`, the error, to be freed with
+    /// For an event whose status is not `FENCELOCK_OK`, the error, to be freed with
     /// `fencelock_error_free`.
     pub error: *mut fencelock_error,
 }
@@ -62,7 +62,7 @@ impl fencelock_outcome {
         Ok(Self { fence, lease: handle::hand_out(lease)?, ..Self::empty() })
     }
 
-    fn of_event(event: Happening) -> Self {
+    fn of_event(event: QueuedEvent) -> Self {
         let (kind, userdata) = (event.kind(), pointer(event.userdata));
         let outcome = match event.what.outcome() {
             Ok(Some(lease)) => Self::of_lease(lease),
@@ -77,38 +77,38 @@ impl fencelock_outcome {
     }
 }
 
-/// This many threads of a client make requests themselves at the same time. Further ones share the
-/// connection for events, where many requests are one write.
-static MOST: LazyLock<usize> =
+/// How many threads of a client may send requests themselves at a time. Further ones share the
+/// event queue's connection, which batches many requests into one write.
+static MAX_REQUEST_THREADS: LazyLock<usize> =
     LazyLock::new(|| 4 * std::thread::available_parallelism().map_or(1, usize::from));
 
-/// The threads that ask the server themselves at the moment.
+/// Counts the threads that are currently sending requests themselves.
 #[derive(Debug, Default)]
-pub(crate) struct Threads(AtomicUsize);
+pub(crate) struct RequestLimiter(AtomicUsize);
 
-/// A thread among them, until it is dropped.
-pub(crate) struct Turn<'a>(&'a Threads);
+/// Counts one thread in [`RequestLimiter`] until it is dropped.
+pub(crate) struct Permit<'a>(&'a RequestLimiter);
 
-impl Threads {
-    /// `None` if there are enough.
-    pub(crate) fn enter(&self) -> Option<Turn<'_>> {
-        let turn = Turn(self);
-        (self.0.fetch_add(1, Ordering::Relaxed) < *MOST).then_some(turn)
+impl RequestLimiter {
+    /// Returns a permit, or `None` if the limit is reached.
+    pub(crate) fn enter(&self) -> Option<Permit<'_>> {
+        let permit = Permit(self);
+        (self.0.fetch_add(1, Ordering::Relaxed) < *MAX_REQUEST_THREADS).then_some(permit)
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// The next event of a client; `None` if none has come for so long, or a signal has.
+/// Waits for a client's next event. Returns `None` after the timeout, or if a signal interrupts.
 fn wait(
     client: &Client,
     queue: &Queue,
     timeout: Option<Duration>,
-) -> Result<Option<Happening>, Failure> {
+) -> Result<Option<QueuedEvent>, Failure> {
     let until = timeout.and_then(|time| Instant::now().checked_add(time));
     loop {
         if let Some(next) = client.events.next(queue)? {
@@ -127,7 +127,7 @@ fn wait(
     }
 }
 
-/// Acquires a lock on the calling thread if that takes a moment, and otherwise continues in the
+/// Acquires a lock on the calling thread if that is quick, and otherwise continues in the
 /// background. This is for languages in which many callers share few threads. Blocks for 0.3 s at
 /// most. If `may_block` is 0, the call never blocks, and always continues in the background.
 ///
@@ -149,17 +149,48 @@ pub unsafe extern "C" fn fencelock_acquire_or_begin(
     outcome: *mut fencelock_outcome,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_acquire_or_begin", error, || {
+    run_export("fencelock_acquire_or_begin", error, || {
         let outcome = Out::new(outcome, "outcome")?;
-        let wish = Wish::read(client, name, name_len, options)?;
-        refuse_inside()?;
-        let (timeout, userdata) = (patience(timeout_ms), userdata.expose_provenance());
-        let queue = wish.client.events.queue()?;
-        outcome.set(match queue.acquire_or_begin(&wish, timeout, may_block != 0, userdata)? {
+        let args = AcquireArgs::read(client, name, name_len, options)?;
+        refuse_in_callback()?;
+        let (timeout, userdata) = (to_timeout(timeout_ms), userdata.expose_provenance());
+        let queue = args.client.events.queue()?;
+        outcome.set(match queue.acquire_or_begin(&args, timeout, may_block != 0, userdata)? {
             Started::Done(lease) => fencelock_outcome::of_lease(lease)?,
             Started::Begun(token) => {
                 fencelock_outcome { cancel: handle::hand_out(token)?, ..fencelock_outcome::empty() }
             }
+        });
+        Ok(())
+    })
+}
+
+/// The last step of an acquire whose caller may run long after the lease was handed out, as a
+/// coroutine or a thread of an interpreter does. Call it when the caller runs, before any other use
+/// of the lease. Does not block. Any thread.
+///
+/// If the acquire may return the lease, `*cancel` is NULL. Otherwise the lease has ended meanwhile,
+/// and the acquire continues within its time limit: free the lease. `*cancel` is then a token that
+/// ends the wait, to be freed with `fencelock_cancel_free`. The result comes as one event
+/// `FENCELOCK_EVENT_ACQUIRE` with this `userdata`.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`; `FENCELOCK_CLOSED` if the lease has ended and its client
+/// was closed. After an error, there is no event.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_accept_or_resume(
+    lease: *mut fencelock_lease,
+    userdata: *mut c_void,
+    cancel: *mut *mut fencelock_cancel,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_accept_or_resume", error, || {
+        let cancel = Out::new(cancel, "cancel")?;
+        let lease = handle::find::<Lease>(lease)?;
+        cancel.set(if lease.inner.accept() {
+            ptr::null_mut()
+        } else {
+            let queue = lease.client.events.queue()?;
+            handle::hand_out(queue.resume_late(&lease, userdata.expose_provenance())?)?
         });
         Ok(())
     })
@@ -179,7 +210,7 @@ pub unsafe extern "C" fn fencelock_release_or_begin(
     done: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_release_or_begin", error, || {
+    run_export("fencelock_release_or_begin", error, || {
         end(Queue::release_or_begin, lease, may_block, userdata, done)
     })
 }
@@ -197,12 +228,12 @@ pub unsafe extern "C" fn fencelock_leave_or_begin(
     done: *mut i32,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_leave_or_begin", error, || {
+    run_export("fencelock_leave_or_begin", error, || {
         end(Queue::leave_or_begin, lease, may_block, userdata, done)
     })
 }
 
-/// Ends a lease in one of the queue's two ways.
+/// The shared body of `fencelock_release_or_begin` and `fencelock_leave_or_begin`.
 fn end(
     how: fn(&Queue, &blocking::Lease, bool, usize) -> Result<bool, Failure>,
     lease: *mut fencelock_lease,
@@ -212,7 +243,7 @@ fn end(
 ) -> Result<(), Failure> {
     let done = Out::new(done, "done")?;
     let lease = handle::find::<Lease>(lease)?;
-    refuse_inside()?;
+    refuse_in_callback()?;
     let queue = lease.client.events.queue()?;
     let is_done = how(&queue, &lease.inner, may_block != 0, userdata.expose_provenance())?;
     done.set(i32::from(is_done));
@@ -232,11 +263,11 @@ pub unsafe extern "C" fn fencelock_wait_event(
     outcome: *mut fencelock_outcome,
     error: *mut *mut fencelock_error,
 ) -> i32 {
-    guard("fencelock_wait_event", error, || {
+    run_export("fencelock_wait_event", error, || {
         let outcome = Out::new(outcome, "outcome")?;
         let client = Arc::clone(&*handle::find::<Arc<Client>>(client)?);
         let queue = client.events.queue()?;
-        let next = wait(&client, &queue, patience(timeout_ms))?;
+        let next = wait(&client, &queue, to_timeout(timeout_ms))?;
         outcome.set(next.map_or_else(fencelock_outcome::empty, fencelock_outcome::of_event));
         Ok(())
     })

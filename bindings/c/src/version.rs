@@ -1,15 +1,15 @@
-//! Which library this is.
+//! The versions of the library and of its ABI.
 
 use std::ffi::c_char;
 
-use crate::boundary::answer;
+use crate::boundary::run_value_export;
 use crate::codes::FENCELOCK_ABI_VERSION;
 
 /// The library's version, such as "0.1.0". The text is always valid. Any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_version() -> *const c_char {
     const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "\0");
-    answer("fencelock_version", c"".as_ptr(), || VERSION.as_ptr().cast())
+    run_value_export("fencelock_version", c"".as_ptr(), || VERSION.as_ptr().cast())
 }
 
 /// The number of the library's binary interface, which is also that of the soname. A program that
@@ -17,5 +17,5 @@ pub extern "C" fn fencelock_version() -> *const c_char {
 /// with. Any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn fencelock_abi_version() -> u32 {
-    answer("fencelock_abi_version", u32::MAX, || FENCELOCK_ABI_VERSION)
+    run_value_export("fencelock_abi_version", u32::MAX, || FENCELOCK_ABI_VERSION)
 }

@@ -1,14 +1,43 @@
-// What each function does, on a real server.
+// Tests the basic behaviour of each function, against a real server.
 #include "check.h"
 #include <pthread.h>
 #include <semaphore.h>
+#ifdef _WIN32
+#include <ws2tcpip.h>
+#else
+#include <netinet/in.h>
+#include <sys/socket.h>
+#include <unistd.h>
+#endif
+
+// Returns a local port that was just bound and closed, so that it refuses connections.
+static int closed_port(void) {
+#ifdef _WIN32
+  WSADATA winsock;
+  CHECK(WSAStartup(MAKEWORD(2, 2), &winsock) == 0);
+  SOCKET bound = socket(AF_INET, SOCK_STREAM, 0);
+#else
+  int bound = socket(AF_INET, SOCK_STREAM, 0);
+#endif
+  struct sockaddr_in address = {.sin_family = AF_INET};
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  socklen_t length = sizeof address;
+  CHECK(bind(bound, (struct sockaddr *)&address, length) == 0);
+  CHECK(getsockname(bound, (struct sockaddr *)&address, &length) == 0);
+#ifdef _WIN32
+  CHECK(closesocket(bound) == 0);
+#else
+  CHECK(close(bound) == 0);
+#endif
+  return ntohs(address.sin_port);
+}
 
 static sem_t called;
 static int32_t lost_reason;
 
 static void on_lost(void *userdata, int32_t reason) {
   lost_reason = reason;
-  // A callback must not block: it is told so, and not held up.
+  // In a callback, a blocking call fails instead of blocking.
   fencelock_lease *lease = *(fencelock_lease **)userdata;
   EXPECT(FENCELOCK_WOULD_DEADLOCK, fencelock_release(lease, &error));
   EXPECT(FENCELOCK_LOST, fencelock_lease_check(lease, &error));
@@ -41,7 +70,24 @@ static void fences_grow_and_a_lock_excludes(fencelock_client *client) {
   CHECK(fencelock_lease_free(taken(client, "a")) == FENCELOCK_OK);
 }
 
-static void errors_tell(fencelock_client *client) {
+static void a_cancelled_acquire_of_several_locks_names_none(fencelock_client *client) {
+  fencelock_lease *none = NULL;
+  fencelock_options *options = NULL;
+  fencelock_cancel *cancel = NULL;
+  fencelock_error *failure = NULL;
+  OK(fencelock_options_new(&options, &error));
+  OK(fencelock_options_add_lock(options, client, "b", 1, NULL, &error));
+  OK(fencelock_cancel_new(&cancel, &error));
+  OK(fencelock_options_set_cancel(options, cancel, &error));
+  OK(fencelock_cancel_fire(cancel, &error));
+  CHECK(fencelock_acquire(client, "a", 1, 0, options, &none, &failure) == FENCELOCK_CANCELLED);
+  CHECK(strstr(fencelock_error_message(failure), "\"a\"") == NULL);
+  CHECK(fencelock_error_free(failure) == FENCELOCK_OK);
+  CHECK(fencelock_cancel_free(cancel) == FENCELOCK_OK);
+  CHECK(fencelock_options_free(options) == FENCELOCK_OK);
+}
+
+static void errors_have_a_code_a_message_and_a_lock(fencelock_client *client) {
   fencelock_lease *holder = taken(client, "x\"y"), *none = NULL;
   fencelock_error *said = NULL;
   int32_t answer = -1;
@@ -56,19 +102,21 @@ static void errors_tell(fencelock_client *client) {
   CHECK(fencelock_error_loss(said, &answer) == FENCELOCK_OK && answer == FENCELOCK_LOSS_NONE);
   CHECK(fencelock_error_free(said) == FENCELOCK_OK);
   CHECK(fencelock_lease_free(holder) == FENCELOCK_OK);
-  // Without a place for the error, the status is enough.
+  // The error parameter is optional.
   CHECK(fencelock_acquire(client, "", 0, 0, NULL, &none, NULL) == FENCELOCK_INVALID_ARGUMENT);
   EXPECT(FENCELOCK_INVALID_ARGUMENT,
          fencelock_acquire(client, "\xff\xfe", 2, 0, NULL, &none, &error));
   EXPECT(FENCELOCK_INVALID_ARGUMENT,
          fencelock_acquire(client, "x", SIZE_MAX, 0, NULL, &none, &error));
   EXPECT(FENCELOCK_INVALID_ARGUMENT, fencelock_acquire(client, NULL, 1, 0, NULL, &none, &error));
-  // A wrong length is noticed before it leads anywhere.
+  // An excessive length is rejected before any memory is read.
   EXPECT(FENCELOCK_INVALID_ARGUMENT,
          fencelock_acquire(client, "x", UINT32_MAX, 0, NULL, &none, &error));
   fencelock_client *other = NULL;
   EXPECT(FENCELOCK_INVALID_ARGUMENT, fencelock_connect("gopher://x", NULL, &other, &error));
-  EXPECT(FENCELOCK_UNAVAILABLE, fencelock_connect("redis://127.0.0.1:1/0", NULL, &other, &error));
+  char closed[64];
+  snprintf(closed, sizeof closed, "redis://127.0.0.1:%d/0", closed_port());
+  EXPECT(FENCELOCK_UNAVAILABLE, fencelock_connect(closed, NULL, &other, &error));
   enum { ENDLESS = 65537 };
   char *endless = malloc(ENDLESS);
   memset(endless, 'x', ENDLESS);
@@ -77,7 +125,7 @@ static void errors_tell(fencelock_client *client) {
   CHECK(none == NULL && other == NULL);
 }
 
-static void options_count(fencelock_client *client) {
+static void options_take_effect(fencelock_client *client) {
   fencelock_options *options = NULL;
   fencelock_lease *lease = NULL;
   fencelock_inspection *seen = NULL;
@@ -153,8 +201,8 @@ static void a_loss_is_called_back(fencelock_client *client) {
   OK(fencelock_lease_on_lost(lease, on_lost, &lease, &error));
   CHECK(sem_wait(&called) == 0);
   CHECK(lost_reason == FENCELOCK_LOSS_MAX_HOLD);
-  CHECK(fencelock_lease_free(lease) == FENCELOCK_INVALID_ARGUMENT); // it freed itself
-  // One that was lost before is told at once.
+  CHECK(fencelock_lease_free(lease) == FENCELOCK_INVALID_ARGUMENT); // the callback freed it
+  // A callback that is registered after the loss is called at once.
   OK(fencelock_acquire(client, "d2", 2, 5000, options, &lease, &error));
   int32_t reason = FENCELOCK_LOSS_NONE;
   while (reason == FENCELOCK_LOSS_NONE)
@@ -170,7 +218,7 @@ struct slow {
   int over;
 };
 
-static void slowly(void *userdata, int32_t reason) {
+static void slow_callback(void *userdata, int32_t reason) {
   struct slow *slow = userdata;
   (void)reason;
   sem_post(&slow->begun);
@@ -187,16 +235,16 @@ static void no_callback_runs_after_free(fencelock_client *client) {
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_options_set_max_hold_ms(options, 50, &error));
   OK(fencelock_acquire(client, "e", 1, 5000, options, &lease, &error));
-  OK(fencelock_lease_on_lost(lease, slowly, slow, &error));
+  OK(fencelock_lease_on_lost(lease, slow_callback, slow, &error));
   CHECK(sem_wait(&slow->begun) == 0);
-  CHECK(fencelock_lease_free(lease) == FENCELOCK_OK); // waits for it
+  CHECK(fencelock_lease_free(lease) == FENCELOCK_OK); // waits for the callback
   CHECK(slow->over);
   sem_destroy(&slow->begun);
   free(slow);
   CHECK(fencelock_options_free(options) == FENCELOCK_OK);
 }
 
-static void *fires(void *cancel) {
+static void *fire_token(void *cancel) {
   OK(fencelock_cancel_fire(cancel, &error));
   return NULL;
 }
@@ -209,17 +257,17 @@ static void a_token_ends_a_wait(fencelock_client *client) {
   OK(fencelock_options_new(&options, &error));
   OK(fencelock_cancel_new(&cancel, &error));
   OK(fencelock_options_set_cancel(options, cancel, &error));
-  CHECK(pthread_create(&thread, NULL, fires, cancel) == 0);
+  CHECK(pthread_create(&thread, NULL, fire_token, cancel) == 0);
   EXPECT(FENCELOCK_CANCELLED,
          fencelock_acquire(client, "f", 1, FENCELOCK_FOREVER, options, &none, &error));
   CHECK(pthread_join(thread, NULL) == 0);
   CHECK(fencelock_cancel_free(cancel) == FENCELOCK_OK);
   OK(fencelock_release(holder, &error));
   CHECK(fencelock_lease_free(holder) == FENCELOCK_OK);
-  // It stays fired, and the options keep it.
+  // The token stays fired, and the options keep it alive.
   EXPECT(FENCELOCK_CANCELLED, fencelock_try_acquire(client, "f", 1, options, &none, &error));
   OK(fencelock_options_set_cancel(options, NULL, &error));
-  // What was cancelled may have been granted meanwhile, and is on its way back.
+  // The cancelled acquire may have been granted, and its release may still be in flight.
   OK(fencelock_acquire(client, "f", 1, 5000, options, &none, &error));
   OK(fencelock_release(none, &error));
   CHECK(fencelock_lease_free(none) == FENCELOCK_OK);
@@ -302,8 +350,9 @@ int main(void) {
   sem_init(&logged, 0, 0);
   fencelock_client *client = connected();
   fences_grow_and_a_lock_excludes(client);
-  errors_tell(client);
-  options_count(client);
+  errors_have_a_code_a_message_and_a_lock(client);
+  a_cancelled_acquire_of_several_locks_names_none(client);
+  options_take_effect(client);
   a_client_has_its_prefix();
   a_loss_is_called_back(client);
   no_callback_runs_after_free(client);

@@ -1,5 +1,5 @@
-// fencelock's static library in one program with what it bundles itself in another version: SQLite
-// here, Rust's standard library in the other library.
+// Links the static library with other copies of what it bundles: this program has its own SQLite,
+// and the other library its own Rust standard library.
 #include "check.h"
 #include <sqlite3.h>
 

@@ -1,4 +1,4 @@
-// What the test programs share.
+// Assertions and helpers that the test programs share.
 #ifndef CHECK_H
 #define CHECK_H
 
@@ -16,7 +16,7 @@
     }                                                                                              \
   } while (0)
 
-// That a wait with a time limit ended in time. The test runner may repeat such a failure once.
+// Asserts that a wait ended within its time limit. The test runner may repeat such a failure once.
 #define IN_TIME(condition)                                                                         \
   do {                                                                                             \
     if (!(condition)) {                                                                            \
@@ -25,7 +25,7 @@
     }                                                                                              \
   } while (0)
 
-// That a call has this status, and, if it failed, an error that agrees.
+// Asserts that a call returns this status and, if it fails, an error with the same code.
 #define EXPECT(status, call)                                                                       \
   do {                                                                                             \
     fencelock_error *error = NULL;                                                                 \

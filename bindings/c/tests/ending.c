@@ -1,5 +1,5 @@
-// A program that ends with a lease leaves no lock behind. Argument: how it ends ("return" or
-// "exit"), or "look" for the program that comes after it.
+// A program that exits with a lease releases the lock. The argument is how it exits ("return" or
+// "exit"), or "look" for the follow-up run that checks that the lock is free.
 #include "check.h"
 
 int main(int count, char **arguments) {

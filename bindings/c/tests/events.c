@@ -1,4 +1,4 @@
-// Event loops: everything begun is told once, and the descriptor says when.
+// Event loops: each operation yields one event, and the descriptor is readable when one is ready.
 #include "check.h"
 #ifdef _WIN32
 #include <winsock2.h>
@@ -17,7 +17,7 @@ static int readable(int wait_ms) {
   return ready;
 }
 
-// Waits for the next event, as an event loop that takes one each time does.
+// Waits for the next event, like an event loop that handles one event in each iteration.
 static fencelock_event *next(int32_t kind, const void *userdata) {
   fencelock_event *event = NULL;
   while (event == NULL) {
@@ -32,8 +32,8 @@ static fencelock_event *next(int32_t kind, const void *userdata) {
   return event;
 }
 
-static void nothing_more(void) {
-  // An event that was fetched before its wake-up came leaves that behind: once each.
+static void expect_no_event(void) {
+  // An event that was fetched before its wake-up leaves the descriptor readable once more.
   for (int tries = 0; tries < 100; tries++) {
     fencelock_event *event = NULL;
     OK(fencelock_next_event(client, &event, &error));
@@ -66,7 +66,7 @@ static void refused(int32_t status, void *with) {
   CHECK(lease == NULL && fencelock_event_free(event) == FENCELOCK_OK);
 }
 
-static void give_back(fencelock_lease *lease) {
+static void release_by_event(fencelock_lease *lease) {
   OK(fencelock_begin_release(lease, lease, &error));
   CHECK(!is_held(lease));
   fencelock_event *event = next(FENCELOCK_EVENT_RELEASE, lease);
@@ -76,21 +76,21 @@ static void give_back(fencelock_lease *lease) {
   CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
 }
 
-static void acquires_are_decided_in_line(void) {
+static void acquires_complete_in_queue_order(void) {
   int tags[2];
   begin("a", FENCELOCK_FOREVER, NULL, &tags[0]);
   fencelock_lease *first = granted(&tags[0]);
   begin("a", FENCELOCK_FOREVER, NULL, &tags[1]);
   begin("a", 0, NULL, &tags[0]);
   refused(FENCELOCK_ACQUIRE_TIMEOUT, &tags[0]);
-  nothing_more();
+  expect_no_event();
   CHECK(fencelock_lease_free(first) == FENCELOCK_OK);
-  give_back(granted(&tags[1]));
+  release_by_event(granted(&tags[1]));
   EXPECT(FENCELOCK_INVALID_ARGUMENT, fencelock_begin_acquire(client, "", 0, 0, NULL, NULL, &error));
-  nothing_more();
+  expect_no_event();
 }
 
-static void what_is_left_keeps_the_descriptor_readable(void) {
+static void pending_events_keep_the_descriptor_readable(void) {
   enum { MANY = 20 };
   static const char *const names[] = {"m0", "m1", "m2", "m3"};
   int tags[MANY] = {0};
@@ -105,13 +105,13 @@ static void what_is_left_keeps_the_descriptor_readable(void) {
     void *with = NULL;
     OK(fencelock_event_userdata(event, &with, &error));
     CHECK(++*(int *)with == 1); // once each
-    // The lease that nobody takes goes to the next in line.
+    // Freeing the event releases its lease, which goes to the next waiter.
     CHECK(fencelock_event_free(event) == FENCELOCK_OK);
   }
-  nothing_more();
+  expect_no_event();
 }
 
-// Cancelled just when it is granted: one of the two, and told once.
+// A cancel races with the grant: exactly one of the two is reported.
 static void a_cancel_races_a_grant(void) {
   for (int round = 0; round < 30; round++) {
     fencelock_options *options = NULL;
@@ -131,13 +131,13 @@ static void a_cancel_races_a_grant(void) {
     CHECK(fencelock_event_free(event) == FENCELOCK_OK);
     CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
     CHECK(fencelock_lease_free(taken(client, "r")) == FENCELOCK_OK);
-    nothing_more();
+    expect_no_event();
     CHECK(fencelock_cancel_free(cancel) == FENCELOCK_OK);
     CHECK(fencelock_options_free(options) == FENCELOCK_OK);
   }
 }
 
-static void a_token_decides_what_was_begun(void) {
+static void a_token_cancels_a_pending_acquire(void) {
   fencelock_options *options = NULL;
   fencelock_cancel *cancel = NULL;
   OK(fencelock_options_new(&options, &error));
@@ -153,9 +153,9 @@ static void a_token_decides_what_was_begun(void) {
   CHECK(fencelock_lease_free(holder) == FENCELOCK_OK);
   CHECK(fencelock_cancel_free(cancel) == FENCELOCK_OK);
   CHECK(fencelock_options_free(options) == FENCELOCK_OK);
-  // Nobody is left in the queue.
+  // The cancelled acquires have left the queue.
   CHECK(fencelock_lease_free(taken(client, "b")) == FENCELOCK_OK);
-  nothing_more();
+  expect_no_event();
 }
 
 static void a_loss_is_an_event(void) {
@@ -170,7 +170,7 @@ static void a_loss_is_an_event(void) {
   OK(fencelock_lease_watch(lease, &lease, &error));
   OK(fencelock_lease_watch(freed, &freed, &error));
   fencelock_event *event = NULL;
-  // The other's event is not told after it was freed.
+  // The event of a freed lease is not delivered.
   int32_t reason = FENCELOCK_LOSS_NONE;
   while (reason == FENCELOCK_LOSS_NONE)
     OK(fencelock_lease_lost_reason(freed, &reason, &error));
@@ -183,7 +183,7 @@ static void a_loss_is_an_event(void) {
   CHECK(fencelock_event_free(event) == FENCELOCK_OK);
   CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
   CHECK(fencelock_options_free(options) == FENCELOCK_OK);
-  nothing_more();
+  expect_no_event();
 }
 
 static void a_freed_lock_is_free_for_the_next_request(void) {
@@ -191,10 +191,10 @@ static void a_freed_lock_is_free_for_the_next_request(void) {
     begin("h", 0, NULL, &round);
     CHECK(fencelock_lease_free(granted(&round)) == FENCELOCK_OK);
   }
-  // What is answered by then includes the releases.
+  // By the time of this acquire's response, the releases have been processed.
   begin("h", 0, NULL, NULL);
-  give_back(granted(NULL));
-  nothing_more();
+  release_by_event(granted(NULL));
+  expect_no_event();
 }
 
 static void closing_right_after_cancelled_waits_leaves_nothing(void) {
@@ -238,7 +238,7 @@ static void await_waiters(fencelock_client *observer, uint64_t wanted) {
   }
 }
 
-static void freeing_the_client_gives_everything_up(void) {
+static void freeing_the_client_cancels_its_acquires(void) {
   fencelock_client *other = connected();
   fencelock_lease *holder = taken(other, "e");
   begin("e", FENCELOCK_FOREVER, NULL, NULL);
@@ -248,7 +248,7 @@ static void freeing_the_client_gives_everything_up(void) {
   fencelock_lease *kept = taken(client, "g");
   CHECK(fencelock_client_free(client) == FENCELOCK_OK);
   EXPECT(FENCELOCK_INVALID_ARGUMENT, fencelock_lease_watch(kept, NULL, &error));
-  // What was begun leaves the queue, although the lock is still held.
+  // The pending acquire leaves the queue, although the lock is still held.
   await_waiters(other, 0);
   CHECK(is_held(kept));
   OK(fencelock_release(kept, &error));
@@ -262,12 +262,12 @@ static void freeing_the_client_gives_everything_up(void) {
 }
 
 // The first attempt at a fixed expiry joins no queue, so the loop has to read its reply.
-static void turn_until_queued(void) {
+static void poll_until_queued(void) {
   uint64_t waiters = 0;
   for (int tries = 0; waiters == 0; tries++) {
     fencelock_inspection *seen = NULL;
     CHECK(tries < 20000);
-    nothing_more();
+    expect_no_event();
     OK(fencelock_inspect(client, "e", 1, &seen, &error));
     OK(fencelock_inspection_waiters(seen, &waiters, &error));
     CHECK(fencelock_inspection_free(seen) == FENCELOCK_OK);
@@ -281,7 +281,7 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   OK(fencelock_options_set_token(fixed, "job\0", 4, &error));
   fencelock_lease *holder = taken(client, "e");
   begin("e", FENCELOCK_FOREVER, fixed, fixed);
-  turn_until_queued();
+  poll_until_queued();
   OK(fencelock_release(holder, &error));
   int32_t was_held = 1;
   uint64_t valid_ms = 0;
@@ -303,7 +303,7 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
   OK(fencelock_cancel_new(&cancel, &error));
   OK(fencelock_options_set_cancel(fixed, cancel, &error));
   begin("e", FENCELOCK_FOREVER, fixed, cancel);
-  turn_until_queued();
+  poll_until_queued();
   OK(fencelock_token_action(client, "e", 1, "job\0", 4, FENCELOCK_TOKEN_RELEASE, 0, 0, &was_held,
                             &valid_ms, &error));
   OK(fencelock_cancel_fire(cancel, &error));
@@ -320,15 +320,15 @@ static void a_fixed_expiry_is_claimed_when_its_event_is_fetched(void) {
 int main(void) {
   client = connected();
   OK(fencelock_client_fd(client, &descriptor, &error));
-  nothing_more();
-  acquires_are_decided_in_line();
-  what_is_left_keeps_the_descriptor_readable();
-  a_token_decides_what_was_begun();
+  expect_no_event();
+  acquires_complete_in_queue_order();
+  pending_events_keep_the_descriptor_readable();
+  a_token_cancels_a_pending_acquire();
   a_cancel_races_a_grant();
   a_loss_is_an_event();
   a_fixed_expiry_is_claimed_when_its_event_is_fetched();
   a_freed_lock_is_free_for_the_next_request();
   closing_right_after_cancelled_waits_leaves_nothing();
-  freeing_the_client_gives_everything_up();
+  freeing_the_client_cancels_its_acquires();
   return 0;
 }

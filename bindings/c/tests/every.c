@@ -1,5 +1,5 @@
-// Every function with every wrong handle, and with a panic inside: an error code, and the process
-// lives. The list of exports is the argument: none may be missing here.
+// Calls every export with every invalid handle, and with a panic inside: each must return an error
+// code, and the process must survive. The argument is the list of exports, all of which are tested.
 #include "check.h"
 
 #ifdef _WIN32
@@ -11,7 +11,7 @@ __declspec(dllimport) int __stdcall SetEnvironmentVariableA(const char *, const 
 
 enum kind { ERROR, CANCEL, CLIENT, LEASE, EVENT, OPTIONS, CLIENT_OPTIONS, INSPECTION, KINDS, NONE };
 
-// What functions write to; 0x55 all over, and that it stays.
+// The out-parameters. They are filled with 0x55, which a failed call must not change.
 static union {
   unsigned char bytes[64];
   void *pointer;
@@ -40,7 +40,7 @@ struct export {
   const char *name;
   enum kind kind; // of its first parameter
   int32_t (*call)(void *handle);
-  int nullable; // NULL is none, and no mistake
+  int nullable; // whether NULL is a valid handle
 };
 
 #define CALL(function, ...)                                                                        \
@@ -93,6 +93,7 @@ CALL(begin_release, handle, NULL, where)
 CALL(release_or_begin, handle, 1, NULL, &out.number, where)
 CALL(leave, handle, where)
 CALL(leave_or_begin, handle, 1, NULL, &out.number, where)
+CALL(accept_or_resume, handle, NULL, &out.cancel, where)
 CALL(lease_watch, handle, NULL, where)
 CALL(lease_on_lost, handle, on_lost, NULL, where)
 CALL(lease_abandon, handle, where)
@@ -210,6 +211,7 @@ static const struct export EXPORTS[] = {
     EXPORT(release_or_begin, LEASE, 0),
     EXPORT(leave, LEASE, 0),
     EXPORT(leave_or_begin, LEASE, 0),
+    EXPORT(accept_or_resume, LEASE, 0),
     EXPORT(lease_watch, LEASE, 0),
     EXPORT(lease_on_lost, LEASE, 0),
     EXPORT(lease_abandon, LEASE, 0),
@@ -282,10 +284,10 @@ static const struct export EXPORTS[] = {
 };
 enum { COUNT = sizeof EXPORTS / sizeof *EXPORTS };
 
-// Those that have an answer instead of a status.
-static const char *const ANSWERS[] = {"fencelock_version", "fencelock_abi_version",
-                                      "fencelock_error_message"};
-enum { ANSWER_COUNT = sizeof ANSWERS / sizeof *ANSWERS };
+// The exports that return a value instead of a status.
+static const char *const VALUE_EXPORTS[] = {"fencelock_version", "fencelock_abi_version",
+                                            "fencelock_error_message"};
+enum { VALUE_EXPORT_COUNT = sizeof VALUE_EXPORTS / sizeof *VALUE_EXPORTS };
 
 static const struct export *find(const char *name) {
   for (size_t i = 0; i < COUNT; i++)
@@ -294,25 +296,25 @@ static const struct export *find(const char *name) {
   return NULL;
 }
 
-static void none_is_missing(const char *list) {
+static void every_export_is_tested(const char *list) {
   FILE *file = fopen(list, "r");
   char name[256];
   size_t lines = 0;
   CHECK(file != NULL);
   while (fscanf(file, "%255s", name) == 1) {
     int known = find(name) != NULL;
-    for (size_t i = 0; i < ANSWER_COUNT; i++)
-      known = known || strcmp(ANSWERS[i], name) == 0;
+    for (size_t i = 0; i < VALUE_EXPORT_COUNT; i++)
+      known = known || strcmp(VALUE_EXPORTS[i], name) == 0;
     if (!known)
       fprintf(stderr, "%s is not tried here\n", name);
     CHECK(known);
     lines++;
   }
-  CHECK(lines == COUNT + ANSWER_COUNT);
+  CHECK(lines == COUNT + VALUE_EXPORT_COUNT);
   fclose(file);
 }
 
-// That it fails like this, says so, and writes to nothing.
+// Checks that the call fails with this status and a message, and writes no out-parameter.
 static void fails(const struct export *export, void *handle, int32_t status) {
   unsigned char untouched[sizeof out];
   fencelock_error *error = NULL;
@@ -337,7 +339,7 @@ static void fails(const struct export *export, void *handle, int32_t status) {
 
 static void panics(const struct export *export, void *handle) {
   CHECK(setenv("FENCELOCK_PANIC_IN", export->name, 1) == 0);
-  // Freeing the error must not panic meanwhile.
+  // `fails` calls these two exports itself, and they would panic there, too.
   if (strcmp(export->name, "fencelock_error_code") == 0 ||
       strcmp(export->name, "fencelock_error_free") == 0)
     CHECK(export->call(handle) == FENCELOCK_INTERNAL);
@@ -390,7 +392,7 @@ static void try_each(int freed) {
       continue;
     if (!export->nullable)
       fails(export, NULL, FENCELOCK_INVALID_ARGUMENT);
-    // An address is no handle.
+    // A real address is not a valid handle.
     fails(export, &somewhere, FENCELOCK_INVALID_ARGUMENT);
     for (enum kind kind = 0; kind < KINDS; kind++)
       if (kind != export->kind || freed)
@@ -398,7 +400,7 @@ static void try_each(int freed) {
   }
 }
 
-static void nowhere_to_write(void) {
+static void null_out_parameters_are_rejected(void) {
   fencelock_client *client = handles[CLIENT];
   fencelock_lease *lease = handles[LEASE];
   fencelock_error *of = handles[ERROR];
@@ -428,11 +430,11 @@ static void nowhere_to_write(void) {
          fencelock_client_options_set_tls_min_version(handles[CLIENT_OPTIONS], "1.1", &error));
   CHECK(fencelock_error_lock(of, NULL, &length) == wrong && length == 7);
   CHECK(fencelock_error_retryable(of, NULL) == wrong);
-  // Nothing was taken on the way.
+  // None of the failed calls has acquired the lock.
   CHECK(fencelock_lease_free(taken(client, "free")) == FENCELOCK_OK);
 }
 
-static void nothing_does_nothing(void) {
+static void freeing_null_does_nothing(void) {
   for (size_t i = 0; i < COUNT; i++)
     if (EXPORTS[i].nullable && EXPORTS[i].kind != CLIENT_OPTIONS)
       CHECK(EXPORTS[i].call(NULL) == FENCELOCK_OK);
@@ -441,7 +443,7 @@ static void nothing_does_nothing(void) {
   CHECK(strlen(fencelock_error_message((void *)handles[LEASE])) > 0);
 }
 
-static void answers_survive_a_panic(void) {
+static void value_exports_survive_a_panic(void) {
   CHECK(setenv("FENCELOCK_PANIC_IN", "fencelock_version", 1) == 0);
   CHECK(fencelock_version() != NULL && strlen(fencelock_version()) == 0);
   CHECK(setenv("FENCELOCK_PANIC_IN", "fencelock_abi_version", 1) == 0);
@@ -453,15 +455,15 @@ static void answers_survive_a_panic(void) {
 
 int main(int argc, char **argv) {
   CHECK(argc == 2);
-  none_is_missing(argv[1]);
+  every_export_is_tested(argv[1]);
   make_one_of_each();
   try_each(0);
-  nowhere_to_write();
-  nothing_does_nothing();
+  null_out_parameters_are_rejected();
+  freeing_null_does_nothing();
   for (size_t i = 0; i < COUNT; i++)
     panics(&EXPORTS[i], EXPORTS[i].kind == NONE ? NULL : handles[EXPORTS[i].kind]);
-  answers_survive_a_panic();
-  // All of that has harmed nothing.
+  value_exports_survive_a_panic();
+  // The failed calls have not affected the lease.
   CHECK(is_held(handles[LEASE]));
   free_all(FENCELOCK_OK);
   free_all(FENCELOCK_INVALID_ARGUMENT);

@@ -1,4 +1,4 @@
-// A forked child: the parent's leases are dead there, its client works.
+// In a forked child, the parent's leases are lost, but its client works.
 #include "check.h"
 #include <poll.h>
 #include <sys/wait.h>
@@ -18,7 +18,7 @@ static void in_child(fencelock_client *client, fencelock_lease *parents,
   OK(fencelock_lease_watch(parents, parents, &error));
   OK(fencelock_lease_on_lost(parents, ignore, NULL, &error));
   CHECK(fencelock_lease_free(parents) == FENCELOCK_OK);
-  // The parent still has it.
+  // The parent still holds the lock.
   fencelock_lease *lease = parents;
   OK(fencelock_try_acquire(client, "a", 1, options, &lease, &error));
   CHECK(lease == NULL);
@@ -72,8 +72,8 @@ int main(void) {
   OK(fencelock_lease_on_lost(lease, ignore, NULL, &error));
   child(0, client, lease, options);
   child(1, client, lease, options);
-  child(1, NULL, NULL, NULL); // which has used nothing
-  // The parent has noticed nothing.
+  child(1, NULL, NULL, NULL); // a child that never calls the library
+  // The children have not affected the parent's lease.
   CHECK(is_held(lease));
   OK(fencelock_lease_check(lease, &error));
   OK(fencelock_release(lease, &error));

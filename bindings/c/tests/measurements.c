@@ -30,13 +30,13 @@ static void instruments_are_listed(void) {
 // A group with a NUL inside shows whether lengths are kept.
 static const char GROUP[] = "a\0b";
 
-struct heard {
+struct totals {
   double acquires, leases;
   size_t holds;
 };
 
-static void hear(void *userdata, const fencelock_series *series) {
-  struct heard *heard = userdata;
+static void add_series(void *userdata, const fencelock_series *series) {
+  struct totals *totals = userdata;
   const fencelock_field *group =
       named(series->attributes, series->attribute_count, "fencelock.group");
   // A callback may call the library.
@@ -46,17 +46,17 @@ static void hear(void *userdata, const fencelock_series *series) {
   CHECK(group->text_len == 3 && memcmp(group->text, GROUP, sizeof GROUP) == 0);
   CHECK(group->number == -1);
   if (strcmp(series->instrument->name, "fencelock.acquires") == 0)
-    heard->acquires += series->values[0];
+    totals->acquires += series->values[0];
   if (strcmp(series->instrument->name, "fencelock.lease.active") == 0)
-    heard->leases += series->values[0];
+    totals->leases += series->values[0];
   if (strcmp(series->instrument->name, "fencelock.hold.duration") == 0)
-    heard->holds += series->value_count;
+    totals->holds += series->value_count;
 }
 
-static struct heard take(void) {
-  struct heard heard = {0};
-  OK(fencelock_take_measurements(hear, &heard, &error));
-  return heard;
+static struct totals take(void) {
+  struct totals totals = {0};
+  OK(fencelock_take_measurements(add_series, &totals, &error));
+  return totals;
 }
 
 static fencelock_lease *of_group(fencelock_client *client) {
@@ -74,7 +74,7 @@ static void release(fencelock_lease *lease) {
   fencelock_lease_free(lease);
 }
 
-static void only_what_is_measured_is_taken_and_once(fencelock_client *client) {
+static void each_recorded_measurement_is_taken_once(fencelock_client *client) {
   release(of_group(client));
   CHECK(take().acquires == 0);
   OK(fencelock_measure(1, &error));
@@ -82,7 +82,7 @@ static void only_what_is_measured_is_taken_and_once(fencelock_client *client) {
   release(of_group(client));
   release(of_group(client));
   fencelock_lease *lease = of_group(client);
-  struct heard first = take(), second = take();
+  struct totals first = take(), second = take();
   CHECK(first.acquires == 3 && first.leases == 1 && first.holds == 2);
   CHECK(second.acquires == 0 && second.leases == 1 && second.holds == 0);
   OK(fencelock_measure(0, &error));
@@ -126,7 +126,7 @@ static void a_loss_is_logged_with_fields(fencelock_client *client) {
 int main(void) {
   fencelock_client *client = connected();
   instruments_are_listed();
-  only_what_is_measured_is_taken_and_once(client);
+  each_recorded_measurement_is_taken_once(client);
   a_loss_is_logged_with_fields(client);
   fencelock_client_free(client);
   return 0;

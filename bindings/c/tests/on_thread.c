@@ -1,4 +1,4 @@
-// Calls that do at once what they can, and leave the rest to events that a thread waits for.
+// The `_or_begin` calls, which complete on the calling thread or report their result by an event.
 #include "check.h"
 #include <pthread.h>
 #include <time.h>
@@ -14,13 +14,14 @@ static fencelock_outcome next(int32_t kind, const void *userdata) {
   return event;
 }
 
-static void nothing_more(void) {
+static void expect_no_event(void) {
   fencelock_outcome event = {0};
   OK(fencelock_wait_event(client, 10, &event, &error));
   CHECK(event.kind == 0);
 }
 
-static fencelock_outcome ask(const char *name, uint64_t timeout_ms, int32_t may_block, void *with) {
+static fencelock_outcome acquire_or_begin(const char *name, uint64_t timeout_ms, int32_t may_block,
+                                          void *with) {
   fencelock_outcome outcome = {0};
   OK(fencelock_acquire_or_begin(client, name, strlen(name), timeout_ms, NULL, may_block, with,
                                 &outcome, &error));
@@ -29,20 +30,20 @@ static fencelock_outcome ask(const char *name, uint64_t timeout_ms, int32_t may_
   return outcome;
 }
 
-static void a_free_lock_is_taken_and_given_back_at_once(void) {
-  fencelock_lease *lease = ask("a", 5000, 1, NULL).lease;
+static void a_free_lock_is_acquired_and_released_at_once(void) {
+  fencelock_lease *lease = acquire_or_begin("a", 5000, 1, NULL).lease;
   int32_t done = 0;
   CHECK(lease != NULL && is_held(lease));
   OK(fencelock_release_or_begin(lease, 1, NULL, &done, &error));
   CHECK(done && !is_held(lease));
   EXPECT(FENCELOCK_NOT_HELD, fencelock_release_or_begin(lease, 1, NULL, &done, &error));
   CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
-  nothing_more();
+  expect_no_event();
 }
 
-static void who_must_not_block_is_told(void) {
+static void a_non_blocking_call_gets_an_event(void) {
   int32_t done = 1;
-  fencelock_cancel *cancel = ask("a", 5000, 0, &done).cancel;
+  fencelock_cancel *cancel = acquire_or_begin("a", 5000, 0, &done).cancel;
   CHECK(cancel != NULL && fencelock_cancel_free(cancel) == FENCELOCK_OK);
   fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &done);
   CHECK(event.fence == fence_of(event.lease));
@@ -51,10 +52,10 @@ static void who_must_not_block_is_told(void) {
   CHECK(fencelock_lease_free(event.lease) == FENCELOCK_OK);
 }
 
-static void who_has_to_wait_is_told_or_gives_up(void) {
+static void a_waiter_gets_an_event_or_is_cancelled(void) {
   fencelock_lease *holder = taken(client, "b");
-  fencelock_cancel *first = ask("b", 20000, 1, &first).cancel;
-  fencelock_cancel *second = ask("b", 20000, 1, &second).cancel;
+  fencelock_cancel *first = acquire_or_begin("b", 20000, 1, &first).cancel;
+  fencelock_cancel *second = acquire_or_begin("b", 20000, 1, &second).cancel;
   fencelock_outcome none = {0};
   EXPECT(FENCELOCK_ACQUIRE_TIMEOUT,
          fencelock_acquire_or_begin(client, "b", 1, 0, NULL, 1, NULL, &none, &error));
@@ -62,7 +63,7 @@ static void who_has_to_wait_is_told_or_gives_up(void) {
   fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &first);
   CHECK(event.status == FENCELOCK_CANCELLED && event.lease == NULL);
   CHECK(fencelock_error_free(event.error) == FENCELOCK_OK);
-  nothing_more();
+  expect_no_event();
   OK(fencelock_release(holder, &error));
   event = next(FENCELOCK_EVENT_ACQUIRE, &second);
   CHECK(event.status == FENCELOCK_OK && event.fence > fence_of(holder));
@@ -72,13 +73,52 @@ static void who_has_to_wait_is_told_or_gives_up(void) {
   CHECK(fencelock_cancel_free(second) == FENCELOCK_OK);
 }
 
+// Returns a lease that has expired since it was handed out.
+static fencelock_lease *expired(const char *name) {
+  fencelock_options *brief = NULL;
+  fencelock_lease *lease = NULL;
+  OK(fencelock_options_new(&brief, &error));
+  OK(fencelock_options_set_ttl_ms(brief, 500, &error));
+  OK(fencelock_options_set_renew(brief, 0, &error));
+  OK(fencelock_acquire(client, name, strlen(name), 20000, brief, &lease, &error));
+  CHECK(fencelock_options_free(brief) == FENCELOCK_OK);
+  OK(fencelock_lease_watch(lease, NULL, &error));
+  CHECK(fencelock_error_free(next(FENCELOCK_EVENT_LOST, NULL).error) == FENCELOCK_OK);
+  return lease;
+}
+
+static void a_late_caller_resumes_its_acquire(void) {
+  fencelock_lease *ended = expired("d"), *holder = NULL;
+  fencelock_cancel *cancel = NULL;
+  OK(fencelock_acquire(client, "d", 1, 20000, NULL, &holder, &error));
+  OK(fencelock_accept_or_resume(holder, NULL, &cancel, &error));
+  CHECK(cancel == NULL);
+  OK(fencelock_accept_or_resume(ended, &ended, &cancel, &error));
+  CHECK(cancel != NULL && fencelock_lease_free(ended) == FENCELOCK_OK);
+  expect_no_event();
+  OK(fencelock_release(holder, &error));
+  fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &ended);
+  CHECK(event.status == FENCELOCK_OK && event.fence > fence_of(holder));
+  CHECK(fencelock_lease_free(event.lease) == FENCELOCK_OK);
+  CHECK(fencelock_lease_free(holder) == FENCELOCK_OK);
+  CHECK(fencelock_cancel_free(cancel) == FENCELOCK_OK);
+
+  // The reader of a closed client's events may have ended, so the call itself fails.
+  ended = expired("d");
+  OK(fencelock_client_close(client, &error));
+  EXPECT(FENCELOCK_CLOSED, fencelock_accept_or_resume(ended, NULL, &cancel, &error));
+  CHECK(fencelock_lease_free(ended) == FENCELOCK_OK);
+  CHECK(fencelock_client_free(client) == FENCELOCK_OK);
+  client = connected();
+}
+
 enum { THREADS = 40, ROUNDS = 50 };
 static _Atomic int decided;
 
-// More threads than may ask by themselves: some are told by events, and none is forgotten.
-static void *takes_its_own(void *name) {
+// More threads than may send requests themselves: some results come as events, and none is lost.
+static void *acquire_own_lock(void *name) {
   for (int round = 0; round < ROUNDS; round++) {
-    fencelock_outcome outcome = ask(name, 20000, 1, NULL);
+    fencelock_outcome outcome = acquire_or_begin(name, 20000, 1, NULL);
     int32_t done = 0;
     if (outcome.lease != NULL) {
       OK(fencelock_release_or_begin(outcome.lease, 1, NULL, &done, &error));
@@ -90,12 +130,12 @@ static void *takes_its_own(void *name) {
   return NULL;
 }
 
-static void many_threads_are_told_everything_once(void) {
+static void many_threads_get_each_result_once(void) {
   pthread_t threads[THREADS];
   char names[THREADS][16];
   for (int i = 0; i < THREADS; i++) {
     snprintf(names[i], sizeof names[i], "m%d", i);
-    CHECK(pthread_create(&threads[i], NULL, takes_its_own, names[i]) == 0);
+    CHECK(pthread_create(&threads[i], NULL, acquire_own_lock, names[i]) == 0);
   }
   while (decided < THREADS * ROUNDS) {
     fencelock_outcome event = {0};
@@ -108,12 +148,12 @@ static void many_threads_are_told_everything_once(void) {
   }
   for (int i = 0; i < THREADS; i++)
     CHECK(pthread_join(threads[i], NULL) == 0);
-  nothing_more();
+  expect_no_event();
 }
 
-static void a_closed_client_tells_what_was_begun_and_no_more(void) {
+static void a_closed_client_reports_only_pending_operations(void) {
   fencelock_lease *holder = taken(client, "c");
-  fencelock_cancel *cancel = ask("c", 20000, 1, &holder).cancel;
+  fencelock_cancel *cancel = acquire_or_begin("c", 20000, 1, &holder).cancel;
   OK(fencelock_client_close(client, &error));
   fencelock_outcome event = next(FENCELOCK_EVENT_ACQUIRE, &holder);
   CHECK(event.status == FENCELOCK_CLOSED && fencelock_error_free(event.error) == FENCELOCK_OK);
@@ -133,7 +173,7 @@ static void *waits(void *unused) {
 static void freeing_the_client_ends_a_wait_for_events(void) {
   pthread_t thread;
   CHECK(pthread_create(&thread, NULL, waits, NULL) == 0);
-  // The other is to be inside by then, which nothing tells.
+  // Give the other thread time to enter the wait, which can't be observed.
   struct timespec moment = {.tv_nsec = 50 * 1000 * 1000};
   nanosleep(&moment, NULL);
   CHECK(fencelock_client_free(client) == FENCELOCK_OK);
@@ -142,11 +182,12 @@ static void freeing_the_client_ends_a_wait_for_events(void) {
 
 int main(void) {
   client = connected();
-  a_free_lock_is_taken_and_given_back_at_once();
-  who_must_not_block_is_told();
-  who_has_to_wait_is_told_or_gives_up();
-  many_threads_are_told_everything_once();
-  a_closed_client_tells_what_was_begun_and_no_more();
+  a_free_lock_is_acquired_and_released_at_once();
+  a_non_blocking_call_gets_an_event();
+  a_waiter_gets_an_event_or_is_cancelled();
+  a_late_caller_resumes_its_acquire();
+  many_threads_get_each_result_once();
+  a_closed_client_reports_only_pending_operations();
   freeing_the_client_ends_a_wait_for_events();
   return 0;
 }

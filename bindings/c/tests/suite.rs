@@ -1,5 +1,5 @@
-//! The C library from C: each program of this folder, with the compiler's sanitizers of addresses,
-//! leaks and undefined behaviour, on a real server; with `FENCELOCK_LONG=1` under valgrind as well.
+//! Tests the C library from C. Each program of this folder runs against a real server, with the
+//! address, leak and undefined-behaviour sanitizers; with `FENCELOCK_LONG=1` also under valgrind.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -9,16 +9,16 @@ use std::sync::{Mutex, PoisonError};
 use fencelock_testserver::{TestServer, compile};
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
-const ALL: &str = "-fsanitize=address,undefined";
-/// `AddressSanitizer` before GCC 14 takes no lock of its allocator at a fork: when another thread is
-/// in it just then, the child hangs at its first thread. Valgrind looks at addresses instead.
-const FOR_A_FORK: &str = "-fsanitize=undefined";
+const ALL_SANITIZERS: &str = "-fsanitize=address,undefined";
+/// Before GCC 14, `AddressSanitizer` doesn't lock its allocator at a fork. If another thread is
+/// allocating, the child hangs when it starts a thread. Valgrind checks the addresses instead.
+const FORK_SANITIZERS: &str = "-fsanitize=undefined";
 
 fn flags(extra: &[&'static str]) -> Vec<&'static str> {
     [&["-std=c11"], extra].concat()
 }
 
-/// What hangs is killed (and then has no success) after this many seconds.
+/// The seconds after which a program is killed, which fails its test.
 const LIMIT: &str = "300";
 
 fn run(program: &mut Command, name: &str) {
@@ -47,15 +47,16 @@ fn program(name: &str, sanitizers: &'static str, arguments: &[&str]) {
 }
 
 fn under_valgrind(name: &str, source: &str, arguments: &[&str]) {
-    // One at a time: what is so slow would run into its own timeouts.
+    // Run one at a time: in parallel, these slow programs would hit their own timeouts.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new("valgrind");
     command
         .args(["--quiet", "--error-exitcode=9"])
-        // A forked child has none of the parent's threads: what only they point to looks leaked.
+        // A forked child lacks the parent's threads, so memory that only they refer to looks
+        // leaked.
         .arg(if name == "fork" { "--leak-check=no" } else { "--leak-check=full" })
-        // What the engine's thread has is still in use at the end.
+        // The engine thread's memory is still in use at exit, so only real leaks count.
         .args(["--show-leak-kinds=definite,indirect", "--errors-for-leak-kinds=definite,indirect"])
         .arg(compile(&format!("{name}-plain"), "gcc", &flags(&[]), &[source]))
         .args(arguments);
@@ -63,43 +64,43 @@ fn under_valgrind(name: &str, source: &str, arguments: &[&str]) {
 }
 
 #[test]
-fn functions_do_what_they_say() {
-    program("basics", ALL, &[]);
+fn basic_functions_work() {
+    program("basics", ALL_SANITIZERS, &[]);
 }
 
 #[test]
-fn event_loops_are_told_everything_once() {
-    program("events", ALL, &[]);
+fn event_loops_get_each_event_once() {
+    program("events", ALL_SANITIZERS, &[]);
 }
 
 #[test]
-fn what_is_not_done_at_once_is_told_to_a_thread_that_waits() {
-    program("on_thread", ALL, &[]);
+fn calls_complete_on_the_thread_or_by_an_event() {
+    program("on_thread", ALL_SANITIZERS, &[]);
 }
 
 #[test]
 fn measurements_and_log_fields_reach_callbacks() {
-    program("measurements", ALL, &[]);
+    program("measurements", ALL_SANITIZERS, &[]);
 }
 
 #[test]
 fn misuse_and_panics_are_errors_in_every_export() {
-    program("every", ALL, &[&format!("{HERE}/symbols.txt")]);
+    program("every", ALL_SANITIZERS, &[&format!("{HERE}/symbols.txt")]);
 }
 
 #[test]
 fn threads_share_clients_and_leases() {
-    program("threads", ALL, &[]);
+    program("threads", ALL_SANITIZERS, &[]);
 }
 
 #[test]
 fn a_forked_child_uses_its_parents_client_and_not_its_leases() {
-    program("fork", FOR_A_FORK, &[]);
+    program("fork", FORK_SANITIZERS, &[]);
 }
 
-/// Programs of former releases, as they were compiled then, and compiled anew.
+/// Compiles the programs of former releases with their own headers, and with the current ones.
 #[test]
-fn programs_of_former_releases_go_on() {
+fn programs_of_former_releases_still_work() {
     let releases = Path::new(HERE).join("../../conformance/released/c").read_dir().unwrap();
     let releases: Vec<_> = releases.map(|release| release.unwrap().file_name()).collect();
     assert!(releases.len() >= 2, "{releases:?}");
@@ -123,23 +124,23 @@ fn programs_of_former_releases_go_on() {
 }
 
 #[test]
-fn the_exports_are_those_of_the_list() {
+fn exports_match_the_list_of_symbols() {
     let library = compile("symbols", "gcc", &flags(&[]), &["bindings/c/examples/lock.c"]);
     let library = library.with_file_name("libfencelock.so");
-    let told = Command::new("nm")
+    let output = Command::new("nm")
         .args(["--dynamic", "--defined-only", "--format=just-symbols"])
         .arg(&library)
         .output()
         .unwrap();
-    assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
-    let mut exported: Vec<_> = std::str::from_utf8(&told.stdout).unwrap().lines().collect();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut exported: Vec<_> = std::str::from_utf8(&output.stdout).unwrap().lines().collect();
     exported.sort_unstable();
     let list = std::fs::read_to_string(Path::new(HERE).join("symbols.txt")).unwrap();
     assert_eq!(exported, list.lines().collect::<Vec<_>>(), "see bindings/c/symbols.txt");
 }
 
 #[test]
-fn the_headers_numbers_are_those_of_the_list_of_errors() {
+fn header_constants_match_the_list_of_errors() {
     let root = Path::new(HERE).join("../..");
     let header = std::fs::read_to_string(root.join("include/fencelock.h")).unwrap();
     let list = std::fs::read_to_string(root.join("conformance/errors.toml")).unwrap();

@@ -11,7 +11,7 @@ static _Atomic(fencelock_lease *) shared;
 static atomic_int freed;
 static pthread_barrier_t line;
 
-// Under its lock a plain counter is enough.
+// The lock protects a non-atomic counter.
 static void *count(void *unused) {
   static const char *const names[] = {"n0", "n1", "n2"};
   (void)unused;
@@ -32,7 +32,7 @@ static int one_of(int32_t status, int32_t a, int32_t b, int32_t c) {
 static void *share(void *unused) {
   (void)unused;
   for (int i = 0; i < ROUNDS; i++) {
-    // One of the threads takes it for all.
+    // One thread acquires the lease that all of them share.
     if (pthread_barrier_wait(&line) == PTHREAD_BARRIER_SERIAL_THREAD)
       atomic_store(&shared, taken(client, "shared"));
     pthread_barrier_wait(&line);
@@ -49,7 +49,7 @@ static void *share(void *unused) {
   return NULL;
 }
 
-static void *wait_in_vain(void *of) {
+static void *wait_until_closed(void *of) {
   fencelock_lease *none = NULL;
   EXPECT(FENCELOCK_CLOSED,
          fencelock_acquire(of, "held", 4, FENCELOCK_FOREVER, NULL, &none, &error));
@@ -74,11 +74,11 @@ int main(void) {
   CHECK(atomic_load(&freed) == ROUNDS); // each once
   pthread_barrier_destroy(&line);
 
-  // A client is closed and freed under the hands of those who wait.
+  // A client is closed and freed while another thread waits on it.
   fencelock_lease *holder = taken(client, "held");
   fencelock_client *other = connected();
   pthread_t waiter;
-  CHECK(pthread_create(&waiter, NULL, wait_in_vain, other) == 0);
+  CHECK(pthread_create(&waiter, NULL, wait_until_closed, other) == 0);
   for (uint64_t waiters = 0; waiters == 0;) {
     fencelock_inspection *seen = NULL;
     OK(fencelock_inspect(client, "held", 4, &seen, &error));

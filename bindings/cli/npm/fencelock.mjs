@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Runs the program, which is in the package of this platform.
+// Runs the executable from the npm package for this platform.
 
 import { spawn } from "node:child_process";
 import { createRequire } from "node:module";
@@ -9,21 +9,21 @@ const isWindows = platform === "win32";
 const libcs = { linux: ["-gnu", "-musl"], win32: ["-msvc"] }[platform] ?? [""];
 const names = libcs.map((libc) => `fencelock-cli-${platform}-${arch}${libc}`);
 
-/** npm installs the one package that fits. */
+/** Returns the executable's path. npm installs only the package that matches the platform. */
 function find() {
     const require = createRequire(import.meta.url);
     for (const name of names) {
         try {
             return require.resolve(`${name}/fencelock${isWindows ? ".exe" : ""}`);
         } catch {
-            // The other one, then.
+            // Not installed; try the package for the other libc.
         }
     }
     console.error(`fencelock: no program for ${platform}-${arch}; npm install --include=optional fencelock-cli`);
     process.exit(69);
 }
 
-// If this process is killed, the program is to end, too.
+// Makes the executable exit if this process is killed.
 const env = { ...process.env, FENCELOCK_ENDS_WITH_PARENT: "1" };
 const program = spawn(find(), process.argv.slice(2), { stdio: "inherit", env });
 if (isWindows) {

@@ -1,5 +1,5 @@
-// Lays out the npm packages of the program: `fencelock-cli`, or the one with the program for a platform.
-// Arguments: the folder to make it in; and for a platform its target, the program and the notices for that.
+// Lays out the npm packages of the CLI: `fencelock-cli`, or the one with a platform's executable.
+// Arguments: the output folder; for a platform also its target, its executable and its licence notices.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,5 +1,5 @@
-//! What holds up locks on a PostgreSQL besides their holders: the pause after a crash, and open
-//! transactions. `show`, `ls`, `top` and `doctor` report it.
+//! What blocks locks on PostgreSQL besides their holders: the pause after a crash, and open
+//! transactions. `show`, `ls`, `top` and `doctor` report these conditions.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -9,20 +9,21 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::Client;
 use serde_json::Value;
 
-use crate::duration::shown;
-use crate::output::visible;
+use crate::duration::format_duration;
+use crate::output::escape_controls;
 
-/// A transaction that is older keeps many dead rows.
-const LONG: Duration = Duration::from_secs(600);
+/// The age from which a transaction is reported, as it keeps many dead rows from being vacuumed.
+const LONG_TRANSACTION_AGE: Duration = Duration::from_secs(600);
 /// The server hides the age of another role's transaction. Such a transaction is reported if it
 /// outlasts this time, and if enough later transactions have begun.
-const WATCHED: Duration = Duration::from_secs(1);
-/// The number of later transactions that is enough. With it, `show` and `ls` seldom have to wait.
-const MANY_LATER: u64 = 1000;
+const OBSERVATION_TIME: Duration = Duration::from_secs(1);
+/// How many later transactions make one of unknown age suspect. The number is high, so that `show`
+/// and `ls` seldom have to wait.
+const MIN_LATER_TRANSACTIONS: u64 = 1000;
 /// At most this many long transactions are reported.
-const LONG_REPORTED: usize = 3;
+const MAX_REPORTED: usize = 3;
 
-/// What a server says of itself, as lines of `name:value`.
+/// A server's report about itself, as lines of `name:value`.
 pub(crate) struct Info<'a>(pub(crate) &'a str);
 
 impl Info<'_> {
@@ -31,13 +32,13 @@ impl Info<'_> {
         lines.find(|(key, _)| *key == name).map(|(_, value)| value.trim())
     }
 
-    /// The items of a value that is an array in JSON.
+    /// Returns the items of a value that is a JSON array.
     fn items(&self, name: &str) -> Vec<Value> {
         self.get(name).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 }
 
-/// The conditions of a server. Other servers than PostgreSQL have none.
+/// The conditions of a server. Only PostgreSQL has any.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) pause: Option<Pause>,
@@ -49,41 +50,41 @@ pub(crate) struct Conditions {
     failure: Option<String>,
 }
 
-/// Reads a server's conditions, and remembers since when it has seen each transaction whose age
-/// the server hides.
-pub(crate) struct Watch {
-    /// Such a transaction is not worth reporting with fewer later ones.
-    least_later: u64,
+/// Reads a server's conditions, and remembers when it first saw each transaction whose age the
+/// server hides.
+pub(crate) struct ConditionWatcher {
+    /// A transaction of unknown age is reported only after this many later ones have begun.
+    min_later: u64,
     first_seen: BTreeMap<String, Instant>,
-    /// True if the last report had a transaction that only needs to last a little longer.
+    /// True if the last report had a suspect transaction that is not yet old enough to report.
     is_undecided: bool,
 }
 
-impl Watch {
+impl ConditionWatcher {
     pub(crate) fn new() -> Self {
-        Self { least_later: MANY_LATER, first_seen: BTreeMap::new(), is_undecided: false }
+        Self { min_later: MIN_LATER_TRANSACTIONS, first_seen: BTreeMap::new(), is_undecided: false }
     }
 
-    /// For `doctor`, which also reports a transaction on a quiet server.
+    /// Creates a watcher for `doctor`, which also reports an open transaction on an idle server.
     pub(crate) fn thorough() -> Self {
-        Self { least_later: 0, ..Self::new() }
+        Self { min_later: 0, ..Self::new() }
     }
 
-    /// Asks until the transactions of the first answer have ended, or have lasted long enough.
+    /// Polls until the suspect transactions have ended, or are old enough to report.
     pub(crate) fn settle(mut self, client: &Client) -> Conditions {
-        let mut conditions = self.ask(client);
+        let mut conditions = self.poll(client);
         let begun = Instant::now();
         let mut is_over = false;
         while self.is_undecided && !is_over {
-            thread::sleep(WATCHED / 10);
-            is_over = begun.elapsed() >= WATCHED;
-            conditions = self.ask(client);
+            thread::sleep(OBSERVATION_TIME / 10);
+            is_over = begun.elapsed() >= OBSERVATION_TIME;
+            conditions = self.poll(client);
         }
         conditions
     }
 
-    /// Asks once. A failure becomes a note, as the locks are still worth showing.
-    pub(crate) fn ask(&mut self, client: &Client) -> Conditions {
+    /// Queries the server once. An error becomes a note, as the locks are still worth showing.
+    pub(crate) fn poll(&mut self, client: &Client) -> Conditions {
         self.is_undecided = false;
         if !client.server().starts_with("postgres:") {
             return Conditions::default();
@@ -122,24 +123,24 @@ impl Watch {
             let (age, is_age_known) =
                 (known.map_or(now - seen, Duration::from_secs), known.is_some());
             let later = item["later"].as_u64().unwrap_or(0);
-            let is_suspect = !is_age_known && later >= self.least_later;
-            self.is_undecided |= is_suspect && age < WATCHED;
-            if age > LONG || is_suspect && age >= WATCHED {
+            let is_suspect = !is_age_known && later >= self.min_later;
+            self.is_undecided |= is_suspect && age < OBSERVATION_TIME;
+            if age > LONG_TRANSACTION_AGE || is_suspect && age >= OBSERVATION_TIME {
                 let role = item["role"].as_str().unwrap_or_default().to_owned();
                 let transaction = Transaction::read(&item);
                 long.push(LongTransaction { transaction, role, age, is_age_known, later });
             }
         }
-        long.truncate(LONG_REPORTED);
+        long.truncate(MAX_REPORTED);
         long
     }
 }
 
 impl Conditions {
-    /// What concerns all locks, in one line each.
+    /// Returns one line for each condition that affects all locks.
     pub(crate) fn notes(&self) -> Vec<String> {
         let failure = self.failure.iter().map(|why| {
-            format!("a pause or an open transaction would not be shown: {}", visible(why))
+            format!("a pause or an open transaction would not be shown: {}", escape_controls(why))
         });
         let pause = self.pause.iter().map(Pause::to_string);
         failure.chain(pause).chain(self.long.iter().map(LongTransaction::to_string)).collect()
@@ -161,17 +162,17 @@ impl Display for Pause {
             f,
             "pause: no lock is granted for {}{from}, as the server has recovered from a crash, a \
              fail-over or a repair",
-            shown(self.remaining)
+            format_duration(self.remaining)
         )
     }
 }
 
-/// An open transaction. The server may name neither its session nor its prepared form.
+/// An open transaction. The server may report neither its session nor a prepared name.
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction {
-    /// The process of its session.
+    /// The pid of the transaction's session.
     pub(crate) pid: Option<u64>,
-    /// The name under which it is prepared.
+    /// The name of a prepared transaction.
     pub(crate) gid: Option<String>,
 }
 
@@ -180,7 +181,7 @@ impl Transaction {
         Self { pid: item["pid"].as_u64(), gid: item["gid"].as_str().map(str::to_owned) }
     }
 
-    /// Its name in a column of holders: two words, like `lease 3f9c01ab`.
+    /// Returns the text for the holder column. It has two words, like `lease 3f9c01ab`.
     pub(crate) fn name(&self) -> String {
         match (self.pid, &self.gid) {
             (_, Some(_)) => "prepared transaction".to_owned(),
@@ -189,7 +190,7 @@ impl Transaction {
         }
     }
 
-    pub(crate) fn keeps(&self) -> String {
+    pub(crate) fn describe_blocking(&self) -> String {
         format!("a lease has ended, but the {} is still open and keeps it taken", self.name())
     }
 
@@ -198,7 +199,7 @@ impl Transaction {
             (_, Some(gid)) => {
                 format!(
                     "to end it: COMMIT or ROLLBACK PREPARED '{}'",
-                    visible(gid).replace('\'', "''")
+                    escape_controls(gid).replace('\'', "''")
                 )
             }
             (Some(pid), None) => format!("to end it: SELECT pg_terminate_backend({pid})"),
@@ -228,14 +229,14 @@ impl LongTransaction {
 
 impl Display for LongTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let age = shown(self.age) + if self.is_age_known { "" } else { " or more" };
+        let age = format_duration(self.age) + if self.is_age_known { "" } else { " or more" };
         let session =
             self.transaction.pid.map_or("prepared".to_owned(), |pid| format!("pid {pid}"));
         write!(
             f,
             "a transaction has been open for {age} ({session}, role {}), and keeps the dead rows of {} \
              later ones: the tables of locks grow until it ends",
-            visible(&self.role),
+            escape_controls(&self.role),
             self.later
         )
     }

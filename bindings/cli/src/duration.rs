@@ -16,8 +16,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * seconds).map_err(|_| wrong())
 }
 
-/// For people: the largest unit that says enough.
-pub(crate) fn shown(time: Duration) -> String {
+/// Formats a duration for people, rounded down to a suitable unit.
+pub(crate) fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         0 => format!("{} ms", time.as_millis()),
         seconds @ 1..=119 => format!("{seconds} s"),
@@ -27,12 +27,12 @@ pub(crate) fn shown(time: Duration) -> String {
     }
 }
 
-/// As [`shown`], for the time of a request, which is often less than 1 ms.
-pub(crate) fn measured(time: Duration) -> String {
+/// As [`format_duration`], for the time of a request, which is often less than 1 ms.
+pub(crate) fn format_latency(time: Duration) -> String {
     if time < Duration::from_millis(10) {
         return format!("{:.2} ms", time.as_secs_f64() * 1000.0);
     }
-    shown(time)
+    format_duration(time)
 }
 
 #[cfg(test)]
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_people_write_them() {
+    fn durations_parse_with_and_without_units() {
         let ms = |text| parse(text).map(|time| time.as_millis());
         assert_eq!(
             ["30s", "5", "0.5", "500ms", "2h", "1d"].map(|text| ms(text).unwrap()),

@@ -1,28 +1,28 @@
-//! What the program ends with: the codes of `sysexits.h`, as scripts know them, and the shell's for commands.
+//! The program's exit codes: those of `sysexits.h`, and the shell's for commands that can't be run.
 
 use fencelock::{Error, ErrorKind};
 
-use crate::output::{flush, say};
+use crate::output::{flush, print_notice};
 
-/// A wrong use of the program.
-pub(crate) const WRONG_USE: u8 = 64;
-/// No server.
+/// Invalid arguments or options.
+pub(crate) const USAGE: u8 = 64;
+/// The server can't be reached.
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// A bug.
 pub(crate) const INTERNAL_FAILURE: u8 = 70;
-/// What was asked for can't be written, as the disk is full.
-pub(crate) const NOT_WRITTEN: u8 = 74;
-/// Somebody else has the lock.
+/// The output or the metrics file can't be written, for example because the disk is full.
+pub(crate) const WRITE_FAILED: u8 = 74;
+/// Another client holds the lock.
 pub(crate) const BUSY: u8 = 75;
 /// The lock was lost while the command ran.
 pub(crate) const LOST: u8 = 76;
 /// The server refuses the user.
 const DENIED: u8 = 77;
-/// The command can't be run, or is not there: as `env` has it.
+/// The command is not executable (126), or was not found (127), as with `env`.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// Why the program ends before its time.
+/// An error that ends the program: its exit code and message.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: u8,
@@ -34,9 +34,9 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
-    /// Says it, and gives the exit code.
-    pub(crate) fn tell(self) -> u8 {
-        say(&self.message);
+    /// Prints the message to standard error, and returns the exit code.
+    pub(crate) fn report(self) -> u8 {
+        print_notice(&self.message);
         self.code
     }
 }
@@ -47,7 +47,7 @@ impl From<Error> for Failure {
             ErrorKind::AcquireTimeout => BUSY,
             ErrorKind::Lost => LOST,
             ErrorKind::Denied => DENIED,
-            ErrorKind::InvalidArgument | ErrorKind::Unsupported => WRONG_USE,
+            ErrorKind::InvalidArgument | ErrorKind::Unsupported => USAGE,
             ErrorKind::Internal => INTERNAL_FAILURE,
             _ => UNAVAILABLE,
         };
@@ -55,8 +55,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Ends as every program does that the signal ends: a shell goes on after any other end.
-pub(crate) fn by_signal(signal: i32) {
+/// Terminates this process by the signal. After a normal exit, a shell script would continue.
+pub(crate) fn terminate_by_signal(signal: i32) {
     flush();
     let _ = crate::signal::emulate_default_handler(signal);
 }

@@ -2,21 +2,22 @@
 
 use std::fmt::Write;
 
-use crate::output::visible;
+use crate::output::escape_controls;
 
 /// The name of a metric, and its help text. Only a counter's name ends with `_total`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Metric(pub(crate) &'static str, pub(crate) &'static str);
 
-/// The labels of one series, as they stand between its braces.
+/// The labels of one series, formatted as they appear between its braces.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Labels(String);
 
 impl Labels {
-    /// Adds a label. Control characters are spelled out, as alerts end up in terminals and chats.
+    /// Adds a label. Control characters are escaped, as alerts end up in terminals and chats.
     pub(crate) fn with(&self, name: &str, value: &str) -> Self {
         // Backslashes are doubled first, so that two different names never give one series.
-        let value = visible(&value.replace('\\', r"\\")).replace('\\', r"\\").replace('"', "\\\"");
+        let value =
+            escape_controls(&value.replace('\\', r"\\")).replace('\\', r"\\").replace('"', "\\\"");
         let comma = if self.0.is_empty() { "" } else { "," };
         Self(format!("{}{comma}{name}=\"{value}\"", self.0))
     }
@@ -53,7 +54,7 @@ impl Page {
     }
 }
 
-/// A count or a fencing token as a sample.
+/// Converts a count or a fencing token to a sample value.
 #[expect(clippy::cast_precision_loss, reason = "fencing tokens stay below 2^53")]
 pub(crate) fn number(value: u64) -> f64 {
     value as f64

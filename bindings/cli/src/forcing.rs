@@ -1,34 +1,35 @@
-//! Releases a lock by force after a question, during which the lock may have changed hands.
+//! Releases a lock by force after a confirmation prompt, during which the lock may have changed
+//! hands.
 
 use fencelock::blocking::Client;
 use fencelock::{Error, Holder, Inspection};
 
-use crate::words::{NOBODY_HELD, who_all};
+use crate::wording::{NOBODY_HELD, holder_summary};
 
-/// What came of a release by force.
+/// The result of a release by force.
 #[derive(Debug)]
-pub(crate) enum Forced {
-    /// These have lost the lock.
+pub(crate) enum ForceOutcome {
+    /// These holders lost the lock.
     Lost(Vec<Holder>),
-    NobodyHeld,
-    /// These hold the lock by now, and keep it.
+    NotHeld,
+    /// The lock has changed hands to these holders, and was not released.
     Kept(Vec<Holder>),
 }
 
-impl Forced {
-    pub(crate) fn told(&self) -> String {
+impl ForceOutcome {
+    pub(crate) fn message(&self) -> String {
         match self {
-            Self::Lost(holders) => format!("{} has lost the lock", who_all(holders)),
-            Self::NobodyHeld => NOBODY_HELD.to_owned(),
+            Self::Lost(holders) => format!("{} has lost the lock", holder_summary(holders)),
+            Self::NotHeld => NOBODY_HELD.to_owned(),
             Self::Kept(holders) => {
-                format!("not released: the lock has changed hands, to {}", who_all(holders))
+                format!("not released: the lock has changed hands, to {}", holder_summary(holders))
             }
         }
     }
 }
 
-/// Whether the lock has a holder now that it did not have before. A client that hands a lock on
-/// among its callers keeps its id, but not its fence.
+/// Whether the lock has a holder now that it did not have before. Fencing tokens are compared, too,
+/// as a client that hands a lock on among its callers keeps its id.
 pub(crate) fn has_changed_hands(before: &Inspection, now: &Inspection) -> bool {
     let held_before = |new: &Holder| {
         before.holders.iter().any(|old| (&old.id, old.fence) == (&new.id, new.fence))
@@ -36,21 +37,21 @@ pub(crate) fn has_changed_hands(before: &Inspection, now: &Inspection) -> bool {
     !now.holders.iter().all(held_before)
 }
 
-/// Ends the leases that were `shown`, unless the lock has another holder `now`. One round trip lies
-/// between that look and the release.
+/// Releases the leases that were `shown`, unless the lock has another holder `now`. The lock can
+/// still change hands in the round trip between that inspection and the release.
 pub(crate) fn release_shown(
     client: &Client,
     shown: &Inspection,
     now: Inspection,
-) -> Result<Forced, Error> {
+) -> Result<ForceOutcome, Error> {
     if has_changed_hands(shown, &now) {
-        return Ok(Forced::Kept(now.holders));
+        return Ok(ForceOutcome::Kept(now.holders));
     }
     release(client, now)
 }
 
-/// Ends whatever holds a lock that was `seen` just now.
-pub(crate) fn release(client: &Client, seen: Inspection) -> Result<Forced, Error> {
+/// Releases a lock that was just inspected, regardless of its holder.
+pub(crate) fn release(client: &Client, seen: Inspection) -> Result<ForceOutcome, Error> {
     let was_held = !seen.holders.is_empty() && client.force_release(&seen.name)?;
-    Ok(if was_held { Forced::Lost(seen.holders) } else { Forced::NobodyHeld })
+    Ok(if was_held { ForceOutcome::Lost(seen.holders) } else { ForceOutcome::NotHeld })
 }

@@ -7,14 +7,14 @@ mod exit;
 mod exporter;
 mod exposition;
 mod forcing;
-mod look;
+mod lock_commands;
 mod output;
 mod run;
 mod schema;
 #[cfg_attr(windows, path = "windows/signal.rs")]
 mod signal;
 mod top;
-mod words;
+mod wording;
 
 use std::io::{Write, stdout};
 use std::path::PathBuf;
@@ -40,13 +40,13 @@ enum Command {
     /// Run a command while holding a lock
     Run(run::Run),
     /// List the locks that clients hold or wait for
-    Ls(look::Ls),
+    Ls(lock_commands::Ls),
     /// Watch the busiest locks, their holders and their waiters
     Top(top::Top),
     /// Show the holders of a lock, and its waiters
-    Show(look::Show),
+    Show(lock_commands::Show),
     /// Release a lock by force, and hand it to the next waiter
-    Release(look::Release),
+    Release(lock_commands::Release),
     /// Check whether a server can keep fencelock's guarantees, and say how to fix it
     Doctor(doctor::Doctor),
     /// Serve the state of all locks to Prometheus
@@ -69,7 +69,7 @@ enum Command {
     Guard { socket: i32 },
 }
 
-/// Not a comment of the option, where rustdoc would want brackets around the URL.
+/// The help of `--url`. In a doc comment, rustdoc would demand brackets around the URL.
 const URL_HELP: &str = "The server, such as redis://host:6379/0, postgres://user@host/database or \
     file:PATH. Other users can see a password here, so set FENCELOCK_URL instead";
 
@@ -96,7 +96,7 @@ impl Server {
         self.connect_within(None)
     }
 
-    /// Connects a client that leaves the store as it is: it creates and migrates none.
+    /// Connects a read-only client, which neither creates nor migrates the store.
     fn observe(&self) -> Result<Client, Error> {
         self.log();
         Client::connect_with(
@@ -105,14 +105,13 @@ impl Server {
         )
     }
 
-    /// As [`Self::observe`], but it connects at its first use, so that the server may be away for
-    /// now.
+    /// As [`Self::observe`], but connects at the first use, so the server may be down for now.
     fn observe_lazily(&self) -> Result<Client, Error> {
         self.log();
         Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options().observer())
     }
 
-    /// Refuses a store without other clients, in which an observer would always see that all is well.
+    /// Rejects a store that no other client uses, as monitoring it would never show a problem.
     fn check_store(&self) -> Result<(), Failure> {
         let server = self.observe_lazily()?.server();
         let what = match server.split_once(':') {
@@ -127,7 +126,7 @@ impl Server {
             }
             _ => return Ok(()),
         };
-        Err(Failure::new(exit::WRONG_USE, what))
+        Err(Failure::new(exit::USAGE, what))
     }
 
     fn log(&self) {
@@ -138,11 +137,12 @@ impl Server {
         // A fallback to plain text must not pass unnoticed.
         let trust = Targets::new().with_target("fencelock::trust", Level::WARN);
         let shown = if self.verbose { Targets::new().with_default(Level::DEBUG) } else { trust };
-        // After a reconnect, the subscriber is there already.
+        // After a reconnect, the subscriber is already installed.
         let _ = log.with_max_level(Level::DEBUG).finish().with(shown).try_init();
     }
 
-    /// A limit of zero is one for the lock: the server still has the usual time to answer.
+    /// Connects within `limit`. A limit of zero applies only to the lock, and leaves the usual
+    /// timeout.
     fn connect_within(&self, limit: Option<Duration>) -> Result<Client, Error> {
         self.log();
         let url = fencelock::resolve_url(self.url.as_deref())?;
@@ -156,30 +156,30 @@ fn main() -> ExitCode {
     let program = match Program::try_parse() {
         Ok(program) => program,
         Err(error) => {
-            let code = if error.use_stderr() { exit::WRONG_USE } else { 0 };
-            // Nobody is left to tell if that fails.
+            let code = if error.use_stderr() { exit::USAGE } else { 0 };
+            // If printing fails, there is nowhere to report that.
             let _ = error.print();
             return code.into();
         }
     };
     if let Command::Run(run) = &program.command
-        && !run.is_named_by(std::env::args_os().collect())
+        && !run.has_name_before_separator(std::env::args_os().collect())
     {
         let what = "there is no lock name before --; if it comes from a variable that may be \
             empty, write it in quotes";
-        let code = Failure::new(exit::WRONG_USE, what).tell();
+        let code = Failure::new(exit::USAGE, what).report();
         output::flush();
         return code.into();
     }
     let done = match program.command {
-        Command::Run(run) => run.carry_out(),
-        Command::Ls(ls) => ls.carry_out(),
-        Command::Top(top) => top.carry_out(),
-        Command::Show(show) => show.carry_out(),
-        Command::Release(release) => release.carry_out(),
-        Command::Doctor(doctor) => doctor.carry_out(),
-        Command::Exporter(exporter) => exporter.carry_out(),
-        Command::PostgresSchema(schema) => Ok(schema.carry_out()),
+        Command::Run(run) => run.execute(),
+        Command::Ls(ls) => ls.execute(),
+        Command::Top(top) => top.execute(),
+        Command::Show(show) => show.execute(),
+        Command::Release(release) => release.execute(),
+        Command::Doctor(doctor) => doctor.execute(),
+        Command::Exporter(exporter) => exporter.execute(),
+        Command::PostgresSchema(schema) => Ok(schema.execute()),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Program::command(), "fencelock", &mut script);
@@ -189,12 +189,13 @@ fn main() -> ExitCode {
         }
         Command::Man { folder } => clap_mangen::generate_to(Program::command(), folder)
             .map(|()| 0)
-            .map_err(|error| Failure::new(exit::WRONG_USE, error.to_string())),
+            .map_err(|error| Failure::new(exit::USAGE, error.to_string())),
         Command::Guard { socket } => run::guard(socket),
     };
-    let mut code = done.unwrap_or_else(Failure::tell);
+    let mut code = done.unwrap_or_else(Failure::report);
     if let Some(why) = output::print_failure().filter(|_| code == 0) {
-        code = Failure::new(exit::NOT_WRITTEN, format!("the output is incomplete: {why}")).tell();
+        code =
+            Failure::new(exit::WRITE_FAILED, format!("the output is incomplete: {why}")).report();
     }
     output::flush();
     code.into()

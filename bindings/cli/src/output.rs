@@ -1,7 +1,7 @@
-//! What the program says. A log may be on a full disk, a pipe may be closed, and a terminal may stand still (Ctrl-S):
-//! a thread of its own writes to standard error, so that nothing that matters waits for it or fails by it.
+//! The program's output. A disk may be full, a pipe closed, or a terminal paused (Ctrl-S). So a
+//! separate thread writes to standard error, and lock handling never blocks or fails on a message.
 //!
-//! Names and labels are others' words, which a terminal must not obey.
+//! Names and labels come from other clients, so their control characters are escaped.
 
 use std::borrow::Cow;
 use std::io::{self, ErrorKind, Write, stderr, stdout};
@@ -10,15 +10,15 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-/// So much may wait to be written; what comes after is dropped.
-const WAITING_MOST: usize = 10_000;
-/// So long somebody waits at most until all is written.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The maximum number of queued messages; further ones are dropped.
+const MAX_QUEUED: usize = 10_000;
+/// How long [`flush`] waits at most.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Item {
     Text(Vec<u8>),
-    /// Everything before it is written when this is dropped.
-    Mark(SyncSender<()>),
+    /// Dropped by the writer once all earlier messages are written.
+    Flush(SyncSender<()>),
 }
 
 /// `None` if no thread could be started.
@@ -26,7 +26,7 @@ static WRITER: OnceLock<Option<SyncSender<Item>>> = OnceLock::new();
 
 fn writer() -> Option<&'static SyncSender<Item>> {
     let begin = || {
-        let (sender, items) = sync_channel(WAITING_MOST);
+        let (sender, items) = sync_channel(MAX_QUEUED);
         thread::Builder::new().spawn(move || write_all(&items)).ok().map(|_| sender)
     };
     WRITER.get_or_init(begin).as_ref()
@@ -35,61 +35,65 @@ fn writer() -> Option<&'static SyncSender<Item>> {
 fn write_all(items: &Receiver<Item>) {
     for item in items {
         match item {
-            // If nobody can read it, there is nobody to tell.
+            // If standard error fails, there is nowhere to report that.
             Item::Text(text) => drop(stderr().write_all(&text)),
-            Item::Mark(written) => drop(written),
+            Item::Flush(written) => drop(written),
         }
     }
 }
 
 /// Why a line could not be written to standard output.
-static FAILED: OnceLock<String> = OnceLock::new();
+static STDOUT_ERROR: OnceLock<String> = OnceLock::new();
 
 /// Writes a line to standard output. The reader may have closed the pipe, as `head` does.
 pub(crate) fn print(line: &str) {
     if let Err(error) = writeln!(stdout(), "{line}")
         && error.kind() != ErrorKind::BrokenPipe
     {
-        let _ = FAILED.set(error.to_string());
+        let _ = STDOUT_ERROR.set(error.to_string());
     }
 }
 
-/// What is missing in the output, if anything but a reader is.
+/// Returns the first error in writing to standard output, other than a closed pipe.
 pub(crate) fn print_failure() -> Option<&'static str> {
-    FAILED.get().map(String::as_str)
+    STDOUT_ERROR.get().map(String::as_str)
 }
 
-/// Whether a terminal may do something else with it than show it: move, colour, or turn what follows round.
-fn is_order(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Whether a terminal may interpret the character: move the cursor, colour, or reverse the text.
+fn is_terminal_control(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn without_orders(text: &str, escape: impl Fn(char) -> String) -> Cow<'_, str> {
-    if !text.chars().any(is_order) {
+fn replace_controls(text: &str, escape: impl Fn(char) -> String) -> Cow<'_, str> {
+    if !text.chars().any(is_terminal_control) {
         return text.into();
     }
-    let shown = |letter| if is_order(letter) { escape(letter) } else { letter.into() };
+    let shown = |character| {
+        if is_terminal_control(character) { escape(character) } else { character.into() }
+    };
     text.chars().map(shown).collect::<String>().into()
 }
 
-/// Somebody's text as one line.
-pub(crate) fn visible(text: &str) -> Cow<'_, str> {
-    without_orders(text, |letter| letter.escape_default().to_string())
+/// Escapes the control characters in untrusted text, which also makes it a single line.
+pub(crate) fn escape_controls(text: &str) -> Cow<'_, str> {
+    replace_controls(text, |character| character.escape_default().to_string())
 }
 
-/// The same JSON, which any terminal can show.
+/// Prints JSON as one line, with characters that a terminal would interpret escaped.
 pub(crate) fn print_json(value: &serde_json::Value) {
-    print(&without_orders(&value.to_string(), |letter| format!("\\u{:04x}", u32::from(letter))));
+    print(&replace_controls(&value.to_string(), |character| {
+        format!("\\u{:04x}", u32::from(character))
+    }));
 }
 
-/// Tells something on standard error.
-pub(crate) fn say(message: &str) {
-    let lines: Vec<_> = message.lines().map(visible).collect();
+/// Prints a message to standard error, with the program's name before it.
+pub(crate) fn print_notice(message: &str) {
+    let lines: Vec<_> = message.lines().map(escape_controls).collect();
     write(format!("fencelock: {}\n", lines.join("\n")));
 }
 
-/// Writes this to standard error as it is, soon.
+/// Queues text for standard error, without escaping.
 pub(crate) fn write(text: impl Into<Vec<u8>>) {
     let text = text.into();
     match writer() {
@@ -98,14 +102,14 @@ pub(crate) fn write(text: impl Into<Vec<u8>>) {
     }
 }
 
-/// Waits until everything is written, but not for ever.
+/// Waits until all queued messages are written, for at most [`FLUSH_TIMEOUT`].
 pub(crate) fn flush() {
     let (mark, written) = sync_channel(0);
     if let Some(Some(writer)) = WRITER.get()
-        && writer.try_send(Item::Mark(mark)).is_ok()
+        && writer.try_send(Item::Flush(mark)).is_ok()
     {
-        // It ends with an error, as the mark is dropped.
-        let _ = written.recv_timeout(PATIENCE);
+        // The writer drops the sender, which ends this wait with an error.
+        let _ = written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -128,8 +132,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_obeys_nobodys_name() {
-        assert_eq!(visible("Größe 1"), "Größe 1");
-        assert_eq!(visible("a\x1b[2J\n\u{9b}b\u{202e}"), r"a\u{1b}[2J\n\u{9b}b\u{202e}");
+    fn control_characters_are_escaped() {
+        assert_eq!(escape_controls("Größe 1"), "Größe 1");
+        assert_eq!(escape_controls("a\x1b[2J\n\u{9b}b\u{202e}"), r"a\u{1b}[2J\n\u{9b}b\u{202e}");
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
-    pub(crate) fn carry_out(self) -> u8 {
+    pub(crate) fn execute(self) -> u8 {
         fencelock::postgres_schema().lines().for_each(print);
         for role in self.grant {
             let role = format!("\"{}\"", role.replace('"', "\"\""));

@@ -1,4 +1,4 @@
-"""Each test has a file of locks, and a folder to work in."""
+"""Each test gets its own `file:` store and working folder."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from shell import PROGRAM, Terminal
 
 
 @pytest.fixture(autouse=True)
-def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("FENCELOCK_URL", f"file:{tmp_path}/locks")
     return tmp_path

@@ -1,4 +1,4 @@
-"""Reads Prometheus' text format, and has Prometheus' own tool check it."""
+"""Parses Prometheus' text format, and checks it with promtool."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from shell import LIMIT, PROGRAM
 
 
 def samples(text: str) -> dict[str, float]:
-    """Each series, as it is written, with its value."""
+    """Maps each series, as it is written, to its value."""
     lines = [line.rsplit(" ", 1) for line in text.splitlines() if not line.startswith("#")]
     found = {series: float(value) for series, value in lines}
     assert len(found) == len(lines), "a series comes twice"
@@ -26,7 +26,7 @@ def lint(text: str) -> None:
 
 @contextlib.contextmanager
 def server(*arguments: str) -> Iterator[str]:
-    """The URL of a private server: by default a Redis."""
+    """Starts a private server, by default a Redis, and yields its URL."""
     command = [str(Path(PROGRAM).with_name("fencelock-testserver")), *arguments]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as it:
         assert it.stdout

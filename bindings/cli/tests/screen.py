@@ -1,4 +1,4 @@
-"""A terminal that knows what it shows, for a program that draws all over it."""
+"""A minimal terminal emulator, for testing a full-screen program."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from collections.abc import Callable
 
 from shell import LIMIT, TIMING, Terminal
 
-# An order, a letter, or the beginning of an order whose rest has not come yet.
+# Matches an escape sequence, the start of an incomplete one, or a character.
 PIECE = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|(\x1b[\[0-9;?]*\Z)|(.)", re.DOTALL)
 
 
 class Screen:
-    """Obeys the orders that `top` gives, and a shell around it."""
+    """Interprets the escape sequences of `top`, and of the shell around it."""
 
     def __init__(self, terminal: Terminal) -> None:
         self.terminal = terminal
@@ -38,7 +38,7 @@ class Screen:
         termios.tcsetwinsize(self.terminal.terminal, (lines, columns))
 
     def text(self, *, only_reversed: bool = False) -> str:
-        """A wide letter is followed by no blank, so that names read as they were given."""
+        """Returns the screen's text. A wide character gets no padding, so names stay intact."""
         lines: dict[int, str] = {}
         ends: dict[int, int] = {}
         for (line, column), (letter, is_reversed) in sorted(self._cells.items()):
@@ -53,7 +53,7 @@ class Screen:
             ready, _, _ = select.select([self.terminal.terminal], [], [], 0.1)
             assert time.monotonic() < end, f"{TIMING} never; the terminal shows\n{self.text()}"
             if ready:
-                self._obey(self._decoder.decode(os.read(self.terminal.terminal, 65536)))
+                self._interpret(self._decoder.decode(os.read(self.terminal.terminal, 65536)))
 
     def shows(self, pattern: str) -> None:
         self.until(lambda: re.search(pattern, self.text(), re.MULTILINE))
@@ -61,20 +61,20 @@ class Screen:
     def selects(self, pattern: str) -> None:
         self.until(lambda: re.match(pattern, self.text(only_reversed=True)))
 
-    def _obey(self, output: str) -> None:
+    def _interpret(self, output: str) -> None:
         pieces, self._rest = PIECE.findall(self._rest + output), ""
-        for values, order, rest, letter in pieces:
+        for values, command, rest, letter in pieces:
             self._rest = rest
-            if order == "H":
+            if command == "H":
                 self._line, self._column = (int(value) - 1 for value in values.split(";"))
-            elif order == "m" and values in {"", "0", "7", "27"}:
+            elif command == "m" and values in {"", "0", "7", "27"}:
                 self._is_reversed = values == "7"
             elif values == "?25":
-                self.has_cursor = order == "h"
+                self.has_cursor = command == "h"
             elif values == "?1049":
-                self.is_alternate = order == "h"
+                self.is_alternate = command == "h"
                 self._cells.clear()
-            elif order == "J":
+            elif command == "J":
                 self._cells.clear()
             elif letter in {"\r", "\n"}:
                 self._line, self._column = self._line + (letter == "\n"), 0

@@ -1,4 +1,4 @@
-"""What the tests of the program share."""
+"""Helpers that the CLI's tests share."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def holds(name: str) -> bool:
 
 
 def state(pid: int) -> str:
-    """As `ps` shows it: T if it is stopped. Empty if there is no such process."""
+    """Returns the state as `ps` shows it, such as T for stopped; empty if the process is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
     except OSError:
@@ -56,26 +56,26 @@ def is_alive(pid: int) -> bool:
 
 
 def stop(pid: int) -> None:
-    """Returns when it has stopped: the signal alone leaves its threads some time."""
+    """Stops a process, and waits for that, as its threads may run briefly after the signal."""
     os.kill(pid, signal.SIGSTOP)
     eventually(lambda: state(pid) == "T", "it has stopped")
 
 
 def send(number: int, pids: Iterable[int]) -> None:
-    """Sends a signal to all that have not ended meanwhile, as a shell's `sleep` may have."""
+    """Sends a signal to each process, skipping any that has exited, such as a shell's `sleep`."""
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(pid, number)
 
 
 def tree(pid: int) -> list[int]:
-    """A process, and all that it has started, as systemd and CI runners find them."""
+    """Returns a process and its descendants, as systemd and CI runners find them."""
     found = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, text=True)
     return [pid, *(each for child in found.stdout.split() for each in tree(int(child)))]
 
 
 def pid_in(file: Path) -> int:
-    """Waits for the process that writes its pid there."""
+    """Waits until a process has written its pid to the file, and returns the pid."""
     eventually(lambda: file.exists() and file.read_text().endswith("\n"), f"{file.name} is written")
     return int(file.read_text())
 
@@ -90,14 +90,14 @@ class Terminal:
             os.execvp("bash", ["bash", "--norc", "--noprofile", "-i"])
         termios.tcsetwinsize(self.terminal, (24, 80))
         self.shown = ""
-        # What came before the last text that was waited for.
+        # The output that preceded the text of the last `wait_for`.
         self.before = ""
 
     def type(self, text: str) -> None:
         os.write(self.terminal, text.encode())
 
     def wait_for(self, text: str) -> None:
-        """Reads on until the terminal shows this."""
+        """Reads the output until it contains the text."""
         end = time.monotonic() + LIMIT
         while text not in self.shown:
             ready, _, _ = select.select([self.terminal], [], [], end - time.monotonic())

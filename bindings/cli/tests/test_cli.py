@@ -1,10 +1,11 @@
-"""The command as a shell uses it, on a file of locks and in a terminal."""
+"""The CLI as a shell uses it, on a `file:` store and in a terminal."""
 
 from __future__ import annotations
 
 import os
 import random
 import signal
+import socket
 import sqlite3
 import subprocess
 import time
@@ -18,7 +19,7 @@ from shell import LIMIT, PROGRAM, Terminal, assert_within, eventually, fencelock
 Start = Callable[..., subprocess.Popen[str]]
 
 
-def test_the_command_finds_the_lock_and_its_exit_code_is_that_of_the_run(place: Path) -> None:
+def test_the_command_finds_the_lock_and_its_exit_code_is_that_of_the_run(workdir: Path) -> None:
     show = 'echo "$FENCELOCK_NAME $FENCELOCK_FENCE $FENCELOCK_SLOT"; exit 3'
     done = fencelock("run", "x", "--", "sh", "-c", show)
     name, fence, slot = done.stdout.split()
@@ -38,7 +39,6 @@ def test_the_command_finds_the_lock_and_its_exit_code_is_that_of_the_run(place: 
         (64, ["run", "x", "--ttl", "soon", "--", "true"]),
         (64, ["run", "x", "--ttl", "9s", "--grace", "4s", "--", "true"]),
         (64, ["run", "x", "--url", "http://host", "--", "true"]),
-        (69, ["run", "x", "-n", "--url", "redis://127.0.0.1:1", "--", "true"]),
         (0, ["--help"]),
     ],
 )
@@ -46,7 +46,7 @@ def test_exit_codes(code: int, words: list[str]) -> None:
     assert fencelock(*words).returncode == code
 
 
-def test_who_does_not_wait_is_told_that_the_lock_is_taken(place: Path, start: Start) -> None:
+def test_a_run_that_does_not_wait_reports_a_taken_lock(workdir: Path, start: Start) -> None:
     start("run", "x", "--label", "host-7", "--", "sleep", "60")
     eventually(lambda: holds("x"), "it has the lock")
     busy = fencelock("run", "x", "-n", "--", "true")
@@ -58,41 +58,41 @@ def test_who_does_not_wait_is_told_that_the_lock_is_taken(place: Path, start: St
     assert listed[0].split() == ["NAME", "HOLDER", "FOR", "FENCE", "WAIT"]
     assert listed[1].split()[:2] == ["x", "host-7"]
     assert "host-7 has held the lock" in fencelock("show", "x").stdout
-    assert fencelock("release", "x").returncode == 64  # Nobody can be asked.
+    assert fencelock("release", "x").returncode == 64  # There is no terminal to confirm on.
 
 
-def test_whoever_loses_the_lock_is_ended(place: Path, start: Start) -> None:
+def test_the_command_is_ended_when_the_lock_is_lost(workdir: Path, start: Start) -> None:
     deaf = "trap '' TERM; touch begun; while true; do sleep 0.1; done"
     running = start("run", "x", "--grace", "0.5s", "--", "sh", "-c", deaf)
-    eventually((place / "begun").exists, "the command runs")
+    eventually((workdir / "begun").exists, "the command runs")
     assert "has lost the lock" in fencelock("release", "x", "--force").stdout
     assert running.wait(LIMIT) == 76
     assert running.stderr is not None
     assert "released by force" in running.stderr.read()
 
 
-def test_what_the_command_has_started_is_waited_for(place: Path, start: Start) -> None:
+def test_the_run_waits_for_background_processes(workdir: Path, start: Start) -> None:
     leaves = "(while [ ! -e end ]; do sleep 0.01; done) & touch begun"
     running = start("run", "x", "--", "sh", "-c", leaves)
-    eventually((place / "begun").exists, "the command has ended")
+    eventually((workdir / "begun").exists, "the command has ended")
     assert fencelock("run", "x", "-w", "0.3", "--", "true").returncode == 75
-    (place / "end").touch()
+    (workdir / "end").touch()
     assert running.wait(LIMIT) == 0
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM])
 def test_a_run_that_is_killed_takes_the_command_with_it(
-    place: Path, start: Start, how: signal.Signals
+    workdir: Path, start: Start, how: signal.Signals
 ) -> None:
     running = start("run", "x", "--", "sh", "-c", "(echo $$ >pid); exec sleep 60")
-    eventually(lambda: (place / "pid").exists() and (place / "pid").read_text(), "it runs")
-    pid = int((place / "pid").read_text())
+    eventually(lambda: (workdir / "pid").exists() and (workdir / "pid").read_text(), "it runs")
+    pid = int((workdir / "pid").read_text())
     running.send_signal(how)
     assert running.wait(LIMIT) == (-how if how == signal.SIGKILL else 128 + how)
     eventually(lambda: not Path(f"/proc/{pid}").exists(), "the command is gone")
 
 
-def test_a_run_that_is_killed_at_any_moment_leaves_no_command(place: Path, start: Start) -> None:
+def test_a_run_that_is_killed_at_any_moment_leaves_no_command(workdir: Path, start: Start) -> None:
     seed = int(os.environ.get("FENCELOCK_SEED") or os.getpid())
     print(f"FENCELOCK_SEED={seed}")
     dice = random.Random(seed)
@@ -108,10 +108,12 @@ def test_a_run_that_is_killed_at_any_moment_leaves_no_command(place: Path, start
     )
 
 
-def test_a_run_that_stands_still_loses_the_command_with_the_lock(place: Path, start: Start) -> None:
+def test_the_command_of_a_stalled_run_is_killed_before_the_lock_expires(
+    workdir: Path, start: Start
+) -> None:
     running = start("run", "x", "--ttl", "2s", "--", "sh", "-c", "(echo $$ >pid); exec sleep 60")
-    eventually(lambda: (place / "pid").exists() and (place / "pid").read_text(), "it runs")
-    pid = int((place / "pid").read_text())
+    eventually(lambda: (workdir / "pid").exists() and (workdir / "pid").read_text(), "it runs")
+    pid = int((workdir / "pid").read_text())
     stop(running.pid)
     alive = f"case $(ps -o stat= -p {pid}) in [SR]*) echo alive;; esac"
     assert fencelock("run", "x", "sh", "-c", alive).stdout == ""
@@ -119,56 +121,56 @@ def test_a_run_that_stands_still_loses_the_command_with_the_lock(place: Path, st
     assert running.wait(LIMIT) == 76
 
 
-def test_one_host_runs_it_in_each_period(place: Path) -> None:
+def test_once_every_runs_the_job_once_in_each_period(workdir: Path) -> None:
     once = ["run", "report", "--once-every", "1h", "--", "sh", "-c"]
-    # One whose host dies is followed by another; one that fails has run.
+    # A killed job is run again; a failed job counts as done.
     assert fencelock(*once, "kill -9 $$").returncode == 137
     assert fencelock(*once, "echo ran; exit 5").stdout == "ran\n"
     again = [fencelock(*once, "echo ran") for _ in range(3)]
     assert [(run.returncode, run.stdout) for run in again] == [(0, "")] * 3
-    # Half of the period later it is another one, whatever the clock says.
+    # A new period begins after half the interval, regardless of the wall clock.
     short = ["run", "short", "--once-every", "1s", "--", "echo", "ran"]
     assert [fencelock(*short).stdout for _ in range(2)] == ["ran\n", ""]
     eventually(lambda: fencelock(*short).stdout, "it runs again")
 
 
-def test_a_job_that_nearly_fills_its_period_runs_each_time(place: Path, start: Start) -> None:
+def test_a_job_that_nearly_fills_its_period_runs_each_time(workdir: Path, start: Start) -> None:
     once = ["run", "report", "--once-every", "2s", "--", "sh", "-c"]
     first = start(*once, "touch begun; sleep 1.1; echo ran >>log")
-    eventually((place / "begun").exists, "the job runs")
+    eventually((workdir / "begun").exists, "the job runs")
     # This host is late, and the next one begins the next period.
     second = start(*once, "echo late >>log")
     eventually(lambda: '"waiters":1' in fencelock("show", "report", "--json").stdout, "it waits")
     assert (first.wait(LIMIT), second.wait(LIMIT)) == (0, 0)
     for what in ["next", "again"]:
         assert fencelock(*once, f"echo {what} >>log").returncode == 0
-    assert (place / "log").read_text() == "ran\nnext\n"
+    assert (workdir / "log").read_text() == "ran\nnext\n"
 
 
-def test_the_command_may_follow_without_a_sign(place: Path) -> None:
+def test_the_separator_before_the_command_is_optional(workdir: Path) -> None:
     assert fencelock("run", "x", "echo", "-n", "hello").stdout == "hello"
 
 
-def test_who_leaves_the_group_is_not_waited_for(place: Path, start: Start) -> None:
+def test_a_child_that_calls_setsid_is_not_waited_for(workdir: Path, start: Start) -> None:
     # The child is still in the group when the command ends, and then leaves it.
     leaves = "(sleep 0.2; exec setsid sleep 5) & touch begun"
     assert start("run", "x", "--", "sh", "-c", leaves).wait(4) == 0
 
 
-def test_what_is_ignored_stays_so(place: Path, start: Start) -> None:
+def test_an_ignored_signal_stays_ignored(workdir: Path, start: Start) -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         waits = "touch begun; while [ ! -e end ]; do sleep 0.01; done"
         running = start("run", "x", "--", "sh", "-c", waits)
     finally:
         signal.signal(signal.SIGHUP, before)
-    eventually((place / "begun").exists, "the command runs")
+    eventually((workdir / "begun").exists, "the command runs")
     running.send_signal(signal.SIGHUP)
-    (place / "end").touch()
+    (workdir / "end").touch()
     assert running.wait(LIMIT) == 0
 
 
-def test_a_command_has_the_lock_for_so_long(place: Path) -> None:
+def test_max_hold_ends_the_command(workdir: Path) -> None:
     begun = time.monotonic()
     done = fencelock("run", "x", "--max-hold", "1s", "--", "sleep", "60")
     assert done.returncode == 76
@@ -176,18 +178,30 @@ def test_a_command_has_the_lock_for_so_long(place: Path) -> None:
     assert "--max-hold" in done.stderr
 
 
-def test_who_reads_the_list_may_have_read_enough(place: Path) -> None:
+def test_ls_ignores_a_closed_pipe(workdir: Path) -> None:
     done = subprocess.run(f"{PROGRAM} ls | true", shell=True, capture_output=True, timeout=LIMIT)
     assert not done.stderr
 
 
-def test_a_server_is_waited_for_as_the_lock_is(place: Path) -> None:
+def closed_url() -> str:
+    """Returns the URL of a port that was just bound and closed, so that it refuses connections."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return f"redis://127.0.0.1:{listener.getsockname()[1]}"
+
+
+def test_an_unreachable_server_fails_a_run_that_does_not_wait() -> None:
+    assert fencelock("run", "x", "-n", "--url", closed_url(), "--", "true").returncode == 69
+
+
+def test_an_unreachable_server_is_retried_for_the_wait_time(workdir: Path) -> None:
     begun = time.monotonic()
-    done = fencelock("run", "x", "-w", "1s", "--url", "redis://127.0.0.1:1", "--", "true")
+    done = fencelock("run", "x", "-w", "1s", "--url", closed_url(), "--", "true")
     assert (done.returncode, time.monotonic() - begun >= 1) == (69, True)
 
 
-def test_a_terminal_works_as_without_it(place: Path, terminal: Terminal) -> None:
+def test_terminal_input_and_job_control_reach_the_command(
+    workdir: Path, terminal: Terminal
+) -> None:
     ask = 'read -p "name? " name; echo "hello $name"; cat'
     terminal.type(f"{PROGRAM} run x -- bash -c '{ask}'\n")
     terminal.wait_for("name? ")
@@ -198,12 +212,12 @@ def test_a_terminal_works_as_without_it(place: Path, terminal: Terminal) -> None
     terminal.wait_for("Stopped")
     terminal.wait_for("$ ")
     terminal.type("fg\n")
-    # What is typed before belongs to the shell.
+    # Input that is typed earlier would go to the shell.
     eventually(lambda: os.tcgetpgrp(terminal.terminal) == group, "it has the terminal again")
     terminal.type("again\n")
     terminal.wait_for("again")
     terminal.wait_for("again")
-    # It is not stopped once more, somewhat later.
+    # Let some time pass, to check that the command is not stopped again.
     assert fencelock("run", "x", "-w", "0.3", "--", "true").returncode == 75
     terminal.type("still\n")
     terminal.wait_for("still")
@@ -213,8 +227,8 @@ def test_a_terminal_works_as_without_it(place: Path, terminal: Terminal) -> None
     assert not holds("x")
 
 
-def test_who_waits_at_a_terminal_sees_for_whom(
-    place: Path, terminal: Terminal, start: Start
+def test_a_waiter_at_a_terminal_sees_the_holder(
+    workdir: Path, terminal: Terminal, start: Start
 ) -> None:
     start("run", "x", "--label", "host-7", "--", "sleep", "60")
     eventually(lambda: holds("x"), "it has the lock")
@@ -224,7 +238,7 @@ def test_who_waits_at_a_terminal_sees_for_whom(
     terminal.wait_for("code=130")
 
 
-def test_the_table_follows_what_happens(place: Path, terminal: Terminal, start: Start) -> None:
+def test_ls_watch_shows_a_new_holder(workdir: Path, terminal: Terminal, start: Start) -> None:
     terminal.type(f"{PROGRAM} ls --watch 'order-*'; echo code=$?\n")
     terminal.wait_for("quit")
     start("run", "order-1", "--label", "host-7", "--", "sleep", "60")
@@ -233,9 +247,9 @@ def test_the_table_follows_what_happens(place: Path, terminal: Terminal, start: 
     terminal.wait_for("code=0")
 
 
-def test_a_process_that_keeps_the_file_in_use_is_named_when_the_time_is_over(place: Path) -> None:
+def test_a_process_that_keeps_the_file_in_use_is_named_when_the_time_is_over(workdir: Path) -> None:
     assert fencelock("run", "x", "--", "true").returncode == 0
-    with closing(sqlite3.connect(place / "locks", isolation_level=None)) as other:
+    with closing(sqlite3.connect(workdir / "locks", isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
         begun = time.monotonic()
         done = fencelock("run", "--wait", "1s", "x", "--", "true")
@@ -254,7 +268,7 @@ def test_a_run_within_runs_that_have_all_slots_ends_with_an_error() -> None:
 
 
 def test_a_reader_does_not_wait_behind_a_writer_that_waits_for_it(
-    place: Path, start: Start
+    workdir: Path, start: Start
 ) -> None:
     reads = ["run", "x", "-s", "--"]
     within = fencelock(*reads, PROGRAM, *reads, "echo", "reads")
@@ -264,5 +278,5 @@ def test_a_reader_does_not_wait_behind_a_writer_that_waits_for_it(
     eventually(lambda: holds("x"), "it reads")
     start("run", "x", "--", "true")
     eventually(lambda: '"waiters":1' in fencelock("show", "x", "--json").stdout, "a writer waits")
-    (place / "go").touch()
+    (workdir / "go").touch()
     assert reader.wait(LIMIT) == 64

@@ -1,4 +1,4 @@
-"""The command is gone before anybody else can get its lock, whatever happens to whom."""
+"""The command exits before another client can get its lock, whichever process fails."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Start = Callable[..., subprocess.Popen[str]]
 
 
 @pytest.mark.parametrize("log", ["/dev/full", "a pipe that is closed", "a pipe that is full"])
-def test_a_log_that_cannot_be_written_keeps_no_command_alive(place: Path, log: str) -> None:
+def test_a_log_that_cannot_be_written_keeps_no_command_alive(workdir: Path, log: str) -> None:
     reader = None
     if log == "/dev/full":
         output = os.open(log, os.O_WRONLY)
@@ -34,35 +34,35 @@ def test_a_log_that_cannot_be_written_keeps_no_command_alive(place: Path, log: s
                     os.write(output, b"x" * 4096)
             os.set_blocking(output, True)
     command = ["sh", "-c", "echo $$ >pid; exec sleep 60"]
-    # With -v, even the engine has much to say.
+    # With -v, the engine writes to the log, too.
     running = subprocess.Popen([PROGRAM, "run", "-v", "x", "--", *command], stderr=output)
-    pid = pid_in(place / "pid")
+    pid = pid_in(workdir / "pid")
     assert fencelock("release", "x", "--force").returncode == 0
     assert running.wait(LIMIT) == 76
     assert not is_alive(pid)
     os.close(output)
 
 
-def test_what_has_a_group_of_its_own_is_ended_too(place: Path, start: Start) -> None:
-    # As `timeout` does, and a shell with job control.
+def test_a_child_in_its_own_process_group_is_ended_too(workdir: Path, start: Start) -> None:
+    # `timeout` starts its own process group, as a shell with job control does.
     running = start(
         "run", "x", "--", "sh", "-c", "timeout 60 sh -c 'echo $$ >pid; exec sleep 60'; :"
     )
-    pid = pid_in(place / "pid")
+    pid = pid_in(workdir / "pid")
     assert fencelock("release", "x", "--force").returncode == 0
     assert running.wait(LIMIT) == 76
     assert not is_alive(pid)
 
 
-def test_a_command_outlives_neither_the_program_nor_its_guard(place: Path, start: Start) -> None:
+def test_a_command_outlives_neither_the_program_nor_its_guard(workdir: Path, start: Start) -> None:
     for number, killed in enumerate(["the program", "the guard", "both"]):
         name = f"x{number}"
         running = start("run", name, "--", "sh", "-c", f"echo $$ >{name}; exec sleep 60")
-        pid = pid_in(place / name)
+        pid = pid_in(workdir / name)
         guard = tree(running.pid)[1]
         assert "fencelock" not in Path(f"/proc/{guard}/comm").read_text()
         assert b"fencelock" not in Path(f"/proc/{guard}/cmdline").read_bytes()
-        stop(running.pid)  # It does not see the guard's end before its own.
+        stop(running.pid)  # So that it can't react to the guard's exit.
         if killed != "the program":
             os.kill(guard, signal.SIGKILL)
         if killed != "the guard":
@@ -74,11 +74,11 @@ def test_a_command_outlives_neither_the_program_nor_its_guard(place: Path, start
 
 
 def test_the_lock_outlives_the_program_as_long_as_the_command_does(
-    place: Path, start: Start
+    workdir: Path, start: Start
 ) -> None:
-    # Nobody ends the command's child: so the file must keep the lock.
+    # No process is left to kill the command's child, so the store must keep the lock.
     running = start("run", "x", "--", "sh", "-c", "sh -c 'echo $$ >pid; exec sleep 60'; :")
-    pid = pid_in(place / "pid")
+    pid = pid_in(workdir / "pid")
     guard = tree(running.pid)[1]
     stop(running.pid)
     os.kill(guard, signal.SIGKILL)
@@ -87,7 +87,7 @@ def test_the_lock_outlives_the_program_as_long_as_the_command_does(
     running.wait()
     assert fencelock("run", "x", "-n", "--", "true").returncode == 75
     os.kill(pid, signal.SIGKILL)
-    # It is free at once when the command is gone, long before its TTL.
+    # The lock is free as soon as the command has exited, long before its TTL.
     assert fencelock("run", "x", "-w", "5", "--", "true").returncode == 0
 
 
@@ -96,7 +96,7 @@ NOBODY = 65534
 
 @pytest.fixture
 def common(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A user's folder. By the program `root` there, as by `sudo`, he starts what he can't end."""
+    """An unprivileged user's folder, with a setuid program `root` that stands in for `sudo`."""
     if os.geteuid() != 0:
         pytest.skip("only root can make a program that runs as root")
     folder = Path(tempfile.mkdtemp())
@@ -119,7 +119,7 @@ LEFT_BEHIND = f"./root --reuid=0 sh -c '{WAITS}' & while [ ! -e pid ]; do sleep 
 
 
 @pytest.mark.parametrize("job", [AS_ROOT, ["sh", "-c", LEFT_BEHIND]], ids=["it", "its child"])
-def test_the_lock_is_kept_for_what_runs_as_another_user(common: Path, job: list[str]) -> None:
+def test_the_lock_is_kept_while_another_users_process_runs(common: Path, job: list[str]) -> None:
     limits = ["--max-hold", "0.5s", "--ttl", "3s", "--grace", "0.1s"]
     command = [PROGRAM, "run", *limits, "x", "--", *job]
     running = subprocess.Popen(
@@ -129,7 +129,7 @@ def test_the_lock_is_kept_for_what_runs_as_another_user(common: Path, job: list[
     assert "--max-hold" in running.stderr.readline()
     assert "sudo fencelock run" in running.stderr.readline()
     pid = pid_in(common / "pid")
-    time.sleep(0.3)  # It is killed meanwhile, if that is possible.
+    time.sleep(0.3)  # Long enough for the run to try SIGKILL.
     busy = subprocess.run([PROGRAM, "run", "-n", "x", "--", "true"], user=NOBODY, group=NOBODY)
     assert (busy.returncode, is_alive(pid)) == (75, True)
     (common / "end").touch()
@@ -137,23 +137,23 @@ def test_the_lock_is_kept_for_what_runs_as_another_user(common: Path, job: list[
     running.stderr.close()
 
 
-def test_it_may_be_the_first_process_of_a_container(place: Path) -> None:
+def test_run_works_as_the_init_process_of_a_container(workdir: Path) -> None:
     container = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc"]
     if subprocess.run([*container, "true"], stderr=subprocess.DEVNULL).returncode != 0:
         pytest.skip("this machine allows no containers")
-    # As `docker stop` ends it.
+    # Send SIGTERM to process 1, as `docker stop` does.
     job = "trap 'exit 7' TERM; kill -TERM 1; while true; do sleep 0.01; done"
     command = [*container, PROGRAM, "run", "x", "--", "sh", "-c", job]
     assert subprocess.run(command, timeout=LIMIT).returncode == 7
 
 
-def test_a_lock_that_could_not_be_given_back_is_free_when_the_run_has_ended(place: Path) -> None:
+def test_a_lock_whose_release_failed_is_free_after_the_run(workdir: Path) -> None:
     waits = "until [ -e go ]; do sleep 0.01; done"
-    # As on a full disk, nothing can be written in the end.
+    # Simulate a full disk, so that the release can't be written.
     script = f"trap '' XFSZ; exec {PROGRAM} run x -- sh -c '{waits}'"
     run = subprocess.Popen(["sh", "-c", script])
     eventually(lambda: holds("x"), "it has the lock")
     resource.prlimit(run.pid, resource.RLIMIT_FSIZE, (0, 0))
-    (place / "go").touch()
+    (workdir / "go").touch()
     run.wait(LIMIT)
     assert fencelock("run", "x", "-n", "--", "true").returncode == 0

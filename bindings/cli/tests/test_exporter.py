@@ -25,7 +25,7 @@ UP = "fencelock_server_up"
 
 @contextlib.contextmanager
 def exporter(*words: str) -> Iterator[str]:
-    """The address of its metrics. It must end cleanly on SIGTERM."""
+    """Runs an exporter, and yields its metrics URL. It must exit cleanly on SIGTERM."""
     command = [PROGRAM, "exporter", "--listen", "127.0.0.1:0", *words]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout
@@ -63,13 +63,13 @@ def hold(start: Start, name: str, *words: str) -> None:
 
 
 @pytest.fixture(autouse=True)
-def store(place: Path) -> None:
+def store(workdir: Path) -> None:
     """The exporter refuses a file that does not exist."""
     fencelock("run", "first", "--", "true")
 
 
 def waiters(name: str) -> int:
-    """The server's own count, with dead ones."""
+    """Returns the server's own count of waiters, which includes dead ones."""
     return int(json.loads(fencelock("ls", name, "--json").stdout)["waiters"])
 
 
@@ -112,7 +112,7 @@ def test_holders_and_waiters_are_counted_by_group(backend: None, start: Start) -
 
 
 @pytest.mark.parametrize("backend", ["file", "redis", "postgres"], indirect=True)
-def test_dead_waiters_are_left_out_and_left_alone(backend: None, start: Start) -> None:
+def test_dead_waiters_are_neither_counted_nor_removed(backend: None, start: Start) -> None:
     def join(label: str, ttl: str) -> subprocess.Popen[str]:
         before = waiters("a")
         process = start("run", "a", "--label", label, "--ttl", ttl, "--", "true")
@@ -124,7 +124,7 @@ def test_dead_waiters_are_left_out_and_left_alone(backend: None, start: Start) -
         return lock["waiters"], [waiter["label"] for waiter in lock["queue"]]
 
     hold(start, "a")
-    # The first waiter lives, so that no poll removes the others.
+    # The first waiter stays alive, so that no poll removes the others.
     first, killed, stopped = join("first", "30s"), join("killed", "30s"), join("stopped", "3s")
     eventually(lambda: shown() == (3, ["first", "killed", "stopped"]), "all are listed")
     with exporter() as address:
@@ -143,9 +143,9 @@ def test_dead_waiters_are_left_out_and_left_alone(backend: None, start: Start) -
     assert waiters("a") == 3
 
 
-def test_a_short_queue_is_named_when_it_stays(start: Start) -> None:
+def test_a_lasting_short_queue_gets_its_own_series(start: Start) -> None:
     def look(address: str) -> tuple[bool, bool]:
-        """Whether a lock with new clients is named, and whether their times alone would do that."""
+        """Whether a lock with new clients has its own series, and whether its age would do."""
         hold(start, "hot")
         queue = [start("run", "hot", "--", "true") for _ in range(2)]
         eventually(lambda: waiters("hot") == 2, "two wait")
@@ -173,7 +173,7 @@ def test_a_store_without_clients_is_refused(words: list[str]) -> None:
     assert not list(Path().glob("typo*"))
 
 
-def test_few_locks_are_named_and_names_stay_text(start: Start) -> None:
+def test_series_of_locks_are_limited_and_their_names_escaped(start: Start) -> None:
     for name in ["z\n", "z\\n", '"} 1', "young"]:
         hold(start, name)
     with exporter("--top", "3", "--top-after", "0") as few, exporter("--top-after", "1h") as none:
@@ -184,8 +184,8 @@ def test_few_locks_are_named_and_names_stay_text(start: Start) -> None:
     assert sorted(named) == [r"\"} 1", r"z\\\\n", r"z\\n"]
 
 
-def test_a_server_may_come_late_and_gives_no_stale_numbers(place: Path) -> None:
-    path = place / "redis.sock"
+def test_a_server_that_is_down_gives_no_stale_numbers(workdir: Path) -> None:
+    path = workdir / "redis.sock"
     command = ["redis-server", "--port", "0", "--unixsocket", str(path), "--requirepass", "s3cret"]
     with exporter("--url", f"unix://:s3cret@{path}") as address:
         for _ in range(2):
@@ -208,7 +208,7 @@ def test_eviction_is_reported_or_unknown() -> None:
         assert (seen[UP], "fencelock_server_may_evict" in seen) == (1, False)
 
 
-def test_scrapes_share_a_look_and_outlast_a_silent_server() -> None:
+def test_scrapes_share_a_survey_and_time_out_on_a_silent_server() -> None:
     with server() as url, exporter("--url", url) as address, ThreadPoolExecutor(8) as pool:
         assert samples(page(address))[UP] == 1
         pid = pid_of(url)
@@ -219,16 +219,16 @@ def test_scrapes_share_a_look_and_outlast_a_silent_server() -> None:
             assert (seen[UP], seen["fencelock_server_scrape_duration_seconds"]) == (0, 0.45)
         finally:
             send(signal.SIGCONT, [pid])
-        # The page of each look has a duration of its own. A late thread may need another look.
+        # Each survey's page has its own duration. A late thread may need another survey.
         assert len({each.result() for each in pages}) <= 4
 
 
-def test_silent_clients_block_nobody() -> None:
+def test_idle_connections_do_not_block_scrapes() -> None:
     with exporter() as address, contextlib.ExitStack() as stack:
         silent = [stack.enter_context(connect(address)) for _ in range(100)]
         silent[-1].sendall(b"GET /met")
         assert samples(page(address))[UP] == 1
-        # The oldest has made room, long before its time was over.
+        # The oldest connection was closed to make room, long before its timeout.
         silent[0].settimeout(0.1)
         assert silent[0].recv(1) == b""
         silent[-1].sendall(b"rics HTTP/1.1\r\n\r\n")
@@ -253,7 +253,7 @@ def test_other_requests_get_their_status() -> None:
             assert answer.endswith(b"\r\n\r\n") == request.startswith(b"HEAD")
 
 
-def test_wrong_use_is_named_at_once() -> None:
+def test_invalid_options_are_reported_at_startup() -> None:
     with exporter() as address:
         for words, said in [
             (["--listen", urlsplit(address).netloc], "can't listen on"),

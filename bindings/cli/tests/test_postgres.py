@@ -91,7 +91,7 @@ def as_app(url: str) -> str:
 
 
 def outputs(url: str, name: str = "a") -> list[str]:
-    """What `show`, `ls` and `doctor` say."""
+    """Returns the outputs of `show`, `ls` and `doctor`."""
     runs = [fencelock(*words, "--url", url) for words in (["show", name], ["ls"], ["doctor"])]
     assert [run.returncode for run in runs] == [0, 0, 0], runs
     return [run.stdout + run.stderr for run in runs]
@@ -170,7 +170,7 @@ def test_the_pause_is_reported_before_and_after_it_has_begun(url: str, terminal:
 def test_a_long_transaction_of_another_role_is_reported(url: str, terminal: Terminal) -> None:
     app = as_app(url)
     with transaction(url, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ") as pid:
-        # The superuser sees that it is young.
+        # The superuser can see that the transaction is young.
         assert not any("has been open" in said for said in outputs(url))
         traffic = "FOR i IN 1 .. 1500 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP"
         psql(url, f"DO $$ BEGIN {traffic}; END $$")

@@ -62,13 +62,13 @@ def test_a_success_is_readable_and_outlives_later_runs() -> None:
         (["--grace", "1h", "--", "true"], "error", 64),
     ],
 )
-def test_each_end_is_noted(words: list[str], outcome: str, code: int) -> None:
+def test_each_outcome_is_recorded(words: list[str], outcome: str, code: int) -> None:
     assert fencelock(*RUN, *words).returncode == code
     has_ended(outcome, code)
     assert value("last_success_timestamp_seconds") is None
 
 
-def test_a_server_that_is_away_is_noted() -> None:
+def test_an_unavailable_server_is_recorded() -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         fencelock(*RUN, "-n", "--url", f"redis://127.0.0.1:{closed.getsockname()[1]}", "--", "true")
@@ -112,7 +112,7 @@ def test_runs_take_turns_at_the_file(start: Start) -> None:
 
 
 @pytest.mark.parametrize("phase", ["waiting", "running"])
-def test_a_signal_to_all_is_noted(start: Start, phase: str) -> None:
+def test_a_signal_to_the_process_group_is_recorded(start: Start, phase: str) -> None:
     if phase == "waiting":
         start("run", "a", "--", "sleep", "60")
         eventually(lambda: holds("a"), "the lock is held")

@@ -1,4 +1,4 @@
-"""Signals, terminals and pipelines are as without the program."""
+"""Signals, terminals and pipelines behave as they would without `fencelock run`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from shell import (
 
 Start = Callable[..., subprocess.Popen[str]]
 
-# Says what it hears.
+# A script that logs each signal that it receives.
 LISTENS = """
 trap 'echo TERM >>heard' TERM
 trap 'echo USR1 >>heard; exit 0' USR1
@@ -36,45 +36,45 @@ while true; do sleep 0.01; done
 
 
 @pytest.mark.parametrize("whom", ["all", "the program", "its child", "the program and its group"])
-def test_a_command_gets_each_signal_once(place: Path, start: Start, whom: str) -> None:
-    # systemd tells all processes of a service to end, Docker only the first one.
+def test_a_command_gets_each_signal_once(workdir: Path, start: Start, whom: str) -> None:
+    # systemd signals all processes of a service, Docker only the first one.
     running = start("run", "x", "--", "sh", "-c", LISTENS)
-    pid_in(place / "pid")
+    pid_in(workdir / "pid")
     every = tree(running.pid)
     send(signal.SIGTERM, {"all": every, "its child": every[1:2]}.get(whom, every[:1]))
     if "group" in whom:
         os.killpg(running.pid, signal.SIGTERM)  # As `timeout` does.
-    eventually((place / "heard").exists, "it hears of it")
-    # What is passed on comes in turn.
+    eventually((workdir / "heard").exists, "it hears of it")
+    # Signals are forwarded in order, so a duplicate SIGTERM would arrive before this one.
     running.send_signal(signal.SIGUSR1)
     assert running.wait(LIMIT) == 0
-    assert (place / "heard").read_text() == "TERM\nUSR1\n"
+    assert (workdir / "heard").read_text() == "TERM\nUSR1\n"
 
 
-def test_whoever_is_ended_with_all_others_ends_like_them(place: Path, start: Start) -> None:
-    # systemd takes that for a good end of a service, and 143 for a failure.
+def test_a_run_dies_by_a_signal_that_all_its_processes_got(workdir: Path, start: Start) -> None:
+    # systemd counts death by SIGTERM as a clean stop, and exit code 143 as a failure.
     running = start("run", "x", "--", "sh", "-c", "echo $$ >pid; exec sleep 60")
-    pid_in(place / "pid")
+    pid_in(workdir / "pid")
     send(signal.SIGTERM, tree(running.pid))
     assert running.wait(LIMIT) == -signal.SIGTERM
     assert not holds("x")
 
 
-def test_a_command_that_is_stopped_from_outside_stands_still(place: Path, start: Start) -> None:
+def test_a_stopped_command_stays_stopped_and_keeps_the_lock(workdir: Path, start: Start) -> None:
     running = start("run", "x", "--", "sh", "-c", "echo $$ >pid; while [ ! -e end ]; do :; done")
-    pid = pid_in(place / "pid")
+    pid = pid_in(workdir / "pid")
     stop(pid)
     assert fencelock("run", "x", "-w", "0.3", "--", "true").returncode == 75
     assert state(pid) == "T"
-    (place / "end").touch()
+    (workdir / "end").touch()
     os.kill(pid, signal.SIGCONT)
     assert running.wait(LIMIT) == 0
 
 
 def test_a_command_may_ask_at_the_terminal_while_it_reads_a_pipe(
-    place: Path, terminal: Terminal
+    workdir: Path, terminal: Terminal
 ) -> None:
-    # As ssh and sudo do.
+    # Prompt on /dev/tty, as ssh and sudo do.
     ask = """sh -c 'cat; printf "pass""word? " >/dev/tty; read p </dev/tty; echo "got:$p"'"""
     # With job control and, in a script, without.
     for number, run in enumerate([f"{PROGRAM} run x --", f"bash -c '{PROGRAM} run x -- \"$@\"' -"]):
@@ -84,8 +84,8 @@ def test_a_command_may_ask_at_the_terminal_while_it_reads_a_pipe(
         terminal.wait_for(f"got:secret{number}")
 
 
-def test_the_rest_of_a_pipeline_may_ask_at_the_terminal(place: Path, terminal: Terminal) -> None:
-    # As `less` does, while the command still runs.
+def test_the_rest_of_a_pipeline_may_ask_at_the_terminal(workdir: Path, terminal: Terminal) -> None:
+    # The pager reads the terminal while the command still runs, as `less` does.
     pager = """sh -c 'read line; printf "mo""re? " >/dev/tty; read p </dev/tty; echo "$line:$p"'"""
     terminal.type(f"{PROGRAM} run x -- sh -c 'echo page; sleep 60' | {pager}\n")
     terminal.wait_for("more? ")
@@ -98,12 +98,12 @@ def test_the_rest_of_a_pipeline_may_ask_at_the_terminal(place: Path, terminal: T
 
 @pytest.mark.parametrize("waits", [False, True])
 def test_ctrl_c_ends_the_script_that_the_command_is_part_of(
-    place: Path, terminal: Terminal, start: Start, waits: bool
+    workdir: Path, terminal: Terminal, start: Start, waits: bool
 ) -> None:
     if waits:
         start("run", "x", "--label", "host-7", "--", "sleep", "60")
         eventually(lambda: holds("x"), "it has the lock")
-    (place / "deploy").write_text(
+    (workdir / "deploy").write_text(
         f"{PROGRAM} run x -- sh -c 'echo begun; exec sleep 60'\necho next step\n"
     )
     terminal.type("bash deploy\n")
@@ -116,13 +116,13 @@ def test_ctrl_c_ends_the_script_that_the_command_is_part_of(
 
 
 def test_a_daemon_that_is_started_at_a_terminal_is_not_waited_for(
-    place: Path, terminal: Terminal
+    workdir: Path, terminal: Terminal
 ) -> None:
     daemon = "setsid sh -c 'echo $$ >pid; while [ ! -e end ]; do sleep 0.05; done'"
     terminal.type(f"{PROGRAM} run x -- {daemon}; echo co''de=$?\n")
     terminal.wait_for("code=0")
-    pid = pid_in(place / "pid")
+    pid = pid_in(workdir / "pid")
     assert not holds("x")
     assert is_alive(pid)
-    (place / "end").touch()
+    (workdir / "end").touch()
     eventually(lambda: not state(pid), "the daemon ends")

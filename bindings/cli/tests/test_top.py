@@ -21,8 +21,8 @@ DOWN, ENTER, ESCAPE = "\x1b[B", "\r", "\x1b"
 class Server:
     """A Redis with a password, and its clients."""
 
-    def __init__(self, place: Path, start: Start) -> None:
-        self.socket = place / "redis.sock"
+    def __init__(self, workdir: Path, start: Start) -> None:
+        self.socket = workdir / "redis.sock"
         self.start = start
         self.begin()
 
@@ -37,27 +37,27 @@ class Server:
         self.process.wait()
 
     def join(self, name: str, label: str) -> subprocess.Popen[str]:
-        """Returns when a new client holds the lock, or waits for it."""
+        """Starts a client, and waits until it holds the lock or is in the queue."""
         process = self.start("run", name, "--label", label, "--", "sleep", "100")
         eventually(lambda: label in clients(name), f"{label} has come")
         return process
 
 
 def clients(name: str) -> list[str]:
-    """The holders, and then the waiters."""
+    """Returns the labels of the holders, followed by those of the waiters."""
     lock = json.loads(fencelock("show", name, "--json").stdout)
     return [client["label"] for client in lock["holders"] + lock["queue"]]
 
 
 @pytest.fixture(autouse=True)
-def store(place: Path) -> None:
+def store(workdir: Path) -> None:
     """`top` refuses a file that does not exist."""
     fencelock("run", "first", "--", "true")
 
 
 @pytest.fixture
-def server(place: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    server = Server(place, start)
+def server(workdir: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    server = Server(workdir, start)
     monkeypatch.setenv("FENCELOCK_URL", f"unix://:sesame@{server.socket}")
     yield server
     server.end()
@@ -69,13 +69,13 @@ def screen(server: Server, terminal: Terminal) -> Screen:
 
 
 def top(screen: Screen, words: str = "top --interval 100ms") -> int:
-    """Returns its process id, when it has looked."""
+    """Starts `top`, waits for its first listing, and returns its pid."""
     screen.type(f"{PROGRAM} {words}; echo code $?\n")
     screen.shows("seen just now")
     return tree(screen.terminal.pid)[1]
 
 
-def test_the_busiest_lock_is_first_and_keys_sort_filter_and_look_closer(
+def test_the_busiest_lock_is_first_and_keys_sort_filter_and_show_details(
     server: Server, screen: Screen
 ) -> None:
     server.join("quiet", "ann")
@@ -134,7 +134,7 @@ def test_a_newer_holder_than_the_one_in_the_question_keeps_the_lock(
     assert clients("a") == ["bob"]
 
 
-def test_release_also_looks_again_after_its_question(server: Server, screen: Screen) -> None:
+def test_release_checks_the_holder_again_after_its_prompt(server: Server, screen: Screen) -> None:
     first = server.join("a", "ann")
     server.join("a", "bob")
     screen.type(f"{PROGRAM} release a; echo code $?\n")
@@ -146,7 +146,7 @@ def test_release_also_looks_again_after_its_question(server: Server, screen: Scr
     assert clients("a") == ["bob"]
 
 
-def test_it_outlives_its_server_and_says_how_old_the_picture_is(
+def test_top_survives_an_outage_and_shows_the_age_of_its_data(
     server: Server, screen: Screen
 ) -> None:
     holder = server.join("a", "ann")
@@ -180,7 +180,7 @@ def test_odd_names_stay_text_in_their_columns_after_a_resize(
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
 def test_a_signal_leaves_the_terminal_as_it_was(terminal: Terminal, number: int) -> None:
     screen = Screen(terminal)
-    # Unlike bash, this shell does not mend the terminal.
+    # Unlike bash, this shell does not restore the terminal's settings.
     screen.type(f"exec sh -c '{PROGRAM} top; echo code $?; read line'\n")
     screen.shows("no lock is held")
     assert not termios.tcgetattr(terminal.terminal)[3] & termios.ECHO
@@ -214,6 +214,6 @@ def test_ls_watch_is_the_same_view_by_name_and_within_its_limit(
 @pytest.mark.parametrize(
     ("words", "cause"), [("top", "no terminal"), ("top --interval 0", "100ms to 1h")]
 )
-def test_wrong_use_is_named(words: str, cause: str) -> None:
+def test_usage_errors_are_reported(words: str, cause: str) -> None:
     done = fencelock(*words.split())
     assert (done.returncode, done.stdout, cause in done.stderr) == (64, "", True)

@@ -1,4 +1,4 @@
-"""Commands that only look leave every store as it was."""
+"""Read-only commands leave every store unchanged."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def psql(url: str, sql: str) -> str:
     return output("psql", "-XqAt", "-v", "ON_ERROR_STOP=1", url, "-c", sql)
 
 
-def take_a_lock(url: str) -> None:
-    assert fencelock("run", "a", "--ttl", "3s", "--url", url, "--", "true").returncode == 0
+def take_a_lock(url: str, ttl: str = "30s") -> None:
+    assert fencelock("run", "a", "--ttl", ttl, "--url", url, "--", "true").returncode == 0
 
 
 def look_once(url: str) -> None:
@@ -77,51 +77,51 @@ def files(folder: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() if path.is_file() else b"" for path in found}
 
 
-def test_a_missing_file_has_no_locks_and_is_not_created(place: Path) -> None:
+def test_a_missing_file_has_no_locks_and_is_not_created(workdir: Path) -> None:
     look_once(os.environ["FENCELOCK_URL"])
     assert fencelock("show", "a").stdout == "nobody holds the lock\n"
     assert "does not exist yet" in fencelock("doctor").stdout
     assert fencelock("ls", "--url", "file:no/folder").returncode == 64
-    assert not files(place)
+    assert not files(workdir)
 
 
-def test_a_file_stays_as_it_was(place: Path, terminal: Terminal) -> None:
+def test_a_file_stays_as_it_was(workdir: Path, terminal: Terminal) -> None:
     url = os.environ["FENCELOCK_URL"]
     take_a_lock(url)
-    # A client would replace the note of another boot, and forget a lock that is a week old.
+    # A client would replace the record of another boot, and delete a lock that is a week old.
     change = "UPDATE meta SET value = 'x' || value; UPDATE lock SET fence = 1, until = 0"
-    with closing(sqlite3.connect(place / "locks")) as store:
+    with closing(sqlite3.connect(workdir / "locks")) as store:
         store.executescript(change)
     fencelock("show", "a")
-    with closing(sqlite3.connect(f"file:{place}/locks?mode=ro", uri=True)) as store:
+    with closing(sqlite3.connect(f"file:{workdir}/locks?mode=ro", uri=True)) as store:
         assert store.execute("SELECT fence FROM lock").fetchall() == [(1,)]
         assert store.execute("SELECT substr(value, 1, 1) FROM meta").fetchall() == [("x",)]
-    before = files(place)
+    before = files(workdir)
     look(url, terminal)
-    assert files(place) == before
+    assert files(workdir) == before
 
 
-def test_a_file_of_an_older_format_is_not_converted(place: Path) -> None:
+def test_a_file_of_an_older_format_is_not_converted(workdir: Path) -> None:
     take_a_lock(os.environ["FENCELOCK_URL"])
-    with closing(sqlite3.connect(place / "locks")) as store:
+    with closing(sqlite3.connect(workdir / "locks")) as store:
         store.executescript("DROP TABLE sharer; PRAGMA user_version = 2")
-    before = (place / "locks").read_bytes()
+    before = (workdir / "locks").read_bytes()
     for words in (["doctor"], ["show", "a"], ["ls"], ["top"]):
         done = fencelock(*words)
         assert (done.returncode, "older fencelock" in done.stderr) == (64, True), done.stderr
-    with closing(sqlite3.connect(place / "locks")) as store:
+    with closing(sqlite3.connect(workdir / "locks")) as store:
         assert store.execute("PRAGMA user_version").fetchall() == [(2,)]
-    assert (place / "locks").read_bytes() == before
+    assert (workdir / "locks").read_bytes() == before
 
 
-def test_the_exporter_does_not_bring_a_deleted_file_back(place: Path) -> None:
+def test_the_exporter_does_not_bring_a_deleted_file_back(workdir: Path) -> None:
     url = os.environ["FENCELOCK_URL"]
     take_a_lock(url)
     with exporter(url) as address:
-        for path in place.iterdir():
+        for path in workdir.iterdir():
             shutil.rmtree(path) if path.is_dir() else path.unlink()
         scrape(address)
-    assert not files(place)
+    assert not files(workdir)
 
 
 def test_redis_is_not_written_to(terminal: Terminal) -> None:
@@ -180,7 +180,7 @@ def test_the_doctor_finds_a_role_that_may_not_lock() -> None:
 
 def test_the_probe_takes_locks_and_keeps_the_pause_of_postgres() -> None:
     with server("postgres") as url:
-        take_a_lock(url)
+        take_a_lock(url, ttl="3s")
         done = fencelock("doctor", "--probe", "--json", "--url", url)
         found = [json.loads(line)["what"] for line in done.stdout.splitlines()]
         assert any(what.startswith("a waiter gets the lock") for what in found), found

@@ -1,4 +1,4 @@
-"""`run` waits for its guard, as the first process of a container may wait for no orphans."""
+"""`run` reaps its guard, as the init process of a container may not reap orphans."""
 
 from __future__ import annotations
 

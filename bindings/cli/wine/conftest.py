@@ -1,4 +1,4 @@
-"""The program for Windows, under wine. scripts/test/windows.sh runs these."""
+"""Fixtures for the Windows build under wine. scripts/test/windows.sh runs these tests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
     monkeypatch.setenv("ACTOR_PORT", str(stage.listener.getsockname()[1]))
     monkeypatch.setenv("WINEPATH", f"Z:{PROGRAMS}".replace("/", "\\"))
     monkeypatch.setenv("LC_ALL", "C.UTF-8")
-    # A crash of wine's server ends all processes, this one too, and must not pass for a success.
+    # A crash of wine's server ends all processes. This first actor lets `close` detect that.
     stage.shell()
     yield stage
     stage.close()
@@ -42,7 +42,7 @@ def each_store(request: pytest.FixtureRequest) -> None:
 
 @pytest.fixture
 def terminal(stage: Stage) -> Iterator[Terminal]:
-    """Wine makes a console of it."""
+    """A terminal, which wine presents as a console."""
     terminal = Terminal()
     yield terminal
     try:

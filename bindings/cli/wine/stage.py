@@ -1,4 +1,4 @@
-"""Programs for Windows, which tests on Linux start under wine and steer: see `actor.c`."""
+"""Starts Windows programs under wine, and controls them: see `actor.c`."""
 
 from __future__ import annotations
 
@@ -42,27 +42,27 @@ class Actor:
         self.pid = int(pid)
 
     def read(self) -> str:
-        """Its next line; empty if it has ended."""
+        """Returns the actor's next line; empty if it has exited."""
         with suppress(ConnectionResetError):
             return self.lines.readline().decode().removesuffix("\n")
         return ""
 
-    def tell(self, order: str) -> None:
-        self.connection.sendall(f"{order}\n".encode())
+    def send(self, command: str) -> None:
+        self.connection.sendall(f"{command}\n".encode())
 
-    def ask(self, order: str) -> str:
-        self.tell(order)
+    def request(self, command: str) -> str:
+        self.send(command)
         return self.read()
 
-    def number(self, order: str) -> int:
-        return int(self.ask(order).split()[1])
+    def number(self, command: str) -> int:
+        return int(self.request(command).split()[1])
 
     def start(self, line: str, flags: int = 0) -> int:
-        """The new process's id; 0 if Windows refuses."""
+        """Starts a process, and returns its id; 0 if Windows refuses."""
         return self.number(f"start {flags}:{line}")
 
     def code(self) -> int:
-        """Waits for the process that it has started last."""
+        """Waits for the process that the actor started last, and returns its exit code."""
         return self.number("wait")
 
     def has_ended(self) -> bool:
@@ -86,7 +86,7 @@ class Stage:
         return process
 
     def fencelock(self, *words: str) -> subprocess.Popen[bytes]:
-        """Starts it without a console. It writes to the file `said`."""
+        """Starts fencelock without a console. Its output goes to the file `said`."""
         return self.begin([*WINE, *words], "said")
 
     def shell(self) -> Actor:
@@ -95,7 +95,7 @@ class Stage:
         return self.meet("shell")
 
     def meet(self, name: str) -> Actor:
-        """The next actor that starts, which must have this name."""
+        """Waits for the next actor to start, which must have this name."""
         self.actors.append(Actor(self.listener.accept()[0]))
         assert self.actors[-1].name == name
         return self.actors[-1]
@@ -107,16 +107,18 @@ class Stage:
         child = self.meet("child")
         child.start("actor grandchild", DETACHED | NEW_GROUP)
         grandchild = self.meet("grandchild")
-        child.tell("exit 0")
+        child.send("exit 0")
         child.ends()
         return [command, grandchild]
 
     def has_crashed(self) -> bool:
-        """Whether the first actor is gone, which only a crash of wine's server brings about."""
-        return bool(self.actors) and (self.actors[0].has_ended() or not self.actors[0].ask("line"))
+        """Whether the first actor is gone, which only a crash of wine's server causes."""
+        return bool(self.actors) and (
+            self.actors[0].has_ended() or not self.actors[0].request("line")
+        )
 
     def close(self) -> None:
-        """Lets all end by themselves, one by one. Wine 8's server may crash if a socket closes
+        """Lets all actors exit, one by one. Wine 8's server may crash if a socket closes
         while the process at its other end is being killed."""
         has_crashed = self.has_crashed()
         self.listener.close()
@@ -124,7 +126,7 @@ class Stage:
             actor = self.actors.pop()
             with actor.connection, actor.lines, suppress(OSError):
                 if not actor.has_ended():
-                    actor.tell("exit 0")
+                    actor.send("exit 0")
                 while actor.read():
                     pass
         for process in self.processes:

@@ -25,10 +25,10 @@ pytestmark = pytest.mark.usefixtures("redis")
 
 @pytest.fixture
 def shell(stage: Stage, redis: None, terminal: Terminal) -> Actor:
-    """It has a console, and outlives Ctrl-C."""
+    """An actor that has a console, and survives Ctrl-C."""
     terminal.type(f"exec wine {PROGRAMS}/actor.exe shell\n")
     shell = stage.meet("shell")
-    shell.ask("listen")
+    shell.request("listen")
     return shell
 
 
@@ -51,11 +51,11 @@ def test_a_command_that_handles_ctrl_c_keeps_the_lock(
 ) -> None:
     shell.start("fencelock run job -- actor command")
     command = stage.meet("command")
-    command.ask("listen")
+    command.request("listen")
     press_ctrl_c(terminal, shell)
     assert command.read() == f"heard {CTRL_C}"
     assert show("job")["holders"]
-    assert command.ask("exit 4") == ""
+    assert command.request("exit 4") == ""
     assert shell.code() == 4
 
 
@@ -99,7 +99,7 @@ def test_the_command_gets_ctrl_break_and_its_grace_time(stage: Stage) -> None:
     eventually(breaks, "Ctrl-Break is sent")
     assert f"(1, {command.number('parent'):x})" in Path("said").read_text()
     assert show("job")["holders"]
-    command.tell("exit 0")
+    command.send("exit 0")
     assert run.wait(LIMIT) == 76
 
 
@@ -110,8 +110,8 @@ def test_ctrl_break_for_the_run_alone_is_passed_on(stage: Stage) -> None:
     command = stage.meet("command")
     assert shell.number(f"deliver {CTRL_BREAK} {run}")
     eventually(breaks, "Ctrl-Break is sent")
-    # It comes back to its sender, which must not send another.
+    # The guard receives its own Ctrl-Break, and must not send another.
     assert shell.number(f"deliver {CTRL_BREAK} {command.number('parent')}")
     assert show("job")["holders"]
-    command.tell("exit 4")
+    command.send("exit 4")
     assert (shell.code(), breaks()) == (4, 1)

@@ -33,12 +33,12 @@ def test_ls_show_doctor_and_exporter_see_a_holder(stage: Stage) -> None:
         page = answer.read().decode()
     lint(page)
     assert "Größe" in page
-    # Wine makes Ctrl-C of it.
+    # Wine turns SIGINT into Ctrl-C.
     exporter.send_signal(signal.SIGINT)
     assert exporter.wait(LIMIT) == 0
 
 
-def test_texts_are_printed_and_what_only_unix_has_is_refused() -> None:
+def test_scripts_are_printed_and_unix_only_urls_are_refused() -> None:
     assert "Register-ArgumentCompleter" in fencelock("completions", "powershell").stdout
     assert "create" in fencelock("postgres-schema").stdout.lower()
     for url, named in [("file:locks.db?mode=group", "mode"), ("unix:///no.sock", "Unix")]:
@@ -72,7 +72,7 @@ def test_metrics_count_runs_that_live_end_and_are_killed(stage: Stage) -> None:
     await_waiter("job")
     eventually(lambda: (value("running"), value("waiting")) == (1, 1), "both runs are shown")
     assert shell.number(f"kill {first}")
-    stage.meet("command").tell("exit 70000")
+    stage.meet("command").send("exit 70000")
     assert shell.code() == 70000
     lint(Path("job.prom").read_text())
     assert (value("running"), value("waiting"), value("last_exit_code")) == (0, 0, 70000)
@@ -85,7 +85,7 @@ def test_metrics_wait_for_a_collector_that_reads_the_file(stage: Stage) -> None:
     command, collector = stage.meet("command"), stage.shell()
     eventually(lambda: value("running"), "the run is shown")
     assert collector.number("open:job.prom")
-    command.tell("exit 0")
+    command.send("exit 0")
     eventually(lambda: list(Path().glob(".job.prom*.new")), "the new file is written")
-    collector.tell("exit 0")
+    collector.send("exit 0")
     assert (run.wait(LIMIT), value("outcomes_total", "success")) == (0, 1)

@@ -20,18 +20,18 @@ COMMAND = ("--", "actor", "command")
 def test_the_next_run_waits_for_the_last_grandchild(stage: Stage) -> None:
     first = stage.fencelock("run", "job", *COMMAND)
     command, grandchild = stage.family()
-    fence = int(command.ask("variable:FENCELOCK_FENCE"))
-    assert grandchild.ask("variable:FENCELOCK_NAME") == "job"
-    assert grandchild.ask("variable:FENCELOCK_SLOT") == "0"
+    fence = int(command.request("variable:FENCELOCK_FENCE"))
+    assert grandchild.request("variable:FENCELOCK_NAME") == "job"
+    assert grandchild.request("variable:FENCELOCK_SLOT") == "0"
     assert not command.start("actor runaway", BREAKAWAY)
-    command.tell("exit 3")
+    command.send("exit 3")
     command.ends()
     assert fencelock("run", "-n", "job", "--", "cmd", "/c", "exit").returncode == 75
     stage.fencelock("run", "job", "--", "actor", "next")
     await_waiter("job")
-    grandchild.tell("exit 0")
+    grandchild.send("exit 0")
     assert first.wait(LIMIT) == 3
-    assert int(stage.meet("next").ask("variable:FENCELOCK_FENCE")) > fence
+    assert int(stage.meet("next").request("variable:FENCELOCK_FENCE")) > fence
 
 
 @on_each_store
@@ -42,7 +42,7 @@ def test_a_killed_run_takes_its_family_along(stage: Stage) -> None:
     guard = family[0].number("parent")
     stage.fencelock("run", "job", "--", "actor", "next")
     await_waiter("job")
-    # The guard would also end the family. Here Windows alone has to.
+    # Suspend the guard, so that only the job object can end the family.
     assert shell.number(f"suspend {guard}")
     assert shell.number(f"kill {run}")
     stage.meet("next")
@@ -75,7 +75,7 @@ def guards() -> set[int]:
 
 
 def test_a_run_without_the_lock_lets_a_slow_guard_end_by_itself(stage: Stage) -> None:
-    """A kill at its start may leave the host of a console, which keeps the run's output open."""
+    """Killing a guard at startup may leave a console host, which keeps the run's output open."""
     stage.fencelock("run", "job", *COMMAND)
     stage.meet("command")
     others = guards()
@@ -83,7 +83,7 @@ def test_a_run_without_the_lock_lets_a_slow_guard_end_by_itself(stage: Stage) ->
     await_waiter("job")
     [guard] = guards() - others
     stop(guard)
-    # Wine makes Ctrl-C of it.
+    # Wine turns SIGINT into Ctrl-C.
     run.send_signal(signal.SIGINT)
     with pytest.raises(subprocess.TimeoutExpired):
         run.wait(2)
@@ -92,7 +92,7 @@ def test_a_run_without_the_lock_lets_a_slow_guard_end_by_itself(stage: Stage) ->
 
 
 @on_each_store
-def test_a_run_that_stands_still_loses_its_family_before_its_lock(stage: Stage) -> None:
+def test_the_family_of_a_stalled_run_is_killed_before_the_lock_expires(stage: Stage) -> None:
     run = stage.fencelock("run", "job", "--ttl", "9s", *COMMAND)
     family = stage.family()
     stage.fencelock("run", "job", "--", "actor", "next")
@@ -131,7 +131,7 @@ def test_the_exit_code_is_whole_and_only_a_crash_leaves_the_job_undone(
 ) -> None:
     shell = stage.shell()
     shell.start("fencelock run job --once-every 1h -- actor command")
-    stage.meet("command").tell(f"exit {code}")
+    stage.meet("command").send(f"exit {code}")
     assert shell.code() == code
     assert bool(show("job:done")["holders"]) == is_done
 
@@ -147,7 +147,7 @@ def test_a_command_that_cannot_run_is_named() -> None:
 def test_arguments_arrive_as_they_were_written(stage: Stage, before: str) -> None:
     written = r'command "a b"  "" KEY="c d" e\"f "g\\" -- --ttl * %PATH% Größe ^&'
     stage.shell().start(f"fencelock {before} actor {written}")
-    assert stage.meet("command").ask("line").endswith(f'actor.exe" {written}')
+    assert stage.meet("command").request("line").endswith(f'actor.exe" {written}')
 
 
 def test_batch_files_are_found_here_and_on_the_path(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -173,7 +173,7 @@ def test_a_nested_run_is_refused_only_for_the_same_lock(stage: Stage) -> None:
     for name, code in [("outer", 64), ("inner", 64), ("third", 5)]:
         command.start(f"fencelock run {name} -- cmd /c exit 5")
         assert command.code() == code
-    # Wine may leave the socket of a process open that is killed just after an answer.
+    # Wine may leave a socket open if its process is killed just after a response.
     handle = shell.number(f"watch {command.pid}")
     assert shell.number(f"kill {run}")
     assert shell.number(f"await {handle}")

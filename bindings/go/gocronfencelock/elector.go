@@ -2,7 +2,6 @@ package gocronfencelock
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
@@ -12,28 +11,50 @@ import (
 // Elector is a [gocron.Elector]: the holder of one lock runs all jobs. A host tries to become the leader whenever a job
 // is due. It leads until it resigns, closes its client, or loses the lease.
 type Elector struct {
-	client   *fencelock.Client
-	name     string
-	settings settings
-	starts   *starts
-	// Jobs that are due together take turns, so that they don't compete for the lock.
-	mutex sync.Mutex
-	lease atomic.Pointer[fencelock.Lease]
+	client       *fencelock.Client
+	name         string
+	settings     settings
+	recentStarts *recentStarts
+	// callSlot is a mutex that a context can interrupt: a call owns it while its value is in the channel. It keeps jobs
+	// that are due together from competing for the leader's lock.
+	callSlot chan struct{}
+	lease    atomic.Pointer[fencelock.Lease]
 }
 
 var _ gocron.Elector = (*Elector)(nil)
 
-// NewElector makes an Elector for one scheduler. The name is that of the leader's lock, and the same on all hosts.
+// NewElector creates an Elector for one scheduler. name is the name of the leader's lock, and must be the same on all
+// hosts.
 func NewElector(client *fencelock.Client, name string, options ...Option) *Elector {
 	settings := settingsOf(options)
-	return &Elector{client: client, name: name, settings: settings, starts: newStarts(client, settings.skew)}
+	return &Elector{
+		client: client, name: name, settings: settings, recentStarts: newRecentStarts(client, settings.skew), callSlot: make(chan struct{}, 1),
+	}
 }
 
-// IsLeader returns nil if this host is to run a job. A new leader runs no job within the time of [WithClockSkew] after
-// the old one's last start. IsLeader fails with [ErrElsewhere], or as [fencelock.Client.TryLock] does.
+// acquireCallSlot waits until no other call is running, or ctx is done. A free slot wins over a done context, so that
+// Resign can still release the lock with such a context.
+func (e *Elector) acquireCallSlot(ctx context.Context) error {
+	select {
+	case e.callSlot <- struct{}{}:
+		return nil
+	default:
+	}
+	select {
+	case e.callSlot <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// IsLeader returns nil if this host should run a job. A new leader runs no job within the time of [WithClockSkew] after
+// the old leader last started one. IsLeader fails with [ErrElsewhere], or as [fencelock.Client.TryLock] does.
 func (e *Elector) IsLeader(ctx context.Context) error {
-	e.mutex.Lock()
-	defer e.mutex.Unlock()
+	if err := e.acquireCallSlot(ctx); err != nil {
+		return err
+	}
+	defer func() { <-e.callSlot }()
 	if e.Lease() == nil {
 		lease, err := tryLock(ctx, e.client, e.name, e.settings.lock...)
 		if err != nil {
@@ -41,7 +62,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 		}
 		e.lease.Store(lease)
 	}
-	return e.starts.claim(ctx, e.name)
+	return e.recentStarts.claim(ctx, e.name)
 }
 
 // Lease returns the leader's lease while this host leads; otherwise nil. The scheduler doesn't stop a job if the lease
@@ -55,10 +76,12 @@ func (e *Elector) Lease() *fencelock.Lease {
 
 // Resign lets another host lead without waiting for the TTL. Call it after the scheduler's Shutdown, as the next job
 // would make this host a candidate again. It does nothing unless this host leads. Errors are those of
-// [fencelock.Lease.Unlock].
+// [fencelock.Lease.Unlock], or ctx's own if ctx is done while a call of IsLeader is under way.
 func (e *Elector) Resign(ctx context.Context) error {
-	e.mutex.Lock()
-	defer e.mutex.Unlock()
+	if err := e.acquireCallSlot(ctx); err != nil {
+		return err
+	}
+	defer func() { <-e.callSlot }()
 	if lease := e.Lease(); lease != nil {
 		return lease.Unlock(ctx)
 	}

@@ -1,6 +1,7 @@
 package gocronfencelock
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"sync/atomic"
@@ -23,7 +24,7 @@ func connect(t *testing.T, server *testredis.Server) *fencelock.Client {
 	return client
 }
 
-func skipped(t *testing.T, err error) {
+func expectSkipped(t *testing.T, err error) {
 	t.Helper()
 	if !errors.Is(err, ErrElsewhere) {
 		t.Fatalf("%v is not ErrElsewhere", err)
@@ -87,7 +88,7 @@ func TestAnIntervalBelowTheSkewLosesNoRun(t *testing.T) {
 	first, late := NewLocker(client, WithClockSkew(time.Hour)), NewLocker(client, WithClockSkew(time.Hour))
 	for range 3 {
 		must(t, runOnce(t, first))
-		skipped(t, runOnce(t, late))
+		expectSkipped(t, runOnce(t, late))
 	}
 }
 
@@ -97,9 +98,9 @@ func TestAnotherHostTakesOverAfterTheSkew(t *testing.T) {
 	first, second := NewLocker(client, WithClockSkew(200*time.Millisecond)), NewLocker(client, WithClockSkew(time.Hour))
 	must(t, runOnce(t, first))
 	testredis.Eventually(t, "the second host runs the job", func() bool { return runOnce(t, second) == nil })
-	skipped(t, runOnce(t, first))
+	expectSkipped(t, runOnce(t, first))
 	testredis.Eventually(t, "the token is forgotten", func() bool {
-		_, isKnown := first.starts.tokens.Load("report")
+		_, isKnown := first.recentStarts.tokens.Load("report")
 		return !isKnown
 	})
 }
@@ -112,7 +113,7 @@ func TestAJobsNameIsItsKeyWhileItRuns(t *testing.T) {
 	locker, err := NewRedisLocker(rdb, WithLockOptions(fencelock.TTL(time.Hour)))
 	must(t, err)
 	must(t, rdb.SetNX(t.Context(), "report", "old", time.Hour).Err())
-	skipped(t, runOnce(t, locker))
+	expectSkipped(t, runOnce(t, locker))
 	must(t, rdb.Del(t.Context(), "report").Err())
 
 	lock, err := locker.Lock(t.Context(), "report")
@@ -120,7 +121,7 @@ func TestAJobsNameIsItsKeyWhileItRuns(t *testing.T) {
 	if rdb.PTTL(t.Context(), "report").Val() < 59*time.Minute || locker.Lease("report").Fence() == 0 {
 		t.Fatal("the job has no lock")
 	}
-	skipped(t, runOnce(t, locker))
+	expectSkipped(t, runOnce(t, locker))
 	must(t, lock.Unlock(t.Context()))
 	if rdb.Exists(t.Context(), "report").Val() != 0 || locker.Lease("report") != nil {
 		t.Fatal("the job still has its lock")
@@ -139,14 +140,14 @@ func TestALeaderLeadsUntilItResignsOrLosesItsLease(t *testing.T) {
 	for range 8 {
 		must(t, <-due)
 	}
-	skipped(t, second.IsLeader(t.Context()))
+	expectSkipped(t, second.IsLeader(t.Context()))
 	must(t, errors.Join(second.Resign(t.Context()), first.Resign(t.Context()), second.IsLeader(t.Context())))
 
 	leads := second.Lease().Context()
 	_, err := client.ForceRelease(t.Context(), "leader")
 	must(t, errors.Join(err, first.IsLeader(t.Context())))
 	<-leads.Done()
-	skipped(t, second.IsLeader(t.Context()))
+	expectSkipped(t, second.IsLeader(t.Context()))
 }
 
 func TestNoJobRunsWithoutAServerOrWithAWrongSkew(t *testing.T) {
@@ -162,6 +163,36 @@ func TestNoJobRunsWithoutAServerOrWithAWrongSkew(t *testing.T) {
 	for _, err := range []error{runOnce(t, NewLocker(client)), NewElector(client, "leader").IsLeader(t.Context())} {
 		if !errors.Is(err, fencelock.ErrUnavailable) {
 			t.Fatal(err)
+		}
+	}
+}
+
+func TestCallsOfAnElectorEndWithTheirContextBehindAStalledOne(t *testing.T) {
+	t.Parallel()
+	server := testredis.Start(t)
+	client, err := fencelock.Connect(t.Context(), server.URL(), fencelock.ResponseTimeout(time.Hour))
+	must(t, err)
+	defer client.Close()
+	rdb := redis.NewClient(&redis.Options{Addr: server.Address})
+	defer rdb.Close()
+	must(t, rdb.Do(t.Context(), "CLIENT", "PAUSE", 120_000, "WRITE").Err())
+	elector := NewElector(client, "leader")
+	go func() { _ = elector.IsLeader(t.Context()) }()
+	testredis.Eventually(t, "the first call is stalled", func() bool {
+		return strings.Contains(rdb.Info(t.Context(), "clients").Val(), "blocked_clients:1")
+	})
+	for name, call := range map[string]func(context.Context) error{"IsLeader": elector.IsLeader, "Resign": elector.Resign} {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		done := make(chan error, 1)
+		go func() { done <- call(ctx) }()
+		select {
+		case err := <-done:
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Error(name, err)
+			}
+		case <-time.After(5 * time.Second):
+			t.Errorf("[timing] %s has not returned 5 s after its deadline", name)
 		}
 	}
 }

@@ -1,11 +1,11 @@
-// Package gocronfencelock has a Locker and an Elector for gocron v2, so that a job runs on one host of many.
+// Package gocronfencelock provides a Locker and an Elector for gocron v2, so that a job runs on only one host.
 //
 //	locker, err := gocronfencelock.NewRedisLocker(rdb)
 //	if err != nil { … }
 //	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
 //
-// Make one Locker or Elector for each scheduler. Give each job a name by gocron.WithName, as the default is that of its
-// function, and may change with the program.
+// Create one Locker or Elector for each scheduler. Name each job with gocron.WithName: the default name comes from the
+// job's function, and may change between versions of the program.
 package gocronfencelock
 
 import (
@@ -25,10 +25,10 @@ var ErrElsewhere = errors.New("fencelock: the job is running, or is left to anot
 // Locker is a [gocron.Locker]. A job's name is the name of its lock, as with gocron-redis-lock. The lease is renewed
 // until the job ends.
 type Locker struct {
-	client   *fencelock.Client
-	settings settings
-	starts   *starts
-	// The lease of each job that is running, by the job's name.
+	client       *fencelock.Client
+	settings     settings
+	recentStarts *recentStarts
+	// running maps the name of each running job to its *fencelock.Lease.
 	running sync.Map
 }
 
@@ -37,7 +37,7 @@ var _ gocron.Locker = (*Locker)(nil)
 // NewLocker makes a Locker for one scheduler.
 func NewLocker(client *fencelock.Client, options ...Option) *Locker {
 	settings := settingsOf(options)
-	return &Locker{client: client, settings: settings, starts: newStarts(client, settings.skew)}
+	return &Locker{client: client, settings: settings, recentStarts: newRecentStarts(client, settings.skew)}
 }
 
 // NewRedisLocker is [NewLocker] on the server of a go-redis client. It connects at the first job. Errors are those of
@@ -53,7 +53,7 @@ func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, err
 // Lock acquires the lock of a job, and never waits: a waiter would run the job a second time. It fails with
 // [ErrElsewhere], or as [fencelock.Client.TryLock] does. The scheduler then skips this run.
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
-	if err := l.starts.claim(ctx, job); err != nil {
+	if err := l.recentStarts.claim(ctx, job); err != nil {
 		return nil, err
 	}
 	lease, err := tryLock(ctx, l.client, job, l.settings.lock...)
@@ -61,7 +61,7 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 		return nil, err
 	}
 	l.running.Store(job, lease)
-	return run{l, lease}, nil
+	return jobLock{l, lease}, nil
 }
 
 // Lease returns the lease of a job while it runs here; otherwise nil. The scheduler doesn't stop a job whose lease is
@@ -72,18 +72,18 @@ func (l *Locker) Lease(job string) *fencelock.Lease {
 	return lease
 }
 
-// run is one run of a job.
-type run struct {
+// jobLock is the [gocron.Lock] of one run of a job.
+type jobLock struct {
 	locker *Locker
 	lease  *fencelock.Lease
 }
 
-func (r run) Unlock(ctx context.Context) error {
+func (r jobLock) Unlock(ctx context.Context) error {
 	r.locker.running.CompareAndDelete(r.lease.Name(), r.lease)
 	return r.lease.Unlock(ctx)
 }
 
-// tryLock fails with ErrElsewhere if the lock is taken.
+// tryLock is [fencelock.Client.TryLock], but fails with ErrElsewhere if the lock is taken.
 func tryLock(
 	ctx context.Context, client *fencelock.Client, name string, options ...fencelock.LockOption,
 ) (*fencelock.Lease, error) {

@@ -10,22 +10,22 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 )
 
-// starts keeps a late host from repeating a job. The scheduler tells neither the tick nor the interval, so a host that
-// starts a job leaves a second lock taken for the skew. A scheduler asks once for each tick: if it asks again, a new tick
-// has come, and it may renew its own lock.
-type starts struct {
+// recentStarts keeps a host with a late clock from repeating a job. gocron passes neither the tick nor the interval to
+// a locker, so a host that starts a job leaves a marker lock, "<job>@started", taken for the clock skew. A scheduler
+// calls once per tick, so a further call on the same host is for a new tick, and may renew the host's own marker.
+type recentStarts struct {
 	client *fencelock.Client
 	skew   time.Duration
-	// The owner token of each of these locks that may still be this host's, by the job's name.
+	// tokens maps a job's name to the owner token (*string) of the marker lock that this host may still hold.
 	tokens sync.Map
 }
 
-func newStarts(client *fencelock.Client, skew time.Duration) *starts {
-	return &starts{client: client, skew: skew}
+func newRecentStarts(client *fencelock.Client, skew time.Duration) *recentStarts {
+	return &recentStarts{client: client, skew: skew}
 }
 
-// claim fails with ErrElsewhere if another host has started the job within the skew.
-func (s *starts) claim(ctx context.Context, job string) error {
+// claim takes or renews a job's marker lock. It fails with ErrElsewhere if another host started the job within the skew.
+func (s *recentStarts) claim(ctx context.Context, job string) error {
 	if s.skew == 0 {
 		return nil
 	}
@@ -40,7 +40,7 @@ func (s *starts) claim(ctx context.Context, job string) error {
 			s.remember(job, token)
 			return nil
 		}
-		// ZooKeeper can't renew by a token, so there the lock has to expire first.
+		// ZooKeeper can't renew by owner token, so there the marker lock has to expire first.
 		if err != nil && !errors.Is(err, fencelock.ErrUnsupported) {
 			return err
 		}
@@ -55,8 +55,8 @@ func (s *starts) claim(ctx context.Context, job string) error {
 	return nil
 }
 
-// remember keeps a token until its lock has surely expired, as a scheduler may have ever new jobs.
-func (s *starts) remember(job, token string) {
+// remember stores a token, and drops it once its lock has expired, so that the map doesn't grow with every job name.
+func (s *recentStarts) remember(job, token string) {
 	s.tokens.Store(job, &token)
 	time.AfterFunc(2*s.skew, func() { s.tokens.CompareAndDelete(job, &token) })
 }

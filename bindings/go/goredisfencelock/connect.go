@@ -3,8 +3,8 @@
 //	rdb := redis.NewClient(&redis.Options{Addr: "localhost:6379"})
 //	client, err := goredisfencelock.Connect(ctx, rdb)
 //
-// Address, login, database, Sentinels and the tls.Config are taken over. The connections are fencelock's own, so
-// go-redis' hooks, pools and time limits have no effect on them.
+// Address, credentials, database, Sentinels and the tls.Config are copied from the go-redis client. fencelock opens its
+// own connections, so go-redis' hooks, pools and timeouts have no effect on them.
 package goredisfencelock
 
 import (
@@ -17,19 +17,19 @@ import (
 )
 
 // Connect is [fencelock.Connect] for a *redis.Client or *redis.ClusterClient, or for *redis.Options,
-// *redis.FailoverOptions, *redis.ClusterOptions or *redis.UniversalOptions. The options beside it win.
+// *redis.FailoverOptions, *redis.ClusterOptions or *redis.UniversalOptions. options override the settings of from.
 //
 // Connect fails with ErrInvalidArgument if a setting could lead to another server or database, and can't be read: a
 // Dialer, OnConnect, a provider of credentials, a Ring. A failover client hides its Sentinels, so pass its options.
 func Connect(ctx context.Context, from any, options ...fencelock.ClientOption) (*fencelock.Client, error) {
-	url, config, err := read(from)
+	url, config, err := readSettings(from)
 	if err != nil {
 		return nil, err
 	}
 	return fencelock.Connect(ctx, url, append([]fencelock.ClientOption{fencelock.TLSConfig(config)}, options...)...)
 }
 
-// sharedClient is a client with the tls.Config that it was made of, and a copy of that for comparisons.
+// sharedClient is a cached client, with the tls.Config that it was created from and a clone of that for comparisons.
 type sharedClient struct {
 	client       *fencelock.Client
 	config, copy *tls.Config
@@ -43,13 +43,13 @@ var (
 // Shared returns the process's one client for this address, login and tls.Config, as the drop-ins use it. The client
 // connects at its first use. Don't close it. Argument and errors are those of [Connect].
 func Shared(from any) (*fencelock.Client, error) {
-	url, config, err := read(from)
+	url, config, err := readSettings(from)
 	if err != nil {
 		return nil, err
 	}
 	sharedMutex.Lock()
 	defer sharedMutex.Unlock()
-	// The copy has none of the state that handshakes change.
+	// A clone lacks the internal state that handshakes change, so clones can be compared.
 	copied := config.Clone()
 	for _, known := range sharedByURL[url] {
 		if known.config == config || reflect.DeepEqual(known.copy, copied) {

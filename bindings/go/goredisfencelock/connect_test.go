@@ -28,8 +28,8 @@ const password = "p@ss:/?#%&=+ wörd"
 
 var must = testredis.Must
 
-// sees checks that the lock of a client made of from is a key for go-redis.
-func sees(t *testing.T, rdb redis.UniversalClient, from any, options ...fencelock.ClientOption) {
+// expectLockVisible acquires a lock through a client built from from, and checks that rdb sees the lock's key.
+func expectLockVisible(t *testing.T, rdb redis.UniversalClient, from any, options ...fencelock.ClientOption) {
 	t.Helper()
 	client, err := Connect(t.Context(), from, options...)
 	must(t, err)
@@ -39,11 +39,11 @@ func sees(t *testing.T, rdb redis.UniversalClient, from any, options ...fenceloc
 	must(t, rdb.Get(t.Context(), "a").Err())
 }
 
-func refused(t *testing.T, kind error, says string, from any, options ...fencelock.ClientOption) {
+func expectRefused(t *testing.T, kind error, wantText string, from any, options ...fencelock.ClientOption) {
 	t.Helper()
 	_, err := Connect(t.Context(), from, options...)
-	if !errors.Is(err, kind) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "wörd") {
-		t.Errorf("%v is not %q with %q", err, kind, says)
+	if !errors.Is(err, kind) || !strings.Contains(err.Error(), wantText) || strings.Contains(err.Error(), "wörd") {
+		t.Errorf("%v is not %q with %q", err, kind, wantText)
 	}
 }
 
@@ -53,7 +53,7 @@ func open(t *testing.T, options *redis.Options) *redis.Client {
 	return rdb
 }
 
-func TestAddressDatabaseAndLoginAreTakenOver(t *testing.T) {
+func TestAddressDatabaseAndLoginAreReadFromGoRedis(t *testing.T) {
 	server := testredis.Start(t, "requirepass other", "user a@b on "+strconv.Quote(">"+password)+" ~* &* +@all")
 	for _, options := range []*redis.Options{
 		{Addr: server.Address, Password: "other"},
@@ -62,22 +62,22 @@ func TestAddressDatabaseAndLoginAreTakenOver(t *testing.T) {
 		{Addr: server.Socket, Username: "a@b", Password: password, DB: 4},
 	} {
 		rdb := open(t, options)
-		sees(t, rdb, options)
-		sees(t, rdb, rdb)
-		sees(t, rdb, rdb.WithTimeout(time.Minute))
-		sees(t, rdb, &redis.UniversalOptions{
+		expectLockVisible(t, rdb, options)
+		expectLockVisible(t, rdb, rdb)
+		expectLockVisible(t, rdb, rdb.WithTimeout(time.Minute))
+		expectLockVisible(t, rdb, &redis.UniversalOptions{
 			Addrs: []string{options.Addr}, Username: options.Username, Password: options.Password, DB: options.DB,
 		})
 	}
-	refused(t, fencelock.ErrDenied, "", &redis.Options{Addr: server.Address, Password: password})
+	expectRefused(t, fencelock.ErrDenied, "", &redis.Options{Addr: server.Address, Password: password})
 }
 
 func TestAUserWithoutAPasswordIsTheDefaultUser(t *testing.T) {
 	rdb := open(t, &redis.Options{Addr: testredis.Start(t).Address, Username: "unknown"})
-	sees(t, rdb, rdb)
+	expectLockVisible(t, rdb, rdb)
 }
 
-// NewDialer has the name of go-redis' own.
+// NewDialer is a custom dialer with the same name as go-redis' default one, so names can't tell them apart.
 func NewDialer() func(context.Context, string, string) (net.Conn, error) {
 	return func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 }
@@ -87,8 +87,8 @@ func TestWhatCannotBeReadIsRefused(t *testing.T) {
 	all := []string{at}
 	failover := &redis.FailoverOptions{MasterName: "locks", SentinelAddrs: all}
 	for _, one := range []struct {
-		says string
-		from any
+		wantText string
+		from     any
 	}{
 		{"nil", nil},
 		{"nil", (*redis.Client)(nil)},
@@ -110,12 +110,12 @@ func TestWhatCannotBeReadIsRefused(t *testing.T) {
 		{"Network", &redis.Options{Addr: at, Network: "udp"}},
 		{"InsecureSkipVerify", &redis.Options{Addr: at, TLSConfig: &tls.Config{InsecureSkipVerify: true}}},
 	} {
-		refused(t, fencelock.ErrInvalidArgument, one.says, one.from)
+		expectRefused(t, fencelock.ErrInvalidArgument, one.wantText, one.from)
 	}
-	refused(t, fencelock.ErrInvalidArgument, "does not use TLS", &redis.Options{Addr: at}, fencelock.TLSConfig(&tls.Config{}))
+	expectRefused(t, fencelock.ErrInvalidArgument, "does not use TLS", &redis.Options{Addr: at}, fencelock.TLSConfig(&tls.Config{}))
 }
 
-// certificate makes one for redis.test that is its own CA, and a file with it and its key.
+// certificate returns a self-signed certificate for redis.test, and the path of a file with the certificate and its key.
 func certificate(t *testing.T) (tls.Certificate, string) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
@@ -149,9 +149,9 @@ func TestATLSConfigIsUsedWithItsCallbacks(t *testing.T) {
 		return &redis.Options{Addr: "127.0.0.1:" + port, DB: 2, TLSConfig: config}
 	}
 	rdb := open(t, with(func(*tls.Config) {}))
-	sees(t, rdb, rdb)
+	expectLockVisible(t, rdb, rdb)
 	var asked atomic.Bool
-	sees(t, rdb, with(func(c *tls.Config) {
+	expectLockVisible(t, rdb, with(func(c *tls.Config) {
 		c.Certificates = nil
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { asked.Store(true); return &pair, nil }
 	}))
@@ -159,13 +159,13 @@ func TestATLSConfigIsUsedWithItsCallbacks(t *testing.T) {
 		t.Error("GetClientCertificate was not called")
 	}
 	otherName := with(func(c *tls.Config) { c.ServerName = "other.test" })
-	refused(t, fencelock.ErrUnavailable, "certificate", otherName)
-	sees(t, rdb, otherName, fencelock.TLSServerName("redis.test"))
-	refused(t, fencelock.ErrUnavailable, "certificate", with(func(c *tls.Config) { c.RootCAs = x509.NewCertPool() }))
-	refused(t, fencelock.ErrUnavailable, "not pinned", with(func(c *tls.Config) {
+	expectRefused(t, fencelock.ErrUnavailable, "certificate", otherName)
+	expectLockVisible(t, rdb, otherName, fencelock.TLSServerName("redis.test"))
+	expectRefused(t, fencelock.ErrUnavailable, "certificate", with(func(c *tls.Config) { c.RootCAs = x509.NewCertPool() }))
+	expectRefused(t, fencelock.ErrUnavailable, "not pinned", with(func(c *tls.Config) {
 		c.VerifyConnection = func(tls.ConnectionState) error { return errors.New("not pinned") }
 	}))
-	sees(t, rdb, with(func(c *tls.Config) { c.RootCAs, c.InsecureSkipVerify = nil, true }), fencelock.DangerAcceptInvalidCerts())
+	expectLockVisible(t, rdb, with(func(c *tls.Config) { c.RootCAs, c.InsecureSkipVerify = nil, true }), fencelock.DangerAcceptInvalidCerts())
 }
 
 func TestOneClientIsSharedForEachAddressLoginAndTLSConfig(t *testing.T) {
@@ -186,7 +186,7 @@ func TestOneClientIsSharedForEachAddressLoginAndTLSConfig(t *testing.T) {
 	}
 }
 
-func TestSentinelsAreTakenOver(t *testing.T) {
+func TestSentinelSettingsAreReadFromGoRedis(t *testing.T) {
 	primary := testredis.Start(t, "requirepass servers")
 	watch := []string{
 		"sentinel monitor locks " + strings.Replace(primary.Address, ":", " ", 1) + " 1", "sentinel auth-pass locks servers",
@@ -198,12 +198,12 @@ func TestSentinelsAreTakenOver(t *testing.T) {
 			Addrs: []string{sentinel.Address}, MasterName: "locks", Password: "servers", SentinelPassword: own, DB: 5,
 		}
 		rdb := open(t, &redis.Options{Addr: primary.Address, Password: "servers", DB: 5})
-		sees(t, rdb, universal)
-		sees(t, rdb, universal.Failover())
+		expectLockVisible(t, rdb, universal)
+		expectLockVisible(t, rdb, universal.Failover())
 	}
 }
 
-func TestAClusterIsTakenOver(t *testing.T) {
+func TestClusterSettingsAreReadFromGoRedis(t *testing.T) {
 	if os.Getenv("FENCELOCK_LONG") != "1" {
 		t.Skip("a cluster takes seconds to start; make test-all sets FENCELOCK_LONG=1")
 	}
@@ -218,6 +218,6 @@ func TestAClusterIsTakenOver(t *testing.T) {
 	rdb := redis.NewUniversalClient(universal)
 	defer rdb.Close()
 	for _, from := range []any{universal, universal.Cluster(), rdb} {
-		sees(t, rdb, from)
+		expectLockVisible(t, rdb, from)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// read makes a URL of a go-redis client or its options. The tls.Config is nil without TLS.
-func read(from any) (string, *tls.Config, error) {
+// readSettings builds a fencelock URL from a go-redis client or its options. The tls.Config is nil without TLS.
+func readSettings(from any) (string, *tls.Config, error) {
 	if value := reflect.ValueOf(from); from == nil || value.Kind() == reflect.Pointer && value.IsNil() {
 		return "", nil, dropin.Invalid("the go-redis client is nil; pass a client or its options")
 	}
@@ -42,7 +42,8 @@ func read(from any) (string, *tls.Config, error) {
 		"*redis.ClusterClient of go-redis v9, or a pointer to its options", from))
 }
 
-// readUniversal chooses as redis.NewUniversalClient does. It takes a copy, as go-redis writes defaults to the options.
+// readUniversal picks the topology as redis.NewUniversalClient does. It takes the options by value, as go-redis writes
+// defaults into them.
 func readUniversal(options redis.UniversalOptions) (string, *tls.Config, error) {
 	switch {
 	case options.MasterName != "":
@@ -55,7 +56,7 @@ func readUniversal(options redis.UniversalOptions) (string, *tls.Config, error) 
 
 func readServer(options *redis.Options) (string, *tls.Config, error) {
 	if options.Addr == "FailoverClient" {
-		return "", nil, hiddenSentinels()
+		return "", nil, hiddenSentinelsError()
 	}
 	to := target{
 		options: options, username: options.Username, password: options.Password, protocol: options.Protocol,
@@ -67,7 +68,7 @@ func readServer(options *redis.Options) (string, *tls.Config, error) {
 		if err != nil || options.Addr == "" || options.Addr[0] == '@' || options.TLSConfig != nil {
 			return "", nil, dropin.Invalid("go-redis' Unix socket has no path, or has TLS; give a path, and no TLSConfig")
 		}
-		to.kind, to.path = "+unix", path
+		to.schemeSuffix, to.path = "+unix", path
 	case network == "", network == "tcp", network == "tcp4", network == "tcp6":
 		to.addresses = []string{cmp.Or(options.Addr, "localhost:6379")}
 	default:
@@ -86,10 +87,10 @@ func readSentinels(options *redis.FailoverOptions) (string, *tls.Config, error) 
 	}
 	to := target{
 		options: options, username: options.Username, password: options.Password, protocol: options.Protocol,
-		config: options.TLSConfig, kind: "+sentinel", addresses: options.SentinelAddrs,
+		config: options.TLSConfig, schemeSuffix: "+sentinel", addresses: options.SentinelAddrs,
 		query: url.Values{"db": {strconv.Itoa(options.DB)}, "master": {options.MasterName}},
 	}
-	if logsIn(options, "SentinelAuthEmptyPassword", options.SentinelUsername, options.SentinelPassword) {
+	if sendsLogin(options, "SentinelAuthEmptyPassword", options.SentinelUsername, options.SentinelPassword) {
 		to.query.Set("sentinel_password", options.SentinelPassword)
 		if options.SentinelUsername != "" {
 			to.query.Set("sentinel_username", options.SentinelUsername)
@@ -100,26 +101,26 @@ func readSentinels(options *redis.FailoverOptions) (string, *tls.Config, error) 
 
 func readCluster(options *redis.ClusterOptions) (string, *tls.Config, error) {
 	if options.ClusterSlots != nil && len(options.Addrs) == 0 {
-		return "", nil, hiddenSentinels()
+		return "", nil, hiddenSentinelsError()
 	}
 	to := target{
 		options: options, username: options.Username, password: options.Password, protocol: options.Protocol,
-		config: options.TLSConfig, kind: "+cluster", addresses: options.Addrs, query: url.Values{},
+		config: options.TLSConfig, schemeSuffix: "+cluster", addresses: options.Addrs, query: url.Values{},
 	}
 	return to.url()
 }
 
-func hiddenSentinels() error {
+func hiddenSentinelsError() error {
 	return dropin.Invalid("a failover client of go-redis, or one with ClusterSlots, hides its servers; " +
 		"pass the *redis.FailoverOptions to goredisfencelock.Connect, or use a URL")
 }
 
-// target is what all kinds of go-redis' options say.
+// target holds the connection settings that all of go-redis' option types have in common.
 type target struct {
-	// A pointer to these options.
+	// options points to the original go-redis options, for fields that are read by reflection.
 	options any
-	// The end of the URL's scheme.
-	kind               string
+	// schemeSuffix is "+unix", "+sentinel", "+cluster" or empty.
+	schemeSuffix       string
 	addresses          []string
 	path               string
 	username, password string
@@ -140,20 +141,20 @@ func (t *target) url() (string, *tls.Config, error) {
 	if t.config != nil {
 		scheme = "rediss"
 	}
-	if logsIn(t.options, "AuthEmptyPassword", t.username, t.password) {
-		login = escape(url.QueryEscape(t.username)) + ":" + escape(url.QueryEscape(t.password)) + "@"
+	if sendsLogin(t.options, "AuthEmptyPassword", t.username, t.password) {
+		login = encodeSpaces(url.QueryEscape(t.username)) + ":" + encodeSpaces(url.QueryEscape(t.password)) + "@"
 	}
 	if t.protocol == 2 {
 		t.query.Set("protocol", "2")
 	}
-	path := strings.ReplaceAll(escape(url.QueryEscape(t.path)), "%2F", "/")
-	return scheme + t.kind + "://" + login + hosts + path + "?" + escape(t.query.Encode()), t.config, nil
+	path := strings.ReplaceAll(encodeSpaces(url.QueryEscape(t.path)), "%2F", "/")
+	return scheme + t.schemeSuffix + "://" + login + hosts + path + "?" + encodeSpaces(t.query.Encode()), t.config, nil
 }
 
-// escape mends the spaces of a text that is escaped for a query, as fencelock's URLs take a plus for a plus.
-func escape(escaped string) string { return strings.ReplaceAll(escaped, "+", "%20") }
+// encodeSpaces turns the pluses of a query-escaped string into %20, as fencelock's URLs don't decode a plus as a space.
+func encodeSpaces(escaped string) string { return strings.ReplaceAll(escaped, "+", "%20") }
 
-// joinHosts makes the hosts of a URL. Its errors don't show an address, which may be a URL with a password.
+// joinHosts builds the host list of a URL. Its errors omit the address, which may be a URL with a password.
 func joinHosts(addresses []string) (string, error) {
 	if len(addresses) == 0 {
 		return "", dropin.Invalid("go-redis' options have no address; give at least one")
@@ -169,22 +170,22 @@ func joinHosts(addresses []string) (string, error) {
 	return strings.Join(hosts, ","), nil
 }
 
-// logsIn says whether go-redis sends a login. Without a password it stays the default user, unless this flag is set,
-// which only its newer versions have.
-func logsIn(options any, flag, username, password string) bool {
+// sendsLogin reports whether go-redis authenticates. Without a password it stays the default user, unless the option
+// named by flag is set, which only newer versions of go-redis have.
+func sendsLogin(options any, flag, username, password string) bool {
 	return password != "" || username != "" && isSet(field(options, flag))
 }
 
-// refuseCallbacks fails if a function of the program takes part in choosing server, database or user.
+// refuseCallbacks fails if the options have a custom callback that could choose the server, database or user.
 func refuseCallbacks(options any) error {
-	// The client fills in these two itself.
+	// go-redis sets these two callbacks by default, so only other values count as custom.
 	defaults := map[string]any{"Dialer": redis.NewDialer(&redis.Options{}), "NewClient": redis.NewClient}
 	for _, name := range []string{
 		"Dialer", "NewClient", "ClusterSlots", "OnConnect",
 		"CredentialsProvider", "CredentialsProviderContext", "StreamingCredentialsProvider",
 	} {
 		callback := field(options, name)
-		if !isSet(callback) || defaults[name] != nil && source(callback) == source(reflect.ValueOf(defaults[name])) {
+		if !isSet(callback) || defaults[name] != nil && sourcePosition(callback) == sourcePosition(reflect.ValueOf(defaults[name])) {
 			continue
 		}
 		return dropin.Invalid("go-redis' " + name + " may choose server, database or user, and can't be read; " +
@@ -199,8 +200,8 @@ func field(options any, name string) reflect.Value {
 
 func isSet(field reflect.Value) bool { return field.IsValid() && !field.IsZero() }
 
-// source is the file and line of a function. Its address would not do, as inlining makes copies of a closure.
-func source(function reflect.Value) string {
+// sourcePosition returns the file and line of a function. Addresses can't be compared, as inlining copies closures.
+func sourcePosition(function reflect.Value) string {
 	file, line := runtime.FuncForPC(function.Pointer()).FileLine(function.Pointer())
 	return file + ":" + strconv.Itoa(line)
 }

@@ -11,18 +11,18 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// metrics are fencelock's instruments in one meter, by their names. They are all made at first: a collection keeps the
-// SDK locked while it waits for record, so record can't make one.
+// metrics holds fencelock's instruments of one meter, by name. All are created up front: a collection holds the SDK's
+// lock while it waits for record, so creating one in record would deadlock.
 type metrics struct {
 	counters     map[string]metric.Int64Counter
 	histograms   map[string]metric.Float64Histogram
 	levels       map[string]metric.Int64ObservableUpDownCounter
 	registration metric.Registration
-	// The levels of the last take.
-	heights atomic.Pointer[[]height]
+	// levelValues holds the levels from the latest call of record, for observe.
+	levelValues atomic.Pointer[[]levelValue]
 }
 
-type height struct {
+type levelValue struct {
 	level      metric.Int64ObservableUpDownCounter
 	attributes metric.MeasurementOption
 	value      int64
@@ -34,7 +34,7 @@ func newMetrics(meter metric.Meter) (*metrics, error) {
 		histograms: map[string]metric.Float64Histogram{},
 		levels:     map[string]metric.Int64ObservableUpDownCounter{},
 	}
-	m.heights.Store(&[]height{})
+	m.levelValues.Store(&[]levelValue{})
 	var observed []metric.Observable
 	for _, one := range fencelock.Instruments() {
 		var err error
@@ -58,10 +58,10 @@ func newMetrics(meter metric.Meter) (*metrics, error) {
 	return m, err
 }
 
-// record is the listener. The series belong to no request, so they get no context with a span.
+// record is the listener of SubscribeMeasurements. The series belong to no request, so their context has no span.
 func (m *metrics) record(all []fencelock.Series) {
 	ctx := context.Background()
-	var heights []height
+	var levelValues []levelValue
 	for _, series := range all {
 		pairs := make([]attribute.KeyValue, 0, len(series.Attributes))
 		for key, value := range series.Attributes {
@@ -71,26 +71,26 @@ func (m *metrics) record(all []fencelock.Series) {
 		if counter, is := m.counters[series.Name]; is {
 			counter.Add(ctx, int64(series.Values[0]), attributes)
 		} else if level, is := m.levels[series.Name]; is {
-			heights = append(heights, height{level, attributes, int64(series.Values[0])})
+			levelValues = append(levelValues, levelValue{level, attributes, int64(series.Values[0])})
 		} else if histogram, is := m.histograms[series.Name]; is {
 			for _, value := range series.Values {
 				histogram.Record(ctx, value, attributes)
 			}
 		}
 	}
-	m.heights.Store(&heights)
+	m.levelValues.Store(&levelValues)
 }
 
-// observe flushes first. The SDK reads counters and histograms after its callbacks, so they are current, too.
+// observe is the SDK's callback for the levels. Its flush also updates counters and histograms, which the SDK reads later.
 func (m *metrics) observe(ctx context.Context, observer metric.Observer) error {
 	err := fencelock.FlushMeasurements(ctx)
-	for _, height := range *m.heights.Load() {
-		observer.ObserveInt64(height.level, height.value, height.attributes)
+	for _, levelValue := range *m.levelValues.Load() {
+		observer.ObserveInt64(levelValue.level, levelValue.value, levelValue.attributes)
 	}
 	return err
 }
 
-// end records what is left for a later export, and stops observing.
+// end flushes the remaining measurements for a later export, and unregisters the callback.
 func (m *metrics) end() {
 	if err := errors.Join(fencelock.FlushMeasurements(context.Background()), m.registration.Unregister()); err != nil {
 		otel.Handle(err)

@@ -50,8 +50,8 @@ var (
 // Instrument records fencelock's metrics, and a span fencelock.acquire for each acquire, until undo is called. Call it
 // before the first lock. A further call replaces the earlier one, so nothing is counted twice.
 //
-// Each collection is current, also the last one at the provider's Shutdown. Instrument fails if the meter provider
-// refuses an instrument; the earlier call then stays in effect.
+// Measurements are flushed whenever the SDK collects, including at the provider's Shutdown, so exports are up to date.
+// Instrument fails if the meter provider refuses an instrument; the earlier call then stays in effect.
 func Instrument(options ...Option) (undo func(), err error) {
 	var chosen providers
 	for _, option := range options {
@@ -73,7 +73,7 @@ func Instrument(options ...Option) (undo func(), err error) {
 	}
 	undoLast()
 	unsubscribe := fencelock.SubscribeMeasurements(metrics.record)
-	untrace := fencelock.TraceAcquires(spans(chosen.tracer.Tracer(ScopeName, trace.WithInstrumentationVersion(Version))))
+	untrace := fencelock.TraceAcquires(newSpanHook(chosen.tracer.Tracer(ScopeName, trace.WithInstrumentationVersion(Version))))
 	undoLast = sync.OnceFunc(func() {
 		untrace()
 		metrics.end()

@@ -29,7 +29,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// connect gives a client of a Redis that belongs to this test alone.
+// connect returns a client of a Redis server that is private to this test.
 func connect(t *testing.T) *fencelock.Client {
 	t.Helper()
 	// The name of a test's own folder may be too long for a socket.
@@ -58,11 +58,11 @@ func instrument(t *testing.T, options ...Option) (undo func()) {
 	return undo
 }
 
-func nothing(context.Context, *fencelock.Lease) error { return nil }
+func doNothing(context.Context, *fencelock.Lease) error { return nil }
 
-func section(t *testing.T, client *fencelock.Client) {
+func lockAndRelease(t *testing.T, client *fencelock.Client) {
 	t.Helper()
-	check(t, client.WithLock(t.Context(), "section", nothing, fencelock.Group(t.Name())))
+	check(t, client.WithLock(t.Context(), "section", doNothing, fencelock.Group(t.Name())))
 }
 
 func collect(t *testing.T, reader metric.Reader) metricdata.ResourceMetrics {
@@ -98,7 +98,7 @@ func TestEachCollectionIsCurrentForEveryReader(t *testing.T) {
 	readers := []metric.Reader{metric.NewManualReader(), metric.NewManualReader()}
 	instrument(t, WithMeterProvider(metric.NewMeterProvider(metric.WithReader(readers[0]), metric.WithReader(readers[1]))))
 	client := connect(t)
-	section(t, client)
+	lockAndRelease(t, client)
 	lease, err := client.Lock(t.Context(), "a", fencelock.Group(t.Name()))
 	check(t, err)
 	for _, reader := range readers {
@@ -120,7 +120,7 @@ func TestEachCollectionIsCurrentForEveryReader(t *testing.T) {
 	}
 }
 
-func TestTwiceCountsOnceAndUndoEndsIt(t *testing.T) {
+func TestInstrumentingTwiceCountsOnceAndUndoStopsIt(t *testing.T) {
 	reader, recorder := metric.NewManualReader(), tracetest.NewSpanRecorder()
 	options := []Option{
 		WithMeterProvider(metric.NewMeterProvider(metric.WithReader(reader))),
@@ -128,13 +128,13 @@ func TestTwiceCountsOnceAndUndoEndsIt(t *testing.T) {
 	}
 	client := connect(t)
 	replaced := instrument(t, options...)
-	section(t, client)
+	lockAndRelease(t, client)
 	undo := instrument(t, options...)
-	section(t, client)
+	lockAndRelease(t, client)
 	replaced()
-	section(t, client)
+	lockAndRelease(t, client)
 	undo()
-	section(t, client)
+	lockAndRelease(t, client)
 	if acquires := total(t, collect(t, reader), "fencelock.acquires"); acquires != 3 || len(recorder.Ended()) != 3 {
 		t.Fatal(acquires, recorder.Ended())
 	}
@@ -145,13 +145,13 @@ func TestGlobalProvidersMayBeSetLater(t *testing.T) {
 	reader, recorder := metric.NewManualReader(), tracetest.NewSpanRecorder()
 	otel.SetMeterProvider(metric.NewMeterProvider(metric.WithReader(reader)))
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(recorder)))
-	section(t, connect(t))
+	lockAndRelease(t, connect(t))
 	if acquires := total(t, collect(t, reader), "fencelock.acquires"); acquires != 1 || len(recorder.Ended()) != 1 {
 		t.Fatal(acquires, recorder.Ended())
 	}
 }
 
-func TestCollectionsAtOnceLoseNothing(t *testing.T) {
+func TestConcurrentCollectionsLoseNothing(t *testing.T) {
 	reader := metric.NewManualReader()
 	instrument(t, WithMeterProvider(metric.NewMeterProvider(metric.WithReader(reader))))
 	client := connect(t)
@@ -162,7 +162,7 @@ func TestCollectionsAtOnceLoseNothing(t *testing.T) {
 			defer running.Done()
 			for range 25 {
 				if err := errors.Join(
-					client.WithLock(t.Context(), "a", nothing, fencelock.Group(t.Name())),
+					client.WithLock(t.Context(), "a", doNothing, fencelock.Group(t.Name())),
 					reader.Collect(t.Context(), &metricdata.ResourceMetrics{}),
 					fencelock.FlushMeasurements(t.Context()),
 				); err != nil {

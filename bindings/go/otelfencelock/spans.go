@@ -10,12 +10,13 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// spans makes a span of each acquire. Its context is dropped, as the caller's work is no part of the acquire.
-func spans(tracer trace.Tracer) fencelock.AcquireHook {
+// newSpanHook returns a hook that records a span for each acquire. The span's context is dropped, as the caller's work is
+// not part of the acquire.
+func newSpanHook(tracer trace.Tracer) fencelock.AcquireHook {
 	return func(ctx context.Context, start fencelock.AcquireStart) func(fencelock.AcquireEnd) {
 		_, span := tracer.Start(ctx, "fencelock.acquire", trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(
-			attribute.String("fencelock.lock.name", valid(start.Name)),
-			attribute.String("fencelock.group", valid(start.Group)),
+			attribute.String("fencelock.lock.name", toValidUTF8(start.Name)),
+			attribute.String("fencelock.group", toValidUTF8(start.Group)),
 		))
 		return func(end fencelock.AcquireEnd) {
 			defer span.End()
@@ -29,11 +30,11 @@ func spans(tracer trace.Tracer) fencelock.AcquireHook {
 			case "busy", "cancelled":
 			default:
 				span.SetAttributes(attribute.String("error.type", end.Outcome))
-				span.SetStatus(codes.Error, valid(end.Err.Error()))
+				span.SetStatus(codes.Error, toValidUTF8(end.Err.Error()))
 			}
 		}
 	}
 }
 
-// valid mends a text that fencelock is going to refuse. OTLP would drop the whole batch for one that is not UTF-8.
-func valid(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+// toValidUTF8 replaces invalid bytes, as in a name that fencelock will reject. OTLP would drop the whole batch for them.
+func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }

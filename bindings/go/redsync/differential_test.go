@@ -43,26 +43,26 @@ func randomSettings(random *rand.Rand) settings {
 	chooses := random.IntN(2) == 0
 	return settings{
 		expiry: expiries[random.IntN(len(expiries))], drift: []float64{0.01, 0.2}[random.IntN(2)], tries: random.IntN(4),
-		// With one of fencelock's own values, WithSetNXOnExtend differs as docs/drop-ins.md says.
+		// WithSetNXOnExtend is only compared with chosen values, as the drop-in replaces a generated value and redsync doesn't.
 		choosesValue: chooses, locksOnExtend: chooses && random.IntN(2) == 0,
 	}
 }
 
-// world is one library with a key of its own.
-type world struct {
-	stage
+// subject is one of the two compared libraries, with its own key and mutexes.
+type subject struct {
+	fixture
 	key     string
 	isOurs  bool
 	mutexes [3]fullMutex
 	values  int
 }
 
-func (w *world) nextValue() (string, error) {
+func (w *subject) nextValue() (string, error) {
 	w.values++
 	return fmt.Sprint("chosen ", w.values), nil
 }
 
-func (w *world) newMutex(with settings, value string) fullMutex {
+func (w *subject) newMutex(with settings, value string) fullMutex {
 	const delay = 2 * time.Millisecond
 	if with.locksOnExtend {
 		value, _ = w.nextValue()
@@ -94,13 +94,13 @@ type step struct {
 	with         settings
 }
 
-// An action that stands here twice is twice as likely.
+// actions lists the possible steps. An action that appears twice is twice as likely.
 var actions = strings.Fields(`lock lock try try unlock unlock extend extend extend valid new inherit wait
 	cancelled-lock cancelled-try cancelled-unlock cancelled-extend cancelled-valid
 	pause-until-expiry delete overwrite pexpire persist redsync-try redsync-extend redsync-unlock`)
 
 // run carries out a step, and returns its result.
-func (w *world) run(t *testing.T, s step) string {
+func (w *subject) run(t *testing.T, s step) string {
 	ctx, m := t.Context(), w.mutexes[s.mutex]
 	cancelled, cancel := context.WithCancel(ctx)
 	cancel()
@@ -108,15 +108,15 @@ func (w *world) run(t *testing.T, s step) string {
 	old := w.theirs.NewMutex(w.key, original.WithExpiry(s.with.expiry), original.WithValue(w.rdb.Get(ctx, w.key).Val()))
 	switch s.action {
 	case "lock":
-		return kind(m.Lock())
+		return errorKind(m.Lock())
 	case "try":
-		return kind(m.TryLock())
+		return errorKind(m.TryLock())
 	case "unlock":
-		return answer(m.Unlock())
+		return resultKind(m.Unlock())
 	case "extend":
-		return answer(m.Extend())
+		return resultKind(m.Extend())
 	case "valid":
-		return answer(m.Valid())
+		return resultKind(m.Valid())
 	case "new":
 		w.mutexes[s.mutex] = w.newMutex(s.with, "")
 	case "inherit":
@@ -124,15 +124,15 @@ func (w *world) run(t *testing.T, s step) string {
 	case "wait":
 		return w.waitForExpiry(t, s)
 	case "cancelled-lock":
-		return kind(m.LockContext(cancelled))
+		return errorKind(m.LockContext(cancelled))
 	case "cancelled-try":
-		return kind(m.TryLockContext(cancelled))
+		return errorKind(m.TryLockContext(cancelled))
 	case "cancelled-unlock":
-		return answer(m.UnlockContext(cancelled))
+		return resultKind(m.UnlockContext(cancelled))
 	case "cancelled-extend":
-		return answer(m.ExtendContext(cancelled))
+		return resultKind(m.ExtendContext(cancelled))
 	case "cancelled-valid":
-		return answer(m.ValidContext(cancelled))
+		return resultKind(m.ValidContext(cancelled))
 	case "pause-until-expiry":
 		must(t, w.rdb.PExpire(ctx, w.key, 5*time.Millisecond).Err())
 		w.awaitExpiry(t, w.key)
@@ -146,30 +146,31 @@ func (w *world) run(t *testing.T, s step) string {
 	case "persist":
 		must(t, w.rdb.Persist(ctx, w.key).Err())
 	case "redsync-try":
-		return kind(old.TryLock())
+		return errorKind(old.TryLock())
 	case "redsync-extend":
-		return answer(old.Extend())
+		return resultKind(old.Extend())
 	case "redsync-unlock":
-		return answer(old.Unlock())
+		return resultKind(old.Unlock())
 	default:
 		t.Fatal("unknown action", s.action)
 	}
 	return ""
 }
 
-// waitForExpiry has a patient mutex wait for a lock that is about to expire. A usual mutex then inherits its value.
-func (w *world) waitForExpiry(t *testing.T, s step) string {
-	patient := s.with
-	patient.tries = 10_000
-	waiter := w.newMutex(patient, "")
+// waitForExpiry makes the key expire in 20 ms, and acquires it with a mutex that tries 10,000 times. It then replaces the
+// step's mutex with one that has the step's options and the acquired value.
+func (w *subject) waitForExpiry(t *testing.T, s step) string {
+	longWait := s.with
+	longWait.tries = 10_000
+	waiter := w.newMutex(longWait, "")
 	must(t, w.rdb.PExpire(t.Context(), w.key, 20*time.Millisecond).Err())
 	err := waiter.Lock()
 	w.mutexes[s.mutex] = w.newMutex(s.with, waiter.Value())
-	return fmt.Sprint(kind(err), ", valid for ", time.Until(waiter.Until()).Round(time.Minute))
+	return fmt.Sprint(errorKind(err), ", valid for ", time.Until(waiter.Until()).Round(time.Minute))
 }
 
-// observe describes what must be equal in both worlds, and returns the times that must be close.
-func (w *world) observe(t *testing.T) (state string, times []time.Duration) {
+// observe returns the state that must be equal for both libraries, and the times that must be close.
+func (w *subject) observe(t *testing.T) (state string, times []time.Duration) {
 	value, left := w.rdb.Get(t.Context(), w.key).Val(), w.rdb.PTTL(t.Context(), w.key).Val()
 	// PTTL is -1 without an expiry, and -2 without a key.
 	state, times = fmt.Sprint("key ", int(min(left, 0))), []time.Duration{left}
@@ -183,7 +184,7 @@ func (w *world) observe(t *testing.T) (state string, times []time.Duration) {
 	return state, times
 }
 
-func TestRandomSequencesEndAsWithRedsync(t *testing.T) {
+func TestRandomSequencesGiveTheSameResultsAsRedsync(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	for seed := range uint64(seeds) {
@@ -194,9 +195,9 @@ func TestRandomSequencesEndAsWithRedsync(t *testing.T) {
 	}
 }
 
-func compareSequence(t *testing.T, s stage, seed uint64) {
+func compareSequence(t *testing.T, s fixture, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 0))
-	ours, theirs := &world{stage: s, key: fmt.Sprint("ours ", seed), isOurs: true}, &world{stage: s, key: fmt.Sprint("theirs ", seed)}
+	ours, theirs := &subject{fixture: s, key: fmt.Sprint("ours ", seed), isOurs: true}, &subject{fixture: s, key: fmt.Sprint("theirs ", seed)}
 	for i := range ours.mutexes {
 		with := randomSettings(random)
 		ours.mutexes[i], theirs.mutexes[i] = ours.newMutex(with, ""), theirs.newMutex(with, "")

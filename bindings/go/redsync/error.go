@@ -11,7 +11,7 @@ import (
 var (
 	// ErrFailed: the context ended the wait for the lock.
 	ErrFailed = original.ErrFailed
-	// ErrExtendFailed: the answer to Extend came too late to be of use.
+	// ErrExtendFailed: the response to Extend came after the new expiry had passed.
 	ErrExtendFailed = original.ErrExtendFailed
 	// ErrLockAlreadyExpired: Unlock found the lock free.
 	ErrLockAlreadyExpired = original.ErrLockAlreadyExpired
@@ -26,21 +26,21 @@ type (
 	RedisError = original.RedisError
 )
 
-func taken() error { return &ErrTaken{Nodes: []int{0}} }
+func takenError() error { return &ErrTaken{Nodes: []int{0}} }
 
 func isTaken(err error) bool {
 	var found *ErrTaken
 	return errors.As(err, &found)
 }
 
-// mayPass says whether another try may get the lock after this error.
-func mayPass(err error) bool {
+// isRetryable reports whether another try may get the lock after this error.
+func isRetryable(err error) bool {
 	var ours *fencelock.Error
 	return isTaken(err) || errors.As(err, &ours) && ours.Retryable
 }
 
-// failed makes redsync's error of fencelock's. A wrong argument is no fault of the server.
-func failed(err error) error {
+// toRedsyncError wraps an error in redsync's RedisError, except an invalid argument, which is not the server's fault.
+func toRedsyncError(err error) error {
 	if errors.Is(err, fencelock.ErrInvalidArgument) {
 		return err
 	}

@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// mostDelays is how often a DelayFunc is called for one Lock.
-	mostDelays = 1000
-	// longestWait stands for the limit of a mutex that has endless tries.
-	longestWait = 365 * 24 * time.Hour
-	// shortestTimeout is the least time that the server has for a try, however short the expiry is.
-	shortestTimeout = 50 * time.Millisecond
+	// maxDelayCalls limits how often one Lock calls a DelayFunc.
+	maxDelayCalls = 1000
+	// maxWait caps the wait of a mutex with practically unlimited tries, so that the duration doesn't overflow.
+	maxWait = 365 * 24 * time.Hour
+	// minTimeout is the least time that the server gets to respond to a try, however short the expiry is.
+	minTimeout = 50 * time.Millisecond
 )
 
 // Lock is [Mutex.LockContext] without a context.
@@ -31,7 +31,7 @@ func (m *Mutex) LockContext(ctx context.Context) error { return m.lock(orBackgro
 func (m *Mutex) TryLock() error { return m.TryLockContext(context.Background()) }
 
 // TryLockContext acquires the lock if it is free. It fails with *ErrTaken if not, and with *RedisError without an
-// answer in time.
+// response in time.
 func (m *Mutex) TryLockContext(ctx context.Context) error { return m.lock(orBackground(ctx), 1) }
 
 func (m *Mutex) lock(ctx context.Context, tries int) error {
@@ -54,8 +54,8 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 		// A DelayFunc may log or count, so it is only called after a try that failed, as in redsync.
 		err = m.acquire(ctx, value, 1, 0)
 	}
-	if m.delayFunc == nil || mayPass(err) && ctx.Err() == nil {
-		err = m.acquire(ctx, value, tries, m.waitOf(tries))
+	if m.delayFunc == nil || isRetryable(err) && ctx.Err() == nil {
+		err = m.acquire(ctx, value, tries, m.totalDelay(tries))
 	}
 	if err != nil && ctx.Err() != nil {
 		return ErrFailed
@@ -63,31 +63,31 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 	return err
 }
 
-// acquire takes the lock with this value, or a random one for nil, and returns redsync's errors. It waits so long for a
-// taken lock. A silent server ends the call when it would have ended so many tries of redsync.
+// acquire acquires the lock with this value, or a random one for nil, and returns redsync's errors. It waits up to wait
+// for a taken lock. An unresponsive server fails the call after the time that redsync would spend on that many tries.
 func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time.Duration) error {
 	client, done, err := m.pool.Borrow()
 	if err != nil {
 		return err
 	}
 	defer done()
-	timeouts := float64(max(m.share(m.timeoutFactor), shortestTimeout)) * float64(tries)
-	limited, cancel := context.WithTimeout(ctx, wait+capped(timeouts))
+	timeouts := float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries)
+	limited, cancel := context.WithTimeout(ctx, wait+cappedDuration(timeouts))
 	defer cancel()
 	fixed := dropin.FixedExpiry(m.expiry, value).(fencelock.LockOption)
 	lease, err := client.Lock(limited, m.name, fixed, fencelock.WaitAtMost(wait))
 	switch {
 	case err != nil && limited.Err() != nil && ctx.Err() == nil:
-		return failed(fmt.Errorf("%w (the deadline is that of WithTimeoutFactor)", err))
+		return toRedsyncError(fmt.Errorf("%w (the deadline is that of WithTimeoutFactor)", err))
 	case errors.Is(err, fencelock.ErrTimeout) && ctx.Err() == nil:
-		return taken()
+		return takenError()
 	case err != nil:
-		return failed(err)
+		return toRedsyncError(err)
 	}
 	now := time.Now()
-	held := &holding{fence: lease.Fence(), until: m.until(now, lease.Remaining())}
+	held := &grant{fence: lease.Fence(), until: m.until(now, lease.Remaining())}
 	if !held.until.After(now) {
-		// The engine repeats a release that the server has not confirmed.
+		// The error is ignored, as the engine retries an unconfirmed release.
 		_ = lease.Unlock(limited)
 		return ErrFailed
 	}
@@ -101,15 +101,17 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	return nil
 }
 
-// waitOf is the sum of the delays between so many tries.
-func (m *Mutex) waitOf(tries int) time.Duration {
+// totalDelay returns the sum of the delays that redsync would make between this many tries.
+func (m *Mutex) totalDelay(tries int) time.Duration {
 	sum, delay, counted := 0.0, max(m.delay, 0), 1
-	for ; m.delayFunc != nil && counted < min(tries, mostDelays+1); counted++ {
+	for ; m.delayFunc != nil && counted < min(tries, maxDelayCalls+1); counted++ {
 		delay = max(m.delayFunc(counted), 0)
 		sum += float64(delay)
 	}
 	sum += float64(delay) * float64(tries-counted)
-	return capped(sum)
+	return cappedDuration(sum)
 }
 
-func capped(nanos float64) time.Duration { return time.Duration(math.Min(nanos, float64(longestWait))) }
+func cappedDuration(nanos float64) time.Duration {
+	return time.Duration(math.Min(nanos, float64(maxWait)))
+}

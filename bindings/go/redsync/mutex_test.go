@@ -26,22 +26,22 @@ import (
 
 var must = testredis.Must
 
-// stage is a server with both libraries.
-type stage struct {
+// fixture is a private server, with a client of the drop-in (ours) and one of redsync (theirs).
+type fixture struct {
 	server *testredis.Server
 	rdb    *redis.Client
 	ours   *redsync.Redsync
 	theirs *original.Redsync
 }
 
-func start(t testing.TB) stage {
+func start(t testing.TB) fixture {
 	server := testredis.Start(t)
 	rdb := redis.NewClient(&redis.Options{Addr: server.Address, DB: 1})
 	t.Cleanup(func() { rdb.Close() })
-	return stage{server, rdb, redsync.New(goredis.NewPool(rdb)), original.New(originalgoredis.NewPool(rdb))}
+	return fixture{server, rdb, redsync.New(goredis.NewPool(rdb)), original.New(originalgoredis.NewPool(rdb))}
 }
 
-func (s stage) awaitExpiry(t *testing.T, name string) {
+func (s fixture) awaitExpiry(t *testing.T, name string) {
 	testredis.Eventually(t, "the key expires", func() bool { return s.rdb.Exists(t.Context(), name).Val() == 0 })
 }
 
@@ -57,8 +57,8 @@ type mutex interface {
 	Until() time.Time
 }
 
-// kind names an error by redsync's own types.
-func kind(err error) string {
+// errorKind names an error by redsync's own types.
+func errorKind(err error) string {
 	var taken *original.ErrTaken
 	var failed *original.RedisError
 	switch {
@@ -76,14 +76,14 @@ func kind(err error) string {
 	return err.Error()
 }
 
-func answer(ok bool, err error) string {
+func resultKind(ok bool, err error) string {
 	if ok != (err == nil) {
 		return "the result and the error disagree"
 	}
-	return kind(err)
+	return errorKind(err)
 }
 
-func same(t *testing.T, got []string, want string) {
+func expectResults(t *testing.T, got []string, want string) {
 	t.Helper()
 	if !slices.Equal(got, strings.Fields(want)) {
 		t.Errorf("%v, not %s", got, want)
@@ -91,7 +91,7 @@ func same(t *testing.T, got []string, want string) {
 }
 
 // libraries makes mutexes with 3 tries that are 20 ms apart.
-func (s stage) libraries() map[string]func(name string, expiry time.Duration) mutex {
+func (s fixture) libraries() map[string]func(name string, expiry time.Duration) mutex {
 	const delay = 20 * time.Millisecond
 	return map[string]func(string, time.Duration) mutex{
 		"ours": func(name string, expiry time.Duration) mutex {
@@ -114,17 +114,17 @@ func TestBothLibrariesExcludeEachOtherAndAnswerAlike(t *testing.T) {
 		for other, newWaiter := range s.libraries() {
 			t.Run(one+" and "+other, func(t *testing.T) {
 				holder, waiter := newHolder("a", time.Minute), newWaiter("a", time.Minute)
-				same(t, []string{answer(holder.Unlock()), answer(holder.Extend()), answer(holder.Valid())}, "expired taken taken")
+				expectResults(t, []string{resultKind(holder.Unlock()), resultKind(holder.Extend()), resultKind(holder.Valid())}, "expired taken taken")
 				must(t, holder.TryLock())
 				if left := time.Until(holder.Until()); holder.Value() != s.rdb.Get(t.Context(), "a").Val() ||
 					left < 40*time.Second || left > 59400*time.Millisecond {
 					t.Error("wrong Value or Until", left)
 				}
-				same(t, []string{kind(waiter.TryLock()), kind(waiter.Lock()), kind(waiter.LockContext(over))}, "taken taken failed")
-				same(t, []string{answer(waiter.Unlock()), answer(holder.Valid()), answer(holder.Extend())}, "taken nil nil")
-				same(t, []string{answer(holder.Unlock()), answer(holder.Unlock()), kind(waiter.TryLock())}, "nil expired nil")
-				same(t, []string{answer(holder.Unlock()), answer(holder.Extend()), answer(holder.Valid())}, "taken taken taken")
-				same(t, []string{answer(waiter.Unlock()), answer(waiter.Valid())}, "nil taken")
+				expectResults(t, []string{errorKind(waiter.TryLock()), errorKind(waiter.Lock()), errorKind(waiter.LockContext(over))}, "taken taken failed")
+				expectResults(t, []string{resultKind(waiter.Unlock()), resultKind(holder.Valid()), resultKind(holder.Extend())}, "taken nil nil")
+				expectResults(t, []string{resultKind(holder.Unlock()), resultKind(holder.Unlock()), errorKind(waiter.TryLock())}, "nil expired nil")
+				expectResults(t, []string{resultKind(holder.Unlock()), resultKind(holder.Extend()), resultKind(holder.Valid())}, "taken taken taken")
+				expectResults(t, []string{resultKind(waiter.Unlock()), resultKind(waiter.Valid())}, "nil taken")
 			})
 		}
 	}
@@ -147,8 +147,8 @@ func TestBothLibrariesAnswerAlikeWithoutAServer(t *testing.T) {
 	}
 	s.server.Stop()
 	for _, m := range held {
-		got := []string{answer(m.Valid()), answer(m.Extend()), answer(m.Unlock()), kind(m.TryLock()), kind(m.Lock())}
-		same(t, got, "redis redis redis redis redis")
+		got := []string{resultKind(m.Valid()), resultKind(m.Extend()), resultKind(m.Unlock()), errorKind(m.TryLock()), errorKind(m.Lock())}
+		expectResults(t, got, "redis redis redis redis redis")
 	}
 }
 
@@ -161,7 +161,7 @@ func TestAWaiterQueuesUntilTheReleaseOrItsDeadline(t *testing.T) {
 	must(t, holder.Lock())
 	for range 10 {
 		late, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-		same(t, []string{kind(s.ours.NewMutex("a").LockContext(late))}, "failed")
+		expectResults(t, []string{errorKind(s.ours.NewMutex("a").LockContext(late))}, "failed")
 		cancel()
 	}
 	calls, done := 0, make(chan error)
@@ -172,7 +172,7 @@ func TestAWaiterQueuesUntilTheReleaseOrItsDeadline(t *testing.T) {
 		seen, _ := client.Inspect(t.Context(), "a")
 		return seen.Waiters == 1
 	})
-	same(t, []string{answer(holder.Unlock()), kind(<-done), answer(waiter.Unlock())}, "nil nil nil")
+	expectResults(t, []string{resultKind(holder.Unlock()), errorKind(<-done), resultKind(waiter.Unlock())}, "nil nil nil")
 	must(t, waiter.Lock())
 	if calls != 1000 || waiter.Fence() <= holder.Fence() || holder.Fence() == 0 {
 		t.Fatal(calls, waiter.Fence(), holder.Fence())
@@ -197,7 +197,7 @@ func TestAMutexExpiresWithoutAWarning(t *testing.T) {
 	first := again.Fence()
 	s.awaitExpiry(t, "quiet")
 	s.awaitExpiry(t, "quiet too")
-	same(t, []string{answer(plain.Extend()), answer(plain.Unlock()), answer(again.Extend())}, "taken expired nil")
+	expectResults(t, []string{resultKind(plain.Extend()), resultKind(plain.Unlock()), resultKind(again.Extend())}, "taken expired nil")
 	if lines.Load() != 0 || again.Fence() <= first {
 		t.Fatal(lines.Load(), first, again.Fence())
 	}
@@ -210,15 +210,15 @@ func TestAValueLetsAnotherMutexExtendAndUnlock(t *testing.T) {
 		holder := newHolder("a", time.Minute)
 		must(t, holder.TryLock())
 		heir := s.ours.NewMutex("a", redsync.WithValue(holder.Value()), redsync.WithExpiry(time.Hour))
-		same(t, []string{answer(heir.Valid()), answer(heir.Extend()), kind(s.ours.NewMutex("a").TryLock())}, "nil nil taken")
+		expectResults(t, []string{resultKind(heir.Valid()), resultKind(heir.Extend()), errorKind(s.ours.NewMutex("a").TryLock())}, "nil nil taken")
 		if left := s.rdb.PTTL(t.Context(), "a").Val(); left < 59*time.Minute || time.Until(heir.Until()) > left {
 			t.Error(left, heir.Until())
 		}
-		same(t, []string{answer(heir.Unlock()), answer(holder.Valid()), answer(holder.Unlock())}, "nil taken expired")
+		expectResults(t, []string{resultKind(heir.Unlock()), resultKind(holder.Valid()), resultKind(holder.Unlock())}, "nil taken expired")
 	}
 	holder := s.ours.NewMutex("a")
 	must(t, holder.Lock())
-	same(t, []string{answer(original.New(goredis.NewPool(s.rdb)).NewMutex("a", original.WithValue(holder.Value())).Unlock())}, "nil")
+	expectResults(t, []string{resultKind(original.New(goredis.NewPool(s.rdb)).NewMutex("a", original.WithValue(holder.Value())).Unlock())}, "nil")
 }
 
 func TestAChosenValueIsStoredAndASecondLockWithItWaits(t *testing.T) {
@@ -231,15 +231,15 @@ func TestAChosenValueIsStoredAndASecondLockWithItWaits(t *testing.T) {
 	}
 	holder := newMutex()
 	must(t, holder.Lock())
-	if got := kind(newMutex().Lock()); got != "taken" {
+	if got := errorKind(newMutex().Lock()); got != "taken" {
 		t.Fatal("[broken promise] a second Lock with the holder's value:", got)
 	}
 	if stored := s.rdb.Get(t.Context(), "a").Val(); stored != value || holder.Value() != value {
 		t.Errorf("the key has %q, and the mutex %q", stored, holder.Value())
 	}
-	same(t, []string{answer(holder.Valid()), answer(holder.Extend()), answer(holder.Unlock())}, "nil nil nil")
+	expectResults(t, []string{resultKind(holder.Valid()), resultKind(holder.Extend()), resultKind(holder.Unlock())}, "nil nil nil")
 	failing := redsync.WithGenValueFunc(func() (string, error) { return "", errors.New("broken") })
-	same(t, []string{kind(s.ours.NewMutex("a", failing).Lock())}, "broken")
+	expectResults(t, []string{errorKind(s.ours.NewMutex("a", failing).Lock())}, "broken")
 }
 
 func TestAMutexOutlastsItsCollectionAndItsProcess(t *testing.T) {
@@ -278,13 +278,13 @@ func TestWhatFencelockCannotDoIsRefused(t *testing.T) {
 		if err := m.Lock(); !errors.Is(err, fencelock.ErrInvalidArgument) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", says, err)
 		}
-		if slices.Contains([]string{answer(m.Unlock()), answer(m.Extend()), answer(m.Valid())}, "nil") {
+		if slices.Contains([]string{resultKind(m.Unlock()), resultKind(m.Extend()), resultKind(m.Valid())}, "nil") {
 			t.Errorf("%s: a call succeeded", says)
 		}
 	}
 }
 
-// BenchmarkLockAndUnlock lets the libraries take turns, so that a busy machine slows both alike.
+// BenchmarkLockAndUnlock alternates between the libraries, so that a busy machine slows both alike.
 func BenchmarkLockAndUnlock(b *testing.B) {
 	s := start(b)
 	makers := [2]func() mutex{func() mutex { return s.ours.NewMutex("a") }, func() mutex { return s.theirs.NewMutex("b") }}

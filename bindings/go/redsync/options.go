@@ -20,13 +20,13 @@ func (f OptionFunc) Apply(mutex *Mutex) { f(mutex) }
 // DelayFunc returns the pause before a try. Its argument is 1 for the second try.
 type DelayFunc = original.DelayFunc
 
-// WithExpiry is how long the lock lasts after Lock or Extend. Lock makes 50 ms of a shorter time. Only Redis takes more
-// than 24 h. Default 8 s.
+// WithExpiry is how long the lock lasts after Lock or Extend. Lock raises a shorter time to 50 ms. Only Redis accepts
+// more than 24 h. Default 8 s.
 func WithExpiry(expiry time.Duration) Option {
 	return OptionFunc(func(m *Mutex) { m.expiry = expiry })
 }
 
-// WithTries limits the wait of Lock to the delays between so many tries. Default 32, which makes 4.65 s.
+// WithTries limits the wait of Lock to the sum of the delays between this many tries. Default 32, which gives 4.65 s.
 func WithTries(tries int) Option {
 	return OptionFunc(func(m *Mutex) { m.tries = tries })
 }
@@ -49,18 +49,18 @@ func WithSetNXOnExtend() Option {
 	return OptionFunc(func(m *Mutex) { m.locksOnExtend = true })
 }
 
-// WithDriftFactor is the share of the expiry by which Until is early. Default and minimum 0.01.
+// WithDriftFactor is the fraction of the expiry that Until subtracts for clock drift. Default and minimum 0.01.
 func WithDriftFactor(factor float64) Option {
 	return OptionFunc(func(m *Mutex) { m.extraDrift = max(factor-0.01, 0) })
 }
 
-// WithTimeoutFactor is the share of the expiry in which the server must answer a try, and 50 ms at least. Lock has this
-// time for each of its tries, beside the delays. Default 0.05.
+// WithTimeoutFactor is the fraction of the expiry in which the server must respond to a try, and 50 ms at least. Lock
+// allows this time for each of its tries, in addition to the delays. Default 0.05.
 func WithTimeoutFactor(factor float64) Option {
 	return OptionFunc(func(m *Mutex) { m.timeoutFactor = factor })
 }
 
-// WithGenValueFunc has each Lock call this function for the value of the key. It needs Redis. Lock fails with
+// WithGenValueFunc sets the function that each Lock calls for the key's value. It needs Redis. Lock fails with
 // fencelock.ErrInvalidArgument for a value that begins with "fl1-". By default, the value is random.
 func WithGenValueFunc(genValueFunc func() (string, error)) Option {
 	return OptionFunc(func(m *Mutex) { m.genValue = genValueFunc })
@@ -69,7 +69,7 @@ func WithGenValueFunc(genValueFunc func() (string, error)) Option {
 // WithValue gives the mutex the [Mutex.Value] of another one, so that it can unlock or extend that lock. The other mutex
 // may be in another process, and may be redsync's own.
 func WithValue(value string) Option {
-	return OptionFunc(func(m *Mutex) { m.latest.Store(&holding{value: value}) })
+	return OptionFunc(func(m *Mutex) { m.latest.Store(&grant{value: value}) })
 }
 
 // WithFailFast has no effect, as there is one server.

@@ -27,34 +27,34 @@ type Redsync struct {
 // mutex fails with fencelock.ErrInvalidArgument.
 func New(pools ...redis.Pool) *Redsync {
 	if len(pools) != 1 {
-		return refused("redsync.New needs exactly one pool, as fencelock uses no majority of servers; " +
+		return newFailingRedsync("redsync.New needs exactly one pool, as fencelock uses no majority of servers; " +
 			"see \"Redlock on several servers\" in its manual")
 	}
-	ours, isOurs := pools[0].(*pool.Pool)
-	if !isOurs {
-		return refused("the pool is not fencelock's; import goredis from " +
+	ours, isFencelockPool := pools[0].(*pool.Pool)
+	if !isFencelockPool {
+		return newFailingRedsync("the pool is not fencelock's; import goredis from " +
 			"github.com/fencelock/fencelock/bindings/go/redsync/redis/goredis/v9, or use redsync.NewPool")
 	}
 	return &Redsync{ours}
 }
 
-func refused(why string) *Redsync { return &Redsync{pool.Of(nil, dropin.Invalid(why))} }
+func newFailingRedsync(why string) *Redsync { return &Redsync{pool.Of(nil, dropin.Invalid(why))} }
 
 // NewPool returns a pool for a fencelock client, which may have any options. With a client of ZooKeeper, each call of a
 // mutex fails with fencelock.ErrInvalidArgument.
 func NewPool(client *fencelock.Client) redis.Pool {
 	if client == nil {
-		return refused("redsync.NewPool was given nil; pass a fencelock client").pool
+		return newFailingRedsync("redsync.NewPool was given nil; pass a fencelock client").pool
 	}
 	// No request is sent for an empty token. ZooKeeper's client refuses the call before it looks at the token.
 	_, err := dropin.Renew(context.Background(), client, "-", "", time.Second)
 	if errors.Is(err, fencelock.ErrUnsupported) {
-		return refused("ZooKeeper has no locks that expire at a fixed time; use Client.Lock, or another server").pool
+		return newFailingRedsync("ZooKeeper has no locks that expire at a fixed time; use Client.Lock, or another server").pool
 	}
 	return pool.Of(client, nil)
 }
 
-// NewMutex describes a mutex. The name is its key.
+// NewMutex returns an unlocked mutex. name is its key in Redis.
 func (r *Redsync) NewMutex(name string, options ...Option) *Mutex {
 	mutex := &Mutex{
 		pool: r.pool, name: name, expiry: 8 * time.Second, tries: 32, delay: 150 * time.Millisecond, timeoutFactor: 0.05,

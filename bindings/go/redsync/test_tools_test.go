@@ -22,19 +22,19 @@ func TestAMutexWorksOnMiniredis(t *testing.T) {
 		return redsync.New(goredis.NewPool(rdb)).NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Second))
 	}
 	holder, waiter, done := newMutex(), newMutex(), make(chan error)
-	same(t, []string{kind(holder.Lock()), kind(waiter.TryLock()), answer(holder.Extend()), answer(holder.Valid())}, "nil taken nil nil")
+	expectResults(t, []string{errorKind(holder.Lock()), errorKind(waiter.TryLock()), resultKind(holder.Extend()), resultKind(holder.Valid())}, "nil taken nil nil")
 	go func() { done <- waiter.Lock() }()
 	client, _ := connectTo(t, "redis://"+fake.Addr())
 	testredis.Eventually(t, "a waiter", func() bool {
 		seen, _ := client.Inspect(t.Context(), "a")
 		return seen.Waiters == 1
 	})
-	same(t, []string{answer(holder.Unlock()), kind(<-done), answer(holder.Unlock())}, "nil nil taken")
+	expectResults(t, []string{resultKind(holder.Unlock()), errorKind(<-done), resultKind(holder.Unlock())}, "nil nil taken")
 	if left := fake.TTL("a"); left != time.Hour || waiter.Fence() <= holder.Fence() {
 		t.Error(left, holder.Fence(), waiter.Fence())
 	}
 	fake.FastForward(time.Hour)
-	same(t, []string{answer(waiter.Unlock()), kind(holder.TryLock())}, "expired nil")
+	expectResults(t, []string{resultKind(waiter.Unlock()), errorKind(holder.TryLock())}, "expired nil")
 }
 
 // The test is not parallel, as it looks at all goroutines of the process.

@@ -32,7 +32,7 @@
       <artifactId>kotlinx-coroutines-core-jvm</artifactId>
       <version>${coroutines.version}</version>
     </dependency>
-    <!-- A service brings those that it uses. The versions are those of Spring Boot 3. -->
+    <!-- Optional: a service supplies the ones that it uses. The versions are those of Spring Boot 3. -->
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-core</artifactId>

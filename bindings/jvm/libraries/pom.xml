@@ -92,7 +92,7 @@
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-tracing</artifactId>
     </dependency>
-    <!-- Boot's Health has its annotations, and javac warns without them. -->
+    <!-- Boot's Health class uses Jackson's annotations, and javac warns without them. -->
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>

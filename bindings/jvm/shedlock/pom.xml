@@ -16,7 +16,7 @@
       <artifactId>fencelock</artifactId>
       <version>${project.version}</version>
     </dependency>
-    <!-- The service brings the version that it uses. -->
+    <!-- The service supplies its own version. -->
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-core</artifactId>

@@ -31,7 +31,7 @@
       <artifactId>fencelock-spring-integration</artifactId>
       <version>${project.version}</version>
     </dependency>
-    <!-- The service brings those that it uses. Only the health indicator needs classes of both versions of Boot. -->
+    <!-- The service supplies these. Only the health indicator needs classes of both versions of Boot. -->
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-autoconfigure</artifactId>
@@ -74,7 +74,7 @@
       <version>1.5.12</version>
       <scope>provided</scope>
     </dependency>
-    <!-- Boot's Health has its annotations, and javac warns without them. -->
+    <!-- Boot's Health class uses Jackson's annotations, and javac warns without them. -->
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>

@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 # Bundler runs this for a git URL. It writes a Makefile that builds the native library with cargo.
-# RubyGems says where the library goes by `sitearchdir`: old versions in RbConfig, new ones as an argument of make.
+# `sitearchdir` is the library's destination. Old RubyGems versions set it in RbConfig, and new ones pass it to make.
 File.write("Makefile", <<~MAKE)
   sitearchdir = #{RbConfig::CONFIG["sitearchdir"]}
   FENCELOCK_PROFILE ?= release

@@ -5,9 +5,8 @@ begin
 rescue LoadError
   raise LoadError, "fencelock needs the gem ffi: gem install ffi, or Debian's ruby-ffi"
 end
-# The code that uniffi generates waits for pipes.
+# uniffi's generated code calls IO#wait_readable.
 require "io/wait"
-require "English"
 
 # Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper or a file, with fencing tokens. All processes and hosts
 # share them, in any language.

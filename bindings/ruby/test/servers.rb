@@ -4,17 +4,20 @@ $LOAD_PATH.unshift(File.expand_path("../lib", __dir__))
 # ActiveSupport 6 relies on it.
 require "logger"
 require "minitest/autorun"
+require "socket"
 require "timeout"
 require "tmpdir"
 require "uri"
 
-# No test may reach a server of the caller's.
+# Tests must not reach a server that the caller's environment names.
 %w[FENCELOCK_URL REDIS_URL DATABASE_URL].each { |name| ENV.delete(name) }
 
-# Private servers, and waits for what other processes do.
+# Starts private servers, and waits for the effects of other processes.
 module Servers
-  # Nothing listens there.
-  NOWHERE = "redis://127.0.0.1:1/0"
+  # This socket holds a port without listening, so the port refuses connections for as long as the tests run.
+  RESERVED = Socket.new(:INET, :STREAM).tap { |socket| socket.bind(Addrinfo.tcp("127.0.0.1", 0)) }
+  # The URL of a port on which no server listens.
+  NOWHERE = "redis://127.0.0.1:#{RESERVED.local_address.ip_port}/0".freeze
 
   # Returns the URL of a server that runs until the tests end. The arguments are those of fencelock-testserver.
   def self.url(*arguments)
@@ -31,5 +34,5 @@ module Servers
     Timeout.timeout(90, nil, "[timing] not true after 90 s") { sleep 0.01 until yield }
   end
 
-  def elsewhere(&) = Thread.new(&).value
+  def on_other_thread(&) = Thread.new(&).value
 end

@@ -17,14 +17,14 @@ ActiveJob::Base.include(Sidekiq::Worker::Options)
 Redis.silence_deprecations = true
 Sidekiq.logger.level = Logger::ERROR
 
-# Some workers keep their locks on a server that a test takes away.
+# Some workers keep their locks on a separate server, which a test makes unreachable.
 if ENV["LOCKS_URL"]
   SidekiqUniqueJobs.client = Fencelock.client = ENV.fetch("LOCKS_URL")
   Fencelock.logger = Logger.new(ENV.fetch("LOCKS_LOG"))
 end
 
-# A job that reports its start with its fencing token, and then does what the test says.
-module Steered
+# A job that reports its start with its fencing token, and then ends or fails at the test's order.
+module Controlled
   def perform(key, *)
     redis = Redis.new(url: ENV.fetch("REDIS_URL"))
     redis.rpush("started:#{key}", Fencelock.job_lease&.fence.to_i)
@@ -41,19 +41,19 @@ end
   Both: {lock: :until_and_while_executing, on_conflict: {client: :log, server: :reschedule}, schedule_in: 600},
   Chosen: {lock: :until_executed, lock_args_method: ->(arguments) { [arguments.first] }, lock_ttl: ->(_) { 90 }}
 }.each do |name, options|
-  job = Object.const_set(name, Class.new.include(Sidekiq::Worker, Steered))
+  job = Object.const_set(name, Class.new.include(Sidekiq::Worker, Controlled))
   job.sidekiq_options(options)
-  # Only the tests begin a retry.
+  # The long delay means that only the tests start a retry.
   job.sidekiq_retry_in { 600 }
 end
 
 class Wrapped < ActiveJob::Base
-  include Steered
+  include Controlled
   sidekiq_options lock: :until_executed
   retry_on IOError, wait: 600
 end
 
 class Active < ActiveJob::Base
-  include Steered
+  include Controlled
   unique :until_executed, on_conflict: :log
 end

@@ -8,7 +8,7 @@ ActiveJob::Base.queue_adapter = :test
 ActiveJob::Base.logger = Logger.new(nil)
 ActiveJob::Uniqueness.configure { |config| config.redlock_servers = [Servers.url] }
 
-# Unique jobs in ActiveJob's test queue. test_sidekiq.rb has them in other processes.
+# Tests unique jobs in ActiveJob's test queue. test_sidekiq.rb tests them with real workers.
 class TestActiveJob < Minitest::Test
   include Servers
 
@@ -150,7 +150,7 @@ class TestActiveJob < Minitest::Test
   def test_wrong_options_are_refused
     assert_raises(ActiveJob::Uniqueness::StrategyNotFound) { job(:never) }
     assert_raises(ActiveJob::Uniqueness::InvalidOnConflictAction) { job(:until_executed, on_conflict: :shrug) }
-    assert_raises(Fencelock::InvalidArgumentError) { job(:until_executed, lock_ttl: 2.days) }
+    assert_raises(Fencelock::InvalidArgumentError) { job(:until_executed, lock_ttl: -1) }
     assert_raises(Fencelock::InvalidArgumentError) { ActiveJob::Uniqueness.unlock! }
     assert_raises(Fencelock::InvalidArgumentError) { ActiveJob::Uniqueness.config.redlock_servers = %w[a b c] }
   end

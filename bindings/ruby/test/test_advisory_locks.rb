@@ -25,9 +25,9 @@ class TestAdvisoryLocks < Minitest::Test
   def test_the_lock_is_in_the_database_of_the_model
     result = Invoice.new.with_advisory_lock(name) do |lease|
       sql("SELECT fencelock.check('#{name}', #{lease.fence})")
-      assert(elsewhere { Invoice.advisory_lock_exists?(name) })
-      assert_equal(false, elsewhere { Invoice.with_advisory_lock(name, 0.05) { flunk } })
-      elsewhere { assert_raises(WithAdvisoryLock::FailedToAcquireLock) { Invoice.with_advisory_lock!(name, 0) } }
+      assert(on_other_thread { Invoice.advisory_lock_exists?(name) })
+      assert_equal(false, on_other_thread { Invoice.with_advisory_lock(name, 0.05) { flunk } })
+      on_other_thread { assert_raises(WithAdvisoryLock::FailedToAcquireLock) { Invoice.with_advisory_lock!(name, 0) } }
       17
     end
     assert_equal [17, false], [result, taken?]
@@ -47,10 +47,19 @@ class TestAdvisoryLocks < Minitest::Test
     ENV.delete("WITH_ADVISORY_LOCK_PREFIX")
   end
 
+  def test_a_free_lock_is_acquired_however_short_the_timeout_is
+    # A lazy client has to connect first, which takes longer than the timeout.
+    Fencelock::AdvisoryLocks.client = client = Fencelock.connect(Servers.url("postgres"), lazy: true)
+    assert Invoice.with_advisory_lock(name, 0.001) { true }
+  ensure
+    Fencelock::AdvisoryLocks.client = nil
+    client&.close
+  end
+
   def test_shared_locks
     Invoice.with_advisory_lock(name, shared: true) do
-      assert(elsewhere { Invoice.with_advisory_lock(name, shared: true, timeout_seconds: 0) { true } })
-      refute(elsewhere { Invoice.with_advisory_lock(name, timeout_seconds: 0) { true } })
+      assert(on_other_thread { Invoice.with_advisory_lock(name, shared: true, timeout_seconds: 0) { true } })
+      refute(on_other_thread { Invoice.with_advisory_lock(name, timeout_seconds: 0) { true } })
       assert_raises(Fencelock::WouldDeadlockError) { Invoice.with_advisory_lock(name) { flunk } }
       assert_predicate self, :taken?
     end

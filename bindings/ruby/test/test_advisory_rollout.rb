@@ -9,7 +9,7 @@ ActiveRecord::Base.establish_connection(Servers.url("postgres"))
 
 # A process with both gems, beside processes that have only one of them.
 class TestAdvisoryRollout < Minitest::Test
-  # It says whether it got the lock, and holds the lock until its input ends.
+  # A program that prints whether it got the lock, and holds the lock until its input ends.
   PROGRAM = <<~RUBY
     ActiveRecord::Base.establish_connection(ARGV[0])
     $stdout.sync = true
@@ -21,7 +21,7 @@ class TestAdvisoryRollout < Minitest::Test
               Servers.url("postgres")], "r+", &)
   end
 
-  def test_it_excludes_both_kinds_and_is_excluded_by_them
+  def test_a_process_with_both_gems_excludes_processes_with_either
     %w[with_advisory_lock fencelock/with_advisory_lock].each do |gem|
       ActiveRecord::Base.with_advisory_lock("a") { process_with(gem) { assert_equal "refused\n", _1.gets } }
       process_with(gem) do |other|

@@ -3,11 +3,12 @@
 $LOAD_PATH.unshift(File.expand_path("../lib", __dir__))
 require "fencelock"
 require "minitest/autorun"
+require "socket"
 require "stringio"
 require "timeout"
 require "tmpdir"
 
-# What Ruby's users write, on a store that needs no server.
+# Tests the public API on the file backend, which needs no server.
 class TestFencelock < Minitest::Test
   def setup
     @folder = Dir.mktmpdir
@@ -36,6 +37,43 @@ class TestFencelock < Minitest::Test
     lock.try_acquire.release
   end
 
+  def test_the_examples_of_the_api_documentation_work
+    %w[client lock lease].each do |name|
+      comment = File.read("#{__dir__}/../lib/fencelock/#{name}.rb")[/# @example\n((?: *#.*\n)+)/, 1]
+      scope = binding.tap { _1.local_variable_set(:client, @client) }
+      assert_output(/\Awriting under fence \d+\n\z/) { scope.eval(comment.gsub(/^ *#/, ""), "#{name}.rb") }
+    end
+  end
+
+  # Sleeps without a release of Ruby's global lock, as a busy extension does.
+  module Busy
+    extend FFI::Library
+    ffi_lib FFI::Library::LIBC
+    attach_function :usleep, [:uint], :int
+  end
+
+  # Acquires a lock with a TTL of 1 s. The interpreter stalls once for 1.2 s, when `method` is called after the grant.
+  def acquire_with_stall(method)
+    stalls = [1_200_000]
+    trace = TracePoint.new(:call) { |call| Busy.usleep(stalls.pop) if call.method_id == method && stalls.any? }
+    lease = trace.enable(target_thread: Thread.current) { lock(ttl: 1, renew: false).acquire(timeout: 60) }
+    assert_empty stalls
+    lease
+  end
+
+  def test_a_lease_that_ends_before_its_thread_runs_is_not_returned
+    Fencelock.logger = nil
+    lease = acquire_with_stall(:accept)
+    assert_predicate lease, :held?, "[broken promise] acquire has returned a lease that had ended"
+    lease.release
+
+    holder = lock.acquire
+    waiter = Thread.new { acquire_with_stall(:await_call).held? }
+    await_waiters(1)
+    holder.release
+    assert waiter.value, "[broken promise] acquire has returned a lease that had ended"
+  end
+
   def test_a_lease_is_released_once
     lease = lock.acquire
     lease.release
@@ -44,7 +82,7 @@ class TestFencelock < Minitest::Test
     assert_raises(Fencelock::NotHeldError) { lease.check }
   end
 
-  # There, an event answers each release, and the thread for events reads most of them first.
+  # On PostgreSQL, each release completes by an event, and the event thread usually reads that first.
   def test_a_release_on_postgresql_ends_with_its_answer
     IO.popen([ENV.fetch("FENCELOCK_TESTSERVER"), "postgres"], "r+") do |server|
       client = Fencelock.connect(server.gets.chomp)
@@ -68,41 +106,41 @@ class TestFencelock < Minitest::Test
   end
 
   def test_a_forked_process_logs_a_loss
-    told, tells = IO.pipe
+    reader, writer = IO.pipe
     lock.synchronize { nil }
     child = fork do
-      Fencelock.instance_variable_set(:@logger, Logger.new(tells))
+      Fencelock.instance_variable_set(:@logger, Logger.new(writer))
       lock(ttl: 0.05, renew: false).acquire.on_lost { nil }
-      # Whoever reads what is written ends this.
+      # The parent kills this process once it has read the log.
       sleep
     end
-    assert_match(/lease lost/, told.wait_readable(30) && told.readpartial(1000))
+    assert_match(/lease lost/, reader.wait_readable(30) && reader.readpartial(1000))
   ensure
     Process.kill("KILL", child)
     Process.wait(child)
   end
 
-  # Otherwise the exit would wait for ever, if it came while a message is passed on.
+  # Otherwise an exit would hang if it came while a log message is being written.
   def test_ruby_can_end_the_threads_of_a_forked_process_that_log
-    told, tells = IO.pipe
+    reader, writer = IO.pipe
     lock.synchronize { nil }
     child = fork do
       Fencelock.logger.define_singleton_method(:add) do |*|
         Thread.current.raise("meant")
-        tells.puts "deferred"
+        writer.puts "deferred"
       rescue RuntimeError
-        tells.puts "interrupted"
+        writer.puts "interrupted"
       end
       @kept = lock(ttl: 0.05, renew: false).acquire
       sleep
     end
-    assert_equal "interrupted\n", told.wait_readable(30) && told.gets
+    assert_equal "interrupted\n", reader.wait_readable(30) && reader.gets
   ensure
     Process.kill("KILL", child)
     Process.wait(child)
   end
 
-  def test_an_exception_from_outside_leaves_the_line
+  def test_an_asynchronous_exception_leaves_the_queue
     lock.synchronize do
       assert_raises(Timeout::Error) { Timeout.timeout(0.05) { lock.acquire } }
       waiter = Thread.new { lock.acquire }
@@ -121,7 +159,7 @@ class TestFencelock < Minitest::Test
     end
   end
 
-  def test_other_threads_run_while_one_waits_and_come_in_order
+  def test_waiting_threads_block_no_others_and_acquire_in_order
     order = []
     threads = lock.synchronize do
       Array.new(20) do |number|
@@ -140,20 +178,20 @@ class TestFencelock < Minitest::Test
     end
   end
 
-  def test_a_loss_is_told_with_its_reason
-    told = Thread::Queue.new
+  def test_a_loss_is_reported_with_its_reason
+    reported = Thread::Queue.new
     lease = lock(max_hold: 0.1).acquire
-    lease.on_lost { |reason| told << [reason, lease.lost_reason] }
-    assert_equal %i[max_hold max_hold], told.pop
+    lease.on_lost { |reason| reported << [reason, lease.lost_reason] }
+    assert_equal %i[max_hold max_hold], reported.pop
     assert_equal :max_hold, assert_raises(Fencelock::LockLostError) { lease.release }.reason
   end
 
-  def test_a_forgotten_lease_lapses_and_a_warning_names_it
+  def test_a_forgotten_lease_expires_and_a_warning_names_it
     log = StringIO.new
     Fencelock.logger = Logger.new(log)
-    # Who is to hear of a loss has a lease that is kept.
+    # A loss callback must keep its lease alive.
     Thread.new { @client.lock("kept").acquire.on_lost { nil } }.join
-    # Ruby may take what is left on a stack for a reference: one of many is found.
+    # Ruby's conservative GC may keep any one lease alive, so the test forgets many.
     Thread.new { 20.times { |number| @client.lock("lost-#{number}", ttl: 0.2).acquire.fence } }.join
     GC.start until (found = log.string[/discarded.*lock="(lost-\d+)"/, 1])
     @client.lock(found).synchronize { nil }
@@ -175,7 +213,7 @@ class TestFencelock < Minitest::Test
     Fencelock.logger = Logger.new($stderr, level: Logger::WARN)
   end
 
-  def test_a_forked_child_may_ask_and_connect
+  def test_a_forked_child_may_inspect_and_connect
     pid = fork do
       free = @client.inspect_lock("a").holders.empty?
       exit!(free && !Fencelock.connect("memory:").force_release("a") ? 0 : 1)
@@ -183,7 +221,7 @@ class TestFencelock < Minitest::Test
     assert_predicate Process.wait2(pid).last, :success?
   end
 
-  def test_a_program_that_is_told_to_end_gives_back_what_it_has
+  def test_sigterm_releases_held_locks
     reading, writing = IO.pipe
     pid = fork do
       @kept = lock(ttl: 600).acquire
@@ -210,7 +248,7 @@ class TestFencelock < Minitest::Test
     file = "#{@folder}/count"
     File.write(file, "0")
     children = Array.new(4) do
-      # As Puma's workers end: by a normal exit, with threads of their own.
+      # Each child has threads of its own, as Puma's workers do.
       fork do
         Array.new(2) { Thread.new { 25.times { lock.synchronize { File.write(file, File.read(file).to_i + 1) } } } }
              .each(&:join)
@@ -221,14 +259,34 @@ class TestFencelock < Minitest::Test
     assert_equal "200", File.read(file)
   end
 
-  def test_a_process_that_ends_gives_back_what_it_holds
+  def test_a_normal_exit_releases_held_locks
     code = 'l = Fencelock.connect(ARGV[0]).lock("a"); $kept = l.acquire; Thread.new { l.acquire }; sleep 0.1'
     assert system("ruby", "-I#{__dir__}/../lib", "-rfencelock", "-e", code, "file:#{@folder}/locks")
     lock.synchronize(timeout: 1) { nil }
   end
 
+  def test_a_slow_release_at_exit_does_not_crash
+    # Ruby keeps the native threads of ended threads for 3 s. They exit while the release waits for the stopped server.
+    code = <<~RUBY
+      $kept = Fencelock.connect(ARGV[0]).lock("a", ttl: 60).acquire
+      Array.new(4) { Thread.new { $kept.held? && sleep(0.05) } }.each(&:join)
+      Process.kill(:STOP, Integer(ARGV[1]))
+      sleep 2.6
+    RUBY
+    IO.popen([ENV.fetch("FENCELOCK_TESTSERVER")], "r+") do |server|
+      url = server.gets.chomp
+      pid = TCPSocket.open("127.0.0.1", url[/:(\d+)/, 1]) do |redis|
+        redis.write("INFO server\r\n")
+        redis.each_line.find { |line| line.start_with?("process_id:") }[/\d+/]
+      end
+      has_succeeded = system("ruby", "-I#{__dir__}/../lib", "-rfencelock", "-e", code, url, pid, err: File::NULL)
+      Process.kill(:CONT, Integer(pid))
+      assert has_succeeded
+    end
+  end
+
   def test_an_exception_at_any_step_leaves_nothing
-    # A finalizer would run within the traced thread, and nothing can interrupt the wait below there.
+    # A finalizer would run on the traced thread, where nothing can interrupt the join below.
     GC.start
     GC.disable
     steps = 0
@@ -238,7 +296,7 @@ class TestFencelock < Minitest::Test
       thread = Thread.new do
         step = 0
         interrupted = TracePoint.new(:call, :line, :b_return, :return) do
-          # From outside: a thread that kills itself does not ask what may interrupt it.
+          # Another thread sends the kill, as a thread that kills itself ignores its interrupt mask.
           Thread.new(Thread.current, &:kill).join if (step += 1) == at
         end
         interrupted.enable(target_thread: Thread.current) { lock.synchronize { nil } }
@@ -250,7 +308,7 @@ class TestFencelock < Minitest::Test
     GC.enable
   end
 
-  def test_threads_give_back_what_they_have_when_the_process_ends
+  def test_threads_release_their_locks_at_exit
     code = <<~RUBY
       l = Fencelock.connect(ARGV[0]).lock("a")
       Thread.new { lease = l.acquire; begin; $held = true; sleep; ensure; lease.release; end }
@@ -281,7 +339,8 @@ class TestFencelock < Minitest::Test
     assert_raises(Fencelock::InvalidArgumentError) { lock(ttl: 0).acquire }
     assert_raises(Fencelock::InvalidArgumentError) { lock(linger: 5).acquire }
     assert_raises(Fencelock::InvalidArgumentError) { Fencelock.connect("http://localhost") }
-    assert_raises(Fencelock::UnavailableError) { Fencelock.connect("redis://127.0.0.1:1") }
+    closed_port = TCPServer.open("127.0.0.1", 0) { |listener| listener.local_address.ip_port }
+    assert_raises(Fencelock::UnavailableError) { Fencelock.connect("redis://127.0.0.1:#{closed_port}") }
     assert_raises(Fencelock::InvalidArgumentError) { lock(ttl: "10") }
     assert_raises(ArgumentError) { lock(tll: 10) }
     assert_raises(ArgumentError) { lock.acquire { nil } }

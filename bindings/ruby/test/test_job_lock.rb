@@ -20,7 +20,7 @@ class TestJobLock < Minitest::Test
 
   def job(id, client = @client, **options) = JOB_LOCK.new(client, name, id, **options)
 
-  def enqueue(lock) = lock.enqueue(0) && lock.reservation.confirm
+  def enqueue(lock, delay = 0) = lock.enqueue(delay) && lock.reservation.confirm
 
   def holder = @other.inspect_lock(name).holders.first
 
@@ -71,6 +71,26 @@ class TestJobLock < Minitest::Test
       end
     end
     refute duplicate.value, "[broken promise] a duplicate of a running job was accepted"
+  end
+
+  def test_no_part_of_a_delay_or_a_ttl_is_dropped
+    [[:until_expired, 86_400, 7200], [:until_executed, 3600, 86_399], [:until_executed, 200_000, 0]]
+      .each do |strategy, ttl, delay|
+      assert enqueue(job("a", strategy:, ttl:), delay)
+      assert_in_delta ttl + delay, holder.remaining, 100
+      @other.force_release(name)
+    end
+  end
+
+  def test_other_backends_refuse_or_report_what_they_cannot_keep
+    client = Fencelock.connect("file:#{Servers.folder}/long")
+    assert_raises(Fencelock::InvalidArgumentError) { job("a", client, ttl: 200_000).enqueue(0) }
+    Fencelock.logger = Logger.new(log = StringIO.new, level: :warn)
+    assert enqueue(job("a", client, strategy: :until_expired), 600)
+    assert_in_delta 86_400, client.inspect_lock(name).holders.first.remaining, 100
+    assert_match(/ends after 24 h/, log.string)
+  ensure
+    client&.close
   end
 
   def test_a_failed_job_keeps_its_lock_without_a_loss

@@ -17,61 +17,61 @@ class TestMeasurements < Minitest::Test
 
   # Returns a queue of the series of this test's group.
   def listen
-    heard = Thread::Queue.new
+    received = Thread::Queue.new
     (@subscriptions ||= []) << Fencelock::Measurements.subscribe do |taken|
-      taken.each { |series| heard << series if series.attributes["fencelock.group"] == group }
+      taken.each { |series| received << series if series.attributes["fencelock.group"] == group }
     end
-    heard
+    received
   end
 
   def notified(event)
-    heard = Thread::Queue.new
-    (@notified ||= []) << ActiveSupport::Notifications.subscribe(event) { |*, payload| heard << payload }
-    heard
+    received = Thread::Queue.new
+    (@notified ||= []) << ActiveSupport::Notifications.subscribe(event) { |*, payload| received << payload }
+    received
   end
 
   def all(queue) = Array.new(queue.size) { queue.pop }
 
   def values(all, name) = all.select { |series| series.instrument.name == name }.flat_map(&:values)
 
-  def next_of(heard, name)
-    soon { loop { heard.pop.then { |series| return series if series.instrument.name == name } } }
+  def next_of(received, name)
+    with_timeout { loop { received.pop.then { |series| return series if series.instrument.name == name } } }
   end
 
   def run_ruby(code) = IO.popen(["ruby", "-I#{__dir__}/../lib", "-rfencelock", "-e", code], &:read)
 
-  def test_every_listener_gets_everything_though_one_fails
+  def test_every_listener_gets_all_series_even_if_another_fails
     Fencelock.logger = Logger.new(log = StringIO.new)
     @subscriptions = [Fencelock::Measurements.subscribe { Fencelock::Measurements.flush || raise("no paper") }]
     listeners = [listen, listen]
     2.times { lock.synchronize { Fencelock::Measurements.flush } }
-    assert_equal([2, 2], listeners.map { |heard| values(all(heard), "fencelock.acquires").sum })
+    assert_equal([2, 2], listeners.map { |received| values(all(received), "fencelock.acquires").sum })
     assert_equal 1, log.string.scan("no paper").size
   end
 
-  def test_a_later_listener_begins_with_no_losses_too
+  def test_a_later_listener_also_gets_the_zero_counters
     listen
     lock.synchronize { nil }
-    heard = all(listen)
-    assert_equal [0] * 6, values(heard, "fencelock.losses")
-    assert_empty values(heard, "fencelock.acquires")
+    received = all(listen)
+    assert_equal [0] * 6, values(received, "fencelock.losses")
+    assert_empty values(received, "fencelock.acquires")
   end
 
-  def test_a_forked_process_takes_its_own_measurements_unasked
-    heard = listen
+  def test_a_forked_process_collects_its_own_measurements_periodically
+    received = listen
     lock.synchronize do
-      told = forked do
-        heard.clear
+      output = forked do
+        received.clear
         3.times { lock("b").synchronize { nil } }
         count = 0
-        count += next_of(heard, "fencelock.acquires").values.first while count < 3
+        count += next_of(received, "fencelock.acquires").values.first while count < 3
         count
       end
-      assert_equal "3.0", told
+      assert_equal "3.0", output
     end
   end
 
-  def test_a_process_ends_with_a_last_take
+  def test_measurements_are_flushed_at_exit
     assert_equal "[1.0]", run_ruby(<<~RUBY)
       Fencelock::Measurements.subscribe do |taken|
         taken.each { |series| print series.values if series.instrument.name == "fencelock.acquires" }
@@ -90,9 +90,9 @@ class TestMeasurements < Minitest::Test
   end
 
   def test_each_acquire_is_a_notification
-    heard = notified("acquire.fencelock")
+    received = notified("acquire.fencelock")
     first, last = acquire_in_each_way
-    payloads = all(heard)
+    payloads = all(received)
     assert_equal(%w[acquired busy acquire_timeout cancelled acquired], payloads.map { |payload| payload[:outcome] })
     assert_equal({lock: "a", group:, outcome: "acquired", fence: first.fence, waited: 0}, payloads.first)
     assert_equal([2], payloads.each_index.select { |index| payloads[index][:exception] })
@@ -103,34 +103,34 @@ class TestMeasurements < Minitest::Test
   def test_a_subscriber_that_fails_leaves_no_lock_taken
     @notified = [ActiveSupport::Notifications.subscribe("acquire.fencelock") { raise "no paper" }]
     assert_raises(RuntimeError) { lock.acquire }
-    soon { Thread.pass until @client.inspect_lock("a").holders.empty? }
+    with_timeout { Thread.pass until @client.inspect_lock("a").holders.empty? }
   end
 
   def test_each_loss_is_one_notification
-    heard = notified("lost.fencelock")
+    received = notified("lost.fencelock")
     lock.synchronize { nil }
     leases = @client.lock_all(lock, lock("b")).acquire
     leases.each do |lease|
       @client.force_release(lease.name)
-      assert_equal({lock: lease.name, group:, fence: lease.fence, reason: :refused}, soon { heard.pop })
+      assert_equal({lock: lease.name, group:, fence: lease.fence, reason: :refused}, with_timeout { received.pop })
       assert_raises(Fencelock::LockLostError) { lease.release }
     end
     assert_raises(Fencelock::LockLostError) { lock.synchronize { @client.force_release("a") } }
-    assert_equal "a", soon { heard.pop }[:lock]
-    assert_empty heard
+    assert_equal "a", with_timeout { received.pop }[:lock]
+    assert_empty received
   end
 
   def test_a_subscriber_of_losses_keeps_no_forgotten_lease_alive
     notified("lost.fencelock")
     Thread.new { lock(ttl: 1).acquire && nil }.join
-    soon { GC.start until @client.inspect_lock("a").holders.empty? }
+    with_timeout { GC.start until @client.inspect_lock("a").holders.empty? }
   end
 
   def test_measurements_are_notifications_while_they_have_a_subscriber
-    heard = notified("measurements.fencelock")
+    received = notified("measurements.fencelock")
     lock.synchronize { nil }
     Fencelock::Measurements.flush
-    assert_equal [1], values(all(heard).flat_map { |payload| payload[:series] }, "fencelock.acquires")
+    assert_equal [1], values(all(received).flat_map { |payload| payload[:series] }, "fencelock.acquires")
     ActiveSupport::Notifications.unsubscribe(@notified.pop)
     Fencelock::Measurements.flush
     lock.synchronize { nil }
@@ -142,7 +142,7 @@ class TestMeasurements < Minitest::Test
     Fencelock.logger = Logger.new(StringIO.new, level: :warn, formatter: ->(*, message) { (messages << message) && "" })
     lease = lock("ä b").acquire
     @client.force_release("ä b")
-    message = soon { Enumerator.produce { messages.pop }.find { |one| one.text == "lease lost" } }
+    message = with_timeout { Enumerator.produce { messages.pop }.find { |one| one.text == "lease lost" } }
     assert_equal({lock: "ä b", reason: "refused", fence: lease.fence}, message.fields.except(:held_ms))
     assert_kind_of Integer, message.fields[:held_ms]
     assert_match(/\A\["lease lost lock=/, JSON.generate([message]))

@@ -44,7 +44,7 @@ class TestRedisClients < Minitest::Test
     assert_same_server Redis.new(path: Redis.new(url:).call("CONFIG", "GET", "unixsocket").to_a.flatten.last, db: 2)
   end
 
-  def test_options_beside_the_client_win
+  def test_explicit_options_override_those_of_the_client
     assert_same_server Redis.new(url:), key: "shop:#{name}", prefix: "shop:"
   end
 
@@ -86,7 +86,7 @@ class TestRedisClients < Minitest::Test
     assert_refused(/neither PEM/, Redis.new(url: "rediss://127.0.0.1:1", ssl_params: {key: "secret"}))
   end
 
-  def test_the_client_of_the_program
+  def test_the_default_client_is_shared_and_replaceable
     assert_match(/REDIS_URL/, assert_raises(Fencelock::InvalidArgumentError) { Fencelock.client }.message)
     ENV["REDIS_URL"] = Servers::NOWHERE
     assert_same Fencelock.client, Fencelock.client

@@ -9,7 +9,7 @@ require_relative "sidekiq_jobs"
 class TestSidekiq < Minitest::Test
   include Servers
 
-  # The time for a stop is longer than a fetch takes: Sidekiq can lose the job that it returns to the queue otherwise.
+  # The shutdown timeout (-t) is longer than a fetch. Otherwise Sidekiq can lose the job that it returns to the queue.
   def self.start_worker(queue, env = {}, threads: 3)
     spawn(env, RbConfig.ruby, "-rlogger", "-e", 'require "sidekiq/cli"; Sidekiq::CLI.instance.tap(&:parse).run', "--",
           "-r", "#{__dir__}/sidekiq_jobs.rb", "-q", queue, "-c", threads.to_s, "-t", "4", out: File::NULL)
@@ -39,10 +39,10 @@ class TestSidekiq < Minitest::Test
 
   def holder(entry) = locks.inspect_lock(entry.item["fencelock_lock"]).holders.first
 
-  # Tries a duplicate that would never run, and deletes it.
+  # Whether a duplicate would be accepted. The probe is scheduled far ahead, and deleted at once.
   def free?(job) = job.perform_in(600, name)&.then { |jid| Sidekiq::ScheduledSet.new.find_job(jid).delete }
 
-  # Starts a worker whose way to the locks is closed. Yields it once so many jobs wait, with the way's socket file.
+  # Starts a worker whose lock server is unreachable. Once `count` jobs wait, yields its pid and the server's socket.
   def with_waiting_jobs(count)
     socket, log = %w[sock log].map { |ending| "#{Servers.folder}/#{name.hash}.#{ending}" }
     worker = self.class.start_worker(name, {"LOCKS_URL" => "unix://#{socket}", "LOCKS_LOG" => log}, threads: count)
@@ -55,7 +55,7 @@ class TestSidekiq < Minitest::Test
     self.class.stop_worker(worker) if worker && Process.wait(worker, Process::WNOHANG).nil?
   end
 
-  # Passes the connections of a socket file on to the server, while the block runs.
+  # Forwards connections from a Unix socket to the server while the block runs.
   def relaying(socket)
     relay = Thread.new do
       Socket.unix_server_loop(socket) do |near|
@@ -181,7 +181,7 @@ class TestSidekiq < Minitest::Test
     order "fail"
     await(Sidekiq::RetrySet.new).retry
     started && order("end")
-    # The worker has three threads, so they are all past the older job once they all run another.
+    # The worker has three threads. Once all of them run other jobs, the older job has finished.
     3.times { Alone.perform_async(name, _1) }.times { started }.times { order "end" }
     assert_equal "queued job #{newer}", holder(older).label
   end
@@ -211,7 +211,33 @@ class TestSidekiq < Minitest::Test
     scheduled.add_to_queue
     started && order("end")
     eventually { free?(Chosen) }
-    assert_raises(Fencelock::InvalidArgumentError) { Chosen.perform_in(90_000, name) }
+  end
+
+  def test_a_lock_may_last_for_days
+    Executed.set(lock_ttl: 200_000).perform_in(300_000, name)
+    scheduled = await(Sidekiq::ScheduledSet.new)
+    assert_in_delta 500_000, holder(scheduled).remaining, 100
+    scheduled.add_to_queue
+    assert_predicate started, :positive?
+    order "fail"
+    assert_in_delta 200_000, holder(await(Sidekiq::RetrySet.new)).remaining, 100
+    await(Sidekiq::RetrySet.new).delete
+    assert free?(Executed)
+  end
+
+  def test_deleting_a_job_that_has_left_its_set_frees_no_lock
+    parked.perform_in(600, name)
+    stale = await(Sidekiq::ScheduledSet.new).tap(&:add_to_queue).tap(&:delete)
+    assert_equal "queued job #{stale.jid}", holder(stale)&.label, "[broken promise] a queued job has lost its lock"
+  end
+
+  def test_each_way_to_delete_a_scheduled_job_frees_its_lock
+    set = Sidekiq::ScheduledSet.new
+    [-> { set.delete(_1.score, _1.jid) }, -> { set.delete_by_jid(_1.score, _1.jid) },
+     -> { set.delete_by_value(set.name, _1.value) }].each do |delete|
+      assert Executed.perform_in(600, name)
+      assert_nil holder(await(set).tap(&delete))
+    end
   end
 
   def test_until_executing_and_until_expired
@@ -283,7 +309,7 @@ class TestSidekiq < Minitest::Test
   end
 
   def test_wrong_options_are_refused
-    [{lock: "never"}, {on_conflict: "shrug"}, {lock_ttl: 90_000}, {lock_ttl: "soon"}, {lock_limit: 2},
+    [{lock: "never"}, {on_conflict: "shrug"}, {lock_ttl: -1}, {lock_ttl: "soon"}, {lock_limit: 2},
      {lock_args_method: "missing"}].each do |options|
       error = assert_raises(Fencelock::InvalidArgumentError) { parked(**options).perform_async(name) }
       assert_match(/#{options.keys.first}|missing/, error.message)

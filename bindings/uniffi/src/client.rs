@@ -33,6 +33,12 @@ pub async fn close(client: i64, grace: Option<i64>) -> Result<(), CallFailed> {
     Ok(())
 }
 
+/// Closes every client as the end of the process does, within 1.2 s, and stops all callbacks.
+#[uniffi::export]
+pub fn close_at_end() {
+    fencelock::close_at_end();
+}
+
 /// Takes a lock away from its holder, and hands it to the first waiter. Returns whether anybody
 /// held the lock.
 #[uniffi::export]

@@ -1,4 +1,4 @@
-//! What went wrong.
+//! Errors, as the generated bindings see them.
 
 use std::fmt;
 
@@ -14,20 +14,20 @@ pub struct ErrorDetails {
     pub reason: String,
     /// The lock that the error is about, if it is about one.
     pub lock: Option<String>,
-    /// The number of the reason why the lease was lost; 0 if none was.
+    /// The numeric reason for the loss of the lease; 0 if no lease was lost.
     pub loss: i32,
     /// Whether the same call may succeed later.
     pub retryable: bool,
-    /// Whether the server may have carried out the command, although its answer never came.
+    /// Whether the server may have executed the command, although no response arrived.
     pub ambiguous: bool,
 }
 
-/// A call has failed.
+/// The error of every exported call.
 #[derive(Debug, uniffi::Error)]
 pub enum CallFailed {
-    /// The only case.
+    /// The only variant, as uniffi needs an enum for an error.
     Failed {
-        /// Why.
+        /// The details of the error.
         details: ErrorDetails,
     },
 }
@@ -60,19 +60,19 @@ impl<T: Into<Failure>> From<T> for CallFailed {
     }
 }
 
-/// Reads an error that a function of the C library gave, and frees it.
+/// Reads an error handle that a function of the C library returned, and frees it.
 #[uniffi::export]
 pub fn take_error(error: i64) -> Result<ErrorDetails, CallFailed> {
     Ok(fencelock_c::shared::take_error(error)?.into())
 }
 
-/// The error of a call on a lease that was released before.
+/// Returns the error for a call on a lease that has already been released.
 #[uniffi::export]
 pub fn released_before(lock: String) -> ErrorDetails {
     Failure::from(fencelock::completion::released(&lock)).into()
 }
 
-/// The name that a kind of error has in measurements and spans, by its number.
+/// Returns the name that an error code has in measurements and spans.
 #[uniffi::export]
 pub fn error_name(code: i32) -> String {
     let kind = ErrorKind::ALL.into_iter().find(|kind| kind.code() == code);

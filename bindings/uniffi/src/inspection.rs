@@ -1,4 +1,4 @@
-//! What a lock looks like to an observer.
+//! Inspection of a lock's holders and waiters.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ pub struct Inspected {
 /// A holder of a lock. Times are in ms.
 #[derive(Debug, uniffi::Record)]
 pub struct HolderDetails {
-    /// A text that tells holders apart; no secret.
+    /// An ID that differs between holders. It is not a secret.
     pub id: String,
-    /// The label that the holder gave.
+    /// The label that the holder set.
     pub label: String,
     /// The lease's fencing token; a client of another library has none.
     pub fence: Option<i64>,
@@ -42,7 +42,7 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Shows the holders of a lock and the number of its waiters, without taking part.
+/// Returns the holders of a lock and the number of its waiters, without joining the queue.
 #[uniffi::export]
 pub async fn inspect(client: i64, name: String) -> Result<Inspected, CallFailed> {
     let seen = shared::client_of(client)?.inspect(&name).await?;

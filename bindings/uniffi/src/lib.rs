@@ -1,8 +1,8 @@
-//! What Java, Kotlin and Ruby ask for now and then: to connect, to describe a lock, to look at one. uniffi
-//! writes their side of it (`bindings/uniffi/generate`).
+//! The infrequent calls of Java, Kotlin and Ruby: connecting, building lock options, and
+//! inspecting. uniffi generates their side of the interface (`bindings/uniffi/generate`).
 //!
-//! Acquiring and releasing go by the C library, whose functions this library has as well: a call
-//! through uniffi takes longer than the server does. Both use the same handles.
+//! Acquires and releases use the C functions, which this library also exports, as a call through
+//! uniffi takes longer than the server's response. Both interfaces use the same handles.
 #![expect(clippy::missing_errors_doc, reason = "the languages' own documentation names them")]
 #![expect(clippy::needless_pass_by_value, reason = "what uniffi passes is owned")]
 

@@ -1,32 +1,32 @@
-//! What the engine measures, for the languages' libraries of metrics.
+//! The engine's measurements, for the languages' metrics libraries.
 
 use std::collections::HashMap;
 
 use fencelock::measurements::{self, Instrument};
 
-/// Something that the engine measures.
+/// A metric that the engine records.
 #[derive(Debug, uniffi::Record)]
 pub struct InstrumentDetails {
-    /// Its name, such as `fencelock.wait.duration`.
+    /// The instrument's name, such as `fencelock.wait.duration`.
     pub name: String,
     /// `counter`, `level` or `histogram`.
     pub kind: String,
-    /// Its unit, as OpenTelemetry writes it.
+    /// The unit, in OpenTelemetry's notation.
     pub unit: String,
-    /// One sentence for people.
+    /// A human-readable description, one sentence long.
     pub description: String,
     /// The upper bounds of a histogram's buckets.
     pub buckets: Vec<f64>,
 }
 
-/// What was measured of one instrument with the same attributes.
+/// The measurements of one instrument with one set of attributes.
 #[derive(Debug, uniffi::Record)]
 pub struct SeriesDetails {
     /// The instrument's name.
     pub name: String,
     /// The attributes by their names.
     pub attributes: HashMap<String, String>,
-    /// A counter's growth, a level's height, or a histogram's values.
+    /// A counter's increase, a level's current value, or a histogram's samples.
     pub values: Vec<f64>,
 }
 
@@ -43,13 +43,13 @@ pub fn list_instruments() -> Vec<InstrumentDetails> {
     Instrument::ALL.iter().map(details).collect()
 }
 
-/// Begins or ends to keep measurements for [`take_measurements`].
+/// Starts or stops recording measurements for [`take_measurements`].
 #[uniffi::export]
 pub fn keep_measurements(is_on: bool) {
     measurements::keep(is_on);
 }
 
-/// Takes what was measured in this process since the last take, and every level.
+/// Returns this process's measurements since the last call, and the current value of every level.
 #[uniffi::export]
 pub fn take_measurements() -> Vec<SeriesDetails> {
     let details = |series: &measurements::Series| SeriesDetails {

@@ -1,4 +1,4 @@
-//! What can be said of a client and of a lock. What is not given has its default.
+//! The options of a client and of a lock. An option that is not set has its default.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub struct ClientSettings {
     /// How long connecting may take; 5 s by default.
     #[uniffi(default = None)]
     pub connect_timeout: Option<i64>,
-    /// How long an answer may take; 5 s by default.
+    /// How long a response may take; 5 s by default.
     #[uniffi(default = None)]
     pub response_timeout: Option<i64>,
     /// Whether the client connects at its first use.
@@ -69,15 +69,15 @@ pub struct LockOptions {
     /// A text that is shown to clients that inspect the lock.
     #[uniffi(default = "")]
     pub label: String,
-    /// Whether the end of a scope waits for the server's answer to its release.
+    /// Whether the end of a scope waits for the server to confirm the release.
     #[uniffi(default = true)]
     pub confirm_release: bool,
-    /// The kind of lock under which it is measured; `default` by default.
+    /// The group under which the lock is measured; `default` by default.
     #[uniffi(default = None)]
     pub group: Option<String>,
 }
 
-/// A time that is less than nothing is too short.
+/// Converts ms to a duration. A negative time becomes zero, which the core treats as too short.
 fn millis(time: i64) -> Duration {
     Duration::from_millis(u64::try_from(time).unwrap_or(0))
 }
@@ -116,10 +116,11 @@ impl ClientSettings {
     }
 }
 
-/// Keeps options for the calls that acquire a lock; free them with `fencelock_options_free`.
+/// Returns an options handle for the calls that acquire a lock; free it with
+/// `fencelock_options_free`.
 #[uniffi::export]
 pub fn keep_options(options: LockOptions) -> Result<i64, CallFailed> {
-    // Less than nothing is refused as too much is.
+    // A negative count becomes the maximum, which the core rejects.
     let count = |count: i32| u32::try_from(count).unwrap_or(u32::MAX);
     Ok(shared::options(|settings| {
         settings.lock.ttl = options.ttl.map(millis);

@@ -1,16 +1,19 @@
-//! What a host calls. `README.md` says what each is for.
+//! The functions that the host calls. `README.md` documents each.
 #![expect(unsafe_code, reason = "names that are not mangled count as unsafe")]
 
-use fencelock::{TokenAction, portable};
+use fencelock::TokenAction;
+use fencelock::portable::{self, Group, Handshake};
 
-use crate::input::{millis, text};
-use crate::instance::{Instance, checked, with, with_client, with_lock};
+use crate::input::{Input, millis, text};
+use crate::instance::{
+    Instance, describe, to_response, with, with_client, with_group, with_hosted, with_lock,
+};
 use crate::log;
 use crate::records::{Outcome, Record, kind};
 use crate::time::{moment, ms};
 
-/// Grows with a change that hosts have to know of.
-const VERSION: i32 = 3;
+/// The version of the interface. It increases with each change that hosts must adapt to.
+const VERSION: i32 = 5;
 
 macro_rules! export {
     ($(fn $name:ident($($arg:ident: $type:ty),*) $(-> $out:ty)? $body:block)*) => {$(
@@ -19,7 +22,7 @@ macro_rules! export {
     )*};
 }
 
-/// A time that the host may leave without end.
+/// Converts a time limit in ms; infinity means no limit.
 fn limit(time: f64) -> Option<std::time::Duration> {
     time.is_finite().then(|| millis(time.max(0.0)))
 }
@@ -33,16 +36,39 @@ export! {
     fn measure(is_on: i32) { with(|instance| instance.measure(is_on != 0)); }
     fn measurements() -> *const Record { with(Instance::measurements) }
     fn instruments() -> *const Record {
-        with(|instance| instance.answer(Ok((kind::TOLD, portable::instruments_as_json()))))
+        with(|instance| instance.respond(Ok((kind::TOLD, portable::instruments_as_json()))))
     }
     fn failure() -> *const Record { with(|instance| instance.failure()) }
 
-    fn client(length: usize, now: f64) -> *const Record { with(|instance| instance.make(length, now)) }
-    fn lock(length: usize) -> u32 { with(|instance| instance.lock(length)) }
-    fn drop_in(lock: u32, length: usize) -> u32 { with(|instance| instance.drop_in(lock, length)) }
-    fn several(lock: u32, count: usize) -> u32 { with(|instance| instance.several(lock, count)) }
-    fn place(lock: u32) -> *const Record { with(|instance| instance.place(lock)) }
-    fn forget_lock(lock: u32) { with(|instance| instance.forget_lock(lock)); }
+    fn client(length: usize, now: f64) -> *const Record { with(|instance| instance.create_client(length, now)) }
+    fn select(client: u32) { with(|instance| instance.select(client)); }
+    fn forget_client(client: u32) { with(|instance| instance.forget(client)); }
+    fn lock(length: usize) -> u32 { describe(|hosted, buffer| hosted.lock(&buffer[..length])) }
+    fn drop_in(lock: u32, length: usize) -> u32 { describe(|hosted, buffer| hosted.drop_in(lock, &buffer[..length])) }
+    fn several(lock: u32, count: usize) -> u32 { describe(|hosted, buffer| hosted.several(lock, &buffer[..count * 4])) }
+    fn forget_lock(lock: u32) { with_hosted(|hosted, _| drop(hosted.locks.remove(&lock))); }
+
+    fn place(lock: u32) -> *const Record {
+        let identity = with_lock(lock, |client, lock| client.identify(lock));
+        with(|instance| instance.respond(Ok((kind::TOLD, identity))))
+    }
+    fn group(count: usize, length: usize, wait: f64, now: f64) -> u32 {
+        describe(|hosted, buffer| {
+            let mut input = Input::new(&buffer[..length], count);
+            let identities: Vec<_> = (0..count).filter_map(|at| input.text(at)).collect();
+            Ok(hosted.add_group(Group::new(&identities, limit(wait), moment(now))?))
+        })
+    }
+    fn group_step(group: u32, are_held: i32, now: f64) -> *const Record {
+        let now = moment(now);
+        let step = with_group(group, |group| Some((group.step(are_held != 0, now), group.wait(now))));
+        let Some((step, wait)) = step else { unreachable!("the host has forgotten this group") };
+        with(|instance| instance.respond_with_record(Record::step(step, wait)))
+    }
+    fn group_accept(group: u32, are_held: i32, now: f64) -> i32 {
+        with_group(group, |group| group.accept(are_held != 0, moment(now)).into())
+    }
+    fn forget_group(group: u32) { with_hosted(|hosted, _| hosted.groups.retain(|(number, _)| *number != group)); }
 
     fn connect(call: u32, now: f64) { with_client(|client, _| client.connect(call, moment(now))); }
     fn acquire(lock: u32, call: u32, wait: f64, now: f64) {
@@ -96,6 +122,15 @@ export! {
     }
 
     fn connected(connection: u32, now: f64) { with_client(|client, _| client.connected(connection, moment(now))); }
+    fn tls_started(connection: u32, certificate: usize, alpn: usize, sent: i32, now: f64) {
+        with_client(|client, buffer| {
+            let (certificate, alpn) = buffer[..certificate + alpn].split_at(certificate);
+            let known = |bytes: &[u8]| (!bytes.is_empty()).then(|| bytes.to_vec());
+            let has_sent_certificate = (sent >= 0).then_some(sent > 0);
+            let handshake = Handshake { certificate: known(certificate), has_sent_certificate, alpn: known(alpn) };
+            client.tls_started(connection, handshake, moment(now));
+        });
+    }
     fn received(connection: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.received(connection, &buffer[..length], moment(now)));
     }
@@ -105,15 +140,17 @@ export! {
         });
     }
     fn wake(now: f64) { with_client(|client, _| client.wake(moment(now))); }
-    fn danger() -> f64 { with(|instance| instance.client.as_ref().map_or(f64::INFINITY, |client| ms(client.danger()))) }
+    fn catch_up(now: f64) { with_client(|client, _| client.catch_up(moment(now))); }
+    fn take_over() { with_client(|client, _| client.take_over()); }
+    fn takeover_at() -> f64 { with_client(|client, _| Some(ms(client.takeover_at()))).unwrap_or(f64::INFINITY) }
 
     fn is_held(lease: u32, now: f64) -> i32 { with_client(|client, _| client.is_held(lease, moment(now)).into()) }
     fn remaining(lease: u32, now: f64) -> f64 {
         with_client(|client, _| client.remaining(lease, moment(now)).as_secs_f64() * 1e3)
     }
     fn check(lease: u32, now: f64) -> *const Record {
-        let checked = checked(with_client(|client, _| Some(client.check(lease, moment(now)))).unwrap_or(Ok(())));
-        with(|instance| instance.answer(checked))
+        let checked = to_response(with_client(|client, _| Some(client.check(lease, moment(now)))).unwrap_or(Ok(())));
+        with(|instance| instance.respond(checked))
     }
     fn lost(lease: u32, now: f64) -> i32 {
         with_client(|client, _| client.loss(lease, moment(now)).map_or(0, |reason| reason as i32))
@@ -124,7 +161,7 @@ export! {
     }
     fn owner_token(lease: u32) -> *const Record {
         let token = with_client(|client, _| client.owner_token(lease));
-        with(|instance| instance.answer(Ok((kind::TOLD, token))))
+        with(|instance| instance.respond(Ok((kind::TOLD, token))))
     }
     fn waited(lease: u32) -> f64 { with_client(|client, _| client.waited(lease).as_secs_f64() * 1e3) }
     fn replicas(lease: u32) -> u32 { with_client(|client, _| client.replicas(lease)) }
@@ -133,6 +170,6 @@ export! {
     fn slot(lease: u32) -> i32 { with_client(|client, _| client.slot(lease).into()) }
     fn released(length: usize) -> *const Record {
         let error = with_client(|_, buffer| Some(portable::released(&text(&buffer[..length]))));
-        with(|instance| instance.answer(checked(error.map_or(Ok(()), Err))))
+        with(|instance| instance.respond(to_response(error.map_or(Ok(()), Err))))
     }
 }

@@ -1,25 +1,43 @@
-//! The functions that the host gives the module.
+//! The functions that the module imports from the host.
 #![expect(unsafe_code, reason = "the host is given addresses")]
 
 use std::cell::RefCell;
 use std::panic;
 use std::path::Path;
 
-use fencelock::portable::Outside;
+use fencelock::portable::HostFunctions;
 
 mod imports {
     #[link(wasm_import_module = "host")]
     unsafe extern "C" {
         pub(super) fn random(to: *mut u8, count: usize);
-        pub(super) fn read(path: *const u8, length: usize, to: *mut u8, room: usize) -> i32;
+        pub(super) fn read(path: *const u8, length: usize, to: *mut u8, capacity: usize) -> i32;
         pub(super) fn panicked(text: *const u8, length: usize);
     }
 }
 
-pub(crate) const OUTSIDE: Outside = Outside { random, read };
+#[cfg(not(feature = "all-backends"))]
+pub(crate) fn host_functions() -> HostFunctions {
+    HostFunctions::for_redis(random, read)
+}
 
-/// Random bytes that were not used yet. Nothing forks here, so they may be kept; and to call the host costs more than
-/// a token.
+#[cfg(feature = "all-backends")]
+pub(crate) fn host_functions() -> HostFunctions {
+    use crate::environment::{Fact, fact, metadata, unix_time, variable};
+    let platform = fencelock::portable::Platform {
+        random: || Ok(random()),
+        read,
+        metadata,
+        variable: |name| variable(name).map(Into::into),
+        home: || fact(Fact::Home).map(Into::into),
+        user: || fact(Fact::User),
+        is_windows: fact(Fact::System).is_some_and(|system| system == "windows"),
+    };
+    HostFunctions { random, unix_time, platform }
+}
+
+/// A buffer of unused random bytes, as a call to the host costs more than making a token. Buffering
+/// is safe here, since a WebAssembly instance never forks.
 struct Pool {
     bytes: [u8; 512],
     used: usize,
@@ -45,12 +63,12 @@ fn random() -> u128 {
     })
 }
 
-/// Reads so many bytes of a file at most.
-fn read(path: &Path, most: usize) -> Result<Vec<u8>, String> {
+/// Reads at most `max_len` bytes of a file.
+fn read(path: &Path, max_len: usize) -> Result<Vec<u8>, String> {
     let path = path.to_string_lossy();
-    let mut room = most.min(16 * 1024);
+    let mut capacity = max_len.min(16 * 1024);
     loop {
-        let mut bytes = vec![0; room];
+        let mut bytes = vec![0; capacity];
         // SAFETY: the host reads the path, and writes to these bytes.
         let count =
             unsafe { imports::read(path.as_ptr(), path.len(), bytes.as_mut_ptr(), bytes.len()) };
@@ -59,16 +77,16 @@ fn read(path: &Path, most: usize) -> Result<Vec<u8>, String> {
             return Err(String::from_utf8_lossy(&bytes).into_owned());
         }
         let count = usize::try_from(count).unwrap_or(0);
-        if count < room || room == most {
+        if count < capacity || capacity == max_len {
             bytes.truncate(count);
             return Ok(bytes);
         }
-        room = (room * 8).min(most);
+        capacity = (capacity * 8).min(max_len);
     }
 }
 
-/// Has the host hear of a bug before the call traps.
-pub(crate) fn tell_of_panics() {
+/// Installs a hook that reports a panic's message to the host before the call traps.
+pub(crate) fn install_panic_hook() {
     panic::set_hook(Box::new(|panic| {
         let text = panic.to_string();
         // SAFETY: the host reads the text.

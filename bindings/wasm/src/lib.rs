@@ -1,12 +1,16 @@
 //! fencelock as a WebAssembly module: a client without sockets and without a clock. `README.md` describes the
 //! interface.
 //!
-//! `exports.rs` has what a host calls, `host.rs` what the module calls, `instance.rs` the one client of an instance.
+//! `exports.rs` has the functions that the host calls, `host.rs` those that the module imports, and
+//! `instance.rs` the state of an instance.
 
 #![cfg(target_family = "wasm")]
 
+#[cfg(feature = "all-backends")]
+mod environment;
 mod exports;
 mod host;
+mod hosted;
 mod input;
 mod instance;
 mod log;

@@ -1,4 +1,4 @@
-//! fencelock's log, kept until the host takes it.
+//! Buffers fencelock's log records until the host takes them.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -11,28 +11,28 @@ use fencelock::portable::json::{Object, list, quoted};
 
 struct Log {
     /// The least severe rank that the host gets: 1 errors, to 5 everything.
-    most: u32,
+    max_rank: u32,
     lines: Vec<(u32, String)>,
 }
 
 thread_local! {
-    static LOG: RefCell<Log> = const { RefCell::new(Log { most: 2, lines: Vec::new() }) };
+    static LOG: RefCell<Log> = const { RefCell::new(Log { max_rank: 2, lines: Vec::new() }) };
 }
 
-/// A flood that no host takes is cut.
-const MOST: usize = 1000;
+/// The maximum number of buffered records; further ones are dropped.
+const MAX_RECORDS: usize = 1000;
 
-/// Begins to keep what is written.
+/// Installs the subscriber that buffers records.
 pub(crate) fn begin() {
-    let _ = tracing::subscriber::set_global_default(Keeper);
+    let _ = tracing::subscriber::set_global_default(Collector);
 }
 
-/// Sends the host everything that is at least this severe.
+/// Sets the lowest severity that is forwarded to the host.
 pub(crate) fn forward(rank: u32) {
-    LOG.with_borrow_mut(|log| log.most = rank);
+    LOG.with_borrow_mut(|log| log.max_rank = rank);
 }
 
-/// What was written since the last time, each with its rank.
+/// Takes the buffered records, each with its rank.
 pub(crate) fn take() -> Vec<(u32, String)> {
     LOG.with_borrow_mut(|log| std::mem::take(&mut log.lines))
 }
@@ -47,15 +47,15 @@ fn rank(level: Level) -> u32 {
     }
 }
 
-struct Keeper;
+struct Collector;
 
-impl Subscriber for Keeper {
+impl Subscriber for Collector {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        LOG.with_borrow(|log| rank(*metadata.level()) <= log.most)
+        LOG.with_borrow(|log| rank(*metadata.level()) <= log.max_rank)
     }
 
     fn register_callsite(&self, _: &'static Metadata<'static>) -> tracing::subscriber::Interest {
-        // Not "always": the host may change the rank.
+        // `always` would be cached, but the host may change the level.
         tracing::subscriber::Interest::sometimes()
     }
 
@@ -66,7 +66,7 @@ impl Subscriber for Keeper {
         let text = Object::new().text("message", &message).raw("fields", list(fields.into_iter()));
         let line = (rank(*event.metadata().level()), text.end());
         LOG.with_borrow_mut(|log| {
-            if log.lines.len() < MOST {
+            if log.lines.len() < MAX_RECORDS {
                 log.lines.push(line);
             }
         });
@@ -96,7 +96,7 @@ impl Visit for Line {
         self.record_str(field, &format!("{value:?}"));
     }
 
-    /// Nothing logs one, and to print it would bring 15 KB of code.
+    /// Ignores floats: nothing logs one, and formatting them would add 15 KB of code.
     fn record_f64(&mut self, _: &Field, _: f64) {}
 
     fn record_str(&mut self, field: &Field, value: &str) {

@@ -1,9 +1,9 @@
-//! What the module shows its host.
+//! The records through which the module returns events and results to the host.
 
 use std::time::Duration;
 
 use fencelock::Error;
-use fencelock::portable::{Event, Holder, Inspection, Place, Tls};
+use fencelock::portable::{Address, Event, Holder, HostTls, Inspection, Step};
 
 use fencelock::portable::json::{Object, list, quoted};
 
@@ -13,21 +13,22 @@ use fencelock::portable::json::{Object, list, quoted};
 pub(crate) struct Record {
     pub(crate) number: f64,
     pub(crate) kind: u32,
-    /// A call, a connection or a lease.
-    pub(crate) of: u32,
+    /// The number of the call, connection or lease that the record is about.
+    pub(crate) subject: u32,
     pub(crate) detail: u32,
     pub(crate) text: *const u8,
     pub(crate) length: usize,
     pub(crate) more: u32,
 }
 
-/// What [`Records`] have to say in one turn.
+/// The result of a turn: its [`Records`], and when the host must wake the client.
 #[repr(C)]
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) wake_at: f64,
     pub(crate) records: *const Record,
     pub(crate) count: usize,
+    pub(crate) takeover_at: f64,
 }
 
 /// The kinds of records.
@@ -42,11 +43,24 @@ pub(crate) mod kind {
     pub(crate) const LOST: u32 = 8;
     pub(crate) const TOLD: u32 = 9;
     pub(crate) const LOG: u32 = 10;
+    pub(crate) const START_TLS: u32 = 11;
+    pub(crate) const WAKE: u32 = 12;
 }
 
 impl Record {
-    pub(crate) fn new(kind: u32, of: u32) -> Self {
-        Self { number: 0.0, kind, of, detail: 0, text: std::ptr::null(), length: 0, more: 0 }
+    pub(crate) fn new(kind: u32, subject: u32) -> Self {
+        Self { number: 0.0, kind, subject, detail: 0, text: std::ptr::null(), length: 0, more: 0 }
+    }
+
+    /// Builds the result of `group_step`.
+    pub(crate) fn step(step: Step, wait: Option<Duration>) -> Self {
+        let (detail, position) = match step {
+            Step::Done => (0, 0),
+            Step::Take(position) => (1, u32::try_from(position).unwrap_or(u32::MAX)),
+            Step::Release => (2, 0),
+        };
+        let number = wait.map_or(f64::INFINITY, |wait| wait.as_secs_f64() * 1e3);
+        Self { number, detail, ..Self::new(kind::DONE, position) }
     }
 }
 
@@ -54,7 +68,7 @@ impl Record {
 #[derive(Debug)]
 pub(crate) struct Records {
     pub(crate) all: Vec<Record>,
-    texts: Vec<String>,
+    texts: Vec<Vec<u8>>,
 }
 
 impl Records {
@@ -67,30 +81,35 @@ impl Records {
         self.texts.clear();
     }
 
-    /// Adds a record with a text that is kept.
-    pub(crate) fn add(&mut self, record: Record, text: String) {
-        // A text's bytes stay where they are when it moves.
+    /// Adds a record, and keeps its text alive until the next `clear`.
+    pub(crate) fn add(&mut self, record: Record, text: impl Into<Vec<u8>>) {
+        let text = text.into();
+        // Moving the `Vec` does not move its heap bytes, so the pointer stays valid.
         self.all.push(Record { text: text.as_ptr(), length: text.len(), ..record });
         self.texts.push(text);
     }
 
-    /// A record of an error: its message, and behind that the lock's name.
-    pub(crate) fn failed(&mut self, of: u32, error: &Error) {
+    /// Adds a record for an error. Its text is the message, followed by the lock's name.
+    pub(crate) fn add_error(&mut self, subject: u32, error: &Error) {
         let lock = error.lock().unwrap_or("");
         let loss = error.loss().map_or(0, |loss| loss as u32);
         let marks = u32::from(error.is_retryable()) + 2 * u32::from(error.is_ambiguous());
         let more = marks + 4 * error.detail().map_or(0, |detail| detail as u32) + 256 * loss;
         let detail = error.kind().code().unsigned_abs();
         let number = f64::from(u32::try_from(lock.len()).unwrap_or(0));
-        let record = Record { number, detail, more, ..Record::new(kind::FAILED, of) };
+        let record = Record { number, detail, more, ..Record::new(kind::FAILED, subject) };
         self.add(record, format!("{error}{lock}"));
     }
 
-    pub(crate) fn event(&mut self, event: Event, tls: Option<&Tls>) {
+    pub(crate) fn event(&mut self, event: Event, tls: Option<&HostTls>) {
         let record = match event {
             Event::Connect { connection, place, is_private } => {
-                let where_to = place_as_json(&place, tls.filter(|_| is_private));
-                return self.add(Record::new(kind::CONNECT, connection), where_to);
+                let address = address_as_json(&place, tls.filter(|_| is_private));
+                return self.add(Record::new(kind::CONNECT, connection), address);
+            }
+            Event::StartTls { connection, host } => {
+                let Some(tls) = tls else { unreachable!("a protocol starts TLS without settings") };
+                return self.add(Record::new(kind::START_TLS, connection), tls_as_json(tls, &host));
             }
             Event::Close(connection) => Record::new(kind::CLOSE, connection),
             Event::Acquired { call, lease, fence, slot } => {
@@ -109,7 +128,7 @@ impl Records {
                 Record { number, detail: found.into(), ..Record::new(kind::DONE, call) }
             }
             Event::Busy { call } => Record::new(kind::BUSY, call),
-            Event::Failed { call, error } => return self.failed(call, &error),
+            Event::Failed { call, error } => return self.add_error(call, &error),
             Event::Told { call, inspection } => {
                 return self.add(Record::new(kind::TOLD, call), inspection_as_json(&inspection));
             }
@@ -121,33 +140,42 @@ impl Records {
     }
 }
 
-fn place_as_json(place: &Place, tls: Option<&Tls>) -> String {
+fn address_as_json(place: &Address, tls: Option<&HostTls>) -> String {
     let object = match place {
-        Place::Host((host, port)) => Object::new().text("host", host).raw("port", port),
-        Place::Socket(path) => Object::new().text("path", path),
+        Address::Host((host, port)) => Object::new().text("host", host).raw("port", port),
+        Address::Socket(path) => Object::new().text("path", path),
     };
     let host = match place {
-        Place::Host((host, _)) => host,
-        Place::Socket(_) => "",
+        Address::Host((host, _)) => host,
+        Address::Socket(_) => "",
     };
     object.maybe("tls", tls.map(|tls| tls_as_json(tls, host))).end()
 }
 
-fn tls_as_json(tls: &Tls, host: &str) -> String {
+pub(crate) fn tls_as_json(tls: &HostTls, host: &str) -> String {
     let pem = |pem: &Option<Vec<u8>>| pem.as_ref().map(|pem| quoted(&String::from_utf8_lossy(pem)));
+    let verify = match (tls.accept_invalid, tls.checks_name) {
+        (true, _) => "none",
+        (false, false) => "chain",
+        (false, true) => "full",
+    };
     Object::new()
+        .text("verify", verify)
         .text("server_name", tls.server_name.as_deref().unwrap_or(host))
         .text("min_version", if tls.only_1_3 { "1.3" } else { "1.2" })
         .maybe("ca", pem(&tls.ca))
         .maybe("cert", pem(&tls.cert))
         .maybe("key", pem(&tls.key))
-        .maybe("accept_invalid", tls.accept_invalid.then_some(true))
+        .maybe("max_version", tls.only_1_2.then(|| quoted("1.2")))
+        .maybe("alpn", tls.alpn.map(quoted))
+        .maybe("no_sni", (!tls.sends_name).then_some(true))
+        .maybe("accept_invalid", tls.is_check_waived.then_some(true))
         .end()
 }
 
 fn inspection_as_json(inspection: &Inspection) -> String {
     let holder = |holder: &Holder| {
-        // Printed by hand: floating-point numbers would bring 15 KB of code.
+        // Formatted by hand, as float formatting would add 15 KB of code.
         let ms =
             |time: Duration| format!("{}.{:03}", time.as_millis(), time.subsec_micros() % 1000);
         Object::new()

@@ -1,18 +1,18 @@
-//! The time, for hosts without a clock that runs on while the machine sleeps.
+//! Time conversions, and a clock for hosts whose monotonic clock stops while the machine sleeps.
 
 use fencelock::portable::Moment;
 
-/// Two clocks run apart by less than this part of the time.
-const DRIFT: f64 = 0.001;
-/// And two looks at them lie apart by less than this, in ms.
-const APART: f64 = 10.0;
+/// The maximum drift between the two clocks, as a fraction of the elapsed time.
+const MAX_DRIFT: f64 = 0.001;
+/// The maximum delay between reading one clock and the other, in ms.
+const MAX_READ_SKEW_MS: f64 = 10.0;
 
-/// Compares the host's clock with the time of the day.
+/// Detects sleep by comparing the host's monotonic clock with the wall clock.
 #[derive(Debug)]
 pub(crate) struct Clocks {
-    /// What both said last.
+    /// The last readings of the monotonic clock and the wall clock.
     last: Option<(f64, f64)>,
-    /// How long the machine has slept, as far as we can tell.
+    /// The estimated total time that the machine has slept, in ms.
     slept: f64,
     now: f64,
 }
@@ -22,12 +22,13 @@ impl Clocks {
         Self { last: None, slept: 0.0, now: 0.0 }
     }
 
-    /// What time it is, in ms. Where the time of the day is ahead, the machine may have slept: that counts as passed.
+    /// Returns the current time in ms. If the wall clock has jumped ahead, the machine may have
+    /// slept, so the jump counts as elapsed time.
     pub(crate) fn now(&mut self, clock: f64, wall: f64) -> f64 {
         if let Some((last_clock, last_wall)) = self.last.replace((clock, wall)) {
             let passed = (clock - last_clock).max(0.0);
             let ahead = wall - last_wall - passed;
-            if ahead > APART + passed * DRIFT {
+            if ahead > MAX_READ_SKEW_MS + passed * MAX_DRIFT {
                 self.slept += ahead;
             }
         }
@@ -36,13 +37,13 @@ impl Clocks {
     }
 }
 
-/// The moment that a host calls so many ms.
+/// Converts the host's time in ms to a moment.
 pub(crate) fn moment(ms: f64) -> Moment {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "`as` saturates")]
     Moment::from_nanos((ms * 1e6) as u64)
 }
 
-/// And back; infinite for what never comes.
+/// Converts a moment to the host's time in ms; infinity for [`Moment::NEVER`].
 pub(crate) fn ms(moment: Moment) -> f64 {
     if moment == Moment::NEVER {
         return f64::INFINITY;
@@ -52,6 +53,6 @@ pub(crate) fn ms(moment: Moment) -> f64 {
         reason = "it is exact for a hundred days, and good enough then"
     )]
     let nanos = moment.nanos() as f64;
-    // Not a moment too early, or the host would be asked to wake us again.
+    // Round up: if the host woke us too early, we would have to request another wake-up.
     (nanos / 1e6).next_up()
 }

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Curator's own lock, a foreign client on the same nodes. Every version is said here, the plugins'
-     too: Maven has no lock file. -->
+<!-- Drives Curator's own lock, a foreign client on the same nodes. Every version is pinned here, including
+     the plugins', as Maven has no lock file. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.fencelock</groupId>
@@ -18,7 +18,7 @@
       <artifactId>curator-recipes</artifactId>
       <version>5.9.0</version>
     </dependency>
-    <!-- Without it slf4j says on each start that it has no logger. -->
+    <!-- Without this, slf4j warns on each start that it has no logger. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>
@@ -43,7 +43,7 @@
           </compilerArgs>
         </configuration>
       </plugin>
-      <!-- The driver is run by `java -cp`, so what it needs is put beside it. -->
+      <!-- The driver runs with `java -cp`, so its dependencies are copied beside it. -->
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.11.0</version>

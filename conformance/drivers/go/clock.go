@@ -8,7 +8,7 @@ import (
 
 const clockBootTime = 7
 
-// bootTime is what all drivers time their claims by.
+// bootTime reads CLOCK_BOOTTIME, which all drivers use for their timestamps.
 func bootTime() time.Duration {
 	var now syscall.Timespec
 	_, _, failed := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, clockBootTime, uintptr(unsafe.Pointer(&now)), 0)

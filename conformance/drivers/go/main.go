@@ -21,14 +21,14 @@ import (
 type request struct {
 	number, op string
 	args       map[string]string
-	// Done when a cancel of this request comes.
+	// ctx is cancelled when the runner cancels this request.
 	ctx context.Context
 }
 
 var (
 	clients, leases sync.Map
 	cancels         sync.Map
-	// Channels that say whether a job fails, once it ends.
+	// jobs has a channel for each running job. Sending true fails the job, and false finishes it.
 	jobs   sync.Map
 	output sync.Mutex
 )
@@ -44,13 +44,13 @@ func main() {
 	for lines.Scan() {
 		r := read(lines.Text())
 		if r.op == "exit" {
-			say(r.number + " ok")
-			// As a program does that has nothing left to do.
+			writeLine(r.number + " ok")
+			// Close the clients, as a well-behaved program does before it exits.
 			clients.Range(func(_, client any) bool { return client.(*fencelock.Client).Close() == nil })
 			return
 		}
 		go func() {
-			say(r.number + " " + r.answer())
+			writeLine(r.number + " " + r.respond())
 			cancels.Delete(r.number)
 		}()
 	}
@@ -63,14 +63,14 @@ func read(line string) request {
 		key, value, _ := strings.Cut(word, "=")
 		r.args[key], _ = url.PathUnescape(value)
 	}
-	// Before the goroutine starts, so that a cancel behind it finds it.
+	// Registered before the goroutine starts, so that a cancel on the next line finds it.
 	ctx, cancel := context.WithCancel(context.Background())
 	r.ctx = ctx
 	cancels.Store(r.number, cancel)
 	return r
 }
 
-func say(line string) {
+func writeLine(line string) {
 	output.Lock()
 	defer output.Unlock()
 	fmt.Println(line)
@@ -80,25 +80,25 @@ func now() int64 {
 	return bootTime().Nanoseconds()
 }
 
-func encoded(text string) string {
+func encode(text string) string {
 	return strings.ReplaceAll(url.QueryEscape(text), "+", "%20")
 }
 
-func (r request) answer() string {
-	said, err := r.carryOut()
+func (r request) respond() string {
+	response, err := r.execute()
 	var ours *fencelock.Error
 	switch {
 	case err == nil:
-		return strings.TrimSpace("ok " + said)
+		return strings.TrimSpace("ok " + response)
 	case errors.As(err, &ours):
 		loss := ""
 		if ours.Loss != fencelock.LossNone {
 			loss = " loss=" + ours.Loss.String()
 		}
 		return fmt.Sprintf("err %s code=%d message=%s%s retryable=%d ambiguous=%d", kindOf(err),
-			ours.Code, encoded(ours.Message), loss, digit(ours.Retryable), digit(ours.Ambiguous))
+			ours.Code, encode(ours.Message), loss, digit(ours.Retryable), digit(ours.Ambiguous))
 	default:
-		return "err usage message=" + encoded(err.Error())
+		return "err usage message=" + encode(err.Error())
 	}
 }
 
@@ -167,7 +167,7 @@ func (r request) options() []fencelock.LockOption {
 	if group, has := r.args["group"]; has {
 		options = append(options, fencelock.Group(group))
 	}
-	// Scenarios check the server's reason for a timeout, which a call doesn't wait for after its context's deadline.
+	// Use an option and not a context deadline, after which a call would not wait for the server's reason for the timeout.
 	if _, has := r.args["timeout"]; has {
 		options = append(options, fencelock.WaitAtMost(r.millis("timeout", 0)))
 	}
@@ -177,7 +177,7 @@ func (r request) options() []fencelock.LockOption {
 	return options
 }
 
-func (r request) take() (*fencelock.Lease, error) {
+func (r request) acquire() (*fencelock.Lease, error) {
 	return r.client().Lock(r.ctx, r.args["name"], r.options()...)
 }
 
@@ -186,8 +186,8 @@ func (r request) together() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	r.keep(both[1], "other")
-	return r.keep(both[0], "lease"), nil
+	r.storeLease(both[1], "other")
+	return r.storeLease(both[0], "lease"), nil
 }
 
 func (r request) once() (string, error) {
@@ -195,7 +195,7 @@ func (r request) once() (string, error) {
 		func(_ context.Context, lease *fencelock.Lease) error {
 			end := make(chan bool)
 			jobs.Store(r.args["lease"], end)
-			say(fmt.Sprintf("! working lease=%s fence=%d", r.args["lease"], lease.Fence()))
+			writeLine(fmt.Sprintf("! working lease=%s fence=%d", r.args["lease"], lease.Fence()))
 			if <-end {
 				return errors.New("the job has failed")
 			}
@@ -204,34 +204,34 @@ func (r request) once() (string, error) {
 	return fmt.Sprintf("ran=%d", digit(ran)), err
 }
 
-func claim(lease *fencelock.Lease) string {
+func leaseFields(lease *fencelock.Lease) string {
 	return fmt.Sprintf("at=%d fence=%d remaining=%d replicas=%d slot=%d waited=%d", now(), lease.Fence(),
 		lease.Remaining().Nanoseconds(), lease.Replicas(), lease.Slot(), lease.Waited().Nanoseconds())
 }
 
-// keep remembers a lease, and watches it unless it is to be forgotten.
-func (r request) keep(lease *fencelock.Lease, as string) string {
+// storeLease stores a lease, and reports its loss unless the request says "unwatched".
+func (r request) storeLease(lease *fencelock.Lease, as string) string {
 	number := r.args[as]
 	leases.Store(number, lease)
-	said := claim(lease)
+	response := leaseFields(lease)
 	if r.args["unwatched"] != "" {
-		return said
+		return response
 	}
 	held := lease.Context()
 	context.AfterFunc(held, func() {
 		var lost *fencelock.Error
 		if errors.As(context.Cause(held), &lost) && errors.Is(lost, fencelock.ErrLost) {
-			say(fmt.Sprintf("! lost lease=%s reason=%s at=%d", number, lost.Loss, now()))
+			writeLine(fmt.Sprintf("! lost lease=%s reason=%s at=%d", number, lost.Loss, now()))
 		}
 	})
-	return said
+	return response
 }
 
-func (r request) carryOut() (string, error) {
+func (r request) execute() (string, error) {
 	switch r.op {
 	case "hello":
 		if len(os.Args) > 1 {
-			// Without the native library, everything goes on one connection.
+			// Without the native library, all requests share one connection.
 			return "name=" + os.Args[1] + " can=cancel,discard,exact_cancel,release_twice", nil
 		}
 		return "name=go can=apart,cancel,discard,exact_cancel,release_twice", nil
@@ -240,11 +240,11 @@ func (r request) carryOut() (string, error) {
 	case "close":
 		return "", r.client().Close()
 	case "acquire":
-		lease, err := r.take()
+		lease, err := r.acquire()
 		if err != nil {
 			return "", err
 		}
-		return r.keep(lease, "lease"), nil
+		return r.storeLease(lease, "lease"), nil
 	case "together":
 		return r.together()
 	case "once":
@@ -258,7 +258,7 @@ func (r request) carryOut() (string, error) {
 		if !ok {
 			return "busy=1", err
 		}
-		return r.keep(lease, "lease"), nil
+		return r.storeLease(lease, "lease"), nil
 	case "cancel":
 		if cancel, has := cancels.Load(r.args["request"]); has {
 			cancel.(context.CancelFunc)()
@@ -272,7 +272,7 @@ func (r request) carryOut() (string, error) {
 	case "sections":
 		return r.sections()
 	case "measure":
-		fencelock.SubscribeMeasurements(hear)
+		fencelock.SubscribeMeasurements(collectSeries)
 		return "", nil
 	case "measurements":
 		return r.measurements()
@@ -281,12 +281,12 @@ func (r request) carryOut() (string, error) {
 	}
 }
 
-// onLease carries out the operations on a lease.
+// onLease executes the operations on a lease.
 func (r request) onLease() (string, error) {
 	switch r.op {
 	case "held":
-		said := claim(r.lease())
-		return fmt.Sprintf("%s held=%d", said, digit(r.lease().Held())), nil
+		response := leaseFields(r.lease())
+		return fmt.Sprintf("%s held=%d", response, digit(r.lease().Held())), nil
 	case "check":
 		return "", r.lease().Err()
 	case "renew":
@@ -323,15 +323,15 @@ func (r request) connect() error {
 }
 
 func (r request) inspect() (string, error) {
-	seen, err := r.client().Inspect(r.ctx, r.args["name"])
-	said := fmt.Sprintf("holders=%d waiters=%d", len(seen.Holders), seen.Waiters)
-	for _, first := range seen.Holders[:min(1, len(seen.Holders))] {
-		said += fmt.Sprintf(" foreign=%d label=%s slot=%d", digit(first.Foreign), encoded(first.Label), first.Slot)
+	inspection, err := r.client().Inspect(r.ctx, r.args["name"])
+	response := fmt.Sprintf("holders=%d waiters=%d", len(inspection.Holders), inspection.Waiters)
+	for _, first := range inspection.Holders[:min(1, len(inspection.Holders))] {
+		response += fmt.Sprintf(" foreign=%d label=%s slot=%d", digit(first.Foreign), encode(first.Label), first.Slot)
 		if first.Fence != 0 {
-			said += fmt.Sprintf(" fence=%d", first.Fence)
+			response += fmt.Sprintf(" fence=%d", first.Fence)
 		}
 	}
-	return said, err
+	return response, err
 }
 
 func (r request) sections() (string, error) {
@@ -339,7 +339,7 @@ func (r request) sections() (string, error) {
 	spans := make([]string, 0, count)
 	for ; err == nil && count > 0; count-- {
 		var lease *fencelock.Lease
-		if lease, err = r.take(); err == nil {
+		if lease, err = r.acquire(); err == nil {
 			spans = append(spans, fmt.Sprintf("%d:%d:%d", lease.Fence(), now(), now()))
 			err = lease.Unlock(r.ctx)
 		}

@@ -8,15 +8,15 @@ import (
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 )
 
-// heard has the series since the last answer, as the protocol writes them.
-var heard struct {
+// pending holds the series received since the last "measurements" request, in the protocol's format.
+var pending struct {
 	sync.Mutex
 	series []string
 }
 
-func hear(all []fencelock.Series) {
-	heard.Lock()
-	defer heard.Unlock()
+func collectSeries(all []fencelock.Series) {
+	pending.Lock()
+	defer pending.Unlock()
 	for _, series := range all {
 		head, values := series.Name, []string{}
 		for key, value := range series.Attributes {
@@ -25,15 +25,15 @@ func hear(all []fencelock.Series) {
 		for _, value := range series.Values {
 			values = append(values, strconv.FormatFloat(value, 'f', -1, 64))
 		}
-		heard.series = append(heard.series, head+":"+strings.Join(values, ","))
+		pending.series = append(pending.series, head+":"+strings.Join(values, ","))
 	}
 }
 
 func (r request) measurements() (string, error) {
 	err := fencelock.FlushMeasurements(r.ctx)
-	heard.Lock()
-	defer heard.Unlock()
-	all := strings.Join(heard.series, ";")
-	heard.series = nil
-	return "series=" + encoded(all), err
+	pending.Lock()
+	defer pending.Unlock()
+	all := strings.Join(pending.series, ";")
+	pending.series = nil
+	return "series=" + encode(all), err
 }

@@ -1,5 +1,5 @@
-//! loom's atomics and cells, which can be made in a constant as the standard library's: each is
-//! made when it is used first.
+//! Wrappers that give loom's atomics a `const` constructor like the standard library's. Each
+//! creates its atomic on first use.
 
 use std::ops::Deref;
 use std::sync::OnceLock;
@@ -7,16 +7,16 @@ use std::sync::OnceLock;
 use loom::cell;
 use loom::sync::atomic;
 
-macro_rules! made_when_used {
-    ($name:ident $(<$value:ident>)?, $inner:ty, $first:ty) => {
+macro_rules! lazy_atomic {
+    ($name:ident $(<$value:ident>)?, $inner:ty, $initial:ty) => {
         pub(crate) struct $name $(<$value>)? {
             inner: OnceLock<$inner>,
-            first: $first,
+            initial: $initial,
         }
 
         impl $(<$value>)? $name $(<$value>)? {
-            pub(crate) const fn new(first: $first) -> Self {
-                Self { inner: OnceLock::new(), first }
+            pub(crate) const fn new(initial: $initial) -> Self {
+                Self { inner: OnceLock::new(), initial }
             }
         }
 
@@ -24,18 +24,18 @@ macro_rules! made_when_used {
             type Target = $inner;
 
             fn deref(&self) -> &$inner {
-                // To make one is no moment at which loom goes on with another thread.
-                self.inner.get_or_init(|| <$inner>::new(self.first))
+                // Creating an atomic is not a point at which loom switches threads.
+                self.inner.get_or_init(|| <$inner>::new(self.initial))
             }
         }
     };
 }
 
-made_when_used!(AtomicU32, atomic::AtomicU32, u32);
-made_when_used!(AtomicU64, atomic::AtomicU64, u64);
-made_when_used!(AtomicPtr<T>, atomic::AtomicPtr<T>, *mut T);
+lazy_atomic!(AtomicU32, atomic::AtomicU32, u32);
+lazy_atomic!(AtomicU64, atomic::AtomicU64, u64);
+lazy_atomic!(AtomicPtr<T>, atomic::AtomicPtr<T>, *mut T);
 
-// SAFETY: what it holds is a number to it; the pointer is followed by others.
+// SAFETY: this type only stores the pointer, and never dereferences it.
 unsafe impl<T> Sync for AtomicPtr<T> {}
 
 pub(crate) use cell::UnsafeCell;

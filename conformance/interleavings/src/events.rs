@@ -1,4 +1,5 @@
-//! What the engine's threads tell a language: nothing is lost, and nobody waits for what is there.
+//! The queues that carry events from the engine's threads to a language: no event or wake-up is
+//! lost.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use crate::inbox::Inbox;
 use crate::queue::{Event, Queue};
 use crate::{every_interleaving, join};
 
-/// Two threads push, and the reader is stopped when they have.
+/// Two threads push, and then the queue is stopped. The reader gets every event, in each thread's
+/// order.
 pub fn the_reader_of_a_queue_gets_all_in_order() {
     every_interleaving(|| {
         let queue = Arc::new(Queue::default());
@@ -31,7 +33,7 @@ pub fn the_reader_of_a_queue_gets_all_in_order() {
     });
 }
 
-/// A reader that waits is woken by each push, not only at the end.
+/// A blocked reader is woken by each push, and not only when the queue stops.
 pub fn every_push_wakes_the_reader() {
     every_interleaving(|| {
         let queue = Arc::new(Queue::default());
@@ -51,7 +53,7 @@ pub fn every_push_wakes_the_reader() {
     });
 }
 
-/// A descriptor: readable from a wake-up to the loop's turn.
+/// Models a wake-up descriptor, which is readable from a wake-up until the event loop clears it.
 #[derive(Default)]
 struct Descriptor {
     readable: Mutex<bool>,
@@ -76,7 +78,7 @@ impl Descriptor {
     }
 }
 
-/// An event loop fetches what three results of two threads left, only ever when it is woken.
+/// Two threads send three results. An event loop that fetches only when it is woken gets them all.
 pub fn an_event_loop_is_woken_for_every_result() {
     every_interleaving(|| {
         let descriptor = Arc::new(Descriptor::default());
@@ -99,7 +101,7 @@ pub fn an_event_loop_is_woken_for_every_result() {
     });
 }
 
-/// Results that come while the loop's end is dropped are dropped, too.
+/// Results that are sent during or after the closing of an inbox are dropped.
 pub fn a_closed_inbox_keeps_nothing() {
     every_interleaving(|| {
         let (inbox, result) = (Arc::new(Inbox::new(|| {})), Arc::new(()));

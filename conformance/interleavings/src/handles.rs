@@ -1,4 +1,4 @@
-//! The registry of C's handles: threads that give out, use and free handles at the same time.
+//! The C library's handle registry, with threads that create, use and free handles concurrently.
 
 use std::ptr;
 use std::sync::Arc;
@@ -12,35 +12,35 @@ use crate::{every_interleaving, join};
 
 struct Opaque;
 
-/// Tells its number, and counts how many like it were dropped.
-struct Thing {
+/// A numbered test object that counts drops in a shared counter.
+struct Tracked {
     number: usize,
     dropped: Arc<AtomicUsize>,
 }
 
-impl Kind for Thing {
+impl Kind for Tracked {
     type Opaque = Opaque;
     const NUMBER: u64 = 15;
     const NAME: &'static str = "thing";
 
     fn registry() -> &'static Registry<Self> {
         loom::lazy_static! {
-            static ref THINGS: Registry<Thing> = Registry::new();
+            static ref REGISTRY: Registry<Tracked> = Registry::new();
         }
-        &THINGS
+        &REGISTRY
     }
 }
 
-impl Drop for Thing {
+impl Drop for Tracked {
     fn drop(&mut self) {
         self.dropped.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// As C keeps it.
+/// A handle as a C program stores it.
 type Handle = usize;
 
-/// What the threads of one run share.
+/// The state that the threads of one run share.
 #[derive(Clone, Default)]
 struct Run {
     dropped: Arc<AtomicUsize>,
@@ -48,8 +48,8 @@ struct Run {
 
 impl Run {
     fn hand_out(&self, number: usize) -> Handle {
-        let thing = Thing { number, dropped: self.dropped.clone() };
-        match handle::hand_out(thing) {
+        let object = Tracked { number, dropped: self.dropped.clone() };
+        match handle::hand_out(object) {
             Ok(handle) => handle.addr(),
             Err(failure) => unreachable!("{failure:?}"),
         }
@@ -61,42 +61,44 @@ impl Run {
 }
 
 fn free(handle: Handle) -> bool {
-    handle::free::<Thing>(ptr::without_provenance_mut(handle)).is_ok()
+    handle::free::<Tracked>(ptr::without_provenance_mut(handle)).is_ok()
 }
 
-/// The number of what a handle stands for, looked at twice; `None` if it is refused.
-fn look(handle: Handle) -> Option<usize> {
-    let used = handle::find::<Thing>(ptr::without_provenance_mut(handle)).ok()?;
+/// Returns the number of the handle's object, and checks that it stays the same during use. Returns
+/// `None` if the handle is rejected.
+fn resolve(handle: Handle) -> Option<usize> {
+    let used = handle::find::<Tracked>(ptr::without_provenance_mut(handle)).ok()?;
     let number = used.number;
     thread::yield_now();
     assert_eq!(used.number, number, "it was changed while in use");
     Some(number)
 }
 
-/// One thread looks while two free: one of them does, and what is looked at is there until then.
-pub fn freed_once_and_dropped_by_the_last() {
+/// One thread uses a handle while two free it. Exactly one free succeeds, and the object is dropped
+/// once.
+pub fn a_handle_is_freed_once_and_dropped_by_its_last_user() {
     every_interleaving(|| {
         let run = Run::default();
         let handle = run.hand_out(1);
         let threads = [(); 2].map(|()| thread::spawn(move || free(handle)));
-        assert!(look(handle).is_none_or(|number| number == 1));
+        assert!(resolve(handle).is_none_or(|number| number == 1));
         let freed = threads.map(join);
         assert_eq!(freed.iter().filter(|&&freed| freed).count(), 1);
         assert_eq!(run.dropped(), 1);
-        assert!(look(handle).is_none() && !free(handle));
+        assert!(resolve(handle).is_none() && !free(handle));
     });
 }
 
-/// A place is used anew while an old handle of it is looked at: it never shows what is there now.
-pub fn an_old_handle_never_shows_what_came_after() {
+/// A slot is reused while threads use its old handle. That handle never resolves to the new object.
+pub fn a_stale_handle_never_resolves_to_a_new_object() {
     every_interleaving(|| {
         let run = Run::default();
         let old = run.hand_out(1);
-        // The next place, for loom to see its atomic first in this thread.
-        assert_eq!(look(old + 1), None);
-        // A program may pass a handle on in a way that orders nothing else.
+        // Touch the next slot, so that loom first sees its atomic in this thread.
+        assert_eq!(resolve(old + 1), None);
+        // A program may pass a handle to another thread without any memory ordering.
         let passed = Arc::new(atomic::AtomicUsize::new(0));
-        let anew = thread::spawn({
+        let reusing = thread::spawn({
             let (run, passed) = (run.clone(), passed.clone());
             move || {
                 assert!(free(old));
@@ -105,20 +107,20 @@ pub fn an_old_handle_never_shows_what_came_after() {
                 new
             }
         });
-        let looking = thread::spawn(move || look(old));
-        assert!(look(old).is_none_or(|number| number == 1));
+        let resolving = thread::spawn(move || resolve(old));
+        assert!(resolve(old).is_none_or(|number| number == 1));
         let new = passed.load(Ordering::Relaxed);
-        assert!(new == 0 || look(new).is_none_or(|number| number == 2));
-        assert!(join(looking).is_none_or(|number| number == 1));
-        let new = join(anew);
+        assert!(new == 0 || resolve(new).is_none_or(|number| number == 2));
+        assert!(join(resolving).is_none_or(|number| number == 1));
+        let new = join(reusing);
         assert_ne!(old, new);
-        assert_eq!((look(old), look(new), run.dropped()), (None, Some(2), 1));
+        assert_eq!((resolve(old), resolve(new), run.dropped()), (None, Some(2), 1));
         assert!(free(new) && run.dropped() == 2);
     });
 }
 
-/// Threads take and give back places of one list: no place is given to two.
-pub fn no_place_is_given_out_twice() {
+/// Threads allocate and free slots of one free list, and no slot is allocated twice.
+pub fn no_slot_is_allocated_twice() {
     every_interleaving(|| {
         let run = Run::default();
         let vacant = [run.hand_out(1), run.hand_out(2)];
@@ -133,24 +135,24 @@ pub fn no_place_is_given_out_twice() {
         });
         let here = run.hand_out(6);
         let (second, third) = join(other);
-        assert_eq!([here, second, third].map(look), [Some(6), Some(4), Some(5)]);
+        assert_eq!([here, second, third].map(resolve), [Some(6), Some(4), Some(5)]);
     });
 }
 
-/// Threads find the places used up at the same time, and each makes a chunk of new ones.
-pub fn one_chunk_of_new_places_is_kept() {
+/// Threads run out of slots at the same time, and each allocates a chunk. Only one chunk is kept.
+pub fn only_one_new_chunk_of_slots_is_kept() {
     every_interleaving(|| {
         let run = Run::default();
         let full: Vec<Handle> = (0..64).map(|number| run.hand_out(number)).collect();
-        // loom wants to see an atomic first in the thread that the others come from: this handle
-        // is in the chunk that is not there yet.
-        assert_eq!(look(full[0] + 64), None);
+        // loom must first see an atomic in the parent thread, so touch a handle in the chunk that
+        // does not exist yet.
+        assert_eq!(resolve(full[0] + 64), None);
         let threads = [1, 2].map(|number| {
             let run = run.clone();
             thread::spawn(move || run.hand_out(number))
         });
         let here = run.hand_out(3);
         let [one, two] = threads.map(join);
-        assert_eq!([one, two, here].map(look), [Some(1), Some(2), Some(3)]);
+        assert_eq!([one, two, here].map(resolve), [Some(1), Some(2), Some(3)]);
     });
 }

@@ -1,8 +1,8 @@
-//! What fencelock's threads share, as shipped, under [loom](https://docs.rs/loom): a model with a few
-//! threads is run in every interleaving, and with every value that the memory model lets an atomic
-//! show. The files are those of the other crates; here they get loom's locks and atomics
-//! ([`sync`]), and stand-ins for what they only pass on.
-#![cfg(not(test))] // What is included has unit tests, which run where it comes from.
+//! Tests fencelock's shared state under [loom](https://docs.rs/loom), which runs a model with a few
+//! threads in every interleaving, and with every value that the memory model allows an atomic to
+//! return. The source files are included from the other crates. Here they get loom's locks and
+//! atomics ([`sync`]), and stand-ins for the types that they only pass on.
+#![cfg(not(test))] // The included files have unit tests, which run in their own crates.
 #![expect(unsafe_code, reason = "the handles' registry has it")]
 
 mod atomics;
@@ -14,14 +14,14 @@ pub mod waits;
 
 use stand_ins::{error, per_process};
 
-// The core's rooms, as far as its files ask for them.
+// The parts of the core's module tree that the included files import.
 mod base {
     pub(crate) use crate::stand_ins::error;
 
     pub(crate) mod sync {
         use std::sync::PoisonError;
 
-        pub(crate) use crate::sync::{Condvar, LOOKS, MutexGuard, yield_now};
+        pub(crate) use crate::sync::{Condvar, MutexGuard, SPIN_COUNT, yield_now};
 
         #[derive(Debug, Default)]
         pub(crate) struct Mutex<T>(crate::sync::Mutex<T>);
@@ -40,15 +40,15 @@ mod session {
     pub(crate) use crate::stand_ins::lease;
 }
 
-/// As the crates' own modules of this name.
+/// Replaces the `sync` modules of the included crates.
 mod sync {
     pub(crate) use crate::atomics::{AtomicPtr, AtomicU32, AtomicU64, UnsafeCell};
     pub(crate) use crate::locks::{Condvar, Mutex, MutexGuard};
 
-    /// The other threads may go on here or not, as everywhere; loom's own would always let them.
+    /// Does nothing. loom's own `yield_now` would force a switch, and so hide some interleavings.
     pub(crate) const fn yield_now() {}
 
-    pub(crate) const LOOKS: u32 = 2;
+    pub(crate) const SPIN_COUNT: u32 = 2;
 }
 
 #[path = "../../../bindings/c/src/handle.rs"]
@@ -70,8 +70,8 @@ fn join<T>(thread: loom::thread::JoinHandle<T>) -> T {
     }
 }
 
-/// Runs a model in every interleaving with at most two switches that no thread asked for, in `make
-/// test-all` three: more find hardly any more.
+/// Runs a model in every interleaving with at most two preemptions, or three in `make test-all`.
+/// Higher bounds rarely find more bugs.
 fn every_interleaving(model: impl Fn() + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
     let long = std::env::var("FENCELOCK_LONG").is_ok_and(|long| long == "1");

@@ -1,5 +1,4 @@
-//! loom's locks, and time that passes: a wait with a time-out is over at any moment, for loom's own
-//! never is.
+//! Wrappers around loom's locks in which a timed wait can time out, which loom's own never does.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{LockResult, PoisonError};
@@ -11,9 +10,9 @@ use loom::thread;
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T>(sync::Mutex<T>);
 
-/// Locked until it is dropped.
+/// Keeps the mutex locked until it is dropped.
 pub(crate) struct MutexGuard<'a, T> {
-    /// Always there, but while a condition is waited for.
+    /// `None` only during a wait on a condition variable.
     inner: Option<sync::MutexGuard<'a, T>>,
     mutex: &'a Mutex<T>,
 }
@@ -74,7 +73,7 @@ impl Condvar {
         Ok(guard)
     }
 
-    /// Over at once: others may come before it has the lock again.
+    /// Times out at once, but lets other threads run before it takes the lock again.
     #[expect(clippy::unused_self, reason = "as the standard library's")]
     pub(crate) fn wait_timeout<'a, T>(
         &self,

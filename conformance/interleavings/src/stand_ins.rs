@@ -1,7 +1,7 @@
-//! In the place of what the included files only pass on.
+//! Stand-ins for the types that the included files only pass on.
 
 pub(crate) mod error {
-    /// The C library's.
+    /// Stands in for the C library's error.
     #[derive(Debug)]
     pub(crate) struct Failure(#[expect(dead_code, reason = "shown if a model fails")] String);
 
@@ -15,7 +15,7 @@ pub(crate) mod error {
         }
     }
 
-    /// The core's.
+    /// Stands in for the core's error.
     #[derive(Debug)]
     pub(crate) struct Error(pub(crate) ErrorKind);
 
@@ -37,7 +37,7 @@ pub(crate) mod lease {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// Counts how many were given back, as a lease is that is dropped.
+    /// Stands in for a lease, and counts its drop as a release.
     #[derive(Debug)]
     pub(crate) struct Lease(pub(crate) Arc<AtomicUsize>);
 
@@ -52,7 +52,7 @@ pub(crate) mod per_process {
     use std::marker::PhantomData;
     use std::sync::Arc;
 
-    /// There is no process here that something would belong to.
+    /// Stands in for per-process state. It caches nothing, and creates a new value on each call.
     pub(crate) struct PerProcess<T>(PhantomData<fn() -> T>);
 
     impl<T> PerProcess<T> {

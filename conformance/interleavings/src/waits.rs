@@ -1,5 +1,4 @@
-//! A waiting caller and the engine: a lease reaches the caller or is given back, whoever leaves
-//! when.
+//! A waiting caller and the engine. Whenever the caller leaves, its lease is delivered or released.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,99 +13,100 @@ use crate::session::lease::Lease;
 use crate::slot::Slot;
 use crate::{every_interleaving, join};
 
-/// A caller's slot, and how many leases were given back.
+/// A caller's slot, and the number of leases released.
 #[derive(Clone, Default)]
 struct Wait {
     slot: Arc<Slot>,
-    back: Arc<AtomicUsize>,
+    released: Arc<AtomicUsize>,
 }
 
 impl Wait {
-    /// The engine ends the wait with a lease, on a thread of its own.
+    /// Spawns the engine's thread, which completes the wait with a lease.
     fn grant(&self) -> thread::JoinHandle<()> {
         let wait = self.clone();
-        thread::spawn(move || wait.slot.fill(Ok(Lease(wait.back))))
+        thread::spawn(move || wait.slot.fill(Ok(Lease(wait.released))))
     }
 
-    fn given_back(&self) -> usize {
-        self.back.load(Ordering::Relaxed)
+    fn release_count(&self) -> usize {
+        self.released.load(Ordering::Relaxed)
     }
 
-    /// Got, the lease is given back by its holder once; not got, by whoever came last.
-    fn ended(&self, outcome: Result<Lease>, granting: thread::JoinHandle<()>) {
+    /// Asserts that the lease is released exactly once: by its holder if it was delivered, and
+    /// otherwise by the last side to leave the slot.
+    fn assert_released_once(&self, outcome: Result<Lease>, granting: thread::JoinHandle<()>) {
         let got = outcome.is_ok();
-        assert!(!got || self.given_back() == 0, "given back while held");
+        assert!(!got || self.release_count() == 0, "released while held");
         // As a wait handle does when it is dropped.
         self.slot.give_up();
         join(granting);
-        assert_eq!(self.given_back(), usize::from(!got));
+        assert_eq!(self.release_count(), usize::from(!got));
         if let Err(error) = &outcome {
             assert_eq!(error.0, ErrorKind::Cancelled);
         }
         drop(outcome);
-        assert_eq!(self.given_back(), 1);
+        assert_eq!(self.release_count(), 1);
     }
 }
 
-/// A blocked thread.
+/// A thread that blocks on its slot gets the lease.
 pub fn a_blocked_caller_gets_its_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
         let granting = wait.grant();
         let outcome = wait.slot.block(INTERRUPT_CHECK, None);
         assert!(outcome.is_ok());
-        wait.ended(outcome, granting);
+        wait.assert_released_once(outcome, granting);
     });
 }
 
-/// A blocked thread that is told to look for its lease, which may come while it does or after that.
-pub fn a_caller_that_looks_for_its_lease_gets_it() {
+/// A blocked thread is told to spin for its lease, which may arrive during or after the spin.
+pub fn a_spinning_caller_gets_its_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
         let soon = wait.clone();
         let granting = thread::spawn(move || {
-            soon.slot.expect_soon();
-            soon.slot.fill(Ok(Lease(soon.back)));
+            soon.slot.wake_to_spin();
+            soon.slot.fill(Ok(Lease(soon.released)));
         });
         let outcome = wait.slot.block(INTERRUPT_CHECK, None);
         assert!(outcome.is_ok());
-        wait.ended(outcome, granting);
+        wait.assert_released_once(outcome, granting);
     });
 }
 
-/// A blocked thread that is interrupted when it has asked twice.
+/// A blocked thread is interrupted at its second check for interrupts.
 pub fn an_interrupted_caller_leaves_no_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
         let granting = wait.grant();
-        let mut asked = 0;
+        let mut checks = 0;
         let outcome = wait.slot.block(
             INTERRUPT_CHECK,
             Some(&mut || {
-                asked += 1;
-                asked == 2
+                checks += 1;
+                checks == 2
             }),
         );
-        wait.ended(outcome, granting);
+        wait.assert_released_once(outcome, granting);
     });
 }
 
-/// An event loop's caller, who is told and may leave at once.
-pub fn a_caller_that_is_told_gets_its_lease_or_it_is_given_back() {
+/// An event loop's caller registers a callback, and then gives up at once.
+pub fn a_callback_gets_the_lease_or_it_is_released() {
     every_interleaving(|| {
         let wait = Wait::default();
         let granting = wait.grant();
-        let told = Arc::new(Mutex::new(None));
-        let call = told.clone();
+        let delivered = Arc::new(Mutex::new(None));
+        let call = delivered.clone();
         wait.slot.on_end(Box::new(move |outcome| {
             *call.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
         }));
         wait.slot.give_up();
         join(granting);
-        let got = told.lock().unwrap_or_else(PoisonError::into_inner).take();
-        assert_eq!(wait.given_back(), usize::from(got.is_none()));
+        let got = delivered.lock().unwrap_or_else(PoisonError::into_inner).take();
+        assert_eq!(wait.release_count(), usize::from(got.is_none()));
         drop(got);
-        assert_eq!(wait.given_back(), 1);
+        assert_eq!(wait.release_count(), 1);
     });
 }
 
@@ -118,7 +118,7 @@ impl Wake for Task {
     }
 }
 
-/// A future that is polled when it is woken, and once without reason.
+/// A future is polled whenever it is woken, and once spuriously.
 pub fn a_future_is_woken_for_its_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
@@ -136,34 +136,34 @@ pub fn a_future_is_woken_for_its_lease() {
                 polled = wait.slot.poll(&mut Context::from_waker(&waker));
             }
         };
-        wait.ended(outcome, granting);
+        wait.assert_released_once(outcome, granting);
     });
 }
 
-/// A thread that listens on its own connection, hears something else first, and is not woken for
-/// what comes while it looks at that.
-pub fn a_caller_that_listens_by_itself_misses_no_end() {
+/// A thread reads its own connection, and clears its waker while it handles an unrelated message.
+/// It must still see a lease that arrives meanwhile.
+pub fn a_caller_that_reads_its_own_connection_misses_no_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
         let task = Arc::new(Task(Notify::new()));
         let waker = Waker::from(task.clone());
         let granting = wait.grant();
-        let mut heard = false;
+        let mut has_read = false;
         let outcome = loop {
             if let Poll::Ready(outcome) = wait.slot.poll(&mut Context::from_waker(&waker)) {
                 break outcome;
             }
-            if heard {
+            if has_read {
                 task.0.wait();
             }
             wait.slot.clear_waker();
-            heard = true;
+            has_read = true;
         };
-        wait.ended(outcome, granting);
+        wait.assert_released_once(outcome, granting);
     });
 }
 
-/// A future that is dropped while the lease comes.
+/// A future is dropped while its lease is being delivered.
 pub fn a_dropped_future_leaves_no_lease() {
     every_interleaving(|| {
         let wait = Wait::default();
@@ -172,9 +172,9 @@ pub fn a_dropped_future_leaves_no_lease() {
         let Poll::Ready(outcome) = polled else {
             wait.slot.give_up();
             join(granting);
-            assert_eq!(wait.given_back(), 1);
+            assert_eq!(wait.release_count(), 1);
             return;
         };
-        wait.ended(outcome, granting);
+        wait.assert_released_once(outcome, granting);
     });
 }

@@ -1,4 +1,4 @@
-//! Each model in every interleaving.
+//! Declares a test for each loom model.
 
 use fencelock_interleavings::{events, handles, waits};
 
@@ -14,15 +14,15 @@ macro_rules! models {
 }
 
 models! {
-    handles::freed_once_and_dropped_by_the_last
-    handles::an_old_handle_never_shows_what_came_after
-    handles::no_place_is_given_out_twice
-    handles::one_chunk_of_new_places_is_kept
+    handles::a_handle_is_freed_once_and_dropped_by_its_last_user
+    handles::a_stale_handle_never_resolves_to_a_new_object
+    handles::no_slot_is_allocated_twice
+    handles::only_one_new_chunk_of_slots_is_kept
     waits::a_blocked_caller_gets_its_lease
-    waits::a_caller_that_looks_for_its_lease_gets_it
+    waits::a_spinning_caller_gets_its_lease
     waits::an_interrupted_caller_leaves_no_lease
-    waits::a_caller_that_is_told_gets_its_lease_or_it_is_given_back
-    waits::a_caller_that_listens_by_itself_misses_no_end
+    waits::a_callback_gets_the_lease_or_it_is_released
+    waits::a_caller_that_reads_its_own_connection_misses_no_lease
     waits::a_future_is_woken_for_its_lease
     waits::a_dropped_future_leaves_no_lease
     events::the_reader_of_a_queue_gets_all_in_order

@@ -2,31 +2,31 @@
 
 use std::sync::Arc;
 
-use crate::lab::{Bug, Rule, Seen};
+use crate::context::{Bug, Rule, Seen};
 use crate::search::{Report, search};
 use crate::setting::Setting;
 use crate::trace::{Story, path, story};
 use crate::walk::walk;
 
-/// How the clients of a search are connected. What they decide is the same.
+/// How the clients of a search are connected. Both kinds run the same decision logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
-    /// Each caller makes its first attempt and its release on a connection of its own, as those of the engine do.
+    /// Each caller sends its first attempt and its release on its own connection, as in the engine.
     Native,
-    /// All goes by one connection, as from the client without I/O.
+    /// All requests use one connection, as in the portable client.
     Portable,
 }
 
 impl Clients {
-    /// Both.
+    /// Both kinds of client.
     pub const ALL: [Self; 2] = [Self::Native, Self::Portable];
 
-    /// Whether they can do what this setting asks for.
-    pub(crate) fn play(self, setting: &Setting) -> bool {
+    /// Whether this kind of client supports the setting.
+    pub(crate) fn supports(self, setting: &Setting) -> bool {
         self == Self::Native || !setting.own_listeners
     }
 
-    /// Whether this can be seen of them.
+    /// Whether this kind of client can produce the observation.
     pub fn show(self, what: Seen) -> bool {
         self == Self::Native || what != Seen::ListenerLost
     }
@@ -39,10 +39,10 @@ impl Clients {
         self,
         setting: &Arc<Setting>,
         bug: Option<Bug>,
-        blind: Option<Rule>,
+        disabled_rule: Option<Rule>,
         enough: usize,
     ) -> Report {
-        search(&self.of(setting), bug, blind, enough)
+        search(&self.of(setting), bug, disabled_rule, enough)
     }
 
     pub(crate) fn walk(self, setting: &Arc<Setting>, seed: u64, paths: u64) -> Report {

@@ -1,30 +1,31 @@
-//! Bugs put in on purpose, one at a time: the searches that find nothing must find each of them.
+//! Positive controls: bugs that are planted one at a time. The searches that find nothing in the
+//! shipped code must find each of them.
 
 use std::sync::Arc;
 
 use fencelock::model::PlantedBug;
 
 use crate::clients::Clients;
-use crate::controls_of_fixed::of_fixed_expiries;
-use crate::controls_of_sharers::{of_lingering, of_sharers};
-use crate::lab::{Bug, Rule};
+use crate::context::{Bug, Rule};
+use crate::fixed_expiry_controls::fixed_expiry_bugs;
 use crate::search::Report;
 use crate::setting::{Fault, Setting};
+use crate::sharer_controls::{linger_bugs, sharer_bugs};
 use crate::suite::named;
 
-/// A bug on purpose, and the rules of which one must catch it.
+/// A planted bug, and the rules of which one must catch it.
 #[derive(Clone, Copy)]
 pub struct Control {
-    /// What the bug is.
+    /// A description of the bug.
     pub name: &'static str,
     /// Which rules may catch it.
     pub caught_by: &'static [Rule],
     setting: &'static str,
-    /// Where clients with one connection show it.
+    /// The setting that exposes the bug in portable clients; `None` if they can't have it.
     portable: Option<&'static str>,
     bug: Bug,
-    blind: Option<Rule>,
-    /// Those faults of its setting that it needs, if the others would make the search many times as long.
+    disabled_rule: Option<Rule>,
+    /// The subset of the setting's faults that exposes the bug, if the rest would slow the search a lot.
     needs: Option<&'static [Fault]>,
 }
 
@@ -35,22 +36,22 @@ impl std::fmt::Debug for Control {
 }
 
 impl Control {
-    /// Whether these clients can have the bug. A client that sends all by one connection has some of them in vain: what
-    /// is sent later arrives later.
+    /// Whether these clients can have the bug. Some bugs have no effect on a client with a single
+    /// connection, where requests arrive in the order in which they were sent.
     pub fn can_be_in(&self, clients: Clients) -> bool {
         clients == Clients::Native || self.portable.is_some()
     }
 
-    /// The same, searched for with these faults alone.
+    /// Restricts the search to these faults.
     pub(crate) const fn needing(self, faults: &'static [Fault]) -> Self {
         Self { needs: Some(faults), ..self }
     }
 
-    /// Searches with the bug, until it is found or there were `enough` states.
+    /// Searches with the bug planted, until it is found or `enough` states were visited.
     ///
     /// # Panics
     ///
-    /// If it needs a fault that its setting does not have.
+    /// If the control needs a fault that its setting does not have.
     pub fn run(&self, clients: Clients, enough: usize) -> Report {
         let setting = match clients {
             Clients::Native => self.setting,
@@ -61,46 +62,46 @@ impl Control {
                 let faults = self.needs.unwrap_or(setting.faults);
                 assert!(faults.iter().all(|fault| setting.faults.contains(fault)), "{faults:?}");
                 let setting = Arc::new(Setting { faults, ..Setting::clone(&setting) });
-                clients.search(&setting, Some(self.bug), self.blind, enough)
+                clients.search(&setting, Some(self.bug), self.disabled_rule, enough)
             }
             None => Report::none(setting),
         }
     }
 }
 
-/// Puts something else in the place of a text, in every script that has it.
-pub(crate) fn put(text: &str, find: &str, put: &str) -> String {
-    text.replace(find, put)
+/// Replaces a piece of a script's text, in whichever script has it.
+pub(crate) fn replace(text: &str, find: &str, new: &str) -> String {
+    text.replace(find, new)
 }
 
-/// The same in one script alone.
-pub(crate) fn put_in(script: &str, name: &str, text: &str, find: &str, new: &str) -> String {
-    if name == script { put(text, find, new) } else { text.to_owned() }
+/// Like [`replace`], but only in the script named `script`.
+pub(crate) fn replace_in(script: &str, name: &str, text: &str, find: &str, new: &str) -> String {
+    if name == script { replace(text, find, new) } else { text.to_owned() }
 }
 
 fn plain_del(_: &str, text: &str) -> String {
-    put(text, "if call('GET', KEYS[1]) ~= ARGV[1] then return 0 end", "")
+    replace(text, "if call('GET', KEYS[1]) ~= ARGV[1] then return 0 end", "")
 }
 
 fn fence_by_incr(_: &str, text: &str) -> String {
-    let counted = put(
+    let counted = replace(
         text,
         "math.max((last and tonumber(last.fence) or 0) + 1, now_us)",
         "(last and tonumber(last.fence) or 0) + 1",
     );
-    put(
+    replace(
         &counted,
         "local taken = redis.pcall('SET'",
         "if true then return nil end\n  local taken = redis.pcall('SET'",
     )
 }
 
-fn extend_anybodys(name: &str, text: &str) -> String {
-    put_in("extend", name, text, "if call('GET', L) ~= token then return 0 end", "")
+fn extend_without_owner_check(name: &str, text: &str) -> String {
+    replace_in("extend", name, text, "if call('GET', L) ~= token then return 0 end", "")
 }
 
 fn plain_del_in_move(name: &str, text: &str) -> String {
-    put_in(
+    replace_in(
         "release_key",
         name,
         text,
@@ -110,25 +111,25 @@ fn plain_del_in_move(name: &str, text: &str) -> String {
 }
 
 fn walk_of_two(_: &str, text: &str) -> String {
-    put(text, "QUEUE_LIFE = 1000, 10000", "QUEUE_LIFE = 2, 10000")
+    replace(text, "QUEUE_LIFE = 1000, 10000", "QUEUE_LIFE = 2, 10000")
 }
 
-fn cap_of_foreign(_: &str, text: &str) -> String {
-    put(text, "if last and last.token == holder and (", "if last and (")
+fn cap_applied_to_foreign_value(_: &str, text: &str) -> String {
+    replace(text, "if last and last.token == holder and (", "if last and (")
 }
 
 fn barging(_: &str, text: &str) -> String {
-    put(text, "if call('EXISTS', KEYS[3]) == 0 then return quick end", "do return quick end")
+    replace(text, "if call('EXISTS', KEYS[3]) == 0 then return quick end", "do return quick end")
 }
 
-/// Each bug.
+/// All controls.
 pub fn controls() -> Vec<Control> {
-    let mut controls = of_one_server();
-    controls.extend(of_one_server_too());
-    controls.extend(of_several_servers());
-    controls.extend(of_sharers());
-    controls.extend(of_lingering());
-    controls.extend(of_fixed_expiries());
+    let mut controls = classic_bugs();
+    controls.extend(further_single_server_bugs());
+    controls.extend(failover_bugs());
+    controls.extend(sharer_bugs());
+    controls.extend(linger_bugs());
+    controls.extend(fixed_expiry_bugs());
     controls
 }
 
@@ -138,103 +139,112 @@ pub(crate) const fn control(
     bug: Bug,
     caught_by: &'static [Rule],
 ) -> Control {
-    Control { name, setting, portable: Some(setting), bug, caught_by, blind: None, needs: None }
+    Control {
+        name,
+        setting,
+        portable: Some(setting),
+        bug,
+        caught_by,
+        disabled_rule: None,
+        needs: None,
+    }
 }
 
-/// Those that show where another server takes a lock over.
-fn of_several_servers() -> Vec<Control> {
+/// The bugs that show when another server takes a lock over.
+fn failover_bugs() -> Vec<Control> {
     use Bug::{Logic, Scripts};
     vec![
         control(
             "a lease that is not confirmed when its server is replaced",
             "a server that is replaced",
             Logic(PlantedBug::NotConfirmed),
-            &[Rule::FailedOver],
+            &[Rule::FailoverLossReported],
         ),
         control(
             "a release by plain DEL while the slot moves",
             "a slot that moves",
             Scripts(plain_del_in_move),
-            &[Rule::LeaseTimes, Rule::Exclusion],
+            &[Rule::LeaseKept, Rule::Exclusion],
         )
         .needing(&[Fault::Move, Fault::Reset]),
     ]
 }
 
-/// Those that the project set out to catch.
-fn of_one_server() -> Vec<Control> {
+/// The classic bugs of a lock on a single server.
+fn classic_bugs() -> Vec<Control> {
     use Bug::{Logic, Scripts};
     let plain = "leases that are not renewed";
-    let forgets = "a server that forgets";
+    let forgets = "a server that loses data";
     vec![
         control(
             "a release by plain DEL",
             plain,
             Scripts(plain_del),
-            &[Rule::LeaseTimes, Rule::Exclusion],
+            &[Rule::LeaseKept, Rule::Exclusion],
         ),
         control(
             "a fence by INCR across a lossy fail-over",
             forgets,
             Scripts(fence_by_incr),
-            &[Rule::Fence, Rule::Store],
+            &[Rule::Fence, Rule::FencedWrites],
         ),
         control(
-            "an extension without a look at the owner",
-            "extensions that are late",
-            Scripts(extend_anybodys),
-            &[Rule::LeaseTimes, Rule::Exclusion],
+            "an extension without an owner check",
+            "late renewals",
+            Scripts(extend_without_owner_check),
+            &[Rule::LeaseKept, Rule::Exclusion],
         ),
         control(
             "a deadline from a message's arrival",
             plain,
             Logic(PlantedBug::DeadlineFromMessage),
-            &[Rule::Deadline, Rule::LeaseTimes, Rule::Exclusion],
+            &[Rule::Deadline, Rule::LeaseKept, Rule::Exclusion],
         ),
         control(
             "a deadline from the reply",
             plain,
             Logic(PlantedBug::DeadlineFromReply),
-            &[Rule::Deadline, Rule::LeaseTimes, Rule::Exclusion],
+            &[Rule::Deadline, Rule::LeaseKept, Rule::Exclusion],
         ),
         control(
-            "a walk bounded at two",
-            "the dead in the queue",
+            "a queue walk bounded at two",
+            "dead waiters in the queue",
             Scripts(walk_of_two),
-            &[Rule::HandOn],
+            &[Rule::HandOver],
         ),
         control(
             "a token reused after gone",
-            "messages apart from answers",
+            "messages and replies on separate connections",
             Logic(PlantedBug::TokenReused),
-            &[Rule::LeaseTimes, Rule::Exclusion, Rule::Deadline],
+            &[Rule::LeaseKept, Rule::Exclusion, Rule::Deadline],
         ),
         control(
             "the cap applied to foreign values",
             "a foreign holder",
-            Scripts(cap_of_foreign),
-            &[Rule::LeaseTimes, Rule::Exclusion],
+            Scripts(cap_applied_to_foreign_value),
+            &[Rule::LeaseKept, Rule::Exclusion],
         ),
         Control {
-            portable: Some("one who gives up while its connection is replaced"),
+            portable: Some("a cancel during a reconnect"),
             ..control(
                 "a cancel sent on another connection",
-                "two who change their minds",
+                "two clients that cancel or drop their calls",
                 Logic(PlantedBug::CancelElsewhere),
-                &[Rule::Rest],
+                &[Rule::NothingLeftBehind],
             )
         },
     ]
 }
 
-/// What one rule catches while another is blind, and mistakes in the order of waiters and the ends of leases.
-fn of_one_server_too() -> Vec<Control> {
+/// Bugs that a second rule catches while the first is disabled, and bugs in the order of waiters and
+/// in the end of leases.
+fn further_single_server_bugs() -> Vec<Control> {
     use Bug::{Logic, Scripts};
     let network = "two clients on a bad network";
     let plain = "leases that are not renewed";
     vec![
         Control {
-            blind: Some(Rule::LeaseTimes),
+            disabled_rule: Some(Rule::LeaseKept),
             ..control(
                 "a release by plain DEL, seen by its victims",
                 plain,
@@ -243,40 +253,40 @@ fn of_one_server_too() -> Vec<Control> {
             )
         },
         Control {
-            blind: Some(Rule::Deadline),
+            disabled_rule: Some(Rule::Deadline),
             ..control(
                 "a deadline from the reply, seen at the server",
                 plain,
                 Logic(PlantedBug::DeadlineFromReply),
-                &[Rule::LeaseTimes],
+                &[Rule::LeaseKept],
             )
         },
-        control("barging past the queue", plain, Scripts(barging), &[Rule::Order]),
+        control("barging past the queue", plain, Scripts(barging), &[Rule::QueueOrder]),
         control(
             "a fence that was not granted",
             network,
             Logic(PlantedBug::FenceFromElsewhere),
-            &[Rule::Store],
+            &[Rule::FencedWrites],
         ),
         control(
             "a wait loop that is not woken",
             network,
             Logic(PlantedBug::NotWoken),
-            &[Rule::Rescue],
+            &[Rule::WaiterProgress],
         ),
         control(
-            "leases that nobody looks after",
+            "leases whose expiry is not noticed",
             plain,
             Logic(PlantedBug::KeeperAsleep),
-            &[Rule::Told],
+            &[Rule::ExpiryReported],
         ),
         Control {
             portable: None,
             ..control(
                 "a single attempt that overtakes its own release",
-                "one who does not wait for its releases",
+                "a client with unconfirmed releases",
                 Logic(PlantedBug::ReleaseOvertaken),
-                &[Rule::Own],
+                &[Rule::OwnReleaseSeen],
             )
         },
         Control {
@@ -285,7 +295,7 @@ fn of_one_server_too() -> Vec<Control> {
                 "a lease forgotten before its release is answered",
                 network,
                 Logic(PlantedBug::ForgottenEarly),
-                &[Rule::Truth],
+                &[Rule::NoFalseLoss],
             )
         },
     ]

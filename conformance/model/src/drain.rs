@@ -1,45 +1,45 @@
-//! Playing a path to its quiet end: nothing goes wrong any more, and nothing may be left behind.
+//! Runs a path to quiescence without further faults, and checks that nothing is left behind.
 
 use std::time::Duration;
 
 use fencelock::model::Moment;
 
-use crate::event::{Event, Who};
-use crate::lab::{Lab, Rule, Seen, Violation};
+use crate::context::{Rule, RunContext, Seen, Violation};
+use crate::event::{CallerId, Event};
 use crate::setting::Fault;
-use crate::user::Stand;
+use crate::user::Phase;
 use crate::world::World;
 
-/// More steps than any path needs to come to rest: behind a dead head that hears of nothing, each
+/// More steps than any path needs to reach quiescence. Behind a dead waiter without messages, each
 /// waiter may poll ten times a second for a minute, if the server's clock was set back.
 const STEPS: usize = 5000;
-/// The queue lives for 120 s after the last who joined or polled, and longer if the server's clock
-/// has been set back since, by half a minute each time.
+/// An upper bound on the queue's lifetime: 120 s after the last join or poll, plus half a minute for
+/// each time that the server's clock has been set back since.
 const QUEUE_LIFE: Duration = Duration::from_secs(600);
 
-/// Plays a state to its end.
+/// Runs a state to quiescence, and appends the events to `path`.
 pub(crate) fn drain(
     mut world: World,
-    lab: &mut Lab,
+    ctx: &mut RunContext,
     path: &mut Vec<Event>,
 ) -> Result<(), Violation> {
     world.budget = 0;
     let mut steps = 0;
     while let Some(event) = next(&world) {
         path.push(event);
-        world.apply(event, lab)?;
+        world.apply(event, ctx)?;
         steps += 1;
         if steps > STEPS {
-            return Err(violation("it never comes to rest"));
+            return Err(violation("the system never becomes quiescent"));
         }
     }
     if !world.clients.iter().all(|client| !client.is_alive() || client.is_quiet()) {
-        return Err(violation("nothing will happen any more, but somebody waits"));
+        return Err(violation("no event is left, but a caller still waits"));
     }
     if world.clients.iter().any(|client| client.is_alive() && client.has_leases()) {
-        return Err(violation("a lease is remembered that nobody has"));
+        return Err(violation("a client still tracks a lease that no caller holds"));
     }
-    // What the dead left, and what was left to lapse, has a time to live.
+    // Whatever dead clients left behind, and whatever was left to expire, must have a TTL.
     let moment = Moment::from_nanos(world.now.nanos()) + QUEUE_LIFE;
     world.now = moment;
     world.server.set_clock(moment);
@@ -50,15 +50,15 @@ pub(crate) fn drain(
             return Err(violation(format!("the key {key} is left behind")));
         }
     }
-    lab.saw(Seen::Drained);
+    ctx.observe(Seen::Drained);
     Ok(())
 }
 
 fn violation(what: impl Into<String>) -> Violation {
-    Violation { rule: Rule::Rest, what: what.into() }
+    Violation { rule: Rule::NothingLeftBehind, what: what.into() }
 }
 
-/// What happens next if nothing goes wrong and everybody wants to leave; `None` once all is quiet.
+/// The next event if there are no faults and every holder releases; `None` at quiescence.
 fn next(world: &World) -> Option<Event> {
     for (c, client) in world.clients.iter().enumerate() {
         if client.is_alive() && client.is_stalled() {
@@ -72,13 +72,13 @@ fn next(world: &World) -> Option<Event> {
         return Some(Event::Moved);
     }
     for (&conn, wire) in &world.wires {
-        if wire.open_there && world.has_request(wire) {
+        if wire.server_open && world.has_request(wire) {
             return Some(Event::Execute(conn));
         }
-        if wire.open_here && !wire.replies.is_empty() {
+        if wire.client_open && !wire.replies.is_empty() {
             return Some(Event::Receive(conn));
         }
-        if !wire.open_here {
+        if !wire.client_open {
             return Some(Event::Notice(conn));
         }
     }
@@ -86,11 +86,11 @@ fn next(world: &World) -> Option<Event> {
         return Some(Event::ForeignRelease);
     }
     for (client, of) in world.clients.iter().enumerate().filter(|(_, of)| of.is_alive()) {
-        for (caller, user) in (0_u8..).zip(of.users()) {
-            match user.stand {
-                Stand::Granted => return Some(Event::Accept(Who { client, caller })),
-                Stand::Holds | Stand::Shares | Stand::Keeps => {
-                    return Some(Event::Release(Who { client, caller }));
+        for (caller, user) in (0_u8..).zip(of.caller_views()) {
+            match user.phase {
+                Phase::Granted => return Some(Event::Accept(CallerId { client, caller })),
+                Phase::Holds | Phase::Shares | Phase::Keeps => {
+                    return Some(Event::Release(CallerId { client, caller }));
                 }
                 _ => {}
             }

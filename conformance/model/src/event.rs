@@ -1,71 +1,71 @@
-//! What can happen next.
+//! The events that make up a path.
 
 use std::fmt;
 
-use fencelock::model::Patience;
+use fencelock::model::WaitLimit;
 
 use crate::setting::Fault;
 use crate::wire::{Conn, name};
 
-/// A caller of a client.
+/// Identifies one caller of one client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Who {
+pub(crate) struct CallerId {
     pub(crate) client: usize,
     pub(crate) caller: u8,
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for CallerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", name(self.client), self.caller + 1)
     }
 }
 
-/// One step of a path. As a text it is one word, by which a path is written down and replayed.
+/// One step of a path. It is displayed as one word, so that a path can be recorded and replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A caller begins to acquire.
-    Begin(Who, Patience),
+    Begin(CallerId, WaitLimit),
     /// A caller runs again after its grant.
-    Accept(Who),
-    /// A holder gives the lock back.
-    Release(Who),
-    /// The server carries out the next request of a connection.
+    Accept(CallerId),
+    /// A holder releases the lock.
+    Release(CallerId),
+    /// The server executes the next request of a connection.
     Execute(Conn),
-    /// The client gets what comes next on a connection.
+    /// The client receives the next item on a connection.
     Receive(Conn),
-    /// The server hears that a connection is gone; what it had not carried out is lost.
+    /// The server notices that a connection is gone. Requests that it has not executed are lost.
     Notice(Conn),
     /// Time passes until something is due.
     Advance,
-    /// A process that stood still goes on.
+    /// A stalled process resumes.
     Resume(usize),
-    /// The foreign holder gives the lock back.
+    /// The foreign holder releases the lock.
     ForeignRelease,
     /// The server has memory again.
     Memory,
     /// The lock's slot has moved to another server.
     Moved,
-    /// Something goes wrong with the server, or with the world.
+    /// A fault of the server or its environment.
     World(Fault),
-    /// Something goes wrong with a client.
+    /// A fault of a client's process.
     Client(Fault, usize),
-    /// A caller does what it need not do.
-    Caller(Fault, Who),
-    /// Something goes wrong with a connection, in the direction of the server or of the client.
-    Wire(Fault, Conn, Way),
+    /// An optional action of a caller, such as giving up or renewing by hand.
+    Caller(Fault, CallerId),
+    /// A fault of a connection, in one or both directions.
+    Wire(Fault, Conn, Direction),
 }
 
-/// Which way on a connection.
+/// A direction on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    There,
-    Back,
+pub(crate) enum Direction {
+    ToServer,
+    ToClient,
     Both,
 }
 
 impl Event {
-    /// Whether it costs one of the budget.
-    pub(crate) const fn costs(self) -> bool {
+    /// Whether the event counts against the fault budget.
+    pub(crate) const fn costs_budget(self) -> bool {
         matches!(self, Self::World(_) | Self::Client(..) | Self::Caller(..) | Self::Wire(..))
     }
 }
@@ -73,9 +73,9 @@ impl Event {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Begin(who, Patience::Once(_)) => write!(f, "try:{who}"),
-            Self::Begin(who, Patience::For(_)) => write!(f, "acquire-timeout:{who}"),
-            Self::Begin(who, Patience::Forever) => write!(f, "acquire:{who}"),
+            Self::Begin(who, WaitLimit::Once(_)) => write!(f, "try:{who}"),
+            Self::Begin(who, WaitLimit::For(_)) => write!(f, "acquire-timeout:{who}"),
+            Self::Begin(who, WaitLimit::Forever) => write!(f, "acquire:{who}"),
             Self::Accept(who) => write!(f, "accept:{who}"),
             Self::Release(who) => write!(f, "release:{who}"),
             Self::Execute(conn) => write!(f, "execute:{conn}"),
@@ -89,9 +89,13 @@ impl fmt::Display for Event {
             Self::World(fault) => f.write_str(&word(*fault)),
             Self::Client(fault, client) => write!(f, "{}:{}", word(*fault), name(*client)),
             Self::Caller(fault, who) => write!(f, "{}:{who}", word(*fault)),
-            Self::Wire(fault, conn, Way::There) => write!(f, "{}-requests:{conn}", word(*fault)),
-            Self::Wire(fault, conn, Way::Back) => write!(f, "{}-replies:{conn}", word(*fault)),
-            Self::Wire(fault, conn, Way::Both) => write!(f, "{}:{conn}", word(*fault)),
+            Self::Wire(fault, conn, Direction::ToServer) => {
+                write!(f, "{}-requests:{conn}", word(*fault))
+            }
+            Self::Wire(fault, conn, Direction::ToClient) => {
+                write!(f, "{}-replies:{conn}", word(*fault))
+            }
+            Self::Wire(fault, conn, Direction::Both) => write!(f, "{}:{conn}", word(*fault)),
         }
     }
 }

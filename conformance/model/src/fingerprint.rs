@@ -1,9 +1,9 @@
-//! The number by which a state is known again. The standard library's hasher would take half of a search's time: it is
-//! safe against chosen keys, which no state is.
+//! The hash that identifies a visited state. The standard library's hasher would take half of a
+//! search's time: it resists adversarial keys, which is not needed here.
 
 use std::hash::{Hash, Hasher};
 
-/// Values that differ have different numbers, but for one case in many millions.
+/// A 64-bit hash. Different values collide in only one case in many millions.
 pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
     let mut hasher = Folding(START);
     value.hash(&mut hasher);
@@ -56,12 +56,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_are_much_alike_have_numbers_that_differ_and_spread() {
+    fn similar_values_have_distinct_and_uniform_fingerprints() {
         let values = (0..1_000_000_u32)
             .map(|n| (vec![0_u8; n as usize % 10], n / 10 % 100, u64::from(n / 1000) << 40));
         let numbers: HashSet<u64> = values.map(|value| fingerprint(&value)).collect();
         assert_eq!(numbers.len(), 1_000_000);
-        // A search chooses by the lowest bits which states it plays to their end.
+        // A search uses the lowest bits to choose the states that it drains.
         let chosen = numbers.iter().filter(|number| number.is_multiple_of(64)).count();
         assert!((15_000..16_250).contains(&chosen), "{chosen}");
     }

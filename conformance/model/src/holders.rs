@@ -1,30 +1,30 @@
-//! Who holds the lock: one, or several who share it. What the server knows of them, and what must hold of it.
+//! The holders of the lock as the server records them, and the invariants of shared locks and slots.
 
 use std::sync::Arc;
 
 use fencelock::model::{Mode, Reply, Token};
 use fencelock_reference::keyspace::Data;
 
-use crate::lab::{Lab, Rule};
+use crate::context::{Rule, RunContext};
 use crate::server::{L, Record, Server};
 use crate::wire::{ScriptCall, token_name};
 use crate::world::World;
 
 const H: &[u8] = b"{a}:fl:h";
 const I: &[u8] = b"{a}:fl:i";
-/// In the scores of H: the end of the lease in ms times this, and the slot.
+/// A score in `H` is the lease's end in ms times this number, plus the slot.
 const SLOTS: i64 = 1024;
 
-/// One of those who share the lock.
+/// One holder of a shared lock or a slot.
 #[derive(Clone, Copy, Debug)]
 struct Sharer {
     token: Token,
-    /// In ms of the server's clock.
+    /// The end of the lease, in ms of the server's clock.
     ends: i64,
 }
 
 impl Server {
-    /// How those hold the lock who share it; `None` if one holds it alone, or nobody.
+    /// The mode in which the lock is shared; `None` if it is free or has a single holder.
     fn shared_as(&self) -> Option<Mode> {
         match self.keyspace().get(L)?.as_ref() {
             b"fl1-=:r" => Some(Mode::Shared),
@@ -33,7 +33,7 @@ impl Server {
         }
     }
 
-    /// Those who share the lock; also whose time is over, until somebody needs the place.
+    /// The sharers of the lock. Expired ones stay in the list until a waiter needs their place.
     fn sharers(&self) -> Vec<Sharer> {
         let Some(Data::Zset(entries)) = self.keyspace().entry(H).map(|entry| &entry.data) else {
             return Vec::new();
@@ -45,7 +45,7 @@ impl Server {
         shared.filter_map(read).collect()
     }
 
-    /// Everybody who holds the lock; foreigners apart.
+    /// All current holders, except foreign ones.
     pub(crate) fn holders(&self) -> Vec<Token> {
         if let Some(alone) = self.holder() {
             return vec![alone];
@@ -66,7 +66,7 @@ impl Server {
         {
             grants.extend(infos.iter().filter_map(|(token, info)| {
                 let fence = std::str::from_utf8(info).ok()?.split(' ').next()?.parse().ok()?;
-                // 0: of a holder whose grant was not recorded.
+                // A fence of 0 marks a holder whose grant was not recorded.
                 Some(Record { token: Token::parse(token)?, fence }).filter(|_| fence > 0)
             }));
         }
@@ -74,13 +74,13 @@ impl Server {
         grants
     }
 
-    /// Whether somebody may enter who stands at the head of the queue. Whose time is over gives up the place when
-    /// somebody asks for it, not before.
+    /// Whether this token could be granted the lock at the head of the queue. An expired sharer frees
+    /// its place only when a request asks for it (`is_asked`).
     pub(crate) fn has_room_for(&self, token: &Token, is_asked: bool) -> bool {
         if self.is_free() {
             return true;
         }
-        let (wish, now) = (token.mode(), self.keyspace().now_ms());
+        let (wanted, now) = (token.mode(), self.keyspace().now_ms());
         let (mode, count) = match (self.shared_as(), self.holder()) {
             (Some(mode), _) => {
                 let sharers = self.sharers();
@@ -89,7 +89,7 @@ impl Server {
             (None, Some(alone)) => (alone.mode(), 1),
             _ => return false,
         };
-        match (wish, mode) {
+        match (wanted, mode) {
             (Mode::Shared, Mode::Shared) => true,
             (Mode::Slots(most), Mode::Slots(_)) => count < usize::from(most),
             _ => false,
@@ -97,7 +97,7 @@ impl Server {
     }
 }
 
-/// Whether these may hold at the same time, each with its slot.
+/// Whether these holders, each with its mode and slot, may hold the lock at the same time.
 pub(crate) fn may_hold_together(holders: &[(Mode, u16)]) -> bool {
     let most = holders.iter().map(|(mode, _)| match mode {
         Mode::Exclusive => 1,
@@ -110,7 +110,7 @@ pub(crate) fn may_hold_together(holders: &[(Mode, u16)]) -> bool {
             .iter()
             .all(|(other, taken)| alike(mode, other) && (*mode == Mode::Shared || slot != taken))
     };
-    // Of slots as many may be in as the most generous of them allows: a deploy may change the count.
+    // The largest slot count among the holders is the limit, as a deploy may change the count.
     holders.len() < 2
         || holders.iter().all(|(mode, _)| *mode != Mode::Exclusive)
             && holders.len() <= most.max().unwrap_or(1)
@@ -118,17 +118,20 @@ pub(crate) fn may_hold_together(holders: &[(Mode, u16)]) -> bool {
 }
 
 impl World {
-    /// What must hold of a lock that several share, after a script.
-    pub(crate) fn look_at_sharers(&self, call: &ScriptCall, reply: &Reply, lab: &mut Lab) {
+    /// Checks the invariants of shared locks after a script has run.
+    pub(crate) fn check_sharers(&self, call: &ScriptCall, reply: &Reply, ctx: &mut RunContext) {
         if let ("extend", Reply::Error(_)) = (call.name, reply) {
-            lab.broken(Rule::Memory, "a server without memory does not renew a lease");
+            ctx.violate(
+                Rule::RenewalWithoutMemory,
+                "a server that is out of memory does not renew a lease",
+            );
         }
         let sharers = self.server.sharers();
         let Some(latest) = sharers.iter().map(|one| one.ends).max() else { return };
         let keyspace = self.server.keyspace();
         let expires = keyspace.entry(L).and_then(|entry| entry.expires);
         if !self.ledger.back && expires.is_none_or(|expires| expires > latest + 1) {
-            lab.broken(Rule::Ends, "the lock stays taken when the last of its holders is over");
+            ctx.violate(Rule::SharedExpiry, "the lock stays taken after its last lease has ended");
         }
         let longest = i64::try_from(self.setting.ttl_ms).unwrap_or(0);
         let head = self.server.queue().into_iter().find(|entry| entry.lives);
@@ -141,20 +144,23 @@ impl World {
             && sharers.iter().any(|one| one.ends > keyspace.now_ms() + longest)
         {
             let name = token_name(&token);
-            lab.broken(Rule::Ends, format!("{name} waits for longer than any lease lasts"));
+            ctx.violate(
+                Rule::SharedExpiry,
+                format!("{name} waits for longer than any lease lasts"),
+            );
         }
     }
 
-    /// Nothing is on its way: whoever may hold the lock beside its holders was let in.
-    pub(crate) fn check_let_in(&self, lab: &mut Lab) {
-        if self.ledger.troubled || self.server.is_free() {
+    /// Checks, with nothing in flight, that every waiter that may join the holders was admitted.
+    pub(crate) fn check_admitted(&self, ctx: &mut RunContext) {
+        if self.ledger.had_fault || self.server.is_free() {
             return;
         }
         let head = self.server.queue().into_iter().find(|entry| entry.lives);
         let left = head.filter(|entry| entry.gets_message).and_then(|entry| entry.token);
         if let Some(token) = left.filter(|token| self.server.has_room_for(token, false)) {
             let name = token_name(&token);
-            lab.broken(Rule::HandOn, format!("{name} waits beside those whom it may join"));
+            ctx.violate(Rule::HandOver, format!("{name} waits although it could share the lock"));
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What the rules remember of a path.
+//! The history of a path that the rules need.
 
 use fencelock::model::{Moment, Token};
 
-/// What the rules remember of a path.
+/// The history of a path that the rules need.
 #[derive(Clone, Debug, Default, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Ledger {
@@ -10,41 +10,43 @@ pub(crate) struct Ledger {
     pub(crate) grants: Vec<Grant>,
     /// The largest fence so far.
     pub(crate) fence: u64,
-    /// What a store of the resource has seen: the grant's number and its fence.
+    /// The newest write that a fenced store has accepted: the grant's index and its fence.
     pub(crate) store: Option<(usize, u64)>,
-    /// Something has happened after which exclusion is not promised.
-    pub(crate) beyond: bool,
-    /// State was lost.
+    /// Whether a fault has broken the assumptions under which exclusion is promised.
+    pub(crate) outside_guarantee: bool,
+    /// Whether the server has lost state.
     pub(crate) lost: bool,
-    /// The clients who were connected when another server took over, or the same came back empty: they
-    /// hear of it at once. Nobody, once something has happened since of which they do not.
+    /// The clients that were connected at the last failover or restart, and so notice it immediately.
+    /// Cleared by any later fault that could keep them from noticing.
     pub(crate) saw_replaced: Vec<usize>,
     /// The server's clock was set back.
     pub(crate) back: bool,
-    /// The drift was used up.
+    /// The allowed clock drift has been used up.
     pub(crate) slewed: bool,
-    /// Tokens that are left to lapse.
+    /// Tokens that may be left to expire on the server.
     pub(crate) excused: Vec<Token>,
-    /// Processes have died, or requests been late: what they left behind is left to lapse.
-    pub(crate) untidy: bool,
-    /// Until when a foreign holder believes to hold the lock.
+    /// Whether a process died or a request was late, so that leftovers may be left to expire.
+    pub(crate) allows_leftovers: bool,
+    /// Until when a foreign holder considers its lock valid.
     pub(crate) foreign: Option<Moment>,
-    /// Something went wrong beside a caller's change of mind: a message may be lost, and those who wait look
-    /// for themselves after a while.
-    pub(crate) troubled: bool,
-    /// Since when somebody waits for the present holder.
+    /// Until when another library holds the lock with the token that callers choose.
+    pub(crate) same_token: Option<Moment>,
+    /// Whether there was a fault other than a caller's optional action. A message may then have been
+    /// lost, and waiters find their grants only by polling.
+    pub(crate) had_fault: bool,
+    /// Since when a waiter has been waiting for the current holder.
     pub(crate) wanted: Option<Moment>,
-    /// How many have been dead when they joined.
+    /// How many waiters of a dead client were added to the queue.
     pub(crate) ghosts: u8,
 }
 
-/// What the server granted.
+/// A grant that the server made.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Grant {
     pub(crate) token: Token,
     pub(crate) fence: u64,
-    /// When the server last said, or decided, that it is held.
-    pub(crate) said: Moment,
+    /// When the server last granted or confirmed the lease.
+    pub(crate) confirmed_at: Moment,
 }
 
 impl Ledger {
@@ -60,17 +62,17 @@ impl Ledger {
         }
     }
 
-    /// The number of the grant of this token with this fence; of the next one, if it `lingers`: the numbers between
-    /// two are its holder's.
+    /// The index of the grant with this token and fence. If the lock `lingers`, a later grant of the
+    /// token matches too, as the fences between two of its grants belong to the holder.
     pub(crate) fn number(&self, token: &Token, fence: u64, lingers: bool) -> Option<usize> {
         let fits = |grant: &Grant| grant.fence == fence || lingers && grant.fence > fence;
         self.grants.iter().position(|grant| grant.token == *token && fits(grant))
     }
 
-    /// The server says at this moment that this token holds the lock.
-    pub(crate) fn said(&mut self, token: &Token, now: Moment) {
+    /// Records that the server has confirmed this token's lease at `now`.
+    pub(crate) fn record_confirmation(&mut self, token: &Token, now: Moment) {
         for grant in self.grants.iter_mut().filter(|grant| grant.token == *token) {
-            grant.said = now;
+            grant.confirmed_at = now;
         }
     }
 }

@@ -1,33 +1,34 @@
-//! A model checker for fencelock: the scripts and the client's logic as shipped, under everything
-//! that may go wrong. [`searches`] looks at every path of a few clients to some depth, [`walks`]
-//! at random ones far beyond, and [`controls`] shows that both would find bugs.
+//! A model checker for fencelock: runs the shipped scripts and client logic under injected faults.
+//! [`searches`] explores every path of a few clients to some depth, [`walks`] explores much longer
+//! random paths, and [`controls`] shows that the checker finds planted bugs.
 //!
-//! The scripts run on the fake Redis of `fencelock-reference`. The clients are those without I/O, as they ship, and decide
-//! as all others do. [`postgres`] is a model of its own, of what the Postgres backend does after a crash.
+//! The scripts run on the fake Redis of `fencelock-reference`. The clients are the shipped portable
+//! clients, whose decision logic all clients share. [`postgres`] is a separate model, of the Postgres
+//! backend's recovery after a crash.
 
-mod chances;
 mod clients;
+mod context;
 mod controls;
-mod controls_of_fixed;
-mod controls_of_sharers;
 mod drain;
 mod event;
+mod faults;
 mod fingerprint;
+mod fixed_expiry_controls;
 mod holders;
-mod lab;
+mod host;
 mod ledger;
-mod moving;
+mod migration;
 pub mod postgres;
 mod rules;
 mod search;
 mod server;
 mod setting;
+mod sharer_controls;
 mod suite;
 mod tokens;
 mod trace;
 mod user;
 mod walk;
-mod whole;
 mod wire;
 mod world;
 
@@ -39,8 +40,8 @@ use fencelock_testserver::report;
 use setting::Setting;
 
 pub use clients::Clients;
+pub use context::{Rule, Seen, Tally, Violation};
 pub use controls::{Control, controls};
-pub use lab::{Rule, Seen, Tally, Violation};
 pub use search::Report;
 pub use trace::Story;
 
@@ -66,7 +67,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "{states:>9} states, {transitions:>9} transitions, depth {depth:>3}, \
-             {budget} troubles, {time:6.1} s  {name}"
+             {budget} faults, {time:6.1} s  {name}"
         )?;
         match found {
             Some(story) => write!(f, "\n{story}"),
@@ -93,37 +94,41 @@ pub fn report_broken_rule(setting: &str, path: &dyn fmt::Display, seed: Option<u
     report::broken_promise(&format!("the model breaks a rule in \"{setting}\""), &replay, &log);
 }
 
-/// Looks at every setting, each to the depth at which it has `enough` states, on two threads;
-/// `tell` hears of each as it ends.
-pub fn searches(clients: Clients, enough: usize, tell: impl Fn(&Report) + Sync) -> Vec<Report> {
-    in_parallel(played(clients, suite::searched()), |setting| {
+/// Searches every setting, each to the depth at which it has `enough` states, on two threads. Calls
+/// `on_report` with each report as its search ends.
+pub fn searches(
+    clients: Clients,
+    enough: usize,
+    on_report: impl Fn(&Report) + Sync,
+) -> Vec<Report> {
+    in_parallel(supported_settings(clients, suite::searched()), |setting| {
         let report = clients.search(&setting, None, None, enough);
         if report.found.is_some() {
             report_broken_rule(&report.name, &report, None);
         }
-        tell(&report);
+        on_report(&report);
         report
     })
 }
 
-/// Walks so many random paths in each of some settings, on two threads.
+/// Walks `paths` random paths in each of the settings for walks, on two threads.
 pub fn walks(
     clients: Clients,
     seed: u64,
     paths: u64,
-    tell: impl Fn(&Report) + Sync,
+    on_report: impl Fn(&Report) + Sync,
 ) -> Vec<Report> {
-    in_parallel(played(clients, suite::walked()), |setting| {
+    in_parallel(supported_settings(clients, suite::walked()), |setting| {
         let report = clients.walk(&setting, seed, paths);
         if report.found.is_some() {
             report_broken_rule(&report.name, &report, Some(seed));
         }
-        tell(&report);
+        on_report(&report);
         report
     })
 }
 
-/// Plays a path again, in the setting of this name.
+/// Replays a recorded path in the setting of this name.
 ///
 /// # Errors
 ///
@@ -133,12 +138,12 @@ pub fn replay(clients: Clients, setting: &str, words: &str) -> Result<Story, Str
     clients.replay(&found, words)
 }
 
-fn played(clients: Clients, mut settings: Vec<Arc<Setting>>) -> Vec<Arc<Setting>> {
-    settings.retain(|setting| clients.play(setting));
+fn supported_settings(clients: Clients, mut settings: Vec<Arc<Setting>>) -> Vec<Arc<Setting>> {
+    settings.retain(|setting| clients.supports(setting));
     settings
 }
 
-/// How often each was seen in all of them.
+/// Sums the observations of all reports.
 pub fn tally<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Tally {
     let mut all: Tally = Seen::ALL.into_iter().map(|what| (what, 0)).collect();
     for (&what, count) in reports.into_iter().flat_map(|report| &report.tally) {

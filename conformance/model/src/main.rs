@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use fencelock_model::{Clients, Report, postgres, report_broken_rule, searches, tally, walks};
 use fencelock_testserver::report::seed_or;
 
-fn say(line: &str) {
-    // Nobody is there to be told that nobody reads.
+fn print_line(line: &str) {
+    // If stdout is closed, there is nowhere to report that.
     let _ = writeln!(std::io::stdout(), "model: {line}");
 }
 
@@ -18,13 +18,13 @@ fn main() -> ExitCode {
     let paths = numbers.next().unwrap_or(20_000);
     let mut broken = false;
     for clients in Clients::ALL {
-        say(&format!("{clients:?} clients"));
+        print_line(&format!("{clients:?} clients"));
         broken |= search(clients, enough, seed, paths);
     }
-    say("PostgreSQL after a crash or a fail-over");
+    print_line("PostgreSQL after a crash or a fail-over");
     for setting in postgres::short().into_iter().chain(postgres::long()) {
         let report = setting.search();
-        say(&report.to_string());
+        print_line(&report.to_string());
         if report.found.is_some() {
             report_broken_rule("PostgreSQL", &report, None);
             broken = true;
@@ -33,16 +33,18 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(broken))
 }
 
-/// Whether a rule was found broken.
+/// Runs all searches and walks. Returns whether a rule was broken.
 fn search(clients: Clients, enough: usize, seed: u64, paths: u64) -> bool {
-    let tell = |report: &Report| say(&report.to_string());
-    let mut reports = searches(clients, enough, tell);
+    let print_report = |report: &Report| print_line(&report.to_string());
+    let mut reports = searches(clients, enough, print_report);
     let states: u64 = reports.iter().map(|report| report.states).sum();
     let transitions: u64 = reports.iter().map(|report| report.transitions).sum();
-    reports.extend(walks(clients, seed, paths, tell));
-    say(&format!("{states} states and {transitions} transitions in all, random walks apart"));
+    reports.extend(walks(clients, seed, paths, print_report));
+    print_line(&format!(
+        "{states} states and {transitions} transitions in total, excluding random walks"
+    ));
     for (what, count) in tally(&reports) {
-        say(&format!("{count:>10} {what:?}"));
+        print_line(&format!("{count:>10} {what:?}"));
     }
     reports.iter().any(|report| report.found.is_some())
 }

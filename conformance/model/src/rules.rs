@@ -1,15 +1,15 @@
-//! The rules, looked at after every step.
+//! The checks that run after every step.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use fencelock::model::{Mode, Moment, Reply, Token, valid_until};
 
+use crate::context::{Rule, RunContext, Seen};
 use crate::holders::may_hold_together;
-use crate::lab::{Lab, Rule, Seen};
 use crate::ledger::Grant;
 use crate::server::Server;
-use crate::setting::{Fault, LINGER, Party};
+use crate::setting::{ClientConfig, Fault, LINGER};
 use crate::tokens::token_number;
 use crate::user::Held;
 use crate::wire::{ScriptCall, Wire, token_name};
@@ -17,20 +17,20 @@ use crate::world::World;
 
 /// The longest time for which a waiter is granted a lock in any setting.
 const OFFER: Duration = Duration::from_secs(10);
-/// Nobody who waits looks later than this, a heartbeat with the longest window.
+/// The longest interval between a waiter's polls: a heartbeat with the longest window.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
 
 impl World {
     /// Adds the new grants to the ledger, and checks their fencing tokens.
-    fn record_grants(&mut self, before: &Server, lab: &mut Lab) {
+    fn record_grants(&mut self, before: &Server, ctx: &mut RunContext) {
         let known = before.grants();
         for record in self.server.grants().into_iter().filter(|grant| !known.contains(grant)) {
             if record.fence <= self.ledger.fence && !self.ledger.fence_may_repeat() {
                 let (fence, last) = (record.fence, self.ledger.fence);
-                lab.broken(Rule::Fence, format!("{fence} was granted after {last}"));
+                ctx.violate(Rule::Fence, format!("{fence} was granted after {last}"));
             }
             self.ledger.fence = self.ledger.fence.max(record.fence);
-            let grant = Grant { token: record.token, fence: record.fence, said: self.now };
+            let grant = Grant { token: record.token, fence: record.fence, confirmed_at: self.now };
             self.ledger.grants.push(grant);
             if self.setting.faults.contains(&Fault::Promote) {
                 self.replica = Some(before.keyspace().clone());
@@ -38,17 +38,18 @@ impl World {
         }
     }
 
-    /// Looks at what a script has done to the server.
-    pub(crate) fn look(
+    /// Checks the effects of a script on the server.
+    pub(crate) fn check_script(
         &mut self,
         before: &Server,
         call: &ScriptCall,
         reply: &Reply,
-        lab: &mut Lab,
+        ctx: &mut RunContext,
     ) {
-        self.record_grants(before, lab);
-        for token in told_to_hold(call, reply) {
-            self.ledger.said(&token, self.now);
+        self.record_grants(before, ctx);
+        self.check_same_token(call, reply, ctx);
+        for token in reported_holders(call, reply) {
+            self.ledger.record_confirmation(&token, self.now);
         }
         let queue = before.queue();
         let (held, holders) = (before.holders(), self.server.holders());
@@ -57,13 +58,13 @@ impl World {
             let longest = self.now + OFFER + Duration::from_millis(1);
             let is_lease = !self.server.is_fixed() && self.server.holder().is_some();
             if was_queued && is_lease && self.server.lapses().is_none_or(|end| end > longest) {
-                lab.broken(
-                    Rule::Offer,
+                ctx.violate(
+                    Rule::ShortOffer,
                     format!("{} is granted more than an offer", token_name(got)),
                 );
             }
             let mut first = queue.iter().take_while(|entry| entry.token.as_ref() != Some(got));
-            // Who leaves is not passed over.
+            // A waiter that cancels does not count as overtaken.
             let leaves = (call.name == "cancel").then(|| call.token(0)).flatten();
             let entered = |token: &Token| holders.contains(token) || leaves.as_ref() == Some(token);
             let passed =
@@ -71,11 +72,11 @@ impl World {
             if let Some(passed) = passed {
                 let passed = passed.token.as_ref().map(token_name).unwrap_or_default();
                 let got = token_name(got);
-                lab.broken(Rule::Order, format!("{got} got the lock before {passed}"));
+                ctx.violate(Rule::QueueOrder, format!("{got} got the lock before {passed}"));
             }
         }
-        // Who gives back what it does not have leaves everything as it is.
-        // Nor can a server without memory grant anything to who asks.
+        // Whether the script walks the queue. A release of a lock that is not held changes nothing,
+        // and a server that is out of memory can't grant anything.
         let walks = match call.name {
             "cancel" => true,
             "acquire" | "acquire_fixed" | "poll" => !matches!(reply, Reply::Error(_)),
@@ -90,16 +91,16 @@ impl World {
             let may_enter = |token: &Token| self.server.has_room_for(token, true);
             let first = self.server.queue().into_iter().find(|entry| entry.lives);
             let first = first.filter(|entry| entry.token.as_ref().is_some_and(may_enter));
-            // Who joins before a head that fetches the lock itself is told that it is free, and
-            // asks again 50 ms later.
+            // A waiter that joins behind a head without messages sees that the lock is free, and
+            // retries 50 ms later.
             let joins = (call.name == "acquire").then(|| call.token(0)).flatten();
             let left = first
                 .filter(|entry| entry.gets_message && (joins.is_none() || entry.token != joins));
             if let Some(left) = left {
                 let left = left.token.as_ref().map(token_name).unwrap_or_default();
-                lab.broken(
-                    Rule::HandOn,
-                    format!("{} left {left} waiting, who may have the lock", call.name),
+                ctx.violate(
+                    Rule::HandOver,
+                    format!("{} left {left} waiting, although the lock is available", call.name),
                 );
             }
         }
@@ -108,36 +109,42 @@ impl World {
         } else if self.ledger.wanted.is_none() || held != holders {
             self.ledger.wanted = Some(self.now);
         }
-        self.look_at_sharers(call, reply, lab);
-        note(call, reply, lab);
+        self.check_sharers(call, reply, ctx);
+        note(call, reply, ctx);
         if queue.iter().any(|entry| !entry.lives) && self.server.queue().len() + 1 < queue.len() {
-            lab.saw(Seen::Skipped);
+            ctx.observe(Seen::Skipped);
         }
     }
 
-    /// A client makes a lease of what it was told.
-    pub(crate) fn note_lease(&mut self, token: &Token, fence: u64, until: Moment, lab: &mut Lab) {
+    /// Checks a lease that a client has just created from a grant.
+    pub(crate) fn note_lease(
+        &mut self,
+        token: &Token,
+        fence: u64,
+        until: Moment,
+        ctx: &mut RunContext,
+    ) {
         let name = token_name(token);
-        lab.note(|| format!("    {name} has a lease with fence {fence}"));
-        let lingers = owner(token).is_some_and(|c| self.setting.parties[c].lingers);
+        ctx.note(|| format!("    {name} has a lease with fence {fence}"));
+        let lingers = owner(token).is_some_and(|c| self.setting.configs[c].lingers);
         let Some(number) = self.ledger.number(token, fence, lingers) else {
-            lab.broken(
-                Rule::Store,
+            ctx.violate(
+                Rule::FencedWrites,
                 format!("{name} has the fence {fence}, which was not granted to it"),
             );
             return;
         };
-        self.check_deadline(token, until, lab);
-        // Its holder may write at any time from here on, and so may those before it.
+        self.check_deadline(token, until, ctx);
+        // This holder may write at any time from now on, and so may earlier holders.
         if let Some((last, seen)) = self.ledger.store
             && !self.ledger.fence_may_repeat()
             && (number > last) != (fence > seen)
             && number != last
         {
-            lab.broken(
-                Rule::Store,
+            ctx.violate(
+                Rule::FencedWrites,
                 format!(
-                    "of the fences {seen} and {fence}, the store takes the older holder's last"
+                    "the store accepts an older holder's write last: fences {seen} and {fence}"
                 ),
             );
         }
@@ -146,61 +153,68 @@ impl World {
         }
     }
 
-    pub(crate) fn check_deadline(&self, token: &Token, until: Moment, lab: &mut Lab) {
-        // A server that forgets may say *queued* of a token that it had granted, and where messages
-        // do not come with the answers, that of the grant may come after it.
-        if self.ledger.beyond && (self.setting.own_listeners || self.setting.resp2) {
+    pub(crate) fn check_deadline(&self, token: &Token, until: Moment, ctx: &mut RunContext) {
+        // A server that loses state may report a token as *queued* after it has granted it. If
+        // messages use a separate connection, the grant's message may arrive after that.
+        if self.ledger.outside_guarantee && (self.setting.own_listeners || self.setting.resp2) {
             return;
         }
-        // A fixed expiry counts from what the server says is left, which `check` compares with the server.
-        if owner(token).is_some_and(|c| self.setting.parties[c].expiry.is_some()) {
+        // A fixed expiry counts from the remaining time that the server reports. `check` verifies it.
+        if owner(token).is_some_and(|c| self.setting.configs[c].expiry.is_some()) {
             return;
         }
-        let said = self.ledger.grants.iter().filter(|grant| grant.token == *token);
-        let Some(said) = said.map(|grant| grant.said).max() else { return };
+        let confirmed_at = self.ledger.grants.iter().filter(|grant| grant.token == *token);
+        let Some(confirmed_at) = confirmed_at.map(|grant| grant.confirmed_at).max() else { return };
         let ttl_ms = self.setting.ttl_ms_of(owner(token).unwrap_or(usize::MAX));
-        let latest = valid_until(said, Duration::from_millis(ttl_ms));
+        let latest = valid_until(confirmed_at, Duration::from_millis(ttl_ms));
         if until > latest {
             let late = until.since(latest);
-            lab.broken(
+            ctx.violate(
                 Rule::Deadline,
-                format!("{} is believed for {late:?} too long", token_name(token)),
+                format!("{} is considered valid for {late:?} too long", token_name(token)),
             );
         }
     }
 
-    /// The holder of a lease that was valid until then is told at its release that it was lost.
-    pub(crate) fn check_told(&self, token: &Token, until: Moment, lab: &mut Lab) {
-        if !self.ledger.beyond && self.now < until {
+    /// Checks a release that reported a lease as lost, which was valid until `until`.
+    pub(crate) fn check_reported_loss(&self, token: &Token, until: Moment, ctx: &mut RunContext) {
+        if !self.ledger.outside_guarantee && self.now < until {
             let name = token_name(token);
-            lab.broken(Rule::Truth, format!("{name} was held, and is told to have been lost"));
+            ctx.violate(Rule::NoFalseLoss, format!("{name} was held, but is reported as lost"));
         }
     }
 
-    /// A single attempt has found the lock taken.
-    pub(crate) fn check_busy(&self, lab: &mut Lab) {
-        let is_alone = matches!(self.setting.parties[..], [Party { callers: 1, .. }]);
-        if is_alone && !self.ledger.troubled {
-            lab.broken(Rule::Own, "the lock is taken by a lease that this caller has released");
+    /// Checks a single attempt that has found the lock taken.
+    pub(crate) fn check_busy(&self, ctx: &mut RunContext) {
+        let is_alone = matches!(self.setting.configs[..], [ClientConfig { callers: 1, .. }]);
+        // A caller that ran too late for two leases gives up without a request.
+        if is_alone && !self.ledger.had_fault && !ctx.is_resuming {
+            ctx.violate(
+                Rule::OwnReleaseSeen,
+                "the lock is taken by a lease that this caller has released",
+            );
         }
     }
 
-    /// A caller gets the lock from its own client.
-    pub(crate) fn check_turn(&self, lab: &mut Lab) {
-        lab.saw(Seen::Part);
-        // What is late itself does not tell when the lock was granted.
+    /// Checks a caller that gets a lingering lock from its own client.
+    pub(crate) fn check_turn(&self, ctx: &mut RunContext) {
+        ctx.observe(Seen::Sublease);
+        // With delays, the time of this event does not show when the lock was granted.
         let late =
             [Fault::Slow, Fault::Stall].iter().any(|late| self.setting.faults.contains(late));
         if let Some(wanted) = self.ledger.wanted.filter(|_| !late)
             && self.now > wanted + LINGER
         {
             let late = self.now.since(wanted);
-            lab.broken(Rule::Turns, format!("it stays here although others wait for {late:?}"));
+            ctx.violate(
+                Rule::LingerLimit,
+                format!("the lock lingers although others have waited for {late:?}"),
+            );
         }
     }
 
-    /// Looks at a state.
-    pub(crate) fn check(&mut self, lab: &mut Lab) {
+    /// Checks the invariants of the current state.
+    pub(crate) fn check(&mut self, ctx: &mut RunContext) {
         let mut believed = Vec::new();
         for c in 0..self.clients.len() {
             let client = &self.clients[c];
@@ -212,108 +226,116 @@ impl World {
                 let name = token_name(&token);
                 if self.now < until {
                     believed.push((token.mode(), slot));
-                    if !self.ledger.beyond && !self.server.is_held_by(&token) {
-                        lab.broken(
-                            Rule::LeaseTimes,
-                            format!("{name} is held, but the server has let it go"),
+                    if !self.ledger.outside_guarantee && !self.server.is_held_by(&token) {
+                        ctx.violate(
+                            Rule::LeaseKept,
+                            format!("{name} is held, but the server has freed the lock"),
                         );
                     }
                 } else if !client.is_stalled() {
-                    lab.broken(
-                        Rule::Told,
-                        format!("the lease of {name} is over, and nobody was told"),
+                    ctx.violate(
+                        Rule::ExpiryReported,
+                        format!("the lease of {name} has ended, but no loss was reported"),
                     );
                 }
             }
             if !client.is_stalled() {
-                self.check_waiters(c, lab);
+                self.check_waiters(c, ctx);
             }
         }
         let foreign = self.ledger.foreign.filter(|&until| self.now < until);
         if let Some(until) = foreign
-            && !self.ledger.beyond
+            && !self.ledger.outside_guarantee
             && (!self.server.is_foreign()
                 || self.server.lapses().is_some_and(|lapse| lapse < until))
         {
-            lab.broken(Rule::LeaseTimes, "a foreign holder's lock is cut short");
+            ctx.violate(Rule::LeaseKept, "a foreign holder's lock is cut short");
         }
         if foreign.is_some() {
             believed.push((Mode::Exclusive, 0));
         }
-        if believed.len() > 1 && !self.ledger.beyond {
-            lab.saw(Seen::Together);
+        if believed.len() > 1 && !self.ledger.outside_guarantee {
+            ctx.observe(Seen::SeveralHolders);
             if !may_hold_together(&believed) {
-                lab.broken(Rule::Exclusion, format!("these hold at once: {believed:?}"));
+                ctx.violate(
+                    Rule::Exclusion,
+                    format!("conflicting leases are valid at once: {believed:?}"),
+                );
             }
         }
-        self.check_rest(lab);
+        self.check_quiescent(ctx);
     }
 
-    /// What must be in order when nothing is on its way.
-    fn check_rest(&self, lab: &mut Lab) {
+    /// Checks the invariants that hold only when nothing is in flight.
+    fn check_quiescent(&self, ctx: &mut RunContext) {
         let busy = |wire: &Arc<Wire>| !wire.requests.is_empty() || !wire.replies.is_empty();
         let busy = self.wires.values().any(busy);
         if busy || (0..self.clients.len()).any(|c| self.is_asking(c)) {
             return;
         }
-        self.check_confirmed(lab);
-        self.check_let_in(lab);
-        if !self.ledger.untidy && !self.ledger.beyond {
-            self.check_left(lab);
+        self.check_confirmed(ctx);
+        self.check_admitted(ctx);
+        if !self.ledger.allows_leftovers && !self.ledger.outside_guarantee {
+            self.check_leftovers(ctx);
         }
     }
 
-    /// Whoever believes to hold the lock has asked the server that took over.
-    fn check_confirmed(&self, lab: &mut Lab) {
+    /// Checks that after a failover, no client keeps a lease that the new server lacks.
+    fn check_confirmed(&self, ctx: &mut RunContext) {
         let runs = |c: &&usize| self.clients[**c].is_alive() && !self.clients[**c].is_stalled();
-        // An offer is checked by its claim, and a lock with a fixed expiry is not watched at all.
-        let is_watched = |c: &&usize| self.setting.parties[**c].expiry.is_none();
-        for &c in self.ledger.saw_replaced.iter().filter(runs).filter(is_watched) {
-            let held = self.held(c).into_iter();
-            for lease in held.filter(|lease| !self.server.is_held_by(&lease.token)) {
-                let name = token_name(&lease.token);
+        for &c in self.ledger.saw_replaced.iter().filter(runs) {
+            for token in self.watched(c).filter(|token| !self.server.is_held_by(token)) {
+                let name = token_name(&token);
                 let what =
                     format!("{name} is held, but the server that took over does not know it");
-                lab.broken(Rule::FailedOver, what);
+                ctx.violate(Rule::FailoverLossReported, what);
             }
         }
     }
 
-    /// What stands at the server is somebody's.
-    fn check_left(&self, lab: &mut Lab) {
-        let left = |token: &&Token| !self.is_somebodys(token) && !self.is_lapsing(token);
+    /// Checks that every holder and waiter on the server still belongs to a client.
+    fn check_leftovers(&self, ctx: &mut RunContext) {
+        let left = |token: &&Token| !self.has_owner(token) && !self.is_lapsing(token);
         for token in self.server.holders().iter().filter(left) {
-            lab.broken(Rule::Rest, format!("{} holds the lock for nobody", token_name(token)));
+            ctx.violate(
+                Rule::NothingLeftBehind,
+                format!("{} holds the lock, but belongs to no caller", token_name(token)),
+            );
         }
         let strays = self.server.queue().into_iter().filter_map(|entry| entry.token);
-        for token in strays.filter(|token| !self.is_somebodys(token)) {
-            lab.broken(Rule::Rest, format!("{} is in the queue for nobody", token_name(&token)));
+        for token in strays.filter(|token| !self.has_owner(token)) {
+            ctx.violate(
+                Rule::NothingLeftBehind,
+                format!("{} is in the queue, but belongs to no caller", token_name(&token)),
+            );
         }
     }
 
-    /// Whether a lease is over for its holder, while the server has it for as long as clocks may run apart.
+    /// Whether a lease has ended for its holder, while the server keeps it for the allowed clock drift.
     fn is_lapsing(&self, token: &Token) -> bool {
         if self.server.is_fixed() {
             let drift = self.setting.ttl() / 100 + Duration::from_millis(3);
             return self.server.lapses().is_some_and(|end| end <= self.now + drift);
         }
         let ttl_ms = self.setting.ttl_ms_of(owner(token).unwrap_or(usize::MAX));
-        let said = self.ledger.grants.iter().filter(|grant| grant.token == *token);
-        let said = said.map(|grant| grant.said).max();
-        said.is_some_and(|said| self.now >= valid_until(said, Duration::from_millis(ttl_ms)))
+        let confirmed_at = self.ledger.grants.iter().filter(|grant| grant.token == *token);
+        let confirmed_at = confirmed_at.map(|grant| grant.confirmed_at).max();
+        confirmed_at.is_some_and(|confirmed_at| {
+            self.now >= valid_until(confirmed_at, Duration::from_millis(ttl_ms))
+        })
     }
 
-    /// Whether a lock without an expiry was left behind for a reason that the promise excuses.
+    /// Whether a lock without an expiry was left behind for a reason that the guarantee allows.
     pub(crate) fn needs_operator(&self) -> bool {
         let is_endless = !self.server.is_free() && self.server.lapses().is_none();
         let is_excused = |token: Token| self.ledger.excused.contains(&token);
         is_endless
-            && (self.ledger.untidy
-                || self.ledger.beyond
+            && (self.ledger.allows_leftovers
+                || self.ledger.outside_guarantee
                 || self.server.holder().is_some_and(is_excused))
     }
 
-    fn is_somebodys(&self, token: &Token) -> bool {
+    fn has_owner(&self, token: &Token) -> bool {
         let Some(client) = owner(token).and_then(|owner| self.clients.get(owner)) else {
             return true;
         };
@@ -321,26 +343,26 @@ impl World {
     }
 }
 
-/// What a script has done that must be seen.
-fn note(call: &ScriptCall, reply: &Reply, lab: &mut Lab) {
+/// Records the observations that follow from a script's reply.
+fn note(call: &ScriptCall, reply: &Reply, ctx: &mut RunContext) {
     match (call.name, reply) {
-        ("release", Reply::Int(2)) => lab.saw(Seen::HandOn),
-        ("admit", Reply::Int(1..)) => lab.saw(Seen::LetIn),
-        ("extend" | "extend_key", Reply::Int(1)) => lab.saw(Seen::Renewal),
-        ("extend" | "extend_key", Reply::Int(0)) => lab.saw(Seen::Refusal),
-        ("poll", _) if !told_to_hold(call, reply).is_empty() => lab.saw(Seen::GrantByPoll),
-        ("cancel", Reply::Int(1 | 2)) => lab.saw(Seen::Withdrawn),
+        ("release", Reply::Int(2)) => ctx.observe(Seen::HandOver),
+        ("admit", Reply::Int(1..)) => ctx.observe(Seen::Admitted),
+        ("extend" | "extend_key", Reply::Int(1)) => ctx.observe(Seen::Renewal),
+        ("extend" | "extend_key", Reply::Int(0)) => ctx.observe(Seen::Refusal),
+        ("poll", _) if !reported_holders(call, reply).is_empty() => ctx.observe(Seen::GrantByPoll),
+        ("cancel", Reply::Int(1 | 2)) => ctx.observe(Seen::Withdrawn),
         _ => {}
     }
 }
 
-/// Whose token it is.
+/// The index of the client that owns a token.
 fn owner(token: &Token) -> Option<usize> {
     token_number(token).and_then(|number| usize::try_from(number / 1000).ok())
 }
 
-/// The tokens that a reply says hold the lock.
-fn told_to_hold(call: &ScriptCall, reply: &Reply) -> Vec<Token> {
+/// The tokens that hold the lock according to a reply.
+fn reported_holders(call: &ScriptCall, reply: &Reply) -> Vec<Token> {
     let token = |at: usize| call.token(at);
     match (call.name, reply) {
         ("acquire", Reply::Text(_)) | ("extend" | "extend_key", Reply::Int(1)) => {

@@ -1,58 +1,57 @@
-//! Every path up to a depth, the shortest first; each state is looked at once.
+//! A breadth-first search of all paths up to a depth, which visits each state once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::context::{Bug, Rule, RunContext, Tally, Violation};
 use crate::drain::drain;
 use crate::event::Event;
-use crate::lab::{Bug, Lab, Rule, Tally, Violation};
 use crate::setting::Setting;
 use crate::trace::{Story, story, with_bug};
 use crate::world::World;
 
-/// One in so many states is played to its end.
-const DRAINED: u64 = 64;
+/// One in this many states is run to quiescence.
+const DRAIN_ONE_IN: u64 = 64;
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What was searched.
+    /// The name of the setting.
     pub name: String,
-    /// How many different states there are.
+    /// How many distinct states were visited.
     pub states: u64,
     /// How many steps between them were taken.
     pub transitions: u64,
-    /// Every path of so many steps was looked at, with at most `budget` troubles on it.
+    /// The length up to which every path was explored.
     pub depth: usize,
-    /// See `depth`.
+    /// The maximum number of faults on one path.
     pub budget: u8,
-    /// How long it took.
+    /// How long the search took.
     pub time: Duration,
-    /// What was seen.
+    /// The observed behaviours.
     pub tally: Tally,
     /// The path that breaks a rule, if there is one.
     pub found: Option<Story>,
 }
 
-/// Looks at every state that can be reached, deeper and deeper until there are `enough`; blind to
-/// one rule, if asked to be.
+/// Explores the reachable states level by level, until there are `enough`. `disabled_rule` disables a rule.
 pub(crate) fn search(
     setting: &Arc<Setting>,
     bug: Option<Bug>,
-    blind: Option<Rule>,
+    disabled_rule: Option<Rule>,
     enough: usize,
 ) -> Report {
     with_bug(bug, || {
         let mut search = Search {
             setting,
             bug,
-            lab: Lab::new(setting, bug),
+            ctx: RunContext::new(setting, bug),
             seen: HashSet::new(),
             reached: vec![(0, 0)],
             transitions: 0,
         };
-        search.lab.blind = blind;
+        search.ctx.disabled_rule = disabled_rule;
         search.run(enough)
     })
 }
@@ -60,9 +59,9 @@ pub(crate) fn search(
 struct Search<'a> {
     setting: &'a Arc<Setting>,
     bug: Option<Bug>,
-    lab: Lab,
+    ctx: RunContext,
     seen: HashSet<u64>,
-    /// By which step from which state each was reached first.
+    /// For each state: the index of its parent state, and of the step that first reached it.
     reached: Vec<(u32, u16)>,
     transitions: u64,
 }
@@ -70,8 +69,8 @@ struct Search<'a> {
 impl Search<'_> {
     fn run(mut self, enough: usize) -> Report {
         let began = Instant::now();
-        let first = World::new(self.setting, &mut self.lab);
-        self.seen.insert(first.number());
+        let first = World::new(self.setting, &mut self.ctx);
+        self.seen.insert(first.fingerprint());
         let mut level = vec![(first, 0_u32)];
         let (mut depth, mut found) = (0, None);
         while !level.is_empty() && found.is_none() && self.seen.len() < enough {
@@ -80,7 +79,7 @@ impl Search<'_> {
             for (world, from) in std::mem::take(&mut level) {
                 found = self.follow(&world, from, &mut next);
                 if self.seen.len() >= enough {
-                    // No level follows this one, which is the largest by far.
+                    // The search ends with this level, so don't keep the next, which is by far the largest.
                     next.clear();
                 }
                 if found.is_some() {
@@ -96,7 +95,7 @@ impl Search<'_> {
             depth,
             budget: self.setting.budget,
             time: began.elapsed(),
-            tally: self.lab.tally,
+            tally: self.ctx.tally,
             found,
         }
     }
@@ -106,19 +105,19 @@ impl Search<'_> {
         for (step, event) in (0_u16..).zip(world.events()) {
             let mut after = world.clone();
             self.transitions += 1;
-            if let Err(violation) = after.apply(event, &mut self.lab) {
-                return Some(self.tell(from, step, &[], violation));
+            if let Err(violation) = after.apply(event, &mut self.ctx) {
+                return Some(self.build_trace(from, step, &[], violation));
             }
-            let number = after.number();
+            let number = after.fingerprint();
             if !self.seen.insert(number) {
                 continue;
             }
             let at = u32::try_from(self.reached.len()).unwrap_or(u32::MAX);
             self.reached.push((from, step));
-            if number.is_multiple_of(DRAINED) {
+            if number.is_multiple_of(DRAIN_ONE_IN) {
                 let mut path = Vec::new();
-                if let Err(violation) = drain(after.clone(), &mut self.lab, &mut path) {
-                    return Some(self.tell(from, step, &path, violation));
+                if let Err(violation) = drain(after.clone(), &mut self.ctx, &mut path) {
+                    return Some(self.build_trace(from, step, &path, violation));
                 }
             }
             next.push((after, at));
@@ -126,8 +125,8 @@ impl Search<'_> {
         None
     }
 
-    /// The path to a state, a step from there, and what comes behind it.
-    fn tell(&self, from: u32, step: u16, behind: &[Event], end: Violation) -> Story {
+    /// Builds the trace of a violation: the path to the state `from`, then `step`, then `behind`.
+    fn build_trace(&self, from: u32, step: u16, behind: &[Event], end: Violation) -> Story {
         let mut steps = vec![step];
         let mut at = from;
         while at != 0 {
@@ -135,16 +134,16 @@ impl Search<'_> {
             steps.push(step);
             at = before;
         }
-        let mut lab = Lab::new(self.setting, self.bug);
-        let mut world = World::new(self.setting, &mut lab);
+        let mut ctx = RunContext::new(self.setting, self.bug);
+        let mut world = World::new(self.setting, &mut ctx);
         let mut path: Vec<Event> = Vec::new();
         for step in steps.into_iter().rev() {
             let event = world.events()[usize::from(step)];
             path.push(event);
-            // It is told again, with its violation.
-            let _ = world.apply(event, &mut lab);
+            // Ignore the violation here: `story` replays the path and reports it.
+            let _ = world.apply(event, &mut ctx);
         }
         path.extend(behind);
-        story(self.setting, self.bug, &path, Some(end), self.lab.blind)
+        story(self.setting, self.bug, &path, Some(end), self.ctx.disabled_rule)
     }
 }

@@ -1,4 +1,4 @@
-//! The server: the shipped scripts on the fake keyspace, and what can be seen of the lock there.
+//! The server: runs the shipped scripts on the fake keyspace, and reads the lock's state from it.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -11,26 +11,26 @@ use fencelock_reference::{Keyspace, Published, Scripts};
 use crate::fingerprint::fingerprint;
 use crate::wire::ScriptCall;
 
-/// Where the server's clock stands when a story begins, in µs: fences have 16 digits.
+/// The server's clock at the start of a path, in µs. It gives fences their usual 16 digits.
 const EPOCH: i64 = 1_700_000_000_000_000;
-/// Where everybody else's does.
+/// The clients' clock at the start of a path.
 pub(crate) const START: Moment = Moment::from_nanos(1_000_000_000_000);
-/// Beyond this many, remembered answers are forgotten.
-const REMEMBERED: usize = 200_000;
+/// The cache of script results is cleared when it reaches this size.
+const MAX_CACHED_RUNS: usize = 200_000;
 
 pub(crate) const L: &[u8] = b"a";
 pub(crate) const F: &[u8] = b"{a}:fl:f";
 pub(crate) const Q: &[u8] = b"{a}:fl:q";
 pub(crate) const W: &[u8] = b"{a}:fl:w";
-/// What a foreign holder puts there.
+/// The value that a foreign holder stores in the lock's key.
 pub(crate) const FOREIGN: &[u8] = b"somebody";
 
-/// The server's state, its hash beside it.
+/// The server's state, with its cached hash.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     keyspace: Arc<Keyspace>,
     hash: u64,
-    /// How far its clock is ahead of everybody else's, in µs.
+    /// How far the server's clock is ahead of the clients', in µs.
     pub(crate) ahead: i64,
 }
 
@@ -41,20 +41,20 @@ impl Hash for Server {
     }
 }
 
-/// The last grant, as the server has it.
+/// A grant, as the server records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) token: Token,
     pub(crate) fence: u64,
 }
 
-/// One who stands in the queue.
+/// A waiter in the queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueueEntry {
     pub(crate) token: Option<Token>,
-    /// Its client lives, as far as the server can tell.
+    /// Whether the waiter's client is alive, as far as the server can tell.
     pub(crate) lives: bool,
-    /// It is told of its grant by a message.
+    /// Whether the waiter is notified of its grant by a message.
     pub(crate) gets_message: bool,
 }
 
@@ -94,20 +94,20 @@ impl Server {
         }
     }
 
-    /// When a moment of the server's clock, in µs, has come.
+    /// Converts a time of the server's clock, in µs, to the clients' clock.
     fn moment(&self, clock: i64) -> Moment {
         let passed = u64::try_from(clock - self.ahead - EPOCH).unwrap_or(0);
         Moment::from_nanos(START.nanos() + passed * 1000)
     }
 
-    /// When the lock will have lapsed.
+    /// The moment at which the lock will have expired.
     pub(crate) fn lapses(&self) -> Option<Moment> {
         let expires = self.keyspace.entry(L)?.expires?;
         Some(self.moment((expires + 1) * 1000))
     }
 
-    /// Whose the lock is; `None`, too, if it is a foreigner's.
-    /// A lock with a fixed expiry is known by the token of the attempt that took it.
+    /// The token of the sole holder; `None` if there is none, or it is foreign. A lock with a fixed
+    /// expiry is identified by the token of the attempt that took it.
     pub(crate) fn holder(&self) -> Option<Token> {
         if self.is_fixed() {
             return self.record().map(|record| record.token);
@@ -138,7 +138,7 @@ impl Server {
         Some(Record { token, fence })
     }
 
-    /// Everybody in the queue, in order.
+    /// All waiters, in queue order.
     pub(crate) fn queue(&self) -> Vec<QueueEntry> {
         let keyspace = &self.keyspace;
         let Some(Data::Zset(queue)) = keyspace.entry(Q).map(|entry| &entry.data) else {
@@ -168,15 +168,15 @@ fn text(bytes: &Arc<[u8]>) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }
 
-/// Runs scripts, and remembers what came of each on each state of the server.
+/// Runs scripts, and caches the result of each call in each state of the server.
 #[derive(Debug)]
 pub(crate) struct Runner {
     scripts: Scripts,
-    remembered: HashMap<(u64, u64), Ran>,
+    cache: HashMap<(u64, u64), CachedRun>,
 }
 
 #[derive(Debug)]
-struct Ran {
+struct CachedRun {
     keyspace: Arc<Keyspace>,
     hash: u64,
     reply: Reply,
@@ -185,7 +185,7 @@ struct Ran {
 
 impl Runner {
     pub(crate) fn new(scripts: Scripts) -> Self {
-        Self { scripts, remembered: HashMap::new() }
+        Self { scripts, cache: HashMap::new() }
     }
 
     pub(crate) fn run(
@@ -194,7 +194,7 @@ impl Runner {
         call: &ScriptCall,
     ) -> (Reply, Arc<[Published]>) {
         let key = (server.hash, fingerprint(call));
-        if let Some(ran) = self.remembered.get(&key) {
+        if let Some(ran) = self.cache.get(&key) {
             server.keyspace = ran.keyspace.clone();
             server.hash = ran.hash;
             return (ran.reply.clone(), ran.published.clone());
@@ -204,16 +204,16 @@ impl Runner {
         let reply = Reply::from(reply);
         server.put(Arc::new(keyspace));
         let published: Arc<[Published]> = published.into();
-        if self.remembered.len() >= REMEMBERED {
-            self.remembered.clear();
+        if self.cache.len() >= MAX_CACHED_RUNS {
+            self.cache.clear();
         }
-        let ran = Ran {
+        let ran = CachedRun {
             keyspace: server.keyspace.clone(),
             hash: server.hash,
             reply: reply.clone(),
             published: published.clone(),
         };
-        self.remembered.insert(key, ran);
+        self.cache.insert(key, ran);
         (reply, published)
     }
 }

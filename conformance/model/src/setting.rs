@@ -1,39 +1,39 @@
-//! What a search looks at: who is there, what may go wrong, and how far it goes.
+//! The parameters of a search: its clients, its faults, and its limits.
 
 use std::time::Duration;
 
 use fencelock::Expiry;
-use fencelock::model::{Mode, Patience, PushMode};
+use fencelock::model::{Mode, PushMode, WaitLimit};
 
 use crate::clients::Clients;
 
-/// One client.
+/// The configuration of one client.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(crate) struct Party {
+pub(crate) struct ClientConfig {
     pub(crate) callers: u8,
     pub(crate) renew: bool,
     pub(crate) mode: PushMode,
-    /// How its callers want to hold the lock; when there are more of them, they begin at the front again.
+    /// The mode that each caller wants. The list repeats if there are more callers than entries.
     pub(crate) wants: &'static [Mode],
-    /// It hands the lock on among its callers.
+    /// Whether the client hands the lock on among its own callers (`linger`).
     pub(crate) lingers: bool,
-    /// Its holders wait for the answer to their release.
+    /// Whether holders wait for the response to their release.
     pub(crate) confirms: bool,
-    /// Its leases are for half the time.
+    /// Whether the client's leases have half the setting's TTL.
     pub(crate) brief: bool,
-    /// It has connected, and hears messages, before the story begins.
+    /// Whether the client is connected and subscribed before the path starts.
     pub(crate) connected: bool,
-    /// Its callers run some time after their grant.
+    /// Whether callers run in a separate step, some time after their grant.
     pub(crate) runs_late: bool,
-    /// The fixed expiry of its locks. It is the setting's TTL, or none.
+    /// The fixed expiry of the client's locks: the setting's TTL, or never.
     pub(crate) expiry: Option<Expiry>,
-    /// It chooses the token of those locks.
+    /// Whether callers choose the token of their fixed-expiry locks.
     pub(crate) chooses: bool,
 }
 
-/// An ordinary one.
-pub(crate) const PARTY: Party = Party {
+/// A client with the default configuration.
+pub(crate) const DEFAULT_CLIENT: ClientConfig = ClientConfig {
     callers: 1,
     renew: true,
     mode: PushMode::Channel,
@@ -46,48 +46,49 @@ pub(crate) const PARTY: Party = Party {
     expiry: None,
     chooses: false,
 };
-/// One that reads.
-pub(crate) const READER: Party = Party { wants: &[Mode::Shared], ..PARTY };
-/// One that wants one of two slots.
-pub(crate) const ONE_OF_TWO: Party = Party { wants: &[Mode::Slots(2)], ..PARTY };
-/// One whose holders go on while their release is on its way.
-pub(crate) const UNCONFIRMED: Party = Party { confirms: false, ..PARTY };
-/// One that hears of no grant.
-pub(crate) const NO_PUSH: Party = Party { mode: PushMode::None, ..PARTY };
+/// A client that takes shared locks.
+pub(crate) const READER: ClientConfig = ClientConfig { wants: &[Mode::Shared], ..DEFAULT_CLIENT };
+/// A client that wants one of two slots.
+pub(crate) const ONE_OF_TWO: ClientConfig =
+    ClientConfig { wants: &[Mode::Slots(2)], ..DEFAULT_CLIENT };
+/// A client whose holders continue while their release is in flight.
+pub(crate) const UNCONFIRMED: ClientConfig = ClientConfig { confirms: false, ..DEFAULT_CLIENT };
+/// A client that receives no grant messages, and has to poll.
+pub(crate) const NO_PUSH: ClientConfig = ClientConfig { mode: PushMode::None, ..DEFAULT_CLIENT };
 
 /// A fixed expiry in ms that is over after a few of a waiter's polls.
 pub(crate) const BRIEF_EXPIRY: u64 = 200;
 /// A client whose locks have that expiry.
-pub(crate) const FIXED: Party = Party {
+pub(crate) const FIXED: ClientConfig = ClientConfig {
     runs_late: true,
     expiry: Some(Expiry::After(Duration::from_millis(BRIEF_EXPIRY))),
-    ..PARTY
+    ..DEFAULT_CLIENT
 };
 /// A client whose locks have no expiry.
-pub(crate) const ENDLESS: Party = Party { expiry: Some(Expiry::Never), ..FIXED };
+pub(crate) const ENDLESS: ClientConfig = ClientConfig { expiry: Some(Expiry::Never), ..FIXED };
 
-/// How long a lock may linger where it does.
+/// The `linger` of the clients that have one.
 pub(crate) const LINGER: Duration = Duration::from_millis(20);
 
-/// What may go wrong, or is done that need not be; each time costs one of the budget.
+/// A fault, or an optional action of a caller. Each occurrence counts against the budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// What is on its way on a connection, in one direction, takes its time.
+    /// One direction of a connection is delayed.
     Slow,
-    /// A message is lost, the connection being whole.
+    /// A message is lost, although the connection stays open.
     Drop,
-    /// A message comes twice.
+    /// A message is delivered twice.
     Twice,
-    /// The server closes a connection: what it has sent arrives before the end of it.
+    /// The server closes a connection. What it has already sent still arrives.
     Cut,
-    /// The network breaks: the client hears at once, the server later, or not before it has
-    /// carried out what was on its way.
+    /// The network breaks. The client notices immediately. The server notices later, possibly after
+    /// it has executed the requests in flight.
     Reset,
-    /// A process stands still: its timers are late.
+    /// A process is paused, so its timers are late.
     Stall,
     /// A process is killed.
     Crash,
-    /// A host vanishes: the server does not hear that its connections are gone.
+    /// A host vanishes: the server does not notice that its connections are gone.
     Vanish,
     /// A caller gives up.
     GiveUp,
@@ -97,17 +98,17 @@ pub(crate) enum Fault {
     Abandon,
     /// A holder renews by hand.
     Renew,
-    /// The keeper of a fixed expiry sets it to half the TTL.
+    /// The holder of a fixed expiry sets it to half the TTL.
     Shorten,
-    /// It sets the expiry to twice the TTL.
+    /// The holder of a fixed expiry sets it to twice the TTL.
     Prolong,
-    /// It adds a TTL.
+    /// The holder of a fixed expiry adds a TTL to it.
     Add,
-    /// It removes the expiry.
+    /// The holder of a fixed expiry removes it.
     Persist,
-    /// It has another library extend the lock.
+    /// The holder of a fixed expiry extends it through another library.
     ProlongOutside,
-    /// Three of another client join the queue, and that client dies.
+    /// Three waiters of another client join the queue, and that client dies.
     Ghosts,
     /// The server's clock is set back by half a minute.
     Back,
@@ -117,13 +118,13 @@ pub(crate) enum Fault {
     Forward,
     /// All keys are deleted.
     Flush,
-    /// The lock's key is deleted, evicted or forced.
+    /// The lock's key is deleted, evicted or released by force.
     Evict,
-    /// The queue's key is evicted, but not its meta.
+    /// The queue's key is evicted, but not the hash with its waiters' metadata.
     EvictQueue,
-    /// A replica takes over that had not heard of the last grant.
+    /// A replica that lacks the last grant takes over.
     Promote,
-    /// What the server had before its last loss comes back.
+    /// The state that the server had before its last loss comes back.
     Return,
     /// The server comes back empty.
     Restart,
@@ -133,26 +134,29 @@ pub(crate) enum Fault {
     Full,
     /// A client of another library takes the lock, for half a minute.
     Foreign,
+    /// A lock with a chosen token is freed from outside, and another library takes it with the same
+    /// token and for the same time.
+    SameToken,
 }
 
-/// What a search looks at.
+/// The parameters of a search.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
     pub(crate) name: &'static str,
-    pub(crate) parties: Vec<Party>,
+    pub(crate) configs: Vec<ClientConfig>,
     pub(crate) ttl_ms: u64,
-    /// How a caller may wait.
-    pub(crate) patiences: &'static [Patience],
+    /// The wait limits that a caller may choose from.
+    pub(crate) wait_limits: &'static [WaitLimit],
     /// How often each caller acquires.
     pub(crate) rounds: u8,
     pub(crate) faults: &'static [Fault],
-    /// How much may go wrong on one path.
+    /// The maximum number of faults on one path.
     pub(crate) budget: u8,
-    /// Messages before the reply that they were sent with, as Redis 6.2 and 7.0 do.
+    /// Whether a script's messages arrive before its reply, as with Redis 6.2 and 7.0.
     pub(crate) push_first: bool,
-    /// Messages come on a connection of their own.
+    /// Whether clients use RESP2, where messages arrive on a separate connection.
     pub(crate) resp2: bool,
-    /// Callers hear of their grants on their own connections.
+    /// Whether callers receive their grants on their own connections.
     pub(crate) own_listeners: bool,
     pub(crate) clients: Clients,
 }
@@ -162,15 +166,15 @@ impl Setting {
         Duration::from_millis(self.ttl_ms)
     }
 
-    /// How long a client's leases are for, in ms.
+    /// The TTL of a client's leases, in ms.
     pub(crate) fn ttl_ms_of(&self, client: usize) -> u64 {
-        let brief = self.parties.get(client).is_some_and(|party| party.brief);
+        let brief = self.configs.get(client).is_some_and(|config| config.brief);
         if brief { self.ttl_ms / 2 } else { self.ttl_ms }
     }
 
-    /// Whether every client is like every other: then it does not matter which begins.
-    pub(crate) fn symmetric(&self) -> bool {
-        let like = |a: &Party, b: &Party| {
+    /// Whether all clients are identical, so that it does not matter which one starts.
+    pub(crate) fn is_symmetric(&self) -> bool {
+        let like = |a: &ClientConfig, b: &ClientConfig| {
             (a.runs_late, a.expiry, a.chooses) == (b.runs_late, b.expiry, b.chooses)
                 && (
                     a.callers,
@@ -192,6 +196,6 @@ impl Setting {
                     b.confirms,
                 )
         };
-        self.parties.iter().all(|party| like(party, &self.parties[0]))
+        self.configs.iter().all(|config| like(config, &self.configs[0]))
     }
 }

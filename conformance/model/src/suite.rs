@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fencelock::model::{Mode, Patience};
+use fencelock::model::{Mode, WaitLimit};
 
 use crate::clients::Clients;
 use crate::setting::{
-    BRIEF_EXPIRY, ENDLESS, FIXED, Fault, NO_PUSH, ONE_OF_TWO, PARTY, Party, READER, Setting,
-    UNCONFIRMED,
+    BRIEF_EXPIRY, ClientConfig, DEFAULT_CLIENT, ENDLESS, FIXED, Fault, NO_PUSH, ONE_OF_TWO, READER,
+    Setting, UNCONFIRMED,
 };
 
 use Fault::{
@@ -17,16 +17,16 @@ use Fault::{
     Return, Shorten, Slew, Slow, Stall, Twice, Vanish,
 };
 
-const FOREVER: &[Patience] = &[Patience::Forever];
-const ONCE_OR_FOREVER: &[Patience] = &[Patience::Once(Duration::MAX), Patience::Forever];
-/// As long as the shortest wait that makes a difference, and longer than a heartbeat.
-const ANY: &[Patience] =
-    &[Patience::Once(Duration::MAX), Patience::For(Duration::from_secs(4)), Patience::Forever];
+const FOREVER: &[WaitLimit] = &[WaitLimit::Forever];
+const ONCE_OR_FOREVER: &[WaitLimit] = &[WaitLimit::Once(Duration::MAX), WaitLimit::Forever];
+/// Every kind of wait limit. The timeout is the shortest that matters, and longer than a heartbeat.
+const ANY: &[WaitLimit] =
+    &[WaitLimit::Once(Duration::MAX), WaitLimit::For(Duration::from_secs(4)), WaitLimit::Forever];
 const SHORT: u64 = 900;
 const LONG: u64 = 10_000;
 
 const NETWORK: &[Fault] = &[Slow, Drop, Twice, Cut, Reset];
-const INSIDE: &[Fault] = &[
+const WITHIN_GUARANTEE: &[Fault] = &[
     Slow, Drop, Twice, Cut, Reset, Stall, Crash, Vanish, GiveUp, Discard, Abandon, Renew, Ghosts,
     Back, Slew, EvictQueue, Full, Foreign, Move,
 ];
@@ -35,12 +35,12 @@ const ALL: &[Fault] = &[
     Back, Slew, Forward, Flush, Evict, EvictQueue, Promote, Restart, Full, Foreign, Move,
 ];
 
-fn setting(name: &'static str, parties: Vec<Party>, faults: &'static [Fault]) -> Setting {
+fn setting(name: &'static str, configs: Vec<ClientConfig>, faults: &'static [Fault]) -> Setting {
     Setting {
         name,
-        parties,
+        configs,
         ttl_ms: LONG,
-        patiences: FOREVER,
+        wait_limits: FOREVER,
         rounds: 1,
         faults,
         budget: 1,
@@ -51,26 +51,26 @@ fn setting(name: &'static str, parties: Vec<Party>, faults: &'static [Fault]) ->
     }
 }
 
-/// The settings that are searched in full, to some depth.
+/// The settings that are searched exhaustively, to some depth.
 #[expect(clippy::too_many_lines, reason = "it is a table")]
 pub(crate) fn searched() -> Vec<Arc<Setting>> {
-    let plain = Party { renew: false, ..PARTY };
+    let plain = ClientConfig { renew: false, ..DEFAULT_CLIENT };
     let settings = vec![
-        setting("two clients on a bad network", vec![PARTY, PARTY], NETWORK),
+        setting("two clients on a bad network", vec![DEFAULT_CLIENT, DEFAULT_CLIENT], NETWORK),
         Setting {
             budget: 2,
             ..setting(
-                "two clients in two troubles",
-                vec![PARTY, PARTY],
+                "two clients with two faults",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT],
                 &[Slow, Cut, Reset, Stall, Crash],
             )
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             push_first: true,
             ..setting(
-                "two who change their minds",
-                vec![PARTY, PARTY],
+                "two clients that cancel or drop their calls",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT],
                 &[GiveUp, Discard, Abandon, Renew, Reset],
             )
         },
@@ -81,20 +81,24 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
         },
         Setting {
             budget: 2,
-            ..setting("extensions that are late", vec![PARTY, PARTY], &[Slow, Stall])
+            ..setting("late renewals", vec![DEFAULT_CLIENT, DEFAULT_CLIENT], &[Slow, Stall])
         },
         Setting {
             budget: 2,
             rounds: 2,
             ..setting(
-                "a server that forgets",
+                "a server that loses data",
                 vec![plain, plain],
                 &[Back, Forward, Flush, Evict, EvictQueue, Promote, Restart],
             )
         },
         Setting {
             budget: 2,
-            ..setting("a server without memory", vec![PARTY, PARTY], &[Full, EvictQueue, Slew, Cut])
+            ..setting(
+                "a server that is out of memory",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT],
+                &[Full, EvictQueue, Slew, Cut],
+            )
         },
         Setting {
             rounds: 2,
@@ -103,25 +107,36 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
         },
         setting(
             "three clients",
-            vec![PARTY, PARTY, PARTY],
+            vec![DEFAULT_CLIENT, DEFAULT_CLIENT, DEFAULT_CLIENT],
             &[Slow, Reset, Stall, Crash, Vanish, GiveUp],
         ),
         Setting {
             budget: 2,
-            ..setting("the dead in the queue", vec![PARTY, PARTY], &[Ghosts, Vanish, GiveUp])
+            ..setting(
+                "dead waiters in the queue",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT],
+                &[Ghosts, Vanish, GiveUp],
+            )
         },
-        setting("one who hears of nothing", vec![NO_PUSH, PARTY], &[Slow, Crash, Reset, GiveUp]),
+        setting(
+            "a client without grant messages",
+            vec![NO_PUSH, DEFAULT_CLIENT],
+            &[Slow, Crash, Reset, GiveUp],
+        ),
         Setting {
             ttl_ms: SHORT,
             rounds: 2,
             resp2: true,
-            ..setting("messages apart from answers", vec![plain, plain], &[Slow])
+            ..setting("messages and replies on separate connections", vec![plain, plain], &[Slow])
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             ..setting(
-                "two of one process, and one who connects late",
-                vec![Party { callers: 2, ..PARTY }, Party { connected: false, ..PARTY }],
+                "two callers in one client, and a client that connects late",
+                vec![
+                    ClientConfig { callers: 2, ..DEFAULT_CLIENT },
+                    ClientConfig { connected: false, ..DEFAULT_CLIENT },
+                ],
                 &[Slow, Cut, Stall],
             )
         },
@@ -129,34 +144,38 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
             budget: 2,
             resp2: true,
             ..setting(
-                "one who gives up while its connection is replaced",
-                vec![PARTY, Party { connected: false, ..PARTY }],
+                "a cancel during a reconnect",
+                vec![DEFAULT_CLIENT, ClientConfig { connected: false, ..DEFAULT_CLIENT }],
                 &[Reset, Stall, GiveUp],
             )
         },
     ];
     settings
         .into_iter()
-        .chain(of_listeners())
-        .chain(of_several_servers())
-        .chain(of_sharers())
-        .chain(of_lingering())
-        .chain(of_unconfirmed())
-        .chain(of_fixed_expiries())
+        .chain(listener_settings())
+        .chain(failover_settings())
+        .chain(sharer_settings())
+        .chain(linger_settings())
+        .chain(unconfirmed_release_settings())
+        .chain(fixed_expiry_settings())
         .map(Arc::new)
         .collect()
 }
 
-/// Those in which a lock has a fixed expiry, or callers run late.
-fn of_fixed_expiries() -> Vec<Setting> {
+/// The settings in which a lock has a fixed expiry, or callers run late.
+fn fixed_expiry_settings() -> Vec<Setting> {
     let brief = |budget, setting| Setting { ttl_ms: BRIEF_EXPIRY, budget, ..setting };
-    let late = Party { renew: false, runs_late: true, ..PARTY };
-    let chooses = Party { chooses: true, ..FIXED };
+    let late = ClientConfig { renew: false, runs_late: true, ..DEFAULT_CLIENT };
+    let chooses = ClientConfig { chooses: true, ..FIXED };
+    let same_token = |name, config| Setting {
+        wait_limits: ONCE_OR_FOREVER,
+        ..brief(2, setting(name, vec![config], &[Reset, GiveUp, Fault::SameToken]))
+    };
     let changes = &[Shorten, Prolong, Add, Persist, ProlongOutside];
     vec![
         brief(1, setting("callers that run late", vec![late, late], &[Slow, Reset, GiveUp])),
-        brief(1, setting("offers that lapse", vec![FIXED, FIXED], &[Slow, Twice, Reset, GiveUp])),
-        brief(2, setting("an expiry that changes", vec![FIXED, PARTY], changes)),
+        brief(1, setting("offers that expire", vec![FIXED, FIXED], &[Slow, Twice, Reset, GiveUp])),
+        brief(2, setting("an expiry that changes", vec![FIXED, DEFAULT_CLIENT], changes)),
         brief(
             3,
             setting(
@@ -166,12 +185,18 @@ fn of_fixed_expiries() -> Vec<Setting> {
             ),
         ),
         Setting {
-            patiences: ONCE_OR_FOREVER,
+            wait_limits: ONCE_OR_FOREVER,
             ..brief(
                 1,
-                setting("two who choose the same token", vec![chooses, chooses], &[Reset, GiveUp]),
+                setting(
+                    "two clients that choose the same token",
+                    vec![chooses, chooses],
+                    &[Reset, GiveUp],
+                ),
             )
         },
+        same_token("another library with the same token", chooses),
+        same_token("the same token without an expiry", ClientConfig { chooses: true, ..ENDLESS }),
         Setting {
             budget: 2,
             ..setting(
@@ -183,15 +208,15 @@ fn of_fixed_expiries() -> Vec<Setting> {
     ]
 }
 
-/// Those in which callers hear of their grants themselves.
-fn of_listeners() -> Vec<Setting> {
+/// The settings in which callers receive their grants on their own connections.
+fn listener_settings() -> Vec<Setting> {
     vec![
         Setting {
             budget: 2,
             own_listeners: true,
             ..setting(
-                "two who listen by themselves",
-                vec![PARTY, PARTY],
+                "two callers with their own subscriptions",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT],
                 &[Slow, Drop, Cut, Reset, Stall, GiveUp],
             )
         },
@@ -199,39 +224,43 @@ fn of_listeners() -> Vec<Setting> {
             own_listeners: true,
             push_first: true,
             ..setting(
-                "two of one process who listen by themselves",
-                vec![Party { callers: 2, ..PARTY }, PARTY],
+                "two callers in one client with their own subscriptions",
+                vec![ClientConfig { callers: 2, ..DEFAULT_CLIENT }, DEFAULT_CLIENT],
                 &[Slow, Cut, Reset, Crash],
             )
         },
     ]
 }
 
-/// Those in which several may hold the lock.
-fn of_sharers() -> Vec<Setting> {
-    let reader_for_once = Party { renew: false, ..READER };
-    let slot_for_once = Party { renew: false, ..ONE_OF_TWO };
+/// The settings with shared locks or slots.
+fn sharer_settings() -> Vec<Setting> {
+    let reader_for_once = ClientConfig { renew: false, ..READER };
+    let slot_for_once = ClientConfig { renew: false, ..ONE_OF_TWO };
     vec![
         setting(
             "a writer between two readers",
-            vec![READER, PARTY, READER],
+            vec![READER, DEFAULT_CLIENT, READER],
             &[Slow, Reset, Stall, Crash, GiveUp],
         ),
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             ..setting(
                 "two readers, one for a short time, and a writer",
-                vec![reader_for_once, Party { brief: true, ..reader_for_once }, PARTY],
+                vec![
+                    reader_for_once,
+                    ClientConfig { brief: true, ..reader_for_once },
+                    DEFAULT_CLIENT,
+                ],
                 &[Slew, GiveUp],
             )
         },
         setting(
             "a writer behind two readers, one for a short time",
-            vec![reader_for_once, Party { brief: true, ..reader_for_once }, PARTY],
+            vec![reader_for_once, ClientConfig { brief: true, ..reader_for_once }, DEFAULT_CLIENT],
             &[Slew],
         ),
         setting(
-            "three who want one of two slots",
+            "three clients for two slots",
             vec![ONE_OF_TWO, ONE_OF_TWO, ONE_OF_TWO],
             &[Slow, Drop, Reset, Back],
         ),
@@ -247,19 +276,22 @@ fn of_sharers() -> Vec<Setting> {
             budget: 2,
             ..setting(
                 "a deploy from two slots to three",
-                vec![ONE_OF_TWO, Party { callers: 2, wants: &[Mode::Slots(3)], ..PARTY }],
+                vec![
+                    ONE_OF_TWO,
+                    ClientConfig { callers: 2, wants: &[Mode::Slots(3)], ..DEFAULT_CLIENT },
+                ],
                 &[Abandon, Stall, Full],
             )
         },
         setting(
             "slots when the clock is set back",
-            vec![Party { callers: 3, ..slot_for_once }],
+            vec![ClientConfig { callers: 3, ..slot_for_once }],
             &[Back],
         ),
         Setting {
             budget: 2,
             ..setting(
-                "readers on a server that forgets",
+                "readers on a server that loses data",
                 vec![READER, READER],
                 &[Back, Forward, Flush, Evict, EvictQueue, Promote, Restart, Foreign],
             )
@@ -267,173 +299,199 @@ fn of_sharers() -> Vec<Setting> {
     ]
 }
 
-/// Those in which a client hands the lock on among its callers.
-fn of_lingering() -> Vec<Setting> {
-    let two = Party { callers: 2, lingers: true, ..PARTY };
+/// The settings in which a client hands the lock on among its callers.
+fn linger_settings() -> Vec<Setting> {
+    let two = ClientConfig { callers: 2, lingers: true, ..DEFAULT_CLIENT };
     vec![
         Setting {
             rounds: 2,
-            ..setting("a lingering lock that others want", vec![two, PARTY], &[GiveUp, Crash])
+            ..setting(
+                "a lingering lock with other waiters",
+                vec![two, DEFAULT_CLIENT],
+                &[GiveUp, Crash],
+            )
         },
         Setting {
             rounds: 3,
             ..setting("a lingering lock that is kept busy", vec![two], &[Ghosts])
         },
-        setting("a lingering lock on a bad network", vec![two, PARTY], &[Slow, Cut, Reset, Stall]),
+        setting(
+            "a lingering lock on a bad network",
+            vec![two, DEFAULT_CLIENT],
+            &[Slow, Cut, Reset, Stall],
+        ),
         Setting {
             rounds: 2,
             budget: 2,
             ..setting(
-                "a lingering lock on a server that forgets",
-                vec![two, PARTY],
+                "a lingering lock on a server that loses data",
+                vec![two, DEFAULT_CLIENT],
                 &[Flush, Return, Promote],
             )
         },
     ]
 }
 
-/// Those in which a holder's next attempt may overtake its release.
-fn of_unconfirmed() -> Vec<Setting> {
-    let again = |setting| Setting { patiences: ONCE_OR_FOREVER, rounds: 2, ..setting };
+/// The settings in which a holder's next attempt may overtake its release.
+fn unconfirmed_release_settings() -> Vec<Setting> {
+    let again = |setting| Setting { wait_limits: ONCE_OR_FOREVER, rounds: 2, ..setting };
     vec![
         Setting {
             rounds: 3,
             ..again(setting(
-                "one who does not wait for its releases",
+                "a client with unconfirmed releases",
                 vec![UNCONFIRMED],
                 &[Slow, Cut, Reset],
             ))
         },
         again(setting(
-            "releases that nobody waits for, on a bad network",
-            vec![UNCONFIRMED, PARTY],
+            "unconfirmed releases, on a bad network",
+            vec![UNCONFIRMED, DEFAULT_CLIENT],
             &[Slow, Twice, Reset, Crash],
         )),
     ]
 }
 
-/// Those in which another server takes a lock over.
-fn of_several_servers() -> Vec<Setting> {
-    let plain = Party { renew: false, ..PARTY };
+/// The settings in which another server takes a lock over.
+fn failover_settings() -> Vec<Setting> {
+    let plain = ClientConfig { renew: false, ..DEFAULT_CLIENT };
     vec![
         Setting {
             budget: 2,
-            ..setting("a server that is replaced", vec![PARTY, PARTY], &[Promote, Restart, Cut])
+            ..setting(
+                "a server that is replaced",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT],
+                &[Promote, Restart, Cut],
+            )
         },
         Setting {
             budget: 2,
             rounds: 2,
-            ..setting("a slot that moves", vec![plain, PARTY], &[Move, Slow, Reset])
+            ..setting("a slot that moves", vec![plain, DEFAULT_CLIENT], &[Move, Slow, Reset])
         },
     ]
 }
 
 /// The settings that are walked at random.
 pub(crate) fn walked() -> Vec<Arc<Setting>> {
-    let both = Party { callers: 2, ..PARTY };
+    let both = ClientConfig { callers: 2, ..DEFAULT_CLIENT };
     let settings = vec![
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             rounds: 6,
             budget: 10,
-            ..setting("two clients, anything inside the promise", vec![both, PARTY], INSIDE)
+            ..setting(
+                "two clients, all faults within the guarantee",
+                vec![both, DEFAULT_CLIENT],
+                WITHIN_GUARANTEE,
+            )
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             rounds: 6,
             budget: 10,
             ttl_ms: SHORT,
             resp2: true,
             ..setting(
-                "three clients, anything inside the promise",
-                vec![PARTY, PARTY, NO_PUSH],
-                INSIDE,
+                "three clients, all faults within the guarantee",
+                vec![DEFAULT_CLIENT, DEFAULT_CLIENT, NO_PUSH],
+                WITHIN_GUARANTEE,
             )
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             rounds: 6,
             budget: 12,
             push_first: true,
-            ..setting("three clients, anything at all", vec![both, PARTY, PARTY], ALL)
+            ..setting("three clients, all faults", vec![both, DEFAULT_CLIENT, DEFAULT_CLIENT], ALL)
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             rounds: 6,
             budget: 12,
             own_listeners: true,
-            ..setting("two who listen by themselves, anything at all", vec![both, PARTY], ALL)
+            ..setting(
+                "two callers with their own subscriptions, all faults",
+                vec![both, DEFAULT_CLIENT],
+                ALL,
+            )
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             rounds: 6,
             budget: 10,
             own_listeners: true,
             ..setting(
-                "two who listen by themselves, anything inside the promise",
-                vec![PARTY, both],
-                INSIDE,
+                "two callers with their own subscriptions, all faults within the guarantee",
+                vec![DEFAULT_CLIENT, both],
+                WITHIN_GUARANTEE,
             )
         },
         Setting {
-            patiences: ANY,
+            wait_limits: ANY,
             rounds: 6,
             budget: 12,
             ..setting(
-                "two clients, anything at all",
-                vec![PARTY, Party { renew: false, ..PARTY }],
+                "two clients, all faults",
+                vec![DEFAULT_CLIENT, ClientConfig { renew: false, ..DEFAULT_CLIENT }],
                 ALL,
             )
         },
     ];
     settings
         .into_iter()
-        .chain(walked_by_sharers())
-        .chain(walked_with_fixed_expiries())
+        .chain(sharer_walk_settings())
+        .chain(fixed_expiry_walk_settings())
         .map(Arc::new)
         .collect()
 }
 
-/// Those in which several may hold the lock.
-fn walked_by_sharers() -> Vec<Setting> {
-    let either = Party { callers: 2, wants: &[Mode::Shared, Mode::Exclusive], ..PARTY };
-    let two_or_three = Party { callers: 2, wants: &[Mode::Slots(2), Mode::Slots(3)], ..PARTY };
-    let long = |setting| Setting { patiences: ANY, rounds: 6, budget: 10, ..setting };
+/// The settings for walks with shared locks, slots, lingering locks and unconfirmed releases.
+fn sharer_walk_settings() -> Vec<Setting> {
+    let either =
+        ClientConfig { callers: 2, wants: &[Mode::Shared, Mode::Exclusive], ..DEFAULT_CLIENT };
+    let two_or_three =
+        ClientConfig { callers: 2, wants: &[Mode::Slots(2), Mode::Slots(3)], ..DEFAULT_CLIENT };
+    let long = |setting| Setting { wait_limits: ANY, rounds: 6, budget: 10, ..setting };
     vec![
         long(setting(
-            "readers and writers, anything inside the promise",
-            vec![either, Party { brief: true, ..READER }, NO_PUSH],
-            INSIDE,
+            "readers and writers, all faults within the guarantee",
+            vec![either, ClientConfig { brief: true, ..READER }, NO_PUSH],
+            WITHIN_GUARANTEE,
         )),
-        long(setting("readers and writers, anything at all", vec![either, either], ALL)),
+        long(setting("readers and writers, all faults", vec![either, either], ALL)),
         long(setting(
-            "slots, anything inside the promise",
-            vec![two_or_three, ONE_OF_TWO, Party { brief: true, renew: false, ..ONE_OF_TWO }],
-            INSIDE,
+            "slots, all faults within the guarantee",
+            vec![
+                two_or_three,
+                ONE_OF_TWO,
+                ClientConfig { brief: true, renew: false, ..ONE_OF_TWO },
+            ],
+            WITHIN_GUARANTEE,
         )),
         long(setting(
-            "lingering locks, anything inside the promise",
-            vec![Party { callers: 3, lingers: true, ..PARTY }, PARTY],
-            INSIDE,
+            "lingering locks, all faults within the guarantee",
+            vec![ClientConfig { callers: 3, lingers: true, ..DEFAULT_CLIENT }, DEFAULT_CLIENT],
+            WITHIN_GUARANTEE,
         )),
         long(setting(
-            "lingering locks, anything at all",
-            vec![Party { callers: 3, lingers: true, ..PARTY }; 2],
+            "lingering locks, all faults",
+            vec![ClientConfig { callers: 3, lingers: true, ..DEFAULT_CLIENT }; 2],
             ALL,
         )),
         long(setting(
-            "releases that nobody waits for, anything inside the promise",
-            vec![Party { confirms: false, ..either }, UNCONFIRMED],
-            INSIDE,
+            "unconfirmed releases, all faults within the guarantee",
+            vec![ClientConfig { confirms: false, ..either }, UNCONFIRMED],
+            WITHIN_GUARANTEE,
         )),
-        long(setting("slots, anything at all", vec![two_or_three, two_or_three], ALL)),
+        long(setting("slots, all faults", vec![two_or_three, two_or_three], ALL)),
     ]
 }
 
-/// Those in which a lock has a fixed expiry. A clock that steps by the drift of a whole TTL is beyond the promise here,
-/// as a deadline counts from what is left of the expiry.
-fn walked_with_fixed_expiries() -> Vec<Setting> {
-    const INSIDE: &[Fault] = &[
+/// The settings for walks with a fixed expiry. Here a clock step by the drift of a whole TTL is outside
+/// the guarantee, as a deadline counts from what is left of the expiry.
+fn fixed_expiry_walk_settings() -> Vec<Setting> {
+    const WITHIN_GUARANTEE: &[Fault] = &[
         Slow,
         Drop,
         Twice,
@@ -452,12 +510,12 @@ fn walked_with_fixed_expiries() -> Vec<Setting> {
         EvictQueue,
         Full,
     ];
-    const BEYOND: &[Fault] =
+    const OUTSIDE_GUARANTEE: &[Fault] =
         &[Slow, Cut, Reset, GiveUp, Prolong, Persist, Forward, Flush, Evict, Promote, Restart];
-    let late = Party { runs_late: true, ..PARTY };
-    let chooses = Party { chooses: true, ..FIXED };
+    let late = ClientConfig { runs_late: true, ..DEFAULT_CLIENT };
+    let chooses = ClientConfig { chooses: true, ..FIXED };
     let long = |setting| Setting {
-        patiences: ANY,
+        wait_limits: ANY,
         rounds: 6,
         budget: 10,
         ttl_ms: BRIEF_EXPIRY,
@@ -465,16 +523,24 @@ fn walked_with_fixed_expiries() -> Vec<Setting> {
     };
     vec![
         long(setting(
-            "fixed expiries, anything inside the promise",
+            "fixed expiries, all faults within the guarantee",
             vec![FIXED, chooses, late],
-            INSIDE,
+            WITHIN_GUARANTEE,
         )),
         Setting {
             ttl_ms: LONG,
             resp2: true,
-            ..long(setting("no expiry, anything inside the promise", vec![ENDLESS; 2], INSIDE))
+            ..long(setting(
+                "no expiry, all faults within the guarantee",
+                vec![ENDLESS; 2],
+                WITHIN_GUARANTEE,
+            ))
         },
-        long(setting("fixed expiries on a server that forgets", vec![chooses, chooses], BEYOND)),
+        long(setting(
+            "fixed expiries on a server that loses data",
+            vec![chooses, chooses],
+            OUTSIDE_GUARANTEE,
+        )),
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use fencelock::model::Token;
 
-/// The one lock.
+/// The name of the only lock.
 pub(crate) const LOCK: &str = "a";
 
 /// A client's token.

@@ -1,16 +1,16 @@
-//! A path as people read it, and as it is replayed.
+//! Renders a path as a readable trace, and parses a recorded path for replay.
 
 use std::sync::Arc;
 
 use fencelock::model::{Reply, with_planted_bug};
 
+use crate::context::{Bug, Rule, RunContext, Violation};
 use crate::event::Event;
-use crate::lab::{Bug, Lab, Rule, Violation};
 use crate::server::START;
 use crate::setting::Setting;
 use crate::world::World;
 
-/// A value that the server sent.
+/// Formats a value that the server sent.
 pub(crate) fn value(reply: &Reply) -> String {
     match reply {
         Reply::Text(text) => String::from_utf8_lossy(text).into_owned(),
@@ -23,18 +23,18 @@ pub(crate) fn value(reply: &Reply) -> String {
     }
 }
 
-/// A path, told step by step, with the rule that it breaks in the end if it does.
+/// The trace of a path, with the rule that it breaks, if any.
 #[derive(Clone, Debug)]
 pub struct Story {
-    /// Each step, as people read it.
+    /// A readable description of each step.
     pub lines: Vec<String>,
-    /// The steps' words, by which it is replayed.
+    /// The steps as words, from which the path can be replayed.
     pub words: String,
-    /// What it comes to.
+    /// The violation at the end of the path.
     pub violation: Option<Violation>,
 }
 
-/// Runs something with a bug.
+/// Calls `run` with the bug planted, if it is one in the client's logic.
 pub(crate) fn with_bug<T>(bug: Option<Bug>, run: impl FnOnce() -> T) -> T {
     let bug = match bug {
         Some(Bug::Logic(bug)) => Some(bug),
@@ -43,25 +43,25 @@ pub(crate) fn with_bug<T>(bug: Option<Bug>, run: impl FnOnce() -> T) -> T {
     with_planted_bug(bug, run)
 }
 
-/// Tells a path, which comes to this in the end unless a rule is broken on the way.
+/// Replays a path and renders its trace. It ends with `end`, unless a step breaks a rule first.
 pub(crate) fn story(
     setting: &Arc<Setting>,
     bug: Option<Bug>,
     path: &[Event],
     end: Option<Violation>,
-    blind: Option<Rule>,
+    disabled_rule: Option<Rule>,
 ) -> Story {
     with_bug(bug, || {
-        let mut lab = Lab::new(setting, bug);
-        lab.blind = blind;
-        let mut world = World::new(setting, &mut lab);
+        let mut ctx = RunContext::new(setting, bug);
+        ctx.disabled_rule = disabled_rule;
+        let mut world = World::new(setting, &mut ctx);
         let mut story = Story { lines: Vec::new(), words: words(path), violation: None };
         for (at, &event) in path.iter().enumerate() {
-            lab.notes = Some(Vec::new());
-            let outcome = world.apply(event, &mut lab);
+            ctx.notes = Some(Vec::new());
+            let outcome = world.apply(event, &mut ctx);
             let passed = world.now.since(START).as_secs_f64();
             story.lines.push(format!("{:4}. {passed:9.3} s  {event}", at + 1));
-            story.lines.append(&mut lab.notes.take().unwrap_or_default());
+            story.lines.append(&mut ctx.notes.take().unwrap_or_default());
             if let Err(violation) = outcome {
                 story.lines.push(format!("  ⇒ {violation}"));
                 story.violation = Some(violation);
@@ -80,7 +80,7 @@ pub(crate) fn words(path: &[Event]) -> String {
     path.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// The steps that these words stand for; what can't be found is told.
+/// Parses the words of a recorded path. Fails with a message if a step is not enabled.
 pub(crate) fn path(
     setting: &Arc<Setting>,
     bug: Option<Bug>,
@@ -90,19 +90,19 @@ pub(crate) fn path(
 }
 
 fn find_path(setting: &Arc<Setting>, bug: Option<Bug>, words: &str) -> Result<Vec<Event>, String> {
-    let mut lab = Lab::new(setting, bug);
-    let mut world = World::new(setting, &mut lab);
+    let mut ctx = RunContext::new(setting, bug);
+    let mut world = World::new(setting, &mut ctx);
     let mut path = Vec::new();
     for word in words.split_whitespace() {
         let events = world.events();
         let found = events.iter().find(|event| event.to_string() == word);
         let event = *found.ok_or_else(|| {
             let (before, possible) = (self::words(&path), self::words(&events));
-            format!("{word} can't happen behind {before:?}, but one of these: {possible}")
+            format!("{word} is not possible after {before:?}; possible steps: {possible}")
         })?;
         path.push(event);
-        // A rule that is broken on the way is told by whoever plays it.
-        let _ = world.apply(event, &mut lab);
+        // Ignore a violation here: it is reported when the path is replayed.
+        let _ = world.apply(event, &mut ctx);
     }
     Ok(path)
 }

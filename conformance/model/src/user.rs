@@ -1,33 +1,33 @@
-//! What can be seen of a client and those who use it.
+//! The view of a client's callers and leases that the rules use.
 
 use fencelock::model::{Moment, Token};
 
-/// What somebody does who wants the lock.
+/// The phase that a caller is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stand {
+pub(crate) enum Phase {
     Idle,
-    /// Asks for it, or waits.
+    /// The caller is acquiring or waiting.
     Wants,
-    /// Was granted it, and has not run since.
+    /// The caller was granted the lock, and has not run since.
     Granted,
     Holds,
-    /// Has the token of a lock with a fixed expiry.
+    /// The caller has the token of a lock with a fixed expiry.
     Keeps,
-    /// Has a part of its client's lease.
+    /// The caller holds the lock under its client's lingering lease.
     Shares,
-    /// Gives it back, or changes its expiry.
+    /// The caller is releasing the lock, or changing its expiry.
     Leaves,
 }
 
-/// Somebody who wants the lock.
+/// A summary of one caller.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct User {
-    pub(crate) stand: Stand,
-    /// How often it will still acquire.
+pub(crate) struct CallerView {
+    pub(crate) phase: Phase,
+    /// How many more times the caller will acquire.
     pub(crate) rounds: u8,
 }
 
-/// A lease that a client believes to have, or has not noticed to be over.
+/// A lease that a client considers held. It may have expired without the client noticing yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
     pub(crate) token: Token,

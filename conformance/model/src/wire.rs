@@ -1,5 +1,5 @@
-//! Connections, and what is on its way on them: in each direction what was sent first arrives
-//! first; between connections anything goes.
+//! Connections and what is in flight on them. Each direction is FIFO, and different connections
+//! interleave in any order.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use fencelock::model::{Call, Moment, Reply, Token};
 use fencelock_reference::Bytes;
 
-/// Names a connection: a thousand for each client.
+/// A connection's id: the client's index times 1000, plus the client's own number for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Conn(pub(crate) u32);
 
@@ -38,63 +38,63 @@ pub(crate) fn name(client: usize) -> char {
 #[derive(Clone, Debug, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Wire {
-    /// Whether messages may come on it.
-    pub(crate) hears: bool,
+    /// Whether pub/sub messages may arrive on this connection.
+    pub(crate) gets_messages: bool,
     pub(crate) requests: VecDeque<Command>,
     pub(crate) replies: VecDeque<Inbound>,
     /// The client's end is open.
-    pub(crate) open_here: bool,
+    pub(crate) client_open: bool,
     /// The server's end is open.
-    pub(crate) open_there: bool,
+    pub(crate) server_open: bool,
     /// When the client's end was closed.
     pub(crate) closed: Moment,
-    /// The server hears of the client's end being closed, once it has carried out what came before.
-    pub(crate) goodbye: bool,
-    /// The network takes its time with what is on its way to the server, or from it.
-    pub(crate) slow_there: bool,
-    pub(crate) slow_back: bool,
+    /// Whether the server notices the client's close, once it has executed the earlier requests.
+    pub(crate) closed_gracefully: bool,
+    /// Whether requests are delayed. `slow_replies` is the same for replies.
+    pub(crate) slow_requests: bool,
+    pub(crate) slow_replies: bool,
 }
 
 impl Wire {
-    pub(crate) fn new(hears: bool) -> Self {
+    pub(crate) fn new(gets_messages: bool) -> Self {
         Self {
-            hears,
+            gets_messages,
             requests: VecDeque::new(),
             replies: VecDeque::new(),
-            open_here: true,
-            open_there: true,
+            client_open: true,
+            server_open: true,
             closed: Moment::NEVER,
-            goodbye: false,
-            slow_there: false,
-            slow_back: false,
+            closed_gracefully: false,
+            slow_requests: false,
+            slow_replies: false,
         }
     }
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Command {
     Script(Arc<ScriptCall>),
-    /// A connection is to be accepted.
+    /// The request to open the connection.
     Accept,
     /// Any other command.
     Plain(Vec<Vec<u8>>),
 }
 
-/// A script call on its way.
+/// A script call in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ScriptCall {
     pub(crate) name: &'static str,
     pub(crate) sha1: &'static str,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) args: Vec<Vec<u8>>,
-    /// What its answer is to end with, if with anything.
+    /// The correlation id that the reply has to end with; empty if there is none.
     pub(crate) mark: Vec<u8>,
 }
 
 impl Hash for ScriptCall {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // There is one lock: the keys say nothing.
+        // There is only one lock, so the keys add nothing.
         self.name.hash(state);
         self.args.hash(state);
     }
@@ -106,18 +106,18 @@ impl ScriptCall {
         Arc::new(Self { name, sha1, keys, args, mark: Vec::new() })
     }
 
-    /// The token that is this argument.
+    /// Parses the argument at this index as a token.
     pub(crate) fn token(&self, at: usize) -> Option<Token> {
         self.args.get(at).and_then(|arg| Token::parse(arg))
     }
 }
 
-/// What comes back.
+/// An item in flight from the server to the client.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Inbound {
     /// The server has accepted the connection.
     Accepted,
-    /// The answer to a command that is no script.
+    /// The encoded reply to a command that is not a script.
     Plain(Vec<u8>),
     Reply(Reply),
     Push(Bytes),
@@ -125,14 +125,14 @@ pub(crate) enum Inbound {
     End,
 }
 
-/// A token as people read it.
+/// A token's short name in traces, such as `A#1`.
 pub(crate) fn token_name(token: &Token) -> String {
     crate::tokens::token_number(token).map_or_else(
         || "?".into(),
         |number| {
             let client = usize::try_from(number / 1000).unwrap_or(9);
-            let wish = String::from_utf8_lossy(token.as_bytes().get(26..).unwrap_or_default());
-            format!("{}#{}{wish}", name(client), number % 1000)
+            let wanted = String::from_utf8_lossy(token.as_bytes().get(26..).unwrap_or_default());
+            format!("{}#{}{wanted}", name(client), number % 1000)
         },
     )
 }

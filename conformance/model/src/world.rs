@@ -3,42 +3,43 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fencelock::Expiry;
 use fencelock::model::Moment;
 use fencelock_reference::Keyspace;
 
-use crate::event::{Event, Way};
+use crate::context::{Rule, RunContext, Seen, Violation};
+use crate::event::{Direction, Event};
 use crate::fingerprint::fingerprint;
-use crate::lab::{Lab, Rule, Seen, Violation};
+use crate::host::{ClientHost, marked};
 use crate::ledger::Ledger;
 use crate::server::{START, Server};
 use crate::setting::{Fault, LINGER, Setting};
-use crate::user::Stand;
-use crate::whole::{Whole, marked};
+use crate::user::Phase;
 use crate::wire::{Command, Conn, Inbound, ScriptCall, Wire};
 
 /// A state of the world.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) setting: Arc<Setting>,
-    /// The clock of everybody but the server.
+    /// The clients' clock. The server has its own.
     pub(crate) now: Moment,
     pub(crate) server: Server,
-    pub(crate) clients: Vec<Arc<Whole>>,
+    pub(crate) clients: Vec<Arc<ClientHost>>,
     pub(crate) wires: BTreeMap<Conn, Arc<Wire>>,
     pub(crate) ledger: Ledger,
-    /// How much may still go wrong.
+    /// How many more faults may occur.
     pub(crate) budget: u8,
-    /// What a replica knows that has not heard of the last grant.
+    /// The keyspace of a replica that lacks the last grant.
     pub(crate) replica: Option<Arc<Keyspace>>,
-    /// What the server had before its last loss.
+    /// The server's keyspace before its last loss of state.
     pub(crate) lost: Option<Arc<Keyspace>>,
-    /// The lock's slot is just moving to another server.
+    /// Whether the lock's slot is migrating to another server.
     pub(crate) is_moving: bool,
 }
 
 impl World {
-    pub(crate) fn new(setting: &Arc<Setting>, lab: &mut Lab) -> Self {
-        let clients = (0..setting.parties.len()).map(|c| Whole::new(setting, c));
+    pub(crate) fn new(setting: &Arc<Setting>, ctx: &mut RunContext) -> Self {
+        let clients = (0..setting.configs.len()).map(|c| ClientHost::new(setting, c));
         let mut world = Self {
             now: START,
             server: Server::new(),
@@ -51,24 +52,27 @@ impl World {
             is_moving: false,
             setting: setting.clone(),
         };
-        for (c, party) in setting.parties.iter().enumerate() {
-            if party.connected {
-                world.join(c, lab);
+        // A lock with a chosen token and no expiry is never withdrawn.
+        world.ledger.allows_leftovers =
+            setting.configs.iter().any(|one| one.chooses && one.expiry == Some(Expiry::Never));
+        for (c, config) in setting.configs.iter().enumerate() {
+            if config.connected {
+                world.join(c, ctx);
             }
         }
         world
     }
 
-    /// The number by which the state is known again.
-    pub(crate) fn number(&self) -> u64 {
+    /// The fingerprint that identifies this state.
+    pub(crate) fn fingerprint(&self) -> u64 {
         let Self { now, server, clients, wires, ledger, budget, replica, lost, is_moving, .. } =
             self;
         fingerprint(&(now, server, clients, wires, ledger, budget, is_moving, replica, lost))
     }
 
-    /// A client that is about to change.
-    pub(crate) fn client(&mut self, c: usize) -> &mut Whole {
-        Arc::make_mut(&mut self.clients[c]).changing()
+    /// Mutable access to a client, which is cloned first if other states share it.
+    pub(crate) fn client(&mut self, c: usize) -> &mut ClientHost {
+        Arc::make_mut(&mut self.clients[c]).invalidate_fingerprint()
     }
 
     pub(crate) fn wire(&mut self, conn: Conn) -> Option<&mut Wire> {
@@ -80,13 +84,13 @@ impl World {
         self.wires.range(of).map(|(&conn, wire)| (conn, &**wire))
     }
 
-    /// Connections that nobody has at either end any more.
+    /// Removes the connections that are closed and can have no further effect.
     pub(crate) fn forget_gone(&mut self) {
         let gone = |wire: &Wire| {
             let idle = wire.requests.is_empty();
-            // Nothing depends on when the server hears of the end of one without messages.
-            let heard = wire.goodbye || !wire.hears;
-            !wire.open_here && (!wire.open_there || idle && heard)
+            // For a connection without messages, it does not matter when the server notices the close.
+            let heard = wire.closed_gracefully || !wire.gets_messages;
+            !wire.client_open && (!wire.server_open || idle && heard)
         };
         let conns: Vec<Conn> =
             self.wires.iter().filter(|(_, wire)| gone(wire)).map(|(&conn, _)| conn).collect();
@@ -104,9 +108,9 @@ impl World {
     pub(crate) fn close(&mut self, conn: Conn) {
         let now = self.now;
         if let Some(wire) = self.wire(conn) {
-            wire.open_here = false;
+            wire.client_open = false;
             wire.closed = now;
-            wire.goodbye = true;
+            wire.closed_gracefully = true;
             wire.replies.clear();
         }
         self.forget_gone();
@@ -115,7 +119,7 @@ impl World {
     /// The server closes a connection.
     pub(crate) fn cut(&mut self, conn: Conn) {
         if let Some(wire) = self.wire(conn) {
-            wire.open_there = false;
+            wire.server_open = false;
             wire.requests.clear();
             wire.replies.push_back(Inbound::End);
         }
@@ -123,26 +127,26 @@ impl World {
         self.forget_gone();
     }
 
-    /// Something happens, and the rules are looked at.
-    pub(crate) fn apply(&mut self, event: Event, lab: &mut Lab) -> Result<(), Violation> {
-        if event.costs() {
+    /// Applies an event, and checks the rules.
+    pub(crate) fn apply(&mut self, event: Event, ctx: &mut RunContext) -> Result<(), Violation> {
+        if event.costs_budget() {
             self.budget = self.budget.saturating_sub(1);
-            self.ledger.troubled |= !matches!(event, Event::Caller(..));
+            self.ledger.had_fault |= !matches!(event, Event::Caller(..));
         }
         match event {
-            Event::Begin(who, patience) => self.begin(who, patience, lab),
-            Event::Accept(who) => self.accept(who, lab),
-            Event::Release(who) => self.release(who, lab),
-            Event::Execute(conn) => self.execute(conn, lab),
-            Event::Receive(conn) => self.receive(conn, lab),
+            Event::Begin(who, wait_limit) => self.begin(who, wait_limit, ctx),
+            Event::Accept(who) => self.accept(who, ctx),
+            Event::Release(who) => self.release(who, ctx),
+            Event::Execute(conn) => self.execute(conn, ctx),
+            Event::Receive(conn) => self.receive(conn, ctx),
             Event::Notice(conn) => {
                 self.wires.remove(&conn);
                 self.disconnect(conn);
             }
-            Event::Advance => self.advance(lab),
+            Event::Advance => self.advance(ctx),
             Event::Resume(c) => {
                 self.client(c).set_running(true, false);
-                self.fire(c, lab);
+                self.fire(c, ctx);
             }
             Event::ForeignRelease => {
                 self.ledger.foreign = None;
@@ -152,48 +156,54 @@ impl World {
             }
             Event::Moved => self.moved(),
             Event::Memory => self.server.change(|keyspace| keyspace.set_out_of_memory(false)),
-            Event::World(fault) => self.go_wrong(fault, lab),
-            Event::Client(fault, c) => self.client_goes_wrong(fault, c),
-            Event::Caller(fault, who) => self.stray(fault, who, lab),
-            Event::Wire(fault, conn, way) => self.wire_goes_wrong(fault, conn, way, lab),
+            Event::World(fault) => self.inject_server_fault(fault, ctx),
+            Event::Client(fault, c) => self.inject_client_fault(fault, c),
+            Event::Caller(fault, who) => self.apply_caller_action(fault, who, ctx),
+            Event::Wire(fault, conn, way) => self.inject_wire_fault(fault, conn, way, ctx),
         }
-        self.check(lab);
-        lab.violation.take().map_or(Ok(()), Err)
+        self.check(ctx);
+        ctx.violation.take().map_or(Ok(()), Err)
     }
 
-    fn client_goes_wrong(&mut self, fault: Fault, c: usize) {
+    fn inject_client_fault(&mut self, fault: Fault, c: usize) {
         if fault == Fault::Stall {
             self.client(c).set_running(true, true);
             return;
         }
         self.client(c).set_running(false, false);
-        self.ledger.untidy = true;
+        self.ledger.allows_leftovers = true;
         let now = self.now;
         let conns: Vec<Conn> = self.wires_of(c).map(|(conn, _)| conn).collect();
         for conn in conns {
             if let Some(wire) = self.wire(conn) {
-                wire.open_here = false;
+                wire.client_open = false;
                 wire.closed = now;
-                wire.goodbye = fault == Fault::Crash;
+                wire.closed_gracefully = fault == Fault::Crash;
                 wire.replies.clear();
             }
         }
         self.forget_gone();
     }
 
-    fn wire_goes_wrong(&mut self, fault: Fault, conn: Conn, way: Way, lab: &mut Lab) {
-        // Whoever was asking asks again later.
+    fn inject_wire_fault(
+        &mut self,
+        fault: Fault,
+        conn: Conn,
+        way: Direction,
+        ctx: &mut RunContext,
+    ) {
+        // A client that was confirming its leases may now retry only later.
         self.ledger.saw_replaced.clear();
         match fault {
             Fault::Cut => self.cut(conn),
             Fault::Reset => {
-                self.broke(conn, lab);
+                self.reset_connection(conn, ctx);
             }
             _ => {
                 let Some(wire) = self.wire(conn) else { return };
                 match (fault, way) {
-                    (Fault::Slow, Way::There) => wire.slow_there = true,
-                    (Fault::Slow, _) => wire.slow_back = true,
+                    (Fault::Slow, Direction::ToServer) => wire.slow_requests = true,
+                    (Fault::Slow, _) => wire.slow_replies = true,
                     (Fault::Twice, _) => {
                         if let Some(first) = wire.replies.front().cloned() {
                             wire.replies.push_front(first);
@@ -201,31 +211,31 @@ impl World {
                     }
                     _ => {
                         wire.replies.pop_front();
-                        lab.saw(Seen::LostMessage);
+                        ctx.observe(Seen::LostMessage);
                     }
                 }
             }
         }
     }
 
-    /// Time passes until something is due.
-    fn advance(&mut self, lab: &mut Lab) {
+    /// Advances time to the next moment at which something is due.
+    fn advance(&mut self, ctx: &mut RunContext) {
         if let Some(next) = self.next_moment() {
-            self.pass(next, lab);
+            self.pass(next, ctx);
         }
     }
 
-    /// Time passes until a moment.
-    pub(crate) fn pass(&mut self, next: Moment, lab: &mut Lab) {
+    /// Advances time to `next`, and fires the timers that are due.
+    pub(crate) fn pass(&mut self, next: Moment, ctx: &mut RunContext) {
         let was_held = !self.server.holders().is_empty();
         self.now = next;
         self.server.set_clock(next);
         if was_held && self.server.is_free() {
-            lab.saw(Seen::Lapse);
+            ctx.observe(Seen::ServerExpiry);
         }
         for c in 0..self.clients.len() {
             if self.clients[c].is_alive() && !self.clients[c].is_stalled() {
-                self.fire(c, lab);
+                self.fire(c, ctx);
             }
         }
     }
@@ -234,12 +244,12 @@ impl World {
     pub(crate) fn next_moment(&self) -> Option<Moment> {
         let awake = |c: &usize| self.clients[*c].is_alive() && !self.clients[*c].is_stalled();
         let clients = (0..self.clients.len()).filter(awake).map(|c| self.due(c));
-        let slow = self.wires.values().any(|wire| wire.slow_there || wire.slow_back);
+        let slow = self.wires.values().any(|wire| wire.slow_requests || wire.slow_replies);
         let step = slow.then(|| self.now + self.setting.ttl() / 2);
-        // Who got a lingering lock may be done with it in the middle of that time.
+        // The holder of a lingering lock may release it in the middle of the linger time.
         let soon = |wanted: &Moment| self.now < *wanted + LINGER * 2;
-        let mut users = self.clients.iter().flat_map(|client| client.users());
-        let is_short = users.any(|user| user.stand == Stand::Shares);
+        let mut caller_views = self.clients.iter().flat_map(|client| client.caller_views());
+        let is_short = caller_views.any(|user| user.phase == Phase::Shares);
         let section = self.ledger.wanted.filter(soon).filter(|_| is_short);
         let section = section.map(|_| self.now + LINGER / 2);
         let next = clients.chain(self.server.lapses()).chain(step).chain(section).min()?;
@@ -249,22 +259,22 @@ impl World {
         })
     }
 
-    /// Something is on its way that will arrive before much time passes.
+    /// Whether something is in flight that has to arrive before time advances.
     pub(crate) fn in_flight(&self) -> bool {
         self.wires.iter().any(|(conn, wire)| {
             let Some(client) = self.clients.get(conn.client()) else { return false };
-            let there = self.has_request(wire) && !wire.slow_there;
-            let back = !wire.replies.is_empty() && !wire.slow_back && !client.is_stalled();
-            wire.open_here && (there || back)
+            let there = self.has_request(wire) && !wire.slow_requests;
+            let back = !wire.replies.is_empty() && !wire.slow_replies && !client.is_stalled();
+            wire.client_open && (there || back)
         })
     }
 
-    /// The server carries out the next request of a connection.
-    pub(crate) fn execute(&mut self, conn: Conn, lab: &mut Lab) {
+    /// Executes the next request of a connection on the server.
+    pub(crate) fn execute(&mut self, conn: Conn, ctx: &mut RunContext) {
         let (now, ttl) = (self.now, self.setting.ttl());
         let Some(wire) = self.wire(conn) else { return };
-        wire.slow_there = false;
-        let (orphan, late) = (!wire.open_here, now.since(wire.closed) >= ttl);
+        wire.slow_requests = false;
+        let (orphan, late) = (!wire.client_open, now.since(wire.closed) >= ttl);
         match self.take_request(conn) {
             Some(Command::Plain(words)) => {
                 let reply = self.plain(conn, &words);
@@ -273,14 +283,14 @@ impl World {
             Some(Command::Accept) => self.reply(conn, Inbound::Accepted),
             Some(Command::Script(call)) => {
                 if orphan {
-                    lab.saw(Seen::Straggler);
+                    ctx.observe(Seen::DelayedRequest);
                     if late && call.name.starts_with("acquire") {
-                        self.ledger.untidy = true;
+                        self.ledger.allows_leftovers = true;
                     }
                 }
-                let call = self.call_now(conn, call, lab);
+                let call = self.single_key_variant(conn, call, ctx);
                 self.note_shared_token(conn, &call);
-                self.run(conn, &call, lab);
+                self.run(conn, &call, ctx);
             }
             None => {}
         }
@@ -288,17 +298,17 @@ impl World {
     }
 
     pub(crate) fn reply(&mut self, conn: Conn, reply: Inbound) {
-        if let Some(wire) = self.wire(conn).filter(|wire| wire.open_here) {
+        if let Some(wire) = self.wire(conn).filter(|wire| wire.client_open) {
             wire.replies.push_back(reply);
         }
     }
 
-    /// Runs a script, and sends its answer and what it publishes.
-    pub(crate) fn run(&mut self, conn: Conn, call: &ScriptCall, lab: &mut Lab) {
+    /// Runs a script, and sends its reply and the messages that it publishes.
+    pub(crate) fn run(&mut self, conn: Conn, call: &ScriptCall, ctx: &mut RunContext) {
         let before = self.server.clone();
-        let (reply, published) = lab.runner.run(&mut self.server, call);
-        lab.note(|| format!("    {} → {}", call.name, crate::trace::value(&reply)));
-        self.look(&before, call, &reply, lab);
+        let (reply, published) = ctx.runner.run(&mut self.server, call);
+        ctx.note(|| format!("    {} → {}", call.name, crate::trace::value(&reply)));
+        self.check_script(&before, call, &reply, ctx);
         let answer = Inbound::Reply(marked(reply, &call.mark));
         let push_first = self.setting.push_first;
         if !push_first {
@@ -306,14 +316,14 @@ impl World {
         }
         for message in published.iter() {
             if message.to.is_empty() {
-                lab.broken(Rule::HandOn, "a grant was published to nobody");
+                ctx.violate(Rule::HandOver, "a grant message had no receiver");
             }
             for &to in &message.to {
-                let open = self.wire(Conn(to)).is_some_and(|wire| wire.open_here);
+                let open = self.wire(Conn(to)).is_some_and(|wire| wire.client_open);
                 if open {
                     self.reply(Conn(to), Inbound::Push(message.payload.clone()));
                 } else {
-                    lab.saw(Seen::LostMessage);
+                    ctx.observe(Seen::LostMessage);
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The commands that the scripts and foreign clients use, as Redis carries them out.
+//! The fake's implementation of the Redis commands that the scripts and foreign clients use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ pub(crate) enum Reply {
     Text(Bytes),
     Status(&'static str),
     Array(Vec<Self>),
-    /// Without the leading `-`.
+    /// An error message, without the leading `-`.
     Error(String),
 }
 
-/// What this fake does not know, and must not guess.
+/// Describes a command or option that this fake does not implement, and must not guess at.
 pub(crate) type Unsupported = String;
 
-type Outcome = Result<Reply, Fault>;
+type Outcome = Result<Reply, CommandError>;
 
-/// Why a command has no reply of its own.
-enum Fault {
+/// Why a command failed.
+enum CommandError {
     /// An error that the server replies with.
     Refused(String),
     Unsupported(Unsupported),
 }
 
-/// `-OOM`, but for the dash.
+/// The out-of-memory error, without the leading `-`.
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 impl Reply {
@@ -52,7 +52,7 @@ impl Reply {
     }
 }
 
-/// An error as a client reads it.
+/// Converts an error message into the value that a client would parse.
 pub(crate) fn error_value(message: &str) -> Value {
     let line = format!("-{}\r\n", message.replace(['\r', '\n'], " "));
     match redis::parse_redis_value(line.as_bytes()) {
@@ -61,9 +61,9 @@ pub(crate) fn error_value(message: &str) -> Value {
     }
 }
 
-/// How the server looks at a command before it carries it out.
-struct Rule {
-    /// How many words, the name among them; negative: at least so many.
+/// A command's entry in the server's command table.
+struct CommandSpec {
+    /// The number of words, including the name. A negative number is a minimum.
     arity: isize,
     write: bool,
     deny_oom: bool,
@@ -74,117 +74,124 @@ struct Rule {
     clippy::redundant_closure_for_method_calls,
     reason = "a method of `Call<'a>` itself is of one lifetime"
 )]
-fn rule(name: &[u8]) -> Option<Rule> {
+fn spec(name: &[u8]) -> Option<CommandSpec> {
     type Run = fn(&mut Call<'_>) -> Outcome;
-    let rule = |arity, (write, deny_oom), run: Run| Some(Rule { arity, write, deny_oom, run });
+    let spec =
+        |arity, (write, deny_oom), run: Run| Some(CommandSpec { arity, write, deny_oom, run });
     let (read, write, grow) = ((false, false), (true, false), (true, true));
     match name {
-        b"GET" => rule(2, read, |call| call.get()),
-        b"SET" => rule(-3, grow, |call| call.set()),
-        b"INCR" => rule(2, grow, |call| call.incr()),
-        b"DEL" => rule(-2, write, |call| Ok(call.del())),
-        b"EXISTS" => rule(-2, read, |call| Ok(call.exists())),
-        b"PTTL" => rule(2, read, |call| Ok(call.pttl())),
-        b"PEXPIRE" => rule(-3, write, |call| call.pexpire()),
-        b"TIME" => rule(1, read, |call| Ok(call.time())),
-        b"HGET" => rule(3, read, |call| call.hget()),
-        b"HMGET" => rule(-3, read, |call| call.hmget()),
-        b"HLEN" => rule(2, read, |call| call.hlen()),
-        b"HSET" => rule(-4, grow, |call| call.hset()),
-        b"HDEL" => rule(-3, write, |call| call.hdel()),
-        b"ZADD" => rule(-4, grow, |call| call.zadd()),
-        b"ZREM" => rule(-3, write, |call| call.zrem()),
-        b"ZRANGE" => rule(-4, read, |call| call.zrange()),
-        b"ZRANK" => rule(-3, read, |call| call.zrank()),
-        b"ZSCORE" => rule(3, read, |call| call.zscore()),
-        b"ZCARD" => rule(2, read, |call| call.zcard()),
-        b"PUBLISH" => rule(3, read, |call| Ok(call.publish(false))),
-        b"SPUBLISH" => rule(3, read, |call| Ok(call.publish(true))),
-        b"PUBSUB" => rule(-2, read, |call| call.pubsub()),
-        b"FLUSHALL" => rule(-1, write, |call| call.flushall()),
+        b"GET" => spec(2, read, |call| call.get()),
+        b"MGET" => spec(-2, read, |call| Ok(call.mget())),
+        b"SET" => spec(-3, grow, |call| call.set()),
+        b"INCR" => spec(2, grow, |call| call.incr()),
+        b"DEL" => spec(-2, write, |call| Ok(call.del())),
+        b"EXISTS" => spec(-2, read, |call| Ok(call.exists())),
+        b"PTTL" => spec(2, read, |call| Ok(call.pttl())),
+        b"PEXPIRE" => spec(-3, write, |call| call.pexpire()),
+        b"TIME" => spec(1, read, |call| Ok(call.time())),
+        b"HGET" => spec(3, read, |call| call.hget()),
+        b"HMGET" => spec(-3, read, |call| call.hmget()),
+        b"HLEN" => spec(2, read, |call| call.hlen()),
+        b"HSET" => spec(-4, grow, |call| call.hset()),
+        b"HDEL" => spec(-3, write, |call| call.hdel()),
+        b"ZADD" => spec(-4, grow, |call| call.zadd()),
+        b"ZREM" => spec(-3, write, |call| call.zrem()),
+        b"ZRANGE" => spec(-4, read, |call| call.zrange()),
+        b"ZRANK" => spec(-3, read, |call| call.zrank()),
+        b"ZSCORE" => spec(3, read, |call| call.zscore()),
+        b"ZCARD" => spec(2, read, |call| call.zcard()),
+        b"PUBLISH" => spec(3, read, |call| Ok(call.publish(false))),
+        b"SPUBLISH" => spec(3, read, |call| Ok(call.publish(true))),
+        b"PUBSUB" => spec(-2, read, |call| call.pubsub()),
+        b"FLUSHALL" => spec(-1, write, |call| call.flushall()),
         _ => None,
     }
 }
 
-fn find_rule(args: &[Bytes]) -> Result<Rule, Unsupported> {
+fn find_spec(args: &[Bytes]) -> Result<CommandSpec, Unsupported> {
     let name = args.first().map_or(&[][..], |name| name);
-    let found = rule(name).or_else(|| rule(&name.to_ascii_uppercase()));
-    found.ok_or_else(|| format!("the command {}", shown(args)))
+    let found = spec(name).or_else(|| spec(&name.to_ascii_uppercase()));
+    found.ok_or_else(|| format!("the command {}", format_command(args)))
 }
 
-fn suits(arity: isize, words: usize) -> bool {
+fn matches_arity(arity: isize, words: usize) -> bool {
     if arity < 0 { words >= arity.unsigned_abs() } else { words == arity.unsigned_abs() }
 }
 
-/// Carries out a client's command.
+/// Executes a client's command.
 pub(crate) fn call(
     keyspace: &mut Keyspace,
     args: &[Bytes],
     published: &mut Vec<Published>,
 ) -> Result<Reply, Unsupported> {
-    let rule = find_rule(args)?;
-    if !suits(rule.arity, args.len()) {
+    let spec = find_spec(args)?;
+    if !matches_arity(spec.arity, args.len()) {
         let name = String::from_utf8_lossy(&args[0]).to_lowercase();
         return Ok(Reply::Error(format!("ERR wrong number of arguments for '{name}' command")));
     }
-    if rule.deny_oom && keyspace.is_out_of_memory() {
+    if spec.deny_oom && keyspace.is_out_of_memory() {
         return Ok(Reply::Error(OOM.to_owned()));
     }
-    run(&rule, keyspace, args, published)
+    run(&spec, keyspace, args, published)
 }
 
-/// Carries out a script's command. `dirty`: the script has written; then the server refuses it no
-/// memory any more.
+/// Executes a script's command. `dirty` is set once the script has written; after that, Redis no
+/// longer rejects its commands for lack of memory.
 pub(crate) fn call_from_script(
     keyspace: &mut Keyspace,
     args: &[Bytes],
     dirty: &mut bool,
     published: &mut Vec<Published>,
 ) -> Result<Reply, Unsupported> {
-    let rule = find_rule(args)?;
-    if !suits(rule.arity, args.len()) {
+    let spec = find_spec(args)?;
+    if !matches_arity(spec.arity, args.len()) {
         let message = "ERR Wrong number of args calling Redis command from script";
         return Ok(Reply::Error(message.to_owned()));
     }
-    if rule.deny_oom && !*dirty && keyspace.is_out_of_memory() {
+    if spec.write && keyspace.is_read_only {
+        return Ok(Reply::Error(
+            "READONLY You can't write against a read only replica.".to_owned(),
+        ));
+    }
+    if spec.deny_oom && !*dirty && keyspace.is_out_of_memory() {
         return Ok(Reply::Error(OOM.to_owned()));
     }
-    *dirty |= rule.write;
-    run(&rule, keyspace, args, published)
+    *dirty |= spec.write;
+    run(&spec, keyspace, args, published)
 }
 
 fn run(
-    rule: &Rule,
+    spec: &CommandSpec,
     keyspace: &mut Keyspace,
     args: &[Bytes],
     published: &mut Vec<Published>,
 ) -> Result<Reply, Unsupported> {
-    match (rule.run)(&mut Call { keyspace, args, published }) {
+    match (spec.run)(&mut Call { keyspace, args, published }) {
         Ok(reply) => Ok(reply),
-        Err(Fault::Refused(message)) => Ok(Reply::Error(message)),
-        Err(Fault::Unsupported(what)) => Err(what),
+        Err(CommandError::Refused(message)) => Ok(Reply::Error(message)),
+        Err(CommandError::Unsupported(what)) => Err(what),
     }
 }
 
-fn shown(args: &[Bytes]) -> String {
+fn format_command(args: &[Bytes]) -> String {
     let words: Vec<_> = args.iter().map(|arg| arg.escape_ascii().to_string()).collect();
     words.join(" ")
 }
 
-fn refused(message: &str) -> Fault {
-    Fault::Refused(message.to_owned())
+fn refused(message: &str) -> CommandError {
+    CommandError::Refused(message.to_owned())
 }
 
-fn wrong_type() -> Fault {
+fn wrong_type() -> CommandError {
     refused("WRONGTYPE Operation against a key holding the wrong kind of value")
 }
 
-fn syntax_error() -> Fault {
+fn syntax_error() -> CommandError {
     refused("ERR syntax error")
 }
 
-/// An integer as Redis reads one: no sign but `-`, no blanks, no leading zeros.
-fn integer(word: &[u8]) -> Result<i64, Fault> {
+/// Parses an integer as strictly as Redis: no `+`, no spaces, no leading zeros.
+fn integer(word: &[u8]) -> Result<i64, CommandError> {
     let number = std::str::from_utf8(word).ok().and_then(|word| word.parse::<i64>().ok());
     match number {
         Some(number) if number.to_string().as_bytes() == word => Ok(number),
@@ -192,8 +199,7 @@ fn integer(word: &[u8]) -> Result<i64, Fault> {
     }
 }
 
-/// Where (from, until) lies in a sequence of this length, both of them counted from its end if
-/// they are negative, `until` within it.
+/// Converts an inclusive Redis range into indices. Negative positions count from the end.
 fn range(from: i64, until: i64, length: usize) -> std::ops::Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let place = |at: i64| if at < 0 { length + at } else { at };
@@ -202,7 +208,7 @@ fn range(from: i64, until: i64, length: usize) -> std::ops::Range<usize> {
     if from > until { 0..0 } else { index(from)..index(until + 1) }
 }
 
-/// A command that is carried out.
+/// A command that is being executed.
 struct Call<'a> {
     keyspace: &'a mut Keyspace,
     args: &'a [Bytes],
@@ -210,8 +216,8 @@ struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    fn unsupported(&self) -> Fault {
-        Fault::Unsupported(format!("this form of the command {}", shown(self.args)))
+    fn unsupported(&self) -> CommandError {
+        CommandError::Unsupported(format!("this form of the command {}", format_command(self.args)))
     }
 
     fn key(&self) -> &'a Bytes {
@@ -222,7 +228,7 @@ impl<'a> Call<'a> {
         self.args[at].to_ascii_uppercase()
     }
 
-    fn string(&self) -> Result<Option<&Bytes>, Fault> {
+    fn string(&self) -> Result<Option<&Bytes>, CommandError> {
         match self.keyspace.keys.get(self.key()).map(|entry| &entry.data) {
             None => Ok(None),
             Some(Data::Text(text)) => Ok(Some(text)),
@@ -230,7 +236,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn hash(&self) -> Result<Option<&BTreeMap<Bytes, Bytes>>, Fault> {
+    fn hash(&self) -> Result<Option<&BTreeMap<Bytes, Bytes>>, CommandError> {
         match self.keyspace.keys.get(self.key()).map(|entry| &entry.data) {
             None => Ok(None),
             Some(Data::Hash(hash)) => Ok(Some(hash)),
@@ -238,7 +244,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn zset(&self) -> Result<Option<&Zset>, Fault> {
+    fn zset(&self) -> Result<Option<&Zset>, CommandError> {
         match self.keyspace.keys.get(self.key()).map(|entry| &entry.data) {
             None => Ok(None),
             Some(Data::Zset(zset)) => Ok(Some(zset)),
@@ -246,8 +252,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The hash at the key, a new one if there is none.
-    fn make_hash(&mut self) -> Result<&mut BTreeMap<Bytes, Bytes>, Fault> {
+    /// Returns the hash at the key, and creates it if the key is missing.
+    fn hash_or_insert(&mut self) -> Result<&mut BTreeMap<Bytes, Bytes>, CommandError> {
         let key = self.key().clone();
         let fresh = || Entry { data: Data::Hash(Arc::default()), expires: None };
         match &mut self.keyspace.keys.entry(key).or_insert_with(fresh).data {
@@ -256,7 +262,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn make_zset(&mut self) -> Result<&mut Zset, Fault> {
+    fn zset_or_insert(&mut self) -> Result<&mut Zset, CommandError> {
         let key = self.key().clone();
         let fresh = || Entry { data: Data::Zset(Arc::default()), expires: None };
         match &mut self.keyspace.keys.entry(key).or_insert_with(fresh).data {
@@ -273,42 +279,47 @@ impl<'a> Call<'a> {
         Ok(self.string()?.map_or(Reply::Nil, |text| Reply::Text(text.clone())))
     }
 
+    fn mget(&mut self) -> Reply {
+        let values = self.args[1..].iter().map(|key| self.keyspace.get(key));
+        Reply::Array(values.map(|value| value.map_or(Reply::Nil, Reply::Text)).collect())
+    }
+
     fn set(&mut self) -> Outcome {
-        let (mut only_new, mut keep, mut get, mut life) = (false, false, false, None);
+        let (mut nx, mut keep, mut get, mut ttl) = (false, false, false, None);
         let mut at = 3;
         while at < self.args.len() {
             match &self.word(at)[..] {
-                b"NX" => only_new = true,
+                b"NX" => nx = true,
                 b"GET" => get = true,
-                b"KEEPTTL" if life.is_none() => keep = true,
-                b"PX" if !keep && life.is_none() && at + 1 < self.args.len() => {
+                b"KEEPTTL" if ttl.is_none() => keep = true,
+                b"PX" if !keep && ttl.is_none() && at + 1 < self.args.len() => {
                     at += 1;
-                    life = Some(&self.args[at]);
+                    ttl = Some(&self.args[at]);
                 }
                 b"XX" | b"EX" | b"EXAT" | b"PXAT" => return Err(self.unsupported()),
                 _ => return Err(syntax_error()),
             }
             at += 1;
         }
-        // Allowed since Redis 7.0 only.
-        if only_new && get {
+        // Only Redis 7.0 and later allow NX together with GET.
+        if nx && get {
             return Err(self.unsupported());
         }
         let mut expires = None;
-        if let Some(life) = life {
-            let last = self.keyspace.now_ms().checked_add(integer(life)?);
-            match last.filter(|_| !life.starts_with(b"-") && **life != *b"0") {
+        if let Some(ttl) = ttl {
+            let last = self.keyspace.now_ms().checked_add(integer(ttl)?);
+            match last.filter(|_| !ttl.starts_with(b"-") && **ttl != *b"0") {
                 Some(last) => expires = Some(last),
                 None => return Err(refused("ERR invalid expire time in 'set' command")),
             }
         }
         let old = if get { self.string()?.cloned() } else { None };
-        let there = self.keyspace.keys.get(self.key());
-        if only_new && there.is_some() {
+        let existing = self.keyspace.keys.get(self.key());
+        if nx && existing.is_some() {
             return Ok(Reply::Nil);
         }
         if keep {
-            expires = there.and_then(|entry| entry.expires);
+            expires = existing.and_then(|entry| entry.expires);
         }
         let entry = Entry { data: Data::Text(self.args[2].clone()), expires };
         self.keyspace.keys.insert(self.key().clone(), entry);
@@ -330,10 +341,10 @@ impl<'a> Call<'a> {
         Ok(Reply::Int(new))
     }
 
-    /// How many of the keys something is true of.
+    /// Counts the command's keys for which `of` returns true.
     fn count_keys(&mut self, of: impl Fn(&mut Keyspace, &Bytes) -> bool) -> Reply {
         let count = self.args[1..].iter().filter(|key| of(self.keyspace, key)).count();
-        length(count)
+        count_reply(count)
     }
 
     fn del(&mut self) -> Reply {
@@ -354,13 +365,13 @@ impl<'a> Call<'a> {
         if self.args.len() > 3 {
             return Err(self.unsupported());
         }
-        let life = integer(&self.args[2])?;
-        let Some(last) = self.keyspace.now_ms().checked_add(life) else {
+        let ttl = integer(&self.args[2])?;
+        let Some(last) = self.keyspace.now_ms().checked_add(ttl) else {
             return Err(refused("ERR invalid expire time in 'pexpire' command"));
         };
         match self.keyspace.keys.get_mut(self.key()) {
             None => return Ok(Reply::Int(0)),
-            Some(_) if life <= 0 => self.delete(),
+            Some(_) if ttl <= 0 => self.delete(),
             Some(entry) => entry.expires = Some(last),
         }
         Ok(Reply::Int(1))
@@ -387,7 +398,7 @@ impl<'a> Call<'a> {
     }
 
     fn hlen(&mut self) -> Outcome {
-        Ok(length(self.hash()?.map_or(0, BTreeMap::len)))
+        Ok(count_reply(self.hash()?.map_or(0, BTreeMap::len)))
     }
 
     fn hset(&mut self) -> Outcome {
@@ -395,12 +406,12 @@ impl<'a> Call<'a> {
             return Err(refused("ERR wrong number of arguments for 'hset' command"));
         }
         let args = self.args;
-        let hash = self.make_hash()?;
+        let hash = self.hash_or_insert()?;
         let mut added = 0;
         for pair in args[2..].chunks_exact(2) {
             added += usize::from(hash.insert(pair[0].clone(), pair[1].clone()).is_none());
         }
-        Ok(length(added))
+        Ok(count_reply(added))
     }
 
     fn hdel(&mut self) -> Outcome {
@@ -408,38 +419,38 @@ impl<'a> Call<'a> {
             return Ok(Reply::Int(0));
         }
         let args = self.args;
-        let hash = self.make_hash()?;
+        let hash = self.hash_or_insert()?;
         let removed = args[2..].iter().filter(|&field| hash.remove(field).is_some()).count();
         if hash.is_empty() {
             self.delete();
         }
-        Ok(length(removed))
+        Ok(count_reply(removed))
     }
 
     fn zadd(&mut self) -> Outcome {
-        let only_new = match &self.word(2)[..] {
+        let nx = match &self.word(2)[..] {
             b"NX" => true,
             b"XX" | b"GT" | b"LT" | b"CH" | b"INCR" => return Err(self.unsupported()),
             _ => false,
         };
-        let pairs = &self.args[if only_new { 3 } else { 2 }..];
+        let pairs = &self.args[if nx { 3 } else { 2 }..];
         if pairs.is_empty() || !pairs.len().is_multiple_of(2) {
             return Err(syntax_error());
         }
         let mut scores = Vec::with_capacity(pairs.len() / 2);
         for pair in pairs.chunks_exact(2) {
-            // Beyond 2^53 a server rounds.
+            // A real server rounds scores beyond 2^53.
             match integer(&pair[0]) {
                 Ok(score) if score.unsigned_abs() <= 1 << 53 => scores.push((score, &pair[1])),
                 _ => return Err(self.unsupported()),
             }
         }
         self.zset()?;
-        let zset = self.make_zset()?;
+        let zset = self.zset_or_insert()?;
         let mut added = 0;
         for (score, member) in scores {
             match zset.iter().position(|(_, other)| other == member) {
-                Some(_) if only_new => continue,
+                Some(_) if nx => continue,
                 Some(at) => drop(zset.remove(at)),
                 None => added += 1,
             }
@@ -447,7 +458,7 @@ impl<'a> Call<'a> {
             let at = zset.partition_point(|other| *other < entry);
             zset.insert(at, entry);
         }
-        Ok(length(added))
+        Ok(count_reply(added))
     }
 
     fn zrem(&mut self) -> Outcome {
@@ -455,7 +466,7 @@ impl<'a> Call<'a> {
             return Ok(Reply::Int(0));
         }
         let args = self.args;
-        let zset = self.make_zset()?;
+        let zset = self.zset_or_insert()?;
         let before = zset.len();
         for member in &args[2..] {
             zset.retain(|(_, other)| other != member);
@@ -464,7 +475,7 @@ impl<'a> Call<'a> {
         if zset.is_empty() {
             self.delete();
         }
-        Ok(length(removed))
+        Ok(count_reply(removed))
     }
 
     fn zrange(&mut self) -> Outcome {
@@ -488,7 +499,7 @@ impl<'a> Call<'a> {
         Ok(Reply::Array(reply))
     }
 
-    /// From a score up: `ZRANGE key from +inf BYSCORE [LIMIT 0 count] [WITHSCORES]`.
+    /// Supports only `ZRANGE key from +inf BYSCORE [LIMIT 0 count WITHSCORES]`.
     fn zrange_by_score(&mut self) -> Outcome {
         let words: Vec<_> = (3..self.args.len()).map(|at| self.word(at)).collect();
         let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
@@ -516,7 +527,7 @@ impl<'a> Call<'a> {
             return Err(self.unsupported());
         }
         let at = |zset: &Zset| zset.iter().position(|(_, member)| *member == self.args[2]);
-        Ok(self.zset()?.and_then(at).map_or(Reply::Nil, length))
+        Ok(self.zset()?.and_then(at).map_or(Reply::Nil, count_reply))
     }
 
     fn zscore(&mut self) -> Outcome {
@@ -526,15 +537,15 @@ impl<'a> Call<'a> {
     }
 
     fn zcard(&mut self) -> Outcome {
-        Ok(length(self.zset()?.map_or(0, Vec::len)))
+        Ok(count_reply(self.zset()?.map_or(0, Vec::len)))
     }
 
     fn publish(&mut self, shard: bool) -> Reply {
         let channel = Channel { shard, name: self.args[1].clone() };
         let to = self.keyspace.listeners(&channel);
-        let heard = to.len();
+        let receivers = to.len();
         self.published.push(Published { channel, payload: self.args[2].clone(), to });
-        length(heard)
+        count_reply(receivers)
     }
 
     fn pubsub(&mut self) -> Outcome {
@@ -547,7 +558,7 @@ impl<'a> Call<'a> {
         for name in &self.args[2..] {
             let channel = Channel { shard, name: name.clone() };
             reply.push(Reply::Text(name.clone()));
-            reply.push(length(self.keyspace.subscribers(&channel)));
+            reply.push(count_reply(self.keyspace.subscribers(&channel)));
         }
         Ok(Reply::Array(reply))
     }
@@ -561,6 +572,6 @@ impl<'a> Call<'a> {
     }
 }
 
-fn length(count: usize) -> Reply {
+fn count_reply(count: usize) -> Reply {
     Reply::Int(i64::try_from(count).unwrap_or(i64::MAX))
 }

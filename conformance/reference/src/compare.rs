@@ -1,4 +1,4 @@
-//! Tells the oracle and a backend the same, and compares what they answer.
+//! Applies the same operations to the oracle and to a backend, and compares their responses.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -10,13 +10,16 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
 
-use crate::locks::{Answer, Client, Features, Locks, Op, Standing, Token, Told, Wish};
-use crate::oracle::Reference;
+use crate::locks::{
+    AcquireParams, Change, Client, Features, LockBackend, Notification, Op, Owner, Response, Token,
+    TokenStatus,
+};
+use crate::oracle::Oracle;
 
-/// When every sequence begins, in µs since 1970.
+/// The clock at the start of every sequence, in µs since 1970.
 pub const START_US: i64 = 1_764_000_000_123_456;
 
-/// Where a backend's answers were not the oracle's: all steps up to there, to be read.
+/// A backend's response that differs from the oracle's, with a trace of all steps up to it.
 #[derive(Debug)]
 pub struct Disagreement(String);
 
@@ -26,109 +29,137 @@ impl fmt::Display for Disagreement {
     }
 }
 
-/// A backend's fences in the oracle's terms. Where a grant that came to nothing may skip a
-/// fence, they need not be the same numbers, but they must be as good.
+/// Maps the oracle's fences to a backend's. A backend may skip a fence for an abandoned grant, so
+/// the numbers may differ, but they must give the same guarantees.
 #[derive(Default)]
-struct Fences {
-    oracles: BTreeMap<i64, i64>,
-    /// The greatest that must be remembered.
+struct FenceMap {
+    by_oracle_fence: BTreeMap<i64, i64>,
+    /// The greatest fence that the backend must still remember.
     last: i64,
-    /// How many grants there were, and the latest time, since all was forgotten: what was skipped
-    /// is not beyond them.
+    /// The number of grants since the last reset. With `peak_us`, the latest time since then, it
+    /// bounds how far the backend may skip ahead.
     grants: i64,
     peak_us: i64,
 }
 
-impl Fences {
-    /// Why the backend's fence can't be what the oracle's is.
-    fn fault(&mut self, oracles: i64, theirs: i64, now_us: i64, exact: bool) -> Option<String> {
-        if exact && theirs != oracles {
-            return Some(format!("the fence is {theirs}, not {oracles}"));
+impl FenceMap {
+    /// Records a pair of fences, and describes the problem if the backend's is not acceptable.
+    fn check_pair(
+        &mut self,
+        oracle_fence: i64,
+        actual: i64,
+        now_us: i64,
+        exact: bool,
+    ) -> Option<String> {
+        if exact && actual != oracle_fence {
+            return Some(format!("the fence is {actual}, not {oracle_fence}"));
         }
-        if let Some(known) = self.oracles.get(&oracles) {
-            return (*known != theirs).then(|| format!("the grant's fence was {known}"));
+        if let Some(known) = self.by_oracle_fence.get(&oracle_fence) {
+            return (*known != actual).then(|| format!("the grant's fence was {known}"));
         }
         self.grants += 1;
-        let fault = if theirs < now_us {
-            Some(format!("the fence {theirs} is behind the clock, {now_us}"))
-        } else if theirs <= self.last {
-            Some(format!("the fence {theirs} does not follow {}", self.last))
-        } else if !(oracles..=oracles.max(self.peak_us) + 2 * self.grants).contains(&theirs) {
-            Some(format!("the fence {theirs} is too far from {oracles}"))
+        let problem = if actual < now_us {
+            Some(format!("the fence {actual} is behind the clock, {now_us}"))
+        } else if actual <= self.last {
+            Some(format!("the fence {actual} does not follow {}", self.last))
+        } else if !(oracle_fence..=oracle_fence.max(self.peak_us) + 2 * self.grants)
+            .contains(&actual)
+        {
+            Some(format!("the fence {actual} is too far from {oracle_fence}"))
         } else {
             None
         };
-        self.last = theirs;
-        self.oracles.insert(oracles, theirs);
-        fault
+        self.last = actual;
+        self.by_oracle_fence.insert(oracle_fence, actual);
+        problem
     }
 }
 
-/// Takes the fences out of what was said.
-fn fences(answer: &mut Answer, told: &mut [Told]) -> Vec<i64> {
-    let of_answer: Vec<&mut i64> = match answer {
-        Answer::Held(fence) | Answer::Inspected { grant: Some((fence, ..)), .. } => vec![fence],
-        Answer::Polled(_, states) => states
+/// Extracts the fences from a response and its notifications, and leaves zeros in their place.
+fn take_fences(response: &mut Response, notifications: &mut [Notification]) -> Vec<i64> {
+    // One request can offer a lock and then claim it, so the notification's fence comes first.
+    let is_notification_first = matches!(response, Response::Fixed(..));
+    let of_response: Vec<&mut i64> = match response {
+        Response::Held(fence)
+        | Response::Fixed(fence, _)
+        | Response::Inspected { grant: Some((fence, ..)), .. } => vec![fence],
+        Response::Polled(_, states) => states
             .iter_mut()
             .filter_map(|state| match state {
-                Standing::Held(fence) => Some(fence),
+                TokenStatus::Held(fence) => Some(fence),
                 _ => None,
             })
             .collect(),
         _ => Vec::new(),
     };
-    let of_told = told.iter_mut().map(|told| &mut told.fence);
-    of_answer.into_iter().chain(of_told).map(std::mem::take).collect()
+    let of_notifications = notifications.iter_mut().map(|notification| &mut notification.fence);
+    let mut fences: Vec<_> =
+        of_response.into_iter().chain(of_notifications).map(std::mem::take).collect();
+    if is_notification_first {
+        fences.rotate_left(1);
+    }
+    fences
 }
 
-/// Tells both the same. The backend must be as new.
+/// Applies `ops` to the backend and to a new oracle. The backend must be empty.
 ///
 /// # Errors
-/// At the first answer that differs.
-pub fn compare(backend: &mut impl Locks, ops: &[Op]) -> Result<(), Disagreement> {
+/// Fails at the first response that differs.
+pub fn compare(backend: &mut impl LockBackend, ops: &[Op]) -> Result<(), Disagreement> {
     let features = backend.features();
-    let mut oracle = Reference::new(START_US, features);
+    let mut oracle = Oracle::new(START_US, features);
     backend.set_clock(START_US);
-    let mut known = Fences::default();
-    let mut story = String::new();
+    let mut known = FenceMap::default();
+    let mut trace = String::new();
     for (number, op) in ops.iter().enumerate() {
         let to = match op {
             Op::Clock(by) => Some(oracle.now_us() + by),
             Op::ToExpiry(by) => oracle.next_expiry().map(|at| at + by),
             _ => None,
         };
-        if let Some(now_us) = to.filter(|&to| features.steps_back || to > oracle.now_us()) {
+        if let Some(now_us) = to.filter(|&to| features.clock_steps_back || to > oracle.now_us()) {
             oracle.set_clock(now_us);
             backend.set_clock(now_us);
         }
-        // A grant that is remembered no more binds the next one no more.
-        if !oracle.remembers() {
-            known.oracles.clear();
+        // Once the last grant is forgotten, it no longer constrains the next fence.
+        if !oracle.has_record() {
+            known.by_oracle_fence.clear();
             known.last = 0;
         }
         known.peak_us = known.peak_us.max(oracle.now_us());
         if matches!(op, Op::Clock(_) | Op::ToExpiry(_)) {
             let at = oracle.now_us() - START_US;
-            let _ = writeln!(story, "{number:3}. {op:?}: it is {at} µs");
+            let _ = writeln!(trace, "{number:3}. {op:?}: it is {at} µs");
             continue;
         }
-        let (mut expected, mut expected_told) = oracle.step(op);
-        let (mut answer, mut told) = backend.step(op);
-        let _ = writeln!(story, "{number:3}. {op:?}\n       -> {expected:?} {expected_told:?}");
-        let shown = format!("{answer:?} {told:?}");
+        let (mut expected, mut expected_notifications) = oracle.step(op);
+        let (mut response, mut notifications) = backend.step(op);
+        let _ = writeln!(
+            trace,
+            "{number:3}. {op:?}\n       -> {expected:?} {expected_notifications:?}"
+        );
+        let shown = format!("{response:?} {notifications:?}");
         if matches!(op, Op::Forget | Op::ForgetRecord) {
-            known = Fences::default();
+            known = FenceMap::default();
         }
-        let expected_fences = fences(&mut expected, &mut expected_told);
-        let their_fences = fences(&mut answer, &mut told);
-        if (&answer, &told) != (&expected, &expected_told) {
-            return Err(Disagreement(format!("{story}       but {shown}")));
+        let expected_fences = take_fences(&mut expected, &mut expected_notifications);
+        let actual_fences = take_fences(&mut response, &mut notifications);
+        if (&response, &notifications) != (&expected, &expected_notifications) {
+            return Err(Disagreement(format!("{trace}       but {shown}")));
         }
-        for (&oracles, theirs) in expected_fences.iter().zip(their_fences) {
-            let fault = known.fault(oracles, theirs, oracle.now_us(), features.exact_fences);
-            if let Some(fault) = fault {
-                return Err(Disagreement(format!("{story}       but {shown}\n{fault}")));
+        for (&oracle_fence, actual) in expected_fences.iter().zip(actual_fences) {
+            let problem =
+                known.check_pair(oracle_fence, actual, oracle.now_us(), features.exact_fences);
+            if let Some(problem) = problem {
+                return Err(Disagreement(format!("{trace}       but {shown}\n{problem}")));
             }
+        }
+        // An acquire that leaves the lock free may have recorded an abandoned grant. That shows
+        // only if a foreign client takes the lock with the old record's value, so drop the record.
+        if matches!(op, Op::Acquire(_)) && oracle.is_free_after_fixed_expiry() {
+            oracle.step(&Op::ForgetRecord);
+            backend.step(&Op::ForgetRecord);
+            known = FenceMap::default();
         }
     }
     Ok(())
@@ -142,7 +173,7 @@ fn client() -> impl Strategy<Value = Client> {
     (0_u8..3).prop_map(Client)
 }
 
-/// The client whose token it is; one has several.
+/// Returns the client that owns a token. A client owns several.
 fn client_of(token: Token) -> Client {
     Client(token.0 % 3)
 }
@@ -156,23 +187,27 @@ fn window() -> impl Strategy<Value = i64> {
 }
 
 fn acquire(features: Features) -> impl Strategy<Value = Op> {
-    let told = if features.fetching { 0.8 } else { 1.0 };
-    let wish = (
+    let notified_share = if features.polling_waiters { 0.8 } else { 1.0 };
+    let params = (
         (token(), ttl(), prop::bool::weighted(0.8), window()),
-        (select(vec![0, 0, 0, 1, 3]), prop::bool::weighted(told), select(vec!["", "a b"])),
+        (
+            select(vec![0, 0, 0, 1, 3]),
+            prop::bool::weighted(notified_share),
+            select(vec!["", "a b"]),
+        ),
     );
-    wish.prop_map(move |((token, ttl, wait, window), (ticket, told, label))| {
+    params.prop_map(move |((token, ttl, wait, window), (ticket, is_notified, label))| {
         let client = client_of(token);
-        // Also where a failure is made smaller.
-        let told = told || !features.fetching;
-        Op::Acquire(Wish { token, client, ttl, wait, window, ticket, told, label })
+        // Shrinking can produce `false` even with a weight of 1.0.
+        let is_notified = is_notified || !features.polling_waiters;
+        Op::Acquire(AcquireParams { token, client, ttl, wait, window, ticket, is_notified, label })
     })
 }
 
 fn poll() -> impl Strategy<Value = Op> {
-    (client(), window(), vec((token(), ttl()), 1..4)).prop_map(|(client, window, wishes)| {
+    (client(), window(), vec((token(), ttl()), 1..4)).prop_map(|(client, window, waiters)| {
         let mut own: Vec<_> =
-            wishes.into_iter().filter(|(token, _)| client_of(*token) == client).collect();
+            waiters.into_iter().filter(|(token, _)| client_of(*token) == client).collect();
         if own.is_empty() {
             own.push((Token(client.0), 1000));
         }
@@ -180,7 +215,30 @@ fn poll() -> impl Strategy<Value = Op> {
     })
 }
 
-/// Random sequences of what a backend knows of.
+/// Generates fixed-expiry operations. With only two attempts, requests often hit their own lock.
+fn fixed_expiry() -> impl Strategy<Value = Op> {
+    // Token 8 stands for a random value, as no attempt uses it.
+    let value = || select(vec![Owner::Foreign, Owner::Foreign, Owner::Token(Token(8))]);
+    let attempt = || (0_u8..2).prop_map(Token);
+    let expiry = || select(vec![None, Some(50), Some(5000)]);
+    let change = prop_oneof![
+        select(vec![Change::Check, Change::Touch, Change::Release, Change::ReleaseWithLimit]),
+        (select(vec![-5000, -10, 1000]), 0_u8..3).prop_map(|(ms, number)| Change::Add(ms, number)),
+        (expiry(), 0_u8..2, 1_u8..3).prop_map(|(ms, by, number)| Change::Set(
+            ms,
+            Client(by),
+            number
+        )),
+    ];
+    let changed = prop_oneof![2 => value(), 1 => token().prop_map(Owner::Token)];
+    prop_oneof![
+        2 => (attempt(), value(), expiry()).prop_map(|(by, value, ms)| Op::AcquireFixed(by, value, ms)),
+        1 => (attempt(), prop::bool::ANY).prop_map(|(by, is_release)| Op::CancelFixed(by, is_release)),
+        3 => (changed, change).prop_map(|(value, change)| Op::Expire(value, change)),
+    ]
+}
+
+/// Generates random sequences of the operations that a backend supports.
 pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
     let clock = prop_oneof![
         4 => (0_i64..3000).prop_map(Op::Clock),
@@ -197,7 +255,7 @@ pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
     let listen = (client(), prop::bool::weighted(0.7));
     let listen = listen.prop_map(|(client, listens)| Op::Listen(client, listens));
     let evict = select(vec![Op::ForgetRecord, Op::Delete, Op::Delete]);
-    // Where a backend knows nothing of it, something else takes its place.
+    // `Inspect` replaces an operation that the backend does not support.
     let or_inspect = |known: bool, op: BoxedStrategy<Op>| {
         if known { op } else { Just(Op::Inspect).boxed() }
     };
@@ -211,22 +269,23 @@ pub fn sequence(features: Features) -> impl Strategy<Value = Vec<Op>> {
         2 => Just(Op::Inspect),
         8 => clock,
         5 => or_inspect(features.listeners, listen.boxed()),
-        1 => or_inspect(features.forgets, Just(Op::Forget).boxed()),
+        1 => or_inspect(features.data_loss, Just(Op::Forget).boxed()),
         1 => or_inspect(features.eviction, evict.boxed()),
-        2 => or_inspect(features.foreigners, foreign.boxed()),
+        2 => or_inspect(features.foreign_clients, foreign.boxed()),
+        12 => or_inspect(features.fixed_expiries, fixed_expiry().boxed()),
     ];
     vec(op, 1..100)
 }
 
-/// Is it a long run (`FENCELOCK_LONG`)? Then ten times as many.
+/// Returns `cases`, or ten times as many if `FENCELOCK_LONG` is set.
 pub fn cases(cases: u32) -> u32 {
     if std::env::var_os("FENCELOCK_LONG").is_some() { cases * 10 } else { cases }
 }
 
-/// Runs a test with random values, and prints the seed and the smallest that fails.
+/// Runs a property test, and prints its seed and the smallest failing input.
 ///
 /// # Panics
-/// If one fails.
+/// Panics if the test fails for any input.
 pub fn check<S: Strategy>(cases: u32, values: &S, test: impl Fn(S::Value) -> Result<(), String>) {
     let seed = report::seed();
     #[expect(clippy::print_stdout, reason = "a failure must be repeatable")]
@@ -243,14 +302,14 @@ pub fn check<S: Strategy>(cases: u32, values: &S, test: impl Fn(S::Value) -> Res
         |value| test(value).inspect_err(|_| has_disagreed.set(true)).map_err(TestCaseError::fail);
     match TestRunner::new_with_rng(config, rng).run(values, run) {
         Ok(()) => {}
-        Err(proptest::test_runner::TestError::Fail(story, _)) => {
+        Err(proptest::test_runner::TestError::Fail(trace, _)) => {
             if has_disagreed.get() {
                 let name = std::thread::current().name().unwrap_or("reference").to_owned();
-                let log = report::save_log(&name, story.message());
+                let log = report::save_log(&name, trace.message());
                 let summary = format!("{name}: a backend differs from the reference");
                 report::broken_promise(&summary, &format!("FENCELOCK_SEED={seed}"), &log);
             }
-            panic!("FENCELOCK_SEED={seed}:\n{story}")
+            panic!("FENCELOCK_SEED={seed}:\n{trace}")
         }
         Err(other) => panic!("FENCELOCK_SEED={seed}: {other}"),
     }

@@ -1,4 +1,4 @@
-//! The embedded store as a lock: the transactions that ship, told the time.
+//! Implements [`LockBackend`] with the embedded store's real transactions, on a manual clock.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,16 +7,19 @@ use std::time::Duration;
 use fencelock::Result;
 use fencelock::model::{self, Grant, ManualClockStore};
 
-use crate::locks::{Answer, Client, Features, Holding, Locks, Op, Standing, Token, Told, Wish};
+use crate::locks::{
+    AcquireParams, Client, Features, HolderState, LockBackend, Notification, Op, Response, Token,
+    TokenStatus,
+};
 
 const NAME: &str = "lock";
 
-/// A lock that an embedded store keeps.
+/// A lock in an embedded store.
 #[derive(Debug)]
 pub struct Embedded {
     store: ManualClockStore,
     now_us: i64,
-    /// The TTLs that grants are told with are those of the wishes.
+    /// The TTL that each queued token requested, which its grant notification repeats.
     ttls: BTreeMap<Token, i64>,
     slots: BTreeMap<Token, u16>,
 }
@@ -37,29 +40,26 @@ fn token(token: Token) -> model::Token {
     model::Token::from_number(token.0.into()).wanting(token.mode())
 }
 
-fn known(value: &model::Token) -> Token {
+fn from_model_token(value: &model::Token) -> Token {
     let found = (0..=u8::MAX).map(Token).find(|&known| token(known) == *value);
     found.unwrap_or(Token(u8::MAX))
 }
 
-fn holding(remaining: Option<u64>) -> Holding {
+fn holder_state(remaining: Option<u64>) -> HolderState {
     let remaining = remaining.map_or(-2, |ns| signed(ns / 1_000_000));
-    Holding { remaining, foreign: false }
+    HolderState { remaining, foreign: false }
 }
 
 impl Embedded {
-    /// In memory.
-    ///
-    /// # Errors
-    /// As `memory:`.
-    pub fn in_memory() -> Result<Self> {
-        Ok(Self::on(ManualClockStore::in_memory()?))
+    /// Creates a store in memory.
+    pub fn in_memory() -> Self {
+        Self::on(ManualClockStore::in_memory())
     }
 
-    /// In a file.
+    /// Opens a store in a file.
     ///
     /// # Errors
-    /// As `file:`.
+    /// Fails as a `file:` URL would.
     pub fn in_file(path: &Path) -> Result<Self> {
         Ok(Self::on(ManualClockStore::in_file(path)?))
     }
@@ -68,155 +68,156 @@ impl Embedded {
         Self { store, now_us: 0, ttls: BTreeMap::new(), slots: BTreeMap::new() }
     }
 
-    /// Begins anew.
+    /// Empties the store.
     ///
     /// # Errors
-    /// The store can't be written.
+    /// Fails if the store can't be written.
     pub fn reset(&mut self) -> Result<()> {
         self.store.forget()
     }
 
-    fn told(&mut self, grants: &[Grant]) -> Vec<Told> {
-        let told = grants.iter().map(|grant| {
-            let token = known(&grant.token);
+    fn notifications(&mut self, grants: &[Grant]) -> Vec<Notification> {
+        let notifications = grants.iter().map(|grant| {
+            let token = from_model_token(&grant.token);
             self.slots.insert(token, grant.granted.slot);
-            Told {
+            Notification {
                 client: Client(grant.client.parse().unwrap_or(u8::MAX)),
                 token,
                 fence: signed(grant.granted.fence),
                 ttl: self.ttls.get(&token).copied().unwrap_or(0),
             }
         });
-        told.collect()
+        notifications.collect()
     }
 
-    fn acquire(&mut self, wish: &Wish) -> Result<(Answer, Vec<Told>)> {
+    fn acquire(&mut self, params: &AcquireParams) -> Result<(Response, Vec<Notification>)> {
         let claim = model::AcquireRequest {
             name: NAME,
-            token: token(wish.token),
-            ttl_ms: unsigned(wish.ttl),
-            label: wish.label,
-            ticket: unsigned(wish.ticket),
+            token: token(params.token),
+            ttl_ms: unsigned(params.ttl),
+            label: params.label,
+            ticket: unsigned(params.ticket),
         };
-        let client = wish.client.0.to_string();
-        let done = self.store.acquire(claim, wish.wait, &client, millis(wish.window))?;
-        let told = self.told(&done.1);
-        let answer = match done.0 {
+        let client = params.client.0.to_string();
+        let done = self.store.acquire(claim, params.wait, &client, millis(params.window))?;
+        let notifications = self.notifications(&done.1);
+        let response = match done.0 {
             model::ClaimStatus::Held(granted) => {
-                self.slots.insert(wish.token, granted.slot);
-                Answer::Held(signed(granted.fence))
+                self.slots.insert(params.token, granted.slot);
+                Response::Held(signed(granted.fence))
             }
-            model::ClaimStatus::OtherKind(_) => Answer::OtherKind,
-            model::ClaimStatus::Busy { remaining } => Answer::Busy(holding(remaining)),
+            model::ClaimStatus::OtherKind(_) => Response::OtherKind,
+            model::ClaimStatus::Busy { remaining } => Response::Busy(holder_state(remaining)),
             model::ClaimStatus::Queued(queued) => {
-                self.ttls.insert(wish.token, wish.ttl);
-                Answer::Queued {
+                self.ttls.insert(params.token, params.ttl);
+                Response::Queued {
                     rank: signed(queued.rank),
                     ticket: signed(queued.ticket),
-                    holding: holding(queued.remaining),
+                    holder_state: holder_state(queued.remaining),
                 }
             }
             other => panic!("acquire answered {other:?}"),
         };
-        Ok((answer, told))
+        Ok((response, notifications))
     }
 
     fn poll(
         &mut self,
         client: Client,
         window: i64,
-        wishes: &[(Token, i64)],
-    ) -> Result<(Answer, Vec<Told>)> {
-        let claims: Vec<_> = wishes.iter().map(|&(of, ttl)| (token(of), unsigned(ttl))).collect();
+        waiters: &[(Token, i64)],
+    ) -> Result<(Response, Vec<Notification>)> {
+        let claims: Vec<_> = waiters.iter().map(|&(of, ttl)| (token(of), unsigned(ttl))).collect();
         let done = self.store.poll(NAME, &client.0.to_string(), millis(window), &claims)?;
-        let states = done.0.iter().zip(wishes).map(|(standing, (of, _))| match standing {
+        let states = done.0.iter().zip(waiters).map(|(status, (of, _))| match status {
             model::ClaimStatus::Held(granted) => {
                 self.slots.insert(*of, granted.slot);
-                Standing::Held(signed(granted.fence))
+                TokenStatus::Held(signed(granted.fence))
             }
-            model::ClaimStatus::Queued(queued) => Standing::Queued(signed(queued.rank)),
-            model::ClaimStatus::Gone => Standing::Gone,
+            model::ClaimStatus::Queued(queued) => TokenStatus::Queued(signed(queued.rank)),
+            model::ClaimStatus::Gone => TokenStatus::Gone,
             other => panic!("poll answered {other:?}"),
         });
-        // Of the lock itself a poll says nothing but by the ranks' own answers.
+        // The store's poll reports only on the tokens, so `inspect` supplies the holder's state.
         let states = states.collect();
         let seen = self.store.inspect(NAME)?.0;
-        let holding = holding(seen.first().map(|seen| seen.remaining));
-        Ok((Answer::Polled(holding, states), self.told(&done.1)))
+        let holder_state = holder_state(seen.first().map(|seen| seen.remaining));
+        Ok((Response::Polled(holder_state, states), self.notifications(&done.1)))
     }
 
-    fn release(&mut self, of: &model::Token) -> Result<(Answer, Vec<Told>)> {
+    fn release(&mut self, of: &model::Token) -> Result<(Response, Vec<Notification>)> {
         let (released, grants) = self.store.release(NAME, of)?;
-        let answer = match released {
-            model::Released::NotHeld => Answer::NotHeld,
-            model::Released::Freed => Answer::Freed,
-            model::Released::HandedOn => Answer::HandedOn,
+        let response = match released {
+            model::Released::NotHeld => Response::NotHeld,
+            model::Released::Freed => Response::Freed,
+            model::Released::HandedOn => Response::HandedOn,
         };
-        Ok((answer, self.told(&grants)))
+        Ok((response, self.notifications(&grants)))
     }
 
-    fn carry_out(&mut self, op: &Op) -> Result<(Answer, Vec<Told>)> {
+    fn execute(&mut self, op: &Op) -> Result<(Response, Vec<Notification>)> {
         Ok(match op {
-            Op::Acquire(wish) => self.acquire(wish)?,
-            Op::Poll(client, window, wishes) => self.poll(*client, *window, wishes)?,
+            Op::Acquire(params) => self.acquire(params)?,
+            Op::Poll(client, window, waiters) => self.poll(*client, *window, waiters)?,
             Op::Release(of) => self.release(&token(*of))?,
-            // As the backend does.
+            // Like the real backend, release with the holder's token.
             Op::ForceRelease => match self.store.inspect(NAME)?.0.pop() {
                 Some(holder) => self.release(&holder.token)?,
-                None => (Answer::NotHeld, Vec::new()),
+                None => (Response::NotHeld, Vec::new()),
             },
             Op::Cancel(of) => {
                 let (found, grants) = self.store.cancel(NAME, &token(*of))?;
-                let answer = match found {
-                    (_, true) => Answer::PassedOn,
-                    (true, false) => Answer::LeftQueue,
-                    (false, false) => Answer::NothingToCancel,
+                let response = match found {
+                    (_, true) => Response::PassedOn,
+                    (true, false) => Response::LeftQueue,
+                    (false, false) => Response::NothingToCancel,
                 };
-                (answer, self.told(&grants))
+                (response, self.notifications(&grants))
             }
             Op::Extend(of, ttl) => {
                 let extended = self.store.extend(NAME, &token(*of), unsigned(*ttl))?;
-                (Answer::Extended(extended), Vec::new())
+                (Response::Extended(extended), Vec::new())
             }
             Op::Inspect => {
                 let (seen, waiters) = self.store.inspect(NAME)?;
                 let grant = seen.first().map(|seen| {
                     (signed(seen.granted.fence), signed(seen.ttl_ms), seen.label.clone())
                 });
-                let holding = holding(seen.first().map(|seen| seen.remaining));
-                (Answer::Inspected { holding, grant, waiters: signed(waiters) }, Vec::new())
+                let holder_state = holder_state(seen.first().map(|seen| seen.remaining));
+                (Response::Inspected { holder_state, grant, waiters: signed(waiters) }, Vec::new())
             }
             Op::Forget => {
                 self.store.forget()?;
-                (Answer::Nothing, Vec::new())
+                (Response::Nothing, Vec::new())
             }
             other => panic!("{other:?} is not known here"),
         })
     }
 }
 
-impl Locks for Embedded {
+impl LockBackend for Embedded {
     fn features(&self) -> Features {
         Features {
-            foreigners: false,
+            foreign_clients: false,
+            fixed_expiries: false,
             eviction: false,
-            forgets: true,
+            data_loss: true,
             listeners: false,
-            fetching: false,
+            polling_waiters: false,
             exact_fences: true,
-            steps_back: false,
-            queues_lapse: false,
+            clock_steps_back: false,
+            queues_expire: false,
         }
     }
 
     fn set_clock(&mut self, now_us: i64) {
         self.now_us = now_us;
-        // The oracle's leases end with their millisecond.
+        // Truncate the lease clock to whole ms, which is the oracle's resolution.
         self.store.set_clock(unsigned(now_us / 1000 * 1_000_000), unsigned(now_us));
     }
 
-    fn step(&mut self, op: &Op) -> (Answer, Vec<Told>) {
-        match self.carry_out(op) {
+    fn step(&mut self, op: &Op) -> (Response, Vec<Notification>) {
+        match self.execute(op) {
             Ok(done) => done,
             Err(error) => panic!("{op:?}: {error}"),
         }

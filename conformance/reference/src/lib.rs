@@ -1,5 +1,6 @@
-//! What fencelock's backends are compared with: a small fake Redis that runs the shipped scripts
-//! ([`keyspace`], [`lua`]), and the lock's state machine in plain Rust ([`oracle`]).
+//! Reference implementations for testing fencelock's backends: a small fake Redis that runs the
+//! shipped scripts ([`keyspace`], [`lua`]), and the lock's state machine in plain Rust
+//! ([`oracle`]).
 #![expect(
     clippy::panic,
     reason = "what is compared with it can't be judged by a fake that guesses: it stops instead"
@@ -17,7 +18,7 @@ pub mod sharing;
 
 pub use embedded::Embedded;
 pub use keyspace::{Bytes, Connection, Keyspace, Published};
-pub use locks::Locks;
+pub use locks::LockBackend;
 pub use lua::Scripts;
-pub use oracle::Reference;
+pub use oracle::Oracle;
 pub use scripted::{FakeServer, Scripted, Server};

@@ -1,19 +1,20 @@
-//! One lock at the level of what is asked and answered, whichever backend keeps it.
+//! A backend-independent interface to one lock: its operations and their responses.
 
 use std::fmt;
 
 use fencelock::model::Mode;
 
-/// Names a wish to hold the lock: an owner token.
+/// An owner token, which identifies one acquire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u8);
 
-/// Names a client. A token belongs to one client.
+/// A client's id. A token belongs to one client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Client(pub u8);
 
 impl Token {
-    /// How it wants to hold the lock: the first ten alone, and those behind them by turns in each way.
+    /// Returns the token's mode. Tokens below 10 are exclusive, and the others cycle through all
+    /// modes.
     pub fn mode(self) -> Mode {
         match (self.0, self.0 % 4) {
             (..10, _) | (_, 0) => Mode::Exclusive,
@@ -26,12 +27,12 @@ impl Token {
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let wish = match self.mode() {
+        let suffix = match self.mode() {
             Mode::Exclusive => String::new(),
             Mode::Shared => ":r".to_owned(),
             Mode::Slots(count) => format!(":{count}"),
         };
-        write!(f, "#{}{wish}", self.0)
+        write!(f, "#{}{suffix}", self.0)
     }
 }
 
@@ -41,137 +42,174 @@ impl fmt::Debug for Client {
     }
 }
 
-/// A wish to hold the lock. Times are ms.
+/// The parameters of an acquire. Times are ms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Wish {
-    /// Whose lease it would be.
+pub struct AcquireParams {
+    /// The owner token of the requested lease.
     pub token: Token,
-    /// Who asks.
+    /// The requesting client.
     pub client: Client,
-    /// How long the lease would be.
+    /// The TTL of the requested lease.
     pub ttl: i64,
-    /// Stand in the queue if it is held.
+    /// Whether to join the queue if the lock is held.
     pub wait: bool,
-    /// How soon the client must be heard of again.
+    /// The time within which the client must send its next heartbeat.
     pub window: i64,
-    /// The place it had in the queue; 0 for a newcomer.
+    /// The ticket of the token's earlier place in the queue, or 0 for a new waiter.
     pub ticket: i64,
-    /// It is told of its grant; else it fetches the lock by polling.
-    pub told: bool,
-    /// What is shown of the holder.
+    /// Whether the waiter is notified of its grant. Otherwise it must poll for the lock.
+    pub is_notified: bool,
+    /// The holder's label, which `inspect` shows.
     pub label: &'static str,
 }
 
-/// What is asked of a lock, or befalls it.
+/// The value of the lock's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Owner {
+    /// The token of a lease, or the random value of a lock with a fixed expiry.
+    Token(Token),
+    /// The value of a foreign client. Our callers may choose it, too.
+    Foreign,
+}
+
+/// What a request does to the expiry of a lock. Times are ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Change {
+    /// Changes nothing, and only reads the remaining time.
+    Check,
+    /// Rewrites the expiry without changing it.
+    Touch,
+    /// Frees the lock.
+    Release,
+    /// Reads the limit for a release, and frees the lock with it. The limit itself is not compared,
+    /// as a backend may skip fences.
+    ReleaseWithLimit,
+    /// Sets the expiry, or removes it for `None`. The last field is the client's request number.
+    Set(Option<i64>, Client, u8),
+    /// Adds to the remaining time, once for each request number. Number 0 always adds.
+    Add(i64, u8),
+}
+
+/// An operation on a lock, or an event in its environment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// The lock's clock steps by so many µs, back if negative.
+    /// Moves the clock by this many µs, backwards if negative.
     Clock(i64),
-    /// The clock goes to where the next thing has expired, and so many µs further.
+    /// Moves the clock to the next expiry, plus this many µs.
     ToExpiry(i64),
-    /// Take the lock, or a place in its queue.
-    Acquire(Wish),
-    /// A client's heartbeat, with its window, for tokens with the TTL of each.
+    /// Acquires the lock, or joins its queue.
+    Acquire(AcquireParams),
+    /// A client's heartbeat: its window, and its waiting tokens with their TTLs.
     Poll(Client, i64, Vec<(Token, i64)>),
-    /// Give it back.
+    /// Releases the token's lease.
     Release(Token),
-    /// Take it away from whoever holds it.
+    /// Releases the lock, regardless of its holder.
     ForceRelease,
-    /// Undo an acquire.
+    /// Withdraws an acquire.
     Cancel(Token),
-    /// Let the lease last for so many ms from now.
+    /// Extends the lease to this many ms from now.
     Extend(Token, i64),
-    /// Who holds?
+    /// An attempt takes the lock, or claims its offer, with this value and a fixed expiry or none.
+    AcquireFixed(Token, Owner, Option<i64>),
+    /// Withdraws a fixed-expiry attempt. The flag is `true` if this is its holder's release.
+    CancelFixed(Token, bool),
+    /// Changes the expiry, if the lock has this value.
+    Expire(Owner, Change),
+    /// Reads the holder and the number of waiters.
     Inspect,
-    /// A client can be told of grants from now on, or no more.
+    /// A client subscribes to grant notifications, or unsubscribes.
     Listen(Client, bool),
-    /// Everything is forgotten.
+    /// The backend loses all its data.
     Forget,
-    /// The record of the last grant is forgotten.
+    /// The backend loses the record of the last grant.
     ForgetRecord,
-    /// A foreign client takes it if it is free, for so many ms or for ever.
+    /// A foreign client acquires the lock if it is free, for this many ms or without expiry.
     ForeignTake(Option<i64>),
-    /// The foreign client gives it back.
+    /// The foreign client releases the lock.
     ForeignRelease,
-    /// Somebody deletes whatever says that it is held.
+    /// The holder's key is deleted.
     Delete,
 }
 
-/// How a lock stands to those who don't hold it.
+/// The holder's state, as other clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Holding {
-    /// What is left of the holder's time in ms; −1 for ever, −2 if nobody holds.
+pub struct HolderState {
+    /// The holder's remaining time in ms: −1 without expiry, and −2 if the lock is free.
     pub remaining: i64,
-    /// A foreign client holds.
+    /// Whether the holder is a foreign client.
     pub foreign: bool,
 }
 
-/// How a token stands.
+/// The status of one token in the response to a poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Standing {
-    /// It holds, by the grant with this fence.
+pub enum TokenStatus {
+    /// The token holds the lock, with this fence.
     Held(i64),
-    /// So many are before it.
+    /// The token is queued behind this many waiters.
     Queued(i64),
-    /// Neither.
+    /// The token neither holds the lock nor waits for it.
     Gone,
 }
 
-/// The answer to an [`Op`].
+/// The response to an [`Op`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Answer {
-    /// There is nothing to say.
+pub enum Response {
+    /// The operation has no result.
     Nothing,
     /// Acquired, with this fence.
     Held(i64),
-    /// Others hold it in a way that goes not together with the caller's.
+    /// Acquired with a fixed expiry: the fence, and the time left as in [`HolderState`].
+    Fixed(i64, i64),
+    /// The time left after a change, as in [`HolderState`]; −2 if the lock has another value.
+    Remaining(i64),
+    /// The lock is held in a mode that is incompatible with the request's.
     OtherKind,
-    /// Somebody else holds, and the caller would not wait.
-    Busy(Holding),
-    /// It has a place.
+    /// The lock is taken, and the caller did not want to wait.
+    Busy(HolderState),
+    /// The caller is in the queue.
     Queued {
-        /// How many are before it.
+        /// The number of waiters ahead of the caller.
         rank: i64,
-        /// What keeps the place.
+        /// The number that orders the caller in the queue.
         ticket: i64,
-        /// How the lock stands.
-        holding: Holding,
+        /// The holder's state.
+        holder_state: HolderState,
     },
-    /// The answer to a poll, a standing for each token.
-    Polled(Holding, Vec<Standing>),
-    /// It was not the holder's: nothing was given back.
+    /// The response to a poll, with a status for each token.
+    Polled(HolderState, Vec<TokenStatus>),
+    /// The token did not hold the lock, so nothing was released.
     NotHeld,
-    /// Given back, and free.
+    /// The lock was released, and is now free.
     Freed,
-    /// Given back, and the next has it.
+    /// The lock was released, and granted to the next waiter.
     HandedOn,
     /// A cancel found nothing.
     NothingToCancel,
-    /// A cancel took a place out of the queue.
+    /// A cancel removed the token from the queue.
     LeftQueue,
-    /// A cancel found it held, and passed it on.
+    /// A cancel found that the token held the lock, and released it.
     PassedOn,
-    /// Was the lease extended?
+    /// Whether the lease was extended.
     Extended(bool),
-    /// Who holds.
+    /// The response to an inspection.
     Inspected {
-        /// How the lock stands.
-        holding: Holding,
-        /// Of a grant that is known: fence, TTL and label.
+        /// The holder's state.
+        holder_state: HolderState,
+        /// The fence, TTL and label of the holder's grant, if it is on record.
         grant: Option<(i64, i64, String)>,
-        /// How many stand in the queue.
+        /// The number of waiters.
         waiters: i64,
     },
-    /// Did a foreigner get what it asked for?
+    /// Whether a foreign client's operation succeeded.
     Foreign(bool),
 }
 
-/// A waiter that was told of its grant.
+/// The notification of a grant to a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Told {
-    /// Who was told.
+pub struct Notification {
+    /// The client that was notified.
     pub client: Client,
-    /// Of which wish.
+    /// The token that was granted the lock.
     pub token: Token,
     /// The grant's fence.
     pub fence: i64,
@@ -179,55 +217,59 @@ pub struct Told {
     pub ttl: i64,
 }
 
-/// What a backend knows of. Operations on what it does not are not asked of it.
+/// The optional behaviour of a backend. Operations that it lacks are not generated.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is there or not, whatever the others are")]
 pub struct Features {
     /// [`Op::ForeignTake`], [`Op::ForeignRelease`].
-    pub foreigners: bool,
+    pub foreign_clients: bool,
+    /// [`Op::AcquireFixed`], [`Op::CancelFixed`], [`Op::Expire`].
+    pub fixed_expiries: bool,
     /// [`Op::ForgetRecord`], [`Op::Delete`].
     pub eviction: bool,
     /// [`Op::Forget`].
-    pub forgets: bool,
-    /// A client lives only while it listens. Else [`Op::Listen`] is not asked, and all do.
+    pub data_loss: bool,
+    /// Whether a client counts as alive only while it is subscribed. Enables [`Op::Listen`].
     pub listeners: bool,
-    /// Wishes that are not [`told`](Wish::told).
-    pub fetching: bool,
-    /// Fences are just max(last + 1, time in µs): none is skipped where a grant came to nothing.
+    /// Whether the backend supports waiters that poll for their grants, and get no notification.
+    pub polling_waiters: bool,
+    /// Whether every fence is exactly max(last + 1, time in µs), even after an abandoned grant.
     pub exact_fences: bool,
-    /// Its clock may be set back.
-    pub steps_back: bool,
-    /// A queue that nobody is heard of in for 120 s is forgotten. Else
-    /// the dead in it stay until they come to the head.
-    pub queues_lapse: bool,
+    /// Whether the backend's clock may be set back.
+    pub clock_steps_back: bool,
+    /// Whether a queue expires after 120 s without a heartbeat. Otherwise dead waiters stay until
+    /// they reach its head.
+    pub queues_expire: bool,
 }
 
 impl Features {
-    /// All there is.
+    /// The features of the Redis backend.
     pub const REDIS: Self = Self {
-        foreigners: true,
+        foreign_clients: true,
+        fixed_expiries: true,
         eviction: true,
-        forgets: true,
+        data_loss: true,
         listeners: true,
-        fetching: true,
+        polling_waiters: true,
         exact_fences: false,
-        steps_back: true,
-        queues_lapse: true,
+        clock_steps_back: true,
+        queues_expire: true,
     };
 }
 
-/// A lock that somebody keeps.
-pub trait Locks {
-    /// What it knows of.
+/// One lock in a backend under test.
+pub trait LockBackend {
+    /// Returns the backend's optional behaviour.
     fn features(&self) -> Features;
 
-    /// Sets its clock, in µs since 1970. What has expired by then is gone for good.
+    /// Sets the clock, in µs since 1970. Anything that has expired by then is gone for good.
     fn set_clock(&mut self, now_us: i64);
 
-    /// Carries out an operation, none of the clock's. Whom it told of a grant comes second.
-    fn step(&mut self, op: &Op) -> (Answer, Vec<Told>);
+    /// Executes an operation other than a clock step. Returns its response and the grant
+    /// notifications.
+    fn step(&mut self, op: &Op) -> (Response, Vec<Notification>);
 
-    /// The slot that a token got when it was granted last.
+    /// Returns the slot of the token's last grant.
     fn slot(&self, _token: Token) -> u16 {
         0
     }

@@ -1,4 +1,4 @@
-//! Runs the shipped scripts on a [`Keyspace`], with the Lua that Redis has.
+//! Runs the shipped scripts on a [`Keyspace`], with Lua 5.1 as in Redis.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,44 +12,44 @@ use redis::Value;
 use crate::commands::{self, Reply, error_value};
 use crate::keyspace::{Bytes, Keyspace, Published};
 
-/// One Lua state with the scripts in it, compiled. It keeps nothing from one run to the next.
+/// A Lua state with the compiled scripts. It keeps nothing from one run to the next.
 pub struct Scripts {
     lua: Lua,
     compiled: Vec<Compiled>,
-    session: Rc<RefCell<Session>>,
+    session: Rc<RefCell<ScriptRun>>,
 }
 
 struct Compiled {
     name: &'static str,
-    sha1: &'static str,
+    sha1: String,
     run: Function,
 }
 
-/// What Redis calls every script in its errors.
+/// The chunk name that Redis gives every script in its errors.
 const CHUNK: &str = "@user_script";
 
-/// What a running script works on.
+/// The state of the running script.
 #[derive(Default)]
-struct Session {
+struct ScriptRun {
     keyspace: Keyspace,
     published: Vec<Published>,
-    /// It has written.
+    /// Whether the script has written.
     dirty: bool,
-    /// What it asked for that this fake does not know.
+    /// The first command of the script that this fake does not implement.
     unsupported: Option<String>,
 }
 
 /// An error of `redis.call`, on its way through Lua.
 #[derive(Debug)]
-struct Raised(String);
+struct CallError(String);
 
-impl fmt::Display for Raised {
+impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Raised {}
+impl std::error::Error for CallError {}
 
 impl fmt::Debug for Scripts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,15 +65,15 @@ impl Default for Scripts {
 }
 
 impl Scripts {
-    /// The scripts as shipped.
+    /// Compiles the shipped scripts.
     pub fn new() -> Self {
         let texts = model::scripts().map(|script| (script, script.source.to_owned()));
         Self::compile(&texts)
     }
 
-    /// The scripts with a bug put in on purpose: `change` gets each one's name (such as `acquire`)
-    /// and text, and returns the text to be run. They are called by the hashes of those shipped.
-    /// Panics if it changes none of them: then there would be no bug.
+    /// Compiles the scripts with a planted bug. `change` gets each script's name (such as
+    /// `acquire`) and source, and returns the source to run. The scripts keep their shipped hashes.
+    /// Panics if nothing changes, as there would be no bug.
     pub fn with(change: impl Fn(&str, &str) -> String) -> Self {
         let shipped = model::scripts();
         let texts = shipped.map(|script| (script, change(script.name, script.source)));
@@ -83,23 +83,33 @@ impl Scripts {
     }
 
     fn compile(texts: &[(model::Script, String)]) -> Self {
-        let session = Rc::new(RefCell::new(Session::default()));
-        let made = prepare(&session).and_then(|lua| {
+        let session = Rc::new(RefCell::new(ScriptRun::default()));
+        let result = prepare(&session).and_then(|lua| {
             let scripts = texts.iter().map(|(script, text)| {
                 let run = lua.load(text).set_name(CHUNK).into_function()?;
-                Ok(Compiled { name: script.name, sha1: script.sha1, run })
+                Ok(Compiled { name: script.name, sha1: script.sha1.to_owned(), run })
             });
             let compiled = scripts.collect::<mlua::Result<_>>()?;
             Ok((lua, compiled))
         });
-        match made {
+        match result {
             Ok((lua, compiled)) => Self { lua, compiled, session },
             Err(error) => panic!("the scripts can't be compiled: {error}"),
         }
     }
 
-    /// EVALSHA, and what was published by it. An error is a reply, too, and what the script wrote
-    /// before it stays. Panics at an unknown hash, and if the script uses what this fake lacks.
+    /// Compiles a further script, like `SCRIPT LOAD`, and returns its hash.
+    pub fn load(&mut self, text: &str) -> String {
+        let sha1 = sha1_smol::Sha1::from(text).digest().to_string();
+        match self.lua.load(text).set_name(CHUNK).into_function() {
+            Ok(run) => self.compiled.push(Compiled { name: "loaded", sha1: sha1.clone(), run }),
+            Err(error) => panic!("the script can't be compiled: {error}"),
+        }
+        sha1
+    }
+
+    /// Runs EVALSHA, and returns the reply and the published messages. An error is a reply too, and
+    /// undoes no writes. Panics at an unknown hash, or if the script uses what this fake lacks.
     pub fn run<K: AsRef<[u8]>, A: AsRef<[u8]>>(
         &self,
         keyspace: &mut Keyspace,
@@ -113,7 +123,7 @@ impl Scripts {
         self.call(keyspace, &script.run, script.name, keys, args)
     }
 
-    /// EVAL: the same for any text, compiled each time.
+    /// Like [`run`](Self::run), for EVAL. The text is compiled on each call.
     pub fn eval<K: AsRef<[u8]>, A: AsRef<[u8]>>(
         &self,
         keyspace: &mut Keyspace,
@@ -135,7 +145,7 @@ impl Scripts {
         keys: &[K],
         args: &[A],
     ) -> (Value, Vec<Published>) {
-        let session = Session { keyspace: mem::take(keyspace), ..Session::default() };
+        let session = ScriptRun { keyspace: mem::take(keyspace), ..ScriptRun::default() };
         self.session.replace(session);
         let result = self.set_arguments(keys, args).and_then(|()| function.call(()));
         let reply = result.and_then(|value| read_result(&value));
@@ -144,8 +154,8 @@ impl Scripts {
         if let Some(what) = session.unsupported {
             panic!("the script {name} uses what the fake Redis does not know: {what}");
         }
-        let reply =
-            reply.unwrap_or_else(|error| error_value(&format!("{} script: {name}", said(&error))));
+        let reply = reply
+            .unwrap_or_else(|error| error_value(&format!("{} script: {name}", error_text(&error))));
         (reply, session.published)
     }
 
@@ -168,26 +178,26 @@ fn strings(lua: &Lua, words: &[impl AsRef<[u8]>]) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// What the server would say of a script that failed.
-fn said(error: &mlua::Error) -> String {
+/// Formats a script's failure as the server would.
+fn error_text(error: &mlua::Error) -> String {
     match error {
-        mlua::Error::CallbackError { cause, .. } => said(cause),
-        _ => match error.downcast_ref::<Raised>() {
-            Some(raised) => raised.0.clone(),
+        mlua::Error::CallbackError { cause, .. } => error_text(cause),
+        _ => match error.downcast_ref::<CallError>() {
+            Some(call_error) => call_error.0.clone(),
             None => format!("ERR {error}"),
         },
     }
 }
 
-/// A Lua state with what Redis puts into it.
-fn prepare(session: &Rc<RefCell<Session>>) -> mlua::Result<Lua> {
+/// Creates a Lua state with the globals that Redis provides.
+fn prepare(session: &Rc<RefCell<ScriptRun>>) -> mlua::Result<Lua> {
     let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
     let lua = Lua::new_with(libraries, LuaOptions::default())?;
     let globals = lua.globals();
     let redis = lua.create_table()?;
     let calls = Rc::clone(session);
     let call = move |lua: &Lua, args: MultiValue| match command(&calls, &args)? {
-        Reply::Error(message) => Err(mlua::Error::external(Raised(message))),
+        Reply::Error(message) => Err(mlua::Error::external(CallError(message))),
         reply => to_lua(lua, reply),
     };
     redis.set("call", lua.create_function(call)?)?;
@@ -227,8 +237,8 @@ fn prepare(session: &Rc<RefCell<Session>>) -> mlua::Result<Lua> {
     Ok(lua)
 }
 
-/// Carries out a command of the running script.
-fn command(session: &RefCell<Session>, args: &MultiValue) -> mlua::Result<Reply> {
+/// Executes a command of the running script.
+fn command(session: &RefCell<ScriptRun>, args: &MultiValue) -> mlua::Result<Reply> {
     let mut words: Vec<Bytes> = Vec::with_capacity(args.len());
     let mut unsupported = None;
     for arg in args {
@@ -245,7 +255,7 @@ fn command(session: &RefCell<Session>, args: &MultiValue) -> mlua::Result<Reply>
             }
         }
     }
-    let Session { keyspace, published, dirty, unsupported: kept } = &mut *session.borrow_mut();
+    let ScriptRun { keyspace, published, dirty, unsupported: kept } = &mut *session.borrow_mut();
     let reply = match unsupported {
         None => commands::call_from_script(keyspace, &words, dirty, published),
         Some(what) => Err(what),
@@ -256,7 +266,7 @@ fn command(session: &RefCell<Session>, args: &MultiValue) -> mlua::Result<Reply>
     })
 }
 
-/// A reply as a script sees it.
+/// Converts a reply into the value that a script sees.
 fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<LuaValue> {
     Ok(match reply {
         Reply::Nil => LuaValue::Boolean(false),
@@ -282,7 +292,7 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<LuaValue> {
     })
 }
 
-/// What a script returned, as a client reads it.
+/// Converts a script's return value into the reply that a client sees.
 fn read_result(value: &LuaValue) -> mlua::Result<Value> {
     Ok(match value {
         LuaValue::String(text) => Value::BulkString(text.as_bytes().to_vec()),
@@ -291,7 +301,7 @@ fn read_result(value: &LuaValue) -> mlua::Result<Value> {
         LuaValue::Number(number) => Value::Int(*number as i64),
         LuaValue::Boolean(true) => Value::Int(1),
         LuaValue::Table(table) => read_table(table)?,
-        // As of anything that is no value of Redis.
+        // Redis converts all other Lua values to nil.
         _ => Value::Nil,
     })
 }
@@ -305,7 +315,7 @@ fn read_table(table: &Table) -> mlua::Result<Value> {
         return Ok(if status == "OK" { Value::Okay } else { Value::SimpleString(status) });
     }
     let mut parts = Vec::with_capacity(table.raw_len());
-    // Up to the first nil.
+    // An array ends at its first nil.
     for at in 1.. {
         match table.raw_get(at)? {
             LuaValue::Nil => break,

@@ -1,30 +1,30 @@
-//! The lock's state machine as `docs/protocol.md` tells it: what every backend must do.
+//! The lock's state machine as `docs/protocol.md` specifies it, which every backend must match.
+
+mod fixed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::locks::{Answer, Client, Features, Holding, Locks, Op, Standing, Token, Told, Wish};
+use self::fixed::Fixed;
+use crate::locks::{
+    AcquireParams, Client, Features, HolderState, LockBackend, Notification, Op, Owner, Response,
+    Token, TokenStatus,
+};
 
 const SECOND: i64 = 1000;
 const DAY: i64 = 86_400 * SECOND;
-/// How long a queue is kept for waiters that are not heard of.
-const QUEUE_LIFE: i64 = 120 * SECOND;
+/// How long a queue is kept without a heartbeat.
+const QUEUE_TTL: i64 = 120 * SECOND;
 /// How long the last grant is remembered, longer if its fence is ahead of the clock.
-const RECORD_LIFE: i64 = 7 * DAY;
-/// No heartbeat promises more: a deadline further ahead is cut to [`LONGEST_WINDOW`].
+const RECORD_TTL: i64 = 7 * DAY;
+/// No heartbeat sets a deadline further ahead. One that is further is cut to [`LONGEST_WINDOW`].
 const FARTHEST_DEADLINE: i64 = 60 * SECOND;
 const LONGEST_WINDOW: i64 = 30 * SECOND;
-/// How many dead at the head a caller who joins or polls takes away.
-const CLEARED: usize = 8;
-/// How many a walk takes away.
-const WALKED: usize = 1000;
+/// How many dead waiters a join or a poll removes from the head of the queue.
+const CLEANUP_LIMIT: usize = 8;
+/// How many dead waiters a handover skips at most.
+const HANDOVER_LIMIT: usize = 1000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Owner {
-    Token(Token),
-    Foreign,
-}
-
-/// Who holds, and the last ms at which they do; `None`: for ever.
+/// The lock's holder, and the last ms of its lease (`None` without an expiry).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Holder {
     owner: Owner,
@@ -36,9 +36,11 @@ struct Holder {
 struct Record {
     fence: i64,
     ttl: i64,
-    token: Token,
+    /// The token of a lease; `None` for a fixed expiry.
+    token: Option<Token>,
+    fixed: Option<Fixed>,
     label: &'static str,
-    /// The last ms at which it is remembered.
+    /// The last ms at which the record exists.
     last: i64,
 }
 
@@ -49,30 +51,30 @@ struct Waiter {
     token: Token,
     client: Client,
     ttl: i64,
-    told: bool,
+    is_notified: bool,
     label: &'static str,
 }
 
-/// One lock. Its clock, and who listens, are told it.
+/// The oracle for one lock. The caller supplies its clock and its subscribers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Reference {
+pub struct Oracle {
     now_us: i64,
     holder: Option<Holder>,
     record: Option<Record>,
     queue: Vec<Waiter>,
     /// The last ms at which the queue is kept.
     queue_last: i64,
-    /// Of each client that waits, by when it must be heard of.
+    /// For each waiting client, the time by which its next heartbeat must arrive.
     deadlines: BTreeMap<Client, i64>,
-    /// Whether the queue is forgotten then.
-    queues_lapse: bool,
-    /// Who can be told; `None` if nobody must be listening.
+    /// Whether the queue expires after `queue_last`.
+    queues_expire: bool,
+    /// The subscribed clients, or `None` if the backend needs no subscription.
     listening: Option<BTreeSet<Client>>,
-    told: Vec<Told>,
+    notifications: Vec<Notification>,
 }
 
-impl Reference {
-    /// A free lock at this time, for backends with these features.
+impl Oracle {
+    /// Creates a free lock at this time, for a backend with these features.
     pub fn new(now_us: i64, features: Features) -> Self {
         Self {
             now_us,
@@ -80,14 +82,14 @@ impl Reference {
             record: None,
             queue: Vec::new(),
             queue_last: 0,
-            queues_lapse: features.queues_lapse,
+            queues_expire: features.queues_expire,
             deadlines: BTreeMap::new(),
             listening: features.listeners.then(BTreeSet::new),
-            told: Vec::new(),
+            notifications: Vec::new(),
         }
     }
 
-    /// Its clock, in µs.
+    /// Returns the oracle's clock, in µs.
     pub fn now_us(&self) -> i64 {
         self.now_us
     }
@@ -96,18 +98,18 @@ impl Reference {
         self.now_us.div_euclid(1000)
     }
 
-    /// When the next thing expires, in µs.
+    /// Returns the time of the next expiry of a lease, record, queue or heartbeat, in µs.
     pub fn next_expiry(&self) -> Option<i64> {
         let lease = self.holder.as_ref().and_then(|holder| holder.last);
         let record = self.record.as_ref().map(|record| record.last);
-        let queue = (self.queues_lapse && !self.queue.is_empty()).then_some(self.queue_last);
+        let queue = (self.queues_expire && !self.queue.is_empty()).then_some(self.queue_last);
         let deadlines = self.deadlines.values().copied().filter(|&last| last >= self.now());
         let all = lease.into_iter().chain(record).chain(queue).chain(deadlines);
         all.min().map(|last| (last + 1) * 1000)
     }
 
-    /// A last grant is remembered.
-    pub(crate) fn remembers(&self) -> bool {
+    /// Whether the last grant is still on record.
+    pub(crate) fn has_record(&self) -> bool {
         self.record.is_some()
     }
 
@@ -115,9 +117,9 @@ impl Reference {
         self.holder.as_ref().is_some_and(|holder| holder.owner == Owner::Token(token))
     }
 
-    /// The record, if it is of the grant by which the holder holds.
-    fn holders_record(&self) -> Option<&Record> {
-        self.record.as_ref().filter(|record| self.holds(record.token))
+    /// Returns the record, if it describes the current holder's grant.
+    fn holder_record(&self) -> Option<&Record> {
+        self.record.as_ref().filter(|record| record.token.is_some_and(|token| self.holds(token)))
     }
 
     fn remaining(&self) -> i64 {
@@ -127,25 +129,31 @@ impl Reference {
         }
     }
 
-    fn holding(&self) -> Holding {
-        let foreign = self.holder.as_ref().is_some_and(|holder| holder.owner == Owner::Foreign);
-        Holding { remaining: self.remaining(), foreign }
+    fn owner(&self) -> Option<Owner> {
+        self.holder.as_ref().map(|holder| holder.owner)
     }
 
-    fn prolong(&mut self, ttl: i64) {
+    /// To waiters, a lock with a fixed expiry is foreign too.
+    fn holder_state(&self) -> HolderState {
+        let foreign = self.owner() == Some(Owner::Foreign) || self.fixed_record().is_some();
+        HolderState { remaining: self.remaining(), foreign }
+    }
+
+    fn set_ttl(&mut self, ttl: i64) {
         let last = self.now() + ttl;
         if let Some(holder) = &mut self.holder {
             holder.last = Some(last);
         }
     }
 
-    /// More time than was ever granted means that the clock stepped back.
-    fn cap(&mut self) {
+    /// Cuts the remaining time to the recorded TTL. More than that means that the clock stepped
+    /// back.
+    fn cap_remaining(&mut self) {
         let remaining = self.remaining();
-        if let Some(ttl) = self.holders_record().map(|record| record.ttl)
+        if let Some(ttl) = self.holder_record().map(|record| record.ttl)
             && (remaining > ttl || remaining == -1)
         {
-            self.prolong(ttl);
+            self.set_ttl(ttl);
         }
     }
 
@@ -154,33 +162,38 @@ impl Reference {
         (last + 1).max(self.now_us)
     }
 
-    fn remember(&mut self, fence: i64, ttl: i64, token: Token, label: &'static str) {
-        // Rounded up.
+    fn write_record(&mut self, fence: i64, ttl: i64, token: Token, label: &'static str) {
+        let last = self.record_end(fence);
+        self.record = Some(Record { fence, ttl, token: Some(token), fixed: None, label, last });
+    }
+
+    /// Returns the last ms of a record that is written now.
+    fn record_end(&self, fence: i64) -> i64 {
+        // How far the fence is ahead of the clock, rounded up to whole ms.
         let ahead = -(-fence).div_euclid(1000) - self.now();
-        let last = self.now() + RECORD_LIFE + ahead.max(0);
-        self.record = Some(Record { fence, ttl, token, label, last });
+        self.now() + RECORD_TTL + ahead.max(0)
     }
 
     fn grant(&mut self, token: Token, ttl: i64, label: &'static str) -> i64 {
         let fence = self.next_fence();
-        self.remember(fence, ttl, token, label);
+        self.write_record(fence, ttl, token, label);
         self.holder = Some(Holder { owner: Owner::Token(token), last: Some(self.now() + ttl) });
         fence
     }
 
-    fn place(&self, token: Token) -> Option<usize> {
+    fn rank(&self, token: Token) -> Option<usize> {
         self.queue.iter().position(|waiter| waiter.token == token)
     }
 
     fn leave(&mut self, token: Token) -> bool {
-        let Some(at) = self.place(token) else { return false };
+        let Some(at) = self.rank(token) else { return false };
         self.queue.remove(at);
-        self.forget_idle();
+        self.drop_idle_clients();
         true
     }
 
-    /// Of clients that wait for nothing, nothing is kept.
-    fn forget_idle(&mut self) {
+    /// Drops the deadlines of clients that have no waiters.
+    fn drop_idle_clients(&mut self) {
         let queue = &self.queue;
         self.deadlines.retain(|client, _| queue.iter().any(|waiter| waiter.client == *client));
         if queue.is_empty() {
@@ -190,7 +203,7 @@ impl Reference {
 
     fn forget_queue(&mut self) {
         self.queue.clear();
-        self.forget_idle();
+        self.drop_idle_clients();
     }
 
     fn heartbeat(&mut self, client: Client, window: i64) {
@@ -199,7 +212,7 @@ impl Reference {
         *deadline = by.max(*deadline);
     }
 
-    fn lives(&mut self, waiter: &Waiter) -> bool {
+    fn is_alive(&mut self, waiter: &Waiter) -> bool {
         let now = self.now();
         let Some(deadline) = self.deadlines.get_mut(&waiter.client) else { return false };
         if *deadline < now {
@@ -209,16 +222,16 @@ impl Reference {
             *deadline = now + LONGEST_WINDOW;
         }
         let listening = self.listening.as_ref();
-        !waiter.told || listening.is_none_or(|listening| listening.contains(&waiter.client))
+        !waiter.is_notified || listening.is_none_or(|listening| listening.contains(&waiter.client))
     }
 
-    /// The first waiter that lives, once up to so many dead before it are gone. Those of the
-    /// caller live.
-    fn first_living(&mut self, limit: usize, mine: &[Token]) -> Option<Waiter> {
+    /// Removes up to `limit` dead waiters from the head, and returns the first live one. The
+    /// caller's own tokens always count as live.
+    fn first_live_waiter(&mut self, limit: usize, own_tokens: &[Token]) -> Option<Waiter> {
         let mut dead = 0;
         let found = loop {
             let Some(waiter) = self.queue.get(dead).cloned() else { break None };
-            if mine.contains(&waiter.token) || self.lives(&waiter) {
+            if own_tokens.contains(&waiter.token) || self.is_alive(&waiter) {
                 break Some(waiter);
             }
             if dead == limit {
@@ -227,136 +240,140 @@ impl Reference {
             dead += 1;
         };
         self.queue.drain(..dead);
-        self.forget_idle();
+        self.drop_idle_clients();
         found
     }
 
-    /// Grants the free lock to the first waiter that lives, unless that one fetches it itself.
-    fn walk(&mut self, mine: &[Token]) -> Option<Token> {
-        let head = self.first_living(WALKED, mine)?;
-        let is_mine = mine.contains(&head.token);
-        if !head.told && !is_mine {
+    /// Grants the free lock to the first live waiter, unless that waiter has to poll for it.
+    fn hand_over(&mut self, own_tokens: &[Token]) -> Option<Token> {
+        let head = self.first_live_waiter(HANDOVER_LIMIT, own_tokens)?;
+        let is_own = own_tokens.contains(&head.token);
+        if !head.is_notified && !is_own {
             return None;
         }
         let fence = self.grant(head.token, head.ttl, head.label);
         self.leave(head.token);
-        if !is_mine {
+        if !is_own {
             let Waiter { client, token, ttl, .. } = head;
-            self.told.push(Told { client, token, fence, ttl });
+            self.notifications.push(Notification { client, token, fence, ttl });
         }
         Some(head.token)
     }
 
-    /// Tells a holder that it holds: for its full TTL again, if that is not less than it has.
+    /// Confirms a holder's grant, and returns its fence. Resets its TTL, unless that would shorten
+    /// it.
     fn confirm(&mut self, token: Token, ttl: i64, label: &'static str) -> i64 {
-        self.cap();
+        self.cap_remaining();
         let remaining = self.remaining();
-        let fence = if let Some(record) = self.holders_record().cloned() {
+        let fence = if let Some(record) = self.holder_record().cloned() {
             if remaining < ttl && record.ttl != ttl {
-                self.remember(record.fence, ttl, token, record.label);
+                self.write_record(record.fence, ttl, token, record.label);
             }
             record.fence
         } else {
             let fence = self.next_fence();
-            self.remember(fence, ttl, token, label);
+            self.write_record(fence, ttl, token, label);
             fence
         };
         if remaining < ttl {
-            self.prolong(ttl);
+            self.set_ttl(ttl);
         }
         self.leave(token);
         fence
     }
 
-    fn acquire(&mut self, wish: &Wish) -> Answer {
-        let token = wish.token;
+    fn acquire(&mut self, params: &AcquireParams) -> Response {
+        let token = params.token;
         if self.holds(token) {
-            return Answer::Held(self.confirm(token, wish.ttl, wish.label));
+            return Response::Held(self.confirm(token, params.ttl, params.label));
         }
         if self.holder.is_none() {
-            let granted = self.walk(&[token]);
+            let granted = self.hand_over(&[token]);
             if granted == Some(token) {
-                let fence = self.holders_record().map_or(0, |record| record.fence);
-                return Answer::Held(fence);
+                let fence = self.holder_record().map_or(0, |record| record.fence);
+                return Response::Held(fence);
             }
-            // Nobody barges.
+            // A newcomer gets the lock only if the queue is empty.
             if granted.is_none() && self.queue.is_empty() {
-                return Answer::Held(self.grant(token, wish.ttl, wish.label));
+                return Response::Held(self.grant(token, params.ttl, params.label));
             }
         }
-        self.cap();
-        let holding = self.holding();
-        if !wish.wait {
-            return Answer::Busy(holding);
+        self.cap_remaining();
+        let holder_state = self.holder_state();
+        if !params.wait {
+            return Response::Busy(holder_state);
         }
-        let (rank, ticket) = self.join(wish);
-        Answer::Queued { rank, ticket, holding }
+        let (rank, ticket) = self.join(params);
+        Response::Queued { rank, ticket, holder_state }
     }
 
-    /// Rank and ticket.
-    fn join(&mut self, wish: &Wish) -> (i64, i64) {
-        let &Wish { token, client, ttl, window, told, label, .. } = wish;
-        self.first_living(CLEARED, &[token]);
-        let kept = self.place(token).map(|at| self.queue.remove(at).ticket);
+    /// Adds the token to the queue, and returns its rank and ticket.
+    fn join(&mut self, params: &AcquireParams) -> (i64, i64) {
+        let &AcquireParams { token, client, ttl, window, is_notified, label, .. } = params;
+        self.first_live_waiter(CLEANUP_LIMIT, &[token]);
+        let kept = self.rank(token).map(|at| self.queue.remove(at).ticket);
         let next = self.queue.last().map_or(1, |last| last.ticket + 1).max(self.now_us);
-        let ticket = kept.unwrap_or(if wish.ticket == 0 { next } else { wish.ticket });
+        let ticket = kept.unwrap_or(if params.ticket == 0 { next } else { params.ticket });
         let rank =
             self.queue.partition_point(|other| (other.ticket, other.token) < (ticket, token));
-        self.queue.insert(rank, Waiter { ticket, token, client, ttl, told, label });
+        self.queue.insert(rank, Waiter { ticket, token, client, ttl, is_notified, label });
         self.heartbeat(client, window);
-        self.queue_last = self.now() + QUEUE_LIFE;
+        self.queue_last = self.now() + QUEUE_TTL;
         (count(rank), ticket)
     }
 
-    fn poll(&mut self, client: Client, window: i64, wishes: &[(Token, i64)]) -> Answer {
-        let mine: Vec<_> = wishes.iter().map(|&(token, _)| token).collect();
+    fn poll(&mut self, client: Client, window: i64, waiters: &[(Token, i64)]) -> Response {
+        let own_tokens: Vec<_> = waiters.iter().map(|&(token, _)| token).collect();
         if !self.queue.is_empty() {
-            self.queue_last = self.now() + QUEUE_LIFE;
+            self.queue_last = self.now() + QUEUE_TTL;
         }
         if self.deadlines.contains_key(&client) {
             self.heartbeat(client, window);
         }
         if self.holder.is_some() {
-            self.first_living(CLEARED, &mine);
+            self.first_live_waiter(CLEANUP_LIMIT, &own_tokens);
         } else {
-            self.walk(&mine);
+            self.hand_over(&own_tokens);
         }
-        let states = wishes.iter().map(|&(token, ttl)| {
+        let states = waiters.iter().map(|&(token, ttl)| {
             if self.holds(token) {
-                Standing::Held(self.confirm(token, ttl, ""))
+                TokenStatus::Held(self.confirm(token, ttl, ""))
             } else {
-                self.place(token).map_or(Standing::Gone, |rank| Standing::Queued(count(rank)))
+                self.rank(token).map_or(TokenStatus::Gone, |rank| TokenStatus::Queued(count(rank)))
             }
         });
         let states = states.collect();
-        self.cap();
-        Answer::Polled(self.holding(), states)
+        self.cap_remaining();
+        Response::Polled(self.holder_state(), states)
     }
 
-    fn release(&mut self, token: Token) -> Answer {
-        if self.holds(token) { self.force_release() } else { Answer::NotHeld }
+    fn release(&mut self, token: Token) -> Response {
+        if self.holds(token) { self.force_release() } else { Response::NotHeld }
     }
 
-    fn force_release(&mut self) -> Answer {
+    fn force_release(&mut self) -> Response {
         if self.holder.take().is_none() {
-            return Answer::NotHeld;
+            return Response::NotHeld;
         }
-        if self.walk(&[]).is_some() { Answer::HandedOn } else { Answer::Freed }
+        if self.hand_over(&[]).is_some() { Response::HandedOn } else { Response::Freed }
     }
 
-    fn cancel(&mut self, token: Token) -> Answer {
+    /// Withdraws a token. `frees_fixed` is set if its attempt holds the lock with a fixed expiry.
+    fn cancel(&mut self, token: Token, frees_fixed: bool) -> Response {
         let left = self.leave(token);
-        let held = self.holds(token);
+        let held = self.holds(token) || frees_fixed;
         if held {
             self.holder = None;
+        } else if left && self.fixed_record().is_some() {
+            self.first_live_waiter(CLEANUP_LIMIT, &[]);
         }
         if self.holder.is_none() {
-            self.walk(&[]);
+            self.hand_over(&[]);
         }
         match (held, left) {
-            (true, _) => Answer::PassedOn,
-            (false, true) => Answer::LeftQueue,
-            (false, false) => Answer::NothingToCancel,
+            (true, _) => Response::PassedOn,
+            (false, true) => Response::LeftQueue,
+            (false, false) => Response::NothingToCancel,
         }
     }
 
@@ -365,27 +382,35 @@ impl Reference {
             return false;
         }
         let (now, remaining) = (self.now(), self.remaining());
+        if remaining == -1 && self.record.as_ref().is_some_and(|record| record.fixed.is_some()) {
+            return true;
+        }
         let kept = self.record.as_ref().is_some_and(|record| record.ttl == ttl);
         if let Some(record) = &mut self.record {
-            if record.token == token && (record.ttl < ttl || remaining < ttl) {
+            if record.token == Some(token) && (record.ttl < ttl || remaining < ttl) {
                 record.ttl = ttl;
             }
             if record.last - now < DAY {
-                record.last = now + RECORD_LIFE;
+                record.last = now + RECORD_TTL;
             }
         }
-        // More than what is recorded is a clock that stepped back.
-        let cut = self.record.as_ref().is_some_and(|record| record.token == token && kept);
+        // More remaining time than the recorded TTL means that the clock stepped back.
+        let cut = self.record.as_ref().is_some_and(|record| record.token == Some(token) && kept);
         if remaining < ttl || cut {
-            self.prolong(ttl);
+            self.set_ttl(ttl);
         }
         true
     }
 
-    fn inspect(&self) -> Answer {
-        let grant = self.holders_record();
+    fn inspect(&self) -> Response {
+        let fixed = self.fixed_record();
+        let holder_state = HolderState {
+            foreign: self.holder_state().foreign && fixed.is_none(),
+            ..self.holder_state()
+        };
+        let grant = self.holder_record().or(fixed);
         let grant = grant.map(|grant| (grant.fence, grant.ttl, grant.label.to_owned()));
-        Answer::Inspected { holding: self.holding(), grant, waiters: count(self.queue.len()) }
+        Response::Inspected { holder_state, grant, waiters: count(self.queue.len()) }
     }
 
     fn foreign_take(&mut self, ttl: Option<i64>) -> bool {
@@ -407,7 +432,7 @@ impl Reference {
     }
 }
 
-impl Locks for Reference {
+impl LockBackend for Oracle {
     fn features(&self) -> Features {
         Features { exact_fences: true, listeners: self.listening.is_some(), ..Features::REDIS }
     }
@@ -417,24 +442,27 @@ impl Locks for Reference {
         let now = self.now();
         self.holder.take_if(|holder| holder.last.is_some_and(|last| last < now));
         self.record.take_if(|record| record.last < now);
-        if self.queues_lapse && self.queue_last < now {
+        if self.queues_expire && self.queue_last < now {
             self.forget_queue();
         }
     }
 
-    fn step(&mut self, op: &Op) -> (Answer, Vec<Told>) {
-        let answer = match op {
-            Op::Acquire(wish) => self.acquire(wish),
-            Op::Poll(client, window, wishes) => self.poll(*client, *window, wishes),
+    fn step(&mut self, op: &Op) -> (Response, Vec<Notification>) {
+        let response = match op {
+            Op::Acquire(params) => self.acquire(params),
+            Op::Poll(client, window, waiters) => self.poll(*client, *window, waiters),
             Op::Release(token) => self.release(*token),
             Op::ForceRelease => self.force_release(),
-            Op::Cancel(token) => self.cancel(*token),
-            Op::Extend(token, ttl) => Answer::Extended(self.extend(*token, *ttl)),
+            Op::Cancel(token) => self.cancel(*token, false),
+            Op::AcquireFixed(token, value, expiry) => self.acquire_fixed(*token, *value, *expiry),
+            Op::CancelFixed(token, is_release) => self.cancel_fixed(*token, *is_release),
+            Op::Expire(value, change) => Response::Remaining(self.expire(*value, *change)),
+            Op::Extend(token, ttl) => Response::Extended(self.extend(*token, *ttl)),
             Op::Inspect => self.inspect(),
-            Op::ForeignTake(ttl) => Answer::Foreign(self.foreign_take(*ttl)),
+            Op::ForeignTake(ttl) => Response::Foreign(self.foreign_take(*ttl)),
             Op::ForeignRelease => {
                 let ours = |holder: &mut Holder| holder.owner == Owner::Foreign;
-                Answer::Foreign(self.holder.take_if(ours).is_some())
+                Response::Foreign(self.holder.take_if(ours).is_some())
             }
             other => {
                 match other {
@@ -447,10 +475,10 @@ impl Locks for Reference {
                     }
                     _ => {}
                 }
-                Answer::Nothing
+                Response::Nothing
             }
         };
-        (answer, std::mem::take(&mut self.told))
+        (response, std::mem::take(&mut self.notifications))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The shipped scripts on a server, as a lock.
+//! Implements [`LockBackend`] by running the shipped scripts on a fake or real server.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,10 @@ use fencelock::model::{self, Mode};
 use redis::Value;
 
 use crate::keyspace::Keyspace;
-use crate::locks::{Answer, Client, Features, Holding, Locks, Op, Standing, Token, Told, Wish};
+use crate::locks::{
+    AcquireParams, Change, Client, Features, HolderState, LockBackend, Notification, Op, Owner,
+    Response, Token, TokenStatus,
+};
 use crate::lua::Scripts;
 
 /// The lock's key, then its side keys.
@@ -17,31 +20,31 @@ const FOREIGN: &str = "foreign";
 
 /// A server that runs scripts.
 pub trait Server {
-    /// Sets its clock, in µs.
+    /// Sets the server's clock, in µs.
     fn set_clock(&mut self, now_us: i64);
-    /// EVALSHA.
+    /// Runs a script with EVALSHA.
     fn run(&mut self, sha1: &str, keys: &[&str], args: &[String]) -> Value;
-    /// Any other command.
+    /// Runs any other command.
     fn command(&mut self, words: &[&str]) -> Value;
-    /// A connection subscribes to a channel, or no longer does.
+    /// Subscribes a connection to a channel, or unsubscribes it.
     fn listen(&mut self, connection: u32, channel: &str, listens: bool);
-    /// What was heard since, by which connection.
-    fn heard(&mut self) -> Vec<(u32, Vec<u8>)>;
+    /// Returns the messages received since the last call, each with its connection.
+    fn received(&mut self) -> Vec<(u32, Vec<u8>)>;
 }
 
 /// The fake server.
 #[derive(Debug)]
 pub struct FakeServer {
-    /// What it holds.
+    /// The server's state.
     pub keyspace: Keyspace,
     scripts: Scripts,
-    heard: Vec<(u32, Vec<u8>)>,
+    received: Vec<(u32, Vec<u8>)>,
 }
 
 impl FakeServer {
-    /// With nothing in it.
+    /// Creates an empty server.
     pub fn new(scripts: Scripts) -> Self {
-        Self { keyspace: Keyspace::default(), scripts, heard: Vec::new() }
+        Self { keyspace: Keyspace::default(), scripts, received: Vec::new() }
     }
 }
 
@@ -54,7 +57,7 @@ impl Server for FakeServer {
         let (value, published) = self.scripts.run(&mut self.keyspace, sha1, keys, args);
         for message in published {
             let payload = message.payload.to_vec();
-            self.heard.extend(message.to.into_iter().map(|to| (to, payload.clone())));
+            self.received.extend(message.to.into_iter().map(|to| (to, payload.clone())));
         }
         value
     }
@@ -71,15 +74,15 @@ impl Server for FakeServer {
         }
     }
 
-    fn heard(&mut self) -> Vec<(u32, Vec<u8>)> {
-        std::mem::take(&mut self.heard)
+    fn received(&mut self) -> Vec<(u32, Vec<u8>)> {
+        std::mem::take(&mut self.received)
     }
 }
 
 /// A lock that the scripts keep on a server.
 #[derive(Debug)]
 pub struct Scripted<S> {
-    /// Where.
+    /// The server that runs the scripts.
     pub server: S,
     slots: BTreeMap<Token, u16>,
 }
@@ -100,7 +103,7 @@ impl Token {
         }
     }
 
-    /// The script that does this for its kind.
+    /// Returns the variant of a script for this token's mode.
     fn script(self, name: &'static str) -> &'static str {
         match (name, self.mode()) {
             (_, Mode::Exclusive) => name,
@@ -112,8 +115,17 @@ impl Token {
     }
 }
 
+impl Owner {
+    fn text(self) -> String {
+        match self {
+            Self::Token(token) => token.text(),
+            Self::Foreign => FOREIGN.to_owned(),
+        }
+    }
+}
+
 impl<S> Scripted<S> {
-    /// The lock of a server.
+    /// Creates the lock on a server.
     pub fn new(server: S) -> Self {
         Self { server, slots: BTreeMap::new() }
     }
@@ -125,7 +137,7 @@ impl<S: Server> Scripted<S> {
         let keys = match name {
             "extend" => all[..2].to_vec(),
             "extend_shared" => vec![KEYS[0], KEYS[1], KEYS[4], KEYS[5]],
-            "acquire" | "release" => all[..4].to_vec(),
+            "acquire" | "acquire_fixed" | "expire" | "release" => all[..4].to_vec(),
             _ => all,
         };
         let sha1 = model::scripts().into_iter().find(|script| script.name == name);
@@ -136,70 +148,113 @@ impl<S: Server> Scripted<S> {
         number(&self.script(name, args))
     }
 
-    fn acquire(&mut self, wish: &Wish) -> Answer {
-        let mode = if wish.told { "P" } else { "-" };
-        let place = format!("{:?} {mode} {} {}", wish.client, wish.window, wish.ticket);
-        let place = if wish.wait { place } else { String::new() };
-        let mut args = vec![wish.token.text(), wish.ttl.to_string(), place, wish.label.to_owned()];
-        // As the client does.
+    fn acquire(&mut self, params: &AcquireParams) -> Response {
+        let mode = if params.is_notified { "P" } else { "-" };
+        let place = format!("{:?} {mode} {} {}", params.client, params.window, params.ticket);
+        let place = if params.wait { place } else { String::new() };
+        let mut args =
+            vec![params.token.text(), params.ttl.to_string(), place, params.label.to_owned()];
+        // Like the real client, omit trailing empty arguments.
         while args.last().is_some_and(String::is_empty) {
             args.pop();
         }
-        let reply = self.script(wish.token.script("acquire"), &args);
+        let reply = self.script(params.token.script("acquire"), &args);
         let Value::Array(parts) = reply else {
-            self.slots.insert(wish.token, 0);
-            return Answer::Held(fence(&reply));
+            self.slots.insert(params.token, 0);
+            return Response::Held(fence(&reply));
         };
         match &text(&parts[0])[..] {
             "held" => {
-                self.slots.insert(wish.token, slot(&parts[2]));
-                Answer::Held(fence(&parts[1]))
+                self.slots.insert(params.token, slot(&parts[2]));
+                Response::Held(fence(&parts[1]))
             }
-            "kind" => Answer::OtherKind,
-            "busy" => Answer::Busy(holding(&parts[1..])),
-            "queued" => Answer::Queued {
+            "kind" => Response::OtherKind,
+            "busy" => Response::Busy(holder_state(&parts[1..])),
+            "queued" => Response::Queued {
                 rank: number(&parts[1]),
-                holding: holding(&parts[2..]),
+                holder_state: holder_state(&parts[2..]),
                 ticket: number(&parts[4]),
             },
             other => panic!("acquire answered {other}"),
         }
     }
 
-    fn poll(&mut self, client: Client, window: i64, wishes: &[(Token, i64)]) -> Answer {
+    fn acquire_fixed(&mut self, token: Token, value: Owner, expiry: Option<i64>) -> Response {
+        let args = [token.text(), expiry.unwrap_or(0).to_string(), value.text(), String::new()];
+        let reply = self.script("acquire_fixed", &args);
+        let Value::Array(parts) = reply else { panic!("acquire_fixed answered {reply:?}") };
+        match &text(&parts[0])[..] {
+            "fixed" => Response::Fixed(fence(&parts[1]), number(&parts[2])),
+            "busy" => Response::Busy(holder_state(&parts[1..])),
+            other => panic!("acquire_fixed answered {other}"),
+        }
+    }
+
+    fn cancel(&mut self, token: Token, more: &[&str]) -> Response {
+        let more = more.iter().map(|&arg| arg.to_owned());
+        let args: Vec<_> = std::iter::once(token.text()).chain(more).collect();
+        let responses = [Response::NothingToCancel, Response::LeftQueue, Response::PassedOn];
+        pick(responses, self.code("cancel", &args))
+    }
+
+    fn expire(&mut self, value: Owner, change: Change) -> Response {
+        let args = match change {
+            Change::Check => ("check", 0, Client(0), 0),
+            Change::Touch => ("touch", 0, Client(0), 0),
+            Change::Release => ("release", 0, Client(0), 0),
+            Change::ReleaseWithLimit => {
+                ("release", self.run_expire(value, ("limit", 0, Client(0), 0)), Client(0), 0)
+            }
+            Change::Set(ms, client, request) => ("set", ms.unwrap_or(-1), client, request),
+            Change::Add(ms, request) => ("add", ms, Client(0), request),
+        };
+        Response::Remaining(self.run_expire(value, args))
+    }
+
+    fn run_expire(&mut self, value: Owner, args: (&str, i64, Client, u8)) -> i64 {
+        let (action, ms, client, request) = args;
+        let client = format!("{client:?}");
+        let args = [value.text(), action.to_owned(), ms.to_string(), client, request.to_string()];
+        let reply = self.script("expire", &args);
+        let Value::Array(parts) = reply else { panic!("expire answered {reply:?}") };
+        number(&parts[0])
+    }
+
+    fn poll(&mut self, client: Client, window: i64, waiters: &[(Token, i64)]) -> Response {
         let mut args = vec![format!("{client:?}"), window.to_string()];
-        for (token, ttl) in wishes {
+        for (token, ttl) in waiters {
             args.extend([token.text(), ttl.to_string()]);
         }
         let reply = self.script("poll", &args);
         let Value::Array(parts) = reply else { panic!("poll answered {reply:?}") };
-        let states = parts[2..].iter().zip(wishes).map(|(state, (token, _))| match state {
+        let states = parts[2..].iter().zip(waiters).map(|(state, (token, _))| match state {
             Value::Array(state) => match (&text(&state[0])[..], state.get(1)) {
                 ("held", Some(grant)) => {
                     self.slots.insert(*token, slot(&state[2]));
-                    Standing::Held(fence(grant))
+                    TokenStatus::Held(fence(grant))
                 }
-                ("queued", Some(rank)) => Standing::Queued(number(rank)),
-                ("gone", None) => Standing::Gone,
+                ("queued", Some(rank)) => TokenStatus::Queued(number(rank)),
+                ("gone", None) => TokenStatus::Gone,
                 _ => panic!("poll answered {state:?}"),
             },
             _ => panic!("poll answered {state:?}"),
         });
-        Answer::Polled(holding(&parts), states.collect())
+        Response::Polled(holder_state(&parts), states.collect())
     }
 
-    fn inspect(&mut self) -> Answer {
+    fn inspect(&mut self) -> Response {
         let reply = self.script("inspect", &[]);
         let Value::Array(parts) = reply else { panic!("inspect answered {reply:?}") };
         let waiters = number(&parts[0]);
         let Some(Value::Array(holder)) = parts.get(1) else {
-            let holding = Holding { remaining: -2, foreign: false };
-            return Answer::Inspected { holding, grant: None, waiters };
+            let holder_state = HolderState { remaining: -2, foreign: false };
+            return Response::Inspected { holder_state, grant: None, waiters };
         };
         let known = !text(&holder[2]).is_empty();
         let grant = known.then(|| (fence(&holder[2]), number(&holder[3]), text(&holder[5])));
-        let holding = Holding { remaining: number(&holder[4]), foreign: number(&holder[1]) == 1 };
-        Answer::Inspected { holding, grant, waiters }
+        let holder_state =
+            HolderState { remaining: number(&holder[4]), foreign: number(&holder[1]) == 1 };
+        Response::Inspected { holder_state, grant, waiters }
     }
 
     fn foreign_take(&mut self, ttl: Option<i64>) -> bool {
@@ -211,15 +266,16 @@ impl<S: Server> Scripted<S> {
         self.server.command(&words) == Value::Okay
     }
 
-    /// Who was told of a grant. Whoever may let in others does so, as a client would.
-    fn told(&mut self) -> Vec<Told> {
-        let mut told = Vec::new();
+    /// Collects the grant notifications. Like a real client, runs `admit` if more waiters may
+    /// enter.
+    fn notifications(&mut self) -> Vec<Notification> {
+        let mut notifications = Vec::new();
         loop {
-            let heard = self.server.heard();
-            if heard.is_empty() {
-                return told;
+            let received = self.server.received();
+            if received.is_empty() {
+                return notifications;
             }
-            for (connection, payload) in heard {
+            for (connection, payload) in received {
                 let payload = String::from_utf8_lossy(&payload).into_owned();
                 let (token, fence, ttl, slot, more) = match payload.split(' ').collect::<Vec<_>>()[..]
                 {
@@ -229,11 +285,13 @@ impl<S: Server> Scripted<S> {
                     ["S", token, fence, ttl, slot, more, lock] if lock == KEYS[0] => {
                         (token, fence, ttl, parse(slot), more == "1")
                     }
+                    // This message only makes the first waiter poll.
+                    ["P", lock] if lock == KEYS[0] => continue,
                     _ => panic!("the message {payload:?}"),
                 };
                 let token = Token::parse(token);
                 self.slots.insert(token, u16::try_from(slot).unwrap_or(u16::MAX));
-                told.push(Told {
+                notifications.push(Notification {
                     client: Client(u8::try_from(connection).unwrap_or(u8::MAX)),
                     token,
                     fence: parse(fence),
@@ -247,7 +305,7 @@ impl<S: Server> Scripted<S> {
     }
 }
 
-impl<S: Server> Locks for Scripted<S> {
+impl<S: Server> LockBackend for Scripted<S> {
     fn features(&self) -> Features {
         Features::REDIS
     }
@@ -256,49 +314,50 @@ impl<S: Server> Locks for Scripted<S> {
         self.server.set_clock(now_us);
     }
 
-    fn step(&mut self, op: &Op) -> (Answer, Vec<Told>) {
-        let answer = match op {
-            Op::Clock(_) | Op::ToExpiry(_) => Answer::Nothing,
-            Op::Acquire(wish) => self.acquire(wish),
-            Op::Poll(client, window, wishes) => self.poll(*client, *window, wishes),
+    fn step(&mut self, op: &Op) -> (Response, Vec<Notification>) {
+        let response = match op {
+            Op::Clock(_) | Op::ToExpiry(_) => Response::Nothing,
+            Op::Acquire(params) => self.acquire(params),
+            Op::Poll(client, window, waiters) => self.poll(*client, *window, waiters),
             Op::Release(token) => {
-                let answers = [Answer::NotHeld, Answer::Freed, Answer::HandedOn];
-                pick(answers, self.code(token.script("release"), &[token.text()]))
+                let responses = [Response::NotHeld, Response::Freed, Response::HandedOn];
+                pick(responses, self.code(token.script("release"), &[token.text()]))
             }
             Op::ForceRelease => {
-                let answers = [Answer::NotHeld, Answer::Freed, Answer::HandedOn];
-                pick(answers, self.code("force_release", &[]))
+                let responses = [Response::NotHeld, Response::Freed, Response::HandedOn];
+                pick(responses, self.code("force_release", &[]))
             }
-            Op::Cancel(token) => {
-                let answers = [Answer::NothingToCancel, Answer::LeftQueue, Answer::PassedOn];
-                pick(answers, self.code("cancel", &[token.text()]))
-            }
+            Op::Cancel(token) => self.cancel(*token, &[]),
+            Op::AcquireFixed(token, value, expiry) => self.acquire_fixed(*token, *value, *expiry),
+            Op::CancelFixed(token, false) => self.cancel(*token, &["0"]),
+            Op::CancelFixed(token, true) => self.cancel(*token, &["0", "release"]),
+            Op::Expire(value, change) => self.expire(*value, *change),
             Op::Extend(token, ttl) => {
-                let answers = [Answer::Extended(false), Answer::Extended(true)];
-                pick(answers, self.code(token.script("extend"), &[token.text(), ttl.to_string()]))
+                let responses = [Response::Extended(false), Response::Extended(true)];
+                pick(responses, self.code(token.script("extend"), &[token.text(), ttl.to_string()]))
             }
             Op::Inspect => self.inspect(),
-            Op::ForeignTake(ttl) => Answer::Foreign(self.foreign_take(*ttl)),
+            Op::ForeignTake(ttl) => Response::Foreign(self.foreign_take(*ttl)),
             Op::ForeignRelease => {
                 let ours = self.server.command(&["GET", KEYS[0]]);
                 let ours = ours == Value::BulkString(FOREIGN.as_bytes().to_vec());
-                Answer::Foreign(ours && self.delete(KEYS[0]))
+                Response::Foreign(ours && self.delete(KEYS[0]))
             }
             Op::Listen(client, listens) => {
                 let channel = model::channel(&format!("{client:?}"));
                 self.server.listen(client.0.into(), &channel, *listens);
-                Answer::Nothing
+                Response::Nothing
             }
             Op::Forget => {
                 self.server.command(&["FLUSHALL"]);
-                Answer::Nothing
+                Response::Nothing
             }
             Op::ForgetRecord | Op::Delete => {
                 self.delete(if *op == Op::Delete { KEYS[0] } else { KEYS[1] });
-                Answer::Nothing
+                Response::Nothing
             }
         };
-        (answer, self.told())
+        (response, self.notifications())
     }
 
     fn slot(&self, token: Token) -> u16 {
@@ -312,10 +371,10 @@ impl<S: Server> Scripted<S> {
     }
 }
 
-fn pick<const N: usize>(answers: [Answer; N], code: i64) -> Answer {
-    let answer = usize::try_from(code).ok().and_then(|at| answers.into_iter().nth(at));
-    match answer {
-        Some(answer) => answer,
+fn pick<const N: usize>(responses: [Response; N], code: i64) -> Response {
+    let response = usize::try_from(code).ok().and_then(|at| responses.into_iter().nth(at));
+    match response {
+        Some(response) => response,
         None => panic!("the answer {code}"),
     }
 }
@@ -349,7 +408,7 @@ fn fence(value: &Value) -> i64 {
     parse(&text(value))
 }
 
-/// From its two parts, remaining and foreign.
-fn holding(parts: &[Value]) -> Holding {
-    Holding { remaining: number(&parts[0]), foreign: number(&parts[1]) == 1 }
+/// Parses the two parts `remaining` and `foreign` of a reply.
+fn holder_state(parts: &[Value]) -> HolderState {
+    HolderState { remaining: number(&parts[0]), foreign: number(&parts[1]) == 1 }
 }

@@ -1,5 +1,5 @@
-//! Attacks locks that several may hold. Random steps are taken on a backend, and after each of them what its
-//! clients believe is checked: who holds together, the fences, and that nobody is passed over or forgotten.
+//! A property test for shared locks and semaphores. After each random step, it checks the clients'
+//! view: which leases coexist, their fences, and that no waiter is overtaken or forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -10,36 +10,38 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use crate::compare::START_US;
-use crate::locks::{Answer, Client, Locks, Op, Standing, Token, Told, Wish};
+use crate::locks::{
+    AcquireParams, Client, LockBackend, Notification, Op, Response, Token, TokenStatus,
+};
 
 const CLIENTS: u8 = 3;
-/// Longer than any sequence lasts between two polls.
+/// The heartbeat window in ms, which is longer than any gap between two polls.
 const WINDOW: i64 = 30_000;
-/// The first token that may be of any kind.
-const FIRST: u8 = 12;
+/// The first token of the range whose modes cycle; see [`Token::mode`].
+const FIRST_TOKEN: u8 = 12;
 
-/// What happens next. Numbers are taken modulo what there is.
+/// One step of a sequence. Indices are taken modulo the number of holders or waiters.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
-    /// Somebody wants the lock in one of four ways, for so many ms, and may wait.
+    /// A new acquire: one of four modes, the TTL in ms, and whether it waits.
     Acquire(u8, i64, bool),
-    /// One that holds gives it back.
+    /// A holder releases its lease.
     Release(usize),
-    /// One that holds renews its lease.
+    /// A holder renews its lease.
     Extend(usize),
-    /// One that holds dies: its lease lapses.
+    /// A holder dies, so its lease will expire.
     Die(usize),
-    /// One that waits gives up.
+    /// A waiter gives up.
     GiveUp(usize),
-    /// So many ms pass.
+    /// This many ms pass.
     Wait(i64),
     /// The messages of the next step are lost.
-    Deafen,
-    /// A client asks how its waiters stand.
+    DropMessages,
+    /// A client polls for the status of its waiters.
     Poll(u8),
 }
 
-/// Random sequences.
+/// Generates random sequences of steps.
 pub fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         10 => (0_u8..4, select(vec![500, 2000, 10_000]), prop::bool::weighted(0.9))
@@ -49,40 +51,40 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => any::<usize>().prop_map(Step::Die),
         2 => any::<usize>().prop_map(Step::GiveUp),
         3 => (0_i64..3000).prop_map(Step::Wait),
-        1 => Just(Step::Deafen),
+        1 => Just(Step::DropMessages),
         2 => (0..CLIENTS).prop_map(Step::Poll),
     ];
     vec(step, 1..80)
 }
 
-/// What a client knows of one of its tokens.
+/// A client's view of one of its leases.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     fence: i64,
     slot: u16,
-    /// The last µs at which it is surely held.
+    /// The last µs at which the lease is certainly held.
     until: i64,
     is_dead: bool,
 }
 
-struct Attack<'a, L> {
+struct SharingCheck<'a, L> {
     locks: &'a mut L,
     now_us: i64,
     next: u8,
     ttls: BTreeMap<Token, i64>,
     held: BTreeMap<Token, Lease>,
-    /// Those that ran out just now.
-    lapsing: Vec<Lease>,
-    /// In the order in which they came.
+    /// The leases that expired during the last wait.
+    just_expired: Vec<Lease>,
+    /// The waiters, in the order of their arrival.
     waiting: Vec<Token>,
-    /// Those of them who were let in, and did not hear of it.
+    /// The waiters whose grant notification was lost.
     missed: BTreeSet<Token>,
     last_fence: i64,
-    is_deaf: bool,
-    /// Whether clients know of everything: no message was lost, and no lease has run out.
-    is_known: bool,
+    drops_messages: bool,
+    /// Whether the clients' view is exact: no message was lost, and no lease has expired.
+    is_view_exact: bool,
     has_missed: bool,
-    story: String,
+    trace: String,
 }
 
 fn client_of(token: Token) -> Client {
@@ -96,40 +98,40 @@ fn may_share(one: Token, other: Token) -> bool {
     )
 }
 
-/// Takes the steps on a backend that is as new.
+/// Runs the steps on an empty backend, and checks the invariants after each.
 ///
 /// # Errors
-/// What went wrong, and all steps up to there.
-pub fn attack(locks: &mut impl Locks, steps: &[Step]) -> Result<(), String> {
+/// Describes the violation, with a trace of all steps up to it.
+pub fn check_sharing_steps(locks: &mut impl LockBackend, steps: &[Step]) -> Result<(), String> {
     locks.set_clock(START_US);
-    let mut attack = Attack {
+    let mut check = SharingCheck {
         locks,
         now_us: START_US,
-        next: FIRST,
+        next: FIRST_TOKEN,
         ttls: BTreeMap::new(),
         held: BTreeMap::new(),
-        lapsing: Vec::new(),
+        just_expired: Vec::new(),
         waiting: Vec::new(),
         missed: BTreeSet::new(),
         last_fence: 0,
-        is_deaf: false,
-        is_known: true,
+        drops_messages: false,
+        is_view_exact: true,
         has_missed: false,
-        story: String::new(),
+        trace: String::new(),
     };
-    let listeners = if attack.locks.features().listeners { CLIENTS } else { 0 };
+    let listeners = if check.locks.features().listeners { CLIENTS } else { 0 };
     for client in 0..listeners {
-        attack.locks.step(&Op::Listen(Client(client), true));
+        check.locks.step(&Op::Listen(Client(client), true));
     }
-    let done = steps.iter().try_for_each(|step| attack.take(*step)).and_then(|()| attack.drain());
-    done.map_err(|what| format!("{}{what}", attack.story))
+    let done = steps.iter().try_for_each(|step| check.apply(*step)).and_then(|()| check.drain());
+    done.map_err(|what| format!("{}{what}", check.trace))
 }
 
-impl<L: Locks> Attack<'_, L> {
-    fn take(&mut self, step: Step) -> Result<(), String> {
+impl<L: LockBackend> SharingCheck<'_, L> {
+    fn apply(&mut self, step: Step) -> Result<(), String> {
         match step {
             Step::Acquire(kind, ttl, wait) => self.acquire(kind, ttl, wait),
-            Step::Release(which) => match self.pick(which) {
+            Step::Release(which) => match self.pick_holder(which) {
                 Some(token) => {
                     self.held.remove(&token);
                     self.step(&Op::Release(token)).map(drop)
@@ -138,7 +140,7 @@ impl<L: Locks> Attack<'_, L> {
             },
             Step::Extend(which) => self.extend(which),
             Step::Die(which) => {
-                let found = self.pick(which).and_then(|token| self.held.get_mut(&token));
+                let found = self.pick_holder(which).and_then(|token| self.held.get_mut(&token));
                 if let Some(lease) = found {
                     lease.is_dead = true;
                 }
@@ -160,23 +162,23 @@ impl<L: Locks> Attack<'_, L> {
                     Some(head)
                         if !self.has_missed
                             && self.may_enter(*head)
-                            && !self.lapsing.iter().any(|lease| !is_over(lease)) =>
+                            && !self.just_expired.iter().any(|lease| !is_over(lease)) =>
                     {
                         Err(format!("the time of others is over, and {head:?} was not let in"))
                     }
                     _ => Ok(()),
                 }
             }
-            Step::Deafen => {
-                self.is_deaf = true;
+            Step::DropMessages => {
+                self.drops_messages = true;
                 Ok(())
             }
             Step::Poll(client) => self.poll(Client(client)),
         }
     }
 
-    /// One that holds, and lives.
-    fn pick(&self, which: usize) -> Option<Token> {
+    /// Picks a live holder.
+    fn pick_holder(&self, which: usize) -> Option<Token> {
         let living: Vec<_> =
             self.held.iter().filter(|(_, lease)| !lease.is_dead).map(|(&token, _)| token).collect();
         (!living.is_empty()).then(|| living[which % living.len()])
@@ -191,11 +193,19 @@ impl<L: Locks> Attack<'_, L> {
         self.ttls.insert(token, ttl);
         let client = client_of(token);
         let waited = self.waiting.clone();
-        let wish =
-            Wish { token, client, ttl, wait, window: WINDOW, ticket: 0, told: true, label: "" };
-        match self.step(&Op::Acquire(wish))? {
-            Answer::Held(_) => {
-                // Those who waited may have been let in by the same step.
+        let params = AcquireParams {
+            token,
+            client,
+            ttl,
+            wait,
+            window: WINDOW,
+            ticket: 0,
+            is_notified: true,
+            label: "",
+        };
+        match self.step(&Op::Acquire(params))? {
+            Response::Held(_) => {
+                // Earlier waiters may have been granted the lock in the same step.
                 let waits =
                     |other: &&Token| self.waiting.contains(other) && !self.missed.contains(other);
                 if let Some(passed) = waited.iter().find(waits) {
@@ -203,19 +213,19 @@ impl<L: Locks> Attack<'_, L> {
                 }
                 Ok(())
             }
-            Answer::Queued { .. } => {
+            Response::Queued { .. } => {
                 self.waiting.push(token);
                 Ok(())
             }
-            Answer::Busy(_) | Answer::OtherKind => Ok(()),
+            Response::Busy(_) | Response::OtherKind => Ok(()),
             other => Err(format!("acquire answered {other:?}")),
         }
     }
 
     fn extend(&mut self, which: usize) -> Result<(), String> {
-        let Some(token) = self.pick(which) else { return Ok(()) };
+        let Some(token) = self.pick_holder(which) else { return Ok(()) };
         let ttl = self.ttls[&token];
-        if self.step(&Op::Extend(token, ttl))? != Answer::Extended(true) {
+        if self.step(&Op::Extend(token, ttl))? != Response::Extended(true) {
             return Err(format!("{token:?} has lost its lease"));
         }
         if let Some(lease) = self.held.get_mut(&token) {
@@ -228,65 +238,68 @@ impl<L: Locks> Attack<'_, L> {
         self.now_us += ms * 1000;
         self.locks.set_clock(self.now_us);
         let now = self.now_us;
-        self.lapsing = self.held.values().filter(|lease| lease.until < now).copied().collect();
+        self.just_expired = self.held.values().filter(|lease| lease.until < now).copied().collect();
         self.held.retain(|_, lease| lease.until >= now);
-        self.is_known &= self.lapsing.is_empty();
-        let _ = writeln!(self.story, "it is {} ms", (now - START_US) / 1000);
+        self.is_view_exact &= self.just_expired.is_empty();
+        let _ = writeln!(self.trace, "it is {} ms", (now - START_US) / 1000);
     }
 
     fn poll(&mut self, client: Client) -> Result<(), String> {
         let own = |token: &&Token| client_of(**token) == client;
-        let asked: Vec<_> =
+        let polled: Vec<_> =
             self.waiting.iter().filter(own).map(|&token| (token, self.ttls[&token])).collect();
-        if asked.is_empty() {
+        if polled.is_empty() {
             return Ok(());
         }
-        let Answer::Polled(_, states) = self.step(&Op::Poll(client, WINDOW, asked.clone()))? else {
+        let Response::Polled(_, states) = self.step(&Op::Poll(client, WINDOW, polled.clone()))?
+        else {
             return Err("poll answered something else".to_owned());
         };
-        for ((token, _), state) in asked.into_iter().zip(states) {
+        for ((token, _), state) in polled.into_iter().zip(states) {
             match state {
-                Standing::Held(_) | Standing::Queued(_) => {}
-                // It was granted, and the lease has run out before anybody heard of it.
-                Standing::Gone => self.waiting.retain(|other| *other != token),
+                TokenStatus::Held(_) | TokenStatus::Queued(_) => {}
+                // The token was granted the lock, and its lease expired before its client knew.
+                TokenStatus::Gone => self.waiting.retain(|other| *other != token),
             }
         }
         Ok(())
     }
 
-    fn step(&mut self, op: &Op) -> Result<Answer, String> {
-        let (answer, told) = self.locks.step(op);
-        let _ = writeln!(self.story, "{op:?}\n    -> {answer:?} {told:?}");
-        let mut granted = match (op, &answer) {
-            (Op::Acquire(wish), Answer::Held(fence)) => vec![(*fence, wish.token)],
-            (Op::Poll(_, _, asked), Answer::Polled(_, states)) => asked
+    fn step(&mut self, op: &Op) -> Result<Response, String> {
+        let (response, notifications) = self.locks.step(op);
+        let _ = writeln!(self.trace, "{op:?}\n    -> {response:?} {notifications:?}");
+        let mut granted = match (op, &response) {
+            (Op::Acquire(params), Response::Held(fence)) => vec![(*fence, params.token)],
+            (Op::Poll(_, _, polled), Response::Polled(_, states)) => polled
                 .iter()
                 .zip(states)
                 .filter_map(|((token, _), state)| match state {
-                    Standing::Held(fence) => Some((*fence, *token)),
+                    TokenStatus::Held(fence) => Some((*fence, *token)),
                     _ => None,
                 })
                 .collect(),
             _ => Vec::new(),
         };
-        if std::mem::take(&mut self.is_deaf) {
-            self.is_known = false;
+        if std::mem::take(&mut self.drops_messages) {
+            self.is_view_exact = false;
             self.has_missed = true;
-            self.missed.extend(told.iter().map(|told| told.token));
+            self.missed.extend(notifications.iter().map(|notification| notification.token));
         } else {
-            granted.extend(told.iter().map(|Told { token, fence, .. }| (*fence, *token)));
+            granted.extend(
+                notifications.iter().map(|Notification { token, fence, .. }| (*fence, *token)),
+            );
         }
-        // In the order in which they were let in.
+        // Fences give the order of the grants.
         granted.sort_unstable();
         for (fence, token) in granted {
-            self.granted(token, fence)?;
+            self.record_grant(token, fence)?;
         }
-        if let Some(head) = self.waiting.first().filter(|_| self.is_known)
+        if let Some(head) = self.waiting.first().filter(|_| self.is_view_exact)
             && self.may_enter(*head)
         {
             return Err(format!("{head:?} may hold it now, and was not let in"));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     fn may_enter(&self, token: Token) -> bool {
@@ -297,8 +310,8 @@ impl<L: Locks> Attack<'_, L> {
         has_room && self.held.keys().all(|other| may_share(*other, token))
     }
 
-    /// A client believes from here on that it holds.
-    fn granted(&mut self, token: Token, fence: i64) -> Result<(), String> {
+    /// Checks and records that a client has learned of a grant.
+    fn record_grant(&mut self, token: Token, fence: i64) -> Result<(), String> {
         let slot = self.locks.slot(token);
         let until = self.now_us + self.ttls[&token] * 1000;
         self.waiting.retain(|other| *other != token);
@@ -312,7 +325,7 @@ impl<L: Locks> Attack<'_, L> {
             return Err(format!("{other:?} holds, and {token:?}, too"));
         }
         if let Mode::Slots(count) = token.mode() {
-            // Who was let in later may have heard of it sooner.
+            // A later grant may have been reported first, so count only earlier fences.
             let before = others.iter().filter(|(_, lease)| lease.fence < fence).count();
             if before >= usize::from(count) || slot >= count {
                 return Err(format!("{token:?} is one too many, with slot {slot}"));
@@ -321,7 +334,7 @@ impl<L: Locks> Attack<'_, L> {
                 return Err(format!("{other:?} and {token:?} both have slot {slot}"));
             }
         }
-        // Who reads may hear of it later than others who were let in at the same time; who writes may not.
+        // Shared holders may learn of their grants out of order, but an exclusive one may not.
         let highest = others.iter().map(|(_, lease)| lease.fence).max().unwrap_or(0);
         if token.mode() == Mode::Exclusive && fence <= self.last_fence.max(highest) {
             return Err(format!(
@@ -341,34 +354,38 @@ impl<L: Locks> Attack<'_, L> {
         (0..CLIENTS).try_for_each(|client| self.poll(Client(client)))
     }
 
-    /// Everybody gives back what they have, and so everybody gets in: nobody is forgotten, and nothing leaks.
+    /// Releases leases until every waiter has been served, and checks that nothing is left.
     fn drain(&mut self) -> Result<(), String> {
-        let _ = writeln!(self.story, "everybody gives back what they have");
+        let _ = writeln!(self.trace, "everybody gives back what they have");
         while !self.waiting.is_empty() {
-            while let Some(token) = self.pick(0) {
+            while let Some(token) = self.pick_holder(0) {
                 self.held.remove(&token);
                 self.step(&Op::Release(token))?;
             }
-            // Who was let in and did not hear of it finds out.
+            // Waiters whose notification was lost find their grants.
             self.poll_all()?;
-            if self.pick(0).is_some() || self.waiting.is_empty() {
+            if self.pick_holder(0).is_some() || self.waiting.is_empty() {
                 continue;
             }
-            // All who hold have died. When their time is over, it is the next one's turn.
+            // All holders are dead. The next waiter must get the lock once their leases expire.
             let last = self.held.values().map(|lease| lease.until).max().unwrap_or(self.now_us);
             self.wait((last - self.now_us) / 1000 + 2);
             self.poll_all()?;
-            if self.pick(0).is_none() && !self.waiting.is_empty() {
+            if self.pick_holder(0).is_none() && !self.waiting.is_empty() {
                 return Err(format!("nobody holds it, and {:?} wait", self.waiting));
             }
         }
-        while let Some(token) = self.pick(0) {
+        while let Some(token) = self.pick_holder(0) {
             self.held.remove(&token);
             self.step(&Op::Release(token))?;
         }
         self.wait(10_001);
         match self.step(&Op::Inspect)? {
-            Answer::Inspected { holding, waiters: 0, .. } if holding.remaining == -2 => Ok(()),
+            Response::Inspected { holder_state, waiters: 0, .. }
+                if holder_state.remaining == -2 =>
+            {
+                Ok(())
+            }
             other => Err(format!("something is left: {other:?}")),
         }
     }

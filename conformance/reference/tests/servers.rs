@@ -1,4 +1,4 @@
-//! What vouches for the fake Redis and for the oracle: random sequences of operations.
+//! Validates the fake Redis and the oracle with random sequences of operations.
 //!
 //! Each prints its seed; `FENCELOCK_SEED` repeats it, and `FENCELOCK_LONG` runs ten times as many.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]

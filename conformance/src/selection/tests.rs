@@ -12,8 +12,8 @@ fn all_languages() -> Selection {
 
 /// Every shape of scenario, with every capability that it could need.
 fn scenarios() -> Vec<Scenario> {
-    let capabilities: BTreeSet<_> = ALL.iter().flat_map(|language| language.can).collect();
-    let mut all = vec![Scenario::solo("foreign", |_| {}).beside(&REDIS_PY)];
+    let capabilities: BTreeSet<_> = ALL.iter().flat_map(|language| language.capabilities).collect();
+    let mut all = vec![Scenario::solo("foreign", |_| {}).with_foreign(&REDIS_PY)];
     for plain in [Scenario::solo("solo", |_| {}), Scenario::pair("pair", |_| {})] {
         all.push(plain);
         all.extend(capabilities.iter().map(|capability| plain.needs(capability)));
@@ -42,7 +42,7 @@ fn every_language_leads_every_scenario_on_every_backend_within_13_rotations() {
     for (scenario, backend) in every_case() {
         let able = ALL
             .iter()
-            .filter(|language| language.serves(backend) && scenario.can_be_led_by(language));
+            .filter(|language| language.supports(backend) && scenario.can_be_led_by(language));
         let expected: BTreeSet<_> = able.map(|language| language.name).collect();
         // A scenario's name only shifts the start, so the starts stand for other names, too.
         for first in (0..40).chain([u64::MAX / 2]) {
@@ -57,7 +57,7 @@ fn every_language_leads_every_scenario_on_every_backend_within_13_rotations() {
 fn every_language_gets_the_second_role_on_every_backend() {
     let pair = Scenario::pair("pair", |_| {});
     for backend in Backend::ALL {
-        let serving = ALL.iter().filter(|language| language.serves(backend));
+        let serving = ALL.iter().filter(|language| language.supports(backend));
         let expected: BTreeSet<_> = serving.map(|language| language.name).collect();
         let casts = rotated(&pair, backend, 0, 13 * 12);
         let seconds: BTreeSet<_> = casts.iter().map(|cast| cast[1]).collect();
@@ -82,7 +82,7 @@ fn a_language_alone_runs_every_scenario_that_it_can() {
     for language in &ALL {
         for (rotation, (scenario, backend)) in (0..).zip(every_case()) {
             let alone = Selection { languages: vec![language], rotation, ..Selection::default() };
-            let can = language.serves(backend) && scenario.can_be_led_by(language);
+            let can = language.supports(backend) && scenario.can_be_led_by(language);
             let expected = vec![vec![language.name; scenario.roles]; usize::from(can)];
             assert_eq!(cast_names(&alone, &scenario, backend), expected);
         }

@@ -1,4 +1,4 @@
-"""A plugin of pytest that loads settings of django-redis with our client and the private server."""
+"""A pytest plugin that loads django-redis's settings with our client and the private server."""
 
 import os
 from importlib import import_module

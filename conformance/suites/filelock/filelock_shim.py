@@ -15,7 +15,7 @@ import fencelock.filelock
 import filelock
 import pytest
 
-# These block `on_acquired` for 5 s, which runs in the loop here. They then pass or fail by chance.
+# These block `on_acquired` for 5 s, which here runs in the event loop, so their result is random.
 BY_CHANCE = {
     "test_acquire_cancellation_does_not_release_later_claim",
     "test_runner_shutdown_waits_for_executor_acquire_rollback",

@@ -1,4 +1,4 @@
-"""A plugin of pytest that gives redis-py's test modules our `Lock` under the name they import."""
+"""A pytest plugin that gives redis-py's test modules our `Lock` under the name they import."""
 
 import fencelock.redis
 import pytest

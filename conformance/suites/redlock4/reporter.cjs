@@ -1,4 +1,4 @@
-// A reporter of mocha that writes one line for each test: its result, a tab and its name.
+// A mocha reporter that writes one line for each test: its result, a tab and its name.
 
 module.exports = function Reporter(runner) {
     const results = new Map();

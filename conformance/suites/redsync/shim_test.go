@@ -23,7 +23,7 @@ var (
 	ErrFailed  = ours.ErrFailed
 	WithExpiry = ours.WithExpiry
 	WithValue  = ours.WithValue
-	// The tests name redsync's default, which is no option.
+	// The tests refer to redsync's default generator, which is private and has no option.
 	genValue func() (string, error)
 )
 
@@ -32,8 +32,8 @@ type testCase struct {
 	pools     []redis.Pool
 }
 
-// makeCases gives one pool, so the quorum is 1. The test of majorities would say nothing then: it gets as many pools as it
-// asks for, each with a database of its own.
+// makeCases returns one pool, so the quorum is 1. That would make the quorum test meaningless, so it gets count pools,
+// each with its own database.
 func makeCases(count int) map[string]*testCase {
 	pools := make([]redis.Pool, 1)
 	if os.Getenv("TEST") == "TestMutexQuorum" {
@@ -65,7 +65,7 @@ type Mutex struct {
 	made                       *ours.Mutex
 }
 
-// real makes the drop-in's mutex of the fields, at the first call.
+// real builds the drop-in's mutex from the fields on the first call.
 func (m *Mutex) real() *ours.Mutex {
 	if m.made == nil {
 		options := []ours.Option{

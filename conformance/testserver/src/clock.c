@@ -1,5 +1,5 @@
-/* Preloaded into a test server: shifts the time of day by what stands in a shared file, in us, or
-   lets it stand still at what stands behind that, if it is not 0. */
+/* Preloaded into a test server to control its wall clock. A shared file holds two numbers in us: an
+   offset, and a time at which the clock is frozen unless that number is 0. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stddef.h>
@@ -10,7 +10,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static volatile long long *offset, *still;
+static volatile long long *offset, *frozen_at;
 
 __attribute__((constructor)) static void open_offset(void) {
   const char *path = getenv("FENCELOCK_TEST_CLOCK");
@@ -19,14 +19,14 @@ __attribute__((constructor)) static void open_offset(void) {
   if (page == MAP_FAILED)
     abort();
   offset = page;
-  still = offset + 1;
+  frozen_at = offset + 1;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
   long failed = syscall(SYS_clock_gettime, clock, time);
   if (failed || (clock != CLOCK_REALTIME && clock != CLOCK_REALTIME_COARSE))
     return (int)failed;
-  long long stopped = *still;
+  long long stopped = *frozen_at;
   if (stopped) {
     time->tv_sec = stopped / 1000000;
     time->tv_nsec = (long)(stopped % 1000000) * 1000;

@@ -1,5 +1,5 @@
-//! A server whose time of day can be set: a small library, preloaded, adds what stands in a file, or
-//! stops the clock there.
+//! Controls a server's wall clock. A preloaded library reads an offset, or a frozen time, from a
+//! file.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::preload;
 
-/// Where the preloaded library looks for the offset's file.
+/// The environment variable that gives the preloaded library the path of that file.
 const VARIABLE: &str = "FENCELOCK_TEST_CLOCK";
 
 /// A server's clock.
@@ -27,7 +27,7 @@ impl Clock {
         Self { library, offset }
     }
 
-    /// What the server's process needs to find it.
+    /// Returns the environment variables that make a server use this clock.
     pub(crate) fn environment(&self) -> Vec<(String, PathBuf)> {
         vec![
             ("LD_PRELOAD".to_owned(), self.library.clone()),
@@ -35,13 +35,13 @@ impl Clock {
         ]
     }
 
-    /// Lets the server's time differ from ours by so many ms.
+    /// Lets the clock run, `ahead_ms` ahead of the real time.
     pub(crate) fn set(&self, ahead_ms: i64) {
         self.write(ahead_ms * 1000, 0);
         self.write(0, 8);
     }
 
-    /// Lets the server's time stand still, at so many µs since 1970.
+    /// Freezes the clock at `now_us`, in µs since 1970.
     pub(crate) fn stop_at(&self, now_us: i64) {
         self.write(now_us, 8);
     }

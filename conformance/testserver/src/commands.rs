@@ -1,10 +1,10 @@
-//! Commands of the tests' own to a server, and waiting for what they lead to.
+//! Helpers that send commands to a test server, and poll for their effects.
 
 use std::time::{Duration, Instant};
 
 use crate::{START_LIMIT, TestServer};
 
-pub(crate) fn ask<T: redis::FromRedisValue>(
+pub(crate) fn query<T: redis::FromRedisValue>(
     server: &TestServer,
     words: &[&str],
 ) -> redis::RedisResult<T> {
@@ -15,16 +15,16 @@ pub(crate) fn ask<T: redis::FromRedisValue>(
     command.query(&mut server.try_connection()?)
 }
 
-pub(crate) fn tell(server: &TestServer, words: &[&str]) {
-    if let Err(error) = ask::<()>(server, words) {
+pub(crate) fn execute(server: &TestServer, words: &[&str]) {
+    if let Err(error) = query::<()>(server, words) {
         panic!("{:?}: {error}", &words[..words.len().min(8)])
     }
 }
 
-pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let give_up = Instant::now() + START_LIMIT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(Instant::now() < give_up, "[timing] not in time: {what}");
@@ -32,17 +32,17 @@ pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
     }
 }
 
-pub(crate) fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     eventually(what, || holds().then_some(()));
 }
 
 impl TestServer {
-    /// Whether so many replicas have what this primary has now.
-    pub(crate) fn has_in_step(&self, replicas: usize) -> bool {
-        let in_step = || -> redis::RedisResult<usize> {
+    /// Whether at least `replicas` replicas have caught up with this primary.
+    pub(crate) fn has_synced_replicas(&self, replicas: usize) -> bool {
+        let synced_count = || -> redis::RedisResult<usize> {
             let mut connection = self.try_connection()?;
-            // WAIT is about what its own connection wrote, and a cluster's replicas hear of a PUBLISH in another
-            // way. In a cluster this server has some of these keys.
+            // WAIT covers only this connection's writes, so write a key. PUBLISH would not do, as a
+            // cluster sends it over its bus. Try many keys, as a shard owns only some slots.
             let mut write = |number: u32| {
                 let key = format!("in-step-{number}");
                 redis::cmd("SET").arg(key).arg("").arg("PX").arg(1).exec(&mut connection).is_ok()
@@ -52,6 +52,6 @@ impl TestServer {
             }
             redis::cmd("WAIT").arg(replicas).arg(100).query(&mut connection)
         };
-        in_step().is_ok_and(|answered| answered >= replicas)
+        synced_count().is_ok_and(|answered| answered >= replicas)
     }
 }

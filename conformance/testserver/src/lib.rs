@@ -1,12 +1,11 @@
 //! Private Redis, Valkey, `ZooKeeper` and `PostgreSQL` servers for tests and benchmarks.
 //!
-//! Every [`TestServer`] is a process of its own on a free port of 127.0.0.1, with an empty
-//! temporary directory and no persistence. It ends when its value is dropped, and also when the
-//! test's process is killed. The server's binary is the one named by `FENCELOCK_REDIS_SERVER`, or
-//! else `redis-server` from `PATH`; the latter always
-//! where TLS is asked for.
+//! Every [`TestServer`] is a separate process on a free port of 127.0.0.1, with an empty
+//! temporary directory and no persistence. It stops when its value is dropped, and also when the
+//! test's process is killed. `FENCELOCK_REDIS_SERVER` names the server's binary. Without it, and
+//! always for TLS, `redis-server` from `PATH` is used.
 //!
-//! A test cannot go on without its server, so every failure here is a panic that says what went
+//! A test can't continue without its server, so every failure here is a panic that says what went
 //! wrong and shows the server's log.
 #![expect(
     clippy::panic,
@@ -23,6 +22,8 @@ mod program;
 pub mod report;
 mod sentinel;
 mod tls;
+#[cfg(unix)]
+mod twemproxy;
 mod zookeeper;
 
 use std::fs;
@@ -40,17 +41,20 @@ pub use process::start as start_child;
 pub use program::compile;
 pub use sentinel::TestGroup;
 pub use tls::{Authority, Issued};
+#[cfg(unix)]
+pub use twemproxy::TestTwemproxy;
 pub use zookeeper::TestEnsemble;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long a server may take to answer its first PING; generous, for loaded machines.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// How much larger the port is on which a cluster's servers talk to each other.
-const BUS: u16 = 10_000;
+/// The offset from a cluster node's client port to its cluster bus port.
+const CLUSTER_BUS_OFFSET: u16 = 10_000;
 /// The Unix socket's name in the server's directory.
 const SOCKET: &str = "socket";
-/// How often a server is started on another port when somebody took the first one meanwhile.
+/// How many ports a server tries, as another process may take a free port before the server binds
+/// it.
 const PORT_ATTEMPTS: u32 = 5;
 
 /// A running private server; dropping it stops the server and removes its directory.
@@ -65,7 +69,7 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    /// Starts a server and returns when it answers.
+    /// Starts a server, and waits until it responds.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -80,7 +84,7 @@ impl TestServer {
         Self::start_with(&[process::SENTINEL])
     }
 
-    /// Starts a server for a cluster that has to be made yet.
+    /// Starts a server in cluster mode, which has not joined a cluster yet.
     pub(crate) fn start_shard() -> Self {
         Self::start_with(&["--cluster-enabled", "yes", "--cluster-node-timeout", "500"])
     }
@@ -90,29 +94,29 @@ impl TestServer {
         Self::start_as(Vec::new(), false, true)
     }
 
-    /// Starts a server that has each write on disk before it answers, so that a
-    /// [`restart`](Self::restart) finds it, and whose clock can be set.
+    /// Starts a server whose clock can be set, and that syncs each write to disk before it replies,
+    /// so that its data survives a [`restart`](Self::restart).
     pub fn start_durable() -> Self {
         let args = ["--appendonly", "yes", "--appendfsync", "always"];
         Self::start_as(args.map(str::to_owned).to_vec(), false, true)
     }
 
-    /// Starts a server that speaks TLS, too, on another port, and shows this certificate.
-    /// Clients need one of the authority's, if `clients` says so.
-    pub fn start_tls(authority: &Authority, shown: &Issued, clients: bool) -> Self {
-        Self::start_tls_with(authority, shown, clients, "TLSv1.2 TLSv1.3", &[])
+    /// Starts a server that also accepts TLS, on a second port, with this certificate. If `clients`
+    /// is set, clients must present a certificate from `authority`.
+    pub fn start_tls(authority: &Authority, certificate: &Issued, clients: bool) -> Self {
+        Self::start_tls_with(authority, certificate, clients, "TLSv1.2 TLSv1.3", &[])
     }
 
-    /// Starts a Sentinel that speaks TLS, too, and alone with the servers that it watches.
-    pub fn start_tls_sentinel(authority: &Authority, shown: &Issued) -> Self {
+    /// Starts a Sentinel that also accepts TLS, and uses only TLS with the servers that it watches.
+    pub fn start_tls_sentinel(authority: &Authority, certificate: &Issued) -> Self {
         let also = [process::SENTINEL, "--tls-replication", "yes"];
-        Self::start_tls_with(authority, shown, false, "TLSv1.2 TLSv1.3", &also)
+        Self::start_tls_with(authority, certificate, false, "TLSv1.2 TLSv1.3", &also)
     }
 
-    /// As [`start_tls`](Self::start_tls), with these versions of TLS alone, and further arguments.
+    /// Like [`start_tls`](Self::start_tls), with only these TLS versions, and further arguments.
     pub fn start_tls_with(
         authority: &Authority,
-        shown: &Issued,
+        certificate: &Issued,
         clients: bool,
         versions: &str,
         also: &[&str],
@@ -120,8 +124,8 @@ impl TestServer {
         let args = format!(
             "--tls-cert-file {} --tls-key-file {} --tls-ca-cert-file {} \
              --tls-auth-clients {} --tls-protocols",
-            shown.cert.display(),
-            shown.key.display(),
+            certificate.cert.display(),
+            certificate.key.display(),
             authority.ca().display(),
             if clients { "yes" } else { "no" },
         );
@@ -130,9 +134,9 @@ impl TestServer {
         Self::start_as(args, true, false)
     }
 
-    fn start_as(mut fixed: Vec<String>, tls: bool, clocked: bool) -> Self {
+    fn start_as(mut fixed: Vec<String>, tls: bool, with_clock: bool) -> Self {
         let dir = create_dir();
-        let clock = clocked.then(|| Clock::new(&dir));
+        let clock = with_clock.then(|| Clock::new(&dir));
         let socket = dir.join(SOCKET).display().to_string();
         fixed.extend(["--unixsocket".to_owned(), socket]);
         let mut failure = String::new();
@@ -159,7 +163,7 @@ impl TestServer {
         format!("redis://127.0.0.1:{}/0", self.port)
     }
 
-    /// The server's address by TLS.
+    /// The server's TLS address.
     pub fn tls_url(&self) -> String {
         match self.tls_port {
             Some(port) => format!("rediss://127.0.0.1:{port}/0"),
@@ -167,7 +171,7 @@ impl TestServer {
         }
     }
 
-    /// The server's address by its Unix socket.
+    /// The address of the server's Unix socket.
     pub fn unix_url(&self) -> String {
         format!("redis+unix://{}?db=0", self.dir.join(SOCKET).display())
     }
@@ -177,7 +181,7 @@ impl TestServer {
         self.port
     }
 
-    /// The present server's process id.
+    /// The server's current process id.
     pub fn pid(&self) -> u32 {
         self.child().id()
     }
@@ -190,26 +194,26 @@ impl TestServer {
         }
     }
 
-    /// As [`connection`](Self::connection), to a server that may not answer.
+    /// Like [`connection`](Self::connection), for a server that may be down.
     ///
     /// # Errors
     ///
-    /// What the client says.
+    /// Fails if no connection can be opened within 5 s.
     pub fn try_connection(&self) -> redis::RedisResult<redis::Connection> {
         connect(self.port)
     }
 
-    /// Stops the server's clockwork (SIGSTOP): connections stay open, nothing answers.
+    /// Suspends the server with SIGSTOP. Connections stay open, but get no responses.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets a paused server go on (SIGCONT).
+    /// Resumes a paused server with SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Lets the server's time of day differ from ours by so many ms, from now on.
+    /// Sets the server's wall clock `ahead_ms` ahead of the real time.
     pub fn set_clock(&self, ahead_ms: i64) {
         match &self.clock {
             Some(clock) => clock.set(ahead_ms),
@@ -217,7 +221,7 @@ impl TestServer {
         }
     }
 
-    /// Lets the server's time of day stand still at so many µs since 1970, from now on.
+    /// Freezes the server's wall clock at `now_us`, in µs since 1970.
     pub fn stop_clock_at(&self, now_us: i64) {
         match &self.clock {
             Some(clock) => clock.stop_at(now_us),
@@ -225,17 +229,18 @@ impl TestServer {
         }
     }
 
-    /// Kills the server (SIGKILL) and returns when it is gone; does nothing if it is gone already.
+    /// Kills the server with SIGKILL, and waits for it to exit. Does nothing if it has exited
+    /// already.
     pub fn kill(&self) {
         kill_and_reap(&mut self.child());
     }
 
-    /// Kills the server if it still runs, and starts it again on the same port, with what it has
-    /// on disk: nothing, but for one of [`start_durable`](Self::start_durable).
+    /// Kills the server if it still runs, and restarts it on the same port. Only a server from
+    /// [`start_durable`](Self::start_durable) keeps its data.
     pub fn restart(&self) {
         let mut child = self.child();
         kill_and_reap(&mut child);
-        // The port may be taken for a moment by somebody's outgoing connection.
+        // An outgoing connection of another process may briefly occupy the port.
         let give_up = Instant::now() + START_LIMIT;
         loop {
             match launch(self.port, &self.dir, &self.args, self.clock.as_ref()) {
@@ -246,8 +251,8 @@ impl TestServer {
         }
     }
 
-    /// As [`restart`](Self::restart), and a server of [`start_durable`](Self::start_durable) has
-    /// lost what it had on disk.
+    /// Like [`restart`](Self::restart), but a server from [`start_durable`](Self::start_durable)
+    /// also loses its data.
     pub fn restart_empty(&self) {
         self.kill();
         // Redis 7 and later have a folder, earlier ones a file.
@@ -260,14 +265,14 @@ impl TestServer {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether its process is there.
-    pub(crate) fn runs(&self) -> bool {
+    /// Whether the server's process is alive.
+    pub(crate) fn is_running(&self) -> bool {
         matches!(self.child().try_wait(), Ok(None))
     }
 
     fn signal(&self, signal: Signal) {
         let mut child = self.child();
-        // A process that has been waited for no longer owns its id: never signal that.
+        // The id of a reaped process may belong to another process by now.
         let runs = matches!(child.try_wait(), Ok(None));
         assert!(runs, "the server on port {} does not run", self.port);
         if let Err(error) = kill_process(Pid::from_child(&child), signal) {
@@ -289,13 +294,13 @@ fn kill_and_reap(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// A number that this process gives once.
+/// Returns a number that is unique in this process.
 fn next_number() -> u32 {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     NUMBER.fetch_add(1, Ordering::Relaxed)
 }
 
-/// A new empty directory, to be removed by the caller; the number makes it unique in this process.
+/// Creates an empty temporary directory, which the caller must remove.
 pub fn create_dir() -> PathBuf {
     loop {
         let name = format!("fencelock-testserver-{}-{}", std::process::id(), next_number());
@@ -309,22 +314,23 @@ pub fn create_dir() -> PathBuf {
     }
 }
 
-/// A port that was free a moment ago; `launch` notices if somebody else got it meanwhile.
+/// Returns a port that was free a moment ago. `launch` notices if another process has taken it
+/// since.
 fn free_port() -> u16 {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port))?.local_addr();
     loop {
         match bind(0) {
-            // A cluster's servers talk to each other on the port that is larger by 10000.
-            Ok(address) if address.port() > u16::MAX - BUS => {}
-            Ok(address) if bind(address.port() + BUS).is_err() => {}
+            // A cluster node also needs its bus port.
+            Ok(address) if address.port() > u16::MAX - CLUSTER_BUS_OFFSET => {}
+            Ok(address) if bind(address.port() + CLUSTER_BUS_OFFSET).is_err() => {}
             Ok(address) => return address.port(),
             Err(error) => panic!("no free port: {error}"),
         }
     }
 }
 
-/// A free port that nobody's outgoing connection gets meanwhile: the servers come back to theirs again
-/// and again.
+/// Returns a free port below the ephemeral range, so that no outgoing connection takes it while its
+/// server restarts.
 fn fixed_port() -> u16 {
     static LAST: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -343,7 +349,7 @@ fn launch(port: u16, dir: &Path, args: &[String], clock: Option<&Clock>) -> Resu
     let mut child = process::spawn(port, dir, args, &environment)?;
     let give_up = Instant::now() + START_LIMIT;
     let reason = loop {
-        if matches!(answering_process(port), Ok(pid) if pid == child.id()) {
+        if matches!(server_pid(port), Ok(pid) if pid == child.id()) {
             return Ok(child);
         }
         match child.try_wait() {
@@ -364,8 +370,8 @@ fn connect(port: u16) -> redis::RedisResult<redis::Connection> {
     client.get_connection_with_timeout(Duration::from_secs(5))
 }
 
-/// Who answers on this port: another test's server may have got it first.
-fn answering_process(port: u16) -> redis::RedisResult<u32> {
+/// Returns the process id of the server on this port, which may belong to another test.
+fn server_pid(port: u16) -> redis::RedisResult<u32> {
     let mut connection = connect(port)?;
     let info: redis::InfoDict = redis::cmd("INFO").arg("server").query(&mut connection)?;
     let pid = info.get("process_id").unwrap_or_default();

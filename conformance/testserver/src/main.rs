@@ -1,7 +1,8 @@
-//! Starts a private server for tests in other languages: prints its address, and stops it when
-//! standard input closes or SIGTERM or SIGINT arrives. A Redis with these arguments; `zookeeper`,
-//! `sentinel`, `cluster`, `postgres` or `pgbouncer` (in transaction mode) alone stands for one of
-//! those.
+//! Starts a private server for tests in other languages, prints its address, and stops it when
+//! standard input closes or SIGTERM or SIGINT arrives.
+//!
+//! The single argument `zookeeper`, `sentinel`, `cluster`, `postgres` or `pgbouncer` (in
+//! transaction mode) selects that kind of server. Any other arguments are passed to a Redis.
 #![expect(clippy::print_stdout, reason = "the address on standard output is the interface")]
 
 use std::io;
@@ -17,7 +18,7 @@ fn main() {
     let signals = block_signals();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    // Kept until the end.
+    // Declared here, so that the servers live until `main` returns.
     let (redis, zookeeper, group, cluster, postgres, bouncer);
     if arguments == ["sentinel"] {
         group = TestGroup::start(1);

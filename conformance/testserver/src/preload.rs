@@ -1,14 +1,14 @@
-//! Small libraries that change what the system tells a program, preloaded into it.
+//! Small libraries for `LD_PRELOAD`, which change the results of a program's C library calls.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Compiles the C source of one into a directory, and gives the library.
+/// Compiles C source into a shared library in `dir`, and returns the library's path.
 ///
 /// # Panics
 ///
-/// There is no C compiler, or it refuses the source.
+/// Panics if there is no C compiler, or if the source does not compile.
 pub fn compile(dir: &Path, name: &str, source: &str) -> PathBuf {
     let (file, library) = (dir.join(format!("{name}.c")), dir.join(format!("{name}.so")));
     let compiled = fs::write(&file, source).and_then(|()| {

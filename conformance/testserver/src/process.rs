@@ -21,7 +21,7 @@ type Request = (Command, mpsc::SyncSender<io::Result<Child>>);
 /// The kernel sends the death signal when the *thread* that started the child ends, and a test's
 /// thread ends before a server that several tests share; so one thread, which lives as long as
 /// the process, starts all servers.
-static STARTER: LazyLock<mpsc::Sender<Request>> = LazyLock::new(|| {
+static SPAWNER: LazyLock<mpsc::Sender<Request>> = LazyLock::new(|| {
     let (sender, requests) = mpsc::channel::<Request>();
     thread::spawn(move || {
         for (mut command, reply) in requests {
@@ -39,14 +39,14 @@ pub(crate) fn spawn(
     environment: &[(String, PathBuf)],
 ) -> Result<Child, String> {
     let named = std::env::var_os("FENCELOCK_REDIS_SERVER");
-    // The servers that come as wheels have no TLS; Debian's has.
+    // The servers that come as Python wheels lack TLS, so use Debian's for it.
     let tls = args.iter().any(|arg| arg == "--tls-port");
     let binary = named.filter(|_| !tls).unwrap_or("redis-server".into());
     let log = File::create(dir.join(LOG)).map_err(|error| format!("no log file: {error}"))?;
     let log_too = log.try_clone().map_err(|error| format!("no log file: {error}"))?;
     let mut command = Command::new(&binary);
     if args.iter().any(|arg| arg == SENTINEL) {
-        // It wants a file to keep its state in, named first.
+        // A Sentinel requires a writable configuration file as its first argument.
         let state = dir.join("sentinel.conf");
         File::create(&state).map_err(|error| format!("no file for a Sentinel: {error}"))?;
         command.arg(state);
@@ -66,28 +66,28 @@ pub(crate) fn spawn(
     start(command).map_err(|reason| format!("{} can't be started: {reason}", binary.display()))
 }
 
-/// Starts a program that ends when this process does.
+/// Starts a program that is killed when this process exits.
 ///
 /// # Errors
 ///
-/// Why the program can't be started.
+/// Describes why the program can't be started.
 pub fn start(mut command: Command) -> Result<Child, String> {
-    die_with_us(&mut command);
+    kill_on_parent_exit(&mut command);
     let (reply, answer) = mpsc::sync_channel(1);
-    STARTER.send((command, reply)).map_err(|error| error.to_string())?;
+    SPAWNER.send((command, reply)).map_err(|error| error.to_string())?;
     let started = answer.recv().map_err(|error| error.to_string())?;
     started.map_err(|error| error.to_string())
 }
 
 #[expect(unsafe_code, reason = "the death signal can only be asked for by the child itself")]
-fn die_with_us(command: &mut Command) {
+fn kill_on_parent_exit(command: &mut Command) {
     let us = getpid();
     // SAFETY: the closure runs between fork and exec; it makes two system calls and allocates
     // nothing.
     unsafe {
         command.pre_exec(move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
-            // We may have died before the call above.
+            // The parent may have died before the call above.
             if getppid() == Some(us) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
         });
     }

@@ -1,5 +1,5 @@
-//! Programs in C and C++ that tests compile, against the C library that cargo has built beside the
-//! running test.
+//! Compiles C and C++ programs for tests, against the C library that Cargo built for the running
+//! test.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,44 +9,46 @@ use std::sync::Mutex;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Where the library lies under the names by which programs find it.
+/// Returns a folder with links to the library, under the names that the linker and loader expect.
 fn library() -> PathBuf {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _guard = ONE_AT_A_TIME.lock();
     let Ok(test) = std::env::current_exe() else { panic!("a test does not know its own path") };
     let beside = test.parent().unwrap_or_else(|| Path::new("."));
-    // Cargo puts what a program depends on into `deps`, where tests are themselves.
+    // Cargo puts dependencies into `deps`. Tests run from that folder, and binaries from its
+    // parent.
     let found = ["libfencelock_c.so", "deps/libfencelock_c.so"].map(|name| beside.join(name));
     let [first, second] = found;
     let library = if second.exists() { second } else { first };
     assert!(library.exists(), "{}: is fencelock-c a dependency of this test?", library.display());
     let folder = beside.join("c-programs");
-    must(fs::create_dir_all(&folder), &folder);
+    unwrap_io(fs::create_dir_all(&folder), &folder);
     for name in ["libfencelock.so", "libfencelock.so.0"] {
         let link = folder.join(name);
         if fs::read_link(&link).ok().as_ref() != Some(&library) {
             let _ = fs::remove_file(&link);
-            must(symlink(&library, &link), &link);
+            unwrap_io(symlink(&library, &link), &link);
         }
     }
     folder
 }
 
-fn must<T>(result: std::io::Result<T>, path: &Path) -> T {
+fn unwrap_io<T>(result: std::io::Result<T>, path: &Path) -> T {
     result.unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Compiles and links a program from sources under the repository's root, with the strictest
-/// warnings as errors; gives its path.
+/// Compiles and links a program from sources under the repository's root, with strict warnings as
+/// errors, and returns its path.
 ///
 /// ```no_run
 /// let flags = ["-std=c11", "-fsanitize=address"];
-/// let program = fencelock_testserver::compile("lock", "gcc", &flags, &["bindings/c/examples/lock.c"]);
+/// let program = fencelock_testserver::compile("lock", "gcc", &flags,
+/// &["bindings/c/examples/lock.c"]);
 /// ```
 pub fn compile(name: &str, compiler: &str, flags: &[&str], sources: &[&str]) -> PathBuf {
     let folder = library();
     let program = folder.join(name);
-    // Under another name first: a test that runs at the same time may have it open.
+    // Write to a temporary name and rename, as a concurrent test may be running the program.
     let fresh = folder.join(format!("{name}.{}", std::process::id()));
     let sources = sources.iter().map(|source| Path::new(ROOT).join(source));
     let done = Command::new(compiler)
@@ -62,12 +64,12 @@ pub fn compile(name: &str, compiler: &str, flags: &[&str], sources: &[&str]) -> 
         .arg("-lfencelock")
         .arg(format!("-Wl,-rpath,{}", folder.display()))
         .output();
-    let done = must(done, Path::new(compiler));
+    let done = unwrap_io(done, Path::new(compiler));
     assert!(
         done.status.success(),
         "{compiler} can't compile {name}:\n{}",
         String::from_utf8_lossy(&done.stderr)
     );
-    must(fs::rename(&fresh, &program), &program);
+    unwrap_io(fs::rename(&fresh, &program), &program);
     program
 }

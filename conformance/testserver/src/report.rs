@@ -1,6 +1,7 @@
 //! The seed of random tests, and the markers by which the test runner classifies a failure.
 //!
-//! A failure marked [`TIMING`] may be repeated once. A line marked [`BROKEN_PROMISE`] stops the run.
+//! A failure marked [`TIMING`] may be repeated once. A line marked [`BROKEN_PROMISE`] stops the
+//! run.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

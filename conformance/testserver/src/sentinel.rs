@@ -1,10 +1,10 @@
 //! A primary with replicas, and the Sentinels that watch them.
 
 use crate::TestServer;
-use crate::commands::{ask, await_that, eventually, tell};
+use crate::commands::{eventually, execute, query, wait_until};
 use std::collections::HashMap;
 
-/// Their name for the group.
+/// The primary's name in the Sentinels' configuration.
 const NAME: &str = "locks";
 const SENTINELS: usize = 3;
 
@@ -16,26 +16,27 @@ pub struct TestGroup {
 }
 
 impl TestGroup {
-    /// Starts a primary and so many replicas, and returns when the Sentinels would replace it.
+    /// Starts a primary and `replicas` replicas, and waits until the Sentinels are able to fail
+    /// over.
     pub fn start(replicas: usize) -> Self {
         let server = |_| TestServer::start_with(&["--repl-diskless-sync-delay", "0"]);
         let servers: Vec<_> = (0..=replicas).map(server).collect();
         for replica in &servers[1..] {
             let port = servers[0].port().to_string();
-            tell(replica, &["REPLICAOF", "127.0.0.1", &port]);
+            execute(replica, &["REPLICAOF", "127.0.0.1", &port]);
         }
         let sentinels: Vec<_> = (0..SENTINELS).map(|_| TestServer::start_sentinel()).collect();
         let group = Self { servers, sentinels };
-        // A Sentinel that finds the replicas ready at once needs not wait for its next look at them.
+        // With the replicas ready first, a Sentinel finds them on its first poll.
         group.await_replicas();
         for sentinel in &group.sentinels {
             let port = group.servers[0].port().to_string();
-            tell(sentinel, &["SENTINEL", "MONITOR", NAME, "127.0.0.1", &port, "2"]);
-            tell(sentinel, &["SENTINEL", "SET", NAME, "down-after-milliseconds", "500"]);
-            tell(sentinel, &["SENTINEL", "SET", NAME, "failover-timeout", "2000"]);
-            // Servers before 7.0 don't know it, and take 10 s where these take 3.
+            execute(sentinel, &["SENTINEL", "MONITOR", NAME, "127.0.0.1", &port, "2"]);
+            execute(sentinel, &["SENTINEL", "SET", NAME, "down-after-milliseconds", "500"]);
+            execute(sentinel, &["SENTINEL", "SET", NAME, "failover-timeout", "2000"]);
+            // Servers before 7.0 lack this command, and take 10 s for a failover instead of 3 s.
             let quick = ["SENTINEL", "DEBUG", "info-period", "200", "publish-period", "500"];
-            let _ = ask::<()>(sentinel, &quick);
+            let _ = query::<()>(sentinel, &quick);
         }
         group.await_agreement();
         group
@@ -48,7 +49,7 @@ impl TestGroup {
         format!("redis://{}/0", hosts.join(","))
     }
 
-    /// The address of one Sentinel, which does not say that it is one.
+    /// The address of one Sentinel. It looks like that of a plain server.
     pub fn one_url(&self) -> String {
         self.sentinels[0].url()
     }
@@ -58,12 +59,12 @@ impl TestGroup {
         &self.sentinels
     }
 
-    /// All servers with data.
+    /// Returns the primary and the replicas.
     pub fn servers(&self) -> &[TestServer] {
         &self.servers
     }
 
-    /// The server that all Sentinels take for the primary, once they agree.
+    /// Waits until all Sentinels agree on the primary, and returns it.
     pub fn primary(&self) -> &TestServer {
         let port = eventually("the Sentinels agree", || {
             let mut named: Vec<_> = self.sentinels.iter().map(primary_of).collect();
@@ -76,48 +77,48 @@ impl TestGroup {
         }
     }
 
-    /// Has the Sentinels put another server in the place of the primary, which goes on living.
+    /// Makes the Sentinels fail over, while the old primary stays up.
     pub fn fail_over(&self) {
-        tell(&self.sentinels[0], &["SENTINEL", "FAILOVER", NAME]);
+        execute(&self.sentinels[0], &["SENTINEL", "FAILOVER", NAME]);
     }
 
-    /// Has the replicas stand still, and hear nothing of what is written from here on.
+    /// Suspends and disconnects the replicas, so that they miss all later writes.
     pub fn cut_replicas_off(&self) {
         let primary = self.primary();
         let replicas = self.servers.iter().filter(|server| server.port() != primary.port());
         replicas.for_each(TestServer::pause);
-        // Else they would find what was sent to them meanwhile.
-        tell(primary, &["CLIENT", "KILL", "TYPE", "REPLICA"]);
+        // Otherwise they would find the later writes in their socket buffers.
+        execute(primary, &["CLIENT", "KILL", "TYPE", "REPLICA"]);
     }
 
-    /// Lets them go on, when the primary is dead.
+    /// Resumes the replicas. Call this after killing the primary.
     pub fn resume_replicas(&self) {
-        let living = self.servers.iter().filter(|server| server.runs());
+        let living = self.servers.iter().filter(|server| server.is_running());
         living.for_each(TestServer::resume);
     }
 
-    /// Returns when every replica has what the primary has.
+    /// Waits until every replica has caught up with the primary.
     pub fn await_replicas(&self) {
         let replicas = self.servers.len() - 1;
-        // One that was replaced may still take itself for the primary.
-        await_that("the replicas are in step", || {
-            replicas == 0 || self.servers.iter().any(|server| server.has_in_step(replicas))
+        // Check every server, as a replaced primary may still consider itself the primary.
+        wait_until("the replicas are in step", || {
+            replicas == 0 || self.servers.iter().any(|server| server.has_synced_replicas(replicas))
         });
     }
 
-    /// Returns when every Sentinel knows the others, and all replicas as ready.
+    /// Waits until every Sentinel sees the other Sentinels and all replicas as up.
     fn await_agreement(&self) {
         let replicas = self.servers.len() - 1;
         let knows = |sentinel: &TestServer, which: &str, count: usize| {
             let known: Vec<HashMap<String, String>> =
-                ask(sentinel, &["SENTINEL", which, NAME]).unwrap_or_default();
+                query(sentinel, &["SENTINEL", which, NAME]).unwrap_or_default();
             let ready = |one: &HashMap<String, String>| {
                 let flags = one.get("flags").map(String::as_str).unwrap_or_default();
                 !flags.contains("down") && !flags.contains("disconnected")
             };
             known.len() == count && known.iter().all(ready)
         };
-        await_that("the Sentinels know each other", || {
+        wait_until("the Sentinels know each other", || {
             self.sentinels.iter().all(|sentinel| {
                 knows(sentinel, "SENTINELS", SENTINELS - 1) && knows(sentinel, "REPLICAS", replicas)
             })
@@ -126,7 +127,7 @@ impl TestGroup {
 }
 
 fn primary_of(sentinel: &TestServer) -> u16 {
-    let said: redis::RedisResult<(String, u16)> =
-        ask(sentinel, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME]);
-    said.map_or(0, |(_, port)| port)
+    let reply: redis::RedisResult<(String, u16)> =
+        query(sentinel, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME]);
+    reply.map_or(0, |(_, port)| port)
 }

@@ -1,4 +1,4 @@
-//! A certification authority for servers that speak TLS; no key outlives its directory.
+//! A certificate authority for TLS tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// A certification authority in a directory of its own.
+/// A certificate authority. Its keys live in a temporary directory that is removed on drop.
 #[derive(Debug)]
 pub struct Authority {
     dir: PathBuf,
@@ -31,46 +31,47 @@ impl Default for Authority {
 }
 
 impl Authority {
-    /// A new authority.
+    /// Creates an authority with a new self-signed certificate.
     pub fn new() -> Self {
         let dir = super::create_dir();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.distinguished_name.push(rcgen::DnType::CommonName, format!("{}", dir.display()));
-        let issuer =
-            made(KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key)));
+        let issuer = unwrap_rcgen(
+            KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key)),
+        );
         write(&dir.join("ca.pem"), &issuer.pem());
         Self { dir, issuer }
     }
 
-    /// Its own certificate, in PEM.
+    /// Returns the path of the authority's own certificate, in PEM.
     pub fn ca(&self) -> PathBuf {
         self.dir.join("ca.pem")
     }
 
-    /// A certificate for these host names and addresses.
+    /// Issues a certificate for these host names and addresses.
     pub fn issue(&self, names: &[&str]) -> Issued {
-        self.sign(names, &made(CertificateParams::new(owned(names))))
+        self.sign(names, &unwrap_rcgen(CertificateParams::new(owned(names))))
     }
 
-    /// A client's certificate whose common name is this role's, as `PostgreSQL`'s `cert` demands.
+    /// Issues a client certificate whose common name is `role`, as `PostgreSQL`'s `cert` requires.
     pub fn issue_to_role(&self, role: &str) -> Issued {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, role);
         self.sign(&[role], &params)
     }
 
-    /// A certificate that has expired.
+    /// Issues a certificate that has already expired.
     pub fn issue_expired(&self, names: &[&str]) -> Issued {
-        let mut params = made(CertificateParams::new(owned(names)));
+        let mut params = unwrap_rcgen(CertificateParams::new(owned(names)));
         params.not_after = date_time_ymd(2020, 1, 1);
         self.sign(names, &params)
     }
 
     fn sign(&self, names: &[&str], params: &CertificateParams) -> Issued {
-        let key = made(KeyPair::generate());
-        let cert = made(params.signed_by(&key, &self.issuer));
+        let key = unwrap_rcgen(KeyPair::generate());
+        let cert = unwrap_rcgen(params.signed_by(&key, &self.issuer));
         let stem = format!("{}-{}", names.concat(), super::next_number());
         let issued = Issued {
             cert: self.dir.join(format!("{stem}.pem")),
@@ -92,9 +93,9 @@ fn owned(names: &[&str]) -> Vec<String> {
     names.iter().map(ToString::to_string).collect()
 }
 
-fn made<T>(result: Result<T, rcgen::Error>) -> T {
+fn unwrap_rcgen<T>(result: Result<T, rcgen::Error>) -> T {
     match result {
-        Ok(made) => made,
+        Ok(value) => value,
         Err(error) => panic!("no certificate: {error}"),
     }
 }

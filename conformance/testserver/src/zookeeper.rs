@@ -13,10 +13,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{Issued, START_LIMIT, create_dir, fixed_port, kill_and_reap, process};
 
-/// Debian's package `zookeeper`; `FENCELOCK_ZOOKEEPER` names another Java class path.
+/// The class path of Debian's package `zookeeper`. `FENCELOCK_ZOOKEEPER` overrides it.
 const CLASS_PATH: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar";
 
-/// What makes a server speak TLS as well.
+/// A server's TLS port, and the settings that enable it.
 struct Tls {
     port: u16,
     settings: String,
@@ -38,16 +38,16 @@ struct Member {
 }
 
 impl TestEnsemble {
-    /// Starts so many servers and returns when they serve. A tick takes so many ms: sessions last two
-    /// of them at least.
+    /// Starts `size` servers, and waits until they serve clients. The shortest session timeout is
+    /// twice `tick_ms`.
     pub fn start(size: usize, tick_ms: u64) -> Self {
         Self::start_linked(size, tick_ms, |_, _, port| port)
     }
 
-    /// Starts one server that speaks TLS as well, on a port of its own.
-    pub fn start_tls(tick_ms: u64, shown: &Issued) -> Self {
-        let identity = shown.cert.with_extension("both.pem");
-        let parts = [&shown.key, &shown.cert].into_iter().map(fs::read_to_string);
+    /// Starts one server that also accepts TLS, on a second port.
+    pub fn start_tls(tick_ms: u64, certificate: &Issued) -> Self {
+        let identity = certificate.cert.with_extension("both.pem");
+        let parts = [&certificate.key, &certificate.cert].into_iter().map(fs::read_to_string);
         let written = parts.collect::<io::Result<String>>();
         let written = written.and_then(|both| fs::write(&identity, both));
         if let Err(error) = written {
@@ -63,8 +63,9 @@ impl TestEnsemble {
         Self::start_as(1, tick_ms, Some(&Tls { port, settings }), |_, _, port| port)
     }
 
-    /// As [`start`](Self::start). `link` says by which port a server (the first number) reaches a port
-    /// of another one (the second), so that something can stand in between.
+    /// Like [`start`](Self::start), but lets a proxy stand between the servers.
+    /// `link(from, to, port)` returns the port that server `from` uses to reach `port` of server
+    /// `to`.
     pub fn start_linked(
         size: usize,
         tick_ms: u64,
@@ -96,7 +97,7 @@ impl TestEnsemble {
         let member = |(number, [port, ..]): (usize, &[u16; 3])| {
             let ensemble = others(number - 1);
             let dir = dir.join(number.to_string());
-            // Nothing has to outlast the machine: to wait for the disk would take most of the time.
+            // `forceSync` is off, as waiting for the disk would take most of the time.
             let settings = format!(
                 "tickTime={tick_ms}\ndataDir={}\nclientPort={port}\n\
                  clientPortAddress=127.0.0.1\nmaxSessionTimeout=3600000\nmaxClientCnxns=0\n\
@@ -130,7 +131,7 @@ impl TestEnsemble {
         format!("zookeeper://{}", hosts.join(","))
     }
 
-    /// The address of a server that speaks TLS.
+    /// The server's TLS address.
     pub fn tls_url(&self) -> String {
         match self.tls_port {
             Some(port) => format!("zookeeper+tls://127.0.0.1:{port}"),
@@ -138,7 +139,7 @@ impl TestEnsemble {
         }
     }
 
-    /// How many servers it has.
+    /// Returns the number of servers.
     pub fn size(&self) -> usize {
         self.members.len()
     }
@@ -148,33 +149,34 @@ impl TestEnsemble {
         self.members[number].port
     }
 
-    /// What a server is now: `standalone`, `leader`, `follower`; `None` if it serves nobody.
+    /// Returns `standalone`, `leader` or `follower`, or `None` if the server is not serving
+    /// clients.
     pub fn role(&self, number: usize) -> Option<String> {
-        let answer = ask(self.members[number].port, "srvr").ok()?;
-        Some(answer.lines().find_map(|line| line.strip_prefix("Mode: "))?.to_owned())
+        let response = admin_command(self.members[number].port, "srvr").ok()?;
+        Some(response.lines().find_map(|line| line.strip_prefix("Mode: "))?.to_owned())
     }
 
-    /// What its servers say of their version.
+    /// Returns the version that the first server reports.
     pub fn version(&self) -> String {
-        let answer = ask(self.members[0].port, "srvr").unwrap_or_default();
-        let version = answer.lines().find_map(|line| line.strip_prefix("Zookeeper version: "));
+        let response = admin_command(self.members[0].port, "srvr").unwrap_or_default();
+        let version = response.lines().find_map(|line| line.strip_prefix("Zookeeper version: "));
         version.and_then(|version| version.split('-').next()).unwrap_or("?").to_owned()
     }
 
-    /// The server that leads, if there is one.
+    /// Returns the leader's number, if there is a leader.
     pub fn leader(&self) -> Option<usize> {
         (0..self.size()).find(|&number| self.role(number).as_deref() == Some("leader"))
     }
 
-    /// Returns when every server that runs serves.
+    /// Waits until every running server serves clients.
     pub fn await_service(&self) {
-        // It listens there last.
-        let speaks_tls = || {
+        // A server opens its TLS port last.
+        let accepts_tls = || {
             self.tls_port.is_none_or(|port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok())
         };
         let give_up = Instant::now() + START_LIMIT;
         for (number, member) in self.members.iter().enumerate() {
-            while member.runs() && !(self.role(number).is_some() && speaks_tls()) {
+            while member.is_running() && !(self.role(number).is_some() && accepts_tls()) {
                 assert!(
                     Instant::now() < give_up,
                     "[timing] a ZooKeeper does not serve:\n{}",
@@ -185,7 +187,7 @@ impl TestEnsemble {
         }
     }
 
-    /// Starts a server that was killed, with all that it had.
+    /// Starts a server that is not running. A killed server keeps its data.
     pub fn launch(&self, number: usize) {
         let member = &self.members[number];
         let mut child = member.child.lock().unwrap_or_else(PoisonError::into_inner);
@@ -197,7 +199,7 @@ impl TestEnsemble {
         }
     }
 
-    /// Kills a server, and starts it again with nothing of what it had.
+    /// Kills a server, and restarts it without its data.
     pub fn restart_empty(&self, number: usize) {
         self.kill(number);
         let _ = fs::remove_dir_all(self.members[number].dir.join("version-2"));
@@ -213,25 +215,25 @@ impl TestEnsemble {
         }
     }
 
-    /// Stops a server's clockwork (SIGSTOP): connections stay open, nothing answers.
+    /// Suspends a server with SIGSTOP. Connections stay open, but get no responses.
     pub fn pause(&self, number: usize) {
         self.members[number].signal(Signal::STOP);
     }
 
-    /// Lets a paused server go on (SIGCONT).
+    /// Resumes a paused server with SIGCONT.
     pub fn resume(&self, number: usize) {
         self.members[number].signal(Signal::CONT);
     }
 }
 
 impl Member {
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         self.child.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
     fn signal(&self, signal: Signal) {
         let child = self.child.lock().unwrap_or_else(PoisonError::into_inner);
-        // A process that was not waited for still owns its id.
+        // The child has not been reaped, so its id is still valid.
         if let Some(child) = &*child {
             let _ = kill_process(Pid::from_child(child), signal);
         }
@@ -251,7 +253,7 @@ impl Drop for TestEnsemble {
     }
 }
 
-/// With netty, which speaks TLS for the server.
+/// Returns the server's class path, including Netty, which it needs for TLS.
 fn class_path() -> String {
     if let Ok(given) = std::env::var("FENCELOCK_ZOOKEEPER") {
         return given;
@@ -281,12 +283,12 @@ fn start(dir: &Path) -> Result<Child, String> {
     process::start(command)
 }
 
-/// Sends one of the commands of four letters.
-fn ask(port: u16, command: &str) -> io::Result<String> {
+/// Sends a four-letter admin command, and returns the response.
+fn admin_command(port: u16, command: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
     stream.write_all(command.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }

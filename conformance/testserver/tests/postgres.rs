@@ -1,4 +1,4 @@
-//! The private `PostgreSQL` keeps its promises.
+//! Tests of the private `PostgreSQL` server.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fencelock_testserver::{Authority, TestBouncer, TestPostgres};
 
-/// The state of a process as proc(5) has it; `None` if it has ended.
+/// Returns a process's state letter from proc(5), or `None` if it has exited.
 fn state(pid: u32) -> Option<char> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next().filter(|state| *state != 'Z')
@@ -49,7 +49,7 @@ fn a_crash_loses_asynchronous_commits_and_a_restart_does_not() {
     server.crash_in_place();
     assert_eq!(server.session("postgres").number("SELECT count(*) FROM u"), 0);
 
-    // The writer of the log may happen to wake between the commit and the crash.
+    // Try several times, as the WAL writer may wake between the commit and the crash.
     let loses = |_| {
         let before = count(&server);
         server.session("postgres").run(insert);
@@ -61,7 +61,7 @@ fn a_crash_loses_asynchronous_commits_and_a_restart_does_not() {
 }
 
 #[test]
-fn a_replica_that_is_cut_off_takes_over_without_what_followed() {
+fn a_disconnected_replica_is_promoted_without_later_writes() {
     let primary = TestPostgres::start();
     primary.session("postgres").run("CREATE TABLE t ()");
     let replica = primary.replica();
@@ -79,7 +79,7 @@ fn a_replica_that_is_cut_off_takes_over_without_what_followed() {
 }
 
 #[test]
-fn rules_say_who_gets_in() {
+fn hba_rules_decide_which_roles_connect() {
     let authority = Authority::new();
     let shown = authority.issue(&["127.0.0.1"]);
     let server = TestPostgres::start_tls_with(&shown, Some(&authority), &[]);

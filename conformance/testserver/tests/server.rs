@@ -1,4 +1,4 @@
-//! The private server keeps its promises.
+//! Tests of the private Redis server.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fencelock_testserver::TestServer;
 
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     PathBuf::from(format!("/proc/{pid}")).exists()
 }
 
@@ -28,9 +28,9 @@ fn a_dropped_server_leaves_no_process_and_no_directory() {
     let server = TestServer::start();
     let (pid, dir) = (server.pid(), PathBuf::from(config(&server, "dir")));
     assert_eq!(ping(&mut server.connection()).unwrap(), "PONG");
-    assert!(runs(pid) && dir.exists());
+    assert!(is_running(pid) && dir.exists());
     drop(server);
-    assert!(!runs(pid) && !dir.exists());
+    assert!(!is_running(pid) && !dir.exists());
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn arguments_reach_the_server_and_survive_a_restart() {
     let (port, pid) = (server.port(), server.pid());
     redis::cmd("SET").arg("x").arg(1).exec(&mut server.connection()).unwrap();
     server.restart();
-    assert_eq!((server.port(), runs(pid)), (port, false));
+    assert_eq!((server.port(), is_running(pid)), (port, false));
     assert_ne!(server.pid(), pid);
     assert_eq!(config(&server, "maxmemory"), "7340032");
     let seen: Option<i32> = redis::cmd("GET").arg("x").query(&mut server.connection()).unwrap();
@@ -85,7 +85,7 @@ fn a_server_outlives_the_thread_that_started_it() {
     assert_eq!(ping(&mut server.connection()).unwrap(), "PONG");
 }
 
-/// Starts the program and returns it with its server's address and process id.
+/// Starts `fencelock-testserver`, and returns it with its server's process id.
 fn program() -> (std::process::Child, u32) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_fencelock-testserver"))
         .stdin(Stdio::piped())
@@ -102,10 +102,10 @@ fn program() -> (std::process::Child, u32) {
 #[test]
 fn the_program_stops_its_server_when_its_input_closes() {
     let (mut child, server) = program();
-    assert!(runs(server));
+    assert!(is_running(server));
     drop(child.stdin.take());
     assert!(child.wait().unwrap().success());
-    assert!(!runs(server));
+    assert!(!is_running(server));
 }
 
 #[test]
@@ -114,13 +114,13 @@ fn the_program_stops_its_server_on_sigterm() {
     let pid = rustix::process::Pid::from_child(&child);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     assert!(child.wait().unwrap().success());
-    assert!(!runs(server));
+    assert!(!is_running(server));
 }
 
 #[test]
 fn a_server_does_not_survive_a_killed_program() {
     let (mut child, server) = program();
-    // Only the killed program could have removed this.
+    // The killed program can't remove its directory, so the test does.
     let dir = format!("fencelock-testserver-{}-0", child.id());
     child.kill().unwrap();
     child.wait().unwrap();

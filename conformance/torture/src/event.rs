@@ -1,33 +1,34 @@
-//! What happens in a run, and the lines of its log: those of the drivers' events,
-//! `! grant at=81723000111 fence=…`. Every `at` is in ns on the boot clock, which all processes share.
+//! The events of a run. Their log lines have the format of the drivers' events, such as
+//! `! grant at=81723000111 fence=…`. Every `at` is in ns on the boot clock, which all processes
+//! share.
 
 use std::fmt;
 
-use fencelock_conformance::history::Sharing;
-use fencelock_conformance::line::{Fields, Said};
+use fencelock_conformance::history::HoldMode;
+use fencelock_conformance::line::{Fields, Message};
 
-use crate::kind::Kind;
+use crate::kind::FaultKind;
 
-/// Something that happened.
+/// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When, in ns on the boot clock.
+    /// The time, in ns on the boot clock.
     pub at: u64,
-    /// What it was.
-    pub what: What,
+    /// The event's kind and details.
+    pub kind: EventKind,
 }
 
-/// What can happen. Times are ns.
+/// The kinds of events. Times are ns.
 #[expect(missing_docs, reason = "each variant says what its fields are")]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
-    /// A worker begins to ask for a lock; `waits` unless it only tries.
-    Ask { worker: String, lock: String, waits: bool },
+pub enum EventKind {
+    /// A worker starts an acquire. `waits` is false for a try.
+    Request { worker: String, lock: String, waits: bool },
     /// The request for this lease was seen in the queue.
     Queued { lease: String },
     /// A request ended without a lease, for this kind of error or because the lock was `busy`.
     Refused { worker: String, kind: String },
-    /// A request ended with a lease, which the holder was told to last for `remaining`.
+    /// A request ended with a lease, which the client reported as valid for `remaining`.
     Grant {
         worker: String,
         lock: String,
@@ -37,50 +38,50 @@ pub enum What {
         remaining: u64,
         ttl: u64,
         renew: bool,
-        sharing: Sharing,
+        sharing: HoldMode,
     },
-    /// The holder was told that it holds it, for `remaining`.
+    /// The client reported the lease as held, and valid for `remaining`.
     Held { lease: String, remaining: u64 },
-    /// The holder was told that it does not.
-    Unheld { lease: String },
-    /// The loss was told unasked.
+    /// The client reported the lease as not held.
+    NotHeld { lease: String },
+    /// The client notified the holder of the lease's loss.
     Lost { lease: String, reason: String },
-    /// The holder claims nothing from then on: it began to release it, or dropped it.
+    /// The holder started to release the lease, or dropped it. Its claim ends here.
     End { lease: String, how: String },
     /// The fenced store was read under a fence.
     Read { lock: String, fence: u64, accepted: bool },
-    /// A write under a fence by one who had read version `seen`; `version` is what the fenced store
-    /// had before. `lost` if the store without a fence lost an update by it.
+    /// A holder that had read version `seen` wrote under a fence. `version` is the fenced store's
+    /// version before the write. `lost` is set if the write lost an update in the unfenced store.
     Write { lock: String, fence: u64, accepted: bool, seen: u64, version: u64, lost: bool },
-    /// A transaction in `PostgreSQL` by one who had read version `seen` replaced `version`, unless
-    /// `fencelock.check` refused it.
+    /// A holder that had read version `seen` replaced `version` in a `PostgreSQL` transaction,
+    /// unless `fencelock.check` refused it.
     Checked { lock: String, fence: u64, committed: bool, seen: u64, version: u64 },
-    /// A driver is there.
+    /// A driver has started and connected.
     Started { driver: String, language: String },
     /// A driver was killed.
     Killed { driver: String },
-    /// A fault begins; for one lock or driver, or for all.
-    Begin { fault: u64, kind: Kind, lock: Option<String>, driver: Option<String> },
-    /// It is over, and was seen to have done something if it `worked`. Its consequences may last for
-    /// `extra`.
-    Over { fault: u64, worked: bool, extra: u64 },
-    /// The machine stood still for `took`, until then.
+    /// A fault begins. It affects one lock or driver if that is given, and otherwise all.
+    FaultStart { fault: u64, kind: FaultKind, lock: Option<String>, driver: Option<String> },
+    /// A fault ends. `had_effect` says whether it had an observable effect, and `extra` is the
+    /// additional time that recovery may take.
+    FaultEnd { fault: u64, had_effect: bool, extra: u64 },
+    /// A stall of the machine, which lasted for `took`, ends.
     Stall { took: u64 },
-    /// A driver did not answer.
+    /// A driver did not respond.
     Hung { worker: String, op: String },
     /// A driver crashed, or a forked child held its parent's lease.
     Broken { what: String },
-    /// Something is left when all is over that should not be.
-    Left { what: String },
-    /// What a driver uses, early in the run (`end` false) and when all is over.
-    Uses { driver: String, end: bool, descriptors: u64, memory_kib: u64 },
+    /// An entry remains on the server at the end of the run.
+    Leftover { what: String },
+    /// A driver's resource usage, early in the run or at its `end`.
+    Usage { driver: String, end: bool, descriptors: u64, memory_kib: u64 },
 }
 
-impl What {
+impl EventKind {
     fn line(&self) -> (&'static str, Fields) {
         let f = Fields::default();
         match self {
-            Self::Ask { worker, lock, waits } => {
+            Self::Request { worker, lock, waits } => {
                 ("ask", f.with("worker", worker).with("lock", lock).with("waits", u8::from(*waits)))
             }
             Self::Queued { lease } => ("queued", f.with("lease", lease)),
@@ -96,7 +97,7 @@ impl What {
             Self::Held { lease, remaining } => {
                 ("held", f.with("lease", lease).with("remaining", remaining))
             }
-            Self::Unheld { lease } => ("unheld", f.with("lease", lease)),
+            Self::NotHeld { lease } => ("unheld", f.with("lease", lease)),
             Self::Lost { lease, reason } => ("lost", f.with("lease", lease).with("reason", reason)),
             Self::End { lease, how } => ("end", f.with("lease", lease).with("how", how)),
             Self::Read { lock, fence, accepted } => {
@@ -116,7 +117,7 @@ impl What {
                 ("started", f.with("driver", driver).with("language", language))
             }
             Self::Killed { driver } => ("killed", f.with("driver", driver)),
-            Self::Begin { fault, kind, lock, driver } => {
+            Self::FaultStart { fault, kind, lock, driver } => {
                 let mut f = f.with("fault", fault).with("kind", kind.name());
                 if let Some(lock) = lock {
                     f = f.with("lock", lock);
@@ -126,15 +127,15 @@ impl What {
                 }
                 ("begin", f)
             }
-            Self::Over { fault, worked, extra } => {
-                let f = f.with("fault", fault).with("worked", u8::from(*worked));
+            Self::FaultEnd { fault, had_effect, extra } => {
+                let f = f.with("fault", fault).with("worked", u8::from(*had_effect));
                 ("over", f.with("extra", extra))
             }
             Self::Stall { took } => ("stall", f.with("took", took)),
             Self::Hung { worker, op } => ("hung", f.with("worker", worker).with("op", op)),
             Self::Broken { what } => ("broken", f.with("what", what)),
-            Self::Left { what } => ("left", f.with("what", what)),
-            Self::Uses { driver, end, descriptors, memory_kib } => {
+            Self::Leftover { what } => ("left", f.with("what", what)),
+            Self::Usage { driver, end, descriptors, memory_kib } => {
                 let f = f.with("driver", driver).with("end", u8::from(*end));
                 ("uses", f.with("descriptors", descriptors).with("memory", memory_kib))
             }
@@ -144,11 +145,11 @@ impl What {
     fn read(name: &str, fields: &Fields) -> Result<Self, String> {
         let text = |key| fields.text(key).map(ToOwned::to_owned);
         let number = |key| fields.number(key);
-        let truth = |key| fields.number(key).map(|n| n != 0);
+        let bit = |key| fields.number(key).map(|n| n != 0);
         let maybe = |key| fields.get(key).map(ToOwned::to_owned);
         Ok(match name {
             "ask" => {
-                Self::Ask { worker: text("worker")?, lock: text("lock")?, waits: truth("waits")? }
+                Self::Request { worker: text("worker")?, lock: text("lock")?, waits: bit("waits")? }
             }
             "queued" => Self::Queued { lease: text("lease")? },
             "refused" => Self::Refused { worker: text("worker")?, kind: text("kind")? },
@@ -160,53 +161,53 @@ impl What {
                 fence: number("fence")?,
                 remaining: number("remaining")?,
                 ttl: number("ttl")?,
-                renew: truth("renew")?,
-                sharing: Sharing::named(fields.text("sharing")?).ok_or("no such sharing")?,
+                renew: bit("renew")?,
+                sharing: HoldMode::named(fields.text("sharing")?).ok_or("no such sharing")?,
             },
             "held" => Self::Held { lease: text("lease")?, remaining: number("remaining")? },
-            "unheld" => Self::Unheld { lease: text("lease")? },
+            "unheld" => Self::NotHeld { lease: text("lease")? },
             "lost" => Self::Lost { lease: text("lease")?, reason: text("reason")? },
             "end" => Self::End { lease: text("lease")?, how: text("how")? },
             "read" => Self::Read {
                 lock: text("lock")?,
                 fence: number("fence")?,
-                accepted: truth("accepted")?,
+                accepted: bit("accepted")?,
             },
             "write" => Self::Write {
                 lock: text("lock")?,
                 fence: number("fence")?,
-                accepted: truth("accepted")?,
+                accepted: bit("accepted")?,
                 seen: number("seen")?,
                 version: number("version")?,
-                lost: truth("lost")?,
+                lost: bit("lost")?,
             },
             "checked" => Self::Checked {
                 lock: text("lock")?,
                 fence: number("fence")?,
-                committed: truth("committed")?,
+                committed: bit("committed")?,
                 seen: number("seen")?,
                 version: number("version")?,
             },
             "started" => Self::Started { driver: text("driver")?, language: text("language")? },
             "killed" => Self::Killed { driver: text("driver")? },
-            "begin" => Self::Begin {
+            "begin" => Self::FaultStart {
                 fault: number("fault")?,
-                kind: Kind::named(fields.text("kind")?)?,
+                kind: FaultKind::named(fields.text("kind")?)?,
                 lock: maybe("lock"),
                 driver: maybe("driver"),
             },
-            "over" => Self::Over {
+            "over" => Self::FaultEnd {
                 fault: number("fault")?,
-                worked: truth("worked")?,
+                had_effect: bit("worked")?,
                 extra: number("extra")?,
             },
             "stall" => Self::Stall { took: number("took")? },
             "hung" => Self::Hung { worker: text("worker")?, op: text("op")? },
             "broken" => Self::Broken { what: text("what")? },
-            "left" => Self::Left { what: text("what")? },
-            "uses" => Self::Uses {
+            "left" => Self::Leftover { what: text("what")? },
+            "uses" => Self::Usage {
                 driver: text("driver")?,
-                end: truth("end")?,
+                end: bit("end")?,
                 descriptors: number("descriptors")?,
                 memory_kib: number("memory")?,
             },
@@ -216,26 +217,26 @@ impl What {
 }
 
 impl Event {
-    /// Reads a line of a log.
+    /// Parses a line of a log.
     ///
     /// # Errors
     ///
-    /// A text that says what is wrong with it.
+    /// Describes what is malformed.
     pub fn read(line: &str) -> Result<Self, String> {
-        match Said::read(line)? {
-            Said::Event(name, fields) => {
+        match Message::parse(line)? {
+            Message::Event(name, fields) => {
                 let at = fields.number("at")?;
-                Ok(Self { at, what: What::read(&name, &fields)? })
+                Ok(Self { at, kind: EventKind::read(&name, &fields)? })
             }
-            Said::Answer(..) => Err(format!("{line:?} is no event")),
+            Message::Response(..) => Err(format!("{line:?} is no event")),
         }
     }
 }
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, fields) = self.what.line();
-        Said::Event(name.to_owned(), fields.with("at", self.at)).fmt(f)
+        let (name, fields) = self.kind.line();
+        Message::Event(name.to_owned(), fields.with("at", self.at)).fmt(f)
     }
 }
 
@@ -244,13 +245,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_event_is_read_as_it_is_written() {
+    fn every_event_round_trips() {
         let text = || "a b%=".to_owned();
         let all = [
-            What::Ask { worker: text(), lock: text(), waits: true },
-            What::Queued { lease: text() },
-            What::Refused { worker: text(), kind: text() },
-            What::Grant {
+            EventKind::Request { worker: text(), lock: text(), waits: true },
+            EventKind::Queued { lease: text() },
+            EventKind::Refused { worker: text(), kind: text() },
+            EventKind::Grant {
                 worker: text(),
                 lock: text(),
                 lease: text(),
@@ -259,28 +260,45 @@ mod tests {
                 remaining: 8,
                 ttl: 9,
                 renew: true,
-                sharing: Sharing::Slot(3),
+                sharing: HoldMode::Slot(3),
             },
-            What::Held { lease: text(), remaining: 9 },
-            What::Unheld { lease: text() },
-            What::Lost { lease: text(), reason: text() },
-            What::End { lease: text(), how: text() },
-            What::Read { lock: text(), fence: 1, accepted: true },
-            What::Write { lock: text(), fence: 1, accepted: true, seen: 2, version: 3, lost: true },
-            What::Checked { lock: text(), fence: 1, committed: true, seen: 2, version: 3 },
-            What::Started { driver: text(), language: text() },
-            What::Killed { driver: text() },
-            What::Begin { fault: 1, kind: Kind::ClientStop, lock: Some(text()), driver: None },
-            What::Begin { fault: 1, kind: Kind::Evict, lock: None, driver: Some(text()) },
-            What::Over { fault: 1, worked: true, extra: 5 },
-            What::Stall { took: 4 },
-            What::Hung { worker: text(), op: text() },
-            What::Broken { what: text() },
-            What::Left { what: text() },
-            What::Uses { driver: text(), end: true, descriptors: 1, memory_kib: 2 },
+            EventKind::Held { lease: text(), remaining: 9 },
+            EventKind::NotHeld { lease: text() },
+            EventKind::Lost { lease: text(), reason: text() },
+            EventKind::End { lease: text(), how: text() },
+            EventKind::Read { lock: text(), fence: 1, accepted: true },
+            EventKind::Write {
+                lock: text(),
+                fence: 1,
+                accepted: true,
+                seen: 2,
+                version: 3,
+                lost: true,
+            },
+            EventKind::Checked { lock: text(), fence: 1, committed: true, seen: 2, version: 3 },
+            EventKind::Started { driver: text(), language: text() },
+            EventKind::Killed { driver: text() },
+            EventKind::FaultStart {
+                fault: 1,
+                kind: FaultKind::ClientStop,
+                lock: Some(text()),
+                driver: None,
+            },
+            EventKind::FaultStart {
+                fault: 1,
+                kind: FaultKind::Evict,
+                lock: None,
+                driver: Some(text()),
+            },
+            EventKind::FaultEnd { fault: 1, had_effect: true, extra: 5 },
+            EventKind::Stall { took: 4 },
+            EventKind::Hung { worker: text(), op: text() },
+            EventKind::Broken { what: text() },
+            EventKind::Leftover { what: text() },
+            EventKind::Usage { driver: text(), end: true, descriptors: 1, memory_kib: 2 },
         ];
-        for what in all {
-            let event = Event { at: 17, what };
+        for kind in all {
+            let event = Event { at: 17, kind };
             assert_eq!(Event::read(&event.to_string()), Ok(event));
         }
         assert!(Event::read("! nothing at=1").is_err());

@@ -1,4 +1,4 @@
-//! How each kind of fault is done, and seen to have been done. Times are ms.
+//! Injects each kind of fault, and checks that it had an effect. Times are ms.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,149 +7,167 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use fencelock_conformance::driver::Driver;
-use fencelock_conformance::groups::Replace;
-use fencelock_conformance::kit::boot_nanos;
 use fencelock_conformance::line::Fields;
-use fencelock_conformance::nodes::Nodes;
+use fencelock_conformance::postgres::PostgresFixture;
 use fencelock_conformance::proxy::Proxy;
+use fencelock_conformance::redis_group::PrimaryFailure;
 use fencelock_conformance::stage::Stage;
-use fencelock_conformance::tables::Tables;
+use fencelock_conformance::support::boot_nanos;
+use fencelock_conformance::zookeeper::ZooKeeperFixture;
 
-use crate::event::What;
-use crate::kind::Kind;
-use crate::nemesis::{Field, LONGEST_STEP_BACK, extra};
+use crate::event::EventKind;
+use crate::kind::FaultKind;
+use crate::nemesis::{Injector, LONGEST_STEP_BACK, extra_recovery_time};
 use crate::seat::Seat;
 
-/// Longer than any lease.
+/// Durations that exceed every TTL.
 const LONG: std::ops::RangeInclusive<u64> = 2000..=3200;
-/// Shorter or longer than a lease. It ends while some of those that were asked for before still run.
+/// Durations around one TTL, so that some leases from before the fault outlive it.
 const SHORT: std::ops::RangeInclusive<u64> = 50..=1200;
 
-fn pause(ms: u64) {
+fn sleep_ms(ms: u64) {
     thread::sleep(Duration::from_millis(ms));
 }
 
-impl Field<'_> {
-    /// Does a fault, from its beginning to its end, and notes it; whether it was seen to have done
-    /// something.
-    pub(crate) fn perform(&self, kind: Kind, rng: &mut Rng) -> bool {
+impl Injector<'_> {
+    /// Injects a fault, waits until it is over, and logs it. Returns whether it had an effect.
+    pub(crate) fn inject(&self, kind: FaultKind, rng: &mut Rng) -> bool {
         match kind {
-            Kind::ClientStop => self.stop_clients(kind, rng.u64(SHORT), rng),
-            Kind::ClientStopLong => self.stop_clients(kind, rng.u64(LONG), rng),
-            Kind::ClientKill => self.kill_client(rng),
-            Kind::ClientBlock => self.block_client(rng),
-            Kind::ClientFork => self.fork_client(rng),
-            Kind::DiskFull => self.fill_disk(rng),
-            Kind::ReadStore => self.read_store(rng),
-            Kind::Evict => self.evict(rng),
-            Kind::MoveSlot => self.move_slot(rng),
+            FaultKind::ClientStop => self.stop_clients(kind, rng.u64(SHORT), rng),
+            FaultKind::ClientStopLong => self.stop_clients(kind, rng.u64(LONG), rng),
+            FaultKind::ClientKill => self.kill_client(rng),
+            FaultKind::ClientBlock => self.block_client(rng),
+            FaultKind::ClientFork => self.fork_client(rng),
+            FaultKind::DiskFull => self.fill_disk(rng),
+            FaultKind::ReadStore => self.read_store(rng),
+            FaultKind::Evict => self.evict(rng),
+            FaultKind::MoveSlot => self.move_slot(rng),
             _ => {
-                let worked = self.with(kind, None, || self.on_all(kind, rng));
+                let had_effect = self.log_around(kind, None, || self.inject_global(kind, rng));
                 if kind.forgets_fences() {
-                    self.clock().forgotten = Some(Instant::now());
+                    self.clock().fences_lost_at = Some(Instant::now());
                 }
-                worked
+                had_effect
             }
         }
     }
 
-    /// Notes the beginning and the end around what is done; that says whether it worked.
-    fn with(&self, kind: Kind, driver: Option<&Driver>, work: impl FnOnce() -> bool) -> bool {
-        let fault = self.next();
+    /// Logs a fault's start and end around `work`, which returns whether the fault had an effect.
+    fn log_around(
+        &self,
+        kind: FaultKind,
+        driver: Option<&Driver>,
+        work: impl FnOnce() -> bool,
+    ) -> bool {
+        let fault = self.next_fault_id();
         let driver = driver.map(|driver| driver.name().to_owned());
-        self.log.note(What::Begin { fault, kind, lock: None, driver });
-        let worked = work();
-        self.log.note(What::Over { fault, worked, extra: extra(kind) });
-        worked
+        self.log.record(EventKind::FaultStart { fault, kind, lock: None, driver });
+        let had_effect = work();
+        self.log.record(EventKind::FaultEnd {
+            fault,
+            had_effect,
+            extra: extra_recovery_time(kind),
+        });
+        had_effect
     }
 
-    fn on_all(&self, kind: Kind, rng: &mut Rng) -> bool {
+    fn inject_global(&self, kind: FaultKind, rng: &mut Rng) -> bool {
         let stage = self.stage;
-        if let Some(nodes) = stage.nodes()
-            && let Some(worked) = disturb_ensemble(nodes, kind, rng)
+        if let Some(zookeeper) = stage.zookeeper()
+            && let Some(had_effect) = disturb_ensemble(zookeeper, kind, rng)
         {
-            return worked;
+            return had_effect;
         }
-        if let Some(tables) = stage.tables()
-            && let Some(worked) = self.disturb_postgres(tables, kind, rng)
+        if let Some(postgres) = stage.postgres()
+            && let Some(had_effect) = self.disturb_postgres(postgres, kind, rng)
         {
-            return worked;
+            return had_effect;
         }
         if let (Some(group), Some(lock)) = (stage.group(), rng.choice(self.locks)) {
             match kind {
-                Kind::FailOver => return group.fail_over(lock),
-                Kind::PrimaryKill => return group.replace_primary(lock, Replace::Killed),
-                Kind::PrimaryStop => return group.replace_primary(lock, Replace::Stopped),
+                FaultKind::FailOver => return group.fail_over(lock),
+                FaultKind::PrimaryKill => {
+                    return group.replace_primary(lock, PrimaryFailure::Killed);
+                }
+                FaultKind::PrimaryStop => {
+                    return group.replace_primary(lock, PrimaryFailure::Stopped);
+                }
                 _ => {}
             }
         }
         match kind {
-            Kind::ServerStop => stop_server(stage, rng.u64(SHORT)),
-            Kind::ServerStopLong => stop_server(stage, rng.u64(LONG)),
-            Kind::ServerRestart => self.restart(rng, false),
-            Kind::ServerRestartEmpty => self.restart(rng, true),
-            Kind::Disconnect => {
-                let kill = |of| stage.redis_patiently::<u64>(&["CLIENT", "KILL", "TYPE", of]);
+            FaultKind::ServerStop => stop_server(stage, rng.u64(SHORT)),
+            FaultKind::ServerStopLong => stop_server(stage, rng.u64(LONG)),
+            FaultKind::ServerRestart => self.restart(rng, false),
+            FaultKind::ServerRestartEmpty => self.restart(rng, true),
+            FaultKind::Disconnect => {
+                let kill = |of| stage.redis_with_retry::<u64>(&["CLIENT", "KILL", "TYPE", of]);
                 kill("normal") + kill("pubsub") > 0
             }
-            Kind::Pause => pause_commands(stage, rng.u64(100..=2500)),
-            Kind::ScriptFlush => {
+            FaultKind::Pause => pause_commands(stage, rng.u64(100..=2500)),
+            FaultKind::ScriptFlush => {
                 let held = number_in_info(stage, "memory", "number_of_cached_scripts");
-                stage.redis_patiently::<()>(&["SCRIPT", "FLUSH"]);
+                stage.redis_with_retry::<()>(&["SCRIPT", "FLUSH"]);
                 held > 0
             }
-            Kind::ClockForward => self.step_clock(i64::try_from(rng.u64(300..=60_000))),
-            Kind::ClockBack => {
+            FaultKind::ClockForward => self.step_clock(i64::try_from(rng.u64(300..=60_000))),
+            FaultKind::ClockBack => {
                 self.step_clock(i64::try_from(rng.u64(300..=LONGEST_STEP_BACK)).map(|ms| -ms))
             }
-            Kind::EvictAll => evict_all(stage),
-            Kind::OutOfMemory => out_of_memory(stage, rng.u64(200..=2500)),
-            Kind::Locked => {
-                let Some(store) = stage.kept_in() else { return false };
-                store.change("BEGIN IMMEDIATE", []);
-                pause(rng.u64(100..=3000));
-                store.change("ROLLBACK", []);
+            FaultKind::EvictAll => evict_all(stage),
+            FaultKind::OutOfMemory => out_of_memory(stage, rng.u64(200..=2500)),
+            FaultKind::Locked => {
+                let Some(store) = stage.file_store() else { return false };
+                store.execute("BEGIN IMMEDIATE", []);
+                sleep_ms(rng.u64(100..=3000));
+                store.execute("ROLLBACK", []);
                 true
             }
             _ => self.proxy.is_some_and(|proxy| disturb_network(proxy, kind, rng)),
         }
     }
 
-    /// Does something to the primary; `None` if this kind is not about servers.
-    fn disturb_postgres(&self, tables: &Tables, kind: Kind, rng: &mut Rng) -> Option<bool> {
-        let server = tables.primary();
+    /// Injects a fault into the primary. Returns `None` if this kind does not affect servers.
+    fn disturb_postgres(
+        &self,
+        postgres: &PostgresFixture,
+        kind: FaultKind,
+        rng: &mut Rng,
+    ) -> Option<bool> {
+        let server = postgres.primary();
         match kind {
-            Kind::ServerStop | Kind::ServerStopLong => {
+            FaultKind::ServerStop | FaultKind::ServerStopLong => {
                 server.pause();
-                pause(rng.u64(if kind == Kind::ServerStop { SHORT } else { LONG }));
+                sleep_ms(rng.u64(if kind == FaultKind::ServerStop { SHORT } else { LONG }));
                 server.resume();
             }
-            Kind::ServerRestart | Kind::Crash => {
-                if kind == Kind::Crash {
+            FaultKind::ServerRestart | FaultKind::Crash => {
+                if kind == FaultKind::Crash {
                     server.crash();
                 } else {
                     server.stop();
                 }
-                // Leases outlive only a short absence, and only they can be given twice.
-                pause(if rng.bool() { 0 } else { rng.u64(0..=1500) });
+                // Often restart at once: only a lease that outlives the outage could be granted
+                // twice.
+                sleep_ms(if rng.bool() { 0 } else { rng.u64(0..=1500) });
                 server.start_again();
             }
-            Kind::CrashInPlace => server.crash_in_place(),
-            Kind::Promotion => {
-                let lead = |port| self.proxy.into_iter().for_each(|proxy| proxy.lead_to(port));
-                tables.fail_over(|| pause(rng.u64(0..=1000)), lead);
+            FaultKind::CrashInPlace => server.crash_in_place(),
+            FaultKind::Promotion => {
+                let lead = |port| self.proxy.into_iter().for_each(|proxy| proxy.redirect_to(port));
+                postgres.fail_over(|| sleep_ms(rng.u64(0..=1000)), lead);
             }
-            Kind::Disconnect => {
+            FaultKind::Disconnect => {
                 let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
                            WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
-                return Some(!tables.rows(sql).is_empty());
+                return Some(!postgres.rows(sql).is_empty());
             }
-            Kind::Locked => {
-                let (mut session, lock) = (tables.session(), rng.choice(self.locks)?);
+            FaultKind::Locked => {
+                let (mut session, lock) = (postgres.session(), rng.choice(self.locks)?);
                 let sql =
                     format!("BEGIN; SELECT FROM fencelock.lock WHERE name = '{lock}' FOR UPDATE");
                 let locked = !session.rows(&sql).is_empty();
-                pause(rng.u64(100..=3000));
+                sleep_ms(rng.u64(100..=3000));
                 session.run("ROLLBACK");
                 return Some(locked);
             }
@@ -158,24 +176,25 @@ impl Field<'_> {
         Some(true)
     }
 
-    fn stop_clients(&self, kind: Kind, ms: u64, rng: &mut Rng) -> bool {
-        // One, or a third of all.
+    fn stop_clients(&self, kind: FaultKind, ms: u64, rng: &mut Rng) -> bool {
+        // One driver, or a third of them.
         let count = if rng.bool() { 1 } else { (self.seats.len() / 3).max(1) };
         let mut stopped = Vec::new();
-        for driver in self.drivers(count, rng, |_| true).into_iter().map(|(_, driver)| driver) {
-            let fault = self.next();
+        for driver in self.pick_drivers(count, rng, |_| true).into_iter().map(|(_, driver)| driver)
+        {
+            let fault = self.next_fault_id();
             let of = Some(driver.name().to_owned());
-            self.log.note(What::Begin { fault, kind, lock: None, driver: of });
-            let worked = driver.try_stop();
-            stopped.push((fault, driver, worked));
+            self.log.record(EventKind::FaultStart { fault, kind, lock: None, driver: of });
+            let had_effect = driver.try_stop();
+            stopped.push((fault, driver, had_effect));
         }
-        pause(ms);
+        sleep_ms(ms);
         let mut any = false;
-        for (fault, driver, worked) in stopped {
-            // Whoever got no answer from it may have killed it.
-            let worked = worked && driver.try_resume();
-            any |= worked;
-            self.log.note(What::Over { fault, worked, extra: 0 });
+        for (fault, driver, had_effect) in stopped {
+            // A worker that got no response may have killed the driver.
+            let had_effect = had_effect && driver.try_resume();
+            any |= had_effect;
+            self.log.record(EventKind::FaultEnd { fault, had_effect, extra: 0 });
         }
         any
     }
@@ -183,12 +202,12 @@ impl Field<'_> {
     fn kill_client(&self, rng: &mut Rng) -> bool {
         let count = if rng.bool() { 1 } else { 2 };
         let mut any = false;
-        for (seat, driver) in self.drivers(count, rng, |seat| !seat.spared) {
-            any |= self.with(Kind::ClientKill, Some(&driver), || {
+        for (seat, driver) in self.pick_drivers(count, rng, |seat| !seat.is_never_killed) {
+            any |= self.log_around(FaultKind::ClientKill, Some(&driver), || {
                 let at = boot_nanos();
                 seat.kill(&driver);
-                // It claims nothing any more; what it claimed a moment before is judged.
-                self.log.note_at(at, What::Killed { driver: driver.name().to_owned() });
+                // The driver's claims end here. Earlier ones are still checked.
+                self.log.record_at(at, EventKind::Killed { driver: driver.name().to_owned() });
                 true
             });
         }
@@ -196,27 +215,27 @@ impl Field<'_> {
     }
 
     fn block_client(&self, rng: &mut Rng) -> bool {
-        let can = |seat: &Seat| seat.language.can.contains(&"block");
+        let is_capable = |seat: &Seat| seat.language.capabilities.contains(&"block");
         let mut any = false;
-        for (_, driver) in self.drivers(1, rng, can) {
+        for (_, driver) in self.pick_drivers(1, rng, is_capable) {
             let ms = rng.u64(300..=2000);
-            any |= self.with(Kind::ClientBlock, Some(&driver), || {
+            any |= self.log_around(FaultKind::ClientBlock, Some(&driver), || {
                 let request = driver.send("block", &Fields::default().with("ms", ms));
-                driver.answer_within(request, Duration::from_secs(10)).is_some()
+                driver.response_within(request, Duration::from_secs(10)).is_some()
             });
         }
         any
     }
 
     fn fork_client(&self, rng: &mut Rng) -> bool {
-        let can = |seat: &Seat| seat.language.can.contains(&"fork");
+        let is_capable = |seat: &Seat| seat.language.capabilities.contains(&"fork");
         let mut any = false;
-        for (seat, driver) in self.drivers(1, rng, can) {
-            any |= self.with(Kind::ClientFork, Some(&driver), || {
+        for (seat, driver) in self.pick_drivers(1, rng, is_capable) {
+            any |= self.log_around(FaultKind::ClientFork, Some(&driver), || {
                 seat.fork.store(true, Ordering::Relaxed);
                 let give_up = Instant::now() + Duration::from_secs(5);
                 while seat.fork.load(Ordering::Relaxed) && Instant::now() < give_up {
-                    pause(5);
+                    sleep_ms(5);
                 }
                 !seat.fork.swap(false, Ordering::Relaxed)
             });
@@ -224,24 +243,26 @@ impl Field<'_> {
         any
     }
 
-    /// Moves the slot of a lock to and fro; each move counts, and some take their time.
+    /// Migrates a lock's slot back and forth. Each migration is logged as a fault, and a few are
+    /// slow.
     fn move_slot(&self, rng: &mut Rng) -> bool {
         let (Some(group), Some(lock)) = (self.stage.group(), rng.choice(self.locks)) else {
             return false;
         };
         (0..rng.u32(5..=40)).fold(false, |any, _| {
             let long = if rng.u32(..100) < 5 { rng.u64(100..=2000) } else { 0 };
-            self.with(Kind::MoveSlot, None, || group.move_slot(lock, || pause(long))) || any
+            self.log_around(FaultKind::MoveSlot, None, || group.move_slot(lock, || sleep_ms(long)))
+                || any
         })
     }
 
     fn fill_disk(&self, rng: &mut Rng) -> bool {
         let mut any = false;
-        for (_, driver) in self.drivers(2, rng, |_| true) {
-            any |= self.with(Kind::DiskFull, Some(&driver), || {
-                driver.limit_files(0);
-                pause(rng.u64(200..=2000));
-                driver.limit_files(u64::MAX);
+        for (_, driver) in self.pick_drivers(2, rng, |_| true) {
+            any |= self.log_around(FaultKind::DiskFull, Some(&driver), || {
+                driver.limit_file_size(0);
+                sleep_ms(rng.u64(200..=2000));
+                driver.limit_file_size(u64::MAX);
                 true
             });
         }
@@ -249,17 +270,17 @@ impl Field<'_> {
     }
 
     fn read_store(&self, rng: &mut Rng) -> bool {
-        let Some(store) = self.stage.kept_in() else { return false };
+        let Some(store) = self.stage.file_store() else { return false };
         let dir = Fields::default().with("dir", store.dir().display());
-        let can = |seat: &Seat| seat.language.can.contains(&"read_files");
+        let is_capable = |seat: &Seat| seat.language.capabilities.contains(&"read_files");
         let mut any = false;
-        for (_, driver) in self.drivers(2, rng, can) {
-            any |= self.with(Kind::ReadStore, Some(&driver), || {
+        for (_, driver) in self.pick_drivers(2, rng, is_capable) {
+            any |= self.log_around(FaultKind::ReadStore, Some(&driver), || {
                 let until = Instant::now() + Duration::from_millis(rng.u64(100..=1500));
                 let mut read = false;
                 while Instant::now() < until {
                     let request = driver.send("read_files", &dir);
-                    read |= driver.answer_within(request, Duration::from_secs(1)).is_some();
+                    read |= driver.response_within(request, Duration::from_secs(1)).is_some();
                 }
                 read
             });
@@ -267,60 +288,60 @@ impl Field<'_> {
         any
     }
 
-    /// Deletes the keys of locks that somebody holds, one after the other.
+    /// Deletes the keys of several held locks, one after another.
     fn evict(&self, rng: &mut Rng) -> bool {
         let mut any = false;
         for _ in 0..rng.u32(1..=8) {
             any |= self.evict_one(rng);
-            pause(rng.u64(0..=30));
+            sleep_ms(rng.u64(0..=30));
         }
         any
     }
 
-    /// Deletes one; notes nothing if nobody has held it when it was deleted.
+    /// Deletes one lock's key while it is held. Logs nothing if the lock stays free for 2 s.
     fn evict_one(&self, rng: &mut Rng) -> bool {
         let Some(lock) = rng.choice(self.locks) else { return false };
         let give_up = Instant::now() + Duration::from_secs(2);
         while Instant::now() < give_up {
             let begun = boot_nanos();
             if self.delete(lock) {
-                let fault = self.next();
-                let (kind, of) = (Kind::Evict, Some(lock.clone()));
-                let what = What::Begin { fault, kind, lock: of, driver: None };
-                self.log.note_at(begun, what);
-                self.log.note(What::Over { fault, worked: true, extra: 0 });
+                let fault = self.next_fault_id();
+                let (kind, of) = (FaultKind::Evict, Some(lock.clone()));
+                let event = EventKind::FaultStart { fault, kind, lock: of, driver: None };
+                self.log.record_at(begun, event);
+                self.log.record(EventKind::FaultEnd { fault, had_effect: true, extra: 0 });
                 return true;
             }
-            pause(2);
+            sleep_ms(2);
         }
         false
     }
 
     fn delete(&self, lock: &str) -> bool {
-        if let Some(tables) = self.stage.tables() {
-            return tables.delete(lock);
+        if let Some(postgres) = self.stage.postgres() {
+            return postgres.delete(lock);
         }
-        if let Some(nodes) = self.stage.nodes() {
-            return nodes.delete(lock);
+        if let Some(zookeeper) = self.stage.zookeeper() {
+            return zookeeper.delete(lock);
         }
         if let Some(group) = self.stage.group() {
             let key = group.key(lock);
-            return group.ask::<u64>(&key, &["DEL", &key]) == 1;
+            return group.query::<u64>(&key, &["DEL", &key]) == 1;
         }
-        let Some(store) = self.stage.kept_in() else {
-            return self.stage.redis_patiently::<u64>(&["DEL", lock]) == 1;
+        let Some(store) = self.stage.file_store() else {
+            return self.stage.redis_with_retry::<u64>(&["DEL", lock]) == 1;
         };
         let now = i64::try_from(boot_nanos()).unwrap_or(i64::MAX);
         let sql =
             "UPDATE lock SET token = NULL WHERE name = ?1 AND token IS NOT NULL AND until > ?2";
-        store.change(sql, (lock, now)) == 1
+        store.execute(sql, (lock, now)) == 1
     }
 
     fn restart(&self, rng: &mut Rng, empty: bool) -> bool {
         let server = &self.stage.server;
         let before = server.pid();
         server.kill();
-        pause(rng.u64(0..=1500));
+        sleep_ms(rng.u64(0..=1500));
         if empty {
             server.restart_empty();
         } else {
@@ -334,31 +355,31 @@ impl Field<'_> {
         let mut clock = self.clock();
         clock.ahead += by;
         if by < 0 {
-            // Until the server's time has caught up with its last fences, they must not be lost.
+            // The last fences must not be lost until the server's clock has caught up with them.
             let behind = Duration::from_millis(by.unsigned_abs() + 1000);
-            clock.caught_up = clock.caught_up.max(Instant::now()) + behind;
-            // By the server's clock the loss is less long ago.
-            clock.forgotten =
-                clock.forgotten.map(|at| at + Duration::from_millis(by.unsigned_abs()));
+            clock.catches_up_at = clock.catches_up_at.max(Instant::now()) + behind;
+            // By the server's clock, the last loss of the fences is now more recent.
+            clock.fences_lost_at =
+                clock.fences_lost_at.map(|at| at + Duration::from_millis(by.unsigned_abs()));
         }
         self.stage.server.set_clock(clock.ahead);
         drop(clock);
-        let told = self.stage.redis_patiently::<Vec<String>>(&["TIME"]);
-        !told.is_empty()
+        let time = self.stage.redis_with_retry::<Vec<String>>(&["TIME"]);
+        !time.is_empty()
     }
 
-    /// Drivers that are there now, chosen at random.
-    fn drivers(
+    /// Picks up to `count` running drivers at random, among the suitable seats.
+    fn pick_drivers(
         &self,
         count: usize,
         rng: &mut Rng,
-        suits: impl Fn(&Seat) -> bool,
+        is_suitable: impl Fn(&Seat) -> bool,
     ) -> Vec<(&Seat, Arc<Driver>)> {
         let mut found: Vec<_> = self
             .seats
             .iter()
-            .filter(|seat| suits(seat))
-            .filter_map(|seat| Some((seat, seat.present()?)))
+            .filter(|seat| is_suitable(seat))
+            .filter_map(|seat| Some((seat, seat.current_driver()?)))
             .collect();
         rng.shuffle(&mut found);
         found.truncate(count);
@@ -366,23 +387,25 @@ impl Field<'_> {
     }
 }
 
-/// Does something to one server; `None` if this kind is not about servers.
-fn disturb_ensemble(nodes: &Nodes, kind: Kind, rng: &mut Rng) -> Option<bool> {
-    let ensemble = &nodes.ensemble;
+/// Injects a fault into one server. Returns `None` if this kind does not affect servers.
+fn disturb_ensemble(zookeeper: &ZooKeeperFixture, kind: FaultKind, rng: &mut Rng) -> Option<bool> {
+    let ensemble = &zookeeper.ensemble;
     let any = rng.usize(..ensemble.size());
     let server = ensemble.leader().filter(|_| rng.bool()).unwrap_or(any);
     match kind {
-        Kind::ServerStop | Kind::ServerStopLong => {
+        FaultKind::ServerStop | FaultKind::ServerStopLong => {
             ensemble.pause(server);
-            pause(rng.u64(if kind == Kind::ServerStop { SHORT } else { LONG }));
+            sleep_ms(rng.u64(if kind == FaultKind::ServerStop { SHORT } else { LONG }));
             ensemble.resume(server);
         }
-        Kind::ServerRestart => {
+        FaultKind::ServerRestart => {
             ensemble.kill(server);
-            pause(rng.u64(0..=1500));
+            sleep_ms(rng.u64(0..=1500));
             ensemble.launch(server);
         }
-        Kind::Partition => nodes.without(server, || pause(rng.u64(500..=3500))),
+        FaultKind::Partition => {
+            zookeeper.with_partitioned(server, || sleep_ms(rng.u64(500..=3500)));
+        }
         _ => return None,
     }
     Some(true)
@@ -390,89 +413,89 @@ fn disturb_ensemble(nodes: &Nodes, kind: Kind, rng: &mut Rng) -> Option<bool> {
 
 fn stop_server(stage: &Stage, ms: u64) -> bool {
     stage.server.pause();
-    pause(ms);
+    sleep_ms(ms);
     stage.server.resume();
     true
 }
 
 fn pause_commands(stage: &Stage, ms: u64) -> bool {
     let begun = Instant::now();
-    stage.redis_patiently::<()>(&["CLIENT", "PAUSE", &ms.to_string(), "ALL"]);
-    // Not answered before it is over.
-    stage.redis_patiently::<String>(&["PING"]);
+    stage.redis_with_retry::<()>(&["CLIENT", "PAUSE", &ms.to_string(), "ALL"]);
+    // Blocks until the pause ends.
+    stage.redis_with_retry::<String>(&["PING"]);
     begun.elapsed() >= Duration::from_millis(ms / 2)
 }
 
 fn number_in_info(stage: &Stage, section: &str, key: &str) -> u64 {
-    let info: String = stage.redis_patiently(&["INFO", section]);
+    let info: String = stage.redis_with_retry(&["INFO", section]);
     let value = info.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
     value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
 
-fn set(stage: &Stage, key: &str, value: &str) {
-    stage.redis_patiently::<()>(&["CONFIG", "SET", key, value]);
+fn set_config(stage: &Stage, key: &str, value: &str) {
+    stage.redis_with_retry::<()>(&["CONFIG", "SET", key, value]);
 }
 
 fn evict_all(stage: &Stage) -> bool {
     let evicted = || number_in_info(stage, "stats", "evicted_keys");
     let before = evicted();
-    set(stage, "maxmemory-policy", "allkeys-random");
-    set(stage, "maxmemory", "1");
+    set_config(stage, "maxmemory-policy", "allkeys-random");
+    set_config(stage, "maxmemory", "1");
     let give_up = Instant::now() + Duration::from_secs(1);
-    while stage.redis_patiently::<u64>(&["DBSIZE"]) > 0 && Instant::now() < give_up {
-        pause(1);
+    while stage.redis_with_retry::<u64>(&["DBSIZE"]) > 0 && Instant::now() < give_up {
+        sleep_ms(1);
     }
-    set(stage, "maxmemory", "0");
-    set(stage, "maxmemory-policy", "noeviction");
+    set_config(stage, "maxmemory", "0");
+    set_config(stage, "maxmemory-policy", "noeviction");
     evicted() > before
 }
 
 fn out_of_memory(stage: &Stage, ms: u64) -> bool {
-    set(stage, "maxmemory", "1");
+    set_config(stage, "maxmemory", "1");
     let mut probe = redis::cmd("SET");
     probe.arg(&["torture-probe", "1", "PX", "1"]);
     let probed =
         stage.server.try_connection().and_then(|mut connection| probe.exec(&mut connection));
     let refused = probed.is_err_and(|error| error.code() == Some("OOM"));
-    pause(ms);
-    set(stage, "maxmemory", "0");
+    sleep_ms(ms);
+    set_config(stage, "maxmemory", "0");
     refused
 }
 
-fn disturb_network(proxy: &Proxy, kind: Kind, rng: &mut Rng) -> bool {
+fn disturb_network(proxy: &Proxy, kind: FaultKind, rng: &mut Rng) -> bool {
     let ms = rng.u64(300..=2500);
     match kind {
-        Kind::Delay => {
-            let before = proxy.delayed();
+        FaultKind::Delay => {
+            let before = proxy.delayed_chunks();
             proxy.delay_requests(rng.u64(0..=300));
             proxy.delay_replies(rng.u64(10..=600));
-            pause(ms);
+            sleep_ms(ms);
             proxy.delay_requests(0);
             proxy.delay_replies(0);
-            proxy.delayed() > before
+            proxy.delayed_chunks() > before
         }
-        Kind::Deaf => {
+        FaultKind::DropMessages => {
             let before = proxy.pass_messages();
             proxy.drop_messages();
-            pause(ms);
+            sleep_ms(ms);
             proxy.pass_messages() > before
         }
-        Kind::CutReply => {
+        FaultKind::CutReply => {
             let before = proxy.replies_cut();
             for _ in 0..rng.u64(1..=6) {
                 proxy.cut_replies(1);
-                pause(ms / 6);
+                sleep_ms(ms / 6);
             }
             proxy.cut_replies(0);
             proxy.replies_cut() > before
         }
-        Kind::Hole => {
-            let before = proxy.swallowed();
-            proxy.open_hole();
-            pause(ms);
-            proxy.close_hole() > before
+        FaultKind::BlackHole => {
+            let before = proxy.dropped_chunks();
+            proxy.start_black_hole();
+            sleep_ms(ms);
+            proxy.end_black_hole() > before
         }
-        Kind::Cut => proxy.cut_all() > 0,
+        FaultKind::Cut => proxy.cut_all() > 0,
         _ => false,
     }
 }

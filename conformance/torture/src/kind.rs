@@ -2,28 +2,29 @@
 
 use fencelock_conformance::backend::Backend;
 
-/// A kind of fault. Those that are [`outside`](Self::outside) the promise can make two hold a lock
-/// at once; the fence must refuse the older one then.
+/// A kind of fault. Those for which [`voids_exclusion`](Self::voids_exclusion) is true can lead to
+/// two holders, and the fenced store must then refuse the older one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
-    /// A client stands still for about a lease (SIGSTOP, SIGCONT).
+pub enum FaultKind {
+    /// A client is suspended for about one TTL (SIGSTOP, SIGCONT).
     ClientStop,
-    /// As that, for longer than any lease.
+    /// A client is suspended for longer than any TTL.
     ClientStopLong,
     /// A client is killed (SIGKILL).
     ClientKill,
     /// A client's runtime is blocked by a computation, for longer than most leases.
     ClientBlock,
-    /// A client forks, and the child looks at the lease and uses the lock itself.
+    /// A client forks. The child checks the parent's lease, and acquires a lock of its own.
     ClientFork,
-    /// The server stands still for about a lease; of an ensemble one, often the leader.
+    /// The server is suspended for about one TTL. In an ensemble it is one server, often the
+    /// leader.
     ServerStop,
-    /// As that, for longer than any lease.
+    /// The server is suspended for longer than any TTL.
     ServerStopLong,
-    /// The server is killed, and starts again with what it had; of an ensemble one. `PostgreSQL`
-    /// is shut down cleanly.
+    /// The server, or one server of an ensemble, is killed and restarted with its data.
+    /// `PostgreSQL` is shut down cleanly.
     ServerRestart,
-    /// The server is killed, and starts again empty.
+    /// The server is killed, and restarted without its data.
     ServerRestartEmpty,
     /// The server ends every connection: CLIENT KILL, or `pg_terminate_backend`.
     Disconnect,
@@ -35,47 +36,47 @@ pub enum Kind {
     ClockForward,
     /// The server's clock is set back.
     ClockBack,
-    /// One lock's key is deleted, as an evictor does.
+    /// One lock's key is deleted, as by eviction.
     Evict,
-    /// Everything is evicted, by the server itself.
+    /// The server itself evicts all keys.
     EvictAll,
     /// The server has no memory left.
     OutOfMemory,
-    /// Requests and replies are delayed, each connection's for itself.
+    /// Requests and replies are delayed, independently on each connection.
     Delay,
     /// Messages about grants are dropped.
-    Deaf,
-    /// Requests arrive, and the connection is cut in place of the reply.
+    DropMessages,
+    /// Requests arrive, but the connection is cut before the reply.
     CutReply,
-    /// Nothing passes, without a sign; then connections are reset.
-    Hole,
+    /// All traffic is silently dropped, and then the connections are reset.
+    BlackHole,
     /// Connections are cut.
     Cut,
     /// A client's disk has no room left.
     DiskFull,
-    /// Another program keeps the file's write lock, or the row of a lock.
+    /// Another program holds the file's write lock, or a row lock on a lock's row.
     Locked,
-    /// A server of an ensemble is cut off from the others, without a sign.
+    /// A server of an ensemble is partitioned from the others.
     Partition,
-    /// A client reads every file of the store, as a backup does that runs in its process.
+    /// A client reads every file of the store, as a backup in its process would.
     ReadStore,
-    /// A replica takes the place of its primary, which lives on.
+    /// A replica takes over from its primary, which stays up.
     FailOver,
     /// A primary is killed, and comes back as a replica of the one that took its place.
     PrimaryKill,
-    /// A primary stands still until another has taken its place.
+    /// A primary is suspended until a replica has taken over.
     PrimaryStop,
     /// A lock's slot is moved to another server of the cluster.
     MoveSlot,
     /// All processes of a `PostgreSQL` are killed, and it starts again without its last commits.
     Crash,
-    /// One of its processes is killed, at which it ends the others and recovers.
+    /// One `PostgreSQL` process is killed, so the server ends the others and runs crash recovery.
     CrashInPlace,
-    /// It crashes, and a replica takes over that has missed its last moments.
+    /// `PostgreSQL` crashes, and a replica that has missed the last commits is promoted.
     Promotion,
 }
 
-impl Kind {
+impl FaultKind {
     /// Every kind.
     pub const ALL: [Self; 33] = [
         Self::ClientStop,
@@ -96,9 +97,9 @@ impl Kind {
         Self::EvictAll,
         Self::OutOfMemory,
         Self::Delay,
-        Self::Deaf,
+        Self::DropMessages,
         Self::CutReply,
-        Self::Hole,
+        Self::BlackHole,
         Self::Cut,
         Self::DiskFull,
         Self::Locked,
@@ -113,7 +114,7 @@ impl Kind {
         Self::Promotion,
     ];
 
-    /// As logs and reports name it.
+    /// The kind's name in logs and reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ClientStop => "client-stop",
@@ -134,9 +135,9 @@ impl Kind {
             Self::EvictAll => "evict-all",
             Self::OutOfMemory => "out-of-memory",
             Self::Delay => "delay",
-            Self::Deaf => "deaf",
+            Self::DropMessages => "deaf",
             Self::CutReply => "cut-reply",
-            Self::Hole => "hole",
+            Self::BlackHole => "hole",
             Self::Cut => "cut",
             Self::DiskFull => "disk-full",
             Self::Locked => "locked",
@@ -152,18 +153,18 @@ impl Kind {
         }
     }
 
-    /// The kind of this name.
+    /// Parses a kind's name.
     ///
     /// # Errors
     ///
-    /// A text that says that there is none.
+    /// Fails if no kind has this name.
     pub fn named(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|kind| kind.name() == name);
         found.ok_or_else(|| format!("no kind of fault: {name}"))
     }
 
-    /// Whether it breaks what the promise rests on (`docs/guarantees.md`).
-    pub const fn outside(self) -> bool {
+    /// Whether this fault breaks the assumptions of mutual exclusion (`docs/guarantees.md`).
+    pub const fn voids_exclusion(self) -> bool {
         matches!(
             self,
             Self::ServerRestartEmpty
@@ -176,13 +177,13 @@ impl Kind {
         )
     }
 
-    /// Whether the server forgets the last fence by it, so that the next one rests on its clock.
+    /// Whether the server loses its last fences, so that the next ones depend on its clock.
     pub const fn forgets_fences(self) -> bool {
         matches!(self, Self::ServerRestartEmpty | Self::EvictAll)
     }
 
-    /// Whether it can be done there.
-    pub const fn is_for(self, backend: Backend) -> bool {
+    /// Whether this fault can be injected on the backend.
+    pub const fn is_supported_on(self, backend: Backend) -> bool {
         let only_file = matches!(self, Self::DiskFull | Self::Locked | Self::ReadStore);
         let everywhere = matches!(
             self,
@@ -193,7 +194,7 @@ impl Kind {
                 | Self::ClientFork
                 | Self::Evict
         );
-        let on_network = matches!(self, Self::Delay | Self::CutReply | Self::Hole | Self::Cut);
+        let on_network = matches!(self, Self::Delay | Self::CutReply | Self::BlackHole | Self::Cut);
         let of_group = matches!(self, Self::FailOver | Self::PrimaryKill | Self::PrimaryStop);
         let of_server =
             matches!(self, Self::ServerStop | Self::ServerStopLong | Self::ServerRestart);
@@ -210,6 +211,7 @@ impl Kind {
                     && !matches!(self, Self::Partition | Self::MoveSlot)
             }
             Backend::File => only_file || everywhere,
+            Backend::Memory => false,
             Backend::ZooKeeper => {
                 everywhere || on_network || of_server || matches!(self, Self::Partition)
             }
@@ -229,10 +231,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_found_by_its_name_and_has_a_place() {
-        for kind in Kind::ALL {
-            assert_eq!(Kind::named(kind.name()), Ok(kind));
-            assert!(Backend::ALL.into_iter().any(|backend| kind.is_for(backend)), "{kind:?}");
+    fn each_kind_parses_from_its_name_and_has_a_backend() {
+        for kind in FaultKind::ALL {
+            assert_eq!(FaultKind::named(kind.name()), Ok(kind));
+            assert!(
+                Backend::ALL.into_iter().any(|backend| kind.is_supported_on(backend)),
+                "{kind:?}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Torture: many processes in all languages on one server or file, random faults, and a checker
-//! that judges from the log what all of them claimed (`docs/verification.md`).
+//! The torture test: many processes in all languages share one backend under random faults, and a
+//! checker verifies their claims from the log (`docs/verification.md`).
 
 pub mod check;
 pub mod event;
@@ -13,6 +13,6 @@ pub mod seat;
 pub mod store;
 pub mod worker;
 
-mod ending;
 mod faults;
+mod final_checks;
 mod observer;

@@ -1,56 +1,56 @@
-//! A run's log: one file, written by every thread, read by the checker when all is over.
+//! A run's log: one file that every thread writes, and that the checker reads afterwards.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use fencelock_conformance::kit::boot_nanos;
+use fencelock_conformance::support::boot_nanos;
 
-use crate::event::{Event, What};
+use crate::event::{Event, EventKind};
 
 /// A log that is being written.
 #[derive(Debug)]
-pub struct Log(Mutex<Writing>);
+pub struct Log(Mutex<LogFile>);
 
 #[derive(Debug)]
-struct Writing {
+struct LogFile {
     file: BufWriter<File>,
     failed: Option<io::Error>,
 }
 
 impl Log {
-    /// A new log.
+    /// Creates the log's file.
     ///
     /// # Errors
     ///
-    /// When the file can't be made.
+    /// Fails if the file can't be created.
     pub fn create(path: &Path) -> io::Result<Self> {
         let file = BufWriter::new(File::create(path)?);
-        Ok(Self(Mutex::new(Writing { file, failed: None })))
+        Ok(Self(Mutex::new(LogFile { file, failed: None })))
     }
 
-    /// Notes what happened at this moment, in ns on the boot clock.
-    pub fn note_at(&self, at: u64, what: What) {
-        let mut writing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let written = writeln!(writing.file, "{}", Event { at, what });
-        writing.failed = writing.failed.take().or(written.err());
+    /// Records an event that happened at `at`, in ns on the boot clock.
+    pub fn record_at(&self, at: u64, kind: EventKind) {
+        let mut log_file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = writeln!(log_file.file, "{}", Event { at, kind });
+        log_file.failed = log_file.failed.take().or(written.err());
     }
 
-    /// Notes what happens now.
-    pub fn note(&self, what: What) {
-        self.note_at(boot_nanos(), what);
+    /// Records an event at the current time.
+    pub fn record(&self, kind: EventKind) {
+        self.record_at(boot_nanos(), kind);
     }
 
-    /// Brings all of it to the file.
+    /// Flushes the log.
     ///
     /// # Errors
     ///
-    /// When anything could not be written.
+    /// Returns the first error of any write.
     pub fn finish(&self) -> io::Result<()> {
-        let mut writing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let flushed = writing.file.flush();
-        writing.failed.take().map_or(flushed, Err)
+        let mut log_file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let flushed = log_file.file.flush();
+        log_file.failed.take().map_or(flushed, Err)
     }
 }
 
@@ -58,7 +58,7 @@ impl Log {
 ///
 /// # Errors
 ///
-/// A text that says which line is wrong, or that it can't be read.
+/// Fails if the file can't be read, or if a line is malformed.
 pub fn read(path: &Path) -> Result<Vec<Event>, String> {
     let wrong = |error: io::Error| format!("{}: {error}", path.display());
     let file = BufReader::new(File::open(path).map_err(wrong)?);

@@ -1,4 +1,4 @@
-//! `make torture`: tortures fencelock for a while, and says what came of it.
+//! `make torture`: runs the torture test, and prints its results.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "it is a command-line tool")]
 
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use fencelock_conformance::backend::Backend;
 use fencelock_testserver::report::seed_or;
 use fencelock_torture::check::check;
-use fencelock_torture::kind::Kind;
+use fencelock_torture::kind::FaultKind;
 use fencelock_torture::run::{BOUNDS, Config, run};
 use fencelock_torture::{log, report};
 
@@ -17,7 +17,7 @@ torture [--seconds N] [--seed N] [--backend redis|file|zookeeper|sentinel|cluste
         [--faults KIND,KIND] [--report FILE] [--log FILE]
     60 seconds, FENCELOCK_SEED or a random seed, redis, 2 processes of each language, every kind of fault.
 torture --check LOG
-    judges a log that was kept once more.
+    checks a saved log again.
     FENCELOCK_REDIS_SERVER names another server than redis-server,
     FENCELOCK_POSTGRES_BIN the directory of another PostgreSQL than Debian's.";
 
@@ -27,7 +27,7 @@ struct Arguments {
     keep: bool,
 }
 
-fn read(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
+fn parse_arguments(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let mut words = words;
     let (mut seconds, mut seed, mut processes) = (60, seed_or(fastrand::u64(..1_000_000_000)), 2);
     let (mut backend, mut report, mut log) = (Backend::Redis, None, None);
@@ -44,7 +44,8 @@ fn read(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
                 backend = found.ok_or_else(|| format!("no backend {value}"))?;
             }
             "--faults" => {
-                kinds = Some(value.split(',').map(Kind::named).collect::<Result<Vec<_>, _>>()?);
+                kinds =
+                    Some(value.split(',').map(FaultKind::named).collect::<Result<Vec<_>, _>>()?);
             }
             "--report" => report = Some(PathBuf::from(value)),
             "--log" => log = Some(PathBuf::from(value)),
@@ -60,16 +61,16 @@ fn read(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     Ok(Arguments { config, report, keep })
 }
 
-/// Judges a log once more.
-fn judge(log: &Path) -> ExitCode {
+/// Checks a saved log again.
+fn check_log(log: &Path) -> ExitCode {
     match log::read(log) {
         Ok(events) => {
             let verdict = check(events, &BOUNDS);
             print!("{}", report::verdict(&verdict));
             ExitCode::from(u8::from(!verdict.violations.is_empty()))
         }
-        Err(wrong) => {
-            eprintln!("{wrong}");
+        Err(problem) => {
+            eprintln!("{problem}");
             ExitCode::from(2)
         }
     }
@@ -78,12 +79,12 @@ fn judge(log: &Path) -> ExitCode {
 fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
     if let (Some("--check"), Some(log)) = (words.next().as_deref(), words.next()) {
-        return judge(Path::new(&log));
+        return check_log(Path::new(&log));
     }
-    let Arguments { config, report, keep } = match read(std::env::args().skip(1)) {
+    let Arguments { config, report, keep } = match parse_arguments(std::env::args().skip(1)) {
         Ok(arguments) => arguments,
-        Err(wrong) => {
-            eprintln!("{wrong}\n{USAGE}");
+        Err(problem) => {
+            eprintln!("{problem}\n{USAGE}");
             return ExitCode::from(2);
         }
     };

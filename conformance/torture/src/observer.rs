@@ -1,7 +1,7 @@
 //! Reads the queues of the locks during a run, so that the log says when a request had joined one.
 //!
-//! The time at which a worker sent a request does not say that: a busy machine can delay the request
-//! for any time on its way to the server.
+//! The time at which a worker sent a request does not say that: a busy machine can delay the
+//! request for any time on its way to the server.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,22 +11,22 @@ use std::time::Duration;
 use fencelock::ClientOptions;
 use fencelock::blocking::Client;
 
-use crate::event::What;
+use crate::event::EventKind;
 use crate::log::Log;
-use crate::worker::LINGERED;
+use crate::worker::LINGERING_LOCK;
 
 /// The pause between two rounds over all locks.
 const INTERVAL: Duration = Duration::from_millis(40);
 
-/// Logs the first sighting of each waiter, whose label is its lease's name, until `over` is set.
-pub(crate) fn observe(client: &Client, locks: &[String], log: &Log, over: &AtomicBool) {
+/// Logs the first sighting of each waiter, whose label is its lease's name, until `stop` is set.
+pub(crate) fn observe(client: &Client, locks: &[String], log: &Log, stop: &AtomicBool) {
     let mut seen = HashSet::new();
-    while !over.load(Ordering::Relaxed) {
-        for lock in locks.iter().filter(|lock| *lock != LINGERED) {
-            // An error is the effect of a fault, and the order is only judged between faults.
+    while !stop.load(Ordering::Relaxed) {
+        for lock in locks.iter().filter(|lock| *lock != LINGERING_LOCK) {
+            // Errors are caused by faults, and the order is only checked between faults.
             for waiter in client.waiters(lock).unwrap_or_default() {
                 if seen.insert(waiter.label.clone()) {
-                    log.note(What::Queued { lease: waiter.label });
+                    log.record(EventKind::Queued { lease: waiter.label });
                 }
             }
         }
@@ -34,7 +34,7 @@ pub(crate) fn observe(client: &Client, locks: &[String], log: &Log, over: &Atomi
     }
 }
 
-/// Makes the observer's client, which connects at its first request.
+/// Creates the observer's client, which connects at its first request.
 pub(crate) fn client(url: &str) -> Result<Client, String> {
     Client::lazy(url, ClientOptions::default()).map_err(|error| format!("no observer: {error}"))
 }

@@ -1,19 +1,19 @@
-//! What the lock protects in `PostgreSQL` itself: a row for each lock, which has no column for a fence.
-//! Its writers never look at their lease, so `fencelock.check` alone keeps updates from being lost.
+//! The protected data in `PostgreSQL` itself: one row per lock, with no column for a fence. Writers
+//! never check their lease, so only `fencelock.check` prevents lost updates.
 
-use fencelock_conformance::tables::Tables;
+use fencelock_conformance::postgres::PostgresFixture;
 use fencelock_testserver::{Session, SqlError};
 
-use crate::event::What;
+use crate::event::EventKind;
 use crate::log::Log;
 
-/// The rows.
+/// The table of protected rows.
 #[derive(Debug)]
 pub struct Records<'a> {
-    tables: &'a Tables,
+    postgres: &'a PostgresFixture,
     log: &'a Log,
-    /// Writers that do not check are a negative control.
-    checks: bool,
+    /// Whether writers call `fencelock.check`. False only in a negative control.
+    checks_fences: bool,
 }
 
 /// One worker's session with the database.
@@ -34,13 +34,18 @@ pub struct Update {
 }
 
 impl<'a> Records<'a> {
-    /// Makes a row for each lock.
-    pub fn new(tables: &'a Tables, locks: &[String], log: &'a Log, checks: bool) -> Self {
+    /// Creates the table, with a row for each lock.
+    pub fn new(
+        postgres: &'a PostgresFixture,
+        locks: &[String],
+        log: &'a Log,
+        checks_fences: bool,
+    ) -> Self {
         let names = locks.join(",");
-        tables.session().run(&format!(
+        postgres.session().run(&format!(
             "CREATE TABLE record AS SELECT unnest('{{{names}}}'::text[]) AS name, 0 AS version"
         ));
-        Self { tables, log, checks }
+        Self { postgres, log, checks_fences }
     }
 
     /// A writer, which connects when it is first used.
@@ -50,10 +55,10 @@ impl<'a> Records<'a> {
 }
 
 impl Writer<'_> {
-    /// Reads the row of a lock that was just granted; `None` if the server is away.
+    /// Reads the row of a lock that was just granted. Returns `None` if the server is down.
     pub fn read(&mut self, lock: &str, fence: u64) -> Option<Update> {
         let seen =
-            self.ask(&format!("SELECT version FROM record WHERE name = '{lock}'")).ok()??;
+            self.query(&format!("SELECT version FROM record WHERE name = '{lock}'")).ok()??;
         Some(Update { lock: lock.to_owned(), fence, seen, replaces: None })
     }
 
@@ -64,32 +69,32 @@ impl Writer<'_> {
         let sql = format!(
             "BEGIN; UPDATE record SET version = version + 1 WHERE name = '{lock}'
              RETURNING version - 1; {}",
-            if self.records.checks { &check } else { "" }
+            if self.records.checks_fences { &check } else { "" }
         );
-        match self.ask(&sql) {
+        match self.query(&sql) {
             Ok(version) => update.replaces = version,
-            Err(error) if error.code == "FL001" => self.note(update, false),
+            Err(error) if error.code == "FL001" => self.record(update, false),
             Err(_) => {}
         }
     }
 
-    /// Commits what was written, unless it was refused.
+    /// Commits the write, unless the check refused it.
     pub fn commit(&mut self, update: &Update) {
-        if update.replaces.is_some() && self.ask("COMMIT").is_ok() {
-            self.note(update, true);
+        if update.replaces.is_some() && self.query("COMMIT").is_ok() {
+            self.record(update, true);
         }
     }
 
-    fn note(&self, update: &Update, committed: bool) {
+    fn record(&self, update: &Update, committed: bool) {
         let Update { lock, fence, seen, replaces } = update.clone();
         let version = replaces.unwrap_or(seen);
-        self.records.log.note(What::Checked { lock, fence, committed, seen, version });
+        self.records.log.record(EventKind::Checked { lock, fence, committed, seen, version });
     }
 
-    /// The first value of the answer. An error ends the transaction.
-    fn ask(&mut self, sql: &str) -> Result<Option<u64>, SqlError> {
+    /// Runs SQL, and returns its first value. An error rolls the transaction back.
+    fn query(&mut self, sql: &str) -> Result<Option<u64>, SqlError> {
         let mut session =
-            self.session.take().map_or_else(|| self.records.tables.try_session(), Ok)?;
+            self.session.take().map_or_else(|| self.records.postgres.try_session(), Ok)?;
         let rows = session.query(sql);
         if rows.is_ok() || session.query("ROLLBACK").is_ok() {
             self.session = Some(session);

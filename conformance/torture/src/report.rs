@@ -1,4 +1,4 @@
-//! A run's outcome for people, and as JSON for `scripts/build/torture_page.py`.
+//! Formats a run's outcome as text, and as JSON for `scripts/build/torture_page.py`.
 
 use std::fmt::Write as _;
 
@@ -11,16 +11,16 @@ fn seconds(ns: u64) -> String {
     format!("{}.{:03} s", ns / 1_000_000_000, ns / 1_000_000 % 1000)
 }
 
-/// The commit that this was built from, if git tells.
+/// Returns the work tree's commit, or `unknown` without git.
 fn commit() -> String {
     let mut git = std::process::Command::new("git");
     git.args(["rev-parse", "--short=12", "HEAD"]).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let told = git.output().ok().filter(|output| output.status.success());
-    let text = told.and_then(|output| String::from_utf8(output.stdout).ok());
+    let output = git.output().ok().filter(|output| output.status.success());
+    let text = output.and_then(|output| String::from_utf8(output.stdout).ok());
     text.map_or_else(|| "unknown".to_owned(), |text| text.trim().to_owned())
 }
 
-/// The outcome as JSON.
+/// Formats the outcome as JSON.
 pub fn json(config: &Config, outcome: &Outcome) -> Value {
     let v = &outcome.verdict;
     let recovery = v
@@ -45,10 +45,10 @@ pub fn json(config: &Config, outcome: &Outcome) -> Value {
         "languages": config.languages.iter().map(|language| language.name).collect::<Vec<_>>(),
         "drivers_started": v.drivers,
         "operations": v.operations,
-        "asks": v.asks,
+        "asks": v.requests,
         "grants": v.grants,
         "refused": v.refused,
-        "looks": v.looks,
+        "looks": v.held_checks,
         "faults": v.faults,
         "losses": v.losses,
         "overlaps_inside": v.overlaps_inside,
@@ -56,22 +56,22 @@ pub fn json(config: &Config, outcome: &Outcome) -> Value {
         "overlaps_refused": v.overlaps_refused,
         "overlaps_accepted": v.overlaps_accepted,
         "writes": v.writes,
-        "refused_old": v.refused_old,
+        "refused_old": v.refused_stale,
         "lost_updates_unfenced": v.lost_updates,
         "checked": v.checked,
         "checked_refused": v.checked_refused,
         "recoveries": v.recoveries,
         "worst_recovery": recovery,
-        "orders": v.orders,
-        "ends": v.ends,
-        "worst_telling_ns": v.worst_telling,
+        "orders": v.order_checks,
+        "ends": v.expiry_checks,
+        "worst_telling_ns": v.worst_loss_delay,
         "growth": growth,
         "stalls": {"count": v.stalls.0, "ns": v.stalls.1},
         "violations": v.violations,
     })
 }
 
-/// The outcome in lines.
+/// Formats the outcome as text.
 pub fn text(config: &Config, outcome: &Outcome) -> String {
     format!(
         "torture: fencelock {} on {}, seed {}, {} s, {} processes\n{}",
@@ -84,7 +84,7 @@ pub fn text(config: &Config, outcome: &Outcome) -> String {
     )
 }
 
-/// A verdict in lines.
+/// Formats a verdict as text.
 pub fn verdict(v: &Verdict) -> String {
     let mut out = String::new();
     let mut line = |text: String| {
@@ -93,22 +93,22 @@ pub fn verdict(v: &Verdict) -> String {
     };
     let faults: u64 = v.faults.values().sum();
     line(format!(
-        "operations        {} ({} asked for, {} granted)",
-        v.operations, v.asks, v.grants
+        "operations        {} ({} acquires, {} granted)",
+        v.operations, v.requests, v.grants
     ));
     line(format!("not granted       {:?}", v.refused));
     line(format!("faults            {faults}: {:?}", v.faults));
-    line(format!("losses told       {:?}", v.losses));
-    line(format!("overlaps          {} inside the promise", v.overlaps_inside));
+    line(format!("losses reported   {:?}", v.losses));
+    line(format!("overlaps          {} within the assumptions", v.overlaps_inside));
     line(format!(
-        "                  {} outside it; the fence refused the older holder in the {} where it \
-         tried, and let it pass in {}",
+        "                  {} outside them; the older holder's write was rejected in {}, \
+         and accepted in {}",
         v.overlaps_outside, v.overlaps_refused, v.overlaps_accepted
     ));
     line(format!(
-        "stores            {} writes taken, {} reads and writes of older holders refused; \
+        "stores            {} writes accepted, {} reads and writes of older holders rejected; \
          without a fence {} updates were lost",
-        v.writes, v.refused_old, v.lost_updates
+        v.writes, v.refused_stale, v.lost_updates
     ));
     if v.checked > 0 {
         let (committed, refused) = (v.checked, v.checked_refused);
@@ -116,28 +116,28 @@ pub fn verdict(v: &Verdict) -> String {
     }
     if let Some(worst) = &v.worst_recovery {
         line(format!(
-            "recovery          {} judged, worst {} of {} allowed, after {}",
+            "recovery          {} checked, worst {} of {} allowed, after {}",
             v.recoveries,
             seconds(worst.took),
             seconds(worst.bound),
             worst.after
         ));
     }
-    line(format!("order             {} grants with somebody waiting who came later", v.orders));
+    line(format!("order             {} grants checked against a later waiter", v.order_checks));
     line(format!(
-        "ends              {} of leases without renewal, told at most {} late",
-        v.ends,
-        seconds(v.worst_telling)
+        "expiries          {} of leases without renewal, reported at most {} late",
+        v.expiry_checks,
+        seconds(v.worst_loss_delay)
     ));
     if let Some(growth) = &v.growth {
         line(format!("growth            at most {growth:?}"));
     }
-    line(format!("machine           stood still {} times, {}", v.stalls.0, seconds(v.stalls.1)));
+    line(format!("machine           stalled {} times, {}", v.stalls.0, seconds(v.stalls.1)));
     for violation in &v.violations {
         line(format!("VIOLATION         {violation}"));
     }
     line(if v.violations.is_empty() {
-        "torture: nothing found".to_owned()
+        "torture: no violations".to_owned()
     } else {
         format!("torture: {} violations", v.violations.len())
     });

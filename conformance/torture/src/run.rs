@@ -1,4 +1,4 @@
-//! A run: drivers, workers and the nemesis together, for so long.
+//! One run: starts the drivers, the workers and the nemesis, and checks the log afterwards.
 
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,81 +11,84 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use fencelock_conformance::backend::Backend;
 use fencelock_conformance::driver::Language;
-use fencelock_conformance::groups::Group;
 use fencelock_conformance::proxy::Proxy;
+use fencelock_conformance::redis_group::RedisGroup;
 use fencelock_conformance::stage::Stage;
 use fencelock_conformance::stall;
 use fencelock_testserver::report::{self, TIMING};
 
 use crate::check::{Bounds, Verdict, check};
-use crate::ending;
-use crate::event::What;
+use crate::event::EventKind;
+use crate::final_checks;
 use crate::log::{self, Log};
-use crate::nemesis::{self, Field, Plan};
+use crate::nemesis::{self, Injector, Plan};
 use crate::observer;
 use crate::records::Records;
 use crate::seat::{LANGUAGES, Seat};
 use crate::store::Stores;
-use crate::worker::{Common, LINGERED, LONGEST_LEASE, READ, SLOTTED, Worker};
+use crate::worker::{
+    LINGERING_LOCK, LONGEST_TTL, SEMAPHORE_LOCK, SHARED_LOCK, Worker, WorkerContext,
+};
 
 /// How many callers each driver has.
-const CALLERS: usize = 2;
+const WORKERS_PER_DRIVER: usize = 2;
 /// How many locks there are.
 const LOCKS: usize = 6;
 /// How long all drivers may take to start, and all workers to end.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// What to run.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// For how long, once all drivers are there.
+    /// The run's duration, counted from when all drivers have started.
     pub time: Duration,
-    /// What all random numbers come from. The same seed plans the same faults and requests; how they
-    /// meet is the machine's doing.
+    /// The seed of all random numbers. The same seed plans the same faults and requests, but their
+    /// interleaving depends on the machine.
     pub seed: u64,
-    /// What locks are kept in.
+    /// The backend that holds the locks.
     pub backend: Backend,
     /// How many processes each language has.
     pub processes: usize,
-    /// The languages.
+    /// The languages of the drivers.
     pub languages: &'static [Language],
-    /// The faults.
+    /// The faults to inject.
     pub plan: Plan,
     /// Where the log is written.
     pub log: PathBuf,
-    /// A negative control: workers believe a lease for ever.
-    pub credulous: bool,
-    /// A negative control unless it is set: the fenced store does not look at fences, and writers
-    /// in `PostgreSQL` do not check theirs.
-    pub store_looks: bool,
+    /// A negative control: workers assume that a lease never expires.
+    pub ignores_expiry: bool,
+    /// False only in a negative control, in which the fenced store and the writers in `PostgreSQL`
+    /// ignore fences.
+    pub checks_fences: bool,
     /// Set for a run with a planted bug, whose violations are not reported as broken promises.
     pub expects_violations: bool,
 }
 
 impl Config {
-    /// The usual run.
+    /// Returns the default settings.
     pub fn new(backend: Backend, time: Duration, seed: u64, log: PathBuf) -> Self {
-        // Those that can't serve a backend are at the end, and so are two more runtimes for JavaScript.
-        let playing = LANGUAGES.iter().take(11).take_while(|language| language.serves(backend));
+        // Languages that lack a backend come last in the list, followed by Bun and Deno, which are
+        // left out.
+        let supported = LANGUAGES.iter().take(11).take_while(|language| language.supports(backend));
         Self {
             time,
             seed,
             backend,
             processes: 2,
-            languages: &LANGUAGES[..playing.count()],
+            languages: &LANGUAGES[..supported.count()],
             plan: Plan::all(backend),
             log,
-            credulous: false,
-            store_looks: true,
+            ignores_expiry: false,
+            checks_fences: true,
             expects_violations: false,
         }
     }
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What the checker says.
+    /// The checker's findings.
     pub verdict: Verdict,
     /// The server's or store's name and version.
     pub server: String,
@@ -93,12 +96,12 @@ pub struct Outcome {
 
 /// The bounds that runs are judged by.
 pub const BOUNDS: Bounds =
-    Bounds { lease: LONGEST_LEASE * 1_000_000, heartbeat: 1_000_000_000, slack: 2_000_000_000 };
+    Bounds { lease: LONGEST_TTL * 1_000_000, heartbeat: 1_000_000_000, slack: 2_000_000_000 };
 
-/// Sets a flag when it goes, so that threads end where their run panics.
-struct Flag<'a>(&'a AtomicBool);
+/// Sets a flag on drop, so that the threads stop even if the run panics.
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Flag<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -108,7 +111,7 @@ impl Drop for Flag<'_> {
 ///
 /// # Errors
 ///
-/// A text that says why the run did not reach its end.
+/// Describes why the run did not finish.
 pub fn run(config: &Config) -> Result<Outcome, String> {
     let log = Log::create(&config.log).map_err(|error| format!("no log: {error}"))?;
     let stage = match config.backend {
@@ -116,11 +119,13 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
         Backend::File => Stage::open(Vec::new(), Backend::File),
         Backend::ZooKeeper => Stage::open_ensemble(Vec::new()),
         Backend::Postgres => Stage::open_replicated_postgres(Vec::new()),
-        backend @ (Backend::Sentinel | Backend::Cluster) => Stage::open(Vec::new(), backend),
+        backend @ (Backend::Sentinel | Backend::Cluster | Backend::Memory) => {
+            Stage::open(Vec::new(), backend)
+        }
     };
     let server = version(&stage);
     // The log of a run that ends early is judged too, so that no overlap hides behind a timeout.
-    let ended = catch_unwind(AssertUnwindSafe(|| play(config, &stage, &log)));
+    let ended = catch_unwind(AssertUnwindSafe(|| run_workload(config, &stage, &log)));
     log.finish().map_err(|error| format!("no log: {error}"))?;
     let events = log::read(&config.log)?;
     let verdict = check(events, &BOUNDS);
@@ -134,89 +139,89 @@ pub fn run(config: &Config) -> Result<Outcome, String> {
     Ok(Outcome { verdict, server })
 }
 
-fn play(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
+fn run_workload(config: &Config, stage: &Stage, log: &Log) -> Result<(), String> {
     stall::watch();
-    let begun = fencelock_conformance::kit::boot_nanos();
-    let proxy = proxied(stage).map(Proxy::start);
+    let begun = fencelock_conformance::support::boot_nanos();
+    let proxy = proxied_port(stage).map(Proxy::start);
     let seats = seats(config, stage, proxy.as_ref());
     let locks = locks(config.backend);
     let records =
-        stage.tables().map(|tables| Records::new(tables, &locks, log, config.store_looks));
-    let stores = Stores::new(log, config.store_looks);
-    let (over, calm) = (AtomicBool::new(false), AtomicBool::new(false));
-    let common = Common {
+        stage.postgres().map(|postgres| Records::new(postgres, &locks, log, config.checks_fences));
+    let stores = Stores::new(log, config.checks_fences);
+    let (stop, stop_faults) = (AtomicBool::new(false), AtomicBool::new(false));
+    let context = WorkerContext {
         log,
         stores: &stores,
         records: records.as_ref(),
         locks: &locks,
-        over: &over,
-        credulous: config.credulous,
+        stop: &stop,
+        ignores_expiry: config.ignores_expiry,
     };
     let observer = observer::client(&stage.url)?;
-    let field = Field::new(stage, proxy.as_ref(), &seats, &locks, log);
-    // Drivers end with the thread that started them, so workers stay until the curtain falls.
-    let (curtain, parked) = (RwLock::new(()), AtomicUsize::new(0));
+    let injector = Injector::new(stage, proxy.as_ref(), &seats, &locks, log);
+    // Workers stay parked on this lock until the final checks are done.
+    let (parking, parked) = (RwLock::new(()), AtomicUsize::new(0));
     let mut rng = Rng::with_seed(config.seed);
     thread::scope(|threads| {
-        let stage_is_set = curtain.write().unwrap_or_else(PoisonError::into_inner);
-        let (at_end, calm_at_end) = (Flag(&over), Flag(&calm));
+        let parking_guard = parking.write().unwrap_or_else(PoisonError::into_inner);
+        let (stop_guard, stop_faults_guard) = (SetOnDrop(&stop), SetOnDrop(&stop_faults));
         for (number, seat) in seats.iter().enumerate() {
-            for caller in 0..CALLERS {
+            for caller in 0..WORKERS_PER_DRIVER {
                 let name = format!("w{number}-{caller}");
-                let worker = Worker::new(&common, seat, name, caller == 0, rng.fork());
+                let worker = Worker::new(&context, seat, name, caller == 0, rng.fork());
                 threads.spawn(|| {
-                    worker.work();
+                    worker.run();
                     parked.fetch_add(1, Ordering::Relaxed);
-                    drop(curtain.read());
+                    drop(parking.read());
                 });
             }
         }
-        await_all(|| seats.iter().all(|seat| seat.present().is_some()), "start")?;
+        await_all(|| seats.iter().all(|seat| seat.current_driver().is_some()), "start")?;
         let faults = rng.fork();
-        let nemesis = threads.spawn(|| nemesis::run(&field, &config.plan, faults, &calm));
-        let observing = threads.spawn(|| observer::observe(&observer, &locks, log, &over));
+        let nemesis = threads.spawn(|| nemesis::run(&injector, &config.plan, faults, &stop_faults));
+        let observing = threads.spawn(|| observer::observe(&observer, &locks, log, &stop));
         let quarter = config.time / 4;
         thread::sleep(quarter);
-        ending::measure(&seats, false, log);
+        final_checks::measure(&seats, false, log);
         thread::sleep(config.time.saturating_sub(quarter));
-        drop(calm_at_end);
+        drop(stop_faults_guard);
         nemesis.join().map_err(|_| "the nemesis panicked".to_owned())?;
-        drop(at_end);
+        drop(stop_guard);
         observing.join().map_err(|_| "the observer panicked".to_owned())?;
         observer.close();
-        let workers = seats.len() * CALLERS;
+        let workers = seats.len() * WORKERS_PER_DRIVER;
         await_all(|| parked.load(Ordering::Relaxed) == workers, "end")?;
-        ending::settle(stage, &seats, &locks, log);
-        drop(stage_is_set);
+        final_checks::settle(stage, &seats, &locks, log);
+        drop(parking_guard);
         Ok::<(), String>(())
     })?;
     for (at, took) in stall::all_since(begun) {
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        log.note_at(at, What::Stall { took });
+        log.record_at(at, EventKind::Stall { took });
     }
     Ok(())
 }
 
-/// The port of the server that half the drivers reach through the proxy.
-fn proxied(stage: &Stage) -> Option<u16> {
+/// Returns the port of the server that half the drivers reach through the proxy.
+fn proxied_port(stage: &Stage) -> Option<u16> {
     match stage.backend {
         Backend::Redis => Some(stage.server.port()),
-        Backend::File => None,
-        Backend::ZooKeeper => stage.nodes().map(|nodes| nodes.ensemble.port(0)),
-        Backend::Sentinel | Backend::Cluster => stage.group().map(Group::port),
-        Backend::Postgres => stage.tables().map(|tables| tables.primary().port()),
+        Backend::File | Backend::Memory => None,
+        Backend::ZooKeeper => stage.zookeeper().map(|zookeeper| zookeeper.ensemble.port(0)),
+        Backend::Sentinel | Backend::Cluster => stage.group().map(RedisGroup::port),
+        Backend::Postgres => stage.postgres().map(|postgres| postgres.primary().port()),
     }
 }
 
-/// The locks' names, by which workers know how to ask for each.
+/// Returns the locks' names. A name tells the workers which options to use with that lock.
 fn locks(backend: Backend) -> Vec<String> {
     let mut locks: Vec<String> = (0..LOCKS).map(|number| format!("lock-{number}")).collect();
     if backend != Backend::Postgres {
-        LINGERED.clone_into(&mut locks[LOCKS - 3]);
+        LINGERING_LOCK.clone_into(&mut locks[LOCKS - 3]);
     }
     if backend != Backend::ZooKeeper {
-        READ.clone_into(&mut locks[LOCKS - 2]);
-        SLOTTED.clone_into(&mut locks[LOCKS - 1]);
+        SHARED_LOCK.clone_into(&mut locks[LOCKS - 2]);
+        SEMAPHORE_LOCK.clone_into(&mut locks[LOCKS - 1]);
     }
     locks
 }
@@ -225,17 +230,17 @@ fn seats(config: &Config, stage: &Stage, proxy: Option<&Proxy>) -> Vec<Seat> {
     let mut seats = Vec::new();
     for process in 0..config.processes {
         for (number, language) in config.languages.iter().enumerate() {
-            // One half goes through the proxy, another half is never killed.
+            // Half of the drivers use the proxy. An independently chosen half is never killed.
             let by_proxy = proxy.filter(|_| (process + number / 2).is_multiple_of(2));
-            let url = match (by_proxy, stage.nodes(), stage.group(), stage.tables()) {
+            let url = match (by_proxy, stage.zookeeper(), stage.group(), stage.postgres()) {
                 (None, ..) => stage.url.clone(),
-                (Some(proxy), Some(nodes), ..) => nodes.url_by(proxy.port()),
-                (Some(proxy), _, Some(group), _) => group.url_by(proxy.port()),
-                (Some(proxy), .., Some(tables)) => tables.url_by([proxy.port()]),
+                (Some(proxy), Some(zookeeper), ..) => zookeeper.url_via(proxy.port()),
+                (Some(proxy), _, Some(group), _) => group.url_via(proxy.port()),
+                (Some(proxy), .., Some(postgres)) => postgres.url_via([proxy.port()]),
                 (Some(proxy), None, None, None) => proxy.url(),
             };
-            let spared = (process + number).is_multiple_of(2);
-            seats.push(Seat::new(seats.len(), language, &url, spared));
+            let is_never_killed = (process + number).is_multiple_of(2);
+            seats.push(Seat::new(seats.len(), language, &url, is_never_killed));
         }
     }
     seats
@@ -245,7 +250,7 @@ fn await_all(mut done: impl FnMut() -> bool, what: &str) -> Result<(), String> {
     let give_up = Instant::now() + LIMIT;
     while !done() {
         if Instant::now() > give_up {
-            return Err(format!("{TIMING} not all of it did {what} in time"));
+            return Err(format!("{TIMING} not all workers did {what} in time"));
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -253,30 +258,30 @@ fn await_all(mut done: impl FnMut() -> bool, what: &str) -> Result<(), String> {
 }
 
 fn version(stage: &Stage) -> String {
-    if stage.kept_in().is_some() {
+    if stage.file_store().is_some() {
         return "embedded store".to_owned();
     }
-    if let Some(nodes) = stage.nodes() {
-        let (version, size) = (nodes.ensemble.version(), nodes.ensemble.size());
+    if let Some(zookeeper) = stage.zookeeper() {
+        let (version, size) = (zookeeper.ensemble.version(), zookeeper.ensemble.size());
         return format!("ZooKeeper {version}, {size} servers");
     }
-    if let Some(tables) = stage.tables() {
-        let version = tables.text("SELECT split_part(current_setting('server_version'), ' ', 1)");
+    if let Some(postgres) = stage.postgres() {
+        let version = postgres.text("SELECT split_part(current_setting('server_version'), ' ', 1)");
         return format!("PostgreSQL {}, 1 replica", version.unwrap_or_default());
     }
     let info: String = match stage.group() {
-        Some(group) => group.ask("x", &["INFO", "server"]),
-        None => stage.redis_patiently(&["INFO", "server"]),
+        Some(group) => group.query("x", &["INFO", "server"]),
+        None => stage.redis_with_retry(&["INFO", "server"]),
     };
     let value = |key: &str| info.lines().find_map(|line| line.strip_prefix(key));
-    let mut said = String::new();
+    let mut description = String::new();
     match (value("valkey_version:"), value("redis_version:")) {
         // Writing to a String cannot fail.
-        (Some(valkey), _) => drop(write!(said, "Valkey {}", valkey.trim())),
-        (None, redis) => drop(write!(said, "Redis {}", redis.unwrap_or("?").trim())),
+        (Some(valkey), _) => drop(write!(description, "Valkey {}", valkey.trim())),
+        (None, redis) => drop(write!(description, "Redis {}", redis.unwrap_or("?").trim())),
     }
     if let Some(group) = stage.group() {
-        said += group.shape();
+        description += group.topology();
     }
-    said
+    description
 }

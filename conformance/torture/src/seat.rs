@@ -1,4 +1,4 @@
-//! A place for a driver: where one was killed, another takes it.
+//! A seat holds one driver at a time, and starts a new one when that driver is killed.
 
 use std::collections::HashSet;
 use std::fs;
@@ -11,50 +11,49 @@ use std::time::Duration;
 
 use fencelock_conformance::cast;
 use fencelock_conformance::driver::{Driver, Language};
-use fencelock_conformance::kit::{boot_nanos, open};
-use fencelock_conformance::line::{Answer, Fields};
+use fencelock_conformance::line::{Fields, Response};
 use fencelock_conformance::stall;
+use fencelock_conformance::support::{boot_nanos, lock_mutex};
 
-use crate::event::What;
+use crate::event::EventKind;
 use crate::log::Log;
 
-/// How long a client waits for an answer of the server, in ms.
+/// The clients' response timeout, in ms.
 pub const RESPONSE_TIMEOUT: u64 = 1000;
-/// How long a driver may take for anything beyond what it was asked to wait: it may be stopped,
-/// and the machine busy.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a driver may take beyond a request's own timeout, as it may be suspended or starved.
+pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// All languages.
 pub static LANGUAGES: [Language; 13] = cast::languages(
-    || Command::new(beside("torture_driver_async")),
-    || Command::new(beside("torture_driver_blocking")),
+    || Command::new(sibling_program("torture_driver_async")),
+    || Command::new(sibling_program("torture_driver_blocking")),
 );
 
-/// A negative control: a lock as many have written it, see `conformance/drivers/reckless.py`.
+/// A negative control: a common but faulty lock, see `conformance/drivers/reckless.py`.
 pub static RECKLESS: [Language; 1] = [Language {
     name: "reckless",
     program: || cast::python("reckless.py"),
-    can: &["drop"],
-    setup: cast::PYTHON_SETUP,
-    turns: None,
+    capabilities: &["drop"],
+    setup_hint: cast::PYTHON_SETUP,
+    rotation_group: None,
 }];
 
-/// A program that cargo has put beside this one, or, for a test, in the folder above.
-fn beside(name: &str) -> PathBuf {
+/// Finds a program that Cargo built beside this one or, for a test, in the parent folder.
+fn sibling_program(name: &str) -> PathBuf {
     let here = std::env::current_exe().unwrap_or_default();
     let folder = here.parent().unwrap_or_else(|| Path::new("."));
     let above = folder.parent().unwrap_or(folder).join(name);
     Some(folder.join(name)).filter(|path| path.exists()).unwrap_or(above)
 }
 
-/// A place for a driver.
+/// A position in the run, which a succession of driver processes fills.
 #[derive(Debug)]
 pub struct Seat {
-    /// What its drivers are.
+    /// The language of the seat's drivers.
     pub language: &'static Language,
-    /// Whether it is never killed, so that it is seen whether it grows.
-    pub spared: bool,
-    /// Asked for by the nemesis: a worker is to fork the driver while it holds a lock.
+    /// Whether the driver is never killed, so that leaks have time to show.
+    pub is_never_killed: bool,
+    /// Set by the nemesis to make a worker fork the driver while it holds a lock.
     pub fork: AtomicBool,
     number: usize,
     url: String,
@@ -66,20 +65,25 @@ pub struct Seat {
 /// How a request ended.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// The driver has answered.
-    Said(Answer),
-    /// It was gone before.
+    /// The driver responded.
+    Received(Response),
+    /// The driver exited before it responded.
     Gone,
-    /// It is there, and says nothing.
+    /// The driver is alive, but did not respond in time.
     Hung,
 }
 
 impl Seat {
-    /// An empty place, for drivers that connect to this URL.
-    pub fn new(number: usize, language: &'static Language, url: &str, spared: bool) -> Self {
+    /// Creates an empty seat for drivers that connect to this URL.
+    pub fn new(
+        number: usize,
+        language: &'static Language,
+        url: &str,
+        is_never_killed: bool,
+    ) -> Self {
         Self {
             language,
-            spared,
+            is_never_killed,
             fork: AtomicBool::new(false),
             number,
             url: url.to_owned(),
@@ -89,85 +93,84 @@ impl Seat {
         }
     }
 
-    /// The driver that is there now, if it lives and nobody is just starting it.
-    pub fn present(&self) -> Option<Arc<Driver>> {
+    /// Returns the current driver, unless it has exited or is being started.
+    pub fn current_driver(&self) -> Option<Arc<Driver>> {
         let driver = self.driver.try_lock().ok()?.clone();
-        driver.filter(|driver| !driver.is_gone())
+        driver.filter(|driver| !driver.has_exited())
     }
 
-    /// The driver; a new one if the last is gone. None when all is over.
-    ///
-    /// The thread that calls this must live until the driver has ended: its end is the driver's.
-    pub fn driver(&self, log: &Log, over: &AtomicBool) -> Option<Arc<Driver>> {
-        let mut place = open(&self.driver);
-        if let Some(driver) = place.as_ref().filter(|driver| !driver.is_gone()) {
+    /// Returns the current driver, or starts a new one if it has exited. Returns `None` if a new
+    /// one is needed after `stop` is set.
+    pub fn driver(&self, log: &Log, stop: &AtomicBool) -> Option<Arc<Driver>> {
+        let mut current = lock_mutex(&self.driver);
+        if let Some(driver) = current.as_ref().filter(|driver| !driver.has_exited()) {
             return Some(driver.clone());
         }
-        let by_itself = |died: &Arc<Driver>| !open(&self.killed).contains(died.name());
-        if let Some(died) = place.take().filter(by_itself) {
-            let said = died.transcript();
-            log.note(What::Broken { what: format!("{} crashed: {said}", died.name()) });
+        let has_crashed = |died: &Arc<Driver>| !lock_mutex(&self.killed).contains(died.name());
+        if let Some(died) = current.take().filter(has_crashed) {
+            let output = died.transcript();
+            log.record(EventKind::Broken { what: format!("{} crashed: {output}", died.name()) });
         }
-        while !over.load(Ordering::Relaxed) {
+        while !stop.load(Ordering::Relaxed) {
             let start = self.starts.fetch_add(1, Ordering::Relaxed);
             let name = format!("{}#{}.{start}", self.language.name, self.number);
             let driver = Arc::new(Driver::start_quiet(self.language, &name));
-            if self.connect(&driver, over) {
+            if self.connect(&driver, stop) {
                 let language = self.language.name.to_owned();
-                log.note(What::Started { driver: name, language });
-                *place = Some(driver.clone());
+                log.record(EventKind::Started { driver: name, language });
+                *current = Some(driver.clone());
                 return Some(driver);
             }
         }
         None
     }
 
-    fn connect(&self, driver: &Driver, over: &AtomicBool) -> bool {
+    fn connect(&self, driver: &Driver, stop: &AtomicBool) -> bool {
         let fields = Fields::default().with("client", "c").with("url", &self.url);
         let fields = fields.with("response_timeout", RESPONSE_TIMEOUT);
-        while !over.load(Ordering::Relaxed) {
-            match ask(driver, "connect", &fields, Duration::ZERO) {
-                Reply::Said(Ok(_)) => return true,
-                // The server may be away.
-                Reply::Said(Err(_)) => thread::sleep(Duration::from_millis(50)),
+        while !stop.load(Ordering::Relaxed) {
+            match call_driver(driver, "connect", &fields, Duration::ZERO) {
+                Reply::Received(Ok(_)) => return true,
+                // The server may be down.
+                Reply::Received(Err(_)) => thread::sleep(Duration::from_millis(50)),
                 Reply::Gone | Reply::Hung => return false,
             }
         }
         false
     }
 
-    /// Kills the driver (SIGKILL), and remembers that it did not die by itself.
+    /// Kills the driver with SIGKILL, and records that its exit is not a crash.
     pub fn kill(&self, driver: &Driver) {
-        open(&self.killed).insert(driver.name().to_owned());
+        lock_mutex(&self.killed).insert(driver.name().to_owned());
         driver.kill();
     }
 }
 
-/// Sends a request, and waits for the answer for so long, and as much as drivers may be held up.
-pub fn ask(driver: &Driver, op: &str, fields: &Fields, limit: Duration) -> Reply {
+/// Sends a request, and waits for its response for `limit` plus the grace period.
+pub fn call_driver(driver: &Driver, op: &str, fields: &Fields, limit: Duration) -> Reply {
     let request = driver.send(op, fields);
-    await_answer(driver, request, limit)
+    await_response(driver, request, limit)
 }
 
-/// Waits for the answer to a request.
-pub fn await_answer(driver: &Driver, request: u64, limit: Duration) -> Reply {
-    let mut left = limit + PATIENCE;
+/// Waits for the response to a request for `limit` plus the grace period.
+pub fn await_response(driver: &Driver, request: u64, limit: Duration) -> Reply {
+    let mut left = limit + GRACE_PERIOD;
     while !left.is_zero() {
         let begun = boot_nanos();
-        if let Some(answer) = driver.answer_within(request, left) {
-            return Reply::Said(answer);
+        if let Some(response) = driver.response_within(request, left) {
+            return Reply::Received(response);
         }
-        if driver.is_gone() {
+        if driver.has_exited() {
             return Reply::Gone;
         }
-        // While the machine stood still it could not answer.
+        // Extend the wait by the machine's stalls, during which the driver could not respond.
         left = stall::all_since(begun).iter().map(|(_, took)| *took).sum();
     }
     Reply::Hung
 }
 
-/// How many descriptors a driver has, and how much memory in KiB.
-pub fn uses(driver: &Driver) -> Option<(u64, u64)> {
+/// Returns a driver's number of descriptors, and its resident memory in KiB.
+pub fn resource_usage(driver: &Driver) -> Option<(u64, u64)> {
     let process = PathBuf::from(format!("/proc/{}", driver.pid()));
     let descriptors = fs::read_dir(process.join("fd")).ok()?.count();
     let status = fs::read_to_string(process.join("status")).ok()?;

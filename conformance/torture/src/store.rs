@@ -1,20 +1,20 @@
-//! What the lock protects: a record for each lock in a store that looks at fences, and beside it in
-//! one that does not. Every holder reads a version, and writes the next.
+//! The data that the locks protect: one record per lock in a store that checks fences, and one in a
+//! store that does not. Every holder reads a version, and writes the next.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use fencelock_conformance::kit::boot_nanos;
+use fencelock_conformance::support::boot_nanos;
 
-use crate::event::What;
+use crate::event::EventKind;
 use crate::log::Log;
 
-/// Both stores.
+/// The fenced and the unfenced store.
 #[derive(Debug)]
 pub struct Stores<'a> {
     log: &'a Log,
-    /// A store that takes older fences is a negative control.
-    looks: bool,
+    /// Whether the fenced store checks fences. False only in a negative control.
+    checks_fences: bool,
     records: Mutex<HashMap<String, Record>>,
 }
 
@@ -22,51 +22,52 @@ pub struct Stores<'a> {
 struct Record {
     highest: u64,
     version: u64,
-    plain: u64,
+    unfenced_version: u64,
 }
 
-/// What a holder has read, before it writes.
+/// The versions that a holder has read from both stores.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen {
+pub struct Snapshot {
     version: u64,
-    plain: u64,
+    unfenced_version: u64,
 }
 
 impl<'a> Stores<'a> {
-    /// New stores; `looks` unless the fenced one is to take any fence.
-    pub fn new(log: &'a Log, looks: bool) -> Self {
-        Self { log, looks, records: Mutex::default() }
+    /// Creates empty stores.
+    pub fn new(log: &'a Log, checks_fences: bool) -> Self {
+        Self { log, checks_fences, records: Mutex::default() }
     }
 
-    /// Reads a record under a fence. The fenced store refuses one older than it has seen.
-    pub fn read(&self, lock: &str, fence: u64) -> Option<Seen> {
+    /// Reads a record. Returns `None` if the fenced store has already seen a greater fence.
+    pub fn read(&self, lock: &str, fence: u64) -> Option<Snapshot> {
         let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         let record = records.entry(lock.to_owned()).or_default();
-        let accepted = fence >= record.highest || !self.looks;
+        let accepted = fence >= record.highest || !self.checks_fences;
         record.highest = record.highest.max(fence);
-        let seen = Seen { version: record.version, plain: record.plain };
-        // Under the lock, so that the log has the store's own order.
-        self.log.note_at(boot_nanos(), What::Read { lock: lock.to_owned(), fence, accepted });
+        let seen = Snapshot { version: record.version, unfenced_version: record.unfenced_version };
+        // Logged under the mutex, so that the log has the store's own order.
+        self.log
+            .record_at(boot_nanos(), EventKind::Read { lock: lock.to_owned(), fence, accepted });
         accepted.then_some(seen)
     }
 
-    /// Writes the next version of what was read, to both; whether the fenced one took it.
-    pub fn write(&self, lock: &str, fence: u64, seen: &mut Seen) -> bool {
+    /// Writes the next version to both stores, and returns whether the fenced one accepted it.
+    pub fn write(&self, lock: &str, fence: u64, seen: &mut Snapshot) -> bool {
         let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         let record = records.entry(lock.to_owned()).or_default();
-        let accepted = fence >= record.highest || !self.looks;
+        let accepted = fence >= record.highest || !self.checks_fences;
         record.highest = record.highest.max(fence);
-        let what = What::Write {
+        let event = EventKind::Write {
             lock: lock.to_owned(),
             fence,
             accepted,
             seen: seen.version,
             version: record.version,
-            lost: seen.plain != record.plain,
+            lost: seen.unfenced_version != record.unfenced_version,
         };
-        self.log.note_at(boot_nanos(), what);
-        record.plain += 1;
-        seen.plain = record.plain;
+        self.log.record_at(boot_nanos(), event);
+        record.unfenced_version += 1;
+        seen.unfenced_version = record.unfenced_version;
         if accepted {
             record.version += 1;
             seen.version = record.version;

@@ -1,5 +1,5 @@
-//! A short run on each backend, as `make torture` does it for longer, and runs with something wrong
-//! in them, in which the checker must find it.
+//! A short torture run on each backend, and negative controls: runs with a planted bug that the
+//! checker must find.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "the output of a failed test has its seed")]
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fencelock_conformance::backend::Backend;
 use fencelock_testserver::report::{TIMING, seed};
-use fencelock_torture::kind::Kind;
+use fencelock_torture::kind::FaultKind;
 use fencelock_torture::report;
 use fencelock_torture::run::{Config, Outcome, run};
 use fencelock_torture::seat::{LANGUAGES, RECKLESS};
@@ -21,9 +21,10 @@ fn config(name: &str, backend: Backend, seconds: u64) -> Config {
     let log = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(file);
     let mut config = Config::new(backend, Duration::from_secs(seconds), seed, log);
     config.processes = 1;
-    // Go, Java and Ruby reach the engine as C does, and a JVM starts for a good part of so short a run.
+    // Go, Java and Ruby use the same library as C, and a JVM's startup would take much of so short
+    // a run.
     config.languages = &LANGUAGES[..6];
-    // Every kind of fault in a short time.
+    // Short pauses, so that every kind of fault fits into the run.
     config.plan.pauses = [20..=200, 800..=2500];
     config
 }
@@ -37,14 +38,14 @@ fn assert_clean(config: &Config, outcome: &Outcome) {
     }
     assert!(
         verdict.grants > 50 && verdict.writes > 50,
-        "{TIMING} hardly anything happened:\n{text}"
+        "{TIMING} too few grants or writes:\n{text}"
     );
-    assert!(verdict.recoveries > 0, "{TIMING} no recovery was judged:\n{text}");
+    assert!(verdict.recoveries > 0, "{TIMING} no recovery was checked:\n{text}");
     assert_eq!((verdict.overlaps_inside, verdict.overlaps_accepted), (0, 0));
     std::fs::remove_file(&config.log).unwrap();
 }
 
-/// The checker must find all of these. What the faults meet is chance, so it may take some runs.
+/// Asserts that the checker reports all of these violations. Faults hit by chance, so this retries.
 #[track_caller]
 fn assert_finds(mut config: Config, signs: &[&str]) {
     config.expects_violations = true;
@@ -66,55 +67,56 @@ fn assert_finds(mut config: Config, signs: &[&str]) {
 }
 
 #[test]
-fn a_server_is_tortured() {
+fn redis_keeps_the_invariants_under_every_fault() {
     let mut config = config("server", Backend::Redis, 20);
-    config.plan.whole = true;
+    config.plan.requires_every_kind = true;
     let outcome = run(&config).unwrap();
     assert_clean(&config, &outcome);
     for kind in &config.plan.kinds {
         assert!(
             outcome.verdict.faults.contains_key(kind.name()),
-            "{TIMING} never: {}",
+            "{TIMING} fault never injected: {}",
             kind.name()
         );
     }
 }
 
 #[test]
-fn a_file_is_tortured() {
+fn a_file_keeps_the_invariants_under_faults() {
     let config = config("file", Backend::File, 10);
     assert_clean(&config, &run(&config).unwrap());
 }
 
 #[test]
-fn an_ensemble_is_tortured() {
+fn an_ensemble_keeps_the_invariants_under_faults() {
     let config = config("ensemble", Backend::ZooKeeper, 15);
     assert_clean(&config, &run(&config).unwrap());
 }
 
-/// The order is judged only between faults, and the short runs have hardly any such time.
+/// FIFO order is checked only between faults, and the other short runs have little such time.
 #[test]
 fn an_ensemble_without_faults_serves_in_order() {
     let mut config = config("order", Backend::ZooKeeper, 8);
     config.plan.kinds.clear();
     let outcome = run(&config).unwrap();
     assert_clean(&config, &outcome);
-    assert!(outcome.verdict.orders > 0, "{TIMING} no waiter was seen before another");
+    assert!(outcome.verdict.order_checks > 0, "{TIMING} no waiter was seen before another");
 }
 
 #[test]
-fn a_cluster_is_tortured() {
+fn a_cluster_keeps_the_invariants_under_faults() {
     let mut config = config("cluster", Backend::Cluster, 15);
-    config.plan.kinds = vec![Kind::MoveSlot, Kind::FailOver];
+    config.plan.kinds = vec![FaultKind::MoveSlot, FaultKind::FailOver];
     assert_clean(&config, &run(&config).unwrap());
 }
 
 #[test]
-fn a_database_is_tortured() {
+fn a_database_keeps_the_invariants_under_faults() {
     let mut config = config("database", Backend::Postgres, 10);
-    config.plan.kinds = vec![Kind::Crash, Kind::Promotion, Kind::Disconnect, Kind::ClientStop];
+    config.plan.kinds =
+        vec![FaultKind::Crash, FaultKind::Promotion, FaultKind::Disconnect, FaultKind::ClientStop];
     config.plan.pauses = [1500..=2500, 2500..=3500];
-    config.plan.whole = true;
+    config.plan.requires_every_kind = true;
     let outcome = run(&config).unwrap();
     assert_clean(&config, &outcome);
     assert!(outcome.verdict.checked > 0 && outcome.verdict.checked_refused > 0);
@@ -124,25 +126,25 @@ fn a_database_is_tortured() {
 fn writers_that_do_not_check_their_fence_are_found() {
     let mut config = config("unchecked", Backend::Postgres, 2);
     config.languages = &LANGUAGES[..2];
-    config.store_looks = false;
+    config.checks_fences = false;
     config.plan.kinds.clear();
     assert_finds(config, &["I9: "]);
 }
 
 #[test]
-fn callers_that_believe_a_lease_for_ever_are_found_and_a_store_that_takes_any_fence() {
+fn ignored_expiry_and_an_unfenced_store_are_found() {
     let mut config = config("credulous", Backend::Redis, 5);
-    config.credulous = true;
-    config.store_looks = false;
-    config.plan.kinds = vec![Kind::ClientStopLong];
-    assert_finds(config, &["I1: two held", "I3: "]);
+    config.ignores_expiry = true;
+    config.checks_fences = false;
+    config.plan.kinds = vec![FaultKind::ClientStopLong];
+    assert_finds(config, &["I1: two holders", "I3: "]);
 }
 
 #[test]
-fn a_lock_that_anybody_releases_is_found_and_a_fence_that_is_only_counted() {
+fn an_unchecked_release_and_a_counter_fence_are_found() {
     let mut config = config("reckless", Backend::Redis, 5);
     config.languages = &RECKLESS;
     config.processes = 4;
-    config.plan.kinds = vec![Kind::ClientStopLong, Kind::ServerRestartEmpty];
-    assert_finds(config, &["I1: two held", "I2: "]);
+    config.plan.kinds = vec![FaultKind::ClientStopLong, FaultKind::ServerRestartEmpty];
+    assert_finds(config, &["I1: two holders", "I2: "]);
 }

@@ -1,6 +1,5 @@
-//! The clock that leases are judged by. It runs on while the machine sleeps, as
-//! `std::time::Instant` does not on Linux and macOS, so that a lease that lapsed in a laptop's
-//! sleep is seen to have lapsed.
+//! The clock that lease deadlines are measured on. Unlike `std::time::Instant` on Linux and macOS,
+//! it keeps counting during system suspend, so a lease that expired meanwhile is seen as expired.
 
 #[cfg(not(target_family = "wasm"))]
 mod system;
@@ -10,16 +9,18 @@ use std::time::Duration;
 
 #[cfg(test)]
 pub(crate) use self::system::testing;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::system::unix_time;
 
 /// A moment on the boot clock, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// A moment that never comes, for what has no deadline.
+    /// A moment that never comes, used when there is no deadline.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// A moment before all others, for what is over.
+    /// A moment before all others, used for a deadline that has passed.
     pub(crate) const PAST: Self = Self(0);
 
     /// The moment this many ns after the machine started.
@@ -56,9 +57,9 @@ impl Sub<Duration> for Moment {
     }
 }
 
-/// Until when a lease is valid that the server granted or renewed for `ttl`, if the request was
-/// sent at `sent`. As clocks run apart, that is 1 % of the TTL and 2 ms earlier than the server's
-/// end (protocol, "The client's part", 1).
+/// The client-side deadline of a lease that the server granted or renewed for `ttl`, in response to
+/// a request sent at `sent`. To allow for clock drift, it is 1 % of the TTL plus 2 ms before the
+/// server's expiry (protocol, "The client's part", 1).
 pub fn valid_until(sent: Moment, ttl: Duration) -> Moment {
     let drift = ttl / 100 + Duration::from_millis(2);
     sent + ttl.saturating_sub(drift)

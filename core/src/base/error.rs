@@ -5,22 +5,22 @@ use std::fmt;
 
 use crate::base::url::Host;
 
-/// The longest text about what happened, in bytes. Only repeated input makes a text longer.
-const LONGEST_TEXT: usize = 1024;
+/// The maximum length of an error's description, in bytes. Only quoted user input can exceed it.
+const MAX_TEXT_BYTES: usize = 1024;
 /// How much of a lock's name an error keeps, in bytes. A valid name is shorter.
-const LONGEST_NAME: usize = 520;
+const MAX_SHOWN_NAME_BYTES: usize = 520;
 
-/// A text without its middle; `None` if it is short enough. Its end is kept, as it says what is
-/// wrong with the input before it.
-fn cut_short(text: &str, most: usize) -> Option<String> {
-    if text.len() <= most {
+/// Shortens `text` to about `max_len` bytes by removing its middle; `None` if it already fits. The end
+/// is kept because it says what is wrong with the input quoted before it.
+fn truncate_middle(text: &str, max_len: usize) -> Option<String> {
+    if text.len() <= max_len {
         return None;
     }
-    let mut head = most * 3 / 4;
+    let mut head = max_len * 3 / 4;
     while !text.is_char_boundary(head) {
         head -= 1;
     }
-    let mut tail = text.len() - most / 4;
+    let mut tail = text.len() - max_len / 4;
     while !text.is_char_boundary(tail) {
         tail += 1;
     }
@@ -28,13 +28,13 @@ fn cut_short(text: &str, most: usize) -> Option<String> {
 }
 
 /// The result of every fallible call of this crate.
-pub type Result<T> = std::result::Result<T, Error>;
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The kinds of error. Their numbers are the same in every language, and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The time to wait was over, and another client still held the lock.
+    /// The timeout passed while another client still held the lock.
     AcquireTimeout = 1,
     /// The caller holds this lock already, and would wait for itself.
     WouldDeadlock = 2,
@@ -46,15 +46,15 @@ pub enum ErrorKind {
     Unavailable = 5,
     /// The server refused the password, the user or a command.
     Denied = 6,
-    /// The caller gave up the wait.
+    /// The caller cancelled the wait.
     Cancelled = 7,
     /// The client was closed.
     Closed = 8,
     /// An argument, an option or the URL is wrong. Nothing was sent.
     InvalidArgument = 9,
-    /// This build or this server lacks what was asked for.
+    /// This build or this server does not support the requested feature.
     Unsupported = 10,
-    /// The server answered with an error.
+    /// The server responded with an error.
     Backend = 11,
     /// A bug in fencelock.
     Internal = 12,
@@ -147,8 +147,8 @@ impl LossReason {
         }
     }
 
-    /// What happened, as a half sentence.
-    const fn story(self) -> &'static str {
+    /// The description of this loss, for an error message.
+    const fn description(self) -> &'static str {
         match self {
             Self::Expired => "the lease ended before it could be renewed",
             Self::Refused => {
@@ -164,7 +164,7 @@ impl LossReason {
     }
 }
 
-/// What sets an error apart from others of its kind, for programs: the text of an error may change.
+/// Distinguishes errors of the same kind. Match on this, and not on the message, which may change.
 /// The numbers are the same in every language, and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -202,38 +202,39 @@ struct Inner {
     advice: &'static str,
     retryable: bool,
     ambiguous: bool,
+    is_refusal: bool,
     loss: Option<LossReason>,
     detail: Option<ErrorDetail>,
-    elsewhere: Option<Elsewhere>,
+    elsewhere: Option<Redirect>,
 }
 
-/// What a server answers if it does not have the lock that it was asked for, or not now. Then
-/// nothing was done.
+/// The response of a cluster node that can't serve the requested lock, at least for now.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Elsewhere {
-    /// The server belongs to a cluster, whose map says where the lock is.
+pub(crate) enum Redirect {
+    /// The server is part of a cluster, whose slot map says which node has the lock.
     InCluster,
-    /// Another server has the lock.
+    /// Another node owns the lock's slot (`MOVED`).
     Moved { slot: usize, to: Host },
-    /// The lock is moving to another server, which serves requests that come behind ASKING.
+    /// The slot is migrating to this node, which serves requests preceded by `ASKING`.
     Moving(Host),
-    /// Some of the lock's keys have moved to another server already, so none has them all.
+    /// Some of the lock's keys have already migrated, so no node has all of them.
     Split,
-    /// No server of the cluster has the lock now.
+    /// No node of the cluster currently serves the lock's slot.
     Nowhere,
 }
 
 impl Error {
-    /// An error of a kind: what happened, and what to do.
+    /// Creates an error from what happened and advice on what to do.
     pub(crate) fn new(kind: ErrorKind, what: impl Into<String>, advice: &'static str) -> Self {
         let what = what.into();
         Self(Box::new(Inner {
             kind,
             lock: None,
-            what: cut_short(&what, LONGEST_TEXT).unwrap_or(what),
+            what: truncate_middle(&what, MAX_TEXT_BYTES).unwrap_or(what),
             advice,
             retryable: matches!(kind, ErrorKind::AcquireTimeout | ErrorKind::Unavailable),
             ambiguous: false,
+            is_refusal: false,
             loss: None,
             detail: None,
             elsewhere: None,
@@ -259,7 +260,7 @@ impl Error {
     pub(crate) fn lost(reason: LossReason) -> Self {
         let mut error = Self::new(
             ErrorKind::Lost,
-            reason.story(),
+            reason.description(),
             "stop the protected work; pass lease.fence to the resource, so that it can reject late \
              writes",
         );
@@ -275,77 +276,91 @@ impl Error {
         )
     }
 
-    /// The same error, naming the lock.
+    /// Adds the lock's name, unless the error already has one.
     #[must_use]
     pub(crate) fn at(mut self, lock: &str) -> Self {
-        let shown = || cut_short(lock, LONGEST_NAME).unwrap_or_else(|| lock.to_owned());
+        let shown =
+            || truncate_middle(lock, MAX_SHOWN_NAME_BYTES).unwrap_or_else(|| lock.to_owned());
         self.0.lock.get_or_insert_with(shown);
         self
     }
 
-    /// The same error, marked: the command may have been carried out.
+    /// Marks the error as ambiguous: the command may have been executed.
     #[must_use]
     pub(crate) fn maybe_done(mut self) -> Self {
         self.0.ambiguous = true;
         self
     }
 
-    /// The same error for a caller whose command was not sent at all.
+    /// Marks the error as a refusal, which the server sent instead of executing the command.
+    /// It is still ambiguous, as a proxy may send it after the command was executed.
+    #[must_use]
+    pub(crate) fn refused(mut self) -> Self {
+        self.0.is_refusal = true;
+        self.maybe_done()
+    }
+
+    /// Whether the error is a [refusal](Self::refused), so that its request is no longer in flight.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.0.is_refusal
+    }
+
+    /// Clears the ambiguous flag, for a caller whose command was never sent.
     #[must_use]
     pub(crate) fn not_done(mut self) -> Self {
         self.0.ambiguous = false;
         self
     }
 
-    /// The same error, marked: the same call may succeed later.
+    /// Marks the error as retryable: the same call may succeed later.
     #[must_use]
-    pub(crate) fn may_pass(mut self) -> Self {
+    pub(crate) fn retryable(mut self) -> Self {
         self.0.retryable = true;
         self
     }
 
-    /// The same error, marked: the same call won't succeed later, and need not be tried again.
+    /// Marks the error as permanent: a retry of the same call would fail too.
     #[must_use]
-    pub(crate) fn wont_pass(mut self) -> Self {
+    pub(crate) fn permanent(mut self) -> Self {
         self.0.retryable = false;
         self
     }
 
-    /// The same error, with what the server said of where the lock is.
+    /// Attaches the server's cluster redirect.
     #[must_use]
-    pub(crate) fn with_elsewhere(mut self, elsewhere: Elsewhere) -> Self {
+    pub(crate) fn with_redirect(mut self, elsewhere: Redirect) -> Self {
         self.0.elsewhere = Some(elsewhere);
         self
     }
 
-    /// Where the lock is, if the server that was asked does not have it. Then nothing was done.
-    pub(crate) fn elsewhere(&self) -> Option<&Elsewhere> {
+    /// The cluster redirect, if the server that got the request does not have the lock.
+    pub(crate) fn elsewhere(&self) -> Option<&Redirect> {
         self.0.elsewhere.as_ref()
     }
 
-    /// Whether the lock is just moving from one server to another.
-    pub(crate) fn is_of_move(&self) -> bool {
-        self.0.elsewhere == Some(Elsewhere::Split)
+    /// Whether the lock's keys are split between two nodes by a slot migration.
+    pub(crate) fn is_split_by_migration(&self) -> bool {
+        self.0.elsewhere == Some(Redirect::Split)
     }
 
-    /// The same error with this detail.
+    /// Attaches an [`ErrorDetail`].
     #[must_use]
     pub(crate) fn with_detail(mut self, detail: ErrorDetail) -> Self {
         self.0.detail = Some(detail);
         self
     }
 
-    /// The same error with other advice.
+    /// Replaces the advice.
     #[must_use]
     pub(crate) fn advise(mut self, advice: &'static str) -> Self {
         self.0.advice = advice;
         self
     }
 
-    /// The same error in other words.
-    #[cfg(not(target_family = "wasm"))]
+    /// Replaces the description of what happened.
+    #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
     #[must_use]
-    pub(crate) fn retold(mut self, what: String) -> Self {
+    pub(crate) fn with_message(mut self, what: String) -> Self {
         self.0.what = what;
         self
     }
@@ -360,7 +375,7 @@ impl Error {
         self.0.kind
     }
 
-    /// The lock that the error is about, if it is about one.
+    /// The name of the lock that the error concerns, if any.
     pub fn lock(&self) -> Option<&str> {
         self.0.lock.as_deref()
     }
@@ -370,8 +385,8 @@ impl Error {
         self.0.retryable
     }
 
-    /// Whether the command may have been carried out: its answer never came, a proxy failed, or a
-    /// script stopped half-way.
+    /// Whether the command may have been executed: no response arrived, a script stopped halfway,
+    /// or the error may come from a proxy that had forwarded the command.
     pub fn is_ambiguous(&self) -> bool {
         self.0.ambiguous
     }
@@ -381,7 +396,7 @@ impl Error {
         self.0.loss
     }
 
-    /// What sets the error apart from others of its kind; `None` for most errors.
+    /// The detail that distinguishes this error from others of its kind; `None` for most errors.
     pub fn detail(&self) -> Option<ErrorDetail> {
         self.0.detail
     }
@@ -409,11 +424,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn input_of_any_length_is_told_shortly() {
+    fn long_input_is_truncated_in_the_message() {
         let long = "é".repeat(1_000_000);
         let error = Error::invalid(format!("{long} is no time"), "give one").at(&long);
-        let told = error.to_string();
-        assert!(told.len() < 2_000 && told.contains('…') && told.ends_with("is no time; give one"));
+        let message = error.to_string();
+        assert!(
+            message.len() < 2_000
+                && message.contains('…')
+                && message.ends_with("is no time; give one")
+        );
         assert!(error.lock().unwrap().len() < 600);
         let name = "n".repeat(512);
         assert_eq!(Error::closed().at(&name).lock(), Some(&*name));

@@ -1,4 +1,4 @@
-//! Locks with a fixed expiry: their options, and what a token can do to them.
+//! Locks with a fixed expiry: their options, and the actions that an owner token allows.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,29 +7,29 @@ use std::time::Duration;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::{MAX_TTL, MIN_TTL};
 
-/// The longest time for which a waiter is offered a lock with a fixed expiry. A waiter that is
-/// stopped or cut off blocks the others for so long.
+/// How long a waiter has, at most, to claim a lock with a fixed expiry. A waiter that is stopped or
+/// disconnected blocks the others for this long.
 pub(crate) const OFFER: Duration = Duration::from_secs(10);
-/// The longest expiry in ms. The server's scripts compute exactly up to here.
+/// The longest expiry in ms: the largest integer that the server's Lua scripts represent exactly.
 pub(crate) const MAX_EXPIRY_MS: u64 = (1 << 53) - 1;
 
-/// When a lock ends that nobody renews.
+/// When a lock that is not renewed expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Expiry {
-    /// After this time.
+    /// The lock expires after this duration.
     After(Duration),
-    /// Only at its release.
+    /// Never: the lock is held until it is released.
     Never,
 }
 
 impl Expiry {
-    /// The expiry after `ms`, or none for infinity. A negative number and NaN become a time that
-    /// every call refuses.
+    /// Converts `ms` to an expiry; infinity gives `Never`. A negative number or NaN gives a duration
+    /// that every call rejects.
     pub fn from_millis(ms: f64) -> Self {
         if ms == f64::INFINITY { Self::Never } else { Self::After(duration(ms)) }
     }
 
-    /// Refuses a time that no server can store.
+    /// Rejects a duration that no server can store.
     pub(crate) fn check(self) -> Result<()> {
         match self {
             Self::After(time) if time.is_zero() || time.as_millis() > MAX_EXPIRY_MS.into() => {
@@ -50,7 +50,7 @@ impl Expiry {
         }
     }
 
-    /// The expiry as a TTL, where a lease has to stand for it.
+    /// Converts the expiry to a TTL, for a backend that emulates a fixed expiry with a lease.
     pub(crate) fn as_lease(self) -> Result<Duration> {
         match self {
             Self::After(time) if time <= MAX_TTL => Ok(time),
@@ -76,10 +76,10 @@ pub(crate) fn needs_redis(feature: &str) -> Error {
 
 /// How a backend keeps a lock with a fixed expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum ExpirySupport {
+pub enum ExpirySupport {
     /// The server stores any token with any expiry, if the lock is exclusive.
     Stored,
-    /// As a lease that its owner token can prolong, for 24 h at most.
+    /// As a lease that can be extended with its owner token, by 24 h at most.
     Lease,
     /// As a lease that ends with its client's session, so that its token is of no use to others.
     Session,
@@ -108,7 +108,7 @@ impl fmt::Debug for StoredToken {
     }
 }
 
-/// What to do to a lock if a token holds it.
+/// An action on a lock, performed only if the given token holds the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TokenAction {
     /// Changes nothing.
@@ -117,17 +117,20 @@ pub enum TokenAction {
     Release,
     /// Sets, shortens or removes the expiry. Zero releases the lock.
     Set(Expiry),
-    /// Adds so many ms to the expiry, or takes them off. A lock without an expiry stays as it is.
+    /// Adds this many ms to the expiry, or subtracts them if negative. Has no effect on a lock
+    /// without an expiry, or if no time would be left.
     Add(i64),
-    /// Keeps a lease for this time from now on, 50 ms to 24 h, or longer if it was before.
+    /// Extends a lease to at least this time from now, 50 ms to 24 h. Never shortens the lease.
     AtLeast(Duration),
     /// Releases the lock by force if its holder has this [`id`](crate::Holder::id), which is given
     /// in place of a token.
     ReleaseHolder,
+    /// Sets the expiry to this time above zero. A lock without an expiry stays as it is.
+    Replace(Duration),
 }
 
 impl TokenAction {
-    /// The action that has this number in every language, with its time in ms if it has one.
+    /// Decodes an action from its number, which all languages share, and its time in ms, if any.
     ///
     /// # Errors
     ///
@@ -142,7 +145,8 @@ impl TokenAction {
             3 => return Err(Error::invalid("the time to add is not finite", "give a number")),
             4 => Self::AtLeast(duration(ms)),
             5 => Self::ReleaseHolder,
-            _ => return Err(Error::invalid(format!("the action is {number}"), "give 0 to 5")),
+            6 => Self::Replace(duration(ms)),
+            _ => return Err(Error::invalid(format!("the action is {number}"), "give 0 to 6")),
         })
     }
 }

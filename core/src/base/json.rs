@@ -1,8 +1,8 @@
-//! Writes the few texts that bindings read as JSON.
+//! A minimal JSON writer for the few values that bindings receive as JSON.
 
 use std::fmt::Write as _;
 
-/// One object, as it grows.
+/// A builder for a JSON object.
 #[derive(Debug)]
 pub struct Object(String);
 
@@ -18,7 +18,7 @@ impl Object {
         Self("{".to_owned())
     }
 
-    /// Adds what is JSON already.
+    /// Adds a member whose value is already encoded as JSON.
     #[must_use]
     pub fn raw(mut self, name: &str, json: impl std::fmt::Display) -> Self {
         let comma = if self.0.len() > 1 { "," } else { "" };
@@ -26,14 +26,14 @@ impl Object {
         self
     }
 
-    /// Adds a text.
+    /// Adds a string member.
     #[must_use]
     pub fn text(self, name: &str, text: &str) -> Self {
         let json = quoted(text);
         self.raw(name, json)
     }
 
-    /// Adds it if it is there.
+    /// Like [`raw`](Self::raw), but omits the member if the value is `None`.
     #[must_use]
     pub fn maybe(self, name: &str, json: Option<impl std::fmt::Display>) -> Self {
         match json {
@@ -42,20 +42,20 @@ impl Object {
         }
     }
 
-    /// The whole object.
+    /// Closes the object and returns its JSON.
     pub fn end(mut self) -> String {
         self.0.push('}');
         self.0
     }
 }
 
-/// A list of items that are JSON already.
+/// Encodes an array from items that are already encoded as JSON.
 pub fn list(items: impl Iterator<Item = String>) -> String {
     let items: Vec<_> = items.collect();
     format!("[{}]", items.join(","))
 }
 
-/// A text as JSON.
+/// Encodes a string as JSON.
 pub fn quoted(text: &str) -> String {
     let mut json = String::with_capacity(text.len() + 2);
     json.push('"');

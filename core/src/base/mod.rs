@@ -1,15 +1,18 @@
-//! Plain types that every other room uses: errors, times, tokens, options and URLs.
+//! Plain types that every other module uses: errors, times, tokens, options and URLs.
 
 pub(crate) mod clock;
 pub(crate) mod error;
 pub(crate) mod expiry;
 pub mod json;
+pub(crate) mod log;
+pub(crate) mod log_record;
 pub(crate) mod measurement;
 pub(crate) mod mode;
+pub(crate) mod numbered;
 pub(crate) mod options;
+pub(crate) mod panics;
 pub(crate) mod planted_bug;
-pub(crate) mod remark;
-#[cfg(not(target_family = "wasm"))]
+pub(crate) mod platform;
 pub(crate) mod sync;
 pub(crate) mod tls;
 pub(crate) mod token;
@@ -18,10 +21,10 @@ pub(crate) mod url;
 use std::future::Future;
 use std::pin::Pin;
 
-/// A future whose type has no name.
+/// A boxed, type-erased future.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A hash map's hash, whatever its order.
+/// Hashes a map's entries, independently of their iteration order.
 #[cfg(feature = "model")]
 pub(crate) fn hash_map<K, V, S>(
     map: &std::collections::HashMap<K, V, S>,

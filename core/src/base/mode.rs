@@ -3,7 +3,7 @@
 /// How a lock is to be held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// By one holder alone.
+    /// The lock has at most one holder.
     Exclusive,
     /// By any number of readers.
     Shared,

@@ -22,10 +22,10 @@ pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// The longest TTL of a lease that is renewed. A longer one is nearly always a mistake in the unit,
 /// and a crashed holder would block all others for that long.
 const MAX_RENEWED_TTL: Duration = Duration::from_secs(3600);
-/// The most replicas that a lock can ask for. No server has more.
+/// The upper limit of `min_replicas`. No server has more replicas.
 const MAX_REPLICAS: u32 = 100;
 /// The most slots that a lock can have.
-const MAX_SLOTS: u32 = 1024;
+pub(crate) const MAX_SLOTS: u32 = 1024;
 const MIN_LINGER: Duration = Duration::from_millis(1);
 const MAX_LINGER: Duration = Duration::from_secs(1);
 /// The longest label, in bytes.
@@ -45,7 +45,7 @@ pub(crate) fn check_ttl(ttl: Duration) -> Result<()> {
     Ok(())
 }
 
-/// A time in whole ms, as servers and the log take it.
+/// Converts a duration to whole ms, the unit of servers and of the log.
 pub(crate) fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -82,7 +82,7 @@ impl Default for ClientOptions {
 }
 
 impl ClientOptions {
-    /// The defaults: no prefix, 5 s to connect, 5 s for an answer.
+    /// The defaults: no prefix, 5 s to connect, 5 s for a response.
     pub fn new() -> Self {
         Self::default()
     }
@@ -102,7 +102,7 @@ impl ClientOptions {
         self
     }
 
-    /// How long an answer may take, up to 1 h. For a lease, it is never longer than the lease
+    /// How long a response may take, up to 1 h. For a lease, it is never longer than the lease
     /// allows. Default 5 s.
     pub fn response_timeout(mut self, time: Duration) -> Self {
         self.response_timeout = time;
@@ -143,14 +143,14 @@ impl ClientOptions {
         self
     }
 
-    /// Accepts any certificate of the server. Anybody on the way can then read the password and
-    /// grant locks, so only use it to try things out. Default false.
+    /// Accepts any server certificate. Anyone on the network path can then read the password and
+    /// grant locks, so use this only for testing. Default false.
     pub fn danger_accept_invalid_certs(mut self, accept: bool) -> Self {
         self.tls.danger_accept_invalid_certs = Some(accept);
         self
     }
 
-    /// For the commands of `fencelock` that only look: the client does not create, migrate or
+    /// For the read-only commands of `fencelock`: the client does not create, migrate or
     /// clean up a store, and sees no locks in one that is missing. It must not acquire.
     #[doc(hidden)]
     pub fn observer(mut self) -> Self {
@@ -180,28 +180,28 @@ impl ClientOptions {
     }
 }
 
-/// The options of a lock, for languages that give all of them at once. What is left out keeps its default.
+/// All options of a lock in one struct, for bindings. An option that is not set keeps its default.
 #[derive(Clone, Debug, Default)]
 pub struct LockSettings {
     /// How long a lease lasts without renewal.
     pub ttl: Option<Duration>,
     /// Whether leases are renewed.
     pub renew: Option<bool>,
-    /// After this time a lease is lost in any case.
+    /// The maximum time for which a lease is held, even if it is renewed.
     pub max_hold: Option<Duration>,
-    /// What `inspect` shows of the holder.
+    /// The holder's label, which `inspect` shows.
     pub label: Option<String>,
     /// How many replicas must have the lock.
     pub min_replicas: Option<u32>,
     /// Whether any number of readers may hold the lock.
     pub shared: bool,
-    /// How many may hold the lock at a time.
+    /// How many holders the lock may have at a time.
     pub slots: Option<u32>,
-    /// How long the client may keep the lock for its own callers once somebody else waits.
+    /// How long the client may keep the lock for its own callers once another client is waiting.
     pub linger: Option<Duration>,
-    /// Whether the end of a scope waits for the server's answer to its release.
+    /// Whether leaving a scope waits for the server to confirm the release.
     pub confirm_release: Option<bool>,
-    /// The kind of lock under which it is measured.
+    /// The group under which the lock's metrics are reported.
     pub group: Option<String>,
     /// A fixed expiry, in place of `ttl` and `renew`; 50 ms at least. Abandon the lease after the
     /// acquire: from then on the server owns the expiry, and the owner token changes it.
@@ -210,7 +210,8 @@ pub struct LockSettings {
     pub token: Option<StoredToken>,
     /// How long single attempts are retried while the server is unreachable. With it, an acquire's
     /// timeout limits only the wait for a taken lock. `expiry` and `replaces` imply zero. A waiter
-    /// for a renewed lock is then offered it for 10 s at most, as with a fixed expiry.
+    /// for a renewed lock is then offered it for 10 s at most, as with a fixed expiry. A release
+    /// also waits up to this long, until the server confirms it or the lease has expired.
     pub outage: Option<Duration>,
     /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
     /// the queue.
@@ -231,16 +232,16 @@ pub(crate) struct LockOptions {
     pub(crate) slots: Option<u32>,
     /// How long the lock may stay with this client once another client wants it.
     pub(crate) linger: Option<Duration>,
-    /// Whether the end of a scope waits for the server's answer to its release.
+    /// Whether leaving a scope waits for the server to confirm the release.
     pub(crate) confirm_release: bool,
-    /// The kind of lock under which it is measured; `None` for the default group.
+    /// The group under which the lock's metrics are reported; `None` for the default group.
     pub(crate) group: Option<Arc<str>>,
-    /// Whether the leases are the client's own, and its callers hold parts of them (`linger`). Then
-    /// nobody is to be warned about these leases themselves.
+    /// True for the outer leases of `linger`, which the client holds on behalf of its callers. No
+    /// warnings are logged about these leases.
     pub(crate) is_outer: bool,
     /// For a job that runs once: how long it is remembered that the job was done.
     pub(crate) once: Option<Duration>,
-    /// With it, `renew` is off and `ttl` comes as close to it as a TTL can.
+    /// A fixed expiry. If set, `renew` is off and `ttl` is the closest valid TTL.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) token: Option<StoredToken>,
     pub(crate) outage: Option<Duration>,
@@ -272,7 +273,7 @@ impl Default for LockOptions {
 }
 
 impl LockOptions {
-    /// Changes what these settings name.
+    /// Applies the options that are set in `settings`, and leaves the others unchanged.
     pub(crate) fn set(&mut self, settings: &LockSettings) {
         let LockSettings {
             ttl,
@@ -325,7 +326,13 @@ impl LockOptions {
         self.expiry.is_some() || self.outage.is_some() && self.renew && self.ttl > OFFER && is_plain
     }
 
-    /// Refuses a fixed expiry or a replacement that the backend can't serve.
+    /// Whether the lock is a permit of a drop-in's semaphore. An acquire of several locks may name
+    /// it several times, and then takes that many slots.
+    pub(crate) fn is_permit(&self) -> bool {
+        self.slots.is_some() && self.outage.is_some()
+    }
+
+    /// Rejects a fixed expiry, a chosen token or a replacement that the backend does not support.
     pub(crate) fn check_support(&self, support: ExpirySupport) -> Result<()> {
         if self.replaces.is_some() && support == ExpirySupport::Session {
             let advice = "use Redis, PostgreSQL or a file";
@@ -464,7 +471,7 @@ impl LockOptions {
     }
 }
 
-/// Refuses names that can't be served, before anything is sent.
+/// Rejects an invalid lock name before anything is sent.
 pub(crate) fn check_name(prefix: &str, name: &str) -> Result<()> {
     const ADVICE: &str = "give a name of 1 to 512 bytes (with the prefix)";
     if name.is_empty() {

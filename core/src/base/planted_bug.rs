@@ -1,13 +1,16 @@
-//! Bugs that the model checker plants in the client's logic, one at a time, to show that it would
-//! find them. They exist with the feature `model` only: otherwise [`is_active`] is always false,
-//! and the compiler removes them.
+//! Bugs that the model checker and the simulator plant in the client's logic, one at a time, to
+//! show that they would find them. They exist with the feature `model` only: otherwise
+//! [`is_active`] is always false, and the compiler removes them.
 
 /// A bug that can be planted in the client's logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PlantedBug {
-    /// A lock with a fixed expiry stores the token of its attempt, which late requests also have.
+    /// On `ZooKeeper`, an attempt that has waited for a withdrawal of its claim creates a node that
+    /// no later withdrawal finds.
+    AttemptAfterWithdrawal,
+    /// A lock with a fixed expiry stores its attempt's token, which delayed requests also carry.
     AttemptTokenStored,
-    /// An attempt that is given up is withdrawn on another connection, and not behind itself.
+    /// An abandoned attempt is cancelled on another connection, so the cancel can overtake it.
     CancelElsewhere,
     /// A lease that a message reports is valid for a TTL from the message's arrival, not from the
     /// request.
@@ -16,28 +19,35 @@ pub enum PlantedBug {
     DeadlineFromReply,
     /// An acquire returns a lease that ended before its caller resumed.
     EndedLeaseAccepted,
-    /// A fence is read from somewhere else than the grant.
+    /// A fencing token is taken from a source other than the grant.
     FenceFromElsewhere,
-    /// A lease is forgotten when its release begins, not when it is over.
+    /// A lease is forgotten when its release begins, not when the release completes.
     ForgottenEarly,
     /// A client that lets a lock linger relies on fences from before its connection broke.
     FencesAcrossConnections,
-    /// The client does not notice that a lease lapses.
+    /// The client does not notice that a lease has expired.
     KeeperAsleep,
-    /// A client keeps a lock that lingers although another client waits for it.
+    /// A client keeps a lingering lock although another client is waiting for it.
     KeptFromOthers,
     /// A new holder of a shared lock does not have the server admit the next waiters.
     NotAdmitted,
-    /// A lease is not confirmed when its server may be another one.
+    /// A lease is not confirmed after a possible failover.
     NotConfirmed,
     /// A wait loop is not woken.
     NotWoken,
-    /// A waiter for a lock with a fixed expiry is granted all of it, and claims nothing.
+    /// A waiter for a lock with a fixed expiry is granted the full expiry, with no offer to claim.
     OfferNotClaimed,
-    /// A single attempt takes no notice of a release of its own client that it has overtaken.
+    /// A connection counts as open although its self-test was refused with `LOADING`.
+    OpenedDespiteLoading,
+    /// A single attempt ignores that it has overtaken a release by its own client.
     ReleaseOvertaken,
-    /// A wait goes on under its old token although the server has removed that one from the queue.
+    /// While one node of a cluster is silent, the requests to all nodes wait for a new slot map.
+    SilentNodeBlocksAll,
+    /// A wait continues with its old token although the server has removed that token from the queue.
     TokenReused,
+    /// A silent connection is closed, and its waiters are cancelled, before they have joined again.
+    /// So a server that was only stalled passes them over.
+    UnsubscribedInStall,
 }
 
 #[cfg(feature = "model")]
@@ -75,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bug_ends_with_what_was_run_with_it() {
+    fn a_planted_bug_is_active_only_inside_its_closure() {
         assert!(!is_active(PlantedBug::TokenReused));
         with_planted_bug(Some(PlantedBug::TokenReused), || {
             assert!(

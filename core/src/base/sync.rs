@@ -1,15 +1,15 @@
-//! The locks of this crate. `conformance/interleavings` replaces those that a waiting caller shares with the engine by
-//! loom's, to test every interleaving.
+//! Synchronization primitives. `conformance/interleavings` replaces those that a waiting caller
+//! shares with the engine by loom's, to test every interleaving.
 
 use std::sync::PoisonError;
 pub(crate) use std::sync::{Condvar, MutexGuard};
 pub(crate) use std::thread::yield_now;
 
-/// So many times a thread looks for an outcome that is near, before it sleeps: for some 50 µs.
-pub(crate) const LOOKS: u32 = 100;
+/// How many times a thread polls for an imminent outcome before it sleeps: about 50 µs in total.
+pub(crate) const SPIN_COUNT: u32 = 100;
 
-/// A mutex that a panic does not poison. What a thread changed before it panicked is whole, as callbacks run when nothing
-/// is locked.
+/// A mutex that ignores poisoning. The data stays consistent after a panic, as callbacks run with
+/// no mutex held.
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T>(std::sync::Mutex<T>);
 

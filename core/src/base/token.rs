@@ -1,4 +1,4 @@
-//! Owner tokens and client ids: 128 bits from the operating system, at every use anew.
+//! Owner tokens and client ids. Each is made of 128 fresh random bits from the operating system.
 
 #[cfg(not(target_family = "wasm"))]
 mod system;
@@ -6,60 +6,60 @@ mod system;
 use std::fmt;
 
 #[cfg(not(target_family = "wasm"))]
-pub(crate) use self::system::client_id;
+pub(crate) use self::system::{client_id, random_bits};
 use crate::base::mode::Mode;
 
 pub(crate) const PREFIX: &[u8; 4] = b"fl1-";
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// The length of a token for an exclusive lock: `fl1-` and 22 random characters.
-const PLAIN: usize = 26;
+const BASE_LEN: usize = 26;
 /// The length of the longest token, which ends in `:1024`.
-const LONGEST: usize = PLAIN + 5;
+const MAX_LEN: usize = BASE_LEN + 5;
 
-/// Proves ownership of a lease. It is `fl1-` and 22 base64url characters, and then says how its
-/// owner wants the lock: `:r` to read, `:4` for one of 4 slots, and nothing for the lock alone
+/// Proves ownership of a lease. It is `fl1-`, 22 base64url characters, and a suffix for the mode:
+/// `:r` for shared, `:4` for one of 4 slots, and none for exclusive
 /// (protocol, "Locks that several hold").
 ///
 /// The token is a secret: a client that has it can release the lock. `Debug` hides it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token {
-    /// The token, and zeros after its end.
-    text: [u8; LONGEST],
+    /// The token's text, padded with zeros.
+    text: [u8; MAX_LEN],
     length: u8,
 }
 
 impl Token {
     /// A token from 128 random bits, which no other token may have.
     pub(crate) fn from_bits(bits: u128) -> Self {
-        Self::plain(&base64(bits))
+        Self::from_random_part(&base64(bits))
     }
 
-    fn plain(random: &[u8; 22]) -> Self {
-        let mut text = [0; LONGEST];
+    fn from_random_part(random: &[u8; 22]) -> Self {
+        let mut text = [0; MAX_LEN];
         text[..4].copy_from_slice(PREFIX);
-        text[4..PLAIN].copy_from_slice(random);
+        text[4..BASE_LEN].copy_from_slice(random);
         Self { text, length: 26 }
     }
 
-    /// The same token for a lock that is held in this way.
+    /// Returns this token with the suffix for `mode`.
     #[must_use]
     pub fn wanting(self, mode: Mode) -> Self {
         if mode == self.mode() {
             return self;
         }
-        let wish = match mode {
+        let suffix = match mode {
             Mode::Exclusive => String::new(),
             Mode::Shared => ":r".to_owned(),
             Mode::Slots(count) => format!(":{count}"),
         };
-        let text = [&self.text[..PLAIN], wish.as_bytes()].concat();
+        let text = [&self.text[..BASE_LEN], suffix.as_bytes()].concat();
         Self::parse(&text).unwrap_or(self)
     }
 
     /// How the token's owner wants to hold the lock.
     pub fn mode(&self) -> Mode {
-        match &self.as_bytes()[PLAIN..] {
+        match &self.as_bytes()[BASE_LEN..] {
             [] => Mode::Exclusive,
             b":r" => Mode::Shared,
             slots => {
@@ -69,22 +69,23 @@ impl Token {
         }
     }
 
-    /// A token from a number, for the model checker: it must be able to repeat what it does.
+    /// Derives a token from a number, for the model checker, whose runs must be reproducible.
     #[cfg(feature = "model")]
     pub fn from_number(number: u64) -> Self {
-        Self::plain(&base64(u128::from(number)))
+        Self::from_random_part(&base64(u128::from(number)))
     }
 
-    /// The token in a message from the server, if it is one.
+    /// Parses a token that the server sent; `None` if the text is not a token.
     pub fn parse(text: &[u8]) -> Option<Self> {
-        let (random, wish) = text.strip_prefix(PREFIX)?.split_at_checked(PLAIN - PREFIX.len())?;
-        let is_wish = match wish {
+        let (random, suffix) =
+            text.strip_prefix(PREFIX)?.split_at_checked(BASE_LEN - PREFIX.len())?;
+        let is_valid_suffix = match suffix {
             [] | b":r" => true,
             [b':', b'1'..=b'9', rest @ ..] => rest.len() < 4 && rest.iter().all(u8::is_ascii_digit),
             _ => false,
         };
-        let mut token = Self::plain(random.try_into().ok().filter(|_| is_wish)?);
-        token.text[PLAIN..text.len()].copy_from_slice(wish);
+        let mut token = Self::from_random_part(random.try_into().ok().filter(|_| is_valid_suffix)?);
+        token.text[BASE_LEN..text.len()].copy_from_slice(suffix);
         token.length = u8::try_from(text.len()).ok()?;
         Some(token)
     }
@@ -133,15 +134,15 @@ mod tests {
     }
 
     #[test]
-    fn foreign_values_are_no_tokens() {
+    fn foreign_values_do_not_parse_as_tokens() {
         assert_eq!(Token::parse(b"fl1-short"), None);
         assert_eq!(Token::parse(b"0123456789012345678901234x"), None);
     }
 
     #[test]
-    fn a_token_says_what_it_wants() {
+    fn a_token_encodes_its_mode() {
         let token = Token::generate().unwrap();
-        for (mode, wish) in [
+        for (mode, suffix) in [
             (Mode::Exclusive, ""),
             (Mode::Shared, ":r"),
             (Mode::Slots(4), ":4"),
@@ -149,12 +150,12 @@ mod tests {
         ] {
             let wanting = token.wanting(mode);
             assert_eq!(wanting.mode(), mode);
-            assert_eq!(wanting.as_bytes(), [token.as_bytes(), wish.as_bytes()].concat());
+            assert_eq!(wanting.as_bytes(), [token.as_bytes(), suffix.as_bytes()].concat());
             assert_eq!(Token::parse(wanting.as_bytes()), Some(wanting));
             assert_eq!(wanting.wanting(Mode::Exclusive), token);
         }
-        for wish in [&b":"[..], b":0", b":x", b":12345", b"r", b":4x"] {
-            assert_eq!(Token::parse(&[token.as_bytes(), wish].concat()), None);
+        for suffix in [&b":"[..], b":0", b":x", b":12345", b"r", b":4x"] {
+            assert_eq!(Token::parse(&[token.as_bytes(), suffix].concat()), None);
         }
     }
 

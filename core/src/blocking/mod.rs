@@ -1,12 +1,12 @@
-//! The same API for threads that block.
+//! The blocking API, for threads without an async runtime.
 //!
 //! If the lock is free, an acquire or a release is one round trip that the calling thread makes
 //! itself, on its own connection. The engine waits, renews and cleans up. Don't call this API from
 //! an async runtime: it blocks the thread.
 //!
-//! ```no_run
+//! ```
 //! # fn main() -> fencelock::Result<()> {
-//! let client = fencelock::blocking::Client::connect("redis://localhost:6379/0")?;
+//! let client = fencelock::blocking::Client::connect("memory:")?; // or "redis://host:6379/0"
 //! let lease = client.lock("orders").acquire()?;
 //! lease.release()?;
 //! # Ok(()) }
@@ -19,24 +19,66 @@ use std::time::Duration;
 
 pub use self::recipes::{Election, Locks, Once};
 
-use crate::backend::{Inspection, Interrupt};
 use crate::base::error::{LossReason, Result};
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::url::resolve_url;
-use crate::lock::{once, patience};
+use crate::lock::{single_attempt, wait_limit};
 use crate::process::engine;
-use crate::session::calls::{Patience, acquire_blocking, busy};
+use crate::process::interrupt::Interrupt;
+use crate::protocol::Inspection;
+use crate::session::calls::{WaitLimit, acquire_blocking, busy_error};
 use crate::span::AcquireSpan;
 
-/// As [`crate::Client`].
+/// A connection to one lock server or store: the blocking form of [`crate::Client`].
+///
+/// Clones are cheap and share the connections, so create one client and give each thread a clone.
+///
+/// ```
+/// # fn main() -> fencelock::Result<()> {
+/// let client = fencelock::blocking::Client::connect("memory:")?;
+/// let clone = client.clone();
+/// let worker = std::thread::spawn(move || clone.lock("report").acquire()?.release());
+/// client.lock("report").acquire()?.release()?;
+/// worker.join().unwrap()?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Client(pub(crate) crate::Client);
 
-/// As [`crate::Lock`].
+/// A named lock with its options: the blocking form of [`crate::Lock`].
+///
+/// Each acquire returns a separate [`Lease`]. Locks are not reentrant.
+///
+/// ```
+/// # use std::time::Duration;
+/// # fn main() -> fencelock::Result<()> {
+/// # let client = fencelock::blocking::Client::connect("memory:")?;
+/// let lock = client.lock("orders").ttl(Duration::from_secs(30));
+/// let lease = lock.acquire_timeout(Duration::from_secs(5))?;
+/// assert!(lock.try_acquire()?.is_none(), "the lock is taken");
+/// lease.release()?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Lock(pub(crate) crate::Lock);
 
-/// As [`crate::Lease`].
+/// One holding of a lock: the blocking form of [`crate::Lease`].
+///
+/// The lease is renewed in the background, and dropping it releases the lock. A loss does not stop
+/// the thread, so [`check`](Self::check) the lease between steps, and pass its
+/// [`fence`](Self::fence) with each write.
+///
+/// ```
+/// # fn main() -> fencelock::Result<()> {
+/// # let client = fencelock::blocking::Client::connect("memory:")?;
+/// let lease = client.lock("import").acquire()?;
+/// for row in 0..3 {
+///     lease.check()?; // fails if the lease was lost
+///     println!("writing row {row} with fence {}", lease.fence());
+/// }
+/// lease.release()?;
+/// # Ok(()) }
+/// ```
 #[must_use = "dropping it releases the lock: keep it in a variable, as in `let _lease = …`"]
 pub struct Lease(pub(crate) crate::Lease);
 
@@ -100,7 +142,7 @@ impl Client {
     }
 
     /// As [`connect_with`](Self::connect_with), for callers that can be interrupted. `interrupt` is
-    /// asked about every 50 ms whether to give up.
+    /// called about every 50 ms, and returns true to give up.
     ///
     /// # Errors
     ///
@@ -146,7 +188,7 @@ impl Client {
     /// As [`crate::Client::inspect`], and `Cancelled` if `interrupt` returned true.
     #[doc(hidden)]
     pub fn inspect_with(&self, name: &str, interrupt: Option<Interrupt<'_>>) -> Result<Inspection> {
-        // Here already: what is refused for its length is not copied.
+        // Check before copying, so that an overlong name is never copied.
         check_name(self.prefix(), name)?;
         let (client, name) = (self.0.clone(), name.to_owned());
         engine::block_on_with(async move { client.inspect(&name).await }, interrupt)
@@ -212,7 +254,7 @@ impl Client {
 
     /// As [`crate::Client::close_within`].
     pub fn close_within(&self, grace: Duration) {
-        // An engine that is gone has closed everything.
+        // This fails only if the engine has stopped, which has closed everything.
         drop(self.close_with(grace, None));
     }
 
@@ -256,7 +298,7 @@ impl Lock {
         Self(self.0.renew(renew))
     }
 
-    /// Whether [`Lease::leave`] waits for the server's answer: [`crate::Lock::confirm_release`].
+    /// Whether [`Lease::leave`] waits for the server's response: [`crate::Lock::confirm_release`].
     #[must_use]
     pub fn confirm_release(self, confirm: bool) -> Self {
         Self(self.0.confirm_release(confirm))
@@ -336,8 +378,8 @@ impl Lock {
         self.acquire_with(Some(time), None)
     }
 
-    /// As [`acquire`](Self::acquire), for callers that can be interrupted. `interrupt` is asked
-    /// about every 50 ms whether to stop waiting. A `timeout` of `None` is no limit.
+    /// As [`acquire`](Self::acquire), for callers that can be interrupted. `interrupt` is called
+    /// about every 50 ms, and returns true to stop waiting. A `timeout` of `None` is no limit.
     ///
     /// # Errors
     ///
@@ -349,18 +391,19 @@ impl Lock {
         timeout: Option<Duration>,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Lease> {
-        self.acquire_in_span(patience(timeout), interrupt)?.ok_or_else(|| busy().at(self.name()))
+        self.acquire_in_span(wait_limit(timeout), interrupt)?
+            .ok_or_else(|| busy_error().at(self.name()))
     }
 
     #[inline]
     fn acquire_in_span(
         &self,
-        patience: Patience,
+        wait_limit: WaitLimit,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Option<Lease>> {
         let mut span = AcquireSpan::begin(&self.0.description);
-        let outcome = acquire_blocking(&self.0.description, patience, interrupt);
-        span.end(&outcome, patience);
+        let outcome = acquire_blocking(&self.0.description, wait_limit, interrupt);
+        span.end(&outcome, wait_limit);
         Ok(outcome?.map(Lease))
     }
 
@@ -373,8 +416,8 @@ impl Lock {
         self.try_acquire_with(None, None)
     }
 
-    /// As [`try_acquire`](Self::try_acquire), for callers that can be interrupted. `within` limits
-    /// the server's answer, as [`TryAcquire::within`](crate::TryAcquire::within).
+    /// As [`try_acquire`](Self::try_acquire), for callers that can be interrupted. `within`
+    /// shortens the response timeout, as [`TryAcquire::within`](crate::TryAcquire::within).
     ///
     /// # Errors
     ///
@@ -385,7 +428,7 @@ impl Lock {
         within: Option<Duration>,
         interrupt: Option<Interrupt<'_>>,
     ) -> Result<Option<Lease>> {
-        self.acquire_in_span(once(within), interrupt)
+        self.acquire_in_span(single_attempt(within), interrupt)
     }
 }
 
@@ -490,8 +533,9 @@ impl Lease {
         self.0.release_blocking(interrupt)
     }
 
-    /// Ends the lease's scope. That is a [`release`](Self::release), which waits for the server's
-    /// answer unless the lock has [`confirm_release`](Lock::confirm_release) off.
+    /// Ends the lease as the end of a scope does. This is a [`release`](Self::release), which waits
+    /// for the server's response unless the lock has [`confirm_release`](Lock::confirm_release)
+    /// off.
     ///
     /// # Errors
     ///

@@ -4,10 +4,11 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{Client, Lease, Lock};
-use crate::backend::{Holder, Interrupt};
 use crate::base::error::{Error, Result};
 use crate::base::options::LockSettings;
 use crate::process::engine;
+use crate::process::interrupt::Interrupt;
+use crate::protocol::Holder;
 
 /// As [`crate::Locks`].
 #[derive(Clone)]
@@ -48,12 +49,18 @@ impl Client {
 }
 
 impl Lock {
-    /// This lock and others, for languages that take [`Locks`] as they take a lock.
+    /// Combines this lock with others, for bindings that treat [`Locks`] as one lock.
     /// [`Lease::take_other`] gives the other leases.
     #[doc(hidden)]
     #[must_use]
     pub fn and(self, others: impl IntoIterator<Item = Self>) -> Self {
         Self(self.0.and(others.into_iter().map(|lock| lock.0)))
+    }
+
+    /// The lock's name; `None` if it is combined with others by [`and`](Self::and).
+    #[doc(hidden)]
+    pub fn sole_name(&self) -> Option<&str> {
+        self.0.description.sole_name()
     }
 
     /// Sets several options at once, for languages that have all of them in one object.
@@ -69,10 +76,11 @@ impl Lock {
     #[doc(hidden)]
     #[must_use]
     pub fn once(self, tick: &str, keep: Option<Duration>) -> Self {
-        Self(self.0.once(tick, keep.unwrap_or(crate::decisions::marks::DEFAULT_KEEP)))
+        Self(self.0.once(tick, keep.unwrap_or(crate::decisions::done_markers::DEFAULT_KEEP)))
     }
 
-    /// As [`once`](Self::once), for a job that runs once in this time, counted from its start.
+    /// As [`once`](Self::once), for a job that runs at most once within `time`, counted from its
+    /// start.
     #[doc(hidden)]
     #[must_use]
     pub fn once_in(self, time: Duration) -> Self {
@@ -104,7 +112,7 @@ impl Lease {
         self.0.mark_done_blocking(interrupt)
     }
 
-    fn and_others(self) -> Vec<Self> {
+    fn into_all_leases(self) -> Vec<Self> {
         let others: Vec<_> = std::iter::from_fn(|| self.take_other()).collect();
         std::iter::once(self).chain(others).collect()
     }
@@ -118,7 +126,7 @@ impl Locks {
     ///
     /// As [`crate::Locks::acquire`], except `AcquireTimeout`.
     pub fn acquire(&self) -> Result<Vec<Lease>> {
-        self.0.as_ref().map_or(Ok(Vec::new()), |first| first.acquire().map(Lease::and_others))
+        self.0.as_ref().map_or(Ok(Vec::new()), |first| first.acquire().map(Lease::into_all_leases))
     }
 
     /// Acquires all of the locks, and waits for this time at most; zero makes one attempt.
@@ -127,7 +135,7 @@ impl Locks {
     ///
     /// As [`crate::Locks::acquire`].
     pub fn acquire_timeout(&self, time: Duration) -> Result<Vec<Lease>> {
-        let acquire = |first: &Lock| first.acquire_timeout(time).map(Lease::and_others);
+        let acquire = |first: &Lock| first.acquire_timeout(time).map(Lease::into_all_leases);
         self.0.as_ref().map_or(Ok(Vec::new()), acquire)
     }
 
@@ -138,7 +146,7 @@ impl Locks {
     /// As [`crate::Locks::try_acquire`].
     pub fn try_acquire(&self) -> Result<Option<Vec<Lease>>> {
         match &self.0 {
-            Some(first) => Ok(first.try_acquire()?.map(Lease::and_others)),
+            Some(first) => Ok(first.try_acquire()?.map(Lease::into_all_leases)),
             None => Ok(Some(Vec::new())),
         }
     }
@@ -216,7 +224,7 @@ impl Once {
         }
         let value = job(&lease)?;
         lease.mark_done_with(None)?;
-        // It is done, whatever becomes of the release.
+        // The job is recorded as done, so a failed release does not matter.
         drop(lease.release());
         Ok(Some(value))
     }

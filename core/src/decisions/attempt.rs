@@ -1,23 +1,24 @@
-//! Decides how long a caller's own attempt at a lock may take, and what to do after its answer. It
-//! is given the time.
+//! Decides how long a caller's attempt at a lock may take, and what to do with the response.
 
 use std::time::Duration;
 
-use crate::backend::{Answer, Granted};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::protocol::{Answer, Granted};
 
-/// We wait for an answer at least so long, however short the caller's timeout.
-const SHORTEST_ANSWER: Duration = Duration::from_millis(100);
+/// The minimum time to wait for a response, however short the caller's timeout is.
+const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
+/// A client that notices a response timeout at least this late is assumed to have been blocked.
+const BLOCKED_THRESHOLD: Duration = Duration::from_millis(20);
 
-/// How long a caller waits.
+/// How long a caller waits for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Patience {
-    /// It makes one attempt, without joining the queue; the server has so long to answer.
+pub enum WaitLimit {
+    /// A single attempt that does not join the queue. The server has this long to respond.
     Once(Duration),
-    /// It waits so long.
+    /// Waits for at most this long.
     For(Duration),
-    /// It waits without limit.
+    /// Waits without a time limit.
     Forever,
 }
 
@@ -25,48 +26,48 @@ pub enum Patience {
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub enum Decision {
-    /// The lock was granted: make a lease, unless a message has ended the wait already.
+    /// The lock was granted. Create a lease, unless a grant message has already ended the wait.
     Granted {
-        /// Its fence and slot.
+        /// The lease's fence and slot.
         grant: Granted,
-        /// Until when it is valid.
+        /// When the lease expires.
         valid_until: Moment,
-        /// Whether a request with its token may still arrive.
-        straggler: bool,
+        /// Whether an earlier request with this token may still reach the server.
+        maybe_in_flight: bool,
     },
-    /// Somebody else has the lock, and the caller does not wait.
+    /// The lock is taken, and the caller does not wait.
     Busy {
-        /// Whether to withdraw the claim, as an earlier request may still be on its way: it would
-        /// take the lock for nobody.
+        /// Whether to withdraw the claim. An earlier request may still be in flight, and would take
+        /// the lock with no caller to release it.
         withdraw: bool,
     },
-    /// The engine goes on waiting after this answer.
+    /// The wait loop takes over, starting from this response.
     Wait(Result<Answer>),
-    /// We can't know whether the lock was granted, for this reason. Try once more with the same
-    /// token, if there is time.
-    Again(Error),
-    /// It has failed.
+    /// This error leaves it unknown whether the lock was granted. Retry once with the same token,
+    /// if there is time.
+    Retry(Error),
+    /// The attempt has failed.
     Failed {
-        /// Why.
+        /// The error for the caller.
         error: Error,
         /// Whether to withdraw the claim, as it may still have been granted.
         withdraw: bool,
     },
 }
 
-impl Patience {
-    /// Whether the caller waits for a lock that somebody else has.
+impl WaitLimit {
+    /// Whether the caller waits when the lock is taken.
     pub fn waits(self) -> bool {
         !matches!(self, Self::Once(_))
     }
 
-    /// Whether the first attempt may join the queue. It may if messages about grants arrive
-    /// (`listening`); then the claim enters the table first.
+    /// Whether the first attempt may join the queue. That requires a subscription to grant messages
+    /// (`listening`). The claim must then enter the wait table before the request is sent.
     pub fn queues(self, listening: bool) -> bool {
         self.waits() && listening
     }
 
-    /// When a caller that began at `since` has waited long enough.
+    /// When a wait that began at `since` times out.
     pub fn until(self, since: Moment) -> Moment {
         match self {
             Self::For(time) => since + time,
@@ -74,30 +75,48 @@ impl Patience {
         }
     }
 
-    /// Until when we wait for the answer to an attempt that is made now: `answer` at most. A single
-    /// attempt (`Once`) that is repeated gets no more time than the first.
-    pub fn deadline(self, since: Moment, now: Moment, answer: Duration) -> Moment {
+    /// The deadline for the response to an attempt that is sent now, at most `response_timeout`
+    /// away. The retry of a single attempt (`Once`) keeps the deadline of the first request.
+    pub fn deadline(self, since: Moment, now: Moment, response_timeout: Duration) -> Moment {
         match self {
-            Self::Once(within) => since + within.min(answer),
-            Self::For(time) => (now + answer).min(since + time.max(SHORTEST_ANSWER)),
-            Self::Forever => now + answer,
+            Self::Once(within) => since + within.min(response_timeout),
+            Self::For(time) => (now + response_timeout).min(since + time.max(MIN_RESPONSE_TIMEOUT)),
+            Self::Forever => now + response_timeout,
         }
     }
 
-    /// What to do after an attempt, the second with this token if it was `repeated`.
-    pub fn decide(self, answer: Result<Answer>, repeated: bool) -> Decision {
-        match answer {
+    /// The extra time for a single attempt whose client was blocked beyond the deadline, so that
+    /// the response may be unread or the request unsent. The caller's own time limit is not
+    /// extended.
+    pub fn time_lost(
+        self,
+        since: Moment,
+        now: Moment,
+        response_timeout: Duration,
+    ) -> Option<Duration> {
+        let Self::Once(within) = self else { return None };
+        let late = now.since(since + response_timeout);
+        let left = (since + within).since(now);
+        (late >= BLOCKED_THRESHOLD && !left.is_zero()).then(|| late.min(response_timeout).min(left))
+    }
+
+    /// Decides what follows an attempt. `is_retry` is true if it was a retry with the same token.
+    pub fn decide(self, response: Result<Answer>, is_retry: bool) -> Decision {
+        match response {
             Ok(Answer::Granted { grant, valid_until }) => {
-                Decision::Granted { grant, valid_until, straggler: repeated }
+                Decision::Granted { grant, valid_until, maybe_in_flight: is_retry }
             }
-            Ok(_) if !self.waits() => Decision::Busy { withdraw: repeated },
-            // A caller that waits outlives errors that may pass.
+            Ok(_) if !self.waits() => Decision::Busy { withdraw: is_retry },
+            // A waiting caller keeps waiting after a transient error.
             Err(error) if self.waits() && error.is_retryable() => Decision::Wait(Err(error)),
-            Err(error) if repeated => Decision::Failed { error, withdraw: true },
-            Err(error) if error.is_ambiguous() && error.is_retryable() => Decision::Again(error),
-            // A script that was denied a command may have taken the lock before.
+            Err(error) if is_retry => Decision::Failed { error, withdraw: true },
+            Err(error) if error.is_ambiguous() && error.is_retryable() && !error.is_refusal() => {
+                Decision::Retry(error)
+            }
+            // After an ambiguous error, withdraw the claim: the script may have taken the lock
+            // before one of its commands was denied, or before a proxy failed the request.
             Err(error) => Decision::Failed { withdraw: error.is_ambiguous(), error },
-            answer => Decision::Wait(answer),
+            response => Decision::Wait(response),
         }
     }
 }
@@ -106,22 +125,22 @@ impl Patience {
 mod tests {
     use super::*;
 
-    const ONCE: Patience = Patience::Once(Duration::MAX);
+    const ONCE: WaitLimit = WaitLimit::Once(Duration::MAX);
 
     fn lost() -> Result<Answer> {
         Err(Error::unavailable("the connection broke").maybe_done())
     }
 
     #[test]
-    fn a_single_attempt_is_repeated_once_and_then_withdrawn() {
-        assert!(matches!(ONCE.decide(lost(), false), Decision::Again(_)));
+    fn a_single_attempt_is_retried_once_and_then_withdrawn() {
+        assert!(matches!(ONCE.decide(lost(), false), Decision::Retry(_)));
         let failed = ONCE.decide(lost(), true);
         assert!(matches!(failed, Decision::Failed { withdraw: true, .. }), "{failed:?}");
     }
 
     #[test]
-    fn what_was_attempted_twice_is_withdrawn_whatever_the_second_answer() {
-        let busy = |repeated| ONCE.decide(Ok(Answer::Busy { retry_at: Moment::NEVER }), repeated);
+    fn a_retried_attempt_is_withdrawn_unless_it_is_granted() {
+        let busy = |is_retry| ONCE.decide(Ok(Answer::Busy { retry_at: Moment::NEVER }), is_retry);
         assert!(matches!(busy(false), Decision::Busy { withdraw: false }));
         assert!(matches!(busy(true), Decision::Busy { withdraw: true }));
         let refused = ONCE.decide(Err(Error::unavailable("down")), true);
@@ -129,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_outlives_what_may_pass_and_nothing_else() {
-        for patience in [Patience::Forever, Patience::For(Duration::from_secs(1))] {
-            assert!(matches!(patience.decide(lost(), false), Decision::Wait(Err(_))));
-            let down = patience.decide(Err(Error::unavailable("down")), false);
+    fn a_waiting_caller_survives_only_transient_errors() {
+        for wait_limit in [WaitLimit::Forever, WaitLimit::For(Duration::from_secs(1))] {
+            assert!(matches!(wait_limit.decide(lost(), false), Decision::Wait(Err(_))));
+            let down = wait_limit.decide(Err(Error::unavailable("down")), false);
             assert!(matches!(down, Decision::Wait(Err(_))), "{down:?}");
-            let closed = patience.decide(Err(Error::closed()), false);
+            let closed = wait_limit.decide(Err(Error::closed()), false);
             assert!(matches!(closed, Decision::Failed { withdraw: false, .. }), "{closed:?}");
         }
         let down = ONCE.decide(Err(Error::unavailable("down")), false);
@@ -142,22 +161,36 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_waited_for_as_long_as_the_caller_waits_but_not_less_than_100_ms() {
+    fn the_response_deadline_follows_the_wait_limit_but_is_at_least_100_ms() {
         let at = |ms| Moment::from_nanos(0) + Duration::from_millis(ms);
         let ms = Duration::from_millis;
-        let deadline = |patience: Patience, now| patience.deadline(at(0), at(now), ms(5000));
-        assert_eq!(deadline(Patience::For(ms(300)), 0), at(300));
-        assert_eq!(deadline(Patience::For(ms(1)), 0), at(100));
-        assert_eq!(deadline(Patience::For(ms(9000)), 0), at(5000));
-        assert_eq!(deadline(Patience::Forever, 4000), at(9000));
+        let deadline = |wait_limit: WaitLimit, now| wait_limit.deadline(at(0), at(now), ms(5000));
+        assert_eq!(deadline(WaitLimit::For(ms(300)), 0), at(300));
+        assert_eq!(deadline(WaitLimit::For(ms(1)), 0), at(100));
+        assert_eq!(deadline(WaitLimit::For(ms(9000)), 0), at(5000));
+        assert_eq!(deadline(WaitLimit::Forever, 4000), at(9000));
     }
 
     #[test]
-    fn one_attempt_has_the_time_of_one_answer_even_if_it_is_repeated() {
+    fn a_blocked_attempt_gets_its_time_back_within_the_callers_limit() {
+        let ms = Duration::from_millis;
+        let at = |time| Moment::from_nanos(0) + ms(time);
+        let lost = |wait_limit: WaitLimit, now| wait_limit.time_lost(at(0), at(now), ms(300));
+        assert_eq!(
+            [305, 400, 900].map(|now| lost(ONCE, now)),
+            [None, Some(ms(100)), Some(ms(300))]
+        );
+        let limited = WaitLimit::Once(ms(450));
+        assert_eq!([400, 900].map(|now| lost(limited, now)), [Some(ms(50)), None]);
+    }
+
+    #[test]
+    fn the_retry_of_a_single_attempt_keeps_the_first_deadline() {
         let at = |ms| Moment::from_nanos(0) + Duration::from_millis(ms);
-        let deadline =
-            |patience: Patience, now| patience.deadline(at(0), at(now), Duration::from_secs(5));
+        let deadline = |wait_limit: WaitLimit, now| {
+            wait_limit.deadline(at(0), at(now), Duration::from_secs(5))
+        };
         assert_eq!(deadline(ONCE, 4000), at(5000));
-        assert_eq!(deadline(Patience::Once(Duration::from_millis(20)), 10), at(20));
+        assert_eq!(deadline(WaitLimit::Once(Duration::from_millis(20)), 10), at(20));
     }
 }

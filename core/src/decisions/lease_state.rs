@@ -1,53 +1,52 @@
-//! The state of a lease from its grant to its end, and which changes are possible. It is given the
-//! time.
+//! The state of a lease from its grant to its end, and the transitions that are allowed.
 
 use std::time::Duration;
 
 use crate::base::clock::Moment;
 use crate::base::error::LossReason;
 
-/// What has become of a lease.
+/// The stage of a lease's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Phase {
-    /// Held, unless its time is over.
+pub(crate) enum LeasePhase {
+    /// The lease is held, unless its deadline has passed.
     Held,
-    /// Lost; it never comes back.
+    /// The lease is lost. This is final.
     Lost(LossReason),
-    /// Its release is under way.
+    /// The release is in flight.
     Releasing,
-    /// Released, as far as the server could be reached.
+    /// The server has confirmed the release, or the client has stopped retrying it.
     Released,
-    /// Given up without a release; the server has it until it lapses.
+    /// The holder abandoned the lease without a release. The server keeps it until it expires.
     LeftToLapse,
 }
 
-/// What happens to a lease.
+/// An event that changes a lease's phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum LeaseEvent {
-    /// It is found to be lost.
+    /// The lease was found to be lost.
     Lost(LossReason),
-    /// Its holder begins to release it.
+    /// The holder began to release the lease.
     ReleaseBegun,
-    /// That release is over.
+    /// The release has finished.
     Released,
-    /// Its holder gives it up without a release.
+    /// The holder abandoned the lease without a release.
     LeftToLapse,
 }
 
-impl Phase {
+impl LeasePhase {
     /// The phase after an event; `None` if the event comes too late to change anything.
     pub(crate) const fn after(self, event: LeaseEvent) -> Option<Self> {
         match (self, event) {
             (Self::Held, LeaseEvent::Lost(reason)) => Some(Self::Lost(reason)),
             (Self::Held, LeaseEvent::ReleaseBegun) => Some(Self::Releasing),
             (Self::Held, LeaseEvent::LeftToLapse) => Some(Self::LeftToLapse),
-            // What was lost stays lost, with its reason.
+            // Only a release in flight can finish: a lost lease stays lost, with its reason.
             (Self::Releasing, LeaseEvent::Released) => Some(Self::Released),
             _ => None,
         }
     }
 
-    /// Why it was lost, if it was.
+    /// The reason for the loss, if the lease was lost.
     pub(crate) const fn loss(self) -> Option<LossReason> {
         match self {
             Self::Lost(reason) => Some(reason),
@@ -55,38 +54,37 @@ impl Phase {
         }
     }
 
-    /// If a request with the lease's token may still be on its way, the token is withdrawn so long
-    /// after the lease has ended in this phase (protocol, "The client's part", 6).
-    pub(crate) fn straggler_after(self, ttl: Duration) -> Duration {
+    /// How long to wait, after a lease has ended in this phase, before withdrawing a token that a
+    /// request in flight may still carry (protocol, "The client's part", 6).
+    pub(crate) fn withdrawal_delay(self, ttl: Duration) -> Duration {
         match self {
             Self::Released => Duration::ZERO,
-            // The server may still have a lease that was lost: let it run out first.
+            // The server may still hold a lease that was lost, so delay the withdrawal by a TTL,
+            // until that lease has expired.
             _ => ttl,
         }
     }
 }
 
-/// A lease's phase and its times.
+/// A lease's phase and deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct LeaseState {
-    /// What has become of it.
-    pub phase: Phase,
-    /// The end of the lease that the server gave.
+    pub phase: LeasePhase,
+    /// When the lease expires on the server.
     pub until: Moment,
-    /// Where `max_hold` ends it.
+    /// When `max_hold` ends the lease.
     pub ends_at: Moment,
 }
 
 impl LeaseState {
-    /// The last moment of the lease as it stands, `max_hold` considered.
+    /// When the lease ends without a further renewal, taking `max_hold` into account.
     pub(crate) fn valid_until(&self) -> Moment {
         self.until.min(self.ends_at)
     }
 
-    /// Why it must be marked lost now: it counts as held, but its time is over. `None` if all is
-    /// well.
+    /// The loss reason if the lease is still marked as held but its deadline has passed.
     pub(crate) fn overdue(&self, now: Moment) -> Option<LossReason> {
-        if self.phase != Phase::Held || now < self.valid_until() {
+        if self.phase != LeasePhase::Held || now < self.valid_until() {
             return None;
         }
         Some(if self.valid_until() == self.ends_at {
@@ -98,27 +96,27 @@ impl LeaseState {
 }
 
 impl LeaseState {
-    /// Held from its grant on.
+    /// The state of a lease that was just granted.
     pub(crate) fn new(until: Moment, ends_at: Moment) -> Self {
-        Self { phase: Phase::Held, until, ends_at }
+        Self { phase: LeasePhase::Held, until, ends_at }
     }
 
-    /// Changes the phase after an event; false if that came too late.
+    /// Applies an event. Returns false if it came too late to change the phase.
     pub(crate) fn step(&mut self, event: LeaseEvent) -> bool {
         let next = self.phase.after(event);
         self.phase = next.unwrap_or(self.phase);
         next.is_some()
     }
 
-    /// A renewal was granted; it never makes the lease shorter.
+    /// Applies a successful renewal, which never shortens the lease.
     pub(crate) fn prolong(&mut self, until: Moment) {
         self.until = self.until.max(until);
     }
 
-    /// When the token of a lease that has ended now is withdrawn, for the sake of a request on its
-    /// way.
-    pub(crate) fn straggler_due(&self, ttl: Duration, now: Moment) -> Moment {
-        now + self.phase.straggler_after(ttl)
+    /// When to withdraw the token of a lease that ends now, if a request with that token may still
+    /// be in flight.
+    pub(crate) fn withdrawal_due(&self, ttl: Duration, now: Moment) -> Moment {
+        now + self.phase.withdrawal_delay(ttl)
     }
 }
 
@@ -126,37 +124,37 @@ impl LeaseState {
 mod tests {
     use super::*;
 
-    const PHASES: [Phase; 5] = [
-        Phase::Held,
-        Phase::Lost(LossReason::Refused),
-        Phase::Releasing,
-        Phase::Released,
-        Phase::LeftToLapse,
+    const PHASES: [LeasePhase; 5] = [
+        LeasePhase::Held,
+        LeasePhase::Lost(LossReason::Refused),
+        LeasePhase::Releasing,
+        LeasePhase::Released,
+        LeasePhase::LeftToLapse,
     ];
 
     #[test]
-    fn only_what_is_held_can_be_lost_released_or_abandoned() {
+    fn only_a_held_lease_can_be_lost_released_or_abandoned() {
         for phase in PHASES {
             for event in [
                 LeaseEvent::Lost(LossReason::Expired),
                 LeaseEvent::ReleaseBegun,
                 LeaseEvent::LeftToLapse,
             ] {
-                assert_eq!(phase.after(event).is_some(), phase == Phase::Held, "{phase:?}");
+                assert_eq!(phase.after(event).is_some(), phase == LeasePhase::Held, "{phase:?}");
             }
             let released = phase.after(LeaseEvent::Released);
-            assert_eq!(released.is_some(), phase == Phase::Releasing, "{phase:?}");
+            assert_eq!(released.is_some(), phase == LeasePhase::Releasing, "{phase:?}");
         }
     }
 
     #[test]
-    fn a_lease_is_over_at_its_last_moment() {
+    fn a_lease_is_overdue_from_its_deadline_on() {
         let at = Moment::from_nanos;
         let state =
             |phase, until, ends_at| LeaseState { phase, until: at(until), ends_at: at(ends_at) };
-        assert_eq!(state(Phase::Held, 5, 9).overdue(at(4)), None);
-        assert_eq!(state(Phase::Held, 5, 9).overdue(at(5)), Some(LossReason::Expired));
-        assert_eq!(state(Phase::Held, 9, 5).overdue(at(5)), Some(LossReason::MaxHold));
-        assert_eq!(state(Phase::Releasing, 5, 9).overdue(at(6)), None);
+        assert_eq!(state(LeasePhase::Held, 5, 9).overdue(at(4)), None);
+        assert_eq!(state(LeasePhase::Held, 5, 9).overdue(at(5)), Some(LossReason::Expired));
+        assert_eq!(state(LeasePhase::Held, 9, 5).overdue(at(5)), Some(LossReason::MaxHold));
+        assert_eq!(state(LeasePhase::Releasing, 5, 9).overdue(at(6)), None);
     }
 }

@@ -1,55 +1,56 @@
-//! Decides which of a client's callers gets a lock that lingers there, and when the client releases
-//! it. The time is an argument, and the result is [`LingerEffect`]s for the machine to carry out.
+//! Decides which of a client's callers gets a lingering lock, and when the client releases it. The
+//! methods take the time, and return [`LingerEffect`]s for the machine to apply.
 //!
-//! The client's lease of the lock is called the *outer* one here. Callers hold it one after the
-//! other, each with a fence of its own. Fences come from the server: its answer is the time there,
-//! and every number since its last answer belongs to the client that held the lock throughout.
+//! The client's own lease on the lock is the *outer* lease. Callers hold it in turn, each with its
+//! own fence. The fences come from the server: a [`FenceRefresh`] reports the server's clock, and
+//! all numbers since the previous refresh belong to the client, because it held the lock
+//! throughout.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::backend::Turn;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::planted_bug::{self, PlantedBug};
+use crate::protocol::FenceRefresh;
 
-/// A client that keeps a lock busy releases it after this time in any case: other libraries ask
-/// from time to time, and do not queue.
-const LONGEST: Duration = Duration::from_secs(60);
+/// A client releases even a busy lock after this time, because other libraries poll for the lock
+/// and never appear in the queue.
+const MAX_TENURE: Duration = Duration::from_secs(60);
 
-/// A lock that nobody here uses is kept for so many times the time after which its callers came back before.
-const PATIENCE: u32 = 4;
+/// An unused lock is kept for this multiple of the average gap between its callers.
+const IDLE_GAP_FACTOR: u32 = 4;
 
-/// One lock, as the callers of one client share it. `C` identifies a caller.
+/// The state of one lock that the callers of a client share. `C` identifies a caller.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) struct LingerTable<C> {
-    /// How long it stays here once somebody else wants it.
+    /// How long the client may keep the lock while another client waits.
     linger: Duration,
-    waiting: VecDeque<Waiting<C>>,
+    waiting: VecDeque<LocalWaiter<C>>,
     last_id: u64,
-    stage: Stage,
-    /// When [`plan`](Self::plan) is called next, unless it is woken.
+    stage: LingerStage,
+    /// When [`plan`](Self::plan) is next called, unless a `Wake` effect makes that earlier.
     planned: Moment,
     closed: bool,
-    /// Since when no caller has it or wants it.
+    /// Since when no caller has held or waited for the lock.
     unused_since: Option<Moment>,
-    /// How soon after that somebody came, as a rule.
+    /// The moving average of how long the lock stays unused between two callers.
     gap: Duration,
 }
 
-/// How a caller wants the lock.
+/// The parameters of a caller's acquire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Wish {
-    /// Only if it is free.
+pub(crate) struct LingerRequest {
+    /// True for a single attempt, which does not wait for a taken lock.
     pub once: bool,
-    /// When it has waited long enough.
+    /// When the wait times out.
     pub until: Moment,
-    /// How long it may hold the lock at most.
+    /// The longest time that the caller may hold the lock.
     pub max_hold: Option<Duration>,
 }
 
-impl Wish {
+impl LingerRequest {
     fn ends_at(&self, now: Moment) -> Moment {
         self.max_hold.map_or(Moment::NEVER, |time| now + time)
     }
@@ -57,189 +58,190 @@ impl Wish {
 
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-struct Waiting<C> {
+struct LocalWaiter<C> {
     id: u64,
     caller: C,
-    wish: Wish,
+    acquire: LingerRequest,
 }
 
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-enum Stage {
-    /// The client neither has the lock nor asks for it.
+enum LingerStage {
+    /// The client neither holds the lock nor has requested it.
     Idle,
-    /// It asks the server.
-    Asking,
-    Held(Tenure),
+    /// The client is acquiring the lock from the server.
+    Acquiring,
+    Held(OuterLease),
 }
 
-/// From the grant of the outer lease to its end.
+/// The state from the grant of the outer lease to its end.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-struct Tenure {
-    /// The fence that the next caller gets, if it is not above `last`.
+struct OuterLease {
+    /// The next caller's fence. The available fences are `next..=last`.
     next: u64,
     last: u64,
-    /// On which connection the server last reported the time; 0 if it has not.
+    /// The connection that carried the latest fence refresh; 0 if there was none.
     connection: u64,
-    /// From here on no other caller gets the lock: somebody else may have waited for the whole time.
+    /// No further caller gets the lock after this moment, as another client may have waited for
+    /// `linger`.
     until: Moment,
-    ends: Moment,
-    /// How long the client's lease is good for another caller.
-    relied_until: Moment,
-    /// Somebody else waits.
+    release_by: Moment,
+    /// Until when the outer lease has enough time left to serve another caller.
+    usable_until: Moment,
+    /// Whether another client waits for the lock.
     wanted: bool,
-    /// When to ask the server next for its time, and for waiters.
-    ask_at: Moment,
-    asking: bool,
-    holder: Option<Holder>,
+    /// When the next fence refresh is due. It also reports whether other clients wait.
+    refresh_at: Moment,
+    is_refreshing: bool,
+    holder: Option<LocalHolder>,
 }
 
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-struct Holder {
+struct LocalHolder {
     id: u64,
-    /// Where `max_hold` ends its lease.
+    /// When `max_hold` ends the holder's lease.
     ends_at: Moment,
-    /// Whether a plan has found it here before.
+    /// Whether an earlier call of `plan` has already seen this holder.
     is_slow: bool,
 }
 
-/// What the caller of a [`LingerTable`] must do, in this order.
+/// An action that the owner of a [`LingerTable`] must perform. Effects are applied in order.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) enum LingerEffect<C> {
-    /// A caller that waits gets the lock: a lease with this number and fence.
+    /// Give a waiting caller a lease.
     Lease {
-        /// The caller that gets it.
         caller: C,
-        /// To say later that it is released.
+        /// Identifies the holder when it releases the lease.
         id: u64,
-        /// Its fence.
         fence: u64,
     },
-    /// A caller's wait has failed. `None`: somebody else has the lock, and it did not want to wait.
+    /// Fail a caller's acquire. `None` means that a single attempt found the lock taken.
     Fail(C, Option<Error>),
-    /// A caller has waited long enough.
+    /// Fail a caller's acquire with a timeout.
     TimedOut(C),
-    /// Ask the server for the lock; with `once`, without joining the queue.
-    Ask {
-        /// Whether the request is not to wait.
+    /// Acquire the outer lease from the server.
+    Acquire {
+        /// True for a single attempt, which does not join the queue.
         once: bool,
     },
-    /// Nobody wants it any more: give that up.
-    StopAsking,
-    /// Ask the server for a [`Turn`].
-    AskTurn,
-    /// The time of the present holder is over: tell it, before anybody else gets the lock.
-    Overdue,
+    /// Cancel the client's acquire at the server, as no caller waits any more.
+    CancelAcquire,
+    /// Request a [`FenceRefresh`] from the server.
+    RefreshFences,
+    /// The holder has reached `max_hold`. Notify it before another caller gets the lock.
+    MaxHoldReached,
     /// Release the outer lease.
     Release,
-    /// Have the plan made anew.
+    /// Call [`LingerTable::plan`] now.
     Wake,
 }
 
-/// How a caller fares that wants the lock.
+/// The immediate result of a caller's acquire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Entered {
-    /// It has the lock.
+pub(crate) enum EnterOutcome {
+    /// The caller holds the lock.
     Lease {
-        /// As in [`LingerEffect::Lease`].
+        /// The id that the holder passes when it releases the lease.
         id: u64,
-        /// Its fence.
         fence: u64,
     },
-    /// Somebody has it, and the caller does not want to wait.
+    /// The lock is taken, and the caller does not wait.
     Busy,
-    /// It waits, under this number.
+    /// The caller waits, with this id.
     Waits(u64),
 }
 
 impl<C> LingerTable<C> {
-    /// Of a lock that stays so long once somebody else wants it.
+    /// Creates the table of a lock that the client may keep for `linger` while another client
+    /// waits.
     pub(crate) fn new(linger: Duration) -> Self {
         Self {
             linger,
             waiting: VecDeque::new(),
             last_id: 0,
-            stage: Stage::Idle,
+            stage: LingerStage::Idle,
             planned: Moment::NEVER,
             closed: false,
             unused_since: None,
-            // Nothing is known yet: it is kept for a quarter of the time that others may have to wait.
-            gap: linger / (4 * PATIENCE),
+            // Without any history, an unused lock is kept for a quarter of `linger`.
+            gap: linger / (4 * IDLE_GAP_FACTOR),
         }
     }
 
-    /// A caller says how long it may stay here once somebody else wants it: what was said last counts.
-    pub(crate) fn stay(&mut self, linger: Duration, now: Moment) {
+    /// Changes the linger time. The most recent caller's setting applies.
+    pub(crate) fn set_linger(&mut self, linger: Duration, now: Moment) {
         if linger == self.linger {
             return;
         }
         self.linger = linger;
-        if let Stage::Held(tenure) = &mut self.stage {
-            tenure.until = tenure.until.min(now + linger);
-            tenure.ask_at = tenure.ask_at.min(now + linger / 2);
+        if let LingerStage::Held(outer) = &mut self.stage {
+            outer.until = outer.until.min(now + linger);
+            outer.refresh_at = outer.refresh_at.min(now + linger / 2);
         }
     }
 
-    /// Whether nobody has it, asks for it or waits.
+    /// Whether the lock is neither held, requested nor waited for.
     pub(crate) fn is_idle(&self) -> bool {
-        matches!(self.stage, Stage::Idle) && self.waiting.is_empty()
+        matches!(self.stage, LingerStage::Idle) && self.waiting.is_empty()
     }
 
-    /// Whether this is the caller that has the lock.
+    /// Whether the caller with this id holds the lock.
     pub(crate) fn is_held_by(&self, id: u64) -> bool {
-        matches!(&self.stage, Stage::Held(Tenure { holder: Some(holder), .. }) if holder.id == id)
+        matches!(&self.stage, LingerStage::Held(OuterLease { holder: Some(holder), .. }) if holder.id == id)
     }
 
-    /// A caller wants the lock.
+    /// Starts a caller's acquire.
     pub(crate) fn enter(
         &mut self,
         caller: impl FnOnce() -> C,
-        wish: Wish,
+        acquire: LingerRequest,
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
-    ) -> Entered {
-        if let Some((id, fence)) = self.take(wish, now, effects) {
-            return Entered::Lease { id, fence };
+    ) -> EnterOutcome {
+        if let Some((id, fence)) = self.take(acquire, now, effects) {
+            return EnterOutcome::Lease { id, fence };
         }
         let id = self.last_id;
         let is_taken = match &self.stage {
-            Stage::Idle => !self.waiting.is_empty(),
-            Stage::Asking => true,
-            Stage::Held(tenure) => tenure.holder.is_some() || !self.waiting.is_empty(),
+            LingerStage::Idle => !self.waiting.is_empty(),
+            LingerStage::Acquiring => true,
+            LingerStage::Held(outer) => outer.holder.is_some() || !self.waiting.is_empty(),
         };
-        if wish.once && is_taken {
-            return Entered::Busy;
+        if acquire.once && is_taken {
+            return EnterOutcome::Busy;
         }
-        self.waiting.push_back(Waiting { id, caller: caller(), wish });
+        self.waiting.push_back(LocalWaiter { id, caller: caller(), acquire });
         self.serve(now, effects);
-        if wish.until < self.planned {
+        if acquire.until < self.planned {
             effects.push(LingerEffect::Wake);
         }
-        Entered::Waits(id)
+        EnterOutcome::Waits(id)
     }
 
-    /// The first waiter.
+    /// Returns the first caller in the local queue.
     pub(crate) fn first(&self) -> Option<&C> {
         self.waiting.front().map(|waiting| &waiting.caller)
     }
 
-    /// The connection to the server broke: nobody gets the lock until the server says again that it is ours.
-    pub(crate) fn doubt(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
-        if let Stage::Held(tenure) = &mut self.stage {
-            tenure.next = tenure.last + 1;
-            tenure.connection = 0;
-            tenure.ask_at = now;
+    /// Handles a broken connection: no caller gets the lock until the server confirms the outer
+    /// lease.
+    pub(crate) fn suspend(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
+        if let LingerStage::Held(outer) = &mut self.stage {
+            outer.next = outer.last + 1;
+            outer.connection = 0;
+            outer.refresh_at = now;
             self.serve(now, effects);
         }
     }
 
-    /// Hands the lock to a caller if it is here and nobody uses it: its lease's number and fence.
+    /// Hands the lock to a caller if the client holds it and it is unused. Returns the holder's id
+    /// and fence.
     pub(crate) fn take(
         &mut self,
-        wish: Wish,
+        acquire: LingerRequest,
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) -> Option<(u64, u64)> {
@@ -248,15 +250,15 @@ impl<C> LingerTable<C> {
         if let Some(since) = self.unused_since.take() {
             self.gap = (self.gap * 3 + now.since(since).min(self.linger)) / 4;
         }
-        if let Stage::Held(tenure) = &mut self.stage
-            && tenure.holder.is_none()
+        if let LingerStage::Held(outer) = &mut self.stage
+            && outer.holder.is_none()
             && self.waiting.is_empty()
-            && now < tenure.until.min(tenure.relied_until)
-            && tenure.next <= tenure.last
+            && now < outer.until.min(outer.usable_until)
+            && outer.next <= outer.last
         {
-            let ends_at = wish.ends_at(now);
-            let fence = tenure.hand_to(Holder { id, ends_at, is_slow: false });
-            tenure.ask_if_due(now, effects);
+            let ends_at = acquire.ends_at(now);
+            let fence = outer.hand_to(LocalHolder { id, ends_at, is_slow: false });
+            outer.refresh_if_due(now, effects);
             if ends_at < self.planned {
                 effects.push(LingerEffect::Wake);
             }
@@ -265,254 +267,263 @@ impl<C> LingerTable<C> {
         None
     }
 
-    /// How long the client's lease is good for another caller, as it stands.
-    pub(crate) fn rely_until(&mut self, until: Moment) {
-        if let Stage::Held(tenure) = &mut self.stage {
-            tenure.relied_until = until;
+    /// Updates until when the outer lease has enough time left to serve another caller.
+    pub(crate) fn set_usable_until(&mut self, until: Moment) {
+        if let LingerStage::Held(outer) = &mut self.stage {
+            outer.usable_until = until;
         }
     }
 
-    /// A caller gives up.
+    /// Removes a waiting caller.
     pub(crate) fn give_up(&mut self, id: u64, effects: &mut Vec<LingerEffect<C>>) {
         self.waiting.retain(|waiting| waiting.id != id);
-        self.stop_asking_for_nobody(effects);
+        self.cancel_unneeded_acquire(effects);
     }
 
-    /// The server has granted the lock to the client, which is good for others until then ([`Self::rely_until`]).
-    pub(crate) fn granted(
+    /// Handles the grant of the outer lease. `usable_until` is as for [`Self::set_usable_until`].
+    pub(crate) fn handle_grant(
         &mut self,
         fence: u64,
-        relied_until: Moment,
+        usable_until: Moment,
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) {
-        self.stage = Stage::Held(Tenure {
+        self.stage = LingerStage::Held(OuterLease {
             next: fence,
             last: fence,
             connection: 0,
             until: now + self.linger,
-            ends: now + LONGEST,
-            relied_until,
+            release_by: now + MAX_TENURE,
+            usable_until,
             wanted: false,
-            ask_at: now,
-            asking: false,
+            refresh_at: now,
+            is_refreshing: false,
             holder: None,
         });
         self.serve(now, effects);
         effects.push(LingerEffect::Wake);
     }
 
-    /// The server did not grant it: `None` if somebody else has it and the request was not to wait.
-    pub(crate) fn refused(
+    /// Handles a failed acquire of the outer lease. `None` means that a single attempt found the
+    /// lock taken.
+    pub(crate) fn handle_refusal(
         &mut self,
         error: Option<&Error>,
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) {
-        self.stage = Stage::Idle;
+        self.stage = LingerStage::Idle;
         let (failed, left) = std::mem::take(&mut self.waiting)
             .into_iter()
-            .partition::<Vec<_>, _>(|waiting| waiting.wish.once || error.is_some());
+            .partition::<Vec<_>, _>(|waiting| waiting.acquire.once || error.is_some());
         self.waiting = left.into();
         effects
             .extend(failed.into_iter().map(|one| LingerEffect::Fail(one.caller, error.cloned())));
         self.serve(now, effects);
     }
 
-    /// A caller has released its lease, or given it up.
-    pub(crate) fn released(&mut self, id: u64, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
-        let Stage::Held(tenure) = &mut self.stage else { return };
-        if tenure.holder.is_some_and(|holder| holder.id == id) {
-            tenure.holder = None;
+    /// Handles the release of a caller's lease.
+    pub(crate) fn handle_release(
+        &mut self,
+        id: u64,
+        now: Moment,
+        effects: &mut Vec<LingerEffect<C>>,
+    ) {
+        let LingerStage::Held(outer) = &mut self.stage else { return };
+        if outer.holder.is_some_and(|holder| holder.id == id) {
+            outer.holder = None;
             self.unused_since = Some(now).filter(|_| self.waiting.is_empty());
             self.serve(now, effects);
         }
     }
 
-    /// The server has answered what was asked at `sent`: `None` if that failed.
-    pub(crate) fn told(
+    /// Handles the response to the fence refresh that was sent at `sent`; `None` if the request
+    /// failed.
+    pub(crate) fn handle_fence_refresh(
         &mut self,
-        turn: Option<Turn>,
+        refresh: Option<FenceRefresh>,
         sent: Moment,
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) {
-        let Stage::Held(tenure) = &mut self.stage else { return };
-        tenure.asking = false;
-        // After a failure, it is not worth many tries: the lock is released soon.
-        tenure.ask_at = now + if turn.is_some() { self.linger / 2 } else { self.linger / 8 };
-        if let Some(turn) = turn {
-            let relies = planted_bug::is_active(PlantedBug::FencesAcrossConnections);
-            if turn.connection != tenure.connection && !relies {
-                // The server may have lost and found its memory in between: others may have had the numbers
-                // before this one.
-                tenure.next = turn.fence;
-                tenure.connection = turn.connection;
-                tenure.ask_at = now;
+        let LingerStage::Held(outer) = &mut self.stage else { return };
+        outer.is_refreshing = false;
+        // Retry a failure quickly, since the lock is released soon without a refresh.
+        outer.refresh_at = now + if refresh.is_some() { self.linger / 2 } else { self.linger / 8 };
+        if let Some(refresh) = refresh {
+            let ignores_reconnect = planted_bug::is_active(PlantedBug::FencesAcrossConnections);
+            if refresh.connection != outer.connection && !ignores_reconnect {
+                // The server may have lost and restored its data since the last connection, so
+                // other clients may have used the lower fences.
+                outer.next = refresh.fence;
+                outer.connection = refresh.connection;
+                outer.refresh_at = now;
             }
-            tenure.last = turn.fence;
-            tenure.wanted = turn.wanted;
-            if !turn.wanted || planted_bug::is_active(PlantedBug::KeptFromOthers) {
-                tenure.until = tenure.until.max(sent + self.linger).min(tenure.ends);
+            outer.last = refresh.fence;
+            outer.wanted = refresh.wanted;
+            if !refresh.wanted || planted_bug::is_active(PlantedBug::KeptFromOthers) {
+                outer.until = outer.until.max(sent + self.linger).min(outer.release_by);
             }
         }
         self.serve(now, effects);
     }
 
-    /// The outer lease is over.
-    pub(crate) fn ended(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
-        if matches!(self.stage, Stage::Held(_)) {
-            self.stage = Stage::Idle;
+    /// Handles the end of the outer lease.
+    pub(crate) fn handle_lease_ended(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
+        if matches!(self.stage, LingerStage::Held(_)) {
+            self.stage = LingerStage::Idle;
             self.serve(now, effects);
         }
     }
 
-    /// The client is closed: no caller gets the lock any more, and it is released when its holder
-    /// releases it.
+    /// Fails all waiting callers with `Closed`. The lock is released as soon as no caller holds it.
     pub(crate) fn close(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
         self.closed = true;
         let waiting = std::mem::take(&mut self.waiting);
         effects.extend(
             waiting.into_iter().map(|one| LingerEffect::Fail(one.caller, Some(Error::closed()))),
         );
-        self.stop_asking_for_nobody(effects);
+        self.cancel_unneeded_acquire(effects);
         self.serve(now, effects);
     }
 
-    /// What is due; and when something is due next, `None` if this is all over.
+    /// Handles everything that is due. Returns when to call it next, or `None` if the table is
+    /// idle.
     pub(crate) fn plan(
         &mut self,
         now: Moment,
         effects: &mut Vec<LingerEffect<C>>,
     ) -> Option<Moment> {
-        // Nothing that happens in here needs another plan.
+        // Mark an update as already scheduled for now, so that the calls below emit no `Wake`
+        // effect.
         self.planned = now;
         let mut at = 0;
         while at < self.waiting.len() {
-            if self.waiting[at].wish.until > now {
+            if self.waiting[at].acquire.until > now {
                 at += 1;
             } else if let Some(late) = self.waiting.remove(at) {
                 effects.push(LingerEffect::TimedOut(late.caller));
             }
         }
-        self.stop_asking_for_nobody(effects);
+        self.cancel_unneeded_acquire(effects);
         let mut next = Moment::NEVER;
-        if let Stage::Held(tenure) = &mut self.stage
-            && let Some(holder) = &mut tenure.holder
+        if let LingerStage::Held(outer) = &mut self.stage
+            && let Some(holder) = &mut outer.holder
         {
             if holder.ends_at <= now {
-                effects.push(LingerEffect::Overdue);
-                tenure.holder = None;
-                // It may hang, and nobody else come for a while: others need not wait for that.
-                tenure.wanted = true;
+                effects.push(LingerEffect::MaxHoldReached);
+                outer.holder = None;
+                // The holder may hang. Unless a local caller waits, release the lock for other
+                // clients.
+                outer.wanted = true;
             } else {
-                // A caller that holds it for longer wakes us when it releases.
+                // A slow holder needs no periodic check, as its release wakes the table.
                 next = if holder.is_slow { holder.ends_at } else { now + self.linger };
                 next = next.min(holder.ends_at);
                 holder.is_slow = true;
             }
         }
         self.serve(now, effects);
-        if let Stage::Held(tenure) = &self.stage {
-            next = match &tenure.holder {
-                None => self.due(tenure),
-                // It may have got the lock just now.
+        if let LingerStage::Held(outer) = &self.stage {
+            next = match &outer.holder {
+                None => self.due(outer),
+                // `serve` may just have handed the lock to this holder.
                 Some(holder) => next.min(holder.ends_at),
             };
         }
-        next = self.waiting.iter().map(|waiting| waiting.wish.until).fold(next, Moment::min);
+        next = self.waiting.iter().map(|waiting| waiting.acquire.until).fold(next, Moment::min);
         self.planned = next;
         (!self.is_idle()).then_some(next)
     }
 
-    /// How long the lock stays here if nobody comes. One whose callers come back late, or not at all, is of more
-    /// use to others.
-    fn kept_until(&self, tenure: &Tenure) -> Moment {
-        let keep = self.gap * PATIENCE;
+    /// Until when the client keeps an unused lock. If its callers return rarely or never, the lock
+    /// is more useful to other clients.
+    fn idle_release_time(&self, outer: &OuterLease) -> Moment {
+        let keep = self.gap * IDLE_GAP_FACTOR;
         match self.unused_since {
             Some(since) if keep > self.linger => since,
-            Some(since) => tenure.until.min(since + keep),
-            None => tenure.until,
+            Some(since) => outer.until.min(since + keep),
+            None => outer.until,
         }
     }
 
-    /// When something is due of a lock that no caller has.
-    fn due(&self, tenure: &Tenure) -> Moment {
+    /// Returns when [`plan`](Self::plan) must next run, given that no caller holds the lock.
+    fn due(&self, outer: &OuterLease) -> Moment {
         match self.waiting.is_empty() {
-            true => self.kept_until(tenure),
-            false if tenure.asking => tenure.until,
-            false => tenure.until.min(tenure.ask_at),
+            true => self.idle_release_time(outer),
+            false if outer.is_refreshing => outer.until,
+            false => outer.until.min(outer.refresh_at),
         }
     }
 
-    fn stop_asking_for_nobody(&mut self, effects: &mut Vec<LingerEffect<C>>) {
-        if self.waiting.is_empty() && matches!(self.stage, Stage::Asking) {
-            self.stage = Stage::Idle;
-            effects.push(LingerEffect::StopAsking);
+    fn cancel_unneeded_acquire(&mut self, effects: &mut Vec<LingerEffect<C>>) {
+        if self.waiting.is_empty() && matches!(self.stage, LingerStage::Acquiring) {
+            self.stage = LingerStage::Idle;
+            effects.push(LingerEffect::CancelAcquire);
         }
     }
 
-    /// Grants the lock to the next waiter, here or elsewhere.
+    /// Hands the lock to the next local waiter, or releases or acquires the outer lease as needed.
     fn serve(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
-        let kept_until = match &self.stage {
-            Stage::Held(tenure) if tenure.holder.is_some() => return,
-            Stage::Held(tenure) => self.kept_until(tenure),
+        let idle_release_time = match &self.stage {
+            LingerStage::Held(outer) if outer.holder.is_some() => return,
+            LingerStage::Held(outer) => self.idle_release_time(outer),
             _ => Moment::NEVER,
         };
-        if let Stage::Held(tenure) = &mut self.stage {
+        if let LingerStage::Held(outer) = &mut self.stage {
             let is_wanted_here = !self.waiting.is_empty();
-            let until = if is_wanted_here { tenure.until } else { kept_until };
-            let is_over = now >= until.min(tenure.relied_until);
-            if is_over || self.closed || tenure.wanted && !is_wanted_here {
+            let until = if is_wanted_here { outer.until } else { idle_release_time };
+            let is_over = now >= until.min(outer.usable_until);
+            if is_over || self.closed || outer.wanted && !is_wanted_here {
                 effects.push(LingerEffect::Release);
-                self.stage = Stage::Idle;
+                self.stage = LingerStage::Idle;
             } else {
-                if tenure.next <= tenure.last
-                    && let Some(Waiting { id, caller, wish }) = self.waiting.pop_front()
+                if outer.next <= outer.last
+                    && let Some(LocalWaiter { id, caller, acquire }) = self.waiting.pop_front()
                 {
-                    let ends_at = wish.ends_at(now);
-                    let fence = tenure.hand_to(Holder { id, ends_at, is_slow: false });
+                    let ends_at = acquire.ends_at(now);
+                    let fence = outer.hand_to(LocalHolder { id, ends_at, is_slow: false });
                     effects.push(LingerEffect::Lease { caller, id, fence });
                     if ends_at < self.planned {
                         effects.push(LingerEffect::Wake);
                     }
                 }
-                // No caller uses it: the client releases it when its time is over.
+                // An unused lock needs no new fences: it is released when its time is up.
                 if is_wanted_here {
-                    tenure.ask_if_due(now, effects);
+                    outer.refresh_if_due(now, effects);
                 }
-                if let Stage::Held(tenure) = &self.stage
-                    && tenure.holder.is_none()
-                    && self.due(tenure) < self.planned
+                if let LingerStage::Held(outer) = &self.stage
+                    && outer.holder.is_none()
+                    && self.due(outer) < self.planned
                 {
                     effects.push(LingerEffect::Wake);
                 }
                 return;
             }
         }
-        if matches!(self.stage, Stage::Idle) && !self.waiting.is_empty() {
-            let once = self.waiting.iter().all(|waiting| waiting.wish.once);
-            self.stage = Stage::Asking;
-            effects.push(LingerEffect::Ask { once });
+        if matches!(self.stage, LingerStage::Idle) && !self.waiting.is_empty() {
+            let once = self.waiting.iter().all(|waiting| waiting.acquire.once);
+            self.stage = LingerStage::Acquiring;
+            effects.push(LingerEffect::Acquire { once });
         }
     }
 }
 
-impl Tenure {
-    fn hand_to(&mut self, holder: Holder) -> u64 {
+impl OuterLease {
+    fn hand_to(&mut self, holder: LocalHolder) -> u64 {
         let fence = self.next;
         self.next += 1;
         self.holder = Some(holder);
         if self.next > self.last {
-            self.ask_at = Moment::PAST;
+            self.refresh_at = Moment::PAST;
         }
         fence
     }
 
-    fn ask_if_due<C>(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
-        if !self.asking && now >= self.ask_at {
-            self.asking = true;
-            effects.push(LingerEffect::AskTurn);
+    fn refresh_if_due<C>(&mut self, now: Moment, effects: &mut Vec<LingerEffect<C>>) {
+        if !self.is_refreshing && now >= self.refresh_at {
+            self.is_refreshing = true;
+            effects.push(LingerEffect::RefreshFences);
         }
     }
 }

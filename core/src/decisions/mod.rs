@@ -1,15 +1,18 @@
-//! What is hard to get right, decided without threads, sockets and clocks: each part is given the time, and says what is
-//! to be done. `machine` puts them together; `session` and `portable` do what it says, and the model checker runs it as shipped.
+//! The client's locking logic, without threads, sockets or clocks. Each module takes the time as an
+//! argument and returns what to do. `machine` combines them. `session` and `portable` execute the
+//! machine's actions, and the model checker runs the same code.
 
 pub(crate) mod attempt;
+pub(crate) mod done_markers;
+pub(crate) mod group;
 pub(crate) mod lease_schedule;
 pub(crate) mod lease_state;
 pub(crate) mod linger_table;
 pub(crate) mod machine;
-pub(crate) mod marks;
 pub(crate) mod order;
 pub(crate) mod release;
 pub(crate) mod replica_tries;
+pub(crate) mod urgency;
 pub(crate) mod wait_table;
 pub(crate) mod waiter;
 pub(crate) mod warnings;

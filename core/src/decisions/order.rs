@@ -1,16 +1,36 @@
-//! Decides in which order locks are taken that are held together, so that no two callers wait for each other.
+//! The global order in which several locks are acquired, which prevents deadlocks between callers.
 
 use crate::base::error::{Error, Result};
+use crate::base::options::MAX_SLOTS;
+use crate::decisions::machine::Lock;
 
-/// Nobody needs more at once, and each is a request of its own.
-pub(crate) const MOST: usize = 100;
+/// The maximum number of locks in one acquire. Each costs a separate request.
+const MAX_LOCKS: usize = 100;
+/// The maximum number of locks in one acquire, including the permits of a semaphore.
+pub(crate) const MAX_LOCKS_WITH_PERMITS: usize = MAX_LOCKS + MAX_SLOTS as usize;
 
-/// Where a lock comes in the order in which all callers take theirs: its key, and the server that has it.
-pub(crate) type Place = (String, String);
+/// A lock's position in the global order: its key, and the server that stores it.
+pub(crate) type SortKey = (String, String);
 
-/// Refuses so many locks.
-pub(crate) fn check_count(count: usize) -> Result<()> {
-    if count <= MOST {
+/// The properties of a lock that the order needs besides its [`SortKey`].
+#[derive(Clone, Copy)]
+pub(crate) struct Member<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) is_permit: bool,
+}
+
+impl<'a> From<&'a Lock> for Member<'a> {
+    fn from(lock: &'a Lock) -> Self {
+        Self { name: &lock.name, is_permit: lock.options.is_permit() }
+    }
+}
+
+/// Rejects an acquire of too many locks.
+pub(crate) fn check_count<'a>(locks: impl Iterator<Item = impl Into<Member<'a>>>) -> Result<()> {
+    let (all, permits) = locks.fold((0, 0), |(all, permits), lock| {
+        (all + 1, permits + usize::from(lock.into().is_permit))
+    });
+    if all - permits <= MAX_LOCKS && all <= MAX_LOCKS_WITH_PERMITS {
         return Ok(());
     }
     Err(Error::invalid(
@@ -19,22 +39,32 @@ pub(crate) fn check_count(count: usize) -> Result<()> {
     ))
 }
 
-/// The order in which to take locks of these places and names, by their numbers.
+/// Returns the indexes of the locks in the order in which to acquire them.
+///
+/// Permits come last. Two callers that each hold some of their permits could deadlock, so they
+/// also name an exclusive lock, which lets only one of them collect permits at a time.
 ///
 /// # Errors
 ///
-/// `InvalidArgument` if one of them is named twice.
-pub(crate) fn order<'a>(locks: impl Iterator<Item = (Place, &'a str)>) -> Result<Vec<usize>> {
-    let mut places = Vec::<(Place, usize, &str)>::new();
-    for (number, (place, name)) in locks.enumerate() {
-        let at = places.partition_point(|(before, ..)| *before <= place);
-        places.insert(at, (place, number, name));
+/// `InvalidArgument` if a lock other than a permit is named twice.
+pub(crate) fn order<'a>(
+    locks: impl Iterator<Item = (SortKey, impl Into<Member<'a>>)>,
+) -> Result<Vec<usize>> {
+    let (mut places, mut permits) = (Vec::<(SortKey, usize, &str)>::new(), Vec::new());
+    for (number, (place, lock)) in locks.enumerate() {
+        let lock = lock.into();
+        if lock.is_permit {
+            permits.push(number);
+        } else {
+            let at = places.partition_point(|(before, ..)| *before <= place);
+            places.insert(at, (place, number, lock.name));
+        }
     }
     match places.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         Some(pair) => {
             let what = "the lock is named twice, and would wait for itself";
             Err(Error::invalid(what, "give each lock once").at(pair[0].2))
         }
-        None => Ok(places.into_iter().map(|(_, at, _)| at).collect()),
+        None => Ok(places.into_iter().map(|(_, at, _)| at).chain(permits).collect()),
     }
 }

@@ -1,53 +1,60 @@
-//! Decides what the answer to a release means for its caller, and whether to repeat it in the
-//! background.
+//! Decides what the response to a release means for the holder, and whether to retry the release in
+//! the background.
 
 use std::time::Duration;
 
-use crate::backend::Released;
-use crate::backend::release::is_worth_retrying;
 use crate::base::error::{Error, LossReason, Result};
+use crate::protocol::Released;
+use crate::protocol::release::is_worth_retrying;
 
-/// What the answer to a holder's release means.
+/// The result of a release that the holder waits for.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) enum ReleaseOutcome {
-    /// The server has answered; the holder gets this result.
+    /// The server has responded, and the holder gets this result.
     Done(Result<()>),
-    /// The server has not answered. The holder gets this error, and the release is repeated in the
+    /// The request failed. The holder gets this error, and the release is retried in the
     /// background.
     Unconfirmed(Error),
 }
 
 impl ReleaseOutcome {
-    /// For the answer to a release. `lost` is why the lease was lost before, if it was.
-    pub(crate) fn of(answer: Result<Released>, lost: Option<LossReason>) -> Self {
-        match (answer, lost) {
-            (Ok(_), Some(reason)) => Self::Done(Err(Error::lost(reason))),
-            (Ok(Released::Freed | Released::HandedOn), None) => Self::Done(Ok(())),
-            (Ok(Released::NotHeld), None) => Self::Done(Err(Error::lost(LossReason::Refused))),
-            // A caller that tries again on an error that may pass would repeat the work, which is
-            // done.
-            (Err(error), lost) => Self::Unconfirmed(lost.map_or(error.wont_pass(), Error::lost)),
+    /// Interprets the response to a release.
+    pub(crate) fn from_response(response: Result<Released>, is_job_recorded: bool) -> Self {
+        match response {
+            Ok(Released::Freed | Released::HandedOn) => Self::Done(Ok(())),
+            Ok(Released::NotHeld) => Self::Done(Self::result_after_end(
+                Error::lost(LossReason::Refused),
+                is_job_recorded,
+            )),
+            // The error must not be retryable, or the caller would repeat work that is done.
+            Err(error) => Self::Unconfirmed(error.permanent()),
         }
+    }
+
+    /// The holder's result if its lease had already ended with this error. A job that is recorded
+    /// as done never runs again, so the loss of its lease is no failure.
+    pub(crate) fn result_after_end(error: Error, is_job_recorded: bool) -> Result<()> {
+        if is_job_recorded && error.loss().is_some() { Ok(()) } else { Err(error) }
     }
 }
 
-/// A release that is repeated in the background, for as long as the lease is valid.
+/// The backoff state of a release or a call by token that is being retried.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Repetition {
+pub(crate) struct Backoff {
     pause: Duration,
     /// Whether the server may have carried out an earlier request.
     maybe_done: bool,
 }
 
-impl Default for Repetition {
+impl Default for Backoff {
     fn default() -> Self {
         Self { pause: Duration::from_millis(20), maybe_done: false }
     }
 }
 
-impl Repetition {
-    /// Whether an earlier request may have freed the lock. Then "not held" shows no loss.
+impl Backoff {
+    /// Whether an earlier request may have freed the lock, in which case "not held" is no loss.
     pub(crate) fn maybe_done(&self) -> bool {
         self.maybe_done
     }
@@ -57,13 +64,13 @@ impl Repetition {
         *self == Self::default()
     }
 
-    /// How long to wait before it is sent again, 20 ms to 1 s; `None` when that is enough.
-    pub(crate) fn again<T>(&mut self, answer: &Result<T>) -> Option<Duration> {
-        if !answer.as_ref().is_err_and(is_worth_retrying) {
+    /// The delay before the next retry, from 20 ms to 1 s; `None` if the response needs no retry.
+    pub(crate) fn next_retry<T>(&mut self, response: &Result<T>) -> Option<Duration> {
+        if !response.as_ref().is_err_and(is_worth_retrying) {
             return None;
         }
         let pause = self.pause;
-        self.maybe_done |= answer.as_ref().is_err_and(Error::is_ambiguous);
+        self.maybe_done |= response.as_ref().is_err_and(Error::is_ambiguous);
         self.pause = (pause * 2).min(Duration::from_secs(1));
         Some(pause)
     }
@@ -74,22 +81,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_lease_stays_lost_whatever_the_server_answers() {
-        let lost = Some(LossReason::Expired);
-        let reason = |outcome| match outcome {
-            ReleaseOutcome::Done(Err(error)) | ReleaseOutcome::Unconfirmed(error) => error.loss(),
-            ReleaseOutcome::Done(Ok(())) => None,
-        };
-        assert_eq!(reason(ReleaseOutcome::of(Ok(Released::Freed), lost)), lost);
-        assert_eq!(reason(ReleaseOutcome::of(Err(Error::unavailable("down")), lost)), lost);
-        let refused = ReleaseOutcome::of(Ok(Released::NotHeld), None);
-        assert_eq!(reason(refused), Some(LossReason::Refused));
+    fn a_loss_fails_a_release_unless_its_job_is_recorded() {
+        let outcome =
+            |is_recorded| ReleaseOutcome::from_response(Ok(Released::NotHeld), is_recorded);
+        assert!(matches!(outcome(true), ReleaseOutcome::Done(Ok(()))));
+        assert!(matches!(outcome(false), ReleaseOutcome::Done(Err(error))
+            if error.loss() == Some(LossReason::Refused)));
+        assert!(
+            ReleaseOutcome::result_after_end(Error::not_held("released before"), true).is_err()
+        );
     }
 
     #[test]
-    fn a_release_without_an_answer_is_no_reason_to_try_again() {
+    fn the_error_of_an_unconfirmed_release_is_not_retryable() {
         let ReleaseOutcome::Unconfirmed(error) =
-            ReleaseOutcome::of(Err(Error::unavailable("down")), None)
+            ReleaseOutcome::from_response(Err(Error::unavailable("down")), false)
         else {
             panic!("it was not confirmed")
         };
@@ -97,13 +103,13 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_repeated_ever_more_slowly_until_it_is_answered() {
-        let mut repetition = Repetition::default();
+    fn a_release_is_retried_with_backoff_until_it_gets_a_response() {
+        let mut backoff = Backoff::default();
         let down = || Err::<Released, _>(Error::unavailable("down"));
-        let pauses: Vec<_> = (0..7).filter_map(|_| repetition.again(&down())).collect();
+        let pauses: Vec<_> = (0..7).filter_map(|_| backoff.next_retry(&down())).collect();
         let ms = [20, 40, 80, 160, 320, 640, 1000].map(Duration::from_millis);
         assert_eq!(pauses, ms);
-        assert_eq!(repetition.again(&Ok(Released::NotHeld)), None);
-        assert_eq!(repetition.again::<Released>(&Err(Error::closed())), None);
+        assert_eq!(backoff.next_retry(&Ok(Released::NotHeld)), None);
+        assert_eq!(backoff.next_retry::<Released>(&Err(Error::closed())), None);
     }
 }

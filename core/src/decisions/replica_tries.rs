@@ -1,78 +1,84 @@
-//! Decides whether a lock is taken once more that too few replicas had. It is given the time.
+//! Decides whether to retry an acquire whose lease reached too few replicas.
 
 use std::time::Duration;
 
-use crate::backend::Replicated;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
-use crate::decisions::attempt::Patience;
-use crate::decisions::waiter::OUTAGE;
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::waiter::MAX_OUTAGE;
+use crate::protocol::Replicated;
 
-/// A caller that does not wait for the lock does not wait longer for replicas either: meanwhile nobody else
-/// gets it.
-const AT_ONCE: Duration = Duration::from_secs(1);
-/// A try that has less time than this would only hide the cause that the one before has found.
-const SHORTEST_TRY: Duration = Duration::from_millis(250);
-/// Between two tries, at first and at last.
-const PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// How long a single attempt waits for replicas at most. The lock is blocked for others meanwhile.
+const SINGLE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A retry with less time than this would time out, and hide the previous attempt's error.
+const MIN_ATTEMPT_TIME: Duration = Duration::from_millis(250);
+/// The first delay between two attempts. It doubles up to `MAX_DELAY`.
+const FIRST_DELAY: Duration = Duration::from_millis(20);
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
-/// The tries of one caller.
+/// The backoff state of one acquire.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Tries {
+pub(crate) struct ReplicaBackoff {
     failing_since: Moment,
     pause: Duration,
 }
 
-impl Default for Tries {
+impl Default for ReplicaBackoff {
     fn default() -> Self {
-        Self { failing_since: Moment::NEVER, pause: PAUSE }
+        Self { failing_since: Moment::NEVER, pause: FIRST_DELAY }
     }
 }
 
-impl Tries {
-    /// When to try again after this error, if it may pass in time. Others get the lock meanwhile.
-    pub(crate) fn again(
+impl ReplicaBackoff {
+    /// When to retry after this error; `None` if it is permanent or there is too little time left.
+    pub(crate) fn next_retry(
         &mut self,
         error: &Error,
-        patience: Patience,
+        wait_limit: WaitLimit,
         since: Moment,
         now: Moment,
     ) -> Option<Moment> {
         self.failing_since = self.failing_since.min(now);
-        let give_up = match patience {
-            Patience::Once(_) => now,
-            Patience::For(time) => since + time,
-            Patience::Forever => self.failing_since + OUTAGE,
+        let give_up = match wait_limit {
+            WaitLimit::Once(_) => now,
+            WaitLimit::For(time) => since + time,
+            WaitLimit::Forever => self.failing_since + MAX_OUTAGE,
         };
-        // A lease that was lost meanwhile may be had again.
-        let may_pass = error.is_retryable() || error.loss().is_some();
+        // A lease that was lost during replication can be acquired again.
+        let is_transient = error.is_retryable() || error.loss().is_some();
         let next = now + self.pause;
-        if !may_pass || next + SHORTEST_TRY >= give_up {
+        if !is_transient || next + MIN_ATTEMPT_TIME >= give_up {
             return None;
         }
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_DELAY);
         Some(next)
     }
 }
 
-/// Until when replicas may take to have a new lease, if an answer may take so long.
-pub(crate) fn deadline(patience: Patience, since: Moment, now: Moment, answer: Duration) -> Moment {
-    match patience {
-        Patience::Once(_) => patience.deadline(now, now, answer.min(AT_ONCE)),
-        _ => patience.deadline(since, now, answer),
+/// The deadline for replicating a new lease. `response_timeout` is the response timeout.
+pub(crate) fn deadline(
+    wait_limit: WaitLimit,
+    since: Moment,
+    now: Moment,
+    response_timeout: Duration,
+) -> Moment {
+    match wait_limit {
+        WaitLimit::Once(_) => {
+            wait_limit.deadline(now, now, response_timeout.min(SINGLE_ATTEMPT_TIMEOUT))
+        }
+        _ => wait_limit.deadline(since, now, response_timeout),
     }
 }
 
-/// Until when a renewed lease is valid; `None` if the server refused. It fails if too few replicas know of it.
-pub(crate) fn enough(replicated: Replicated, wanted: u32) -> Result<Option<Moment>> {
+/// When a renewed lease expires; `None` if the server refused. Fails if too few replicas have it.
+pub(crate) fn check_replicas(replicated: Replicated, wanted: u32) -> Result<Option<Moment>> {
     match replicated.until {
-        Some(_) if replicated.count < wanted => Err(too_few(replicated.count, wanted)),
+        Some(_) if replicated.count < wanted => Err(too_few_replicas(replicated.count, wanted)),
         until => Ok(until),
     }
 }
 
-pub(crate) fn too_few(count: u32, wanted: u32) -> Error {
+pub(crate) fn too_few_replicas(count: u32, wanted: u32) -> Error {
     Error::new(
         ErrorKind::Unavailable,
         format!("only {count} of {wanted} replicas (min_replicas) answered in time"),

@@ -1,5 +1,5 @@
-//! Decides what happens to a client's waiters at each message, answer and moment. It is given the
-//! time and new tokens, and returns [`Effect`]s for the machine to carry out.
+//! Tracks a client's waiters through grant messages, responses and timeouts. The methods take the
+//! time and a source of tokens, and return [`WaitEffect`]s for the machine to apply.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,91 +7,88 @@ use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 
-use super::waiter::{NextStep, Stage, Waiter};
-use crate::backend::poll_times::goes_along;
-use crate::backend::{Answer, Claim, Granted, not_understood};
+use super::urgency::Urgency;
+use super::waiter::{NextStep, WaitStage, Waiter};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::LockOptions;
+use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::protocol::poll_times::batch_window;
+use crate::protocol::{Answer, Claim, Granted, unparsable_reply};
 
-/// How many waiters one poll asks about at most (protocol, "Scripts").
-const POLL_MOST: usize = 200;
+/// The maximum number of waiters in one poll (protocol, "Scripts").
+const MAX_POLL_SIZE: usize = 200;
 
 /// The waiters of one client. `C` identifies the caller that waits.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq))]
-pub(crate) struct Table<C> {
-    /// By id.
+pub(crate) struct WaitTable<C> {
+    /// The waiters by id.
     waiters: FxHashMap<u64, Waiter<C>>,
     /// The ids by token. A waiter gets a new token when it has lost its place in the queue.
     tokens: FxHashMap<Token, u64>,
-    /// By lock name: each lock that the engine waits for has a loop on the engine.
-    loops: HashMap<Arc<str>, WaitLoop>,
+    /// The wait loops by lock name. A loop sends the joins and polls for all waiters of its lock.
+    loops: HashMap<Arc<str>, LockWaiters>,
     last_id: u64,
 }
 
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-struct WaitLoop {
-    /// The waiters that it looks after.
+struct LockWaiters {
+    /// The ids of the loop's waiters.
     ids: Vec<u64>,
-    /// When it plans next if nothing wakes it before.
+    /// When the loop plans next, unless it is woken earlier.
     next: Moment,
     /// Claims that are withdrawn once their waiters are in the queue with their new tokens.
     replaced: Vec<Replaced>,
 }
 
-/// The claim that a waiter had when its listener was lost. It may have been granted the lock. Its
-/// cancel then hands the lock on, so the waiter has to be back at its place before.
+/// The claim that a waiter had when its listener was lost. If it was granted the lock, cancelling
+/// it passes the lock on, so the waiter must first be back at its place in the queue.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 struct Replaced {
     waiter: u64,
     claim: Arc<Claim>,
-    straggling: bool,
+    maybe_in_flight: bool,
 }
 
-/// What the caller of a [`Table`] must do.
+/// An action that the owner of a [`WaitTable`] must perform.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-pub(crate) enum Effect<C> {
-    /// The wait ends with a lease. The lease must be in the schedule before another message is read.
+pub(crate) enum WaitEffect<C> {
+    /// The wait ends with a lease. The lease must be in the schedule before another message is
+    /// read.
     Lease {
-        /// The caller that gets it.
+        /// The waiter that gets the lease.
         waiter: Waiter<C>,
-        /// Its fence and slot.
+        /// The lease's fence and slot.
         grant: Granted,
-        /// Until when it is valid.
+        /// When the lease expires.
         valid_until: Moment,
-        /// Whether a request with its token may still arrive.
-        straggler: bool,
+        /// Whether a request with this token may still reach the server.
+        maybe_in_flight: bool,
     },
     /// The wait has failed.
-    Fail {
-        /// Whose.
-        waiter: Waiter<C>,
-        /// Why.
-        error: Error,
-    },
-    /// The caller has waited long enough: cancel its claim, then tell the caller.
+    Fail { waiter: Waiter<C>, error: Error },
+    /// The wait has timed out. Cancel the claim, then notify the caller.
     Expire(Waiter<C>),
-    /// Withdraw a claim that nobody waits for, in the background.
+    /// Withdraw a claim that has no waiter, in the background.
     Withdraw {
-        /// That claim.
         claim: Arc<Claim>,
-        /// Whether a request for it may still be on its way on a connection that broke.
-        straggling: bool,
+        /// Whether a request for the claim may still be in flight on a broken connection.
+        maybe_in_flight: bool,
     },
     /// Start the wait loop of this lock.
     StartLoop(Arc<str>),
-    /// Have the wait loop of this lock plan now.
+    /// Make the wait loop of this lock plan now.
     WakeLoop(Arc<str>),
     /// A wait has lasted 10 s. Log a warning if the lock can't become free.
     WarnOfLongWait {
-        /// The lock.
+        /// The lock's name.
         name: Arc<str>,
-        /// Whether it never becomes free by itself. Otherwise this process may hold it.
+        /// Whether the lock has no expiry. If it has one, warn only if this client holds it.
         endless: bool,
     },
 }
@@ -100,38 +97,37 @@ pub(crate) enum Effect<C> {
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) struct Plan<C> {
-    /// Carry these out now.
-    pub effects: Vec<Effect<C>>,
-    /// Send this request now.
-    pub task: Option<Task>,
+    /// The effects to apply now.
+    pub effects: Vec<WaitEffect<C>>,
+    /// The request to send now.
+    pub task: Option<WaitTask>,
     /// When to plan again.
     pub next: Moment,
 }
 
-/// A request to the server.
+/// A request that a wait loop sends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Task {
+pub(crate) enum WaitTask {
     /// Acquire the lock, or join its queue.
     Join {
-        /// The waiter.
+        /// The waiter's id.
         id: u64,
-        /// Its claim.
         claim: Arc<Claim>,
     },
-    /// Ask how waiters in the queue of one lock stand.
+    /// Poll the status of queued waiters of one lock.
     Poll {
-        /// The waiters.
+        /// The waiters' ids.
         ids: Vec<u64>,
-        /// Their claims.
+        /// The waiters' claims, in the order of `ids`.
         claims: Vec<Arc<Claim>>,
     },
 }
 
-/// The waiters that a request was for, each with its claim and the answer.
-pub(crate) type Answers = Vec<(u64, Arc<Claim>, Result<Answer>)>;
+/// The id, claim and response of each waiter that a request covered.
+pub(crate) type WaiterResponses = Vec<(u64, Arc<Claim>, Result<Answer>)>;
 
-impl Task {
-    /// The shortest TTL of its claims: the answer is of no use after that.
+impl WaitTask {
+    /// The shortest TTL of the request's claims. A later response would be useless.
     pub(crate) fn ttl(&self) -> Duration {
         match self {
             Self::Join { claim, .. } => claim.ttl(),
@@ -141,22 +137,22 @@ impl Task {
         }
     }
 
-    /// The answer for each waiter.
-    pub(crate) fn answered(self, answers: Result<Vec<Answer>>) -> Answers {
+    /// Pairs each waiter with its part of the response.
+    pub(crate) fn split_response(self, responses: Result<Vec<Answer>>) -> WaiterResponses {
         let (ids, claims) = match self {
             Self::Join { id, claim } => (vec![id], vec![claim]),
             Self::Poll { ids, claims } => (ids, claims),
         };
-        let mut answers = match answers {
-            Ok(answers) => answers.into_iter().map(Ok).collect(),
+        let mut responses = match responses {
+            Ok(responses) => responses.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error); claims.len()],
         };
-        answers.resize_with(claims.len(), || Err(not_understood("poll")));
-        ids.into_iter().zip(claims).zip(answers).map(|((id, c), a)| (id, c, a)).collect()
+        responses.resize_with(claims.len(), || Err(unparsable_reply("poll")));
+        ids.into_iter().zip(claims).zip(responses).map(|((id, c), a)| (id, c, a)).collect()
     }
 }
 
-impl<C> Default for Table<C> {
+impl<C> Default for WaitTable<C> {
     fn default() -> Self {
         Self {
             waiters: FxHashMap::default(),
@@ -167,9 +163,9 @@ impl<C> Default for Table<C> {
     }
 }
 
-impl<C> Table<C> {
-    /// Adds a waiter, and returns its id. Call it before the acquire is sent: the message that
-    /// grants the lock may come before the answer. The caller makes the first attempt itself.
+impl<C> WaitTable<C> {
+    /// Adds a waiter, and returns its id. Call this before sending the acquire, since the grant
+    /// message may arrive before the response. The caller makes the first attempt itself.
     pub(crate) fn enter(
         &mut self,
         claim: &Arc<Claim>,
@@ -184,12 +180,12 @@ impl<C> Table<C> {
         id
     }
 
-    /// Removes a waiter whose own attempt was granted, and returns the lease that `keep` makes.
-    /// `None` if a message reported the grant first: then the wait ends with the lease that was
-    /// made of that.
+    /// Removes a waiter whose own attempt was granted, and returns the lease that `keep` creates.
+    /// Returns `None` if a grant message arrived first, and has already ended the wait with a
+    /// lease.
     ///
-    /// `keep` is called before the token is forgotten here. A late message about the grant must
-    /// find the token in one of the two places, or it would be answered with a cancel.
+    /// `keep` runs before the token leaves the table. A late grant message must find the token
+    /// either here or among the leases, or the client would cancel the grant.
     pub(crate) fn end_with_lease<L>(&mut self, id: u64, keep: impl FnOnce() -> L) -> Option<L> {
         if !self.waiters.contains_key(&id) {
             return None;
@@ -199,115 +195,116 @@ impl<C> Table<C> {
         Some(lease)
     }
 
-    /// The caller of a waiter that is still there.
+    /// The caller of the waiter with this id, if it still waits.
     pub(crate) fn caller(&self, id: u64) -> Option<&C> {
         self.waiters.get(&id).map(|waiter| &waiter.caller)
     }
 
-    /// When the first waiter may lose its place unless its wait loop runs; `NEVER` without waiters.
-    pub(crate) fn danger(&self) -> Moment {
-        self.waiters.values().map(Waiter::danger).fold(Moment::NEVER, Moment::min)
+    /// How soon the waiters need their wait loops to run.
+    pub(crate) fn urgency(&self) -> Urgency {
+        self.waiters.values().map(Waiter::urgency).fold(Urgency::NONE, Urgency::and)
     }
 
-    /// Notes which listener hears of the waiter's grant. Call it before
+    /// Records which listener receives the waiter's grant message. Call this before
     /// [`hand_to_engine`](Self::hand_to_engine).
     pub(crate) fn set_listener(&mut self, id: u64, listener: u32) {
         if let Some(waiter) = self.waiters.get_mut(&id)
-            && waiter.claim.heard_by != listener
+            && waiter.claim.listener != listener
         {
-            waiter.claim = Arc::new(Claim { heard_by: listener, ..Claim::clone(&waiter.claim) });
+            waiter.claim = Arc::new(Claim { listener, ..Claim::clone(&waiter.claim) });
         }
     }
 
-    /// Lets the engine look after a wait, when the caller's own attempt was answered without a
-    /// grant, or failed.
+    /// Hands a waiter to its lock's wait loop, after the caller's own attempt ended without a
+    /// grant.
     pub(crate) fn hand_to_engine(
         &mut self,
         id: u64,
-        answer: &Result<Answer>,
+        response: &Result<Answer>,
         now: Moment,
         new_token: impl FnOnce() -> Result<Token>,
-    ) -> Vec<Effect<C>> {
-        // If it is not in the table, a message has ended the wait already.
+    ) -> Vec<WaitEffect<C>> {
+        // A grant message may have ended the wait already.
         let Some(waiter) = self.waiters.get_mut(&id) else {
             return Vec::new();
         };
         waiter.in_loop = true;
         let name = waiter.claim.name.clone();
         let mut effects = Vec::new();
-        self.note_answer(id, answer, now, new_token, &mut effects);
+        self.handle_response(id, response, now, new_token, &mut effects);
         self.join_loop(id, name, &mut effects);
         effects
     }
 
-    fn join_loop(&mut self, id: u64, name: Arc<str>, effects: &mut Vec<Effect<C>>) {
+    fn join_loop(&mut self, id: u64, name: Arc<str>, effects: &mut Vec<WaitEffect<C>>) {
         let Some(waiter) = self.waiters.get(&id) else {
             return;
         };
         if let Some(wait_loop) = self.loops.get_mut(&name) {
             wait_loop.ids.push(id);
-            // Waking the engine's thread costs as much as all the rest, so we do it only if needed.
-            if waiter.next() < wait_loop.next {
-                effects.push(Effect::WakeLoop(name));
+            // Waking the engine's thread is as expensive as the rest of the acquire, so avoid it.
+            if waiter.next_deadline() < wait_loop.next {
+                effects.push(WaitEffect::WakeLoop(name));
             }
         } else {
             // A new loop plans at once.
             let next = Moment::from_nanos(0);
-            self.loops.insert(name.clone(), WaitLoop { ids: vec![id], next, replaced: Vec::new() });
-            effects.push(Effect::StartLoop(name));
+            self.loops
+                .insert(name.clone(), LockWaiters { ids: vec![id], next, replaced: Vec::new() });
+            effects.push(WaitEffect::StartLoop(name));
         }
     }
 
     /// Removes a waiter whose caller gives up.
-    pub(crate) fn give_up(&mut self, id: u64) -> Option<Effect<C>> {
+    pub(crate) fn give_up(&mut self, id: u64) -> Option<WaitEffect<C>> {
         let waiter = self.remove(id)?;
-        // If the caller's own attempt is under way, the backend cancels it behind itself.
-        (waiter.in_loop && !waiter.nothing_sent()).then(|| {
-            let straggling = waiter.straggles();
-            Effect::Withdraw { claim: waiter.claim, straggling }
+        // If the caller's own attempt is in flight, the backend sends the cancel right behind it.
+        (waiter.in_loop && !waiter.is_unsent()).then(|| {
+            let maybe_in_flight = waiter.may_be_in_flight();
+            WaitEffect::Withdraw { claim: waiter.claim, maybe_in_flight }
         })
     }
 
-    /// Ends the wait of a claim that a message reports as granted. `kept` tells whether a token
-    /// belongs to a lease that we hold already.
-    pub(crate) fn granted(
+    /// Handles a grant message by ending the claim's wait. `is_leased` returns whether a token
+    /// belongs to a lease that the client already has.
+    pub(crate) fn handle_grant(
         &mut self,
         name: &str,
         token: Token,
         grant: Granted,
         now: Moment,
-        kept: impl FnOnce(&Token) -> bool,
-    ) -> Option<Effect<C>> {
+        is_leased: impl FnOnce(&Token) -> bool,
+    ) -> Option<WaitEffect<C>> {
         let Some(&id) = self.tokens.get(&token) else {
-            // Nobody waits for it any more: cancel it, so that the next waiter gets the lock at
-            // once.
-            let stray = || Arc::new(stray(name, token));
-            return (!kept(&token)).then(|| Effect::Withdraw { claim: stray(), straggling: false });
+            // No caller waits for this grant. Cancel it, so that the next waiter gets the lock.
+            let orphan_claim = || Arc::new(orphan_claim(name, token));
+            return (!is_leased(&token))
+                .then(|| WaitEffect::Withdraw { claim: orphan_claim(), maybe_in_flight: false });
         };
         let waiter = self.waiters.get_mut(&id).filter(|waiter| &*waiter.claim.name == name)?;
         let valid_until = waiter.granted_until(now);
         if valid_until.since(now) < waiter.claim.ttl() / 2 {
             // The lease may be old. A poll confirms it, and makes it last a full TTL.
-            waiter.look(now);
+            waiter.poll_soon(now);
             let name = waiter.claim.name.clone();
-            return self.loops.contains_key(&name).then_some(Effect::WakeLoop(name));
+            return self.loops.contains_key(&name).then_some(WaitEffect::WakeLoop(name));
         }
         let waiter = self.remove(id)?;
-        // The message may have overtaken a request that the wait loop has repeated.
-        let straggler = waiter.straggles();
-        Some(Effect::Lease { waiter, grant, valid_until, straggler })
+        // The message may have overtaken a request that the wait loop has retried.
+        let maybe_in_flight = waiter.may_be_in_flight();
+        Some(WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight })
     }
 
-    /// Gives new tokens to the waiters whose grants this lost listener would have heard of; the
-    /// engine hears of the new ones. Waiters whose first attempt is still under way keep theirs:
-    /// they check their listener when it is over.
-    pub(crate) fn listener_lost(
+    /// Gives new tokens to the waiters that relied on a lost listener. The engine's connection
+    /// receives the grants for the new tokens. A waiter whose first attempt is in flight keeps its
+    /// token, and checks its listener when the attempt ends.
+    pub(crate) fn handle_listener_lost(
         &mut self,
         listener: u32,
         now: Moment,
         mut new_token: impl FnMut() -> Result<Token>,
-    ) -> Vec<Effect<C>> {
-        let relies = |waiter: &Waiter<C>| waiter.in_loop && waiter.claim.heard_by == listener;
+    ) -> Vec<WaitEffect<C>> {
+        let relies = |waiter: &Waiter<C>| waiter.in_loop && waiter.claim.listener == listener;
         let mut ids: Vec<u64> =
             self.waiters.iter().filter(|(_, waiter)| relies(waiter)).map(|(&id, _)| id).collect();
         ids.sort_unstable();
@@ -316,43 +313,48 @@ impl<C> Table<C> {
             let Some(waiter) = self.waiters.get_mut(&id) else { continue };
             let name = waiter.claim.name.clone();
             let step = waiter.change_token(now, &mut new_token);
-            self.take_step(id, step, &mut effects);
+            self.apply_step(id, step, &mut effects);
             if self.waiters.contains_key(&id)
+                && !planted_bug::is_active(PlantedBug::UnsubscribedInStall)
                 && let Some(wait_loop) = self.loops.get_mut(&name)
-                && let Some(Effect::Withdraw { claim, straggling }) =
-                    effects.pop_if(|last| matches!(last, Effect::Withdraw { .. }))
+                && let Some(WaitEffect::Withdraw { claim, maybe_in_flight }) =
+                    effects.pop_if(|last| matches!(last, WaitEffect::Withdraw { .. }))
             {
-                wait_loop.replaced.push(Replaced { waiter: id, claim, straggling });
+                wait_loop.replaced.push(Replaced { waiter: id, claim, maybe_in_flight });
             }
-            effects.push(Effect::WakeLoop(name));
+            effects.push(WaitEffect::WakeLoop(name));
         }
         effects
     }
 
-    /// Has the waiters of some locks polled now, because messages may have been missed.
-    pub(crate) fn poll_now(&mut self, now: Moment, meant: impl Fn(&str) -> bool) -> Vec<Effect<C>> {
-        for waiter in self.waiters.values_mut().filter(|waiter| meant(&waiter.claim.name)) {
-            waiter.look(now);
+    /// Makes the waiters of the matching locks poll now, because messages may have been missed.
+    pub(crate) fn poll_now(
+        &mut self,
+        now: Moment,
+        is_affected: impl Fn(&str) -> bool,
+    ) -> Vec<WaitEffect<C>> {
+        for waiter in self.waiters.values_mut().filter(|waiter| is_affected(&waiter.claim.name)) {
+            waiter.poll_soon(now);
         }
-        self.wake(meant)
+        self.wake(is_affected)
     }
 
     /// Ends every wait with `Closed`. The caller withdraws each claim once.
-    pub(crate) fn close(&mut self) -> Vec<Effect<C>> {
+    pub(crate) fn close(&mut self) -> Vec<WaitEffect<C>> {
         let mut ids: Vec<u64> = self.waiters.keys().copied().collect();
         ids.sort_unstable();
         let waiters: Vec<Waiter<C>> = ids.into_iter().filter_map(|id| self.remove(id)).collect();
         let closed = |waiter: Waiter<C>| {
             let error = Error::closed().at(&waiter.claim.name);
-            Effect::Fail { waiter, error }
+            WaitEffect::Fail { waiter, error }
         };
         waiters.into_iter().map(closed).chain(self.wake(|_| true)).collect()
     }
 
-    /// Decides what the wait loop of a lock does now; `idle` if it has no request under way. `None`
-    /// if nobody waits for the lock any more: then the loop ends.
+    /// Decides what the wait loop of a lock does now. `idle` is true if it has no request in
+    /// flight. Returns `None`, which ends the loop, if the lock has no more waiters.
     pub(crate) fn plan(&mut self, name: &str, now: Moment, idle: bool) -> Option<Plan<C>> {
-        let WaitLoop { ids, replaced, .. } = self.loops.get(name)?;
+        let LockWaiters { ids, replaced, .. } = self.loops.get(name)?;
         let ids = ids.clone();
         if ids.is_empty() && replaced.is_empty() && idle {
             self.loops.remove(name);
@@ -367,25 +369,25 @@ impl<C> Table<C> {
                 continue;
             };
             if now >= waiter.until {
-                plan.effects.extend(self.remove(id).map(Effect::Expire));
+                plan.effects.extend(self.remove(id).map(WaitEffect::Expire));
                 continue;
             }
             if now >= waiter.warn_at {
                 waiter.warn_at = Moment::NEVER;
                 let (name, endless) = (waiter.claim.name.clone(), waiter.is_endless());
-                plan.effects.push(Effect::WarnOfLongWait { name, endless });
+                plan.effects.push(WaitEffect::WarnOfLongWait { name, endless });
             }
             plan.next = plan.next.min(waiter.until).min(waiter.warn_at);
             match waiter.stage {
                 _ if !idle => {}
-                Stage::Attempting => {}
-                Stage::Join { at } if at <= now => {
+                WaitStage::Attempting => {}
+                WaitStage::Join { at } if at <= now => {
                     joining.get_or_insert(id);
                 }
-                Stage::Join { at } => plan.next = plan.next.min(at),
-                Stage::Queued { look_at, .. } => {
-                    must_poll |= look_at <= now;
-                    polling.push((look_at, id));
+                WaitStage::Join { at } => plan.next = plan.next.min(at),
+                WaitStage::Queued { poll_at, .. } => {
+                    must_poll |= poll_at <= now;
+                    polling.push((poll_at, id));
                 }
             }
         }
@@ -401,11 +403,12 @@ impl<C> Table<C> {
         if let Some(wait_loop) = self.loops.get_mut(name) {
             let is_due = |old: &mut Replaced| {
                 let stage = self.waiters.get(&old.waiter).map(|waiter| waiter.stage);
-                matches!(stage, None | Some(Stage::Queued { .. }))
+                matches!(stage, None | Some(WaitStage::Queued { .. }))
             };
-            for Replaced { claim, straggling, .. } in wait_loop.replaced.extract_if(.., is_due) {
-                plan.effects.push(Effect::Withdraw { claim, straggling });
-                // The loop may have stayed only for this, and can end.
+            for Replaced { claim, maybe_in_flight, .. } in wait_loop.replaced.extract_if(.., is_due)
+            {
+                plan.effects.push(WaitEffect::Withdraw { claim, maybe_in_flight });
+                // Plan again at once: this withdrawal may have been the loop's last task.
                 plan.next = now;
             }
             wait_loop.next = plan.next;
@@ -413,93 +416,93 @@ impl<C> Table<C> {
         Some(plan)
     }
 
-    /// Notes the answers to a wait loop's request.
-    pub(crate) fn apply(
+    /// Handles the response to a wait loop's request.
+    pub(crate) fn handle_responses(
         &mut self,
-        answers: Answers,
+        responses: WaiterResponses,
         now: Moment,
         mut new_token: impl FnMut() -> Result<Token>,
-    ) -> Vec<Effect<C>> {
+    ) -> Vec<WaitEffect<C>> {
         let mut effects = Vec::new();
-        for (id, claim, answer) in answers {
-            // Otherwise the answer is of no use: the caller has left, and its cancel went behind
-            // this request; or a message ended the wait first.
+        for (id, claim, response) in responses {
+            // Ignore a stale response: the caller has left and sent a cancel behind this request,
+            // or a grant message ended the wait first.
             if self.waiters.get(&id).is_some_and(|waiter| waiter.claim.token == claim.token) {
-                self.note_answer(id, &answer, now, &mut new_token, &mut effects);
+                self.handle_response(id, &response, now, &mut new_token, &mut effects);
             }
         }
         effects
     }
 
-    /// Notes the answer to one waiter's request.
-    fn note_answer(
+    /// Handles one waiter's part of a response.
+    fn handle_response(
         &mut self,
         id: u64,
-        answer: &Result<Answer>,
+        response: &Result<Answer>,
         now: Moment,
         new_token: impl FnOnce() -> Result<Token>,
-        effects: &mut Vec<Effect<C>>,
+        effects: &mut Vec<WaitEffect<C>>,
     ) {
         let Some(waiter) = self.waiters.get_mut(&id) else {
             return;
         };
-        let step = waiter.note_answer(answer, now, new_token);
-        self.take_step(id, step, effects);
+        let step = waiter.handle_response(response, now, new_token);
+        self.apply_step(id, step, effects);
     }
 
-    fn take_step(&mut self, id: u64, step: NextStep, effects: &mut Vec<Effect<C>>) {
+    fn apply_step(&mut self, id: u64, step: NextStep, effects: &mut Vec<WaitEffect<C>>) {
         match step {
             NextStep::Wait => {}
             NextStep::Granted { grant, valid_until } => {
                 if let Some(waiter) = self.remove(id) {
-                    let straggler = waiter.unanswered;
-                    effects.push(Effect::Lease { waiter, grant, valid_until, straggler });
+                    let maybe_in_flight = waiter.has_lost_request;
+                    effects.push(WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight });
                 }
             }
             NextStep::Failed(error) => {
                 if let Some(waiter) = self.remove(id) {
-                    let (claim, straggling) = (waiter.claim.clone(), waiter.unanswered);
+                    let (claim, maybe_in_flight) = (waiter.claim.clone(), waiter.has_lost_request);
                     let error = error.at(&claim.name);
-                    effects.push(Effect::Fail { waiter, error });
-                    effects.push(Effect::Withdraw { claim, straggling });
+                    effects.push(WaitEffect::Fail { waiter, error });
+                    effects.push(WaitEffect::Withdraw { claim, maybe_in_flight });
                 }
             }
-            NextStep::ChangedToken { old, unanswered } => {
+            NextStep::ChangedToken { old, maybe_in_flight } => {
                 self.tokens.remove(&old.token);
                 if let Some(waiter) = self.waiters.get(&id) {
                     self.tokens.insert(waiter.claim.token, id);
                 }
-                effects.push(Effect::Withdraw { claim: old, straggling: unanswered });
+                effects.push(WaitEffect::Withdraw { claim: old, maybe_in_flight });
             }
         }
     }
 
-    fn join_task(&mut self, id: u64, now: Moment) -> Option<Task> {
+    fn join_task(&mut self, id: u64, now: Moment) -> Option<WaitTask> {
         let waiter = self.waiters.get_mut(&id)?;
         waiter.acquire_sent(now);
-        Some(Task::Join { id, claim: waiter.claim.clone() })
+        Some(WaitTask::Join { id, claim: waiter.claim.clone() })
     }
 
-    /// A poll for the waiters that are due, and for those that would be soon, so that fewer polls
-    /// are needed. One poll serves waiters with the same listener only.
-    fn poll_task(&mut self, mut queued: Vec<(Moment, u64)>, now: Moment) -> Option<Task> {
+    /// Builds a poll for the waiters that are due now or soon, which saves polls. All waiters in
+    /// one poll must have the same listener.
+    fn poll_task(&mut self, mut queued: Vec<(Moment, u64)>, now: Moment) -> Option<WaitTask> {
         queued.sort_unstable();
         let mut ids = Vec::new();
         let mut claims: Vec<Arc<Claim>> = Vec::new();
-        for (look_at, id) in queued {
+        for (poll_at, id) in queued {
             let waiter = self.waiters.get_mut(&id)?;
-            let other = claims.first().is_some_and(|c| c.heard_by != waiter.claim.heard_by);
+            let other = claims.first().is_some_and(|c| c.listener != waiter.claim.listener);
             if other {
                 continue;
             }
-            if look_at > now + goes_along(waiter.claim.ttl()) || claims.len() == POLL_MOST {
+            if poll_at > now + batch_window(waiter.claim.ttl()) || claims.len() == MAX_POLL_SIZE {
                 break;
             }
             waiter.request_sent();
             ids.push(id);
             claims.push(waiter.claim.clone());
         }
-        Some(Task::Poll { ids, claims })
+        Some(WaitTask::Poll { ids, claims })
     }
 
     fn remove(&mut self, id: u64) -> Option<Waiter<C>> {
@@ -511,23 +514,23 @@ impl<C> Table<C> {
         Some(waiter)
     }
 
-    fn wake(&self, meant: impl Fn(&str) -> bool) -> Vec<Effect<C>> {
+    fn wake(&self, is_affected: impl Fn(&str) -> bool) -> Vec<WaitEffect<C>> {
         let mut names: Vec<Arc<str>> =
-            self.loops.keys().filter(|name| meant(name)).cloned().collect();
+            self.loops.keys().filter(|name| is_affected(name)).cloned().collect();
         names.sort_unstable();
-        names.into_iter().map(Effect::WakeLoop).collect()
+        names.into_iter().map(WaitEffect::WakeLoop).collect()
     }
 }
 
-/// A claim to cancel a token that nobody here knows any more.
-fn stray(name: &str, token: Token) -> Claim {
-    // We don't know its TTL, which says how long the withdrawal is tried.
+/// Builds a claim for cancelling a token that the client no longer knows.
+fn orphan_claim(name: &str, token: Token) -> Claim {
+    // The real TTL is unknown. Here it only limits how long the withdrawal is retried.
     Claim::new(name.into(), token, LockOptions::default().ttl_ms(), "".into())
 }
 
 #[cfg(feature = "model")]
-impl<C> Table<C> {
-    /// Whether a waiter had this token before, and it is still to be withdrawn.
+impl<C> WaitTable<C> {
+    /// Whether this is a waiter's former token that has not been withdrawn yet.
     pub(crate) fn was_replaced(&self, token: &Token) -> bool {
         self.loops.values().flat_map(|one| &one.replaced).any(|old| old.claim.token == *token)
     }
@@ -541,7 +544,7 @@ impl<C> Table<C> {
 }
 
 #[cfg(feature = "model")]
-impl<C: std::hash::Hash> std::hash::Hash for Table<C> {
+impl<C: std::hash::Hash> std::hash::Hash for WaitTable<C> {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         crate::base::hash_map(&self.waiters, state);
         crate::base::hash_map(&self.tokens, state);

@@ -1,78 +1,76 @@
-//! Decides what each answer, message and failure means for one waiter. It is given the time.
+//! The state of one waiter, and how responses, grant messages and failures change it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::poll_times::window;
-use crate::backend::withdrawal::Withdrawal;
-use crate::backend::{Answer, Claim, Granted, Obstacle};
+use super::urgency::Urgency;
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorDetail, ErrorKind, Result};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
+use crate::protocol::withdrawal::Withdrawal;
+use crate::protocol::{Answer, Claim, Granted, Obstacle};
 
 /// If a wait lasts this long, and the lock can't become free, a warning is logged.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(10);
 /// How long a caller without a time limit waits for a server that can't be reached.
-pub(crate) const OUTAGE: Duration = Duration::from_secs(30);
-/// How long we wait for the server to confirm that a waiter has left the queue, before its caller
-/// hears that the time is over.
-const LEAVE_TIME: Duration = Duration::from_millis(200);
+pub(crate) const MAX_OUTAGE: Duration = Duration::from_secs(30);
+/// How long a timed-out waiter waits for the server to confirm its cancel, before the caller gets
+/// the timeout error.
+const CANCEL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// One wait for a lock.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) struct Waiter<C> {
-    /// What is asked of the server, with the waiter's present token.
+    /// The claim that is sent to the server, with the waiter's current token.
     pub claim: Arc<Claim>,
     /// The caller that waits.
     pub caller: C,
-    /// When it has waited long enough.
+    /// When the wait times out.
     pub until: Moment,
-    /// Since when it waits.
+    /// When the wait began.
     pub since: Moment,
     /// A moment just before the first request with this token was sent.
     pub first_sent: Moment,
-    /// How far it has come.
-    pub stage: Stage,
-    /// Whether messages may have been missed since its last request was sent. Then it polls again
-    /// at once: the answer to that request does not tell of what came later.
-    pub look_soon: bool,
-    /// Whether a request with this token was never answered, because its connection broke. It may
-    /// still reach the server.
-    pub unanswered: bool,
-    /// Failures in a row.
+    pub stage: WaitStage,
+    /// Whether messages may have been missed since the last request was sent. If so, the waiter
+    /// polls again at once, because the response to that request may be out of date.
+    pub should_poll_again: bool,
+    /// Whether a request with this token lost its connection before the response. Such a request
+    /// may still reach the server.
+    pub has_lost_request: bool,
+    /// The number of consecutive failed requests.
     pub failures: u32,
-    /// When the first of them came; `NEVER` without one.
+    /// When the current run of failures began; `NEVER` if the last request succeeded.
     pub failing_since: Moment,
-    /// The last of them.
+    /// The error of the last request, if it failed.
     pub last_error: Option<Error>,
     /// When to check whether the lock can become free at all, and to warn if it can't.
     pub warn_at: Moment,
-    /// Whether the wait loop of the lock looks after it. It does when the caller's own attempt is
-    /// over.
+    /// Whether the lock's wait loop has taken over, which happens after the caller's own attempt.
     pub in_loop: bool,
 }
 
-/// How far a wait has come.
+/// The progress of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Stage {
-    /// An acquire is under way, sent by the caller or by the wait loop.
+pub(crate) enum WaitStage {
+    /// An acquire is in flight, sent by the caller or by the wait loop.
     Attempting,
     /// An acquire will be sent.
     Join {
-        /// At this moment.
+        /// When to send the acquire.
         at: Moment,
     },
-    /// In the server's queue.
+    /// The waiter is in the server's queue.
     Queued {
-        /// Its place there.
+        /// The waiter's place in the queue.
         ticket: u64,
         /// When to poll.
-        look_at: Moment,
+        poll_at: Moment,
         /// If a message reports a grant, the lease is surely valid until this moment.
         granted_until: Moment,
-        /// Why it has to wait, as the last answer says.
+        /// What blocks the lock, according to the last response.
         obstacle: Obstacle,
     },
 }
@@ -80,9 +78,9 @@ pub(crate) enum Stage {
 /// What the table must do after a waiter's state has changed.
 #[derive(Debug)]
 pub(super) enum NextStep {
-    /// Nothing: the wait goes on.
+    /// The wait continues.
     Wait,
-    /// The wait is over.
+    /// The wait ends with a lease.
     Granted {
         grant: Granted,
         valid_until: Moment,
@@ -91,7 +89,7 @@ pub(super) enum NextStep {
     /// Withdraw the old claim, as the waiter has a new token.
     ChangedToken {
         old: Arc<Claim>,
-        unanswered: bool,
+        maybe_in_flight: bool,
     },
 }
 
@@ -103,9 +101,9 @@ impl<C> Waiter<C> {
             until,
             since: now,
             first_sent: now,
-            stage: Stage::Attempting,
-            look_soon: false,
-            unanswered: false,
+            stage: WaitStage::Attempting,
+            should_poll_again: false,
+            has_lost_request: false,
             failures: 0,
             failing_since: Moment::NEVER,
             last_error: None,
@@ -114,43 +112,41 @@ impl<C> Waiter<C> {
         }
     }
 
-    /// When the wait loop must do something for it, if no message comes before.
-    pub(super) fn next(&self) -> Moment {
+    /// When the wait loop must next act for this waiter, unless a message arrives earlier.
+    pub(super) fn next_deadline(&self) -> Moment {
         let stage = match self.stage {
-            Stage::Attempting => Moment::NEVER,
-            Stage::Join { at } => at,
-            Stage::Queued { look_at, .. } => look_at,
+            WaitStage::Attempting => Moment::NEVER,
+            WaitStage::Join { at } => at,
+            WaitStage::Queued { poll_at, .. } => poll_at,
         };
         stage.min(self.until).min(self.warn_at)
     }
 
-    /// When a third is left of the time for which its last request keeps its place, or of a lease
-    /// that was granted right after that request. If the wait ends earlier, it is that end: a place
-    /// that is not withdrawn would get a grant that nobody releases.
-    pub(super) fn danger(&self) -> Moment {
+    /// How soon the waiter needs its wait loop to run.
+    pub(super) fn urgency(&self) -> Urgency {
         let ttl = self.claim.ttl();
         let sent = match self.stage {
-            Stage::Queued { granted_until, .. } => self.first_sent.max(granted_until - ttl),
-            Stage::Attempting | Stage::Join { .. } => self.first_sent,
+            WaitStage::Queued { granted_until, .. } => self.first_sent.max(granted_until - ttl),
+            WaitStage::Attempting | WaitStage::Join { .. } => self.first_sent,
         };
-        self.until.min(sent + window(ttl).min(ttl) * 2 / 3)
+        Urgency::of_waiter(sent, ttl, self.since, self.until)
     }
 
     /// Whether no request with this token was sent, so that there is nothing to cancel.
-    pub(crate) fn nothing_sent(&self) -> bool {
-        matches!(self.stage, Stage::Join { .. }) && !self.unanswered
+    pub(crate) fn is_unsent(&self) -> bool {
+        matches!(self.stage, WaitStage::Join { .. }) && !self.has_lost_request
     }
 
-    /// Whether a request with this token may still reach the server after its cancel: by a
-    /// connection that broke, or, if the wait loop sent it, by one that was replaced meanwhile.
-    pub(super) fn straggles(&self) -> bool {
-        self.unanswered || self.in_loop && matches!(self.stage, Stage::Attempting)
+    /// Whether a request with this token may reach the server after its cancel. Its connection may
+    /// have broken or, if the wait loop sent it, have been replaced.
+    pub(super) fn may_be_in_flight(&self) -> bool {
+        self.has_lost_request || self.in_loop && matches!(self.stage, WaitStage::Attempting)
     }
 
-    /// The place in the queue that it has or had, 0 for none.
+    /// The waiter's current or former place in the queue; 0 for none.
     pub(crate) fn ticket(&self) -> u64 {
         match self.stage {
-            Stage::Queued { ticket, .. } => ticket,
+            WaitStage::Queued { ticket, .. } => ticket,
             _ => self.claim.ticket,
         }
     }
@@ -163,54 +159,55 @@ impl<C> Waiter<C> {
             return valid_until(now, self.claim.ttl());
         }
         match self.stage {
-            Stage::Queued { granted_until, .. } => granted_until,
+            WaitStage::Queued { granted_until, .. } => granted_until,
             _ => valid_until(self.first_sent, self.claim.ttl()),
         }
     }
 
-    /// Whether the lock never becomes free by itself.
+    /// Whether the lock has no expiry, and so never becomes free by itself.
     pub(super) fn is_endless(&self) -> bool {
-        matches!(self.stage, Stage::Queued { obstacle: Obstacle::Endless, .. })
+        matches!(self.stage, WaitStage::Queued { obstacle: Obstacle::Endless, .. })
     }
 
-    /// Has it ask now, because messages may have been missed, or the server can be reached again.
-    pub(super) fn look(&mut self, now: Moment) {
-        self.look_soon = true;
+    /// Makes the next request due now: messages may have been missed, or the server is reachable
+    /// again.
+    pub(super) fn poll_soon(&mut self, now: Moment) {
+        self.should_poll_again = true;
         match &mut self.stage {
-            Stage::Queued { look_at: at, .. } | Stage::Join { at } => *at = now.min(*at),
-            Stage::Attempting => {}
+            WaitStage::Queued { poll_at: at, .. } | WaitStage::Join { at } => *at = now.min(*at),
+            WaitStage::Attempting => {}
         }
     }
 
-    /// Notes that a request for it is sent now.
+    /// Records that a request for this waiter is being sent.
     pub(super) fn request_sent(&mut self) {
-        self.look_soon = false;
+        self.should_poll_again = false;
     }
 
-    /// Notes that its acquire is sent now.
+    /// Records that this waiter's acquire is being sent.
     pub(super) fn acquire_sent(&mut self, now: Moment) {
         self.request_sent();
-        self.stage = Stage::Attempting;
-        // If an earlier request was not answered, that one may have been granted: the lease counts
-        // from it.
-        if !self.unanswered {
+        self.stage = WaitStage::Attempting;
+        // An earlier request without a response may have been granted, so the lease must count
+        // from that request.
+        if !self.has_lost_request {
             self.first_sent = now;
         }
     }
 
-    /// Notes the server's answer, or that there was none.
-    pub(super) fn note_answer(
+    /// Handles the server's response, or the failure of the request.
+    pub(super) fn handle_response(
         &mut self,
-        answer: &Result<Answer>,
+        response: &Result<Answer>,
         now: Moment,
         new_token: impl FnOnce() -> Result<Token>,
     ) -> NextStep {
-        let error = match answer {
-            Ok(answer) => {
+        let error = match response {
+            Ok(response) => {
                 self.failures = 0;
                 self.failing_since = Moment::NEVER;
                 self.last_error = None;
-                return self.note_reply(*answer, now, new_token);
+                return self.handle_success(*response, now, new_token);
             }
             Err(error) => error,
         };
@@ -219,16 +216,15 @@ impl<C> Waiter<C> {
         }
         // A lock that moves to another server comes back by itself, however long that takes.
         self.failing_since =
-            if error.is_of_move() { Moment::NEVER } else { self.failing_since.min(now) };
+            if error.is_split_by_migration() { Moment::NEVER } else { self.failing_since.min(now) };
         self.failures = self.failures.saturating_add(1);
-        self.unanswered |= error.is_ambiguous();
+        self.has_lost_request |= error.is_ambiguous();
         self.last_error = Some(error.clone());
-        // A caller with a time limit waits until that.
-        if self.until == Moment::NEVER && now.since(self.failing_since) >= OUTAGE {
+        // A caller with a time limit waits out the outage until that limit.
+        if self.until == Moment::NEVER && now.since(self.failing_since) >= MAX_OUTAGE {
             return NextStep::Failed(error.clone());
         }
-        // The first repetition goes out at once, on a new connection; the next after 20, 40, ...
-        // 1000 ms.
+        // The first retry is immediate, on a new connection. Later ones wait 20, 40, ... 1000 ms.
         let pause = match self.failures {
             1 => Duration::ZERO,
             n => (Duration::from_millis(10) * 2_u32.saturating_pow(n - 1))
@@ -236,14 +232,14 @@ impl<C> Waiter<C> {
         };
         let at = now + pause;
         match &mut self.stage {
-            Stage::Queued { look_at, .. } => *look_at = at,
+            WaitStage::Queued { poll_at, .. } => *poll_at = at,
             stage => {
-                *stage = Stage::Join { at };
+                *stage = WaitStage::Join { at };
                 // The token is spent if its lease may have been granted and run out; or if it may
                 // be in the queue with a listener that is gone.
                 let spent =
-                    self.claim.heard_by != 0 || now.since(self.first_sent) >= self.claim.ttl();
-                if self.unanswered && spent {
+                    self.claim.listener != 0 || now.since(self.first_sent) >= self.claim.ttl();
+                if self.has_lost_request && spent {
                     return self.change_token(at, new_token);
                 }
             }
@@ -251,54 +247,60 @@ impl<C> Waiter<C> {
         NextStep::Wait
     }
 
-    fn note_reply(
+    fn handle_success(
         &mut self,
-        answer: Answer,
+        response: Answer,
         now: Moment,
         new_token: impl FnOnce() -> Result<Token>,
     ) -> NextStep {
-        match answer {
+        match response {
             Answer::Granted { grant, valid_until } => {
                 return NextStep::Granted { grant, valid_until };
             }
-            Answer::Queued { ticket, look_at, granted_until, obstacle } => {
-                let look_at = if self.look_soon { now } else { look_at };
+            Answer::Queued { ticket, poll_at, granted_until, obstacle } => {
+                let poll_at = if self.should_poll_again { now } else { poll_at };
                 let ticket = ticket.unwrap_or_else(|| self.ticket());
-                self.stage = Stage::Queued { ticket, look_at, granted_until, obstacle };
+                self.stage = WaitStage::Queued { ticket, poll_at, granted_until, obstacle };
             }
-            Answer::Busy { retry_at } => self.stage = Stage::Join { at: retry_at },
+            Answer::Busy { retry_at } => self.stage = WaitStage::Join { at: retry_at },
             Answer::Gone => return self.change_token(now, new_token),
         }
         NextStep::Wait
     }
 
-    /// When its time is over, the claim is cancelled first, and this is how long we wait for the
-    /// answer before the caller hears of it. `None` if the server does not know the claim.
+    /// The deadline for the response to the cancel that is sent at a timeout, before the caller is
+    /// notified. `None` if the server does not know the claim.
     pub(crate) fn withdrawal_deadline(&self, now: Moment) -> Option<Moment> {
-        (!self.nothing_sent()).then(|| now + LEAVE_TIME)
+        (!self.is_unsent()).then(|| now + CANCEL_TIMEOUT)
     }
 
-    /// What the caller hears when its time is over, and how the claim is withdrawn further. `heard`
-    /// tells whether the server confirmed the cancel.
-    pub(crate) fn expired(&mut self, heard: bool, now: Moment) -> (Error, Option<Withdrawal>) {
+    /// Returns the caller's timeout error, and the withdrawal that is still needed, if any.
+    /// `is_confirmed` is true if the server confirmed the cancel.
+    pub(crate) fn expired(
+        &mut self,
+        is_confirmed: bool,
+        now: Moment,
+    ) -> (Error, Option<Withdrawal>) {
         let waited = now.since(self.since);
         let error = self.last_error.take().unwrap_or_else(|| match self.stage {
-            // No answer has ever said that the lock is taken.
-            Stage::Attempting if !heard => Error::unavailable("the server did not answer in time"),
-            Stage::Queued { obstacle, .. } => kept_out(obstacle, waited),
+            // No response has ever reported the lock as taken.
+            WaitStage::Attempting if !is_confirmed => {
+                Error::unavailable("the server did not answer in time")
+            }
+            WaitStage::Queued { obstacle, .. } => obstacle_error(obstacle, waited),
             _ => timed_out(waited),
         });
         let ttl = self.claim.ttl();
-        let withdrawal = match (heard, self.straggles()) {
-            (false, straggles) => Some(Withdrawal::new(ttl, straggles, now)),
+        let withdrawal = match (is_confirmed, self.may_be_in_flight()) {
+            (false, maybe_in_flight) => Some(Withdrawal::new(ttl, maybe_in_flight, now)),
             (true, true) => Some(Withdrawal::late(ttl, now)),
             (true, false) => None,
         };
         (error.at(&self.claim.name), withdrawal)
     }
 
-    /// Gives it a new token, and keeps its place in the queue: the server accepts each token in a
-    /// queue only once.
+    /// Gives the waiter a new token, because the server accepts each token in a queue only once.
+    /// The waiter keeps its place.
     pub(super) fn change_token(
         &mut self,
         at: Moment,
@@ -306,22 +308,25 @@ impl<C> Waiter<C> {
     ) -> NextStep {
         let ticket = self.ticket();
         if planted_bug::is_active(PlantedBug::TokenReused) {
-            self.stage = Stage::Join { at };
+            self.stage = WaitStage::Join { at };
             return NextStep::Wait;
         }
         match new_token() {
             Ok(token) => {
                 let claim = Arc::new(self.claim.with_token(token, ticket));
                 let old = std::mem::replace(&mut self.claim, claim);
-                self.stage = Stage::Join { at };
-                NextStep::ChangedToken { old, unanswered: std::mem::take(&mut self.unanswered) }
+                self.stage = WaitStage::Join { at };
+                NextStep::ChangedToken {
+                    old,
+                    maybe_in_flight: std::mem::take(&mut self.has_lost_request),
+                }
             }
             Err(error) => NextStep::Failed(error),
         }
     }
 }
 
-/// A time in seconds. To print it as a floating-point number would make the WebAssembly module 15 KB larger.
+/// Formats a time in seconds. Formatting a float would add 15 KB to the WebAssembly module.
 fn seconds(time: Duration) -> String {
     let time = time + Duration::from_micros(500);
     format!("{}.{:03}", time.as_secs(), time.subsec_millis())
@@ -336,7 +341,7 @@ pub(crate) fn timed_out(waited: Duration) -> Error {
     )
 }
 
-fn kept_out(obstacle: Obstacle, waited: Duration) -> Error {
+fn obstacle_error(obstacle: Obstacle, waited: Duration) -> Error {
     let (kind, why, advice) = match obstacle {
         Obstacle::Lease => return timed_out(waited),
         Obstacle::Endless => (
@@ -363,6 +368,6 @@ fn kept_out(obstacle: Obstacle, waited: Duration) -> Error {
     }
 }
 
-/// What we know of a lock that never becomes free. It may have become free since we asked.
+/// The explanation in errors and warnings about a lock without an expiry.
 pub(crate) const ENDLESS: &str =
     "its key has no expiry: its holder set no time limit, or the key is not a lock";

@@ -1,30 +1,30 @@
-//! What is said of a lock before it is taken.
+//! Builds and validates the description of a lock before it is acquired.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Client;
 use crate::base::error::Result;
-use crate::base::expiry::ExpirySupport;
 use crate::base::options::{LockOptions, LockSettings, check_name};
+use crate::decisions::done_markers::{DEFAULT_KEEP, check_tick, job_lock_name, mark_of};
 pub use crate::decisions::machine::Lock;
-use crate::decisions::marks::{DEFAULT_KEEP, check_tick, mark_of, name_of};
-use crate::decisions::order::{Place, check_count, order};
+use crate::decisions::order::{SortKey, check_count, order};
+use crate::protocol::Protocol;
 
 impl Client {
     /// Describes a lock.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` for a name that can't be served or options out of range, `Unsupported` for a fixed expiry
-    /// that only an exclusive lock can have.
+    /// `InvalidArgument` for an invalid name or options out of range, `Unsupported` for options
+    /// that the backend lacks.
     pub fn lock(&self, name: &str, settings: &LockSettings) -> Result<Lock> {
         let options =
-            LockOptions { min_replicas: self.about.url.min_replicas, ..LockOptions::default() };
+            LockOptions { min_replicas: self.settings.min_replicas, ..LockOptions::default() };
         self.describe(name, options, settings)
     }
 
-    /// The same lock with further settings.
+    /// Returns a copy of a lock with further settings applied.
     ///
     /// # Errors
     ///
@@ -40,44 +40,53 @@ impl Client {
         settings: &LockSettings,
     ) -> Result<Lock> {
         options.set(settings);
-        check_name(&self.about.prefix, name)?;
-        let checked = options.check().and_then(|()| options.check_support(ExpirySupport::Stored));
-        checked.map_err(|error| error.at(name))?;
-        Ok(Lock::alone(name.into(), options))
+        check_name(&self.settings.prefix, name)?;
+        self.check_options(&options).map_err(|error| error.at(name))?;
+        Ok(Lock::single(name.into(), options))
     }
 
-    /// The lock of a job that runs once for each tick, and is remembered for `keep`, 7 days by default.
+    fn check_options(&self, options: &LockOptions) -> Result<()> {
+        let backend = self.protocol.capabilities();
+        options.check()?;
+        options.check_support(backend.expiries)?;
+        (backend.check_options)(options)
+    }
+
+    /// The lock of a job that runs once for each tick, and is remembered for `keep`, 7 days by
+    /// default.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` for a lock, a tick or a time that can't be used for it.
+    /// `InvalidArgument` if the lock's options, the tick or `keep` don't suit such a job.
     pub fn once(&self, lock: &Lock, tick: &str, keep: Option<Duration>) -> Result<Lock> {
         check_tick(tick)?;
         let options =
             LockOptions { once: Some(keep.unwrap_or(DEFAULT_KEEP)), ..(*lock.options).clone() };
-        let name = name_of(&lock.name, tick);
-        check_name(&self.about.prefix, &name)?;
-        let checked =
-            options.check().and_then(|()| check_name(&self.about.prefix, &mark_of(&name)));
+        let name = job_lock_name(&lock.name, tick);
+        check_name(&self.settings.prefix, &name)?;
+        let checked = self
+            .check_options(&options)
+            .and_then(|()| check_name(&self.settings.prefix, &mark_of(&name)));
         checked.map_err(|error| error.at(&name))?;
-        Ok(Lock::alone(name.into(), options))
+        Ok(Lock::single(name.into(), options))
     }
 
-    /// This lock and others: taken together, or none of them. [`Client::next`] gives the leases of the others.
+    /// Combines locks that are acquired together, all or none. [`Client::next`] returns the other
+    /// leases.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` if one is named twice, or they are too many.
+    /// `InvalidArgument` if a lock is named twice, or there are too many.
     pub fn several(&self, first: &Arc<Lock>, others: Vec<Arc<Lock>>) -> Result<Lock> {
-        check_count(1 + others.len())?;
-        first.check_together(others.iter().map(|other| &**other))?;
-        let all = std::iter::once(first).chain(&others);
-        let order = order(all.map(|lock| (self.place(lock), &*lock.name)))?;
+        let all = std::iter::once(first).chain(&others).map(|lock| &**lock);
+        check_count(all.clone())?;
+        first.check_group_options(all.clone().skip(1))?;
+        let order = order(all.map(|lock| (self.sort_key(lock), lock)))?;
         Ok(first.and(others, order))
     }
 
-    /// Where a lock comes in the order in which all callers take theirs.
-    pub fn place(&self, lock: &Lock) -> Place {
-        (format!("{}{}", self.about.prefix, lock.name), self.server())
+    /// A lock's position in the global acquisition order.
+    fn sort_key(&self, lock: &Lock) -> SortKey {
+        (format!("{}{}", self.settings.prefix, lock.name), self.server())
     }
 }

@@ -5,11 +5,11 @@ pub(crate) use std::io::{PipeReader, PipeWriter, pipe};
 pub(crate) use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-/// The number by which the system knows a socket: a file descriptor, or a `SOCKET` on Windows.
+/// The operating system's id of a socket: a file descriptor, or a `SOCKET` on Windows.
 pub type RawFd = std::os::fd::RawFd;
 
-/// Waits until one of the descriptors can be read or has ended, for the time `within` at most.
-/// Returns which of them can.
+/// Waits until one of the descriptors is readable or closed, for at most `within`. Returns which of
+/// them are.
 #[expect(unsafe_code, reason = "poll has no safe interface that needs no descriptor of its own")]
 pub(crate) fn wait_readable<const N: usize>(
     descriptors: [BorrowedFd<'_>; N],

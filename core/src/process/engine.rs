@@ -1,11 +1,12 @@
-//! The engine: one thread and one Tokio runtime per process, made on first use and made anew
-//! after a fork. Everything that goes on in the background runs on it: signals, waiting,
-//! renewal and clean-up, whatever the caller runs on.
+//! The engine: one thread and one Tokio runtime per process, started on first use and again after a
+//! fork. All background work runs on it, whatever executor the caller uses: signals, waiting,
+//! renewal and cleanup.
 
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tokio::runtime::{Builder, Handle};
@@ -24,10 +25,10 @@ struct Engine {
     handle: Handle,
 }
 
-/// The engine of this process, started if it does not run yet.
+/// Returns the engine of this process, and starts it if necessary.
 pub(crate) fn handle() -> Result<Handle> {
     fork::watch();
-    fork::notice_stripping();
+    fork::detect_closed_descriptors();
     let generation = fork::generation();
     loop {
         let current = ENGINE.load_full();
@@ -40,16 +41,16 @@ pub(crate) fn handle() -> Result<Handle> {
         let engine = Arc::new(Engine { generation, handle: handle.clone() });
         // No mutex: one that another thread held at the fork would stay locked in the child.
         let before = ENGINE.compare_and_swap(&current, Some(engine));
-        if same(before.as_ref(), current.as_ref()) {
+        if is_same_engine(before.as_ref(), current.as_ref()) {
             std::mem::forget(stop);
-            // An engine of the parent has no thread here: what it owns is left as it is.
+            // The parent's engine has no thread in this process, so it is leaked instead of dropped.
             std::mem::forget(current);
             return Ok(handle);
         }
     }
 }
 
-fn same(a: Option<&Arc<Engine>>, b: Option<&Arc<Engine>>) -> bool {
+fn is_same_engine(a: Option<&Arc<Engine>>, b: Option<&Arc<Engine>>) -> bool {
     a.map(Arc::as_ptr) == b.map(Arc::as_ptr)
 }
 
@@ -63,12 +64,12 @@ fn start() -> Result<(Handle, tokio::sync::oneshot::Sender<()>)> {
         )
     };
     system::stay_loaded();
-    fork::post_sentinel().map_err(failed)?;
+    fork::open_sentinel().map_err(failed)?;
     let generation = fork::generation();
     // If the program has closed the engine's descriptors, their numbers may belong to other files
     // by now: the engine must never use them again.
     let stop_if_stripped = move || {
-        while fork::is_stripped() || generation != fork::generation() {
+        while fork::are_descriptors_closed() || generation != fork::generation() {
             std::thread::park();
         }
     };
@@ -108,12 +109,12 @@ pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// As [`spawn`], but polls the task on this thread first. So what it sends at once goes out before
-/// anything that the caller asks for next. It must not block.
+/// Like [`spawn`], but polls the task once on this thread first, so that what it sends immediately
+/// precedes the caller's next request. The task must not block.
 pub(crate) fn begin(task: impl Future<Output = ()> + Send + 'static) {
     let Ok(engine) = handle() else { return spawn(task) };
     let mut task = Box::pin(task);
-    // At the end of a thread there is no place left for a runtime's context.
+    // During thread exit, the thread-local variable for a runtime's context is already destroyed.
     let can_begin = !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed());
     if can_begin {
         let _context = engine.enter();
@@ -124,7 +125,7 @@ pub(crate) fn begin(task: impl Future<Output = ()> + Send + 'static) {
     drop(engine.spawn(task));
 }
 
-/// Runs a future on the engine for a caller elsewhere; dropping the wait drops the future.
+/// Runs a future on the engine for a caller on another executor. Dropping the wait aborts the future.
 pub(crate) async fn run<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T> {
@@ -133,7 +134,7 @@ pub(crate) async fn run<T: Send + 'static>(
 }
 
 /// Runs a future on the engine, and blocks the calling thread until it is done. The thread must not
-/// be inside a runtime. `interrupt` is asked about every 50 ms whether to stop. Then the future is
+/// be inside a runtime. `interrupt` is called about every 50 ms; if it returns true, the future is
 /// dropped.
 pub(crate) fn block_on_with<T: Send + 'static>(
     future: impl Future<Output = Result<T>> + Send + 'static,
@@ -174,6 +175,19 @@ pub(crate) fn block_on_unless<T: Send + 'static>(
             Err(error @ RecvTimeoutError::Disconnected) => return Err(aborted(&error)),
         }
     }
+}
+
+/// How long a blocked thread waits for the engine beyond its deadline. It then ends the wait itself,
+/// so that the deadline holds even if the engine is stalled.
+pub(crate) const OVERDUE: Duration = Duration::from_secs(1);
+
+/// The error of a thread that has waited past its time limit for the engine.
+pub(crate) fn engine_stalled_error() -> Error {
+    Error::new(
+        ErrorKind::Unavailable,
+        "no response came in time, as fencelock's own thread is blocked",
+        "look for a callback (on_lost, logging) that blocks, or for a machine without a free core",
+    )
 }
 
 /// The error of a task that was aborted, and so has no outcome.

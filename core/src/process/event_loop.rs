@@ -1,7 +1,6 @@
-//! The event loop of another language, as far as fencelock takes part in it. The loop watches one
-//! descriptor, and takes a [`turn`](EventLoop::turn) when it is readable. Connections that belong
-//! to the loop are written and read by its own thread: a hop to the engine's and back would cost
-//! more than the server does.
+//! Integrates with the event loop of another language. The loop watches one descriptor, and takes a
+//! [`turn`](EventLoop::turn) when it is readable. The loop's own thread writes and reads its
+//! connections: a hop to the engine's thread and back would take longer than the server does.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,45 +13,45 @@ use rustc_hash::FxHashMap;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::process::descriptor::{BorrowedFd, RawFd, wait_readable};
 use crate::process::engine;
-use crate::process::fork::{self, Inherited, Native};
-use crate::process::poller::{MAY_READ_UNASKED, Poller, Taken, Waker};
+use crate::process::fork::{self, Inherited, ProcessLocal};
+use crate::process::poller::{MAY_READ_WITHOUT_POLL, Poller, ReadyEvents, Waker};
 
-/// How many events one turn takes from the system. The others are there at the next turn.
-pub(super) const EVENTS: usize = 64;
+/// The most events that one turn takes from the poller. The rest stay for the next turn.
+pub(super) const MAX_EVENTS: usize = 64;
 pub(super) const WAKER: Token = Token(0);
-/// Up to this many connections, a turn reads each of them. With more, it first asks the system
-/// which of them have something to read.
-const FEW: usize = 4;
-/// A loop that has gathered something flushes within this time, or the engine does.
-const TURN_TIME: Duration = Duration::from_millis(5);
+/// With up to this many connections, a turn reads each of them directly. With more, it first asks
+/// the poller which of them are readable.
+const MAX_DIRECT_READS: usize = 4;
+/// How long a loop has to flush batched requests before the engine does.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// One event loop. When it is dropped, its connections are closed, and the engine withdraws the
-/// claims of attempts that were under way on them.
+/// claims of attempts that were in flight on them.
 #[derive(Debug)]
 pub struct EventLoop {
     descriptor: RawFd,
     _inherited: Inherited,
     /// Whether this is the loop of the engine's own runtime.
-    pub(crate) is_engines: bool,
+    pub(crate) is_engine_loop: bool,
     pub(crate) shared: Arc<SharedLoop>,
 }
 
-/// What connections and the engine know of a loop.
+/// The state of a loop that its connections and the engine share.
 #[derive(Debug)]
 pub(crate) struct SharedLoop {
     /// The loop's number in this process.
     pub(crate) id: u64,
-    poll: Native<Mutex<Poller>>,
-    pub(super) waker: Native<Waker>,
+    poll: ProcessLocal<Mutex<Poller>>,
+    pub(super) waker: ProcessLocal<Waker>,
     connections: Mutex<Connections>,
     unsent: AtomicBool,
-    /// Has a runtime's loop flush. Other loops ask by themselves whether there is something to send
+    /// Tells a runtime's loop to flush. Other loops check for unsent requests themselves
     /// ([`EventLoop::take_unsent`]).
     flusher: Option<Flusher>,
     /// Whether `waker` was used since the last turn.
     woken: AtomicBool,
-    /// Whether the engine is about to look if something is unsent.
-    looked_after: AtomicBool,
+    /// Whether an engine task is scheduled to flush unsent requests.
+    is_flush_scheduled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -75,60 +74,62 @@ impl std::fmt::Debug for Flusher {
 pub(crate) struct Ready {
     pub(crate) readable: bool,
     pub(crate) writable: bool,
-    /// Whether the other end will send no more.
+    /// Whether the peer has closed its side of the connection.
     pub(crate) ended: bool,
 }
 
 /// A connection that a loop's thread writes and reads.
 pub(crate) trait Connection: std::fmt::Debug + Send + Sync {
-    /// Writes and reads as far as the connection is ready. Returns whether anything has come.
+    /// Writes and reads as far as the connection is ready. Returns whether anything was received.
     fn turn(&self, ready: Ready) -> bool;
 
-    /// Whether it waits for nothing: for no answer, no message and no room to write.
+    /// Whether the connection expects no response or message, and has nothing left to write.
     fn is_idle(&self) -> bool;
 
-    /// Sends the requests that were gathered.
+    /// Sends the batched requests.
     fn flush(&self);
 
-    /// Called when the loop is gone, which will take no more turns.
+    /// Called when the loop is dropped, after which there are no more turns.
     fn loop_ended(&self);
 }
 
 impl EventLoop {
-    /// A loop that has nothing to do yet.
+    /// Creates a loop without connections.
     ///
     /// # Errors
     ///
-    /// The system's, if there are no more descriptors.
+    /// The operating system's error, if no descriptor is available.
     pub fn new() -> io::Result<Self> {
         Self::with(None, false)
     }
 
     /// The loop of the Tokio runtime that this is called on. `flusher` is called, on any thread,
     /// when requests are to be sent soon by [`flush`](Self::flush).
-    pub(crate) fn of_runtime(flusher: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
+    pub(crate) fn for_current_runtime(
+        flusher: impl Fn() + Send + Sync + 'static,
+    ) -> io::Result<Self> {
         Self::with(Some(Flusher(Box::new(flusher))), engine::is_here())
     }
 
-    fn with(flusher: Option<Flusher>, is_engines: bool) -> io::Result<Self> {
+    fn with(flusher: Option<Flusher>, is_engine_loop: bool) -> io::Result<Self> {
         static LAST: AtomicU64 = AtomicU64::new(0);
         fork::watch();
         let (poll, waker) = Poller::new(flusher.is_some())?;
         let descriptor = poll.descriptor();
         let shared = SharedLoop {
             id: LAST.fetch_add(1, Ordering::Relaxed) + 1,
-            poll: Native::new(Mutex::new(poll)),
-            waker: Native::new(waker),
+            poll: ProcessLocal::new(Mutex::new(poll)),
+            waker: ProcessLocal::new(waker),
             connections: Mutex::default(),
             unsent: AtomicBool::new(false),
             flusher,
             woken: AtomicBool::new(false),
-            looked_after: AtomicBool::new(false),
+            is_flush_scheduled: AtomicBool::new(false),
         };
         Ok(Self {
             descriptor,
             _inherited: Inherited::register(descriptor),
-            is_engines,
+            is_engine_loop,
             shared: Arc::new(shared),
         })
     }
@@ -138,11 +139,11 @@ impl EventLoop {
         self.descriptor
     }
 
-    /// Waits until the descriptor is readable, for the time `within` at most. Returns whether it is.
+    /// Waits until the descriptor is readable, for at most `within`. Returns whether it is.
     ///
     /// # Errors
     ///
-    /// The system's, such as `Interrupted` after a signal.
+    /// The operating system's error, such as `Interrupted` after a signal.
     #[expect(unsafe_code, reason = "the loop knows its descriptor by its number")]
     pub fn wait(&self, within: Option<Duration>) -> io::Result<bool> {
         // SAFETY: the descriptor is open for as long as the loop lives, and is only polled.
@@ -156,31 +157,31 @@ impl EventLoop {
         move || shared.wake()
     }
 
-    /// Does what there is to do, without blocking. Callbacks of operations are called here. In a
+    /// Processes all ready I/O without blocking. Callbacks of operations are called here. In a
     /// forked child, a turn does nothing.
     pub fn turn(&self) {
-        if !self.shared.is_of_this_process() {
+        if !self.shared.belongs_to_this_process() {
             return;
         }
-        // Most turns begin because an answer has come. To read at once saves asking what has come.
+        // Most turns are caused by a response, so reading directly saves a call to the poller.
         let woken = self.shared.woken.swap(false, Ordering::AcqRel);
         let readable = Ready { readable: true, ..Ready::default() };
-        let (mut heard, mut may_forget) = (false, false);
+        let (mut has_received, mut may_miss_events) = (false, false);
         let all = self.shared.all();
-        if MAY_READ_UNASKED && all.len() <= FEW {
+        if MAY_READ_WITHOUT_POLL && all.len() <= MAX_DIRECT_READS {
             for connection in all {
-                heard |= connection.turn(readable);
-                // Events that are left make the descriptor readable again, but not for a runtime,
-                // which learns of each event once. It would miss that a socket has room again, or
-                // has ended behind an answer. An idle connection learns that by its next request.
-                may_forget |= self.shared.flusher.is_some() && !connection.is_idle();
+                has_received |= connection.turn(readable);
+                // Unconsumed events keep the descriptor readable, but a Tokio runtime is notified of
+                // each event only once. It would miss that a socket is writable again, or was closed
+                // after a response. An idle connection finds that out with its next request.
+                may_miss_events |= self.shared.flusher.is_some() && !connection.is_idle();
             }
         }
-        if heard && !woken && !may_forget {
+        if has_received && !woken && !may_miss_events {
             return;
         }
         let events = self.shared.ready();
-        if events.len() == EVENTS {
+        if events.len() == MAX_EVENTS {
             self.shared.wake();
         }
         for &(token, ready) in &*events {
@@ -194,17 +195,17 @@ impl EventLoop {
         }
     }
 
-    /// Whether commands were gathered, to be sent by [`flush`](Self::flush) soon: when whatever
-    /// is ready to run in the loop has run. True once per flush.
+    /// Whether requests were batched. If so, call [`flush`](Self::flush) once the loop has run its
+    /// ready tasks. Returns true once per flush.
     pub fn take_unsent(&self) -> bool {
-        // A look is cheaper than a swap.
+        // A load is cheaper than a swap.
         self.shared.unsent.load(Ordering::Relaxed)
             && self.shared.unsent.swap(false, Ordering::AcqRel)
     }
 
-    /// Sends the requests that were gathered.
+    /// Sends the batched requests.
     pub fn flush(&self) {
-        if self.shared.is_of_this_process() {
+        if self.shared.belongs_to_this_process() {
             for connection in self.shared.all() {
                 connection.flush();
             }
@@ -214,7 +215,7 @@ impl EventLoop {
 
 impl Drop for EventLoop {
     fn drop(&mut self) {
-        if !self.shared.is_of_this_process() {
+        if !self.shared.belongs_to_this_process() {
             // Another thread may have held the mutex at the fork.
             return;
         }
@@ -230,7 +231,7 @@ impl Drop for EventLoop {
 }
 
 impl SharedLoop {
-    fn is_of_this_process(&self) -> bool {
+    fn belongs_to_this_process(&self) -> bool {
         self.poll.get().is_some()
     }
 
@@ -239,8 +240,8 @@ impl SharedLoop {
         Some(self.poll.get()?.lock())
     }
 
-    /// What has happened to the sockets since the last call.
-    fn ready(&self) -> Taken {
+    /// Takes the readiness events since the last call.
+    fn ready(&self) -> ReadyEvents {
         self.poll().map(|mut poll| poll.take()).unwrap_or_default()
     }
 
@@ -256,7 +257,7 @@ impl SharedLoop {
         self.connections().by_token.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Has the loop take a turn.
+    /// Wakes the event loop, so that it polls its connections.
     pub(crate) fn wake(&self) {
         if let Some(waker) = self.waker.get() {
             self.woken.store(true, Ordering::Release);
@@ -266,18 +267,17 @@ impl SharedLoop {
         }
     }
 
-    /// Has the engine send what was gathered if the loop does not, because its program takes no
-    /// turns now. Called when `unsent` is set: an engine that is just looking sees it, or another
-    /// look begins.
+    /// Schedules the engine to flush the batched requests, in case the loop is blocked. Call it after
+    /// setting `unsent`: either the scheduled task sees that flag, or a new task is started.
     fn flush_soon(self: &Arc<Self>) {
-        if self.looked_after.swap(true, Ordering::AcqRel) {
+        if self.is_flush_scheduled.swap(true, Ordering::AcqRel) {
             return;
         }
         let shared = self.clone();
         engine::spawn(async move {
-            tokio::time::sleep(TURN_TIME).await;
-            // Cleared first, so that what is gathered from here on has another look.
-            shared.looked_after.swap(false, Ordering::AcqRel);
+            tokio::time::sleep(FLUSH_TIMEOUT).await;
+            // Clear the flag first, so that a request batched from here on schedules another task.
+            shared.is_flush_scheduled.swap(false, Ordering::AcqRel);
             if shared.unsent.load(Ordering::Acquire) {
                 for connection in shared.all() {
                     connection.flush();
@@ -286,9 +286,9 @@ impl SharedLoop {
         });
     }
 
-    /// Has the loop flush soon. If the loop has no flusher, call it on the loop's thread, or before
-    /// a turn.
-    pub(crate) fn gather(self: &Arc<Self>) {
+    /// Asks the loop to flush soon. If the loop has no flusher, call this on the loop's thread, or
+    /// before a turn.
+    pub(crate) fn request_flush(self: &Arc<Self>) {
         match &self.flusher {
             None => self.unsent.store(true, Ordering::Relaxed),
             Some(flusher) => {
@@ -319,15 +319,15 @@ impl SharedLoop {
         Ok(Some(connection))
     }
 
-    /// Begins or ends to watch whether a full socket has room again.
+    /// Starts or stops watching a full socket for writability.
     pub(crate) fn watch_writing(&self, fd: RawFd, token: Token, writing: bool) {
         if let Some(mut poll) = self.poll() {
-            // If this fails, the deadline of a request shows it.
+            // If this fails, the affected requests time out.
             let _ = poll.watch_writing(fd, token, writing);
         }
     }
 
-    /// Ends the watch over a socket. Call it before the socket is closed.
+    /// Stops watching a socket. Call this before the socket is closed.
     pub(crate) fn forget(&self, fd: RawFd, token: Token) {
         if let Some(mut poll) = self.poll() {
             poll.forget(fd);
@@ -348,7 +348,7 @@ mod tests {
 
     use super::*;
 
-    /// Always hears something, and remembers all that it was ready for.
+    /// A connection that always receives something, and records all readiness that it was given.
     #[derive(Debug, Default)]
     struct Busy(Mutex<Ready>);
 
@@ -379,8 +379,8 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_hears_in_the_same_turn_that_a_full_socket_has_room_again() {
-        let event_loop = EventLoop::of_runtime(|| {}).unwrap();
+    fn a_runtime_sees_writability_in_the_same_turn_as_a_response() {
+        let event_loop = EventLoop::for_current_runtime(|| {}).unwrap();
         let (socket, mut server) = UnixStream::pair().unwrap();
         let (busy, token) = watch(&event_loop, &socket);
         event_loop.shared.watch_writing(socket.as_raw_fd(), token, true);
@@ -390,8 +390,8 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_hears_in_the_same_turn_that_a_socket_has_ended_behind_an_answer() {
-        let event_loop = EventLoop::of_runtime(|| {}).unwrap();
+    fn a_runtime_sees_a_close_in_the_same_turn_as_a_response() {
+        let event_loop = EventLoop::for_current_runtime(|| {}).unwrap();
         let (socket, mut server) = UnixStream::pair().unwrap();
         let (busy, _) = watch(&event_loop, &socket);
         server.write_all(b"an answer").unwrap();
@@ -401,9 +401,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_runtime_hears_of_more_sockets_than_one_turn_takes() {
+    async fn a_runtime_handles_more_events_than_fit_in_one_turn() {
         let event_loop = crate::process::runtimes::here().unwrap();
-        let sockets: Vec<_> = (0..3 * EVENTS).map(|_| UnixStream::pair().unwrap()).collect();
+        let sockets: Vec<_> = (0..3 * MAX_EVENTS).map(|_| UnixStream::pair().unwrap()).collect();
         let busy: Vec<_> = sockets.iter().map(|(socket, _)| watch(&event_loop, socket).0).collect();
         for (_, server) in &sockets {
             server.shutdown(Shutdown::Both).unwrap();

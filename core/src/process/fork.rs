@@ -1,10 +1,10 @@
-//! Notices forks. A forked child shares the parent's sockets. It has a copy of the parent's memory,
+//! Detects forks. A forked child shares the parent's sockets. It has a copy of the parent's memory,
 //! with mutexes in whatever state other threads had left them, but none of those threads. So the
-//! child never locks, drops or writes to anything that the parent made ([`Native`]); it closes the
-//! descriptors that it has inherited ([`Inherited`]), and its clients connect anew.
+//! child never locks, drops or writes to anything that the parent created ([`ProcessLocal`]); it
+//! closes the descriptors that it has inherited ([`Inherited`]), and its clients reconnect.
 //!
 //! The *generation* of a process counts the forks that it descends from. Everything that a fork
-//! ends remembers the generation in which it was made.
+//! invalidates records the generation in which it was created.
 
 #![expect(unsafe_code, reason = "pthread_atfork, close and fstat in its child handler, and mmap")]
 
@@ -12,26 +12,26 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 
 static GENERATION: AtomicU64 = AtomicU64::new(1);
-/// Points to a number other than 0, in a page that the kernel clears in a child. By that we notice
-/// forks that run no handlers, such as glibc's `_Fork`. Null if the system has no such pages.
-static MARK: AtomicPtr<AtomicU64> = AtomicPtr::new(std::ptr::null_mut());
-static WATCHED: AtomicBool = AtomicBool::new(false);
+/// Points to a non-zero number in a page that the kernel zeroes in a child. This detects forks that
+/// run no handlers, such as glibc's `_Fork`. Null if the system has no such pages.
+static WIPE_ON_FORK_FLAG: AtomicPtr<AtomicU64> = AtomicPtr::new(std::ptr::null_mut());
+static IS_WATCHING_FORKS: AtomicBool = AtomicBool::new(false);
 
-/// The descriptors that a child must close, each with its inode (0: an unused entry). By the inode
-/// we see whether the number belongs to another file now, because the program has closed every
-/// descriptor, as daemons do. If there are more descriptors than entries, the others stay open in a
-/// child.
+/// The descriptors that a child must close, as (inode, descriptor); inode 0 marks a free entry. The
+/// inode reveals whether the number was reused after the program closed every descriptor, as
+/// daemons do. Descriptors that don't fit in this table stay open in a child.
 static INHERITED: [(AtomicU64, AtomicU64); 1024] =
     [const { (AtomicU64::new(0), AtomicU64::new(0)) }; 1024];
 
-/// A descriptor that is open for one purpose: if it is gone, the program has closed every
-/// descriptor, as daemons do, and the engine's with them. Its number is in the upper 24 bits, its
-/// inode in the others; 0: none.
+/// A descriptor that is only kept open as a canary: if it is closed, the program has closed every
+/// descriptor, including the engine's, as daemons do. Its number is in the upper 24 bits, and its
+/// inode in the rest; 0 if there is none.
 static SENTINEL: AtomicU64 = AtomicU64::new(0);
 const INODE_BITS: u32 = 40;
 
-/// Opens the sentinel, if there is none.
-pub(crate) fn post_sentinel() -> std::io::Result<()> {
+/// Opens the sentinel descriptor, unless it is open. It reveals when the program closes all
+/// descriptors.
+pub(crate) fn open_sentinel() -> std::io::Result<()> {
     let (pipe, _) = std::io::pipe()?;
     let number = u64::try_from(pipe.as_raw_fd()).unwrap_or(0);
     let sentinel = (number << INODE_BITS) | (inode_of(pipe.as_raw_fd()) % (1 << INODE_BITS));
@@ -43,7 +43,7 @@ pub(crate) fn post_sentinel() -> std::io::Result<()> {
 }
 
 /// The sentinel's descriptor, if it is open.
-fn stands(sentinel: u64) -> Option<RawFd> {
+fn sentinel_fd(sentinel: u64) -> Option<RawFd> {
     let fd = RawFd::try_from(sentinel >> INODE_BITS).ok()?;
     let inode = sentinel % (1 << INODE_BITS);
     (inode_of(fd) % (1 << INODE_BITS) == inode).then_some(fd)
@@ -57,48 +57,48 @@ const COARSE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC_RAW_APPROX;
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 const COARSE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
-/// A clock that is cheap to read and moves on every few ms.
+/// Reads a clock that is cheap and advances every few ms.
 fn tick() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is valid for writes.
     unsafe { libc::clock_gettime(COARSE_CLOCK, &raw mut time) };
-    // The fields have another width on each system.
+    // The types of these fields differ between systems.
     let (seconds, nanos) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
     seconds.unwrap_or(0) * 1_000_000_000 + nanos.unwrap_or(0)
 }
 
-/// Whether the program has closed every descriptor, and no call has noticed it yet
-/// ([`notice_stripping`]). For a task that was asleep, and is about to use a descriptor.
-pub(crate) fn is_stripped() -> bool {
+/// Whether the program has closed every descriptor, and [`detect_closed_descriptors`] has not handled that
+/// yet. A task calls this after a sleep, before it uses a descriptor.
+pub(crate) fn are_descriptors_closed() -> bool {
     let sentinel = SENTINEL.load(Ordering::Acquire);
-    sentinel != 0 && stands(sentinel).is_none()
+    sentinel != 0 && sentinel_fd(sentinel).is_none()
 }
 
 /// If the program has closed every descriptor, begins a new generation, as after a fork: the
 /// numbers of our old descriptors may belong to other files by now, so nothing that has them may be
 /// used.
 ///
-/// This has limits. A thread that waits for a lock at that moment is not woken. A call that is
-/// under way, or that begins within the next few ms, may not notice: then the engine may write to
-/// the file that has one of its numbers now.
-pub(crate) fn notice_stripping() {
-    // The look takes a system call. Every call of a lock begins here, so we look once per tick.
+/// This has limits. A thread that is waiting for a lock at that moment is not woken. A call that is
+/// in progress, or that starts within the next few ms, may miss the change: the engine may then
+/// write to a file that has reused one of its descriptor numbers.
+pub(crate) fn detect_closed_descriptors() {
+    // The check takes a system call, and every lock operation passes here, so check once per tick.
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = tick();
-    // A look is cheaper than a swap.
+    // A load is cheaper than a swap.
     if LAST.load(Ordering::Relaxed) == now || LAST.swap(now, Ordering::Relaxed) == now {
         return;
     }
     let generation = GENERATION.load(Ordering::Acquire);
     let sentinel = SENTINEL.load(Ordering::Acquire);
     if sentinel != 0
-        && stands(sentinel).is_none()
+        && sentinel_fd(sentinel).is_none()
         && GENERATION
             .compare_exchange(generation, generation + 1, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
     {
-        // The old engine's thread looks at the sentinel first, then at the generation: one of them
-        // stops it at any moment.
+        // The old engine's thread checks the sentinel first, then the generation, so at any moment
+        // one of the two stops it.
         let _ = SENTINEL.compare_exchange(sentinel, 0, Ordering::AcqRel, Ordering::Acquire);
         for (inode, _) in &INHERITED {
             inode.store(0, Ordering::Relaxed);
@@ -107,25 +107,27 @@ pub(crate) fn notice_stripping() {
     }
 }
 
-/// The generation of this process, which is another number in a forked child. What a binding made
+/// The generation of this process, which changes in a forked child. Anything that a binding created
 /// in another generation belongs to the parent: the child must neither lock nor drop it.
 ///
-/// Forks are noticed from the first [`Client`](crate::Client) on.
+/// Forks are detected once the first [`Client`](crate::Client) has been created.
 pub fn generation() -> u64 {
-    if mark().is_some_and(|mark| mark.load(Ordering::Relaxed) == 0) {
-        in_child();
+    if wipe_on_fork_flag()
+        .is_some_and(|wipe_on_fork_flag| wipe_on_fork_flag.load(Ordering::Relaxed) == 0)
+    {
+        after_fork_in_child();
     }
     GENERATION.load(Ordering::Relaxed)
 }
 
-fn mark() -> Option<&'static AtomicU64> {
+fn wipe_on_fork_flag() -> Option<&'static AtomicU64> {
     // SAFETY: it is null, or points to a page that stays for as long as the process lives.
-    unsafe { MARK.load(Ordering::Acquire).as_ref() }
+    unsafe { WIPE_ON_FORK_FLAG.load(Ordering::Acquire).as_ref() }
 }
 
-/// Makes the page of [`MARK`], if the system can clear it in a child (Linux 4.14 and later).
+/// Makes the page of [`WIPE_ON_FORK_FLAG`], if the system can clear it in a child (Linux 4.14 and later).
 #[cfg(target_os = "linux")]
-fn make_mark() {
+fn map_wipe_on_fork_flag() {
     const LENGTH: usize = size_of::<AtomicU64>();
     let (access, kind) =
         (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
@@ -142,41 +144,45 @@ fn make_mark() {
         }
         let page = page.cast::<AtomicU64>();
         (*page).store(1, Ordering::Relaxed);
-        // If two threads race, the second one's page is of no use, and stays.
-        let _ =
-            MARK.compare_exchange(std::ptr::null_mut(), page, Ordering::AcqRel, Ordering::Acquire);
+        // If two threads race, the loser's page is leaked.
+        let _ = WIPE_ON_FORK_FLAG.compare_exchange(
+            std::ptr::null_mut(),
+            page,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn make_mark() {}
+fn map_wipe_on_fork_flag() {}
 
-/// Begins to notice forks. Called before anything is made that a child must not touch.
+/// Starts detecting forks. Call this before creating anything that a child must not touch.
 pub(crate) fn watch() {
     // We use no `Once`: a fork in the middle would leave it locked in the child. If two threads
     // register the handler, a fork counts twice, which does no harm.
-    if WATCHED.load(Ordering::Acquire) {
+    if IS_WATCHING_FORKS.load(Ordering::Acquire) {
         return;
     }
-    make_mark();
+    map_wipe_on_fork_flag();
     // SAFETY: the handler is a plain function that lives as long as the process, and does only
     // what is safe in a child of a threaded process: atomics, fstat and close.
-    let failed = unsafe { libc::pthread_atfork(None, None, Some(in_child)) };
+    let failed = unsafe { libc::pthread_atfork(None, None, Some(after_fork_in_child)) };
     if failed == 0 {
-        WATCHED.store(true, Ordering::Release);
+        IS_WATCHING_FORKS.store(true, Ordering::Release);
     } else {
         tracing::error!("fencelock can't notice forks (pthread_atfork: {failed})");
     }
 }
 
-extern "C" fn in_child() {
-    if let Some(mark) = mark() {
-        mark.store(1, Ordering::Relaxed);
+extern "C" fn after_fork_in_child() {
+    if let Some(wipe_on_fork_flag) = wipe_on_fork_flag() {
+        wipe_on_fork_flag.store(1, Ordering::Relaxed);
     }
     GENERATION.fetch_add(1, Ordering::Relaxed);
     let sentinel = SENTINEL.swap(0, Ordering::Relaxed);
-    if let Some(fd) = stands(sentinel).filter(|_| sentinel != 0) {
-        // SAFETY: it is ours (same inode), and nobody else knows it.
+    if let Some(fd) = sentinel_fd(sentinel).filter(|_| sentinel != 0) {
+        // SAFETY: the descriptor is our sentinel (same inode), which no other code uses.
         unsafe { libc::close(fd) };
     }
     for (inode, fd) in &INHERITED {
@@ -208,8 +214,8 @@ impl Inherited {
     pub(crate) fn register(fd: RawFd) -> Self {
         let inode = inode_of(fd);
         let place = INHERITED.iter().position(|(taken, number)| {
-            // The entry is taken with a value that is no inode, until the descriptor's number is
-            // beside it.
+            // Reserve the entry with a value that is no inode, until the descriptor's number has been
+            // stored.
             let ours =
                 taken.compare_exchange(0, u64::MAX, Ordering::Relaxed, Ordering::Relaxed).is_ok();
             if ours {
@@ -235,12 +241,12 @@ impl Drop for Inherited {
 /// A value that belongs to the process that made it. A forked child can't reach it, and does not
 /// drop it.
 #[derive(Debug)]
-pub(crate) struct Native<T> {
+pub(crate) struct ProcessLocal<T> {
     value: Option<T>,
     generation: u64,
 }
 
-impl<T> Native<T> {
+impl<T> ProcessLocal<T> {
     pub(crate) fn new(value: T) -> Self {
         Self { value: Some(value), generation: generation() }
     }
@@ -250,19 +256,19 @@ impl<T> Native<T> {
         self.value.as_ref().filter(|_| self.generation == generation())
     }
 
-    /// The contents for changing, unless the process forked since.
+    /// Mutable access to the contents, unless the process has forked since.
     pub(crate) fn get_mut(&mut self) -> Option<&mut T> {
         self.value.as_mut().filter(|_| self.generation == generation())
     }
 }
 
-impl<T: Clone> Clone for Native<T> {
+impl<T: Clone> Clone for ProcessLocal<T> {
     fn clone(&self) -> Self {
         Self { value: self.get().cloned(), generation: self.generation }
     }
 }
 
-impl<T> Drop for Native<T> {
+impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if self.generation != generation() {
             std::mem::forget(self.value.take());

@@ -1,4 +1,4 @@
-//! The measurements of all clients of this process, on their way to listeners and to the binding.
+//! Routes the measurements of all clients in this process to listeners and to the binding.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -8,24 +8,24 @@ use arc_swap::ArcSwapOption;
 
 use crate::base::measurement::{Batch, Kind, Measurement, Series};
 use crate::base::sync::Mutex;
-use crate::process::fork::{self, Native};
+use crate::process::fork::{self, ProcessLocal};
 
-/// A function that hears of each measurement.
+/// A function that is called with each measurement.
 pub(crate) type Listener = Arc<dyn Fn(&Measurement) + Send + Sync>;
 
-/// A binding takes the measurements from the batch.
-const KEPT: u8 = 1;
-/// A listener has subscribed.
-const HEARD: u8 = 2;
-static WANTED: AtomicU8 = AtomicU8::new(0);
+/// The flag in `CONSUMERS` for a binding that collects measurements from the batch.
+const BINDING_CONSUMER: u8 = 1;
+/// The flag in `CONSUMERS` for at least one subscribed listener.
+const LISTENER_CONSUMER: u8 = 2;
+static CONSUMERS: AtomicU8 = AtomicU8::new(0);
 
 /// A forked child keeps the listeners, and begins with an empty batch: its parent reports its own leases.
 static LISTENERS: ArcSwapOption<Vec<Listener>> = ArcSwapOption::const_empty();
-static BATCH: ArcSwapOption<Native<Mutex<Batch>>> = ArcSwapOption::const_empty();
+static BATCH: ArcSwapOption<ProcessLocal<Mutex<Batch>>> = ArcSwapOption::const_empty();
 
-/// Whether anybody wants measurements.
+/// Whether a binding or a listener wants measurements.
 pub(crate) fn is_on() -> bool {
-    WANTED.load(Ordering::Relaxed) != 0
+    CONSUMERS.load(Ordering::Relaxed) != 0
 }
 
 fn with_batch<T>(change: impl FnOnce(&mut Batch) -> T) -> T {
@@ -35,16 +35,16 @@ fn with_batch<T>(change: impl FnOnce(&mut Batch) -> T) -> T {
             return change(&mut batch.lock());
         }
         fork::watch();
-        BATCH.compare_and_swap(&*current, Some(Arc::new(Native::new(Mutex::default()))));
+        BATCH.compare_and_swap(&*current, Some(Arc::new(ProcessLocal::new(Mutex::default()))));
     }
 }
 
-/// Passes on what a client has measured. Nothing may be locked, as a listener may use fencelock.
+/// Reports a client's measurements. No mutex may be held, as a listener may use fencelock.
 pub(crate) fn report(mut measurements: Vec<Measurement>) {
-    let is_kept = WANTED.load(Ordering::Relaxed) & KEPT != 0;
+    let is_kept = CONSUMERS.load(Ordering::Relaxed) & BINDING_CONSUMER != 0;
     let (warning, listeners) = with_batch(|batch| {
         let warning = batch.admit(&mut measurements);
-        // Levels are always kept, so that a later listener learns their height.
+        // Levels are always kept, so that a later listener learns their current value.
         let kept =
             measurements.iter().filter(|one| is_kept || one.instrument().kind() == Kind::Level);
         kept.cloned().for_each(|one| batch.add(one));
@@ -54,38 +54,39 @@ pub(crate) fn report(mut measurements: Vec<Measurement>) {
         tracing::warn!("{warning}");
     }
     for listener in listeners.iter().flat_map(|listeners| listeners.iter()) {
-        tell(listener, &measurements);
+        call_listener(listener, &measurements);
     }
 }
 
-fn tell(listener: &Listener, measurements: &[Measurement]) {
-    // A panic would keep the callers from their locks. The panic hook has reported it.
+fn call_listener(listener: &Listener, measurements: &[Measurement]) {
+    // A listener's panic must not break the callers' locks. The panic hook has already reported it.
     let _ = catch_unwind(AssertUnwindSafe(|| measurements.iter().for_each(&**listener)));
 }
 
-/// Has a listener hear of every measurement from now on.
+/// Calls the listener with every measurement from now on.
 pub(crate) fn subscribe(listener: &Listener) {
-    // While the batch is locked, each change of a level is either in its height or still to be heard.
+    // Subscribe under the batch's mutex, so that each change of a level is either in the initial value
+    // or reported later, and never both.
     let beginning = with_batch(|batch| {
         let before = LISTENERS.load_full().unwrap_or_default();
         LISTENERS.store(Some(Arc::new(before.iter().chain([listener]).cloned().collect())));
-        batch.beginning()
+        batch.initial_measurements()
     });
-    WANTED.fetch_or(HEARD, Ordering::Relaxed);
-    tell(listener, &beginning);
+    CONSUMERS.fetch_or(LISTENER_CONSUMER, Ordering::Relaxed);
+    call_listener(listener, &beginning);
 }
 
-/// Begins or ends to keep measurements for [`take`]. Beginning drops what was not taken before.
+/// Starts or stops buffering measurements for [`take`]. Starting discards what was not taken before.
 pub fn keep(is_on: bool) {
     if !is_on {
-        WANTED.fetch_and(!KEPT, Ordering::Relaxed);
-    } else if WANTED.load(Ordering::Relaxed) & KEPT == 0 {
+        CONSUMERS.fetch_and(!BINDING_CONSUMER, Ordering::Relaxed);
+    } else if CONSUMERS.load(Ordering::Relaxed) & BINDING_CONSUMER == 0 {
         with_batch(Batch::begin_anew);
-        WANTED.fetch_or(KEPT, Ordering::Relaxed);
+        CONSUMERS.fetch_or(BINDING_CONSUMER, Ordering::Relaxed);
     }
 }
 
-/// What was measured in this process since the last take, and every level.
+/// Returns this process's measurements since the last call, and the value of every gauge.
 pub fn take() -> Vec<Series> {
     with_batch(Batch::take)
 }

@@ -1,5 +1,5 @@
-//! This process: the engine's thread, event loops, forks and the end. A file in `windows/` takes the
-//! place of the one with its name.
+//! Process-wide state: the engine's thread, event loops, forks and exit. On Windows, a file in
+//! `windows/` replaces the file of the same name.
 
 pub(crate) mod background;
 #[cfg_attr(windows, path = "windows/descriptor.rs")]
@@ -9,8 +9,11 @@ pub(crate) mod event_loop;
 pub(crate) mod exit;
 #[cfg_attr(windows, path = "windows/fork.rs")]
 pub(crate) mod fork;
+pub(crate) mod in_flight;
 pub(crate) mod interrupt;
 pub(crate) mod measuring;
+pub(crate) mod per_process;
+pub(crate) mod platform;
 #[cfg_attr(windows, path = "windows/poller.rs")]
 mod poller;
 pub(crate) mod runtimes;
@@ -18,4 +21,3 @@ pub(crate) mod runtimes;
 mod suspend;
 #[cfg_attr(windows, path = "windows/system.rs")]
 pub(crate) mod system;
-pub(crate) mod under_way;

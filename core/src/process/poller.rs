@@ -1,4 +1,4 @@
-//! Tells an event loop which of its sockets are ready, by one descriptor: epoll's or kqueue's.
+//! Reports which sockets of an event loop are ready, through a single epoll or kqueue descriptor.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -10,13 +10,13 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use tokio::io::unix::AsyncFd;
 
-use super::event_loop::{EVENTS, EventLoop, Ready, WAKER};
+use super::event_loop::{EventLoop, MAX_EVENTS, Ready, WAKER};
 
 /// Whether a loop may read a socket without asking the poller first.
-pub(super) const MAY_READ_UNASKED: bool = true;
+pub(super) const MAY_READ_WITHOUT_POLL: bool = true;
 
-/// What has happened to the sockets.
-pub(super) type Taken = Vec<(Token, Ready)>;
+/// The readiness events of one poll.
+pub(super) type ReadyEvents = Vec<(Token, Ready)>;
 
 #[derive(Debug)]
 pub(super) struct Poller(Poll, Events);
@@ -26,18 +26,18 @@ impl Poller {
     pub(super) fn new(_of_runtime: bool) -> io::Result<(Self, Waker)> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
-        Ok((Self(poll, Events::with_capacity(EVENTS)), waker))
+        Ok((Self(poll, Events::with_capacity(MAX_EVENTS)), waker))
     }
 
-    /// The descriptor that is readable when something has happened.
+    /// Returns the poller's own descriptor, which is readable while events are pending.
     pub(super) fn descriptor(&self) -> RawFd {
         self.0.as_raw_fd()
     }
 
-    /// What has happened since the last call.
-    pub(super) fn take(&mut self) -> Taken {
+    /// Takes the readiness events since the last call, without blocking.
+    pub(super) fn take(&mut self) -> ReadyEvents {
         let Self(poll, events) = self;
-        // This fails only if a signal comes, and then the descriptor stays readable.
+        // This fails only if a signal interrupts it, and then the descriptor stays readable.
         if poll.poll(events, Some(Duration::ZERO)).is_err() {
             return Vec::new();
         }
@@ -64,7 +64,7 @@ impl Poller {
     }
 }
 
-/// The watch of a Tokio runtime over its loop. Drop it before the loop.
+/// A loop's registration with its Tokio runtime. Drop it before the loop.
 pub(super) struct Watched(AsyncFd<RawFd>);
 
 impl Watched {
@@ -73,9 +73,9 @@ impl Watched {
         AsyncFd::with_interest(event_loop.descriptor(), tokio::io::Interest::READABLE).map(Self)
     }
 
-    /// Waits until the loop has something to do. False if the runtime ends.
-    pub(super) async fn has_news(&self) -> bool {
-        // Cleared before the turn, so that we miss nothing that comes meanwhile.
+    /// Waits until the loop has work. Returns false if the runtime is shutting down.
+    pub(super) async fn wait_for_events(&self) -> bool {
+        // Clear readiness before the turn, so that no event during the turn is missed.
         self.0.readable().await.map(|mut ready| ready.clear_ready()).is_ok()
     }
 }

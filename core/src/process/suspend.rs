@@ -1,7 +1,7 @@
-//! Notices that the machine has slept. Timers stand still meanwhile. So for a lease that ended in
-//! the machine's sleep, the holder would be notified only when the timer's rest is over.
+//! Detects that the machine has resumed from suspend. Timers pause during suspend, so without this,
+//! the holder of a lease that expired meanwhile would be notified only when its timer has run out.
 //!
-//! Linux only: elsewhere the holder is notified then.
+//! Linux only: on other systems, the holder is notified that late.
 
 use std::io;
 
@@ -13,23 +13,23 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::exit::{self, Closes};
+use super::exit::{self, ProcessClient};
 
-/// Has every client of this process look after its leases whenever the machine wakes up. Runs for
-/// as long as the engine does.
+/// Makes every client of this process confirm its leases whenever the machine resumes. Runs for as
+/// long as the engine does.
 pub(crate) async fn watch() {
-    if let Err(error) = look_after_each_sleep().await {
+    if let Err(error) = confirm_leases_on_resume().await {
         tracing::debug!("fencelock may notice late that the machine was suspended: {error}");
     }
 }
 
-/// The kernel cancels this timer when the clock of the day jumps, as it does when the machine
-/// wakes.
+/// Waits on a timer that the kernel cancels whenever the wall clock jumps, as it does on resume.
 #[expect(deprecated, reason = "what replaces `with_interest` is not in Tokio 1.49")]
-async fn look_after_each_sleep() -> io::Result<()> {
+async fn confirm_leases_on_resume() -> io::Result<()> {
     let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
     let timer = timerfd_create(TimerfdClockId::Realtime, flags)?;
-    // This moment is in the year 2255.
+    // A time in the year 2255, so the timer never fires. Only its cancellation by a clock change
+    // matters.
     let never = Timespec { tv_sec: 9_000_000_000, tv_nsec: 0 };
     let once = Timespec { tv_sec: 0, tv_nsec: 0 };
     let kind = TimerfdTimerFlags::ABSTIME | TimerfdTimerFlags::CANCEL_ON_SET;
@@ -38,7 +38,9 @@ async fn look_after_each_sleep() -> io::Result<()> {
     loop {
         let mut ready = timer.readable().await?;
         match rustix::io::read(timer.get_ref(), &mut [0; 8]) {
-            Err(Errno::CANCELED) => exit::for_each_client(Closes::doubt),
+            Err(Errno::CANCELED) => {
+                exit::for_each_client(ProcessClient::confirm_leases_after_suspend);
+            }
             Err(Errno::AGAIN) => ready.clear_ready(),
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),

@@ -1,9 +1,9 @@
-//! What the engine asks of Unix: its signals, its user, and the end of the process.
+//! The Unix system calls that the engine needs: signal masks, users, and exit handlers.
 
 #![expect(unsafe_code, reason = "signal masks, users and atexit have no safe interface")]
 
-/// Has signals interrupt the program's threads, and not this one: a main thread that waits for a
-/// reply sees Ctrl-C in its own system call.
+/// Blocks all signals on this thread, so that they interrupt the program's threads: a main thread
+/// that waits for a reply then sees Ctrl-C in its own system call.
 pub(crate) fn block_signals() {
     let mut all = std::mem::MaybeUninit::<libc::sigset_t>::uninit();
     // SAFETY: sigfillset initialises the set before pthread_sigmask reads it; only this
@@ -17,26 +17,24 @@ pub(crate) fn block_signals() {
 /// Does nothing: a shared library is linked so that it is never unloaded.
 pub(super) fn stay_loaded() {}
 
-/// Has the end of the process call a function, while its threads still run. False if it won't.
+/// Registers an exit handler, which runs while other threads are still alive. False on failure.
 pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
     // SAFETY: the handler is a plain function, which lives as long as the process: a shared
     // library that it is part of is never unloaded, as its threads run.
     unsafe { libc::atexit(handler) == 0 }
 }
 
-/// Whether the end of the process has stopped all other threads already.
+/// Whether process exit has already stopped all other threads. Never true on Unix.
 pub(super) fn is_last_thread() -> bool {
     false
 }
 
 /// The name of the user that this process runs as.
-#[cfg(feature = "postgres")]
 pub(crate) fn user() -> Option<String> {
     user_name(rustix::process::geteuid().as_raw())
 }
 
 /// The name of the user with this id.
-#[cfg(feature = "postgres")]
 pub(crate) fn user_name(user: libc::uid_t) -> Option<String> {
     let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
     let (mut texts, mut found) = (vec![0; 16 * 1024], std::ptr::null_mut());

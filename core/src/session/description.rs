@@ -1,55 +1,61 @@
-//! What is said of a lock before it is taken.
+//! The description of a lock before it is acquired, and its validation.
 
 use std::sync::{Arc, OnceLock};
 
 use super::Shared;
 use crate::base::error::Result;
 use crate::base::options::{LockOptions, check_name};
-use crate::decisions::{machine, marks};
+use crate::decisions::{done_markers, machine};
 
 /// A lock's name and options, shared by the clones of a [`Lock`].
 #[derive(Clone)]
 pub(crate) struct LockDescription {
     pub(crate) shared: Arc<Shared>,
     pub(crate) lock: Arc<machine::Lock>,
-    /// The locks that are taken with it, or none of them.
+    /// The locks of other clients that are acquired together with this one, all or none.
     pub(crate) others: Vec<Arc<Self>>,
-    /// Whether it can be served, once somebody has asked.
+    /// The cached result of validating the name and the options.
     checked: OnceLock<Result<()>>,
 }
 
 impl LockDescription {
     pub(crate) fn new(shared: Arc<Shared>, name: Arc<str>, options: LockOptions) -> Self {
-        let lock = Arc::new(machine::Lock::alone(name, options));
+        let lock = Arc::new(machine::Lock::single(name, options));
         Self { shared, lock, others: Vec::new(), checked: OnceLock::new() }
     }
 
-    /// Changes its options.
+    /// Changes the options, and clears the cached validation.
     pub(crate) fn set(&mut self, change: impl FnOnce(&mut LockOptions)) {
         change(Arc::make_mut(&mut Arc::make_mut(&mut self.lock).options));
         self.checked = OnceLock::new();
     }
 
-    pub(crate) fn known_as(mut self, checked: Result<()>) -> Self {
+    pub(crate) fn with_validation(mut self, checked: Result<()>) -> Self {
         self.checked = checked.into();
         self
     }
 
-    pub(crate) fn check(&self) -> Result<()> {
-        self.checked.get_or_init(|| self.find_fault()).clone()
+    /// The lock's name; `None` if several locks are acquired together.
+    pub(crate) fn sole_name(&self) -> Option<&str> {
+        (self.others.is_empty() && self.lock.names().count() == 1).then_some(&*self.lock.name)
     }
 
-    fn find_fault(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
+        self.checked.get_or_init(|| self.validate()).clone()
+    }
+
+    fn validate(&self) -> Result<()> {
         let (shared, name, options) = (&self.shared, &self.lock.name, &self.lock.options);
         check_name(shared.prefix(), name)?;
         let checked = options.check().and_then(|()| {
-            // A closed client tells that it is when the lock is acquired.
+            // A closed client reports `Closed` at the acquire, not here.
             let Ok(session) = shared.session() else { return Ok(()) };
             if options.once.is_some() {
-                check_name(shared.prefix(), &marks::mark_of(name))?;
+                check_name(shared.prefix(), &done_markers::mark_of(name))?;
             }
-            options.check_support(session.backend.expiry_support())?;
-            session.backend.check_options(options)
+            let backend = session.transport.capabilities();
+            options.check_support(backend.expiries)?;
+            (backend.check_options)(options)
         });
         checked.map_err(|error| error.at(name))
     }

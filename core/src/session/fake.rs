@@ -1,23 +1,28 @@
-//! A backend that does as a test says, to test what the engine makes of answers and signals.
+//! A scripted backend, for testing how the engine handles responses and signals.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
+use std::task::Waker;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 
+use super::transport::Transport;
 use crate::Client;
-use crate::backend::{
-    Answer, Backend, Boxed, Claim, Direct, Inspection, Released, SignalSink, Turn,
-};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::expiry::ExpirySupport;
 use crate::base::token::Token;
+use crate::driver::{Dialer, Driver};
+use crate::protocol::{
+    Answer, Capabilities, ConnectionId, Event, FenceRefresh, Input, Protocol, Released, Request,
+    RequestId, Response,
+};
 use crate::session::Session;
 
-/// What the engine asked of the backend.
+/// A request that the engine sent to the backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum Recorded {
     Attempt(Token, u64),
     Poll(Token),
     Withdraw(Token),
@@ -25,224 +30,188 @@ pub(crate) enum Asked {
     Extend(Token),
 }
 
-/// Answers that are given in turn; while there is none the request stays open.
+/// The scripted responses, used in order. A request stays pending until there is one for it.
 #[derive(Debug, Default)]
-struct Answers {
+struct Responses {
     attempts: VecDeque<Result<Answer>>,
     polls: VecDeque<Result<Answer>>,
     extensions: VecDeque<Option<Moment>>,
     releases_stay_open: bool,
-    listener: u32,
 }
 
 /// The test's end of a fake backend.
-pub(crate) struct Stage {
+pub(crate) struct FakeBackend {
     pub(crate) session: Arc<Session>,
-    pub(crate) asked: mpsc::UnboundedReceiver<Asked>,
-    answers: Arc<Mutex<Answers>>,
-    more: Arc<Notify>,
-    sink: SignalSink,
+    pub(crate) recorded: mpsc::UnboundedReceiver<Recorded>,
+    responses: Arc<Mutex<Responses>>,
+    waker: Waker,
 }
 
-struct Fake {
-    asked: mpsc::UnboundedSender<Asked>,
-    answers: Arc<Mutex<Answers>>,
-    more: Arc<Notify>,
+struct FakeProtocol {
+    recorded: mpsc::UnboundedSender<Recorded>,
+    responses: Arc<Mutex<Responses>>,
+    open: Vec<(RequestId, Request)>,
+    events: VecDeque<Event>,
 }
 
-impl std::fmt::Debug for Fake {
+impl std::fmt::Debug for FakeProtocol {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Fake")
     }
 }
 
-impl Stage {
+impl FakeBackend {
     pub(crate) fn new() -> Self {
-        let (send, asked) = mpsc::unbounded_channel();
-        let answers: Arc<Mutex<Answers>> = Arc::default();
-        let more: Arc<Notify> = Arc::default();
-        let mut signals = None;
-        let session = Session::over(Duration::from_secs(5), |sink| {
-            signals = Some(sink);
-            Box::new(Fake { asked: send, answers: answers.clone(), more: more.clone() })
+        let (send, recorded) = mpsc::unbounded_channel();
+        let responses: Arc<Mutex<Responses>> = Arc::default();
+        let mut waker_slot = None;
+        let session = Session::with_transport(Duration::from_secs(5), |sink| {
+            let fake = FakeProtocol {
+                recorded: send,
+                responses: responses.clone(),
+                open: Vec::new(),
+                events: VecDeque::new(),
+            };
+            let protocol = |waker| {
+                waker_slot = Some(waker);
+                Box::new(fake) as Box<dyn Protocol>
+            };
+            Transport::Protocol(Driver::new(protocol, Dialer::default(), sink))
         });
-        Self { session, asked, answers, more, sink: signals.unwrap() }
+        Self { session, recorded, responses, waker: waker_slot.unwrap() }
     }
 
-    /// A client whose server this is.
+    /// Returns a client that uses this backend.
     pub(crate) fn client(&self) -> Client {
-        Client::over(self.session.clone())
+        Client::with_session(self.session.clone())
     }
 
-    pub(crate) fn attempt_answers(&self, answer: Result<Answer>) {
-        self.answers.lock().unwrap().attempts.push_back(answer);
-        self.more.notify_waiters();
+    pub(crate) fn push_attempt_response(&self, response: Result<Answer>) {
+        self.responses.lock().unwrap().attempts.push_back(response);
+        self.waker.wake_by_ref();
     }
 
-    pub(crate) fn poll_answers(&self, answer: Result<Answer>) {
-        self.answers.lock().unwrap().polls.push_back(answer);
-        self.more.notify_waiters();
+    pub(crate) fn push_poll_response(&self, response: Result<Answer>) {
+        self.responses.lock().unwrap().polls.push_back(response);
+        self.waker.wake_by_ref();
     }
 
-    pub(crate) fn extend_answers(&self, until: Option<Moment>) {
-        self.answers.lock().unwrap().extensions.push_back(until);
-        self.more.notify_waiters();
+    pub(crate) fn push_extend_response(&self, until: Option<Moment>) {
+        self.responses.lock().unwrap().extensions.push_back(until);
+        self.waker.wake_by_ref();
     }
 
-    /// Whether releases, answered at once otherwise, stay open.
+    /// Sets whether releases stay pending. By default they succeed at once.
     pub(crate) fn leave_releases_open(&self, open: bool) {
-        self.answers.lock().unwrap().releases_stay_open = open;
-        self.more.notify_waiters();
-    }
-
-    /// Attempts name this listener, which hears nothing.
-    pub(crate) fn name_listener(&self, listener: u32) {
-        self.answers.lock().unwrap().listener = listener;
+        self.responses.lock().unwrap().releases_stay_open = open;
+        self.waker.wake_by_ref();
     }
 
     pub(crate) fn signal(&self, signal: super::Signal) {
-        (self.sink)(signal);
+        self.session.handle_signal(signal);
     }
 
-    /// The next request.
-    pub(crate) async fn next(&mut self) -> Asked {
-        let next = tokio::time::timeout(Duration::from_secs(10), self.asked.recv()).await;
-        next.expect("nothing was asked in 10 s").unwrap()
+    /// Waits for the next request that the engine sends to the fake backend.
+    pub(crate) async fn next(&mut self) -> Recorded {
+        let next = tokio::time::timeout(Duration::from_secs(10), self.recorded.recv()).await;
+        next.expect("no request was sent in 10 s").unwrap()
     }
 
-    /// Everything asked so far is known to the test.
-    pub(crate) fn is_quiet(&mut self) -> bool {
-        self.asked.try_recv().is_err()
-    }
-}
-
-impl Fake {
-    fn note(&self, asked: Asked) {
-        // A test that has ended does not listen.
-        let _ = self.asked.send(asked);
-    }
-
-    /// The next answer of a kind, once there is one.
-    async fn answer<T>(&self, next: impl Fn(&mut Answers) -> &mut VecDeque<T>) -> T {
-        self.once(|answers| next(answers).pop_front()).await
-    }
-
-    async fn once<T>(&self, next: impl Fn(&mut Answers) -> Option<T>) -> T {
-        loop {
-            let more = self.more.notified();
-            tokio::pin!(more);
-            more.as_mut().enable();
-            let answer = next(&mut self.answers.lock().unwrap());
-            if let Some(answer) = answer {
-                return answer;
-            }
-            more.await;
-        }
+    /// Whether the test has read every request sent so far.
+    pub(crate) fn has_no_unread_requests(&mut self) -> bool {
+        self.recorded.try_recv().is_err()
     }
 }
 
-impl Backend for Fake {
-    fn lets_linger(&self) -> bool {
-        true
-    }
-
-    fn turn<'a>(&'a self, _claim: &'a Claim, _deadline: Moment) -> Boxed<'a, Result<Option<Turn>>> {
-        Box::pin(async { Ok(Some(Turn { fence: 1, wanted: false, connection: 1 })) })
-    }
-
-    fn listening(&self, _lock: &str) -> bool {
-        true
-    }
-
-    fn listener(&self, _lock: &str) -> u32 {
-        self.answers.lock().unwrap().listener
-    }
-
-    fn hears(&self, listener: u32) -> bool {
-        listener == 0
-    }
-
-    fn listen<'a>(&'a self, _lock: Option<&'a str>, _deadline: Moment) -> Boxed<'a, Result<()>> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn attempt<'a>(
-        &'a self,
-        claim: &'a Arc<Claim>,
-        _queue: bool,
-        _deadline: Moment,
-    ) -> Boxed<'a, Result<Answer>> {
-        self.note(Asked::Attempt(claim.token, claim.ticket));
-        Box::pin(self.answer(|answers| &mut answers.attempts))
-    }
-
-    fn poll<'a>(
-        &'a self,
-        claims: &'a [Arc<Claim>],
-        _deadline: Moment,
-    ) -> Boxed<'a, Result<Vec<Answer>>> {
-        for claim in claims {
-            self.note(Asked::Poll(claim.token));
-        }
-        Box::pin(async move {
-            let answer = self.answer(|answers| &mut answers.polls).await;
-            answer.map(|answer| vec![answer; claims.len()])
-        })
-    }
-
-    fn withdraw<'a>(&'a self, claim: &'a Claim, _deadline: Moment) -> Boxed<'a, Result<()>> {
-        self.note(Asked::Withdraw(claim.token));
-        Box::pin(async { Ok(()) })
-    }
-
-    fn release<'a>(
-        &'a self,
-        claim: &'a Claim,
-        _sent: bool,
-        _deadline: Moment,
-    ) -> Boxed<'a, Result<Released>> {
-        self.note(Asked::Release(claim.token));
-        let freed =
-            |answers: &mut Answers| (!answers.releases_stay_open).then_some(Released::Freed);
-        Box::pin(async move { Ok(self.once(freed).await) })
-    }
-
-    fn force_release<'a>(&'a self, _name: &'a str, _deadline: Moment) -> Boxed<'a, Result<bool>> {
-        Box::pin(async { Ok(false) })
-    }
-
-    fn extend<'a>(
-        &'a self,
-        claims: &'a [Arc<Claim>],
-        _deadline: Moment,
-    ) -> Boxed<'a, Vec<Result<Option<Moment>>>> {
-        for claim in claims {
-            self.note(Asked::Extend(claim.token));
-        }
-        Box::pin(async move {
-            let mut given = Vec::new();
-            for _ in claims {
-                given.push(Ok(self.answer(|answers| &mut answers.extensions).await));
+impl Responses {
+    /// The response to a request, once the test has given it.
+    fn response_to(&mut self, request: &Request) -> Option<Result<Response>> {
+        Some(match request {
+            Request::Attempt { .. } => self.attempts.pop_front()?.map(Response::Attempt),
+            Request::Poll { claims } => {
+                self.polls.pop_front()?.map(|response| Response::Poll(vec![response; claims.len()]))
             }
-            given
+            Request::Release { .. } | Request::RetryRelease { .. } if self.releases_stay_open => {
+                return None;
+            }
+            Request::Release { .. } | Request::RetryRelease { .. } => {
+                Ok(Response::Released(Released::Freed))
+            }
+            Request::Extend { claims } if self.extensions.len() < claims.len() => return None,
+            Request::Extend { claims } => {
+                let until = self.extensions.drain(..claims.len()).map(Ok);
+                Ok(Response::Extended(claims.iter().cloned().zip(until).collect()))
+            }
+            Request::FenceRefresh { .. } => Ok(Response::FenceRefresh(Some(FenceRefresh {
+                fence: 1,
+                wanted: false,
+                connection: 1,
+            }))),
+            Request::Inspect { .. } => Err(Error::unavailable("a fake has nothing to show")),
+            _ => Ok(Response::Done),
         })
     }
+}
 
-    fn inspect<'a>(&'a self, _name: &'a str, _deadline: Moment) -> Boxed<'a, Result<Inspection>> {
-        Box::pin(async { Err(Error::unavailable("a fake has nothing to show")) })
+impl Protocol for FakeProtocol {
+    fn capabilities(&self) -> Capabilities {
+        let (expiries, check_options) = (ExpirySupport::Lease, |_: &_| Ok(()));
+        Capabilities {
+            name: "fake",
+            lingers: true,
+            expiries,
+            inspects_in_bulk: false,
+            check_options,
+        }
     }
 
-    fn waiters<'a>(&'a self, _: &'a str, _: Moment) -> Boxed<'a, Result<Vec<crate::Waiter>>> {
-        Box::pin(async { Err(Error::unavailable("a fake has nothing to show")) })
+    fn submit(&mut self, id: RequestId, request: Request, _: Moment, _: Moment) {
+        let recorded = match &request {
+            Request::Attempt { claim, .. } => vec![Recorded::Attempt(claim.token, claim.ticket)],
+            Request::Poll { claims } => {
+                claims.iter().map(|claim| Recorded::Poll(claim.token)).collect()
+            }
+            Request::Withdraw { claim } => vec![Recorded::Withdraw(claim.token)],
+            Request::Release { claim } | Request::RetryRelease { claim } => {
+                vec![Recorded::Release(claim.token)]
+            }
+            Request::Extend { claims } => {
+                claims.iter().map(|claim| Recorded::Extend(claim.token)).collect()
+            }
+            _ => Vec::new(),
+        };
+        for entry in recorded {
+            // The test may have ended, and dropped the receiver.
+            let _ = self.recorded.send(entry);
+        }
+        self.open.push((id, request));
     }
 
-    fn names(&self, _deadline: Moment) -> Boxed<'_, Result<Vec<String>>> {
-        Box::pin(async { Err(Error::unavailable("a fake has nothing to show")) })
+    fn cancel(&mut self, id: RequestId, _: Moment) {
+        self.open.retain(|(open, _)| *open != id);
+        self.events.push_back(Event::Response { id, response: Ok(Response::Done), is_last: true });
     }
 
-    fn direct(&self) -> Option<&dyn Direct> {
+    fn handle(&mut self, input: Input<'_>, _: Moment) {
+        self.events.extend(matches!(input, Input::Shutdown { .. }).then_some(Event::Closed));
+    }
+
+    fn poll_event(&mut self, _: Moment) -> Option<Event> {
+        let mut responses = self.responses.lock().unwrap();
+        let mut open = self.open.iter().enumerate();
+        let Some((at, response)) =
+            open.find_map(|(at, (_, request))| Some((at, responses.response_to(request)?)))
+        else {
+            return self.events.pop_front();
+        };
+        Some(Event::Response { id: self.open.remove(at).0, response, is_last: true })
+    }
+
+    fn poll_transmit(&mut self, _: &mut Vec<u8>) -> Option<ConnectionId> {
         None
     }
 
-    fn close(&self) {}
+    fn poll_timeout(&self) -> Moment {
+        Moment::NEVER
+    }
 }

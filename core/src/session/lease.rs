@@ -10,54 +10,80 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::calls::a_moment_passed;
+use super::calls::brief_block_interrupt;
 use super::several::Group;
-use super::{EndCallback, Manner, Own, Session, Waiting};
-use crate::backend::{Claim, Granted, Interrupt, Released};
+use super::{CallerKind, CallerRequest, EndCallback, OutcomeReceiver, Session};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::Mutex;
-use crate::decisions::machine::{self, Facts, Machine};
+use crate::decisions::machine::{self, LeaseInfo, Machine};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
-use crate::process::fork::{self, Native};
+use crate::process::fork::{self, ProcessLocal};
+use crate::process::interrupt::Interrupt;
+use crate::protocol::{Claim, Granted, Response};
 
 /// One holding of a lock, from its grant until it is released or lost.
 ///
-/// The lease is renewed in the background. While [`is_held`](Self::is_held) is true, no other
-/// client holds the lock (see the crate's promise). Where correctness matters, pass
+/// A lease is returned by [`Lock::acquire`](crate::Lock::acquire), and is renewed in the
+/// background. While [`is_held`](Self::is_held) is true, no other client holds the lock (see
+/// [the promise](crate#the-promise)).
+///
+/// A lease can be lost, for example if the server is unreachable for longer than the TTL. A loss is
+/// final. Detect it with [`check`](Self::check), [`lost`](Self::lost) or [`guard`](Self::guard). A
+/// process can also pause between a check and its write, so where correctness matters, pass
 /// [`fence`](Self::fence) to the resource that you write to.
 ///
-/// Dropping a lease releases it without waiting for the answer. The release is sent before the next
-/// request of this thread or runtime. [`release`](Self::release) returns the result.
+/// Dropping a lease releases it without waiting for the response. The release is sent before the
+/// next request of this thread or runtime. Call [`release`](Self::release) to get the result.
+///
+/// # Examples
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> fencelock::Result<()> {
+/// # async fn write_invoice(_fence: u64) {}
+/// let client = fencelock::Client::connect("memory:").await?;
+/// let lock = client.lock("invoice-17");
+///
+/// let lease = lock.acquire().await?;
+/// let fence = lease.fence();
+/// lease.guard(write_invoice(fence)).await?; // stops the work if the lease is lost
+/// lease.release().await?;
+///
+/// assert!(lock.acquire().await?.fence() > fence, "each lease has a larger fence");
+/// # Ok(()) }
+/// ```
 #[must_use = "dropping it releases the lock: keep it in a variable, as in `let _lease = …`"]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Lease {
-    session: Native<Arc<Session>>,
-    /// The machine knows the lease by it, until the lease is over.
-    number: u32,
+    session: ProcessLocal<Arc<Session>>,
+    /// The lease's id in the machine, which is valid until `is_over` is set.
+    id: u32,
     claim: Arc<Claim>,
     grant: Granted,
     replicas: u32,
     waited: Duration,
-    /// Whether the job was done before that is to run under it.
+    /// Whether the lease's `once` job was already done.
     is_done: bool,
-    /// Whether the lock lingers: the client has it, and hands it on when this lease is released.
-    is_part: bool,
-    /// Whether the end of its scope waits for the server's answer.
+    /// Whether the lock lingers, so that a release returns it to the client without a request.
+    is_sublease: bool,
+    /// Whether the end of the lease's scope waits for the server's response.
     confirms: bool,
-    /// Whether it was released, and its number is nobody's.
+    /// Whether a release waits for its retries during an outage.
+    awaits_retries: bool,
+    /// Whether the lease was released or resumed, which invalidates its id.
     is_over: AtomicBool,
-    /// Those of the locks that were taken together with this one's, until somebody takes them out.
+    /// The leases of other clients that were acquired together with this one, until the caller
+    /// takes them.
     pub(crate) others: Mutex<VecDeque<Self>>,
-    /// Set if the acquire of those locks can be resumed.
+    /// Set if this lease comes from an acquire across clients that can be resumed.
     pub(super) group: Option<Box<Group>>,
-    /// Whether it is the outcome of `begin_try_acquire`, for which a taken lock is no error.
-    pub(crate) was_tried: bool,
+    /// Whether the lease is the outcome of `begin_try_acquire`, for which a taken lock is no error.
+    pub(crate) is_from_try_acquire: bool,
 }
 
-/// It does not show whether the lease is held: to find out may log a loss, and the caller may be a
-/// logger.
+/// Omits whether the lease is held: the check may log a loss, and the caller may be a logger.
 impl fmt::Debug for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("Lease");
@@ -68,7 +94,7 @@ impl fmt::Debug for Lease {
 /// Listens for the end of a lease until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    session: Native<Arc<Session>>,
+    session: ProcessLocal<Arc<Session>>,
     lease: u32,
     listener: u64,
 }
@@ -76,36 +102,38 @@ pub(crate) struct Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         if let Some(session) = self.session.get() {
-            let callback = session.state().forget_listener(self.lease, self.listener);
+            let callback = session.state().remove_end_callback(self.lease, self.listener);
             drop(callback);
         }
     }
 }
 
 impl Lease {
-    /// The lease of this number, which the machine has made.
+    /// Creates the handle for the machine's lease with this id.
     pub(crate) fn new(
         session: &Arc<Session>,
         machine: &Machine,
-        number: u32,
+        id: u32,
         grant: Granted,
     ) -> Result<Self> {
-        let facts = machine.facts(number).ok_or_else(Error::closed)?;
-        let Facts { claim, replicas, waited, is_done, is_part, confirms } = facts;
+        let lease_info = machine.lease_info(id).ok_or_else(Error::closed)?;
+        let LeaseInfo { claim, replicas, waited, is_done, is_sublease, confirms, awaits_retries } =
+            lease_info;
         Ok(Self {
-            session: Native::new(session.clone()),
-            number,
+            session: ProcessLocal::new(session.clone()),
+            id,
             claim,
             grant,
             replicas,
             waited,
             is_done,
-            is_part,
+            is_sublease,
             confirms,
+            awaits_retries,
             is_over: AtomicBool::new(false),
             others: Mutex::default(),
             group: None,
-            was_tried: false,
+            is_from_try_acquire: false,
         })
     }
 
@@ -115,34 +143,34 @@ impl Lease {
         // In a forked child there is nothing to resume.
         let Some(session) = self.session.get().filter(|_| !self.is_over()) else { return true };
         if self.group.is_some() {
-            // A look at a lease may run callbacks, so the list is not locked meanwhile.
+            // Checking a lease may run callbacks, so the list must not be locked meanwhile.
             let others = std::mem::take(&mut *self.others.lock());
             let are_held = self.is_held() && others.iter().all(Self::is_held);
             *self.others.lock() = others;
             return are_held;
         }
         let mut state = session.state();
-        let is_accepted = state.machine.accept(self.number, Moment::now());
+        let is_accepted = state.machine.accept(self.id, Moment::now());
         if !is_accepted {
-            session.follow(state, Manner::Engine);
+            session.process_output(state, CallerKind::Engine);
         }
         is_accepted
     }
 
-    /// Gives the lease back to the machine, which resumes its acquire. Returns its number there.
+    /// Gives the lease back to the machine, which resumes its acquire. Returns the lease's id.
     pub(super) fn take_back(&self) -> Result<(Arc<Session>, u32)> {
         let session = self.session()?.clone();
         if self.is_over.swap(true, Ordering::AcqRel) {
             return Err(machine::released(self.name()));
         }
-        Ok((session, self.number))
+        Ok((session, self.id))
     }
 
-    /// The lease of the next lock that the machine has taken together with this one's.
-    pub(super) fn next_in_machine(&self) -> Option<Self> {
+    /// Takes the next lease that the machine acquired together with this one.
+    pub(super) fn take_next_group_lease(&self) -> Option<Self> {
         let session = self.session.get().filter(|_| !self.is_over())?;
         let mut state = session.state();
-        let other = state.machine.next(self.number)?;
+        let other = state.machine.take_other(self.id)?;
         Self::new(session, &state.machine, other, state.machine.grant(other)?).ok()
     }
 
@@ -177,7 +205,7 @@ impl Lease {
         self.waited
     }
 
-    /// Whether the job of this lease was done before. If so, only release the lease.
+    /// Whether the lease's `once` job was already done. If so, only release the lease.
     #[doc(hidden)]
     pub fn is_done(&self) -> bool {
         self.is_done
@@ -187,7 +215,7 @@ impl Lease {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// Whether the lock is held at this moment. The call reads the clock, and asks no server.
+    /// Whether the lock is held at this moment. This reads the clock, and sends no request.
     pub fn is_held(&self) -> bool {
         self.check().is_ok()
     }
@@ -196,7 +224,7 @@ impl Lease {
     pub fn remaining(&self) -> Duration {
         match self.session.get() {
             Some(session) if self.is_held() => {
-                session.state().machine.remaining(self.number, Moment::now())
+                session.state().machine.remaining(self.id, Moment::now())
             }
             _ => Duration::ZERO,
         }
@@ -220,10 +248,11 @@ impl Lease {
             return Err(machine::released(self.name()));
         }
         let mut state = session.state();
-        let held = state.machine.check(self.number, Moment::now());
+        let held = state.machine.check(self.id, Moment::now());
         if held.is_err() {
-            // Whoever looks first may have to tell others.
-            session.follow(state, Manner::Engine);
+            // Checking the lease may have just marked it as lost, so deliver the resulting
+            // notifications.
+            session.process_output(state, CallerKind::Engine);
         }
         held.map_err(|error| error.at(self.name()))
     }
@@ -282,8 +311,8 @@ impl Lease {
 
     pub(crate) fn renewal(&self) -> Result<impl Future<Output = Result<()>> + Send + 'static> {
         self.check()?;
-        let number = self.number;
-        Ok(self.session()?.begin(&|machine, call, now| machine.renew(number, call, now)))
+        let id = self.id;
+        Ok(self.session()?.begin(&|machine, call, now| machine.renew(id, call, now)))
     }
 
     pub(crate) fn owner_token(&self) -> String {
@@ -295,53 +324,55 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// `Lost` or `NotHeld` if the lease has ended. `Unavailable` if the server did not answer
+    /// `Lost` or `NotHeld` if the lease has ended. `Unavailable` if the server did not respond
     /// before that: another host may then do the job again.
     #[doc(hidden)]
     pub async fn mark_done(&self) -> Result<()> {
-        self.marking()?.await
+        self.begin_marking_done()?.await
     }
 
     pub(crate) fn mark_done_blocking(&self, interrupt: Option<Interrupt<'_>>) -> Result<()> {
-        engine::block_on_with(self.marking()?, interrupt)
+        engine::block_on_with(self.begin_marking_done()?, interrupt)
     }
 
-    pub(crate) fn marking(&self) -> Result<impl Future<Output = Result<()>> + Send + 'static> {
+    pub(crate) fn begin_marking_done(
+        &self,
+    ) -> Result<impl Future<Output = Result<()>> + Send + 'static> {
         self.check()?;
-        let number = self.number;
-        Ok(self.session()?.begin(&|machine, call, now| machine.mark_done(number, call, now)))
+        let id = self.id;
+        Ok(self.session()?.begin(&|machine, call, now| machine.mark_done(id, call, now)))
     }
 
-    /// Waits until the lease is lost, or ended otherwise: `None` then.
+    /// Waits until the lease ends. Returns the loss reason, or `None` if it ended without a loss.
     pub(crate) fn ended(&self) -> impl Future<Output = Option<LossReason>> + Send + 'static {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let watch = self.watch(Box::new(|reason| {
-            // Nobody may wait any more.
-            let _ = tell.send(reason);
+            // The receiver may have been dropped.
+            let _ = sender.send(reason);
         }));
         async move {
             let _watch = watch;
-            told.await.unwrap_or(None)
+            receiver.await.unwrap_or(None)
         }
     }
 
-    /// Calls back when the lease is lost, or ended otherwise, on the thread that notices; at once if it has ended: `None`
-    /// then.
+    /// Runs the callback when the lease ends, on the thread that notices, unless the [`Watch`] is
+    /// dropped first. If the lease has already ended, runs the callback at once and returns `None`.
     pub(crate) fn watch(&self, callback: EndCallback) -> Option<Watch> {
         let listener = self.on_end(callback)?;
-        Some(Watch { session: self.session.clone(), lease: self.number, listener })
+        Some(Watch { session: self.session.clone(), lease: self.id, listener })
     }
 
-    /// The same without an end; the number by which the callback is forgotten.
+    /// As [`watch`](Self::watch), but returns the callback's id instead of a guard.
     pub(crate) fn on_end(&self, callback: EndCallback) -> Option<u64> {
-        // In a forked child the state may be locked for ever.
+        // In a forked child, the state's mutex may be locked for ever.
         let held = match self.session.get() {
             Some(session) if !self.is_over() => {
                 let mut state = session.state();
-                match state.machine.check(self.number, Moment::now()) {
-                    Ok(()) => return Some(state.listen(self.number, callback)),
+                match state.machine.check(self.id, Moment::now()) {
+                    Ok(()) => return Some(state.add_end_callback(self.id, callback)),
                     held => {
-                        session.follow(state, Manner::Engine);
+                        session.process_output(state, CallerKind::Engine);
                         held
                     }
                 }
@@ -357,26 +388,31 @@ impl Lease {
     /// # Errors
     ///
     /// `Lost` if the lease was no longer held. `Unavailable` if the server did not confirm the
-    /// release, which is then repeated in the background until the lease ends.
+    /// release, which is then retried in the background until the lease ends.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped early, the release continues in the background.
     pub async fn release(self) -> Result<()> {
-        let Some((call, own)) = self.begin_release()? else { return Ok(()) };
-        let (session, claim, deadline) = (self.session()?, &own.claim, own.deadline);
-        let answer = if Handle::try_current().is_ok() {
-            session.backend.release(claim, false, deadline).await
+        if self.awaits_retries {
+            return self.release_with_retries()?.await;
+        }
+        let Some((call, caller_request)) = self.begin_release()? else { return Ok(()) };
+        let (session, request, deadline) =
+            (self.session()?, caller_request.request(), caller_request.deadline);
+        let response = if Handle::try_current().is_ok() {
+            session.transport.request(request, deadline).await.response
         } else {
-            let (session, claim) = (session.clone(), claim.clone());
-            engine::run(async move { session.backend.release(&claim, false, deadline).await })
+            let session = session.clone();
+            engine::run(async move { session.transport.request(request, deadline).await.response })
                 .await?
         };
-        self.released(call, own, answer)
+        self.handle_release_response(call, caller_request, response)
     }
 
-    /// Ends the lease's scope. That is a [`release`](Self::release), which waits for the server's
-    /// answer unless the lock has [`confirm_release`](crate::Lock::confirm_release) off.
+    /// Ends the lease as the end of a scope does. This is a [`release`](Self::release), which waits
+    /// for the server's response unless the lock has
+    /// [`confirm_release`](crate::Lock::confirm_release) off.
     ///
     /// # Errors
     ///
@@ -390,147 +426,162 @@ impl Lease {
         if self.leave_at_once(None) { Ok(()) } else { self.release().await }
     }
 
-    /// As [`release`](Self::release), on the calling thread; callable through a reference, so
-    /// that a second release has an answer.
+    /// As [`release`](Self::release), on the calling thread. It takes a reference, so that a second
+    /// release returns an error.
     pub(crate) fn release_blocking(&self, interrupt: Option<Interrupt<'_>>) -> Result<()> {
-        let Some((call, own)) = self.begin_release()? else { return Ok(()) };
-        let session = self.session()?;
-        let mut never = || false;
-        let answer = if let Some(direct) = session.backend.direct() {
-            direct.release(&own.claim, own.deadline, interrupt.unwrap_or(&mut never))
-        } else {
-            let (session, claim, deadline) = (session.clone(), own.claim.clone(), own.deadline);
-            let release = async move { session.backend.release(&claim, false, deadline).await };
-            engine::block_on_with(release, interrupt)
-        };
-        self.released(call, own, answer)
+        if self.awaits_retries {
+            return engine::block_on_with(self.release_with_retries()?, interrupt);
+        }
+        let Some((call, caller_request)) = self.begin_release()? else { return Ok(()) };
+        let response = caller_request.call(false, interrupt).response;
+        self.handle_release_response(call, caller_request, response)
     }
 
-    /// As [`release_blocking`](Self::release_blocking), for a moment at most; false if the outcome goes to
-    /// `then` later.
+    /// As [`release_blocking`](Self::release_blocking), but blocks only briefly. Returns false if
+    /// `then` will get the outcome later.
     pub(crate) fn release_or_begin(
         &self,
         then: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<bool> {
-        let Some((call, own)) = self.begin_release()? else { return Ok(true) };
+        if self.awaits_retries {
+            return self.begin_release_with_retries(then).map(|()| false);
+        }
+        let Some((call, caller_request)) = self.begin_release()? else { return Ok(true) };
         let session = self.session()?;
         let mut sent = false;
-        if let Some(direct) = session.backend.direct() {
-            let mut give_up = a_moment_passed();
-            let answer = direct.release(&own.claim, own.deadline, &mut give_up);
-            if !answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Cancelled) {
-                return self.released(call, own, answer).map(|()| true);
+        if session.transport.serves_threads() {
+            let response = caller_request.call(false, Some(&mut brief_block_interrupt())).response;
+            if !response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Cancelled) {
+                return self.handle_release_response(call, caller_request, response).map(|()| true);
             }
             sent = true;
         }
-        session.state().await_call(call, Waiting::Call(Box::new(then)));
-        own.release_by_engine(sent);
+        session.state().add_receiver(call, OutcomeReceiver::Call(Box::new(then)));
+        caller_request.release_by_engine(sent);
         Ok(false)
     }
 
-    /// Releases for a caller on an event loop, which sends it if its connection is open. `then` is called with the outcome,
-    /// after this `limit` at the latest, while the release goes on.
-    pub(crate) fn release_by(
+    /// Releases for a caller on an event loop, on the loop's connection if one is open. `then` gets
+    /// the outcome after `limit` at the latest; the release then continues in the background.
+    pub(crate) fn release_on_loop(
         &self,
         event_loop: &EventLoop,
         limit: Option<Duration>,
         then: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        if self.is_part {
+        if self.is_sublease {
             return self.begin_release().map(|_| then(Ok(())));
         }
         self.check()?;
         let session = self.session()?;
-        let pipeline = session.backend.pipeline(event_loop, self.name());
+        let lane = session.transport.lane_of(event_loop, self.name());
         let mut state = session.state();
-        let call = state.begin_call(Waiting::Call(Box::new(then)));
-        state.machine.release(self.number, call, limit, Moment::now());
-        state.tell(self.number, None);
-        let Some(own) = session.follow(state, Manner::Carrier(call)).own else { return Ok(()) };
-        let Some(pipeline) = pipeline else {
-            own.release_by_engine(false);
+        let call = state.begin_call(OutcomeReceiver::Call(Box::new(then)));
+        state.machine.release(self.id, call, limit, Moment::now());
+        state.notify_ended(self.id, None);
+        let Some(caller_request) =
+            session.process_output(state, CallerKind::CallWithCallback(call)).caller_request
+        else {
             return Ok(());
         };
-        let limit = limit.map_or(Moment::NEVER, |limit| Moment::now() + limit);
-        let (claim, deadline) = (own.claim.clone(), own.deadline.min(limit));
-        let done = move |answer: Result<Released>| {
-            if answer.as_ref().is_err_and(Error::is_ambiguous) {
-                own.release_by_engine(true);
-            } else {
-                own.released(answer, Manner::Engine);
-            }
-        };
-        pipeline.release(&claim, deadline, Box::new(done));
+        caller_request.release_on(lane);
         Ok(())
     }
 
-    /// Begins to release it. What comes back is the request that the caller makes itself; `None` if none is needed.
-    fn begin_release(&self) -> Result<Option<(u32, Own)>> {
+    /// Makes the engine send the release, as the call may end only after a retry.
+    fn begin_release_with_retries(
+        &self,
+        then: impl FnOnce(Result<()>) + Send + 'static,
+    ) -> Result<()> {
+        let session = self.session()?;
+        let mut state = session.state();
+        let call = state.begin_call(OutcomeReceiver::Call(Box::new(then)));
+        state.machine.release(self.id, call, None, Moment::now());
+        state.notify_ended(self.id, None);
+        session.process_output(state, CallerKind::Engine);
+        Ok(())
+    }
+
+    fn release_with_retries(&self) -> Result<impl Future<Output = Result<()>> + use<>> {
+        let (send, receive) = oneshot::channel();
+        self.begin_release_with_retries(|result| drop(send.send(result)))?;
+        Ok(async { receive.await.unwrap_or_else(|_| Err(Error::closed())) })
+    }
+
+    /// Starts the release. Returns the call's id and the request that the caller must send, or
+    /// `None` if no request is needed.
+    fn begin_release(&self) -> Result<Option<(u32, CallerRequest)>> {
         let session = self.session()?;
         if self.is_over() {
             return Err(machine::released(self.name()));
         }
         let mut state = session.state();
-        if self.is_part && state.machine.hand_on(self.number, Moment::now()) {
-            state.tell(self.number, None);
-            session.follow_if_needed(state);
+        if self.is_sublease && state.machine.hand_on(self.id, Moment::now()) {
+            state.notify_ended(self.id, None);
+            session.process_output_if_needed(state);
             self.is_over.store(true, Ordering::Release);
             return Ok(None);
         }
         let call = state.next_call();
-        state.machine.release(self.number, call, None, Moment::now());
-        state.tell(self.number, None);
-        let turned = session.follow(state, Manner::Call(call));
-        match turned.outcome {
+        state.machine.release(self.id, call, None, Moment::now());
+        state.notify_ended(self.id, None);
+        let progress = session.process_output(state, CallerKind::Call(call));
+        match progress.outcome {
             Some(outcome) => {
                 outcome.map_err(|error| error.at(self.name()))?;
                 self.is_over.store(true, Ordering::Release);
                 Ok(None)
             }
-            None => Ok(turned.own.map(|own| (call, own))),
+            None => Ok(progress.caller_request.map(|caller_request| (call, caller_request))),
         }
     }
 
-    /// The release was answered.
-    fn released(&self, call: u32, own: Own, answer: Result<Released>) -> Result<()> {
-        let turned = own.released(answer, Manner::Call(call));
-        turned.outcome.unwrap_or_else(|| Err(Error::closed()))?;
+    /// Handles the response to the release that the caller sent.
+    fn handle_release_response(
+        &self,
+        call: u32,
+        caller_request: CallerRequest,
+        response: Result<Response>,
+    ) -> Result<()> {
+        let progress = caller_request.handle_release_response(response, CallerKind::Call(call));
+        progress.outcome.unwrap_or_else(|| Err(Error::closed()))?;
         self.is_over.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Gives it back without waiting for the answer, if it is not over.
+    /// Releases the lease without waiting for the response, unless it has already ended.
     pub(crate) fn release_unawaited(&self, event_loop: Option<&EventLoop>) {
         if let Some(session) = self.session.get()
             && !self.is_over()
         {
             let mut state = session.state();
             let call = state.next_call();
-            state.machine.release(self.number, call, None, Moment::now());
-            state.tell(self.number, None);
-            session.follow(state, Manner::Leaving(event_loop));
+            state.machine.release(self.id, call, None, Moment::now());
+            state.notify_ended(self.id, None);
+            session.process_output(state, CallerKind::Detached(event_loop));
         }
     }
 
-    /// Ends its scope, if no answer has to be waited for. Otherwise this does nothing, and returns false.
+    /// Ends the lease if that needs no wait for a response. Otherwise does nothing, and returns
+    /// false.
     pub(crate) fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
-        if self.confirms && !self.is_part || self.is_over() {
+        if self.confirms && !self.is_sublease || self.is_over() {
             return false;
         }
         let Ok(session) = self.session() else { return false };
         let mut state = session.state();
-        let has_left = state.machine.leave(self.number, Moment::now());
+        let has_left = state.machine.leave(self.id, Moment::now());
         if has_left {
-            state.tell(self.number, None);
+            state.notify_ended(self.id, None);
             self.is_over.store(true, Ordering::Release);
         }
-        session.follow(state, Manner::Leaving(event_loop));
+        session.process_output(state, CallerKind::Detached(event_loop));
         has_left
     }
 
-    /// Gives the lock back to the client, if it lingers there; `None` if it does not.
+    /// Returns a lingering lock to the client; `None` if the lock does not linger.
     pub(crate) fn hand_on(&self) -> Option<Result<()>> {
-        self.is_part.then(|| self.begin_release().map(drop))
+        self.is_sublease.then(|| self.begin_release().map(drop))
     }
 
     /// Stops the renewal without a release. The lock stays taken until the deadline, even if the
@@ -541,9 +592,9 @@ impl Lease {
             && !self.is_over()
         {
             let mut state = session.state();
-            state.machine.discard(self.number, Moment::now());
-            state.tell(self.number, None);
-            session.follow(state, Manner::Engine);
+            state.machine.discard(self.id, Moment::now());
+            state.notify_ended(self.id, None);
+            session.process_output(state, CallerKind::Engine);
         }
     }
 
@@ -575,13 +626,13 @@ impl Lease {
         keep: Duration,
     ) -> Result<impl Future<Output = Result<()>> + Send + 'static + use<>> {
         self.check()?;
-        let (session, number) = (self.session()?, self.number);
-        session.state().tell(number, None);
-        Ok(session.begin(&|machine, call, now| machine.let_lapse_for(number, call, keep, now)))
+        let (session, id) = (self.session()?, self.id);
+        session.state().notify_ended(id, None);
+        Ok(session.begin(&|machine, call, now| machine.let_lapse_for(id, call, keep, now)))
     }
 
     fn session(&self) -> Result<&Arc<Session>> {
-        fork::notice_stripping();
+        fork::detect_closed_descriptors();
         self.session.get().ok_or_else(|| Error::lost(LossReason::Forked).at(self.name()))
     }
 }
@@ -593,9 +644,9 @@ impl Drop for Lease {
             && !self.is_over()
         {
             let mut state = session.state();
-            state.machine.drop_lease(self.number, Moment::now());
-            state.tell(self.number, None);
-            session.follow(state, Manner::Leaving(None));
+            state.machine.drop_lease(self.id, Moment::now());
+            state.notify_ended(self.id, None);
+            session.process_output(state, CallerKind::Detached(None));
         }
     }
 }

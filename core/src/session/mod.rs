@@ -1,76 +1,84 @@
-//! A client's state in one process: the [`Machine`] that decides about its locks, and what acts for it.
+//! A native client's state in one process: the [`Machine`], and the code that executes its actions.
 //!
-//! Whoever wants something locks the [`State`], has the machine do it, and lets the session [follow](Session::follow) what
-//! comes of it. Callbacks and log lines run when nothing is locked. A caller's own connection carries its first attempt
-//! and its release ([`Own`]), as a hop to the engine would cost more than all else; the engine does the rest.
+//! Every operation locks the [`State`], calls the machine, and passes the guard to
+//! [`Session::process_output`], which processes the machine's output. Callbacks and logging run
+//! after the mutex is released. A caller sends its first attempt and its release on its own
+//! connection ([`CallerRequest`]), because a hop to the engine's thread would cost more than
+//! everything else together. The engine sends all other requests.
 
-mod asked;
 pub(crate) mod by_token;
 pub(crate) mod calls;
 mod description;
 #[cfg(test)]
 pub(crate) mod fake;
 pub(crate) mod lease;
+mod pending_request;
 pub(crate) mod several;
 mod shared;
 mod slot;
+mod target;
 mod timer;
+mod transport;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 
-use self::asked::{Asked, Own};
-use self::calls::busy;
+use self::calls::busy_error;
 pub(crate) use self::description::LockDescription;
 use self::lease::Lease;
+use self::pending_request::{CallerRequest, PendingRequest};
 pub(crate) use self::shared::Shared;
 use self::slot::Slot;
-use crate::backend::{Backend, Scope, Signal, SignalSink};
+use self::transport::{RequestHandle, Transport};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
+use crate::base::log_record::LogRecord;
 use crate::base::measurement::Measurement;
-use crate::base::remark::Remark;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::decisions::machine::numbered::Numbered;
-use crate::decisions::machine::{Ask, Caller, Event, Machine, Order, Purpose, Servers, Tokens};
+use crate::decisions::machine::{Action, Caller, Event, Machine, ReplyTo, Request, Tokens};
+use crate::driver::{Done, Sink};
 use crate::process::event_loop::EventLoop;
-use crate::process::exit::Closes;
+use crate::process::exit::ProcessClient;
+use crate::process::in_flight::{Count, HasInFlightCount};
 use crate::process::{engine, exit, fork, measuring};
+use crate::protocol::{Claim, Scope, ServerStatus, Signal};
 
-/// A client's state in one process: everything that a fork ends.
+/// A client's state in one process. A forked child creates a new one.
 #[derive(Debug)]
 pub(crate) struct Session {
-    pub(crate) backend: Box<dyn Backend>,
+    pub(crate) transport: Transport,
     pub(crate) response_timeout: Duration,
     state: Mutex<State>,
-    /// Wakes the timer when something is due earlier than it knows.
+    /// Wakes the timer task when a deadline moves earlier.
     timer: Arc<Notify>,
+    /// The withdrawals of cancelled attempts that have no response yet.
+    withdrawing: Count,
 }
 
-/// What is locked while the machine decides.
+/// The part of a session that its mutex protects.
 pub(crate) struct State {
     pub(crate) machine: Machine,
     last_call: u32,
-    callers: Numbered<u32, Waiting>,
-    /// Those who want to hear of the end of a lease.
-    listeners: FxHashMap<u32, Vec<(u64, EndCallback)>>,
-    last_listener: u64,
-    /// What ends the attempts that the engine makes.
-    attempts: FxHashMap<u64, Arc<Notify>>,
-    /// Attempts under way that the machine has given up.
-    unwanted: Vec<u64>,
-    /// How many requests were not answered yet.
-    awaited: usize,
-    /// When the timer wakes by itself; `None` before it runs.
+    receivers: Numbered<u32, OutcomeReceiver>,
+    /// The callbacks to run when a lease ends, by lease id.
+    end_callbacks: FxHashMap<u32, Vec<(u64, EndCallback)>>,
+    last_callback_id: u64,
+    /// The cancellation handles of the attempts that the engine has in flight, by request id.
+    attempts: FxHashMap<u64, RequestHandle>,
+    /// The attempts in flight that the machine has cancelled.
+    cancelled_attempts: Vec<u64>,
+    requests_in_flight: usize,
+    /// When the timer next wakes by itself; `None` until its task is started.
     timer_at: Option<Moment>,
-    /// The session itself, while there is something to do for nobody who has it.
-    busy: Option<Arc<Session>>,
-    /// What is done when nothing is locked any more.
-    tasks: Vec<Task>,
+    /// A reference to the session itself, which keeps it alive while background work remains.
+    self_reference: Option<Arc<Session>>,
+    /// The work to run after the mutex is released.
+    deferred: Vec<Deferred>,
 }
 
 impl std::fmt::Debug for State {
@@ -79,88 +87,94 @@ impl std::fmt::Debug for State {
     }
 }
 
-/// Called with why a lease was lost; `None` if it ended otherwise.
+/// Called when a lease ends, with the loss reason, or with `None` if it was not lost.
 pub(crate) type EndCallback = Box<dyn FnOnce(Option<LossReason>) + Send>;
 
 /// Called at the end of a call by token, with how long the lock is held.
 pub(crate) type TokenCallback = Box<dyn FnOnce(Result<Option<Duration>>) + Send>;
 
-/// How a call ends: without a lease if somebody else has the lock, or if it was about something else.
+/// The result of a call. It has no lease if the lock is taken, or if the call was not an acquire.
 pub(crate) type Outcome = Result<Option<Lease>>;
 
-/// Where somebody waits for the end of a call.
-pub(crate) enum Waiting {
+/// The receiver of a call's outcome.
+pub(crate) enum OutcomeReceiver {
     Slot(Arc<Slot>),
     Call(Box<dyn FnOnce(Result<()>) + Send>),
     Token(TokenCallback),
 }
 
-/// What is done when nothing is locked.
-enum Task {
-    /// The engine asks this.
-    Ask(Asked, Ask, Moment),
-    /// A release that nobody waits for.
-    Release(Own),
-    End(Waiting, Outcome),
-    Held(TokenCallback, Option<Duration>),
-    /// An outcome that nobody waits for: its lease is released.
-    Nobody(Outcome),
-    Soon(Arc<Slot>),
-    Tell(Vec<(u64, EndCallback)>, Option<LossReason>),
-    Log(Remark),
+/// Work that is deferred until the state's mutex is released.
+enum Deferred {
+    /// Sends a request through the engine.
+    Request(PendingRequest, Request, Moment),
+    /// Cancels an attempt that the engine sent.
+    Cancel(RequestHandle, Arc<Claim>),
+    /// Sends a release that no caller waits for.
+    Release(CallerRequest),
+    Deliver(OutcomeReceiver, Outcome),
+    DeliverTokenResult(TokenCallback, Option<Duration>),
+    /// Drops an outcome that has no receiver, which releases its lease.
+    DropOutcome(Outcome),
+    WakeToSpin(Arc<Slot>),
+    NotifyEnded(Vec<(u64, EndCallback)>, Option<LossReason>),
+    Log(LogRecord),
     Report(Vec<Measurement>),
     WakeTimer,
     StartTimer,
-    /// Closes the connections; until then the backend may end what it does by itself.
-    Shut(Moment),
-    /// Nothing is left to do for nobody.
-    Rest(Arc<Session>),
+    /// Closes the connections. The backend may finish its own work until this moment.
+    Shutdown(Moment),
+    /// Background work has ended, so the session drops its reference to itself.
+    DropSelfReference(Arc<Session>),
 }
 
-/// The caller that has had the machine do something, and what it does itself of what follows.
+/// The kind of caller, which decides what requests and outcomes go back to it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Manner<'a> {
-    /// Nobody in particular.
+pub(crate) enum CallerKind<'a> {
+    /// There is no caller, so the engine sends every request.
     Engine,
-    /// A call that carries its own request, and waits for its outcome here.
+    /// A call that sends its own request, and gets its outcome as a return value.
     Call(u32),
-    /// A call that carries its own request.
-    Carrier(u32),
-    /// Somebody who waits for nothing. A release goes out on the connection that it, or its event loop, uses next.
-    Leaving(Option<&'a EventLoop>),
+    /// A call that sends its own request, and gets its outcome through its slot or callback.
+    CallWithCallback(u32),
+    /// A caller that waits for nothing. A release is sent on the connection that its thread or
+    /// event loop uses next.
+    Detached(Option<&'a EventLoop>),
 }
 
-impl Manner<'_> {
-    fn is_of(self, call: u32) -> bool {
-        matches!(self, Self::Call(of) | Self::Carrier(of) if of == call)
+impl CallerKind<'_> {
+    fn is_call(self, call: u32) -> bool {
+        matches!(self, Self::Call(id) | Self::CallWithCallback(id) if id == call)
     }
 }
 
-/// What is left to a caller.
+/// What [`Session::process_output`] returns to a caller: its outcome, or a request that it must
+/// send.
 #[derive(Debug, Default)]
-pub(crate) struct Turned {
+pub(crate) struct CallProgress {
     pub(crate) outcome: Option<Outcome>,
-    pub(crate) own: Option<Own>,
+    pub(crate) caller_request: Option<CallerRequest>,
     /// Whether the call has ended.
-    pub(crate) ended: bool,
-    /// Whether an attempt was given up that is under way on somebody's own connection.
-    pub(crate) gave_up: bool,
+    pub(crate) has_ended: bool,
+    /// Whether the machine cancelled an attempt that is in flight on a caller's own connection.
+    pub(crate) cancelled_own_attempt: bool,
 }
 
-/// What the machine has to know of the servers.
-struct Known<'a>(&'a dyn Backend);
-
-impl Servers for Known<'_> {
-    fn is_in(&self, lock: &str, scope: &Scope) -> bool {
-        match scope {
-            Scope::Lock(name) => lock == name,
-            Scope::Server(server) => self.0.server_of(lock) == *server,
-            Scope::All => true,
+impl Sink for Weak<Session> {
+    fn signal(&self, signal: Signal) {
+        if let Some(session) = self.upgrade() {
+            session.handle_signal(signal);
         }
     }
 
-    fn why_refused(&self, lock: &str, confirmed: Moment) -> LossReason {
-        self.0.why_refused(lock, confirmed)
+    fn on_withdrawal(&self, claim: Arc<Claim>) -> Done {
+        self.upgrade()
+            .map_or_else(|| Box::new(drop) as Done, |session| session.on_withdrawal(claim))
+    }
+}
+
+impl HasInFlightCount for Session {
+    fn count(&self) -> &Count {
+        &self.withdrawing
     }
 }
 
@@ -169,241 +183,280 @@ impl State {
         Self {
             machine,
             last_call: 0,
-            callers: Numbered::default(),
-            listeners: FxHashMap::default(),
-            last_listener: 0,
+            receivers: Numbered::default(),
+            end_callbacks: FxHashMap::default(),
+            last_callback_id: 0,
             attempts: FxHashMap::default(),
-            unwanted: Vec::new(),
-            awaited: 0,
+            cancelled_attempts: Vec::new(),
+            requests_in_flight: 0,
             timer_at: None,
-            busy: None,
-            tasks: Vec::new(),
+            self_reference: None,
+            deferred: Vec::new(),
         }
     }
 
-    /// A number that no call has which somebody waits for.
+    /// Returns a call id that has no receiver registered.
     pub(crate) fn next_call(&mut self) -> u32 {
         loop {
             self.last_call = self.last_call.wrapping_add(1);
-            if !self.callers.contains_key(&self.last_call) {
+            if !self.receivers.contains_key(&self.last_call) {
                 return self.last_call;
             }
         }
     }
 
-    /// The same, for somebody who waits for it.
-    pub(crate) fn begin_call(&mut self, waiting: Waiting) -> u32 {
+    /// Returns a new call id, and registers the receiver of its outcome.
+    pub(crate) fn begin_call(&mut self, receiver: OutcomeReceiver) -> u32 {
         let call = self.next_call();
-        self.callers.insert(call, waiting);
+        self.receivers.insert(call, receiver);
         call
     }
 
-    /// Somebody waits for the end of this call from here on.
-    pub(crate) fn await_call(&mut self, call: u32, waiting: Waiting) {
-        self.callers.insert(call, waiting);
+    /// Registers the receiver of a call's outcome.
+    pub(crate) fn add_receiver(&mut self, call: u32, receiver: OutcomeReceiver) {
+        self.receivers.insert(call, receiver);
     }
 
-    /// Nobody waits for this call any more.
-    fn forget_call(&mut self, call: u32) -> Option<Waiting> {
-        self.callers.remove(&call)
+    /// Removes and returns the receiver of a call's outcome.
+    fn remove_receiver(&mut self, call: u32) -> Option<OutcomeReceiver> {
+        self.receivers.remove(&call)
     }
 
-    /// Calls this when a lease ends; the number serves to forget that.
-    pub(crate) fn listen(&mut self, lease: u32, callback: EndCallback) -> u64 {
-        self.last_listener += 1;
-        self.listeners.entry(lease).or_default().push((self.last_listener, callback));
-        self.last_listener
+    /// Registers a callback for the end of a lease. Returns an id for removing the callback.
+    pub(crate) fn add_end_callback(&mut self, lease: u32, callback: EndCallback) -> u64 {
+        self.last_callback_id += 1;
+        self.end_callbacks.entry(lease).or_default().push((self.last_callback_id, callback));
+        self.last_callback_id
     }
 
-    /// Nobody is to be called back any more by this number.
-    pub(crate) fn forget_listener(&mut self, lease: u32, listener: u64) -> Option<EndCallback> {
-        let listeners = self.listeners.get_mut(&lease)?;
-        let at = listeners.iter().position(|(known, _)| *known == listener)?;
-        let (_, callback) = listeners.swap_remove(at);
-        if listeners.is_empty() {
-            self.listeners.remove(&lease);
+    /// Removes and returns a callback for the end of a lease.
+    pub(crate) fn remove_end_callback(
+        &mut self,
+        lease: u32,
+        callback_id: u64,
+    ) -> Option<EndCallback> {
+        let end_callbacks = self.end_callbacks.get_mut(&lease)?;
+        let at = end_callbacks.iter().position(|(known, _)| *known == callback_id)?;
+        let (_, callback) = end_callbacks.swap_remove(at);
+        if end_callbacks.is_empty() {
+            self.end_callbacks.remove(&lease);
         }
         Some(callback)
     }
 
-    /// A lease has ended: those who listen hear why.
-    pub(crate) fn tell(&mut self, lease: u32, reason: Option<LossReason>) {
-        if !self.listeners.is_empty()
-            && let Some(listeners) = self.listeners.remove(&lease)
+    /// Queues the callbacks of a lease that has ended.
+    pub(crate) fn notify_ended(&mut self, lease: u32, reason: Option<LossReason>) {
+        if !self.end_callbacks.is_empty()
+            && let Some(end_callbacks) = self.end_callbacks.remove(&lease)
         {
-            self.tasks.push(Task::Tell(listeners, reason));
+            self.deferred.push(Deferred::NotifyEnded(end_callbacks, reason));
         }
     }
 
-    fn end_call(&mut self, call: u32, outcome: Outcome, manner: Manner<'_>, turned: &mut Turned) {
-        turned.ended |= manner.is_of(call);
-        let waiting = self.callers.remove(&call);
-        if matches!(manner, Manner::Call(of) if of == call) {
-            turned.outcome = Some(outcome);
+    fn end_call(
+        &mut self,
+        call: u32,
+        outcome: Outcome,
+        caller_kind: CallerKind<'_>,
+        progress: &mut CallProgress,
+    ) {
+        progress.has_ended |= caller_kind.is_call(call);
+        let receiver = self.receivers.remove(&call);
+        if matches!(caller_kind, CallerKind::Call(id) if id == call) {
+            progress.outcome = Some(outcome);
             return;
         }
-        self.tasks.push(match waiting {
-            Some(waiting) => Task::End(waiting, outcome),
-            None => Task::Nobody(outcome),
+        self.deferred.push(match receiver {
+            Some(receiver) => Deferred::Deliver(receiver, outcome),
+            None => Deferred::DropOutcome(outcome),
         });
     }
 }
 
 impl Session {
-    /// A session with a backend. The backend gets the function that takes its signals.
-    pub(crate) fn over(
+    /// Creates a session. `transport` builds its transport from the sink that receives signals.
+    fn with_transport(
         response_timeout: Duration,
-        backend: impl FnOnce(SignalSink) -> Box<dyn Backend>,
+        transport: impl FnOnce(Arc<dyn Sink>) -> Transport,
     ) -> Arc<Self> {
         fork::watch();
-        let session = Arc::new_cyclic(|session: &std::sync::Weak<Self>| {
-            let session = session.clone();
-            let sink: SignalSink = Arc::new(move |signal| {
-                if let Some(session) = session.upgrade() {
-                    session.signalled(signal);
-                }
-            });
-            let backend = backend(sink);
-            let (lingers, expiries) = (backend.lets_linger(), backend.expiry_support());
-            let machine =
-                Machine::new(response_timeout, lingers, expiries, Tokens::draw(), Moment::now());
-            let state = Mutex::new(State::new(machine));
-            Self { backend, response_timeout, state, timer: Arc::default() }
+        let session = Arc::new_cyclic(|session: &Weak<Self>| {
+            let transport = transport(Arc::new(session.clone()));
+            let (backend, now) = (transport.capabilities(), Moment::now());
+            let mut machine = Machine::new(
+                response_timeout,
+                backend.lingers,
+                backend.expiries,
+                Tokens::draw(),
+                now,
+            );
+            machine.set_backend(backend.name);
+            let (state, withdrawing) = (Mutex::new(State::new(machine)), Count::default());
+            Self { transport, response_timeout, state, timer: Arc::default(), withdrawing }
         });
         exit::close_at_exit(&session);
         session
     }
 
-    /// What is locked while the machine decides. Give it to [`follow`](Self::follow).
+    /// Locks the state. After changing the machine, pass the guard to
+    /// [`process_output`](Self::process_output).
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         state.machine.set_measuring(measuring::is_on());
         state
     }
 
-    pub(crate) fn signalled(self: &Arc<Self>, signal: Signal) {
-        let mut state = self.state();
-        state.machine.signalled(signal, &Known(&*self.backend), Moment::now());
-        self.follow(state, Manner::Engine);
+    /// The server status by lock name, as the machine needs it.
+    fn servers(&self) -> impl Fn(&str) -> ServerStatus {
+        |lock| self.transport.status(lock)
     }
 
-    /// Sees to what follows from what the machine has done.
-    pub(crate) fn follow(
+    pub(crate) fn handle_signal(self: &Arc<Self>, signal: Signal) {
+        let mut state = self.state();
+        state.machine.handle_signal(signal, &self.servers(), Moment::now());
+        self.process_output(state, CallerKind::Engine);
+    }
+
+    /// Processes the machine's actions, events and log records, and updates the timer. Then it
+    /// releases the mutex, and runs the deferred work, such as callbacks.
+    pub(crate) fn process_output(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
-        manner: Manner<'_>,
-    ) -> Turned {
-        let mut turned = Turned::default();
+        caller_kind: CallerKind<'_>,
+    ) -> CallProgress {
+        let mut progress = CallProgress::default();
         loop {
-            let is_awaited = state.awaited > 0;
-            state.machine.tend(is_awaited);
-            let Some(order) = state.machine.next_order() else { break };
-            self.take(order, &mut state, manner, &mut turned);
-            while let Some(order) = state.machine.next_order() {
-                self.take(order, &mut state, manner, &mut turned);
+            let has_requests_in_flight = state.requests_in_flight > 0;
+            state.machine.run_due(has_requests_in_flight);
+            let Some(action) = state.machine.poll_action() else { break };
+            self.handle_action(action, &mut state, caller_kind, &mut progress);
+            while let Some(action) = state.machine.poll_action() {
+                self.handle_action(action, &mut state, caller_kind, &mut progress);
             }
             if !state.machine.is_closing() {
                 break;
             }
         }
-        while let Some(event) = state.machine.next_event() {
-            self.hear(event, &mut state, manner, &mut turned);
+        while let Some(event) = state.machine.poll_event() {
+            self.handle_event(event, &mut state, caller_kind, &mut progress);
         }
-        while let Some(remark) = state.machine.next_remark() {
-            state.tasks.push(Task::Log(remark));
+        while let Some(log_record) = state.machine.poll_log_record() {
+            state.deferred.push(Deferred::Log(log_record));
         }
         if state.machine.has_measurements() {
-            // A caller that learns of its outcome finds it measured already.
+            // Report first, so that a caller that has its outcome also sees the measurements.
             let measurements = state.machine.take_measurements();
-            state.tasks.insert(0, Task::Report(measurements));
+            state.deferred.insert(0, Deferred::Report(measurements));
         }
-        let next = state.machine.wake_at();
+        let next = state.machine.poll_timeout();
         if next < state.timer_at.unwrap_or(Moment::NEVER) {
             let start = state.timer_at.replace(next).is_none();
-            state.tasks.push(if start { Task::StartTimer } else { Task::WakeTimer });
+            state.deferred.push(if start { Deferred::StartTimer } else { Deferred::WakeTimer });
         }
-        if state.machine.is_busy() != state.busy.is_some() {
-            let before = match state.busy {
-                None => state.busy.replace(self.clone()),
-                Some(_) => state.busy.take(),
+        if state.machine.is_busy() != state.self_reference.is_some() {
+            let before = match state.self_reference {
+                None => state.self_reference.replace(self.clone()),
+                Some(_) => state.self_reference.take(),
             };
-            state.tasks.extend(before.map(Task::Rest));
+            state.deferred.extend(before.map(Deferred::DropSelfReference));
         }
-        if !state.tasks.is_empty() {
-            let tasks = std::mem::take(&mut state.tasks);
+        if !state.deferred.is_empty() {
+            let deferred = std::mem::take(&mut state.deferred);
             drop(state);
-            for task in tasks {
-                self.run(task, manner);
+            for work in deferred {
+                self.run_deferred(work, caller_kind);
             }
         }
-        turned
+        progress
     }
 
-    /// The same after a step that leaves nothing to do as a rule, as with a lock that lingers. To see that is cheaper.
-    pub(crate) fn follow_if_needed(self: &Arc<Self>, state: MutexGuard<'_, State>) {
-        let rests = state.timer_at.is_some_and(|timer| state.machine.rests_until(timer));
-        if !rests || !state.tasks.is_empty() || state.machine.is_busy() != state.busy.is_some() {
-            self.follow(state, Manner::Engine);
+    /// As [`process_output`](Self::process_output), with a cheap check first. This is for steps
+    /// that usually produce no output, such as taking a lingering lock.
+    pub(crate) fn process_output_if_needed(self: &Arc<Self>, state: MutexGuard<'_, State>) {
+        let is_idle = state.timer_at.is_some_and(|timer| state.machine.is_idle_until(timer));
+        if !is_idle
+            || !state.deferred.is_empty()
+            || state.machine.is_busy() != state.self_reference.is_some()
+        {
+            self.process_output(state, CallerKind::Engine);
         }
     }
 
-    /// Takes an order of the machine's.
-    fn take(
+    /// Routes one action of the machine to the caller or to the engine.
+    fn handle_action(
         self: &Arc<Self>,
-        order: Order,
+        action: Action,
         state: &mut State,
-        manner: Manner<'_>,
-        turned: &mut Turned,
+        caller_kind: CallerKind<'_>,
+        progress: &mut CallProgress,
     ) {
-        let (request, purpose, ask, deadline) = match order {
-            Order::Ask { request, purpose, ask, deadline } => (request, purpose, ask, deadline),
-            // The answer finds nobody.
-            Order::Forget(_) => return,
-            Order::GiveUp { request, .. } => {
-                state.unwanted.push(request);
-                match state.attempts.remove(&request) {
-                    Some(attempt) => attempt.notify_one(),
-                    None => turned.gave_up = true,
+        let (request_id, reply_to, request, deadline) = match action {
+            Action::Request { request_id, reply_to, request, deadline } => {
+                (request_id, reply_to, request, deadline)
+            }
+            // The machine ignores the response when it arrives.
+            Action::IgnoreResponse(_) => return,
+            Action::Cancel { request_id, reply_to } => {
+                state.cancelled_attempts.push(request_id);
+                match (state.attempts.remove(&request_id), reply_to) {
+                    (Some(handle), ReplyTo::Cancel { claim }) => {
+                        state.deferred.push(Deferred::Cancel(handle, claim));
+                    }
+                    _ => progress.cancelled_own_attempt = true,
                 }
                 return;
             }
-            Order::Shut { until } => return state.tasks.push(Task::Shut(until)),
+            Action::Shutdown { until } => return state.deferred.push(Deferred::Shutdown(until)),
         };
-        state.awaited += 1;
-        let is_own = match &purpose {
-            // A caller carries one request. To drop another here would lock the state again.
-            _ if turned.own.is_some() => false,
-            Purpose::Attempt { caller: Caller::Call(call), .. } => manner.is_of(*call),
-            Purpose::Release { .. } => matches!(manner, Manner::Call(_) | Manner::Carrier(_)),
-            Purpose::Token { call } => manner.is_of(*call) && matches!(ask, Ask::Release { .. }),
+        state.requests_in_flight += 1;
+        let is_sent_by_caller = match &reply_to {
+            // The caller already has a request to send, so the engine sends this one. Replacing the
+            // caller's request would drop it, and its `Drop` locks the state again.
+            _ if progress.caller_request.is_some() => false,
+            ReplyTo::Attempt { caller: Caller::Call(call), .. } => caller_kind.is_call(*call),
+            ReplyTo::Release { .. } => {
+                matches!(caller_kind, CallerKind::Call(_) | CallerKind::CallWithCallback(_))
+            }
+            ReplyTo::Token { call } => {
+                caller_kind.is_call(*call) && matches!(request, Request::Release { .. })
+            }
             _ => false,
         };
-        let timed = state.machine.request_begun(&purpose, &ask);
-        let mut asked = Asked::new(self, request, purpose, timed);
-        if let (true, Manner::Call(call) | Manner::Carrier(call)) = (is_own, manner) {
-            asked.carrier = Some(call);
+        let timed = state.machine.request_begun(&reply_to, &request);
+        let mut pending_request = PendingRequest::new(self, request_id, reply_to, timed);
+        if let (true, CallerKind::Call(call) | CallerKind::CallWithCallback(call)) =
+            (is_sent_by_caller, caller_kind)
+        {
+            pending_request.sending_call = Some(call);
         }
-        match ask {
-            Ask::Attempt { claim, queue } if is_own => {
-                turned.own = Some(Own { asked, claim, queue, deadline });
+        match request {
+            Request::Attempt { claim, queue } if is_sent_by_caller => {
+                progress.caller_request =
+                    Some(CallerRequest { pending_request, claim, queue: Some(queue), deadline });
             }
-            Ask::Release { claim } if is_own => {
-                turned.own = Some(Own { asked, claim, queue: false, deadline });
+            Request::Release { claim } if is_sent_by_caller => {
+                progress.caller_request =
+                    Some(CallerRequest { pending_request, claim, queue: None, deadline });
             }
-            Ask::Release { claim } if !matches!(manner, Manner::Engine) => {
-                state.tasks.push(Task::Release(Own { asked, claim, queue: false, deadline }));
+            Request::Release { claim } if !matches!(caller_kind, CallerKind::Engine) => {
+                state.deferred.push(Deferred::Release(CallerRequest {
+                    pending_request,
+                    claim,
+                    queue: None,
+                    deadline,
+                }));
             }
-            ask => state.tasks.push(Task::Ask(asked, ask, deadline)),
+            request => state.deferred.push(Deferred::Request(pending_request, request, deadline)),
         }
     }
 
-    /// Hears what has become of a call or a lease.
-    fn hear(
+    /// Routes one event of the machine to its receiver.
+    fn handle_event(
         self: &Arc<Self>,
         event: Event,
         state: &mut State,
-        manner: Manner<'_>,
-        turned: &mut Turned,
+        caller_kind: CallerKind<'_>,
+        progress: &mut CallProgress,
     ) {
         let (call, outcome) = match event {
             Event::Acquired { call, lease, grant } => {
@@ -412,91 +465,100 @@ impl Session {
             Event::Done { call } | Event::Busy { call } => (call, Ok(None)),
             Event::Failed { call, error } => (call, Err(error)),
             Event::Held { call, valid } => {
-                if let Some(Waiting::Token(done)) = state.forget_call(call) {
-                    state.tasks.push(Task::Held(done, valid));
+                if let Some(OutcomeReceiver::Token(done)) = state.remove_receiver(call) {
+                    state.deferred.push(Deferred::DeliverTokenResult(done, valid));
                 }
                 return;
             }
-            Event::Lost { lease, reason } => return state.tell(lease, Some(reason)),
+            Event::Lost { lease, reason } => return state.notify_ended(lease, Some(reason)),
             Event::Soon { call } => {
-                if let Some(Waiting::Slot(slot)) = state.callers.get(&call) {
+                if let Some(OutcomeReceiver::Slot(slot)) = state.receivers.get(&call) {
                     let slot = slot.clone();
-                    state.tasks.push(Task::Soon(slot));
+                    state.deferred.push(Deferred::WakeToSpin(slot));
                 }
                 return;
             }
         };
-        state.end_call(call, outcome, manner, turned);
+        state.end_call(call, outcome, caller_kind, progress);
     }
 
-    fn run(self: &Arc<Self>, task: Task, manner: Manner<'_>) {
-        match task {
-            Task::Ask(asked, ask, deadline) => asked.by_engine(ask, deadline),
-            Task::Release(own) => {
-                let event_loop = if let Manner::Leaving(of) = manner { of } else { None };
-                own.send(event_loop);
+    fn run_deferred(self: &Arc<Self>, work: Deferred, caller_kind: CallerKind<'_>) {
+        match work {
+            Deferred::Request(pending_request, request, deadline) => {
+                pending_request.send_by_engine(request, deadline);
             }
-            Task::End(Waiting::Slot(slot), outcome) => {
-                slot.fill(outcome.and_then(|lease| lease.ok_or_else(busy)));
+            Deferred::Cancel(handle, claim) => self.transport.cancel(handle, claim),
+            Deferred::Release(caller_request) => {
+                let event_loop = if let CallerKind::Detached(event_loop) = caller_kind {
+                    event_loop
+                } else {
+                    None
+                };
+                caller_request.send(event_loop);
             }
-            Task::End(Waiting::Call(call), outcome) => call(outcome.map(drop)),
-            Task::End(Waiting::Token(done), outcome) => done(outcome.map(|_| None)),
-            Task::Held(done, valid) => done(Ok(valid)),
-            Task::Nobody(outcome) => drop(outcome),
-            Task::Soon(slot) => slot.expect_soon(),
-            Task::Tell(listeners, reason) => {
-                for (_, callback) in listeners {
+            Deferred::Deliver(OutcomeReceiver::Slot(slot), outcome) => {
+                slot.fill(outcome.and_then(|lease| lease.ok_or_else(busy_error)));
+            }
+            Deferred::Deliver(OutcomeReceiver::Call(call), outcome) => call(outcome.map(drop)),
+            Deferred::Deliver(OutcomeReceiver::Token(done), outcome) => done(outcome.map(|_| None)),
+            Deferred::DeliverTokenResult(done, valid) => done(Ok(valid)),
+            Deferred::DropOutcome(outcome) => drop(outcome),
+            Deferred::WakeToSpin(slot) => slot.wake_to_spin(),
+            Deferred::NotifyEnded(end_callbacks, reason) => {
+                for (_, callback) in end_callbacks {
                     callback(reason);
                 }
             }
-            Task::Log(remark) => remark.log(),
-            Task::Report(measurements) => measuring::report(measurements),
-            Task::WakeTimer => self.timer.notify_one(),
-            Task::StartTimer => timer::start(self),
-            Task::Shut(until) => {
+            Deferred::Log(log_record) => log_record.log(),
+            Deferred::Report(measurements) => measuring::report(measurements),
+            Deferred::WakeTimer => self.timer.notify_one(),
+            Deferred::StartTimer => timer::start(self),
+            Deferred::Shutdown(until) => {
                 let session = self.clone();
-                engine::spawn(async move { session.shut(until).await });
+                engine::spawn(async move { session.shut_down(until).await });
             }
-            Task::Rest(session) => drop(session),
+            Deferred::DropSelfReference(session) => drop(session),
         }
     }
 
-    /// Begins something that ends a call. The future that it returns waits for the end.
+    /// Starts a call on the machine, and returns a future for its outcome.
     pub(crate) fn begin(
         self: &Arc<Self>,
         begin: &dyn Fn(&mut Machine, u32, Moment),
     ) -> impl Future<Output = Result<()>> + Send + 'static + use<> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let mut state = self.state();
-        // The caller may have gone.
-        let call = state.begin_call(Waiting::Call(Box::new(|outcome| drop(tell.send(outcome)))));
+        // The caller may have dropped the receiver.
+        let call =
+            state.begin_call(OutcomeReceiver::Call(Box::new(|outcome| drop(sender.send(outcome)))));
         begin(&mut state.machine, call, Moment::now());
-        self.follow(state, Manner::Engine);
-        async move { told.await.unwrap_or_else(|_| Err(Error::closed())) }
+        self.process_output(state, CallerKind::Engine);
+        async move { receiver.await.unwrap_or_else(|_| Err(Error::closed())) }
     }
 
-    /// Begins nothing new from here on, ends every wait, and lets leases end by themselves for the time of grace; then
-    /// releases what is left and closes the connections, in at most 1 s. Of several calls the shortest grace counts.
+    /// Rejects new calls, ends every wait, and lets leases continue for `grace`. Then it releases
+    /// the remaining leases and closes the connections, within 1 s. With several calls, the
+    /// earliest end applies.
     async fn close_within(self: Arc<Self>, grace: Duration) {
         let closed = self.begin(&|machine, call, now| machine.close(call, grace, now));
+        let Some(driver) = self.transport.driver() else { return drop(closed.await) };
         tokio::select! {
             _ = closed => {}
-            // The caller may block its event loop while it waits for this, so we take the loop's turns.
-            () = self.backend.turn_for_callers() => {}
+            // The caller may block its event loop while it waits, so drive that loop's connections
+            // here.
+            () = driver.poll_caller_lanes() => {}
         }
     }
 
-    async fn shut(self: Arc<Self>, until: Moment) {
-        // It may still be withdrawing attempts that were given up.
-        let _ = tokio::time::timeout_at(until.for_timer(), self.backend.until_withdrawn()).await;
-        self.backend.close();
+    async fn shut_down(self: Arc<Self>, until: Moment) {
+        self.transport.close(until).await;
         let mut state = self.state();
-        state.machine.has_shut();
-        self.follow(state, Manner::Engine);
+        state.machine.handle_shutdown();
+        self.process_output(state, CallerKind::Engine);
     }
 }
 
-impl Closes for Session {
+impl ProcessClient for Session {
     fn close(self: Arc<Self>) -> Boxed<'static, ()> {
         Box::pin(self.close_within(Duration::ZERO))
     }
@@ -505,20 +567,25 @@ impl Closes for Session {
         let mut state = self.state();
         let call = state.next_call();
         state.machine.close(call, Duration::ZERO, Moment::now());
-        self.follow(state, Manner::Leaving(None));
+        self.process_output(state, CallerKind::Detached(None));
+        if let Some(driver) = self.transport.driver() {
+            driver.flush();
+        }
     }
 
-    fn doubt(self: Arc<Self>) {
-        self.signalled(Signal::Suspect(Scope::All));
+    fn confirm_leases_after_suspend(self: Arc<Self>) {
+        self.handle_signal(Signal::Suspect(Scope::All));
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // The timer ends.
+        // Wake the timer task, so that it exits.
         self.timer.notify_one();
     }
 }
 
+#[cfg(all(test, unix))]
+mod sessions_tests;
 #[cfg(test)]
 mod tests;

@@ -1,32 +1,54 @@
-//! Takes several locks at once: all of them, or none.
+//! Acquires of several locks. Locks of one client are combined for its machine, and locks of
+//! different clients are acquired step by step here. The rules are in [`crate::decisions::group`].
 
 use std::sync::Arc;
 
 use super::LockDescription;
-use super::calls::{ONCE, Patience, acquire_one};
+use super::calls::{WaitLimit, acquire_one};
 use super::lease::Lease;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::decisions::machine::Terms;
+use crate::decisions::group::{GroupAcquire, Step};
 use crate::decisions::order::{self, check_count};
 
-/// An acquire of several locks, which is repeated if one of them ends before its caller resumes.
+/// An acquire of locks of different clients. It restarts if a lease ends before the caller resumes.
 #[derive(Clone)]
 pub(crate) struct Group {
     first: Arc<LockDescription>,
-    patience: Patience,
-    since: Moment,
+    steps: GroupAcquire,
 }
 
 impl Group {
-    /// Takes all locks again. After the time limit, it makes one last attempt.
-    pub(super) async fn resume(self) -> Result<Option<Lease>> {
-        let now = Moment::now();
-        if now < self.patience.until(self.since) {
-            acquire(&self.first, self.patience, self.since).await
-        } else {
-            acquire(&self.first, ONCE, now).await
+    /// Takes all locks again.
+    pub(super) async fn resume(mut self) -> Result<Option<Lease>> {
+        self.steps.restart(Moment::now());
+        self.run().await
+    }
+
+    /// Runs the steps of the group's acquire. A lease is released by dropping it.
+    async fn run(mut self) -> Result<Option<Lease>> {
+        let mut leases: Vec<Option<Lease>> = all(&self.first).map(|_| None).collect();
+        loop {
+            match self.steps.step(leases.iter().flatten().all(Lease::is_held), Moment::now()) {
+                Step::Take(at) => {
+                    let lock = at.checked_sub(1).map_or(&self.first, |at| &self.first.others[at]);
+                    let lease = acquire_one(lock, self.steps.params()).await;
+                    leases[at] = lease.map_err(|error| error.at(&lock.lock.name))?;
+                    if leases[at].is_none() {
+                        return Ok(None);
+                    }
+                }
+                Step::Release => leases.fill_with(|| None),
+                Step::Done => break,
+            }
         }
+        let mut leases = leases.into_iter().flatten();
+        let mut lease = leases.next();
+        if let Some(lease) = &mut lease {
+            *lease.others.lock() = leases.collect();
+            lease.group = (!self.steps.accepts(false)).then(|| Box::new(self));
+        }
+        Ok(lease)
     }
 }
 
@@ -39,23 +61,31 @@ fn order(first: &LockDescription) -> Result<Vec<usize>> {
     let place = |lock: &LockDescription| {
         (format!("{}{}", lock.shared.prefix(), lock.lock.name), lock.shared.target.to_string())
     };
-    order::order(all(first).map(|lock| (place(lock), &*lock.lock.name)))
+    order::order(all(first).map(|lock| (place(lock), &*lock.lock)))
 }
 
-/// Refuses what can't be taken together, before anything is sent.
+/// Rejects locks that can't be acquired together, before anything is sent.
 pub(crate) fn check(first: &LockDescription) -> Result<()> {
-    check_count(1 + first.others.len())?;
+    check_count(all(first).map(|lock| &*lock.lock))?;
     for lock in all(first) {
         lock.check()?;
     }
-    first.lock.check_together(first.others.iter().map(|other| &*other.lock))?;
+    first.lock.check_group_options(first.others.iter().map(|other| &*other.lock))?;
     order(first).map(drop)
 }
 
-/// Describes several locks that wait for offers as one lock of the machine, which claims the offers
-/// together.
-pub(crate) fn join_fixed(first: &LockDescription) -> Result<LockDescription> {
-    if !all(first).all(|lock| Arc::ptr_eq(&lock.shared, &first.shared)) {
+fn has_one_client(first: &LockDescription) -> bool {
+    all(first).all(|lock| Arc::ptr_eq(&lock.shared, &first.shared))
+}
+
+/// Whether one machine has to take these locks. Only a machine can claim several offers together.
+pub(crate) fn needs_single_machine(first: &LockDescription) -> bool {
+    has_one_client(first) || first.lock.options.waits_for_offer()
+}
+
+/// Describes several locks as one lock of the machine.
+pub(crate) fn join(first: &LockDescription) -> Result<LockDescription> {
+    if !has_one_client(first) {
         let what = "the locks of a drop-in belong to different clients";
         return Err(Error::invalid(what, "take them by one client"));
     }
@@ -66,47 +96,25 @@ pub(crate) fn join_fixed(first: &LockDescription) -> Result<LockDescription> {
     Ok(joined)
 }
 
-/// Takes one after the other. If one can't be had, those before are released.
+/// Acquires the locks one by one. If one fails, the earlier ones are released.
 pub(crate) async fn acquire(
     first: &Arc<LockDescription>,
-    patience: Patience,
+    wait_limit: WaitLimit,
     since: Moment,
 ) -> Result<Option<Lease>> {
-    let locks: Vec<_> = std::iter::once(first).chain(&first.others).collect();
-    let order = order(first)?;
-    loop {
-        let mut leases: Vec<_> = locks.iter().map(|_| None).collect();
-        for &at in &order {
-            let lease =
-                acquire_one(locks[at], Terms::new(patience, !patience.waits(), since)).await;
-            let Some(lease) = lease.map_err(|error| error.at(&locks[at].lock.name))? else {
-                return Ok(None);
-            };
-            leases[at] = Some(lease);
-        }
-        // One may have been lost while we waited for another: all are taken anew then.
-        if leases.iter().flatten().all(Lease::is_held) {
-            let mut leases = leases.into_iter().flatten();
-            let mut lease = leases.next();
-            if let Some(lease) = &mut lease {
-                *lease.others.lock() = leases.collect();
-                let group = || Box::new(Group { first: first.clone(), patience, since });
-                lease.group = patience.waits().then(group);
-            }
-            return Ok(lease);
-        }
-    }
+    let steps = GroupAcquire::new(order(first)?, wait_limit, since);
+    Group { first: first.clone(), steps }.run().await
 }
 
 impl Lease {
-    /// The lease of the next lock that was taken together with this one's, in the order in which they were
-    /// given. Those that nobody takes end with this one.
+    /// Takes the next lease that was acquired together with this one, in the order the locks were
+    /// given. Leases that the caller does not take end with this one.
     pub(crate) fn take_other(&self) -> Option<Self> {
         let other = self.others.lock().pop_front();
-        other.or_else(|| self.next_in_machine())
+        other.or_else(|| self.take_next_group_lease())
     }
 
-    pub(crate) fn and_others(self) -> Vec<Self> {
+    pub(crate) fn into_all_leases(self) -> Vec<Self> {
         let others: Vec<_> = std::iter::from_fn(|| self.take_other()).collect();
         std::iter::once(self).chain(others).collect()
     }

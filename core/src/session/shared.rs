@@ -1,4 +1,4 @@
-//! What the clones of a client share, over all the processes that it lives in.
+//! The state that the clones of a client share, which also survives a fork.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,41 +7,41 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::Session;
-use crate::backend::Inspection;
-use crate::backend::target::Target;
+use super::target::Target;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, check_name};
 use crate::base::{token, url};
-use crate::process::fork::{self, Native};
+use crate::process::fork::{self, ProcessLocal};
 use crate::process::{engine, exit};
+use crate::protocol::{Inspection, Released, Request, Response, release_outcome, why};
 
-/// What the clones of a client share.
+/// The configuration and the current session of a client, shared by its clones.
 pub(crate) struct Shared {
     pub(crate) target: Target,
     pub(crate) options: ClientOptions,
-    session: ArcSwap<Native<Arc<Session>>>,
+    session: ArcSwap<ProcessLocal<Arc<Session>>>,
     closed: AtomicBool,
-    /// How many replicas must have a lock, unless its options say it.
+    /// The URL's `min_replicas`, which is the default for the client's locks.
     pub(crate) min_replicas: u32,
 }
 
 impl Session {
     fn open(target: &Target, options: &ClientOptions) -> Result<Arc<Self>> {
         if exit::is_ending() {
-            // The clients are being closed; nobody would close this one.
+            // The process is exiting and has begun to close its clients, so this one would stay
+            // open.
             return Err(Error::closed());
         }
         let client_id = token::client_id()?;
-        let session =
-            Self::over(options.response_timeout, |sink| target.backend(options, &client_id, sink));
-        session.state().machine.set_backend(target.kind());
-        Ok(session)
+        Ok(Self::with_transport(options.response_timeout, |sink| {
+            target.transport(options, &client_id, sink)
+        }))
     }
 }
 
 impl Shared {
-    /// Checks URL and options; connects at the first use.
+    /// Validates the URL and the options. The client connects on first use.
     pub(crate) fn new(url: &str, mut options: ClientOptions) -> Result<Self> {
         options.check()?;
         let url = url::parse(url)?;
@@ -49,15 +49,15 @@ impl Shared {
         let min_replicas = url.min_replicas();
         let target = Target::new(url, &options)?;
         let session = Session::open(&target, &options)?;
-        let session = ArcSwap::from_pointee(Native::new(session));
+        let session = ArcSwap::from_pointee(ProcessLocal::new(session));
         let closed = AtomicBool::new(false);
         Ok(Self { target, options, session, closed, min_replicas })
     }
 
-    /// Uses a test's own session.
+    /// Replaces the session with a test's.
     #[cfg(test)]
-    pub(crate) fn take_over(&self, session: Arc<Session>) {
-        self.session.store(Arc::new(Native::new(session)));
+    pub(crate) fn replace_session(&self, session: Arc<Session>) {
+        self.session.store(Arc::new(ProcessLocal::new(session)));
     }
 
     /// The session of this process; after a fork a new one, which connects on first use.
@@ -65,18 +65,18 @@ impl Shared {
         if self.closed.load(Ordering::Acquire) {
             return Err(Error::closed());
         }
-        fork::notice_stripping();
+        fork::detect_closed_descriptors();
         loop {
             let current = self.session.load();
             if let Some(session) = current.get() {
                 return Ok(session.clone());
             }
-            let fresh = Arc::new(Native::new(Session::open(&self.target, &self.options)?));
+            let fresh = Arc::new(ProcessLocal::new(Session::open(&self.target, &self.options)?));
             self.session.compare_and_swap(&*current, fresh);
         }
     }
 
-    /// As [`session`](Self::session), for a call that the machine allows during the grace.
+    /// As [`session`](Self::session), for a call that the machine allows during the grace period.
     pub(crate) fn session_even_if_closing(&self) -> Result<Arc<Session>> {
         self.session().or_else(|error| self.session.load().get().cloned().ok_or(error))
     }
@@ -85,29 +85,34 @@ impl Shared {
         self.options.prefix.as_deref().unwrap_or("")
     }
 
-    /// What a lock looks like.
+    /// Sends a request that bypasses the machine. `within` is its response timeout.
+    pub(crate) async fn request(&self, request: Request, within: Duration) -> Result<Response> {
+        let (session, deadline) = (self.session()?, Moment::now() + within);
+        engine::run(async move { session.transport.request(request, deadline).await.response })
+            .await?
+    }
+
+    /// Returns a lock's holders and its number of waiters.
     pub(crate) async fn inspect(&self, name: &str) -> Result<Inspection> {
         check_name(self.prefix(), name)?;
-        let session = self.session()?;
-        let owned = name.to_owned();
-        let deadline = Moment::now() + session.response_timeout;
-        engine::run(async move { session.backend.inspect(&owned, deadline).await })
-            .await?
-            .map_err(|error| error.at(name))
+        match self
+            .request(Request::Inspect { name: name.into() }, self.options.response_timeout)
+            .await
+        {
+            Ok(Response::Inspection(seen)) => Ok(seen),
+            response => Err(why(response).at(name)),
+        }
     }
 
-    /// Takes a lock away from its holder; whether anybody held it.
+    /// Takes a lock away from its holder. Returns whether the lock was held.
     pub(crate) async fn force_release(&self, name: &str) -> Result<bool> {
         check_name(self.prefix(), name)?;
-        let session = self.session()?;
-        let owned = name.to_owned();
-        let deadline = Moment::now() + session.response_timeout;
-        engine::run(async move { session.backend.force_release(&owned, deadline).await })
-            .await?
-            .map_err(|error| error.at(name))
+        let request = Request::ForceRelease { name: name.into() };
+        let released = release_outcome(self.request(request, self.options.response_timeout).await);
+        released.map(|how| how != Released::NotHeld).map_err(|error| error.at(name))
     }
 
-    /// Closes the client in the background; what comes back waits for the end.
+    /// Closes the client in the background. The returned future waits until it is closed.
     pub(crate) fn begin_close(
         &self,
         grace: Duration,

@@ -5,44 +5,44 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use crate::base::error::Result;
-use crate::base::sync::{Condvar, LOOKS, Mutex, MutexGuard, yield_now};
+use crate::base::sync::{Condvar, Mutex, MutexGuard, SPIN_COUNT, yield_now};
 use crate::process::interrupt::{Interrupt, interrupted};
 use crate::session::lease::Lease;
 
 /// Holds the outcome of one wait until the caller takes it.
 #[derive(Debug, Default)]
 pub(crate) struct Slot {
-    state: Mutex<State>,
+    state: Mutex<SlotState>,
     filled: Condvar,
 }
 
-/// What is called with the outcome.
-type Call = Box<dyn FnOnce(Result<Lease>) + Send>;
+/// A callback that receives the outcome.
+type Callback = Box<dyn FnOnce(Result<Lease>) + Send>;
 
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-struct State {
+struct SlotState {
     outcome: Option<Result<Lease>>,
     waker: Option<Waker>,
-    call: Option<Call>,
-    /// Whether a thread blocks here, or is about to. Otherwise we save the system call that would
-    /// wake it.
+    callback: Option<Callback>,
+    /// Whether a thread is blocked on `filled`, or about to be. If not, the wake-up system call is
+    /// skipped.
     blocked: bool,
-    /// Whether the outcome will come before long: to look for it is faster than to be woken for it.
-    near: bool,
-    /// Whether the outcome has gone to who was to be called.
-    told: bool,
+    /// Whether the outcome is expected so soon that spinning is faster than sleeping.
+    is_imminent: bool,
+    /// Whether the outcome was passed to the callback.
+    is_delivered: bool,
     given_up: bool,
 }
 
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for SlotState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("State").field("outcome", &self.outcome).finish_non_exhaustive()
     }
 }
 
 impl Slot {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SlotState> {
         self.state.lock()
     }
 
@@ -54,10 +54,10 @@ impl Slot {
             drop(outcome);
             return;
         }
-        if let Some(call) = state.call.take() {
-            state.told = true;
+        if let Some(callback) = state.callback.take() {
+            state.is_delivered = true;
             drop(state);
-            return call(outcome);
+            return callback(outcome);
         }
         state.outcome = Some(outcome);
         let (waker, blocked) = (state.waker.take(), state.blocked);
@@ -70,10 +70,10 @@ impl Slot {
         }
     }
 
-    /// The outcome will come before long: a thread that sleeps is woken to look for it.
-    pub(crate) fn expect_soon(&self) {
+    /// Wakes a blocked thread to spin for an outcome that is expected soon.
+    pub(crate) fn wake_to_spin(&self) {
         let mut state = self.state();
-        state.near = true;
+        state.is_imminent = true;
         let blocked = state.blocked;
         drop(state);
         if blocked {
@@ -81,15 +81,16 @@ impl Slot {
         }
     }
 
-    /// Notes that the caller has left; whether it was called with the outcome. A lease that came too late is dropped, which
-    /// releases it.
+    /// Records that the caller has left, and returns whether its callback already got the outcome.
+    /// An undelivered lease is dropped, which releases it.
     pub(super) fn give_up(&self) -> bool {
         let mut state = self.state();
         state.given_up = true;
-        let (late, told) = ((state.outcome.take(), state.call.take()), state.told);
+        let (late, is_delivered) =
+            ((state.outcome.take(), state.callback.take()), state.is_delivered);
         drop(state);
         drop(late);
-        told
+        is_delivered
     }
 
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Lease>> {
@@ -101,35 +102,35 @@ impl Slot {
         Poll::Pending
     }
 
-    /// Calls `call` with the outcome; at once if there is one already.
-    pub(super) fn on_end(&self, call: Call) {
+    /// Calls `callback` with the outcome; at once if there is one already.
+    pub(super) fn on_end(&self, callback: Callback) {
         let mut state = self.state();
         match state.outcome.take() {
             Some(outcome) => {
-                state.told = true;
+                state.is_delivered = true;
                 drop(state);
-                call(outcome);
+                callback(outcome);
             }
-            None => state.call = Some(call),
+            None => state.callback = Some(callback),
         }
     }
 
-    /// Forgets whom to wake, until the next poll.
+    /// Removes the waker until the next poll.
     pub(super) fn clear_waker(&self) {
         self.state().waker = None;
     }
 
-    /// Blocks until the wait ends, or until `interrupt`, which is asked after each time `each`,
-    /// says to give up.
+    /// Blocks until the wait ends, or until `interrupt` returns true. `check_interval` is the
+    /// interval between two calls of `interrupt`.
     pub(super) fn block(
         &self,
-        each: Duration,
+        check_interval: Duration,
         mut interrupt: Option<Interrupt<'_>>,
     ) -> Result<Lease> {
         let mut state = self.state();
         loop {
-            if state.near {
-                state = self.look_for_outcome(state);
+            if state.is_imminent {
+                state = self.spin_for_outcome(state);
             }
             if let Some(outcome) = state.outcome.take() {
                 return outcome;
@@ -139,11 +140,13 @@ impl Slot {
                 state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
                 continue;
             };
-            let (back, timed_out) =
-                self.filled.wait_timeout(state, each).unwrap_or_else(PoisonError::into_inner);
+            let (back, timed_out) = self
+                .filled
+                .wait_timeout(state, check_interval)
+                .unwrap_or_else(PoisonError::into_inner);
             if timed_out.timed_out() && back.outcome.is_none() {
-                // Don't hold the lock while asking: the answer may take a while (Python's GIL), and
-                // the engine must not wait for it.
+                // Unlock first: `interrupt` may take a while (Python's GIL), and the engine must
+                // not wait for it.
                 drop(back);
                 if interrupt() {
                     return Err(interrupted());
@@ -155,11 +158,13 @@ impl Slot {
         }
     }
 
-    /// Looks for an outcome that is near, for a moment. Another thread that wants the processor
-    /// gets it.
-    fn look_for_outcome<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-        (state.near, state.blocked) = (false, false);
-        for _ in 0..LOOKS {
+    /// Spins briefly for an outcome that is expected soon, and yields the processor meanwhile.
+    fn spin_for_outcome<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, SlotState>,
+    ) -> MutexGuard<'a, SlotState> {
+        (state.is_imminent, state.blocked) = (false, false);
+        for _ in 0..SPIN_COUNT {
             if state.outcome.is_some() {
                 break;
             }

@@ -1,4 +1,4 @@
-//! What the engine's tests share.
+//! Helpers that the core's test programs share.
 
 #![allow(
     dead_code,
@@ -7,6 +7,7 @@
     reason = "each test uses a part; a test fails by panicking"
 )]
 
+use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use fencelock::blocking::Client;
 use fencelock_testserver::TestServer;
 use redis::ConnectionLike;
 
-/// A private server, and how its locks look from outside.
+/// A Redis server for one test, with helpers that inspect its keys and connections.
 pub(crate) struct Stage {
     pub(crate) server: TestServer,
 }
@@ -28,8 +29,8 @@ impl Stage {
         self.server.url()
     }
 
-    /// One command, words apart by spaces.
-    pub(crate) fn ask<T: redis::FromRedisValue>(&self, command: &str) -> T {
+    /// Runs one command, whose arguments are separated by spaces.
+    pub(crate) fn query<T: redis::FromRedisValue>(&self, command: &str) -> T {
         let mut words = command.split(' ');
         let mut cmd = redis::cmd(words.next().unwrap());
         for word in words {
@@ -40,12 +41,12 @@ impl Stage {
     }
 
     pub(crate) fn waiters(&self, name: &str) -> u64 {
-        self.ask(&format!("ZCARD {{{name}}}:fl:q"))
+        self.query(&format!("ZCARD {{{name}}}:fl:q"))
     }
 
     /// How many scripts clients have called, by their hash or with their text.
-    pub(crate) fn calls(&self) -> u64 {
-        let stats: String = self.ask("INFO commandstats");
+    pub(crate) fn script_calls(&self) -> u64 {
+        let stats: String = self.query("INFO commandstats");
         let called = |line: &&str| {
             ["cmdstat_evalsha:", "cmdstat_eval:"].iter().any(|name| line.starts_with(name))
         };
@@ -53,14 +54,14 @@ impl Stage {
         stats.lines().filter(called).filter_map(count).sum()
     }
 
-    /// `CLIENT LIST`'s line of each connection but the one that this look itself takes.
+    /// Returns the lines of `CLIENT LIST`, except for the connection that runs this command.
     pub(crate) fn connections(&self) -> Vec<String> {
-        let list = self.ask::<String>("CLIENT LIST");
+        let list = self.query::<String>("CLIENT LIST");
         let others = list.lines().filter(|line| !line.contains(" cmd=client"));
         others.map(str::to_owned).collect()
     }
 
-    /// The connections whose last command it was.
+    /// Returns the connections whose last command was `command`.
     pub(crate) fn connections_that_ran(&self, command: &str) -> Vec<String> {
         let last = format!(" cmd={command} ");
         let mut connections = self.connections();
@@ -68,35 +69,36 @@ impl Stage {
         connections
     }
 
-    /// The clients that the waiters for lock `a` wait as: a connection that listens by itself is
-    /// one of its own.
+    /// Returns the client ids of the waiters for lock `a`. A caller's connection that subscribes to
+    /// its own grants has its own id.
     pub(crate) fn listeners(&self) -> Vec<String> {
-        let entries: Vec<String> = self.ask("HKEYS {a}:fl:w");
+        let entries: Vec<String> = self.query("HKEYS {a}:fl:w");
         entries.iter().filter_map(|entry| entry.strip_prefix('@')).map(str::to_owned).collect()
     }
 
-    /// The one waiter for lock `a` is told on a connection that is not its engine's, and nowhere
-    /// else.
-    pub(crate) fn one_listens_itself(&self) -> bool {
+    /// Whether lock `a` has one waiting client, whose only subscriber is a caller's connection and
+    /// not the engine's.
+    pub(crate) fn is_waiter_subscribed_directly(&self) -> bool {
         let listeners = self.listeners();
         let [one] = &listeners[..] else { return false };
-        let told: (String, u64) = self.ask(&format!("PUBSUB NUMSUB fl:c:{one}"));
-        is_own(one) && told.1 == 1
+        let told: (String, u64) = self.query(&format!("PUBSUB NUMSUB fl:c:{one}"));
+        is_caller_id(one) && told.1 == 1
     }
 
-    /// Connections other than engines' that listen.
-    pub(crate) fn own_channels(&self) -> usize {
-        let channels: Vec<String> = self.ask("PUBSUB CHANNELS fl:c:*");
-        channels.iter().filter(|channel| is_own(channel)).count()
+    /// Counts the grant channels to which callers' connections subscribe.
+    pub(crate) fn caller_channels(&self) -> usize {
+        let channels: Vec<String> = self.query("PUBSUB CHANNELS fl:c:*");
+        channels.iter().filter(|channel| is_caller_id(channel)).count()
     }
 
-    /// Nobody holds, nobody waits.
+    /// Whether the lock has no holder and no waiters.
     pub(crate) fn is_clean(&self, name: &str) -> bool {
-        self.ask::<u64>(&format!("EXISTS {name} {{{name}}}:fl:q {{{name}}}:fl:w")) == 0
+        self.query::<u64>(&format!("EXISTS {name} {{{name}}}:fl:q {{{name}}}:fl:w")) == 0
     }
 }
 
-/// Whether a test has its process for itself. If not, it is run again, in one of its own.
+/// Returns true if the test has its own process. Otherwise runs the test in a child process,
+/// asserts that it passed, and returns false.
 pub(crate) fn is_alone(test: &str) -> bool {
     const ALONE: &str = "FENCELOCK_TEST_ALONE";
     if std::env::var_os(ALONE).is_some() {
@@ -109,22 +111,27 @@ pub(crate) fn is_alone(test: &str) -> bool {
     false
 }
 
-/// Waits for something that comes about on its own; fails after 10 s.
+/// Returns a local address that was just bound and closed, so that it refuses connections.
+pub(crate) fn closed_address() -> SocketAddr {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+}
+
+/// Polls until the condition holds. Panics after 10 s.
 pub(crate) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(10);
     while !is() {
-        assert!(Instant::now() < end, "[timing] it did not come about: {what}");
+        assert!(Instant::now() < end, "[timing] timed out waiting until: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// The id in a line of `CLIENT LIST`: no other connection ever has it.
+/// Returns the `id=N` field of a line of `CLIENT LIST`. The server never reuses an id.
 pub(crate) fn connection_id(line: &str) -> &str {
     line.split(' ').next().unwrap()
 }
 
-/// Whether a client's id is that of a connection of its own.
-pub(crate) fn is_own(client: &str) -> bool {
+/// Whether a client id belongs to a caller's connection, and not to an engine.
+pub(crate) fn is_caller_id(client: &str) -> bool {
     client.contains('.')
 }
 
@@ -137,12 +144,12 @@ fn kill_connections(server: &TestServer) {
     }
 }
 
-/// Every connection is killed while a lease is held and waited for, and before its release.
-pub(crate) fn survives_its_connections(client: &Client, server: &TestServer) {
+/// Kills all connections while a lock has a holder and a waiter, and again before the release.
+pub(crate) fn assert_survives_killed_connections(client: &Client, server: &TestServer) {
     let lock = client.lock("a").ttl(Duration::from_secs(3));
     let lease = lock.acquire().unwrap();
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
-    eventually("it waits", || client.inspect("a").is_ok_and(|seen| seen.waiters == 1));
+    eventually("a waiter is queued", || client.inspect("a").is_ok_and(|seen| seen.waiters == 1));
     kill_connections(server);
     let end = Instant::now() + Duration::from_millis(4500);
     eventually("the lease is renewed beyond its TTL", || {
@@ -154,8 +161,8 @@ pub(crate) fn survives_its_connections(client: &Client, server: &TestServer) {
     waiting.join().unwrap().release().unwrap();
 }
 
-/// A caller gives up while the server is silent: its acquire is withdrawn behind itself.
-pub(crate) fn interrupted_while_unanswered(client: &Client, server: &TestServer) {
+/// Interrupts an acquire while the server is paused, and checks that a cancel follows the acquire.
+pub(crate) fn assert_interrupted_acquire_is_cancelled(client: &Client, server: &TestServer) {
     client.lock("a").acquire().unwrap().release().unwrap();
     server.pause();
     let mut asked = 0;
@@ -171,7 +178,7 @@ pub(crate) fn interrupted_while_unanswered(client: &Client, server: &TestServer)
         let value = server.connection().req_command(exists.arg("a")).unwrap();
         value == redis::Value::Int(0)
     };
-    // The acquire was sent: it is carried out, and then the withdrawal is.
+    // The acquire was already sent, so the server runs it and then the cancel.
     eventually("nobody holds the lock", || free(server));
     client.lock("a").acquire().unwrap().release().unwrap();
 }

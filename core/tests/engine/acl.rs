@@ -1,5 +1,5 @@
-//! The permissions that docs/operations.md lists suffice for a client's whole life; each that is
-//! missing is named in the error.
+//! The permissions in docs/operations.md suffice for everything that a client does, and errors name
+//! each missing permission.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -11,9 +11,9 @@ use crate::common::{Stage, eventually};
 
 const TTL: Duration = Duration::from_secs(3);
 
-/// Not missed by a client like this one. The rest of the line is needed by each.
-const NOT_MISSED: [&str; 11] = [
-    // For TLS, where no password is sent; always allowed, or for later, by their purpose.
+/// Documented permissions that `run_lifecycle` doesn't need. It fails without any of the others.
+const OPTIONAL_RULES: [&str; 11] = [
+    // These are always allowed, or serve other setups, such as TLS without a password.
     "+ping",
     "+hello",
     "+auth",
@@ -21,7 +21,7 @@ const NOT_MISSED: [&str; 11] = [
     "+pubsub|shardnumsub",
     "+script|load",
     "+unsubscribe",
-    // Only where an acquire is repeated after its answer was lost, and where a fence is ahead.
+    // Needed only when an acquire is retried after a lost reply, or a fence is ahead of the clock.
     "+zscore",
     "+hmget",
     // Only for bundles, which a client can do without.
@@ -38,14 +38,14 @@ pub(crate) fn rules(stage: &Stage) -> Vec<String> {
             text.lines().filter_map(|copy| copy.split_once("ACL SETUSER app on >secret "));
         assert!(copies.all(|(_, rules)| Some(rules) == line), "each page has the same line");
     }
-    let old = stage.ask::<String>("INFO server").contains("redis_version:6.");
+    let old = stage.query::<String>("INFO server").contains("redis_version:6.");
     let known = |rule: &&str| !old || !["+spublish", "+pubsub|shardnumsub"].contains(rule);
     line.unwrap().split(' ').filter(known).map(str::to_owned).collect()
 }
 
-/// Makes a user, who locks what is named after it.
+/// Creates a user with the password `secret` and these ACL rules.
 pub(crate) fn grant(stage: &Stage, user: &str, rules: &[String]) {
-    stage.ask::<String>(&format!("ACL SETUSER {user} on >secret {}", rules.join(" ")));
+    stage.query::<String>(&format!("ACL SETUSER {user} on >secret {}", rules.join(" ")));
 }
 
 fn connect(stage: &Stage, user: &str, query: &str) -> Result<Client> {
@@ -54,8 +54,8 @@ fn connect(stage: &Stage, user: &str, query: &str) -> Result<Client> {
     Client::connect_with(&url, ClientOptions::new().response_timeout(soon))
 }
 
-/// Everything that a client does, up to the first error.
-fn life(stage: &Stage, user: &str, query: &str) -> Result<()> {
+/// Connects, acquires, waits, inspects, renews and releases. Returns the first error.
+fn run_lifecycle(stage: &Stage, user: &str, query: &str) -> Result<()> {
     let (holder, other) = (connect(stage, user, query)?, connect(stage, user, query)?);
     let lock = |client: &Client| client.lock(user).ttl(TTL);
     let lease = lock(&holder).acquire()?;
@@ -72,7 +72,7 @@ fn life(stage: &Stage, user: &str, query: &str) -> Result<()> {
                 }
             }
     });
-    // A third of the TTL, and the waiter polls.
+    // The waiter polls after a third of the TTL.
     let end = Instant::now() + TTL / 3 + Duration::from_millis(300);
     eventually("it polls", || waiting.is_finished() || Instant::now() > end);
     let renewed = lease.renew();
@@ -82,7 +82,7 @@ fn life(stage: &Stage, user: &str, query: &str) -> Result<()> {
     seen.and(renewed).and(released).and(polled)
 }
 
-fn denied(error: &Error, rule: &str) {
+fn assert_denied(error: &Error, rule: &str) {
     assert_eq!(error.kind(), ErrorKind::Denied, "without {rule}: {error}");
     let text = error.to_string();
     // Redis 6.2 knows no subcommands.
@@ -92,12 +92,12 @@ fn denied(error: &Error, rule: &str) {
 }
 
 #[test]
-fn the_documented_line_suffices() {
+fn the_documented_acl_rules_suffice() {
     let stage = Stage::new();
     let rules = rules(&stage);
     grant(&stage, "app", &rules);
     for query in ["", "?protocol=2"] {
-        life(&stage, "app", query).unwrap();
+        run_lifecycle(&stage, "app", query).unwrap();
     }
 }
 
@@ -114,9 +114,9 @@ fn each_missing_command_is_named() {
             scope.spawn(move || {
                 let user = format!("app{number}");
                 grant(stage, &user, &rest);
-                match life(stage, &user, "") {
-                    Ok(()) => assert!(NOT_MISSED.contains(&missing.as_str()), "{missing}"),
-                    Err(error) => denied(&error, missing),
+                match run_lifecycle(stage, &user, "") {
+                    Ok(()) => assert!(OPTIONAL_RULES.contains(&missing.as_str()), "{missing}"),
+                    Err(error) => assert_denied(&error, missing),
                 }
             });
         }
@@ -124,12 +124,12 @@ fn each_missing_command_is_named() {
 }
 
 #[test]
-fn a_server_that_forgot_the_scripts_is_sent_their_text() {
+fn a_missing_eval_permission_is_named() {
     let stage = Stage::new();
     let mut rules = rules(&stage);
     rules.retain(|rule| rule != "+eval");
     grant(&stage, "app", &rules);
-    denied(&life(&stage, "app", "").unwrap_err(), "+eval");
+    assert_denied(&run_lifecycle(&stage, "app", "").unwrap_err(), "+eval");
 }
 
 #[test]
@@ -142,9 +142,9 @@ fn missing_channels_and_keys_are_named() {
             .iter()
             .map(|rule| if rule == taken { other.clone() } else { rule.clone() })
             .collect();
-        stage.ask::<i64>("ACL DELUSER app");
+        stage.query::<i64>("ACL DELUSER app");
         grant(&stage, "app", &rest);
-        denied(&life(&stage, "app", query).unwrap_err(), taken);
+        assert_denied(&run_lifecycle(&stage, "app", query).unwrap_err(), taken);
     }
 }
 
@@ -155,23 +155,23 @@ fn a_prefix_keeps_a_user_to_its_own_keys() {
     rules.retain(|rule| rule != "~*");
     rules.extend(["~app:*".to_owned(), "~{app:*".to_owned()]);
     grant(&stage, "app", &rules);
-    life(&stage, "app", "?prefix=app%3A").unwrap();
-    denied(&life(&stage, "app", "").unwrap_err(), "~");
+    run_lifecycle(&stage, "app", "?prefix=app%3A").unwrap();
+    assert_denied(&run_lifecycle(&stage, "app", "").unwrap_err(), "~");
 }
 
-/// Who it was let in as before does not count: the default user may do anything, in another database.
+/// After a failed login, the connection must not act as the default user, who may write to database 0.
 #[test]
-fn a_login_that_fails_later_takes_no_lock_for_nobody() {
+fn a_failed_login_never_acquires_as_the_default_user() {
     let stage = Stage::new();
     grant(&stage, "app", &rules(&stage));
     let client = connect(&stage, "app", "").unwrap();
     let lock = client.lock("a").ttl(Duration::from_secs(600));
     lock.acquire().unwrap().release().unwrap();
-    stage.ask::<String>("ACL SETUSER app resetpass >another");
+    stage.query::<String>("ACL SETUSER app resetpass >another");
     for _ in 0..3 {
-        stage.ask::<u64>("CLIENT KILL USER app");
+        stage.query::<u64>("CLIENT KILL USER app");
         assert_eq!(lock.try_acquire().unwrap_err().kind(), ErrorKind::Denied);
-        let keys: String = stage.ask("INFO keyspace");
+        let keys: String = stage.query("INFO keyspace");
         assert!(keys.contains("db1:keys=1,") && !keys.contains("db0"), "only the fence: {keys}");
     }
 }
@@ -182,8 +182,8 @@ fn a_user_who_loses_its_channels_keeps_its_leases() {
     grant(&stage, "app", &rules(&stage));
     let client = connect(&stage, "app", "").unwrap();
     let lease = client.lock("a").ttl(TTL).acquire().unwrap();
-    stage.ask::<String>("ACL SETUSER app resetchannels");
-    stage.ask::<u64>("CLIENT KILL USER app");
+    stage.query::<String>("ACL SETUSER app resetchannels");
+    stage.query::<u64>("CLIENT KILL USER app");
     let end = Instant::now() + TTL * 3 / 2;
     eventually("it is renewed", || {
         assert!(lease.is_held(), "{:?}", lease.loss());
@@ -193,7 +193,7 @@ fn a_user_who_loses_its_channels_keeps_its_leases() {
 }
 
 #[test]
-fn a_wrong_password_is_no_missing_permission() {
+fn a_wrong_password_is_reported_as_a_password_error() {
     let stage = Stage::new();
     grant(&stage, "app", &rules(&stage));
     let url = format!("redis://app:canary@127.0.0.1:{}/1", stage.server.port());

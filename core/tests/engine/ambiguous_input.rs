@@ -106,7 +106,7 @@ fn an_empty_prefix_is_no_prefix_on_every_backend() {
 }
 
 #[test]
-fn separators_stay_allowed_where_they_swallow_nothing() {
+fn separators_are_allowed_where_they_are_unambiguous() {
     for url in [
         "redis://:a&prefix=b;c=d@127.0.0.1:1?client_name=worker/1",
         "redis://127.0.0.1:1?password=a;b=",

@@ -1,4 +1,4 @@
-//! The API for plain threads, on its direct connections.
+//! The blocking API, in which each thread sends requests on its own connection.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -9,19 +9,19 @@ use fencelock::{ClientOptions, ErrorKind, LossReason};
 use fencelock_testserver::TestServer;
 use fencelock_testserver::report::{TIMING, assert_within};
 
-use crate::common::{Stage, eventually};
+use crate::common::{Stage, closed_address, eventually};
 
 #[test]
-fn a_pair_is_two_calls_and_leaves_nothing() {
+fn acquire_and_release_take_two_calls_and_leave_no_keys() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lock = client.lock("a");
     lock.acquire().unwrap().release().unwrap();
-    let before = stage.calls();
+    let before = stage.script_calls();
     for _ in 0..100 {
         lock.acquire().unwrap().release().unwrap();
     }
-    assert_eq!(stage.calls() - before, 200);
+    assert_eq!(stage.script_calls() - before, 200);
     assert!(stage.is_clean("a"));
 }
 
@@ -36,7 +36,7 @@ fn a_loss_after_a_job_is_recorded_does_not_fail_the_release() {
         if is_marked {
             lease.mark_done_with(None).unwrap();
         }
-        assert_eq!(stage.ask::<u64>(&format!("DEL {}", lease.name())), 1);
+        assert_eq!(stage.query::<u64>(&format!("DEL {}", lease.name())), 1);
         if is_noticed {
             assert_eq!(lease.renew().unwrap_err().kind(), ErrorKind::Lost);
         }
@@ -45,15 +45,15 @@ fn a_loss_after_a_job_is_recorded_does_not_fail_the_release() {
     }
 }
 
-/// A host that swallows packets, as a firewall does.
+/// The listener imitates a firewall that drops packets.
 #[test]
-fn a_callers_limit_holds_while_it_connects() {
+fn a_callers_timeout_applies_while_connecting() {
     let any: std::net::SocketAddr = "127.0.0.1:0".parse().unwrap();
     let full = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     full.bind(&any.into()).unwrap();
     full.listen(0).unwrap();
     let here = full.local_addr().unwrap().as_socket().unwrap();
-    // Its queue of connections is full: from then on the kernel drops what begins another.
+    // Once the listener's backlog is full, the kernel drops new connection attempts.
     let soon = Duration::from_millis(300);
     let filling: Vec<_> =
         std::iter::from_fn(|| std::net::TcpStream::connect_timeout(&here, soon).ok()).collect();
@@ -62,13 +62,13 @@ fn a_callers_limit_holds_while_it_connects() {
     let error = client.lock("a").try_acquire_with(Some(soon), None).unwrap_err();
     let took = begun.elapsed();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    // It takes 5 s by itself.
+    // Without the caller's limit, the attempt would take 5 s.
     assert_within(took, Duration::from_secs(1));
     drop(filling);
 }
 
 #[test]
-fn who_gives_back_what_is_lost_hears_so_without_waiting_for_a_silent_server() {
+fn releasing_a_lost_lease_fails_without_waiting_for_a_silent_server() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lease = client.lock("a").ttl(Duration::from_millis(500)).acquire().unwrap();
@@ -76,7 +76,7 @@ fn who_gives_back_what_is_lost_hears_so_without_waiting_for_a_silent_server() {
     eventually("its time is over", || !lease.is_held());
     let begun = Instant::now();
     assert_eq!(lease.release().unwrap_err().loss(), Some(LossReason::Expired));
-    // The server has 5 s to answer.
+    // Waiting for the server would take the response timeout of 5 s.
     assert_within(begun.elapsed(), Duration::from_secs(2));
     stage.server.resume();
 }
@@ -86,14 +86,14 @@ fn after_a_drop_the_lock_is_free_for_the_next_request() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lock = client.lock("a");
-    let before = stage.calls();
+    let before = stage.script_calls();
     for round in 0..100 {
         assert!(lock.try_acquire().unwrap().is_some(), "round {round}");
     }
     eventually("the last is free, too", || stage.is_clean("a"));
-    // Two calls each: the first ones bring the scripts' texts along.
-    assert_eq!(stage.calls() - before, 200);
-    // Many at once, whose answers all come to one connection.
+    // Two calls per round. Loading a script takes no extra call, as its first call has the source.
+    assert_eq!(stage.script_calls() - before, 200);
+    // Drop many leases at once, so that all replies arrive on one connection.
     let leases: Vec<_> =
         (0..300).map(|number| client.lock(format!("l{number}")).acquire().unwrap()).collect();
     drop(leases);
@@ -106,7 +106,7 @@ fn a_dropped_lease_is_released_even_if_its_connection_breaks() {
     let client = Client::connect(&stage.url()).unwrap();
     for _ in 0..5 {
         let lease = client.lock("a").acquire().unwrap();
-        let _: u64 = stage.ask("CLIENT KILL TYPE normal SKIPME yes");
+        let _: u64 = stage.query("CLIENT KILL TYPE normal SKIPME yes");
         drop(lease);
         eventually("it is released by another", || stage.is_clean("a"));
     }
@@ -121,7 +121,7 @@ fn a_contended_section_is_two_calls() {
     for client in &clients {
         client.lock("a").acquire().unwrap().release().unwrap();
     }
-    let before = stage.calls();
+    let before = stage.script_calls();
     let threads: Vec<_> = clients
         .into_iter()
         .map(|client| {
@@ -140,13 +140,13 @@ fn a_contended_section_is_two_calls() {
     }
     let sections = done.load(Ordering::Relaxed);
     assert_eq!(sections, 4 * turns);
-    // A machine that stalls for a second makes a heartbeat; nothing else may add a call.
-    assert!(stage.calls() - before <= 2 * sections + 4, "{}", stage.calls() - before);
+    // A stall of one second causes a heartbeat. Nothing else may add a call.
+    assert!(stage.script_calls() - before <= 2 * sections + 4, "{}", stage.script_calls() - before);
     assert!(stage.is_clean("a"));
 }
 
 #[test]
-fn a_second_release_is_told() {
+fn a_second_release_fails_with_not_held() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lease = client.lock("a").acquire().unwrap();
@@ -169,7 +169,7 @@ fn an_interrupt_ends_the_wait_and_leaves_the_queue() {
             b.lock("a").acquire_with(None, Some(&mut interrupt)).map(drop)
         }
     });
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     stop.store(true, Ordering::Relaxed);
     assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Cancelled);
     eventually("the queue is left", || stage.waiters("a") == 0);
@@ -177,25 +177,25 @@ fn an_interrupt_ends_the_wait_and_leaves_the_queue() {
 }
 
 #[test]
-fn an_interrupt_during_the_attempt_withdraws_it_behind_itself() {
+fn an_interrupted_attempt_is_followed_by_a_cancel() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lock = client.lock("a").ttl(Duration::from_secs(60));
     lock.acquire().unwrap().release().unwrap();
-    let before = stage.calls();
+    let before = stage.script_calls();
     stage.server.pause();
     let mut interrupt = || true;
     let outcome = lock.acquire_with(None, Some(&mut interrupt));
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Cancelled);
     stage.server.resume();
-    // The server takes the lock for us when it runs again, and gives it back right after.
-    eventually("the attempt was carried out", || stage.calls() > before);
+    // When the server resumes, it runs the acquire and then the cancel.
+    eventually("the attempt was carried out", || stage.script_calls() > before);
     eventually("the lock is free", || stage.is_clean("a"));
 }
 
 #[test]
 fn an_interrupt_ends_connecting() {
-    // The kernel accepts, and nobody ever answers.
+    // The kernel accepts connections, but nothing replies.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", silent.local_addr().unwrap());
     let options = ClientOptions::new().connect_timeout(Duration::from_secs(600));
@@ -209,7 +209,7 @@ fn an_interrupt_ends_connecting() {
 }
 
 #[test]
-fn closing_in_the_middle_of_pairs_leaves_nothing() {
+fn closing_during_acquires_and_releases_leaves_no_lock() {
     let stage = Stage::new();
     for round in 0..100 {
         let client = Client::connect(&stage.url()).unwrap();
@@ -218,8 +218,8 @@ fn closing_in_the_middle_of_pairs_leaves_nothing() {
             let lock = client.lock(name);
             std::thread::spawn(move || while lock.acquire().and_then(|l| l.release()).is_ok() {})
         });
-        let before = stage.calls();
-        eventually("pairs are made", || stage.calls() > before + round);
+        let before = stage.script_calls();
+        eventually("pairs are made", || stage.script_calls() > before + round);
         client.close();
         for thread in pairs {
             thread.join().unwrap();
@@ -246,35 +246,35 @@ fn on_lost_calls_back_once_with_the_reason() {
 }
 
 #[test]
-fn a_server_that_forgot_its_scripts_is_not_noticed() {
+fn calls_succeed_after_a_script_flush() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     for _ in 0..3 {
-        let _: () = stage.ask("SCRIPT FLUSH");
+        let _: () = stage.query("SCRIPT FLUSH");
         let lease = client.lock("a").acquire().unwrap();
-        let _: () = stage.ask("SCRIPT FLUSH");
+        let _: () = stage.query("SCRIPT FLUSH");
         lease.renew().unwrap();
-        let _: () = stage.ask("SCRIPT FLUSH");
+        let _: () = stage.query("SCRIPT FLUSH");
         lease.release().unwrap();
     }
 }
 
 #[test]
-fn connections_that_the_server_closed_are_not_noticed() {
+fn calls_succeed_after_the_server_closes_connections() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lock = client.lock("a");
     for _ in 0..5 {
-        let _: u64 = stage.ask("CLIENT KILL TYPE normal");
+        let _: u64 = stage.query("CLIENT KILL TYPE normal");
         let lease = lock.acquire().unwrap();
-        let _: u64 = stage.ask("CLIENT KILL TYPE normal");
+        let _: u64 = stage.query("CLIENT KILL TYPE normal");
         lease.release().unwrap();
     }
     eventually("nothing is left", || stage.is_clean("a"));
 }
 
 #[test]
-fn a_server_that_comes_back_is_found() {
+fn a_client_reconnects_after_a_server_restart() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lease = client.lock("a").acquire().unwrap();
@@ -295,7 +295,7 @@ fn a_waiter_outlives_a_restart_of_the_server() {
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
     let held = a.lock("a").acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("a").acquire());
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     stage.server.kill();
     stage.server.restart();
     let lease = waiting.join().unwrap().unwrap();
@@ -324,7 +324,7 @@ fn bad_input_is_refused_before_anything_is_sent() {
     let stage = Stage::new();
     let kind = |error: fencelock::Error| error.kind();
     let client = Client::connect(&stage.url()).unwrap();
-    let before = stage.calls();
+    let before = stage.script_calls();
     let long = "x".repeat(513);
     for lock in [
         client.lock(""),
@@ -339,19 +339,20 @@ fn bad_input_is_refused_before_anything_is_sent() {
         assert_eq!(kind(lock.acquire().unwrap_err()), ErrorKind::InvalidArgument);
         assert_eq!(kind(lock.try_acquire().unwrap_err()), ErrorKind::InvalidArgument);
     }
-    assert_eq!(stage.calls(), before);
+    assert_eq!(stage.script_calls(), before);
     let options = ClientOptions::new().connect_timeout(Duration::ZERO);
     assert_eq!(
         kind(Client::connect_with(&stage.url(), options).unwrap_err()),
         ErrorKind::InvalidArgument
     );
-    assert_eq!(kind(Client::connect("redis://127.0.0.1:1").unwrap_err()), ErrorKind::Unavailable);
+    let closed = format!("redis://{}", closed_address());
+    assert_eq!(kind(Client::connect(&closed).unwrap_err()), ErrorKind::Unavailable);
 }
 
 #[test]
 fn a_wrong_password_is_denied_and_never_shown() {
     let stage = Stage::new();
-    let _: () = stage.ask("CONFIG SET requirepass right");
+    let _: () = stage.query("CONFIG SET requirepass right");
     let url = stage.url().replace("redis://", "redis://:canary@");
     let error = Client::connect(&url).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied);
@@ -368,14 +369,14 @@ fn a_wrong_password_is_denied_and_never_shown() {
 fn another_type_at_the_key_is_an_error_and_is_left_alone() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let _: u64 = stage.ask("RPUSH a 1");
+    let _: u64 = stage.query("RPUSH a 1");
     let error = client.lock("a").acquire().unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Backend, Some("a")));
-    assert_eq!(stage.ask::<String>("TYPE a"), "list");
+    assert_eq!(stage.query::<String>("TYPE a"), "list");
 }
 
 #[test]
-fn databases_are_apart() {
+fn databases_have_separate_locks() {
     let stage = Stage::new();
     let other = stage.url().replace("/0", "/3");
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&other).unwrap());
@@ -392,11 +393,11 @@ fn a_server_without_push_is_served_over_a_second_connection() {
     a.lock("a").acquire().unwrap().release().unwrap();
     let held = a.lock("a").acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("a").acquire());
-    eventually("one waits", || stage.waiters("a") == 1);
-    let before = stage.calls();
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
+    let before = stage.script_calls();
     held.release().unwrap();
     let lease = waiting.join().unwrap().unwrap();
-    let woken_by = stage.calls() - before;
+    let woken_by = stage.script_calls() - before;
     assert_eq!(woken_by, 1, "the message, not a poll");
     assert!(lease.is_held());
 }
@@ -405,22 +406,22 @@ fn a_server_without_push_is_served_over_a_second_connection() {
 fn a_foreign_holder_excludes_us_and_is_waited_for() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
-    let _: () = stage.ask("SET a foreign PX 60000 NX");
+    let _: () = stage.query("SET a foreign PX 60000 NX");
     assert!(client.lock("a").try_acquire().unwrap().is_none());
     let waiting = std::thread::spawn(move || client.lock("a").acquire());
-    eventually("one waits", || stage.waiters("a") == 1);
-    let _: u64 = stage.ask("DEL a");
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
+    let _: u64 = stage.query("DEL a");
     assert!(waiting.join().unwrap().unwrap().is_held());
 }
 
 #[test]
-fn where_no_message_arrives_the_head_polls() {
+fn without_publish_the_first_waiter_polls() {
     let server = TestServer::start_with(&["--rename-command", "PUBLISH", ""]);
     let stage = Stage { server };
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
     let held = a.lock("a").acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("a").acquire());
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     held.release().unwrap();
     let lease = waiting.join().unwrap().unwrap();
     assert!(lease.fence() > held.fence());
@@ -434,8 +435,8 @@ fn a_lease_outlives_a_broken_connection() {
     let client = Client::connect(&stage.url()).unwrap();
     let lease = client.lock("a").ttl(Duration::from_secs(3)).acquire().unwrap();
     for _ in 0..4 {
-        let _: u64 = stage.ask("CLIENT KILL TYPE normal");
-        let _: u64 = stage.ask("CLIENT KILL TYPE pubsub");
+        let _: u64 = stage.query("CLIENT KILL TYPE normal");
+        let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
         let mut before = lease.remaining();
         eventually("it is renewed", || {
             assert!(lease.is_held(), "{:?}", lease.loss());
@@ -462,7 +463,7 @@ fn an_interrupt_ends_any_call_on_a_silent_server() {
     assert!(errors.iter().all(|error| error.kind() == ErrorKind::Cancelled), "{errors:?}");
     assert_eq!(given_back.release().unwrap_err().kind(), ErrorKind::NotHeld);
     eventually("the release goes on in the background", || stage.is_clean("a"));
-    // A renewal that nobody waits for any more must not be the last one.
+    // An interrupted renewal must not stop the automatic renewals.
     let end = Instant::now() + Duration::from_millis(4500);
     eventually("the lease is renewed beyond its TTL", || {
         assert!(kept.is_held());
@@ -472,7 +473,7 @@ fn an_interrupt_ends_any_call_on_a_silent_server() {
 }
 
 #[test]
-fn one_attempt_has_the_time_that_its_caller_gives() {
+fn a_single_attempt_respects_the_callers_timeout() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lock = client.lock("a");
@@ -488,7 +489,7 @@ fn one_attempt_has_the_time_that_its_caller_gives() {
 }
 
 #[test]
-fn a_threads_limit_holds_while_the_engine_stands_still() {
+fn a_threads_timeout_applies_while_the_engine_is_stalled() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let held = client.lock("a").acquire().unwrap();
@@ -496,14 +497,14 @@ fn a_threads_limit_holds_while_the_engine_stands_still() {
     let stranger = Client::lazy(&stage.url(), ClientOptions::new()).unwrap();
     let (begins, begun_to_stand) = mpsc::channel();
     let (go_on, goes_on) = mpsc::channel::<()>();
-    // What this must not do.
+    // A callback must not block. This one does, to stall the engine's thread.
     short.on_lost(move |_| {
         begins.send(()).unwrap();
         let _ = goes_on.recv();
     });
     begun_to_stand.recv().unwrap();
     let begun = Instant::now();
-    // The other client would first need a connection.
+    // The lazy client would need the engine to open its first connection.
     let errors = [&client, &stranger]
         .map(|client| client.lock("a").acquire_timeout(Duration::from_millis(100)).unwrap_err());
     let took = begun.elapsed();

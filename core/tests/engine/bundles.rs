@@ -8,7 +8,7 @@ use fencelock_testserver::TestServer;
 use tokio::task::JoinSet;
 
 use crate::common::{Stage, eventually};
-use crate::proxy::{self, Fate};
+use crate::proxy::{self, Action};
 
 const LOCKS: usize = 48;
 
@@ -16,8 +16,8 @@ fn names(start: &str) -> Vec<String> {
     (0..LOCKS).map(|number| format!("{start}{number}")).collect()
 }
 
-/// Runs each future as a task; their results in their order.
-async fn at_once<T: Send + 'static>(
+/// Runs each future as a task, and returns the results in the order of the futures.
+async fn run_concurrently<T: Send + 'static>(
     futures: impl IntoIterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {
     let mut tasks = JoinSet::new();
@@ -31,7 +31,7 @@ async fn at_once<T: Send + 'static>(
 
 async fn try_all(client: &Client, names: &[String]) -> Vec<Result<Option<Lease>>> {
     let locks = names.iter().map(|name| client.lock(name).label("a label"));
-    at_once(locks.map(|lock| async move { lock.try_acquire().await })).await
+    run_concurrently(locks.map(|lock| async move { lock.try_acquire().await })).await
 }
 
 async fn acquire_all(client: &Client, names: &[String]) -> Vec<Lease> {
@@ -39,10 +39,10 @@ async fn acquire_all(client: &Client, names: &[String]) -> Vec<Lease> {
 }
 
 async fn release_all(leases: Vec<Lease>) -> Vec<Result<()>> {
-    at_once(leases.into_iter().map(Lease::release)).await
+    run_concurrently(leases.into_iter().map(Lease::release)).await
 }
 
-/// Acquires and releases each lock once; the fences.
+/// Acquires and releases each lock once, and returns the fences.
 async fn round(client: &Client, names: &[String]) -> Vec<u64> {
     let leases = acquire_all(client, names).await;
     let fences = leases.iter().map(Lease::fence).collect();
@@ -52,13 +52,13 @@ async fn round(client: &Client, names: &[String]) -> Vec<u64> {
 
 /// Whether a round takes far fewer calls than it has requests.
 async fn is_bundled(stage: &Stage, client: &Client) -> bool {
-    let before = stage.calls();
+    let before = stage.script_calls();
     round(client, &names("warm")).await;
-    stage.calls() - before < LOCKS as u64 / 2
+    stage.script_calls() - before < LOCKS as u64 / 2
 }
 
-/// The first rounds go by the engine's connection, while that of the runtime opens.
-async fn comes_to_bundle(stage: &Stage, client: &Client) -> bool {
+/// Whether bundling starts. The first rounds use the engine's connection while the runtime's opens.
+async fn starts_bundling(stage: &Stage, client: &Client) -> bool {
     let mut in_a_row = 0;
     for _ in 0..100 {
         in_a_row = if is_bundled(stage, client).await { in_a_row + 1 } else { 0 };
@@ -69,16 +69,16 @@ async fn comes_to_bundle(stage: &Stage, client: &Client) -> bool {
     false
 }
 
-async fn bundling(stage: &Stage) -> Client {
+async fn bundling_client(stage: &Stage) -> Client {
     let client = Client::connect(&stage.url()).await.unwrap();
-    assert!(comes_to_bundle(stage, &client).await);
+    assert!(starts_bundling(stage, &client).await);
     client
 }
 
 #[tokio::test]
 async fn each_lock_of_a_bundle_gets_its_ttl_its_label_and_a_greater_fence() {
     let stage = Stage::new();
-    let (client, names) = (bundling(&stage).await, names("a"));
+    let (client, names) = (bundling_client(&stage).await, names("a"));
     let mut last = round(&client, &names).await;
     // This fence is a day ahead of the clock.
     last[7] += 86_400_000_000;
@@ -89,39 +89,41 @@ async fn each_lock_of_a_bundle_gets_its_ttl_its_label_and_a_greater_fence() {
         assert!(lease.fence() > last, "{}", lease.name());
         let holder = &client.inspect(lease.name()).await.unwrap().holders[0];
         assert_eq!((holder.fence, &*holder.label), (Some(lease.fence()), "a label"));
-        assert!((1..=10_000).contains(&stage.ask::<i64>(&format!("PTTL {}", lease.name()))));
+        assert!((1..=10_000).contains(&stage.query::<i64>(&format!("PTTL {}", lease.name()))));
     }
     release_all(leases).await.into_iter().for_each(Result::unwrap);
     assert!(names.iter().all(|name| stage.is_clean(name)));
 }
 
 #[tokio::test]
-async fn a_lock_that_is_taken_or_broken_concerns_its_own_caller_alone() {
+async fn a_taken_or_broken_lock_in_a_bundle_affects_only_its_caller() {
     let stage = Stage::new();
-    let client = bundling(&stage).await;
-    stage.ask::<String>("SET a10 theirs PX 60000");
-    stage.ask::<u64>("RPUSH a20 data");
+    let client = bundling_client(&stage).await;
+    stage.query::<String>("SET a10 theirs PX 60000");
+    stage.query::<u64>("RPUSH a20 data");
     let mut tried = try_all(&client, &names("a")).await;
     assert!(tried.remove(20).unwrap_err().to_string().contains("a20"));
     assert!(tried.remove(10).unwrap().is_none());
     let leases: Vec<_> = tried.into_iter().map(|tried| tried.unwrap().unwrap()).collect();
 
-    stage.ask::<String>("SET a5 theirs");
+    stage.query::<String>("SET a5 theirs");
     let mut released = release_all(leases).await;
     assert_eq!(released.remove(5).unwrap_err().kind(), ErrorKind::Lost);
     released.into_iter().for_each(Result::unwrap);
-    assert_eq!(stage.ask::<Vec<String>>("MGET a5 a10"), ["theirs", "theirs"]);
-    assert!(comes_to_bundle(&stage, &client).await);
+    assert_eq!(stage.query::<Vec<String>>("MGET a5 a10"), ["theirs", "theirs"]);
+    assert!(starts_bundling(&stage, &client).await);
 }
 
 #[tokio::test]
 async fn waiters_join_the_queue_in_a_bundle_and_are_served_by_one() {
     let stage = Stage::new();
-    let (holder, waiter, names) = (bundling(&stage).await, bundling(&stage).await, names("a"));
+    let (holder, waiter, names) =
+        (bundling_client(&stage).await, bundling_client(&stage).await, names("a"));
     let leases = acquire_all(&holder, &names).await;
     let locks: Vec<_> = names.iter().map(|name| waiter.lock(name)).collect();
-    let waiting =
-        tokio::spawn(at_once(locks.into_iter().map(|lock| async move { lock.acquire().await })));
+    let waiting = tokio::spawn(run_concurrently(
+        locks.into_iter().map(|lock| async move { lock.acquire().await }),
+    ));
     while names.iter().any(|name| stage.waiters(name) == 0) {
         tokio::task::yield_now().await;
     }
@@ -132,15 +134,15 @@ async fn waiters_join_the_queue_in_a_bundle_and_are_served_by_one() {
 }
 
 #[tokio::test]
-async fn a_bundle_passes_no_waiter_of_a_free_lock() {
+async fn a_bundle_does_not_overtake_the_waiter_of_a_free_lock() {
     let stage = Stage::new();
-    let client = bundling(&stage).await;
+    let client = bundling_client(&stage).await;
     let other = fencelock::blocking::Client::connect(&stage.url()).unwrap();
     let first = other.lock("a9").renew(false).ttl(Duration::from_secs(60)).acquire().unwrap();
     let lock = other.lock("a9").ttl(Duration::from_secs(60));
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
-    eventually("it waits", || stage.waiters("a9") == 1);
-    stage.ask::<u64>("DEL a9");
+    eventually("a waiter is queued", || stage.waiters("a9") == 1);
+    stage.query::<u64>("DEL a9");
     assert!(try_all(&client, &names("a")).await.remove(9).unwrap().is_none());
     assert!(waiting.join().unwrap().fence() > first.fence());
 }
@@ -148,8 +150,8 @@ async fn a_bundle_passes_no_waiter_of_a_free_lock() {
 #[tokio::test]
 async fn bundles_go_on_after_the_server_has_forgotten_the_scripts() {
     let stage = Stage::new();
-    let client = bundling(&stage).await;
-    stage.ask::<String>("SCRIPT FLUSH");
+    let client = bundling_client(&stage).await;
+    stage.query::<String>("SCRIPT FLUSH");
     round(&client, &names("a")).await;
     assert!(is_bundled(&stage, &client).await);
 }
@@ -158,29 +160,29 @@ async fn bundles_go_on_after_the_server_has_forgotten_the_scripts() {
 async fn a_user_who_lacks_a_permission_for_bundles_is_served_without_them() {
     let stage = Stage::new();
     for (user, lacks) in [("a", "-client"), ("b", "-mget")] {
-        stage.ask::<String>(&format!("ACL SETUSER {user} on >secret ~* &* +@all {lacks}"));
+        stage.query::<String>(&format!("ACL SETUSER {user} on >secret ~* &* +@all {lacks}"));
         let url = format!("redis://{user}:secret@127.0.0.1:{}", stage.server.port());
-        assert!(!comes_to_bundle(&stage, &Client::connect(&url).await.unwrap()).await);
+        assert!(!starts_bundling(&stage, &Client::connect(&url).await.unwrap()).await);
     }
 }
 
-/// Takes locks through a proxy that sends a call to its first key's server, by that key's first
-/// letter. Each lock must then be on its own server. The locks of `before` are taken first.
-async fn are_on_their_servers(asked_for_address: fn() -> Fate, before: &[String]) {
+/// Asserts that each lock is on the right server, behind a proxy that routes a call by the first
+/// letter of its first key. The locks in `before` are acquired and released first.
+async fn assert_locks_reach_their_servers(on_client_command: fn() -> Action, before: &[String]) {
     let servers = [TestServer::start(), TestServer::start()];
     let port = proxy::start(servers.iter().map(TestServer::port).collect(), move |words| {
         match &*words[0] {
-            b"EVAL" | b"EVALSHA" => Fate::Pass(words.get(3).map_or(0, |key| (key[0] % 2).into())),
-            b"CLIENT" => asked_for_address(),
-            b"SUBSCRIBE" => Fate::Refuse("ERR unknown command 'SUBSCRIBE'"),
-            _ => Fate::Pass(0),
+            b"EVAL" | b"EVALSHA" => Action::Pass(words.get(3).map_or(0, |key| (key[0] % 2).into())),
+            b"CLIENT" => on_client_command(),
+            b"SUBSCRIBE" => Action::Refuse("ERR unknown command 'SUBSCRIBE'"),
+            _ => Action::Pass(0),
         }
     });
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).await.unwrap();
     for _ in 0..10 {
         round(&client, before).await;
     }
-    // The first bundle might only meet a server that lacks its script.
+    // The first bundle may fail only because the server lacks its script.
     for _ in 0..3 {
         let leases = acquire_all(&client, &mixed_names()).await;
         for lease in &leases {
@@ -192,23 +194,23 @@ async fn are_on_their_servers(asked_for_address: fn() -> Fate, before: &[String]
     }
 }
 
-/// The names of locks on both servers, in turn.
+/// Returns lock names that alternate between the two servers.
 fn mixed_names() -> Vec<String> {
     names("a").into_iter().zip(names("b")).flat_map(<[_; 2]>::from).take(LOCKS).collect()
 }
 
 #[tokio::test]
 async fn a_proxy_gets_no_bundle_even_if_all_locks_so_far_were_on_one_server() {
-    are_on_their_servers(|| Fate::Pass(0), &names("a")).await;
+    assert_locks_reach_their_servers(|| Action::Pass(0), &names("a")).await;
 }
 
 #[tokio::test]
-async fn a_proxy_that_passes_for_a_server_is_found_out_by_the_releases() {
-    are_on_their_servers(|| Fate::ShowAddress, &mixed_names()).await;
+async fn releases_reveal_a_proxy_that_looks_like_a_single_server() {
+    assert_locks_reach_their_servers(|| Action::ShowAddress, &mixed_names()).await;
 }
 
 #[tokio::test]
 async fn locks_with_one_hash_tag_do_not_prove_that_there_is_one_server() {
     // A `{` goes to the same server as an `a`.
-    are_on_their_servers(|| Fate::ShowAddress, &names("{billing}:")).await;
+    assert_locks_reach_their_servers(|| Action::ShowAddress, &names("{billing}:")).await;
 }

@@ -12,11 +12,11 @@ use fencelock_testserver::report::TIMING;
 
 use crate::common::{Stage, eventually};
 
-/// Drops the future inside after so many polls.
+/// Drops the inner future after the given number of polls.
 struct DropAfter<F>(Option<F>, usize);
 
 impl<F: Future + Unpin> Future for DropAfter<F> {
-    /// What came before the drop.
+    /// The future's output, if it completed before the drop.
     type Output = Option<F::Output>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -42,13 +42,13 @@ fn lock(client: &Client) -> fencelock::Lock {
     client.lock("a").ttl(Duration::from_secs(60))
 }
 
-/// Nobody holds or waits.
-fn settles(stage: &Stage, name: &str) {
+/// Waits until the lock has no holder and no waiters.
+fn await_clean(stage: &Stage, name: &str) {
     eventually("nothing is left", || stage.is_clean(name));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropped_at_any_await_of_a_free_lock() {
+async fn dropping_an_acquire_of_a_free_lock_at_any_await_leaves_it_free() {
     let stage = Stage::new();
     for fresh in [true, false] {
         for polls in 0..12 {
@@ -59,8 +59,8 @@ async fn dropped_at_any_await_of_a_free_lock() {
             let acquire = lock(&client).acquire();
             let outcome = DropAfter(Some(acquire), polls).await;
             drop(outcome.transpose().unwrap());
-            settles(&stage, "a");
-            // The lock is good for use: nothing is on its way that would take or free it.
+            await_clean(&stage, "a");
+            // The lock is usable: no request in flight acquires or releases it.
             let lease = lock(&client).acquire().await.unwrap();
             assert!(lease.is_held());
             lease.release().await.unwrap();
@@ -69,21 +69,21 @@ async fn dropped_at_any_await_of_a_free_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropped_when_the_server_has_the_request_but_has_not_answered() {
+async fn dropping_an_acquire_before_its_reply_leaves_the_lock_free() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).await.unwrap();
     lock(&client).acquire().await.unwrap().release().await.unwrap();
-    let before = stage.calls();
+    let before = stage.script_calls();
     stage.server.pause();
     let acquire = lock(&client).acquire();
     assert!(tokio::time::timeout(Duration::from_millis(100), acquire).await.is_err());
     stage.server.resume();
-    eventually("the acquire was carried out", || stage.calls() > before);
-    settles(&stage, "a");
+    eventually("the acquire was carried out", || stage.script_calls() > before);
+    await_clean(&stage, "a");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropped_at_any_await_of_a_held_lock() {
+async fn dropping_an_acquire_of_a_held_lock_at_any_await_leaves_the_queue() {
     let stage = Stage::new();
     let holder = Client::connect(&stage.url()).await.unwrap();
     for polls in 0..8 {
@@ -96,22 +96,22 @@ async fn dropped_at_any_await_of_a_held_lock() {
         eventually("the queue is left", || stage.waiters("a") == 0);
         assert!(held.is_held());
         held.release().await.unwrap();
-        settles(&stage, "a");
+        await_clean(&stage, "a");
     }
 }
 
-/// Whether this was the last command of a connection that is not the engine's, which subscribes.
-fn ran_apart(stage: &Stage, command: &str) -> bool {
+/// Whether `command` was the last command of a caller's connection. The engine's has a subscription.
+fn ran_on_caller_connection(stage: &Stage, command: &str) -> bool {
     stage.connections_that_ran(command).iter().any(|line| line.contains(" sub=0 "))
 }
 
 #[tokio::test]
-async fn a_dropped_acquire_is_withdrawn_behind_itself() {
+async fn a_dropped_acquire_is_cancelled_on_its_own_connection() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).await.unwrap();
-    // Until the runtime's own connection is there, the engine's serves.
+    // The engine sends the requests until the runtime's own connection is open.
     let opening = async {
-        while !ran_apart(&stage, "evalsha") {
+        while !ran_on_caller_connection(&stage, "evalsha") {
             client.lock("warm").acquire().await.unwrap().release().await.unwrap();
         }
     };
@@ -123,15 +123,15 @@ async fn a_dropped_acquire_is_withdrawn_behind_itself() {
     drop(acquire);
     stage.server.resume();
     eventually("it was granted, and is free", || {
-        stage.ask::<u64>("EXISTS {a}:fl:f") == 1 && stage.is_clean("a")
+        stage.query::<u64>("EXISTS {a}:fl:f") == 1 && stage.is_clean("a")
     });
-    // By another way it could have overtaken the acquire.
-    assert!(ran_apart(&stage, "eval"));
+    // On another connection, the cancel could have overtaken the acquire.
+    assert!(ran_on_caller_connection(&stage, "eval"));
 }
 
-/// The answer has come, and whoever waits for it is dropped before it looks.
+/// The grant arrives, but the future is dropped before it is polled again.
 #[tokio::test]
-async fn a_grant_that_came_and_was_not_taken_is_given_back() {
+async fn a_grant_whose_future_is_dropped_is_released() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).await.unwrap();
     let other = client.lock("other");
@@ -144,11 +144,11 @@ async fn a_grant_that_came_and_was_not_taken_is_given_back() {
             Box::pin(async { lock.try_acquire().await.is_ok() })
         };
         assert!(acquire.as_mut().poll(&mut Context::from_waker(polls)).is_pending());
-        // Answers come in the order of the requests: once this has its own, that one's is there.
+        // Replies arrive in order, so the first acquire's reply is there once these calls return.
         other.acquire().await.unwrap().release().await.unwrap();
         assert!(!stage.is_clean("a"), "it was granted");
         drop(acquire);
-        settles(&stage, "a");
+        await_clean(&stage, "a");
     }
 }
 
@@ -163,9 +163,9 @@ async fn drops_that_race_grants_lose_nothing() {
         tasks.push(tokio::spawn(async move {
             let mut held = 0;
             for round in 0..150_u64 {
-                let patience = Duration::from_micros((number * 397 + round * 193) % 4000);
+                let timeout = Duration::from_micros((number * 397 + round * 193) % 4000);
                 let acquire = lock(&client).acquire();
-                let Ok(lease) = tokio::time::timeout(patience, acquire).await else { continue };
+                let Ok(lease) = tokio::time::timeout(timeout, acquire).await else { continue };
                 let lease = lease.unwrap();
                 assert_eq!(
                     inside.fetch_add(1, Ordering::SeqCst),
@@ -185,7 +185,7 @@ async fn drops_that_race_grants_lose_nothing() {
         held += task.await.unwrap();
     }
     assert!(held > 0, "nobody got the lock at all");
-    settles(&stage, "a");
+    await_clean(&stage, "a");
 }
 
 #[test]
@@ -196,12 +196,12 @@ fn a_runtime_that_ends_leaves_nothing() {
     let lease = runtime.block_on(client.lock("held").acquire()).unwrap();
     stage.server.pause();
     runtime.spawn(lock(&client).acquire());
-    // Gone with an acquire on its way, and the connection that it went by.
+    // The runtime and its connection end while the acquire is in flight.
     runtime.shutdown_timeout(Duration::from_secs(1));
     stage.server.resume();
-    settles(&stage, "a");
+    await_clean(&stage, "a");
     assert!(lease.is_held(), "leases are kept by the engine");
     let other = tokio::runtime::Runtime::new().unwrap();
     other.block_on(lease.release()).unwrap();
-    settles(&stage, "held");
+    await_clean(&stage, "held");
 }

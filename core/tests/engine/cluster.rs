@@ -36,7 +36,7 @@ fn locks_are_taken_and_handed_on_wherever_their_slots_are() {
             assert!(other.lock(name).try_acquire().unwrap().is_none());
             std::thread::scope(|scope| {
                 let waiting = scope.spawn(|| take(&other, name));
-                eventually("it waits", || one.inspect(name).unwrap().waiters == 1);
+                eventually("a waiter is queued", || one.inspect(name).unwrap().waiters == 1);
                 lease.release().unwrap();
                 let next = waiting.join().unwrap();
                 assert!(next.fence() > lease.fence());
@@ -48,7 +48,7 @@ fn locks_are_taken_and_handed_on_wherever_their_slots_are() {
 }
 
 #[test]
-fn a_client_may_be_there_before_the_slots_are() {
+fn a_client_can_connect_before_slots_are_assigned() {
     let server = TestServer::start_with(&["--cluster-enabled", "yes"]);
     let client = connect(&server.url());
     assert!(client.lock("a").acquire_timeout(Duration::from_millis(200)).is_err());
@@ -58,7 +58,7 @@ fn a_client_may_be_there_before_the_slots_are() {
 }
 
 #[test]
-fn a_server_that_is_not_in_the_cluster_any_more_is_not_believed() {
+fn a_seed_that_has_left_the_cluster_is_ignored() {
     let (cluster, removed) =
         (TestCluster::start(1, 0), TestServer::start_with(&["--cluster-enabled", "yes"]));
     let url =
@@ -69,7 +69,7 @@ fn a_server_that_is_not_in_the_cluster_any_more_is_not_believed() {
 }
 
 #[test]
-fn a_slot_may_move_under_a_holder_for_as_long_as_it_takes() {
+fn a_lease_is_renewed_in_every_phase_of_a_slot_migration() {
     let cluster = TestCluster::start(2, 0);
     let slot = cluster.slot_of("a");
     let target = cluster.another_than(slot);
@@ -78,9 +78,9 @@ fn a_slot_may_move_under_a_holder_for_as_long_as_it_takes() {
     let fence = lease.fence();
     cluster.begin_move(slot, target);
     lease.renew().unwrap();
-    // Whoever waits, or comes new, waits it out.
+    // A new waiter retries until the migration has ended.
     let waiting = std::thread::spawn(move || take(&other, "a").fence());
-    // A part of the keys, and then the rest.
+    // Move one of the lock's keys first, and then the rest.
     let mut source = cluster.owner_of(slot).connection();
     let mut migrate = redis::cmd("MIGRATE");
     migrate.arg("127.0.0.1").arg(target.port()).arg("a").arg(0).arg(5000);
@@ -95,16 +95,16 @@ fn a_slot_may_move_under_a_holder_for_as_long_as_it_takes() {
 }
 
 #[test]
-fn whoever_waits_is_told_that_the_slot_has_moved() {
+fn a_waiter_follows_a_migrated_slot() {
     let cluster = TestCluster::start(2, 0);
     let (holder, other) = (connect(&cluster.url()), connect(&cluster.url()));
     for name in ["a", "x{b}"] {
         let lease = take(&holder, name);
         std::thread::scope(|scope| {
             let waiting = scope.spawn(|| take(&other, name));
-            eventually("it waits", || holder.inspect(name).unwrap().waiters == 1);
+            eventually("a waiter is queued", || holder.inspect(name).unwrap().waiters == 1);
             let slot = cluster.slot_of(name);
-            // Away, back, and away again.
+            // Move the slot away, back, and away again.
             for _ in 0..3 {
                 cluster.move_slot(slot, cluster.another_than(slot));
                 let channel =
@@ -120,14 +120,14 @@ fn whoever_waits_is_told_that_the_slot_has_moved() {
             let begun = Instant::now();
             lease.release().unwrap();
             waiting.join().unwrap().release().unwrap();
-            // Its heartbeat would come after 10 s.
+            // Without a notification, the waiter would poll only after 10 s.
             assert_within(begun.elapsed(), Duration::from_secs(5));
         });
     }
 }
 
 #[test]
-fn a_lock_is_given_back_while_its_slot_moves() {
+fn a_lock_is_released_while_its_slot_moves() {
     let cluster = TestCluster::start(2, 0);
     let slot = cluster.slot_of("a");
     let target = cluster.another_than(slot);
@@ -142,9 +142,9 @@ fn a_lock_is_given_back_while_its_slot_moves() {
     assert!(client.lock("x{a}").try_acquire().unwrap().is_some());
 }
 
-/// While a slot moves, a script may not even ask about a key that is gone.
+/// While a slot moves, a script may not even check whether a migrated key exists.
 #[test]
-fn a_lock_with_a_queue_is_given_back_while_its_slot_moves() {
+fn a_lock_with_a_queue_is_released_while_its_slot_moves() {
     let cluster = TestCluster::start(2, 0);
     let (holder, other) = (connect(&cluster.url()), connect(&cluster.url()));
     let shared = |client: &Client, name: &str| client.lock(name).shared(true).acquire().unwrap();
@@ -158,11 +158,11 @@ fn a_lock_with_a_queue_is_given_back_while_its_slot_moves() {
         let slot = cluster.slot_of(name);
         let target = cluster.another_than(slot);
         std::thread::scope(|scope| {
-            // Slots and the lock for itself don't go together.
+            // A semaphore can't also be acquired as an exclusive lock.
             let next = || if name == "c" { other.lock(name).slots(1) } else { other.lock(name) };
             let waiting = scope.spawn(move || next().acquire_timeout(Duration::from_secs(30)));
-            eventually("it waits", || holder.inspect(name).unwrap().waiters == 1);
-            // A dead one stands before it, so that the quick way is not taken.
+            eventually("a waiter is queued", || holder.inspect(name).unwrap().waiters == 1);
+            // A dead waiter at the head keeps the release script off its fast path.
             let mut join = redis::cmd("ZADD");
             join.arg(format!("{{{name}}}:fl:q")).arg(0).arg("dead");
             join.exec(&mut cluster.owner_of(slot).connection()).unwrap();
@@ -188,7 +188,7 @@ fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
         let next = take(&other, "a");
         (next.fence(), next.release())
     });
-    eventually("it waits", || holder.inspect("a").unwrap().waiters == 1);
+    eventually("a waiter is queued", || holder.inspect("a").unwrap().waiters == 1);
     cluster.fail_over(slot);
     lease.renew().unwrap();
     cluster.await_replicas();
@@ -203,7 +203,7 @@ fn a_replica_that_takes_over_is_followed_by_holder_and_waiters() {
 }
 
 #[test]
-fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
+fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     let cluster = TestCluster::start(3, 1);
     let slot = cluster.slot_of("a");
     let client = connect(&cluster.url());
@@ -212,7 +212,7 @@ fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
     let primary = cluster.owner_of(slot);
     let replica = cluster.replica_of(slot);
     replica.pause();
-    // Else it would find what was sent to it meanwhile.
+    // Otherwise the replica would read the buffered writes when it resumes.
     let mut cut = redis::cmd("CLIENT");
     cut.arg("KILL").arg("TYPE").arg("REPLICA").exec(&mut primary.connection()).unwrap();
     let lease = take(&client, "a");
@@ -224,7 +224,8 @@ fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
     assert!(take(&client, "a").fence() > lease.fence());
 }
 
-/// The engine still connects when the server closes all connections: a first acquire needs no engine.
+/// The first acquire doesn't need the engine, so the engine is still connecting when the server
+/// closes all connections.
 #[test]
 fn a_renewal_outlives_a_connection_that_breaks_while_it_is_opened() {
     let cluster = TestCluster::start(1, 0);
@@ -279,7 +280,7 @@ fn a_password_may_change_while_a_lease_is_held() {
 }
 
 #[test]
-fn only_the_databases_of_a_cluster_are_used() {
+fn a_database_number_works_only_if_the_cluster_has_that_database() {
     let serve = |arguments: &[&str]| {
         let server = TestServer::start_with(arguments);
         add_all_slots(&server);
@@ -304,32 +305,32 @@ fn only_the_databases_of_a_cluster_are_used() {
 }
 
 #[test]
-fn what_a_cluster_cannot_serve_is_said() {
+fn errors_explain_a_misconfigured_cluster() {
     let refused = |url: &str| -> Error {
         let soon = ClientOptions::new().connect_timeout(Duration::from_secs(2));
         let soon = soon.response_timeout(Duration::from_millis(500));
         let lock = Client::connect_with(url, soon).map(|client| client.lock("a"));
         lock.and_then(|lock| lock.try_acquire().map(drop)).unwrap_err()
     };
-    let says = |error: &Error, kind: ErrorKind, words: &[&str]| {
+    let assert_error = |error: &Error, kind: ErrorKind, words: &[&str]| {
         assert_eq!(error.kind(), kind, "{error}");
         for word in words {
             assert!(error.to_string().contains(word), "{word:?} is missing: {error}");
         }
     };
     let alone = TestServer::start_with(&["--cluster-enabled", "yes"]);
-    says(
+    assert_error(
         &refused(&alone.url()),
         ErrorKind::Unavailable,
         &["the slot of this lock", "CLUSTER INFO"],
     );
     let several = format!("redis://127.0.0.1:{},127.0.0.1:{}", alone.port(), alone.port());
-    says(&refused(&several), ErrorKind::Unavailable, &["the slot of this lock"]);
+    assert_error(&refused(&several), ErrorKind::Unavailable, &["the slot of this lock"]);
     let (one, other) = (TestServer::start(), TestServer::start());
     let several = format!("redis://127.0.0.1:{},127.0.0.1:{}", one.port(), other.port());
-    says(&refused(&several), ErrorKind::InvalidArgument, &["is a single server"]);
+    assert_error(&refused(&several), ErrorKind::InvalidArgument, &["is a single server"]);
     let cluster = one.url().replace("redis:", "redis+cluster:");
-    says(&refused(&cluster), ErrorKind::Backend, &["cluster support disabled"]);
+    assert_error(&refused(&cluster), ErrorKind::Backend, &["cluster support disabled"]);
 }
 
 #[test]
@@ -356,7 +357,7 @@ fn addresses_that_cannot_be_reached_may_be_mapped() {
 }
 
 #[test]
-fn only_those_servers_are_connected_to_whose_locks_are_used() {
+fn a_client_connects_only_to_the_servers_of_its_locks() {
     let cluster = TestCluster::start(3, 0);
     let slot = cluster.slot_of("a");
     let client = connect(&cluster.url());

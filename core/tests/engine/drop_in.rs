@@ -22,13 +22,13 @@ fn minutes_left(client: &Client, name: &str) -> u64 {
     client.inspect(name).unwrap().holders[0].remaining.unwrap().as_secs().div_ceil(60)
 }
 
-fn is_ended_by_its_token_alone(client: &Client, other: &Client) {
+fn assert_token_renews_and_releases(client: &Client, other: &Client) {
     let lease = expiring(client, "passed");
     let token = lease.owner_token();
     lease.abandon();
     assert!(other.renew_by_token("passed", &token, 5 * MINUTE, None).unwrap());
     assert!(other.renew_by_token("passed", &token, MINUTE, None).unwrap());
-    // An attempt cuts a lock that lasts longer than the server has recorded.
+    // An acquire shortens a key that outlasts its recorded TTL, so the renewal must be recorded.
     assert!(client.lock("passed").try_acquire().unwrap().is_none());
     assert_eq!(minutes_left(other, "passed"), 5);
     let next = thread::scope(|threads| {
@@ -42,9 +42,9 @@ fn is_ended_by_its_token_alone(client: &Client, other: &Client) {
     next.release().unwrap();
 }
 
-fn keeps_its_rules(url: &str) {
+fn assert_token_operations_work(url: &str) {
     let (client, other) = (Client::connect(url).unwrap(), Client::connect(url).unwrap());
-    is_ended_by_its_token_alone(&client, &other);
+    assert_token_renews_and_releases(&client, &other);
     let slot = client.lock("slots").slots(2).renew(false).acquire().unwrap();
     slot.abandon();
     assert!(other.renew_by_token("slots", &slot.owner_token(), 3 * MINUTE, None).unwrap());
@@ -56,24 +56,24 @@ fn keeps_its_rules(url: &str) {
 #[test]
 fn on_redis() {
     let stage = Stage::new();
-    keeps_its_rules(&stage.url());
+    assert_token_operations_work(&stage.url());
 }
 
 #[test]
 fn on_postgres() {
     let server = TestPostgres::start_with(&[]);
-    keeps_its_rules(&server.url());
+    assert_token_operations_work(&server.url());
 }
 
 #[test]
 fn in_a_file() {
     let folder = create_dir();
-    keeps_its_rules(&format!("file:{}/locks.db", folder.display()));
+    assert_token_operations_work(&format!("file:{}/locks.db", folder.display()));
     std::fs::remove_dir_all(folder).unwrap();
 }
 
 #[test]
-fn zookeeper_refuses() {
+fn zookeeper_refuses_a_release_by_token() {
     let ensemble = TestEnsemble::start(1, 2000);
     let client = Client::connect(&ensemble.url()).unwrap();
     let lease = client.lock("a").renew(false).acquire().unwrap();
@@ -83,12 +83,12 @@ fn zookeeper_refuses() {
 }
 
 #[test]
-fn bad_input_changes_nothing_and_shows_no_token() {
+fn bad_input_changes_nothing_and_reveals_no_token() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let lease = expiring(&client, "a");
     let token = lease.owner_token();
-    assert_eq!(stage.ask::<String>("GET a"), token);
+    assert_eq!(stage.query::<String>("GET a"), token);
     for ttl in [Duration::ZERO, 25 * 60 * MINUTE] {
         let refused = client.renew_by_token("a", &token, ttl, None).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::InvalidArgument);
@@ -109,15 +109,15 @@ fn a_holder_in_the_same_client_is_notified_of_a_release_by_its_token() {
 }
 
 #[test]
-fn a_renewal_by_token_counts_only_when_the_replicas_know_of_it() {
+fn a_renewal_by_token_succeeds_only_when_replicated() {
     let (primary, replica) = (Stage::new(), Stage::new());
-    replica.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
-    eventually("the replica is in step", || primary.ask::<u32>("WAIT 1 100") == 1);
+    replica.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
+    eventually("the replica is in step", || primary.query::<u32>("WAIT 1 100") == 1);
     let client = Client::connect(&format!("{}?min_replicas=1", primary.url())).unwrap();
     let lease = expiring(&client, "a");
     lease.abandon();
     assert!(client.renew_by_token("a", &lease.owner_token(), 5 * MINUTE, None).unwrap());
-    assert!(replica.ask::<u64>("TTL a") > 240);
+    assert!(replica.query::<u64>("TTL a") > 240);
     replica.server.pause();
     let error = client.renew_by_token("a", &lease.owner_token(), 9 * MINUTE, None).unwrap_err();
     replica.server.resume();
@@ -136,7 +136,7 @@ fn a_request_by_token_outlasts_a_restart() {
         lease.owner_token()
     });
     stage.server.kill();
-    // The engine asks for an interrupt only while a call goes on.
+    // The interrupt callback runs only during a call, so the server restarts while the call retries.
     let asked = AtomicU32::new(0);
     let restart_later = || {
         if asked.fetch_add(1, Ordering::Relaxed) == 3 {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use fencelock::completion::Operation;
-use fencelock::portable::{self, Event, LockSettings, Moment, Outside, Place};
+use fencelock::portable::{self, Address, Event, HostFunctions, LockSettings, Moment};
 use fencelock::{ClientOptions, EventLoop, Inspection, Result, TokenAction, blocking};
 
 /// Declares a module with two tests, which call the function of that name with each [`Kind`].
@@ -52,7 +52,7 @@ pub(crate) enum Lease {
 }
 
 impl Kind {
-    /// Makes a client that connects at its first use.
+    /// Creates a client that connects at its first use.
     pub(crate) fn lazy(self, url: &str, options: ClientOptions) -> Result<Client> {
         match self {
             Self::Native => blocking::Client::lazy(url, options).map(Client::Native),
@@ -84,7 +84,7 @@ impl Client {
         self.acquire_within(name, settings, None)
     }
 
-    /// Without a `wait`, it makes one attempt.
+    /// Waits for the lock for up to `wait`. `None` makes a single attempt.
     pub(crate) fn acquire_within(
         &self,
         name: &str,
@@ -142,7 +142,7 @@ impl Client {
         }
     }
 
-    /// Retries through an outage of 30 s.
+    /// Applies an action to a lock by its owner token, and retries through an outage of up to 30 s.
     pub(crate) fn act(
         &self,
         name: &str,
@@ -209,7 +209,7 @@ impl Pending {
         }
     }
 
-    /// Ends the acquire as a host does.
+    /// Completes the acquire as a host does: accepts the lease, or resumes the acquire if it can't.
     pub(crate) fn finish(self) -> Result<Option<Lease>> {
         match self.grant()? {
             Some(lease) if !lease.accept() => lease.resume().finish(),
@@ -311,7 +311,10 @@ pub(crate) struct Host {
     ended: HashMap<u32, Event>,
 }
 
-fn with<T>(host: &Mutex<Host>, call: impl FnOnce(&mut portable::Client, Moment) -> T) -> T {
+pub(crate) fn with<T>(
+    host: &Mutex<Host>,
+    call: impl FnOnce(&mut portable::Client, Moment) -> T,
+) -> T {
     let mut host = host.lock().unwrap();
     let now = host.now();
     call(&mut host.client, now)
@@ -348,17 +351,17 @@ fn finish(host: &Mutex<Host>, number: u32) -> Result<Event> {
 
 impl Host {
     fn start(url: &str, options: ClientOptions) -> Result<Arc<Mutex<Self>>> {
-        let outside = Outside {
-            random: || {
+        let outside = HostFunctions::for_redis(
+            || {
                 let half = || u128::from(RandomState::new().hash_one(0));
                 half() << 64 | half()
             },
-            read: |path, most| {
+            |path, most| {
                 let mut content = std::fs::read(path).map_err(|error| error.to_string())?;
                 content.truncate(most);
                 Ok(content)
             },
-        };
+        );
         let started = Instant::now();
         let host = Arc::new(Mutex::new(Self {
             client: portable::Client::new(url, options, outside, moment(started))?,
@@ -417,7 +420,7 @@ impl Host {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Connect { connection, place: Place::Host(address), .. } => {
+            Event::Connect { connection, place: Address::Host(address), .. } => {
                 match TcpStream::connect(address) {
                     Ok(socket) => {
                         socket.set_nonblocking(true).unwrap();
@@ -429,6 +432,7 @@ impl Host {
                 }
             }
             Event::Connect { place, .. } => panic!("this host can't connect to {place:?}"),
+            Event::StartTls { .. } => panic!("this host has no TLS"),
             Event::Close(connection) => drop(self.sockets.remove(&connection)),
             Event::Lost { .. } => {}
             Event::Acquired { call, .. }

@@ -1,5 +1,5 @@
-//! The embedded store through the public API: what is its own. What it shares with Redis is in
-//! `conformance/`.
+//! Behaviour specific to the embedded store, through the public API. `conformance/` tests what it
+//! has in common with Redis.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -11,9 +11,9 @@ use std::time::Duration;
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, LossReason};
 
-use crate::common::is_alone;
+use crate::common::{eventually, is_alone};
 
-/// A directory of the test's own, removed with all that is in it.
+/// A temporary directory, removed with its contents on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -62,7 +62,7 @@ fn after_a_drop_the_lock_is_free_for_the_next_request() {
 }
 
 #[test]
-fn a_lock_is_taken_and_given_back_and_its_fence_grows() {
+fn a_lock_is_acquired_and_released_and_its_fence_grows() {
     let folder = Folder::new();
     for url in [folder.url(), "memory:fence".to_owned()] {
         let client = Client::connect(&url).unwrap();
@@ -91,8 +91,37 @@ fn a_waiter_is_handed_the_lock_by_another_client() {
     waiting.join().unwrap().unwrap();
 }
 
+/// With this TTL, a waiter that missed the signal would poll only after 9 s.
 #[test]
-fn stores_in_memory_are_apart_by_their_names() {
+fn a_waiter_with_a_prefix_is_notified_of_its_grant() {
+    let folder = Folder::new();
+    for url in [folder.url(), "memory:notified".to_owned()] {
+        let [a, b] = [(); 2].map(|()| Client::connect(&format!("{url}?prefix=app:")).unwrap());
+        let ttl = Duration::from_secs(60);
+        let lease = a.lock("x").ttl(ttl).acquire().unwrap();
+        let waiting = std::thread::spawn(move || b.lock("x").ttl(ttl).acquire().unwrap().release());
+        eventually("the waiter is in the queue", || a.inspect("x").unwrap().waiters == 1);
+        let released = std::time::Instant::now();
+        lease.release().unwrap();
+        waiting.join().unwrap().unwrap();
+        let took = released.elapsed();
+        assert!(took < Duration::from_secs(5), "[timing] {url}: the grant took {took:?}");
+    }
+}
+
+#[test]
+fn a_store_in_memory_ends_with_its_last_client() {
+    for round in 0..20 {
+        let client = Client::connect("memory:ends").unwrap();
+        let lease = client.lock("x").try_acquire().unwrap();
+        assert!(lease.is_some(), "round {round}: the last store's lease is still there");
+        lease.unwrap().abandon();
+        client.close();
+    }
+}
+
+#[test]
+fn stores_in_memory_are_separated_by_name() {
     let [a, b, same] =
         ["memory:a", "memory:b", "memory:a"].map(|url| Client::connect(url).unwrap());
     let lease = a.lock("x").acquire().unwrap();
@@ -102,7 +131,7 @@ fn stores_in_memory_are_apart_by_their_names() {
 }
 
 #[test]
-fn only_the_user_can_read_what_is_made() {
+fn created_files_are_private_to_the_user() {
     let folder = Folder::new();
     let client = Client::connect(&folder.url()).unwrap();
     client.lock("x").acquire().unwrap().release().unwrap();
@@ -118,7 +147,7 @@ fn only_the_user_can_read_what_is_made() {
 }
 
 #[test]
-fn a_group_takes_part_where_that_is_asked_for() {
+fn group_mode_gives_the_group_access() {
     let folder = Folder::new();
     let client = Client::connect(&format!("{}?mode=group", folder.url())).unwrap();
     client.lock("x").acquire().unwrap().release().unwrap();
@@ -134,7 +163,7 @@ fn a_group_takes_part_where_that_is_asked_for() {
 }
 
 #[test]
-fn places_that_keep_no_store_are_refused() {
+fn paths_that_cannot_hold_a_store_are_refused() {
     let folder = Folder::new();
     let at = |name: &str| format!("file:{}/{name}", folder.0.display());
     assert_eq!(refused(&at("missing/locks.db")), ErrorKind::InvalidArgument);
@@ -175,7 +204,7 @@ fn the_store_of_another_program_is_refused_and_left_as_it_is() {
     assert_eq!(count, 1);
 }
 
-/// The clock of leases begins anew with the machine: by the new one the old lease lasts for weeks.
+/// The lease clock restarts at a reboot, so the old lease's deadline appears to be weeks away.
 #[test]
 fn a_lease_from_before_a_reboot_lasts_for_its_ttl_at_most_and_fences_go_on() {
     let folder = Folder::new();
@@ -222,11 +251,11 @@ fn lock(path: &Path) -> fs::File {
     file
 }
 
-/// Any process may stand still in the middle of something, and keep a new client out. A process opens
-/// one store at a time, so this test and those beside it would use up each other's timeouts.
+/// A process that stalls while it creates or writes the store blocks new clients. The test runs alone,
+/// because a process opens one store at a time and the wait would use up other tests' timeouts.
 #[test]
-fn whoever_keeps_a_client_from_connecting_is_waited_for_and_then_named() {
-    if !is_alone("embedded::whoever_keeps_a_client_from_connecting_is_waited_for_and_then_named") {
+fn connect_waits_for_a_blocking_process_and_then_names_it() {
+    if !is_alone("embedded::connect_waits_for_a_blocking_process_and_then_names_it") {
         return;
     }
     let folder = Folder::new();
@@ -252,7 +281,7 @@ fn whoever_keeps_a_client_from_connecting_is_waited_for_and_then_named() {
     assert!(error.contains(&format!("process {} ", std::process::id())), "{error}");
 }
 
-/// As a job does that a timer starts: it ends before it could copy the log in the background.
+/// Imitates short scheduled jobs, which exit before a background checkpoint of the WAL could run.
 #[test]
 fn the_log_of_short_programs_stops_growing() {
     let folder = Folder::new();
@@ -275,7 +304,7 @@ fn tls_options_are_refused() {
     assert_eq!(error.kind(), ErrorKind::InvalidArgument);
 }
 
-/// Threads of a runtime's pool, which is where one goes that may wait.
+/// Counts the threads of tokio's pool, which runs blocking work.
 fn pooled_threads() -> usize {
     let all = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let names = all.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
@@ -285,7 +314,7 @@ fn pooled_threads() -> usize {
 #[test]
 fn tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_dropped() {
     const TASKS: usize = 50;
-    // Other tests have runtimes, too.
+    // The threads of other tests' runtimes would be counted too.
     if !is_alone(
         "embedded::tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_dropped",
     ) {

@@ -8,11 +8,11 @@ use fencelock::blocking::{Client, Lease};
 use fencelock::completion::{Operation, Started};
 use fencelock::{ClientOptions, Error, ErrorKind, EventLoop, LossReason, Result};
 
-use crate::common::{Stage, connection_id, eventually, is_alone, is_own};
+use crate::common::{Stage, connection_id, eventually, is_alone, is_caller_id};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// An event loop that does nothing else.
+/// A minimal event loop that drives only the client.
 struct Loop {
     event_loop: EventLoop,
     poll: mio::Poll,
@@ -28,7 +28,7 @@ impl Loop {
         Self { event_loop, poll }
     }
 
-    /// A loop, and a client that has a connection for it.
+    /// Returns a new loop, and a client that is connected on it.
     fn with_client(url: &str, options: ClientOptions) -> (Self, Client) {
         let (mut this, client) = (Self::new(), Client::lazy(url, options).unwrap());
         let (send, connected) = channel();
@@ -39,7 +39,7 @@ impl Loop {
     }
 
     fn turn(&mut self, within: Duration) {
-        // Edge-triggered as it is, it is not asked before there was something new.
+        // The poll is edge-triggered, so it reports only new events.
         let mut events = mio::Events::with_capacity(1);
         self.poll.poll(&mut events, Some(within)).unwrap();
         self.event_loop.turn();
@@ -55,7 +55,7 @@ impl Loop {
         });
     }
 
-    /// Runs until the next outcome is there.
+    /// Runs the loop until the next outcome arrives.
     fn next<T>(&mut self, outcomes: &Receiver<T>) -> T {
         let end = Instant::now() + Duration::from_secs(20);
         loop {
@@ -66,7 +66,7 @@ impl Loop {
                 return outcome;
             }
             assert!(Instant::now() < end, "[timing] no outcome");
-            // What the engine calls back does not wake this loop.
+            // Callbacks from the engine's thread don't wake this loop, so it needs a timeout.
             self.turn(Duration::from_millis(20));
         }
     }
@@ -102,16 +102,15 @@ impl Loop {
     }
 }
 
-fn at_defaults(stage: &Stage) -> (Loop, Client) {
+fn default_loop(stage: &Stage) -> (Loop, Client) {
     Loop::with_client(&stage.url(), ClientOptions::new())
 }
 
-/// How many connections there are.
 fn connections(stage: &Stage) -> usize {
     stage.connections().len()
 }
 
-/// Whose last command it was.
+/// Returns the id of the only connection whose last command was `command`.
 fn connection_that_ran(stage: &Stage, command: &str) -> String {
     let ran = stage.connections_that_ran(command);
     let [one] = &ran[..] else { panic!("not one: {ran:?}") };
@@ -119,261 +118,263 @@ fn connection_that_ran(stage: &Stage, command: &str) -> String {
 }
 
 #[test]
-fn a_release_that_nobody_waits_for_needs_no_turn_of_the_loop() {
+fn an_unawaited_release_completes_without_running_the_loop() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
-    let first = here.acquire(&client, "a").unwrap();
-    here.release(&first).unwrap();
-    let lease = here.acquire(&client, "a").unwrap();
-    // The server answers the release by asking for the script's text.
-    stage.ask::<()>("SCRIPT FLUSH");
-    lease.give_back_by(&here.event_loop);
+    let (mut driver, client) = default_loop(&stage);
+    let first = driver.acquire(&client, "a").unwrap();
+    driver.release(&first).unwrap();
+    let lease = driver.acquire(&client, "a").unwrap();
+    // The server now answers the release with NOSCRIPT.
+    stage.query::<()>("SCRIPT FLUSH");
+    lease.give_back_by(&driver.event_loop);
     eventually("the lock is free", || stage.is_clean("a"));
 }
 
 #[test]
-fn an_acquire_behind_a_release_that_nobody_waits_for_is_written_at_once() {
+fn an_acquire_after_an_unawaited_release_is_written_at_once() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
-    let lease = here.acquire(&client, "a").unwrap();
+    let (mut driver, client) = default_loop(&stage);
+    let lease = driver.acquire(&client, "a").unwrap();
     let (send, outcomes) = channel();
-    here.event_loop.take_unsent();
-    lease.give_back_by(&here.event_loop);
-    let _operation = here.begin(&client, "a", None, &send);
-    assert!(!here.event_loop.take_unsent(), "it waits for a flush");
-    assert!(here.next(&outcomes).unwrap().fence() > lease.fence());
+    driver.event_loop.take_unsent();
+    lease.give_back_by(&driver.event_loop);
+    let _operation = driver.begin(&client, "a", None, &send);
+    assert!(!driver.event_loop.take_unsent(), "it waits for a flush");
+    assert!(driver.next(&outcomes).unwrap().fence() > lease.fence());
 }
 
 #[test]
-fn a_pair_is_two_calls_on_the_loops_own_connection() {
+fn acquire_and_release_take_two_calls_on_the_loops_connection() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     assert_eq!(connections(&stage), 2);
-    let before = stage.calls();
+    let before = stage.script_calls();
     let mut last = 0;
     for _ in 0..50 {
-        let lease = here.acquire(&client, "a").unwrap();
+        let lease = driver.acquire(&client, "a").unwrap();
         assert!(lease.is_held() && lease.fence() > last);
         last = lease.fence();
-        here.release(&lease).unwrap();
+        driver.release(&lease).unwrap();
         assert_eq!(lease.check().unwrap_err().kind(), ErrorKind::NotHeld);
     }
-    assert_eq!(stage.calls() - before, 100);
+    assert_eq!(stage.script_calls() - before, 100);
     connection_that_ran(&stage, "evalsha");
-    drop(here);
+    drop(driver);
     eventually("it is closed with the loop", || connections(&stage) == 1);
     assert!(stage.is_clean("a"));
 }
 
 #[test]
-fn what_is_begun_while_an_answer_is_outstanding_is_sent_together() {
+fn requests_started_while_a_reply_is_outstanding_are_sent_together() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     let (send, outcomes) = channel();
     stage.server.pause();
-    let begin = |i: usize| here.begin(&client, &format!("lock {i}"), None, &send);
+    let begin = |i: usize| driver.begin(&client, &format!("lock {i}"), None, &send);
     let first = begin(0);
-    assert!(!here.event_loop.take_unsent(), "alone, it is sent at once");
+    assert!(!driver.event_loop.take_unsent(), "alone, it is sent at once");
     let others: Vec<_> = (1..100).map(begin).collect();
-    assert!(here.event_loop.take_unsent());
-    assert!(!here.event_loop.take_unsent(), "told once");
-    here.event_loop.flush();
+    assert!(driver.event_loop.take_unsent());
+    assert!(!driver.event_loop.take_unsent(), "told once");
+    driver.event_loop.flush();
     stage.server.resume();
-    let leases: Vec<_> = (0..100).map(|_| here.next(&outcomes).unwrap()).collect();
+    let leases: Vec<_> = (0..100).map(|_| driver.next(&outcomes).unwrap()).collect();
     drop((first, others));
-    // In the order in which they were asked for.
+    // The leases arrive in the order of the requests.
     let names: Vec<_> = leases.iter().map(|lease| lease.name().to_owned()).collect();
     assert_eq!(names, (0..100).map(|i| format!("lock {i}")).collect::<Vec<_>>());
-    let releases: Vec<_> = leases.iter().map(|lease| here.begin_release(lease, None)).collect();
+    let releases: Vec<_> = leases.iter().map(|lease| driver.begin_release(lease, None)).collect();
     for released in releases {
-        here.next(&released).unwrap();
+        driver.next(&released).unwrap();
     }
-    assert!((0..100).all(|i| stage.ask::<u64>(&format!("EXISTS lock:{i}")) == 0));
+    let exists =
+        |i| redis::cmd("EXISTS").arg(format!("lock {i}")).query(&mut stage.server.connection());
+    assert!((0..100).all(|i| exists(i) == Ok(false)));
 }
 
 #[test]
-fn a_flood_larger_than_the_sockets_room_goes_through() {
+fn requests_beyond_the_socket_buffer_are_all_sent() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     let (send, outcomes) = channel();
     stage.server.pause();
     let count = 12_000;
     let name = "x".repeat(400);
     let operations: Vec<_> =
-        (0..count).map(|i| here.begin(&client, &format!("{name}{i}"), None, &send)).collect();
-    here.event_loop.flush();
+        (0..count).map(|i| driver.begin(&client, &format!("{name}{i}"), None, &send)).collect();
+    driver.event_loop.flush();
     stage.server.resume();
-    let leases: Vec<_> = (0..count).map(|_| here.next(&outcomes).unwrap()).collect();
+    let leases: Vec<_> = (0..count).map(|_| driver.next(&outcomes).unwrap()).collect();
     drop(operations);
     assert!(leases.iter().all(Lease::is_held));
 }
 
 #[test]
-fn a_server_that_forgets_the_scripts_is_told_them_again() {
+fn scripts_are_resent_after_a_script_flush() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
-    let lease = here.acquire(&client, "a").unwrap();
-    stage.ask::<String>("SCRIPT FLUSH");
-    here.release(&lease).unwrap();
-    stage.ask::<String>("SCRIPT FLUSH");
-    let lease = here.acquire(&client, "a").unwrap();
-    here.release(&lease).unwrap();
+    let (mut driver, client) = default_loop(&stage);
+    let lease = driver.acquire(&client, "a").unwrap();
+    stage.query::<String>("SCRIPT FLUSH");
+    driver.release(&lease).unwrap();
+    stage.query::<String>("SCRIPT FLUSH");
+    let lease = driver.acquire(&client, "a").unwrap();
+    driver.release(&lease).unwrap();
 }
 
 #[test]
 fn a_wait_goes_on_in_the_engine_and_ends_by_the_holders_release() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
-    let holder = here.acquire(&client, "a").unwrap();
+    let (mut driver, client) = default_loop(&stage);
+    let holder = driver.acquire(&client, "a").unwrap();
     let (send, outcomes) = channel();
-    let waiting = here.begin(&client, "a", None, &send);
-    let given_up = here.begin(&client, "a", None, &send);
-    here.event_loop.flush();
+    let waiting = driver.begin(&client, "a", None, &send);
+    let given_up = driver.begin(&client, "a", None, &send);
+    driver.event_loop.flush();
     eventually("they wait", || {
-        here.turn(Duration::from_millis(1));
+        driver.turn(Duration::from_millis(1));
         stage.waiters("a") == 2
     });
     drop(given_up);
     eventually("one leaves", || stage.waiters("a") == 1);
-    let timed = here.begin(&client, "a", Some(Duration::from_millis(50)), &send);
-    let error = here.next(&outcomes).unwrap_err();
+    let timed = driver.begin(&client, "a", Some(Duration::from_millis(50)), &send);
+    let error = driver.next(&outcomes).unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::AcquireTimeout, Some("a")));
-    here.release(&holder).unwrap();
-    let lease = here.next(&outcomes).unwrap();
+    driver.release(&holder).unwrap();
+    let lease = driver.next(&outcomes).unwrap();
     drop((waiting, timed));
-    here.release(&lease).unwrap();
+    driver.release(&lease).unwrap();
     assert!(stage.is_clean("a"));
 }
 
-/// A loop and a holder, after the loop's first wait, by which its connection listens.
-fn with_an_ear(stage: &Stage) -> (Loop, Client, Client) {
-    let (mut here, client) = at_defaults(stage);
+/// Returns a loop whose connection has subscribed during a first wait, its client, and a second client.
+fn subscribed_loop(stage: &Stage) -> (Loop, Client, Client) {
+    let (mut driver, client) = default_loop(stage);
     let other = Client::connect(&stage.url()).unwrap();
     let held = other.lock("a").acquire().unwrap();
     let (send, outcomes) = channel();
-    let _waiting = here.begin(&client, "a", None, &send);
-    here.turn_until("its connection listens", || stage.own_channels() == 1);
-    // The confirmation has been read, too.
-    here.turn(Duration::from_millis(20));
+    let _waiting = driver.begin(&client, "a", None, &send);
+    driver.turn_until("its connection listens", || stage.caller_channels() == 1);
+    // Let the loop read the confirmation of its subscription.
+    driver.turn(Duration::from_millis(20));
     held.release().unwrap();
-    let lease = here.next(&outcomes).unwrap();
-    here.release(&lease).unwrap();
-    (here, client, other)
+    let lease = driver.next(&outcomes).unwrap();
+    driver.release(&lease).unwrap();
+    (driver, client, other)
 }
 
 #[test]
-fn after_its_first_wait_a_loop_hears_of_its_grants_itself() {
+fn after_its_first_wait_a_loop_receives_grants_on_its_connection() {
     let stage = Stage::new();
-    let (mut here, client, other) = with_an_ear(&stage);
+    let (mut driver, client, other) = subscribed_loop(&stage);
     let (send, outcomes) = channel();
     for _ in 0..3 {
         let held = other.lock("a").acquire().unwrap();
-        let _waiting = here.begin(&client, "a", None, &send);
-        here.turn_until("it waits", || stage.waiters("a") == 1);
-        assert!(stage.one_listens_itself());
-        let before = stage.calls();
+        let _waiting = driver.begin(&client, "a", None, &send);
+        driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+        assert!(stage.is_waiter_subscribed_directly());
+        let before = stage.script_calls();
         held.release().unwrap();
-        let lease = here.next(&outcomes).unwrap();
-        assert_eq!(stage.calls() - before, 1, "the message, not a poll");
-        here.release(&lease).unwrap();
+        let lease = driver.next(&outcomes).unwrap();
+        assert_eq!(stage.script_calls() - before, 1, "the message, not a poll");
+        driver.release(&lease).unwrap();
     }
-    // Given up, closed, and broken.
+    // Now a wait is cancelled, a connection is killed, and the client is closed.
     let held = other.lock("a").acquire().unwrap();
-    let waiting = here.begin(&client, "a", None, &send);
-    here.turn_until("it waits", || stage.waiters("a") == 1);
+    let waiting = driver.begin(&client, "a", None, &send);
+    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
     drop(waiting);
-    here.turn_until("it leaves", || stage.waiters("a") == 0);
-    let _waiting = here.begin(&client, "a", None, &send);
-    here.turn_until("it waits", || stage.waiters("a") == 1);
-    let _: u64 = stage.ask("CLIENT KILL TYPE pubsub");
-    here.turn_until(
+    driver.turn_until("it leaves", || stage.waiters("a") == 0);
+    let _waiting = driver.begin(&client, "a", None, &send);
+    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+    let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
+    driver.turn_until(
         "the engine waits in its place",
-        || matches!(&stage.listeners()[..], [one] if !is_own(one)),
+        || matches!(&stage.listeners()[..], [one] if !is_caller_id(one)),
     );
     held.release().unwrap();
-    let lease = here.next(&outcomes).unwrap();
-    let _waiting = here.begin(&client, "a", None, &send);
-    here.turn_until("it waits", || stage.waiters("a") == 1);
+    let lease = driver.next(&outcomes).unwrap();
+    let _waiting = driver.begin(&client, "a", None, &send);
+    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
     client.close();
-    assert_eq!(here.next(&outcomes).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(driver.next(&outcomes).unwrap_err().kind(), ErrorKind::Closed);
     drop(lease);
-    eventually("nothing is left", || stage.is_clean("a") && stage.own_channels() == 0);
+    eventually("nothing is left", || stage.is_clean("a") && stage.caller_channels() == 0);
 }
 
 #[test]
-fn what_a_loop_does_not_hear_as_it_is_blocked_the_engine_finds_and_renews() {
+fn the_engine_finds_and_renews_a_grant_while_the_loop_is_blocked() {
     let stage = Stage::new();
-    let (mut here, client, other) = with_an_ear(&stage);
+    let (mut driver, client, other) = subscribed_loop(&stage);
     let (send, outcomes) = channel();
     let held = other.lock("a").acquire().unwrap();
     let lock = client.lock("a").ttl(Duration::from_secs(3));
     let done = move |outcome| drop(send.send(outcome));
-    let _waiting = lock.begin_acquire(&here.event_loop, None, done).unwrap();
-    here.turn_until("it waits", || stage.waiters("a") == 1);
-    // Behind the answer that says so: until the loop has read that, the attempt is its own.
-    let behind = here.acquire(&client, "b").unwrap();
-    here.release(&behind).unwrap();
-    assert!(stage.one_listens_itself());
+    let _waiting = lock.begin_acquire(&driver.event_loop, None, done).unwrap();
+    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+    // The loop owns the attempt until it has read the "queued" reply, which precedes this one.
+    let behind = driver.acquire(&client, "b").unwrap();
+    driver.release(&behind).unwrap();
+    assert!(stage.is_waiter_subscribed_directly());
     held.release().unwrap();
-    let holder = || stage.ask::<Option<String>>("GET a");
+    let holder = || stage.query::<Option<String>>("GET a");
     let granted = holder();
-    // No turn is taken for longer than the TTL.
+    // The loop doesn't run for longer than the TTL.
     let end = Instant::now() + Duration::from_millis(4500);
     eventually("it stays held", || {
         assert_eq!(holder(), granted);
         Instant::now() > end
     });
-    let lease = here.next(&outcomes).unwrap();
+    let lease = driver.next(&outcomes).unwrap();
     lease.check().unwrap();
-    here.release(&lease).unwrap();
+    driver.release(&lease).unwrap();
     assert!(stage.is_clean("a"));
 }
 
 #[test]
-fn an_acquire_given_up_before_its_answer_is_withdrawn_behind_itself() {
+fn an_acquire_dropped_before_its_reply_is_cancelled_on_the_same_connection() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     for _ in ["tells the server the scripts", "finds them known"] {
-        let lease = here.acquire(&client, "known").unwrap();
-        here.release(&lease).unwrap();
+        let lease = driver.acquire(&client, "known").unwrap();
+        driver.release(&lease).unwrap();
     }
     let own = connection_that_ran(&stage, "evalsha");
     let (send, outcomes) = channel();
     stage.server.pause();
-    drop(here.begin(&client, "a", None, &send));
-    // The loop takes no turn from here on: the withdrawal has been sent.
+    drop(driver.begin(&client, "a", None, &send));
+    // The loop doesn't run from here on, so the drop must have sent the cancel.
     stage.server.resume();
     eventually("it was granted, and is free", || {
-        stage.ask::<u64>("EXISTS {a}:fl:f") == 1 && stage.is_clean("a")
+        stage.query::<u64>("EXISTS {a}:fl:f") == 1 && stage.is_clean("a")
     });
-    // By another way it could have overtaken the acquire.
+    // On another connection, the cancel could have overtaken the acquire.
     assert_eq!(connection_that_ran(&stage, "eval"), own);
     assert!(outcomes.try_recv().is_err());
 }
 
 #[test]
-fn with_the_loop_what_is_under_way_is_given_back() {
+fn dropping_the_loop_frees_the_locks_of_requests_in_flight() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     let (send, outcomes) = channel();
-    let held = here.acquire(&client, "held").unwrap();
+    let held = driver.acquire(&client, "held").unwrap();
     stage.server.pause();
-    let acquiring = here.begin(&client, "asked", None, &send);
-    let released = here.begin_release(&held, None);
-    here.event_loop.flush();
-    drop(here);
+    let acquiring = driver.begin(&client, "asked", None, &send);
+    let released = driver.begin_release(&held, None);
+    driver.event_loop.flush();
+    drop(driver);
     stage.server.resume();
     eventually("both are free", || {
-        stage.calls() > 2 && stage.is_clean("held") && stage.is_clean("asked")
+        stage.script_calls() > 2 && stage.is_clean("held") && stage.is_clean("asked")
     });
     drop(acquiring);
     assert!(outcomes.try_recv().is_err() && released.try_recv().is_err(), "nobody is told");
 }
 
 #[test]
-fn loops_one_after_the_other_leave_no_descriptors() {
-    // Other tests have descriptors, too.
-    if !is_alone("event_loop::loops_one_after_the_other_leave_no_descriptors") {
+fn dropped_loops_leak_no_descriptors() {
+    // The descriptors of other tests would be counted too.
+    if !is_alone("event_loop::dropped_loops_leak_no_descriptors") {
         return;
     }
     let stage = Stage::new();
@@ -381,11 +382,11 @@ fn loops_one_after_the_other_leave_no_descriptors() {
     let open = || std::fs::read_dir("/proc/self/fd").unwrap().count();
     let before = open();
     for _ in 0..200 {
-        let mut here = Loop::new();
+        let mut driver = Loop::new();
         let (send, connected) = channel();
         let done = move |outcome| send.send(outcome).unwrap();
-        let _operation = client.begin_connect(&here.event_loop, done).unwrap();
-        here.next(&connected).unwrap();
+        let _operation = client.begin_connect(&driver.event_loop, done).unwrap();
+        driver.next(&connected).unwrap();
     }
     eventually("they are closed", || open() < before + 40);
 }
@@ -393,18 +394,18 @@ fn loops_one_after_the_other_leave_no_descriptors() {
 #[test]
 fn a_connection_that_breaks_loses_nothing() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     for round in 0..5 {
-        let lease = here.acquire(&client, "a").unwrap();
-        stage.ask::<i64>("CLIENT KILL TYPE normal SKIPME yes");
-        here.release(&lease).unwrap();
+        let lease = driver.acquire(&client, "a").unwrap();
+        stage.query::<i64>("CLIENT KILL TYPE normal SKIPME yes");
+        driver.release(&lease).unwrap();
         assert!(stage.is_clean("a"), "round {round}");
-        stage.ask::<i64>("CLIENT KILL TYPE normal SKIPME yes");
+        stage.query::<i64>("CLIENT KILL TYPE normal SKIPME yes");
     }
-    // Not at once: a server that refuses us must not be flooded.
+    // The loop reconnects after a delay, so as not to flood a server that refuses connections.
     eventually("it has a connection of its own again", || {
-        let lease = here.acquire(&client, "a").unwrap();
-        here.release(&lease).unwrap();
+        let lease = driver.acquire(&client, "a").unwrap();
+        driver.release(&lease).unwrap();
         connections(&stage) == 2
     });
 }
@@ -413,16 +414,16 @@ fn a_connection_that_breaks_loses_nothing() {
 fn a_server_that_falls_silent_ends_an_attempt_and_nothing_stays_behind() {
     let stage = Stage::new();
     let options = ClientOptions::new().response_timeout(Duration::from_millis(100));
-    let (mut here, client) = Loop::with_client(&stage.url(), options);
-    let lease = here.acquire(&client, "held").unwrap();
+    let (mut driver, client) = Loop::with_client(&stage.url(), options);
+    let lease = driver.acquire(&client, "held").unwrap();
     let (send, outcomes) = channel();
     stage.server.pause();
-    let acquiring = here.begin(&client, "a", Some(Duration::from_millis(400)), &send);
-    let released = here.begin_release(&lease, Some(Duration::from_millis(300)));
-    here.event_loop.flush();
-    let error = here.next(&outcomes).unwrap_err();
+    let acquiring = driver.begin(&client, "a", Some(Duration::from_millis(400)), &send);
+    let released = driver.begin_release(&lease, Some(Duration::from_millis(300)));
+    driver.event_loop.flush();
+    let error = driver.next(&outcomes).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    let error = here.next(&released).unwrap_err();
+    let error = driver.next(&released).unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Unavailable, Some("held")), "{error}");
     stage.server.resume();
     drop(acquiring);
@@ -430,22 +431,22 @@ fn a_server_that_falls_silent_ends_an_attempt_and_nothing_stays_behind() {
 }
 
 #[test]
-fn a_client_that_is_closed_ends_what_the_loop_has_under_way() {
+fn closing_the_client_ends_the_loops_requests() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
+    let (mut driver, client) = default_loop(&stage);
     let (send, outcomes) = channel();
     stage.server.pause();
-    let acquiring = here.begin(&client, "a", None, &send);
+    let acquiring = driver.begin(&client, "a", None, &send);
     let closing = std::thread::spawn({
         let client = client.clone();
         move || client.close()
     });
-    let error = here.next(&outcomes).map(drop).unwrap_err();
+    let error = driver.next(&outcomes).map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     stage.server.resume();
     closing.join().unwrap();
     drop(acquiring);
-    let again = client.lock("a").begin_acquire(&here.event_loop, None, |_| ());
+    let again = client.lock("a").begin_acquire(&driver.event_loop, None, |_| ());
     assert_eq!(again.unwrap_err().kind(), ErrorKind::Closed);
     eventually("it has no connection", || connections(&stage) == 0);
 }
@@ -454,16 +455,16 @@ fn a_client_that_is_closed_ends_what_the_loop_has_under_way() {
 fn closing_right_after_waits_were_given_up_leaves_nothing() {
     let stage = Stage::new();
     for round in 0..4 {
-        let (mut here, client) = at_defaults(&stage);
-        let held = here.acquire(&client, "a").unwrap();
+        let (mut driver, client) = default_loop(&stage);
+        let held = driver.acquire(&client, "a").unwrap();
         let (send, outcomes) = channel();
-        let waiting: Vec<_> = (0..200).map(|_| here.begin(&client, "a", None, &send)).collect();
+        let waiting: Vec<_> = (0..200).map(|_| driver.begin(&client, "a", None, &send)).collect();
         if round % 2 == 1 {
-            here.turn_until("some wait", || stage.waiters("a") > 50);
+            driver.turn_until("some wait", || stage.waiters("a") > 50);
         }
         drop(waiting);
-        let _released = here.begin_release(&held, None);
-        // The loop takes no turn any more.
+        let _released = driver.begin_release(&held, None);
+        // The loop doesn't run again.
         client.close();
         assert!(stage.is_clean("a"), "round {round}");
         assert!(outcomes.try_recv().is_err());
@@ -471,35 +472,35 @@ fn closing_right_after_waits_were_given_up_leaves_nothing() {
 }
 
 #[test]
-fn it_logs_in_and_names_a_missing_permission() {
+fn a_loops_connection_logs_in_and_names_a_missing_permission() {
     let stage = Stage::new();
-    stage.ask::<String>("ACL SETUSER app on >secret ~* &* +@all");
+    stage.query::<String>("ACL SETUSER app on >secret ~* &* +@all");
     let url = format!("redis://app:secret@127.0.0.1:{}/3", stage.server.port());
-    let (mut here, client) = Loop::with_client(&url, ClientOptions::new());
-    let lease = here.acquire(&client, "a").unwrap();
-    assert_eq!(stage.ask::<String>("INFO keyspace").matches("db3:").count(), 1);
-    here.release(&lease).unwrap();
-    stage.ask::<String>("ACL SETUSER app -set");
-    let error: Error = here.acquire(&client, "a").unwrap_err();
+    let (mut driver, client) = Loop::with_client(&url, ClientOptions::new());
+    let lease = driver.acquire(&client, "a").unwrap();
+    assert_eq!(stage.query::<String>("INFO keyspace").matches("db3:").count(), 1);
+    driver.release(&lease).unwrap();
+    stage.query::<String>("ACL SETUSER app -set");
+    let error: Error = driver.acquire(&client, "a").unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Denied, Some("a")), "{error}");
     assert!(error.to_string().contains("set"), "{error}");
 }
 
 #[test]
-fn a_lost_lease_is_told_and_its_release_fails() {
+fn releasing_a_lost_lease_reports_the_loss() {
     let stage = Stage::new();
-    let (mut here, client) = at_defaults(&stage);
-    let lease = here.acquire(&client, "a").unwrap();
-    stage.ask::<u64>("DEL a");
-    let error = here.release(&lease).unwrap_err();
+    let (mut driver, client) = default_loop(&stage);
+    let lease = driver.acquire(&client, "a").unwrap();
+    stage.query::<u64>("DEL a");
+    let error = driver.release(&lease).unwrap_err();
     assert_eq!((error.kind(), error.loss()), (ErrorKind::Lost, Some(LossReason::Refused)));
 }
 
 #[test]
-fn what_was_begun_is_sent_if_the_program_takes_no_turns() {
+fn started_requests_are_sent_even_if_the_loop_never_runs() {
     let stage = Stage::new();
-    let (mut event_loop, client) = at_defaults(&stage);
-    // The server knows the scripts from here on: to hear that it does not takes a turn.
+    let (mut event_loop, client) = default_loop(&stage);
+    // Load the scripts first, as handling NOSCRIPT would need the loop to run.
     let first = event_loop.acquire(&client, "a").unwrap();
     event_loop.release(&first).unwrap();
     let mut outcomes = Vec::new();
@@ -511,7 +512,7 @@ fn what_was_begun_is_sent_if_the_program_takes_no_turns() {
 }
 
 #[test]
-fn a_thread_that_asks_a_silent_server_leaves_the_rest_to_the_engine() {
+fn the_engine_takes_over_a_threads_request_to_a_silent_server() {
     let stage = Stage::new();
     let (mut event_loop, client) = Loop::with_client(&stage.url(), ClientOptions::new());
     let lock = client.lock("a").ttl(LONG);
@@ -521,10 +522,10 @@ fn a_thread_that_asks_a_silent_server_leaves_the_rest_to_the_engine() {
         let done = move |outcome| drop(send.send(outcome));
         lock.acquire_or_begin(&event_loop.event_loop, None, done).unwrap()
     };
-    let (tell, released) = channel();
+    let (send_release, released) = channel();
     let release = |lease: &Lease| {
-        let tell = tell.clone();
-        lease.release_or_begin(move |outcome| drop(tell.send(outcome))).unwrap()
+        let send_release = send_release.clone();
+        lease.release_or_begin(move |outcome| drop(send_release.send(outcome))).unwrap()
     };
     let Started::Done(lease) = begin(&event_loop) else { panic!("the lock was free") };
     assert!(release(&lease));

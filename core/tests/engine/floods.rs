@@ -16,12 +16,12 @@ use crate::common::is_alone;
 use crate::either::{Kind, on_both_clients};
 
 const MB: usize = 1 << 20;
-/// A flood ends after this time or these bytes, so that a client without limits fails the test in good time.
-const LONGEST: (Duration, usize) = (Duration::from_secs(20), 200 * MB);
+/// A flood ends after this time or this many bytes, so that a client without limits fails the test promptly.
+const FLOOD_LIMIT: (Duration, usize) = (Duration::from_secs(20), 200 * MB);
 
 /// Repeats `part` until the client hangs up, and returns how many bytes that took.
 fn flood(socket: &mut TcpStream, part: &[u8], most: usize) -> usize {
-    let (bytes, end) = (part.repeat(MB.div_ceil(part.len())), Instant::now() + LONGEST.0);
+    let (bytes, end) = (part.repeat(MB.div_ceil(part.len())), Instant::now() + FLOOD_LIMIT.0);
     let mut sent = 0;
     while sent < most && Instant::now() < end && socket.write_all(&bytes).is_ok() {
         sent += bytes.len();
@@ -29,9 +29,13 @@ fn flood(socket: &mut TcpStream, part: &[u8], most: usize) -> usize {
     sent
 }
 
-/// Starts a server that answers a connection's first packet by `greeting`, and then floods it. The receiver gets the
-/// bytes that each connection has taken.
-fn flooding(greeting: Vec<u8>, part: Vec<u8>, most: usize) -> (SocketAddr, Receiver<usize>) {
+/// Starts a server that replies to a connection's first packet with `greeting`, and then floods it. The receiver
+/// gets the number of bytes sent on each connection.
+fn start_flooding_server(
+    greeting: Vec<u8>,
+    part: Vec<u8>,
+    most: usize,
+) -> (SocketAddr, Receiver<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, (report, reports)) = (listener.local_addr().unwrap(), mpsc::channel());
     thread::spawn(move || {
@@ -54,7 +58,7 @@ fn timeouts(seconds: u64) -> ClientOptions {
 fn assert_times_out<T>(call: impl FnOnce() -> fencelock::Result<T>) {
     let begun = Instant::now();
     let error = call().err().unwrap();
-    assert!(begun.elapsed() < LONGEST.0 / 2, "[timing] {:?}: {error}", begun.elapsed());
+    assert!(begun.elapsed() < FLOOD_LIMIT.0 / 2, "[timing] {:?}: {error}", begun.elapsed());
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
 }
 
@@ -75,11 +79,11 @@ fn postgres_refuses_endless_rows_while_it_connects() {
     }
     for row in rows() {
         let logged_in = [message(b'R', &[0; 4]), message(b'Z', b"I")].concat();
-        let (address, sent) = flooding(logged_in, row, LONGEST.1 / 2);
+        let (address, sent) = start_flooding_server(logged_in, row, FLOOD_LIMIT.1 / 2);
         let url = format!("postgres://app@{address}/shop?sslmode=disable");
         let error = Client::connect_with(&url, timeouts(60)).unwrap_err();
         assert!(error.to_string().contains("larger than"), "{error}");
-        assert!(sent.recv().unwrap() < LONGEST.1 / 2);
+        assert!(sent.recv().unwrap() < FLOOD_LIMIT.1 / 2);
     }
 }
 
@@ -118,7 +122,7 @@ fn postgres_refuses_endless_rows_for_a_call_and_recovers() {
     }
     let server = TestPostgres::start();
     let [row, _] = rows();
-    let client = flooded_postgres(&server, row, LONGEST.1, timeouts(60));
+    let client = flooded_postgres(&server, row, FLOOD_LIMIT.1, timeouts(60));
     let error = client.inspect("a").unwrap_err();
     // The client gives up a connection after 2 s without a complete answer.
     assert!(!error.to_string().contains("in time"), "[timing] {error}");
@@ -143,10 +147,10 @@ fn redis_refuses_an_endless_answer(kind: Kind) {
         return;
     }
     let text = format!("${MB}\r\n{}\r\n", "x".repeat(MB)).into_bytes();
-    let (address, sent) = flooding(b"*9999\r\n".to_vec(), text, LONGEST.1);
+    let (address, sent) = start_flooding_server(b"*9999\r\n".to_vec(), text, FLOOD_LIMIT.1);
     let error = kind.connect_with(&format!("redis://{address}"), timeouts(60)).err().unwrap();
     assert!(error.to_string().contains("could not be parsed"), "{error}");
-    assert!(sent.recv().unwrap() < LONGEST.1 / 2);
+    assert!(sent.recv().unwrap() < FLOOD_LIMIT.1 / 2);
 }
 
 on_both_clients!(redis_keeps_a_deadline_while_messages_arrive);
@@ -157,7 +161,7 @@ fn redis_keeps_a_deadline_while_messages_arrive(kind: Kind) {
         return;
     }
     let push = format!(">2\r\n+news\r\n+{}\r\n", "x".repeat(100)).into_bytes();
-    let (address, _) = flooding(Vec::new(), push, usize::MAX);
+    let (address, _) = start_flooding_server(Vec::new(), push, usize::MAX);
     let url = format!("redis://{address}");
     assert_times_out(|| kind.connect_with(&url, timeouts(1)));
     assert_times_out(|| kind.lazy(&url, timeouts(1))?.try_acquire("a", &<_>::default()));
@@ -179,6 +183,6 @@ fn zookeeper_keeps_a_deadline_while_notifications_arrive() {
         return;
     }
     let notification = frame(&[&[0xff; 12], &[0; 16]]);
-    let (address, _) = flooding(welcome(), notification, usize::MAX);
+    let (address, _) = start_flooding_server(welcome(), notification, usize::MAX);
     assert_times_out(|| Client::connect_with(&format!("zookeeper://{address}"), timeouts(1)));
 }

@@ -67,14 +67,14 @@ fn a_sharer_that_gets_its_slot_by_polling_keeps_its_label(kind: Kind) {
 
 /// Older clients renew a shared lock without its details, which then expire.
 #[test]
-fn details_that_are_stored_anew_expire_with_the_lock() {
+fn recreated_details_expire_with_the_lock() {
     let stage = Stage::new();
     let client = blocking::Client::connect(&stage.url()).unwrap();
     let read = |seconds| client.lock("a").shared(true).ttl(Duration::from_secs(seconds)).acquire();
     let _long = [read(300).unwrap(), read(300).unwrap()];
-    stage.ask::<u64>("DEL {a}:fl:i");
+    stage.query::<u64>("DEL {a}:fl:i");
     let _short = read(30).unwrap();
-    assert!(stage.ask::<i64>("PTTL {a}:fl:i") > 200_000);
+    assert!(stage.query::<i64>("PTTL {a}:fl:i") > 200_000);
 }
 
 fn lazy(kind: Kind, url: &str) -> Client {
@@ -130,15 +130,15 @@ fn a_lazy_holder_learns_of_a_forced_release(kind: Kind) {
 #[test]
 fn a_lazy_holder_that_waits_for_replicas_listens() {
     let (primary, replica) = (Stage::new(), Stage::new());
-    primary.ask::<String>("CONFIG SET repl-diskless-sync-delay 0");
-    replica.ask::<String>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
+    primary.query::<String>("CONFIG SET repl-diskless-sync-delay 0");
+    replica.query::<String>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
     eventually("the replica follows", || {
-        primary.ask::<String>("INFO replication").contains("state=online")
+        primary.query::<String>("INFO replication").contains("state=online")
     });
     let settings = LockSettings { ttl: LONG, min_replicas: Some(1), ..LockSettings::default() };
     let _lease = lazy(Kind::Native, &primary.url()).acquire("a", &settings).unwrap();
     eventually("the holder listens", || {
-        primary.ask::<(String, u64)>("PUBSUB NUMSUB fl:c:forced").1 == 1
+        primary.query::<(String, u64)>("PUBSUB NUMSUB fl:c:forced").1 == 1
     });
 }
 

@@ -1,4 +1,4 @@
-//! What a Rust user expects of a future, a closure and `{:?}`. No server is needed for it.
+//! Rust idioms: futures, closures and `Debug` output. These tests need no server.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::future::pending;
@@ -19,13 +19,13 @@ impl From<Error> for Failure {
     }
 }
 
-/// In this process, apart from the other tests.
+/// Returns a client of the in-memory store, with a prefix that isolates this test.
 async fn client(test: &str) -> Client {
     Client::connect_with("memory:", ClientOptions::new().prefix(test)).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_runs_under_the_lock_and_gives_it_back() {
+async fn a_closure_runs_under_the_lock_and_releases_it() {
     let client = client("with").await;
     let lock = client.lock("a");
     let done = tokio::spawn(client.lock("a").with(async |lease| {
@@ -70,7 +70,7 @@ async fn an_acquire_can_be_spawned() {
 }
 
 #[test]
-fn what_is_printed_is_one_short_line() {
+fn debug_output_is_one_short_line() {
     let client = blocking::Client::lazy("memory:", ClientOptions::new().prefix("print")).unwrap();
     let lock = client.lock("orders");
     let lease = lock.acquire().unwrap();

@@ -1,4 +1,4 @@
-//! Threads that hear of their grants on their own connections.
+//! Callers that receive grant notifications on their own connections.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,51 +12,51 @@ use fencelock::ErrorKind;
 use fencelock::blocking::{Client, Lease};
 use fencelock_testserver::report::assert_within;
 
-use crate::common::{Stage, eventually, is_own};
+use crate::common::{Stage, eventually, is_caller_id};
 
 type Waiting = JoinHandle<fencelock::Result<Lease>>;
 
-fn waits(client: &Client) -> Waiting {
+fn spawn_waiter(client: &Client) -> Waiting {
     let lock = client.lock("a");
     std::thread::spawn(move || lock.acquire())
 }
 
-/// One holds the lock, and the other waits for it.
+/// Makes `a` hold the lock and `b` wait for it.
 fn contended(stage: &Stage, a: &Client, b: &Client) -> (Lease, Waiting) {
     let held = a.lock("a").acquire().unwrap();
-    let waiting = waits(b);
-    eventually("one waits", || stage.waiters("a") == 1);
+    let waiting = spawn_waiter(b);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     (held, waiting)
 }
 
-/// Whoever waits gets the lock, and gives it back.
+/// Releases the lock, and lets the waiter acquire and release it.
 fn hand_over(held: &Lease, waiting: Waiting) {
     held.release().unwrap();
     waiting.join().unwrap().unwrap().release().unwrap();
 }
 
-/// A holder, and a client that has waited once, so that its connection listens.
+/// Returns a server and two clients. The second has waited once, so its connection is subscribed.
 fn stage() -> (Stage, Client, Client) {
     let stage = Stage::new();
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
     let held = a.lock("a").acquire().unwrap();
-    let waiting = waits(&b);
-    eventually("its connection listens", || stage.own_channels() == 1);
-    assert!(!stage.one_listens_itself(), "the first wait is the engine's");
+    let waiting = spawn_waiter(&b);
+    eventually("its connection listens", || stage.caller_channels() == 1);
+    assert!(!stage.is_waiter_subscribed_directly(), "the first wait is the engine's");
     hand_over(&held, waiting);
     (stage, a, b)
 }
 
 #[test]
-fn the_second_wait_is_told_on_the_callers_connection_alone() {
+fn the_second_wait_is_notified_only_on_the_callers_connection() {
     let (stage, a, b) = stage();
     for _ in 0..3 {
         let (held, waiting) = contended(&stage, &a, &b);
-        assert!(stage.one_listens_itself());
-        let before = stage.calls();
+        assert!(stage.is_waiter_subscribed_directly());
+        let before = stage.script_calls();
         held.release().unwrap();
         let lease = waiting.join().unwrap().unwrap();
-        assert_eq!(stage.calls() - before, 1, "the message, not a poll");
+        assert_eq!(stage.script_calls() - before, 1, "the message, not a poll");
         lease.check().unwrap();
         lease.release().unwrap();
     }
@@ -67,15 +67,15 @@ fn the_second_wait_is_told_on_the_callers_connection_alone() {
 fn the_engine_goes_on_with_a_wait_whose_connection_breaks() {
     let (stage, a, b) = stage();
     let (held, waiting) = contended(&stage, &a, &b);
-    assert!(stage.one_listens_itself());
-    let connections: String = stage.ask("CLIENT LIST TYPE pubsub");
+    assert!(stage.is_waiter_subscribed_directly());
+    let connections: String = stage.query("CLIENT LIST TYPE pubsub");
     let id = |line: &str| line.split(['=', ' ']).nth(1).and_then(|id| id.parse::<u64>().ok());
-    // The engines' connections were there first.
+    // The engines connected first, so the highest id is the caller's connection.
     let last = connections.lines().filter_map(id).max().unwrap();
-    let _: u64 = stage.ask(&format!("CLIENT KILL ID {last}"));
+    let _: u64 = stage.query(&format!("CLIENT KILL ID {last}"));
     eventually(
         "the engine waits in its place",
-        || matches!(&stage.listeners()[..], [one] if !is_own(one)),
+        || matches!(&stage.listeners()[..], [one] if !is_caller_id(one)),
     );
     hand_over(&held, waiting);
     eventually("nothing is left", || stage.is_clean("a"));
@@ -86,8 +86,8 @@ fn every_connection_may_break_at_once() {
     let (stage, a, b) = stage();
     for _ in 0..5 {
         let (held, waiting) = contended(&stage, &a, &b);
-        let _: u64 = stage.ask("CLIENT KILL TYPE pubsub");
-        let _: u64 = stage.ask("CLIENT KILL TYPE normal");
+        let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
+        let _: u64 = stage.query("CLIENT KILL TYPE normal");
         hand_over(&held, waiting);
     }
     eventually("nothing is left", || stage.is_clean("a"));
@@ -97,9 +97,9 @@ fn every_connection_may_break_at_once() {
 fn an_acquire_on_a_listening_connection_that_the_server_closed_is_repeated() {
     let (stage, a, b) = stage();
     let held = a.lock("a").acquire().unwrap();
-    let _: u64 = stage.ask("CLIENT KILL TYPE pubsub");
-    let waiting = waits(&b);
-    eventually("one waits", || stage.waiters("a") == 1);
+    let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
+    let waiting = spawn_waiter(&b);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     hand_over(&held, waiting);
     eventually("nothing is left", || stage.is_clean("a"));
 }
@@ -107,39 +107,39 @@ fn an_acquire_on_a_listening_connection_that_the_server_closed_is_repeated() {
 #[test]
 fn the_engine_ends_a_wait_that_it_does_not_listen_for() {
     let (stage, a, b) = stage();
-    // A foreign holder tells nobody: the engine polls, and is granted the lock.
-    let _: () = stage.ask("SET a foreign PX 60000 NX");
-    let waiting = waits(&b);
-    eventually("one waits", || stage.waiters("a") == 1);
-    assert!(stage.one_listens_itself());
-    let _: u64 = stage.ask("DEL a");
+    // Another library's release sends no notification, so the engine gets the lock by polling.
+    let _: () = stage.query("SET a foreign PX 60000 NX");
+    let waiting = spawn_waiter(&b);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
+    assert!(stage.is_waiter_subscribed_directly());
+    let _: u64 = stage.query("DEL a");
     waiting.join().unwrap().unwrap().release().unwrap();
-    // Its time is over.
+    // The wait times out.
     let held = a.lock("a").acquire().unwrap();
     let late = b.lock("a").acquire_timeout(Duration::from_millis(150)).unwrap_err();
     assert_eq!(late.kind(), ErrorKind::AcquireTimeout);
-    // It is interrupted.
+    // The wait is interrupted.
     let stop = Arc::new(AtomicBool::new(false));
     let waiting = std::thread::spawn({
         let (lock, stop) = (b.lock("a"), stop.clone());
         move || lock.acquire_with(None, Some(&mut || stop.load(Ordering::Relaxed))).map(drop)
     });
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     stop.store(true, Ordering::Relaxed);
     assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Cancelled);
     eventually("the queue is left", || stage.waiters("a") == 0);
     // The client is closed.
-    let waiting = waits(&b);
-    eventually("one waits", || stage.waiters("a") == 1);
+    let waiting = spawn_waiter(&b);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     b.close();
     assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Closed);
     held.release().unwrap();
     eventually("nothing is left", || stage.is_clean("a"));
-    assert_eq!(stage.own_channels(), 0);
+    assert_eq!(stage.caller_channels(), 0);
 }
 
 #[test]
-fn a_few_of_many_listen_and_all_are_served_in_order() {
+fn only_a_few_waiting_threads_subscribe_and_all_are_served_in_order() {
     let (stage, a, b) = stage();
     for round in 0..3 {
         let held = a.lock("a").acquire().unwrap();
@@ -159,11 +159,11 @@ fn a_few_of_many_listen_and_all_are_served_in_order() {
                     most.fetch_sub(1, Ordering::SeqCst);
                     lease.release().unwrap();
                 });
-                eventually("it waits", || stage.waiters("a") == number + 1);
+                eventually("a waiter is queued", || stage.waiters("a") == number + 1);
                 thread
             })
             .collect();
-        let own = stage.listeners().iter().filter(|client| is_own(client)).count();
+        let own = stage.listeners().iter().filter(|client| is_caller_id(client)).count();
         assert!(own <= 8, "{own} in round {round}");
         assert!(round == 0 || own > 1, "{own} in round {round}");
         held.release().unwrap();
@@ -179,35 +179,35 @@ fn a_few_of_many_listen_and_all_are_served_in_order() {
 fn a_server_that_refuses_subscriptions_to_callers_is_served_by_the_engine() {
     let stage = Stage::new();
     let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
-    let channels: Vec<String> = stage.ask("PUBSUB CHANNELS fl:c:*");
+    let channels: Vec<String> = stage.query("PUBSUB CHANNELS fl:c:*");
     assert_eq!(channels.len(), 3, "one of each, and one for all");
     let allowed: Vec<String> = channels.iter().map(|channel| format!("&{channel}")).collect();
-    let _: () = stage.ask(&format!("ACL SETUSER default resetchannels {}", allowed.join(" ")));
+    let _: () = stage.query(&format!("ACL SETUSER default resetchannels {}", allowed.join(" ")));
     for _ in 0..3 {
         let (held, waiting) = contended(&stage, &a, &b);
-        assert!(!stage.one_listens_itself());
+        assert!(!stage.is_waiter_subscribed_directly());
         hand_over(&held, waiting);
     }
     assert!(stage.is_clean("a"));
 }
 
 #[test]
-fn a_runtime_hears_of_its_tasks_grants_after_their_first_wait() {
+fn after_its_first_wait_a_runtime_receives_grants_on_its_connection() {
     let stage = Stage::new();
     let url = stage.url();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let a = fencelock::Client::connect(&url).await.unwrap();
         let b = fencelock::Client::connect(&url).await.unwrap();
-        let comes = async |what: &str, is: &dyn Fn() -> bool| {
+        let await_condition = async |what: &str, is: &dyn Fn() -> bool| {
             let end = Instant::now() + Duration::from_secs(10);
             while !is() {
-                assert!(Instant::now() < end, "[timing] it did not come about: {what}");
+                assert!(Instant::now() < end, "[timing] timed out waiting until: {what}");
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
         for breaks in [false, true, false] {
-            // Its connection is opened in the background, and listens after the first wait there.
+            // The runtime's connection opens in the background, and subscribes after its first wait.
             let end = Instant::now() + Duration::from_secs(10);
             let mut own = false;
             while !own {
@@ -215,10 +215,10 @@ fn a_runtime_hears_of_its_tasks_grants_after_their_first_wait() {
                 let held = a.lock("a").acquire().await.unwrap();
                 let lock = b.lock("a");
                 let waiting = tokio::spawn(async move { lock.acquire().await });
-                comes("one waits", &|| stage.waiters("a") == 1).await;
-                own = stage.one_listens_itself();
+                await_condition("a waiter is queued", &|| stage.waiters("a") == 1).await;
+                own = stage.is_waiter_subscribed_directly();
                 if own && breaks {
-                    let _: u64 = stage.ask("CLIENT KILL TYPE pubsub");
+                    let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
                 }
                 held.release().await.unwrap();
                 waiting.await.unwrap().unwrap().release().await.unwrap();
@@ -228,11 +228,11 @@ fn a_runtime_hears_of_its_tasks_grants_after_their_first_wait() {
         b.close().await;
     });
     drop(runtime);
-    eventually("nothing is left", || stage.is_clean("a") && stage.own_channels() == 0);
+    eventually("nothing is left", || stage.is_clean("a") && stage.caller_channels() == 0);
 }
 
-/// A name: whoever connects comes to the server that has this port by then.
-fn name_of(port: &Arc<AtomicU16>) -> String {
+/// Imitates a DNS name: returns a URL whose new connections go to the current value of `port`.
+fn start_switchable_relay(port: &Arc<AtomicU16>) -> String {
     let (listener, port) = (TcpListener::bind("127.0.0.1:0").unwrap(), port.clone());
     let url = format!("redis://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -252,22 +252,22 @@ fn name_of(port: &Arc<AtomicU16>) -> String {
 }
 
 #[test]
-fn the_first_to_wait_after_a_fail_over_by_hand_is_told() {
+fn the_first_waiter_after_a_manual_failover_is_notified() {
     let (old, new) = (Stage::new(), Stage::new());
     let port = Arc::new(AtomicU16::new(old.server.port()));
-    let waiter = Client::connect(&name_of(&port)).unwrap();
+    let waiter = Client::connect(&start_switchable_relay(&port)).unwrap();
     // The old server does not close the connection on which the engine listens.
     port.store(new.server.port(), Ordering::Relaxed);
-    let () = old.ask(&format!("REPLICAOF 127.0.0.1 {}", new.server.port()));
+    let () = old.query(&format!("REPLICAOF 127.0.0.1 {}", new.server.port()));
     let holder = Client::connect(&new.url()).unwrap();
     let held = holder.lock("a").acquire().unwrap();
     let lock = waiter.lock("a").ttl(Duration::from_secs(60));
     let waiting = std::thread::spawn(move || lock.acquire());
-    eventually("one waits", || new.waiters("a") == 1);
+    eventually("a waiter is queued", || new.waiters("a") == 1);
     eventually("both engines listen there", || {
-        let channels: Vec<String> = new.ask("PUBSUB CHANNELS fl:c:*");
-        // Both also hear what is said to all.
-        channels.iter().filter(|one| !is_own(one) && *one != "fl:c:forced").count() == 2
+        let channels: Vec<String> = new.query("PUBSUB CHANNELS fl:c:*");
+        // Both engines also subscribe to the shared channel for forced releases.
+        channels.iter().filter(|one| !is_caller_id(one) && *one != "fl:c:forced").count() == 2
     });
     let begun = Instant::now();
     hand_over(&held, waiting);

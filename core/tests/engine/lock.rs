@@ -1,5 +1,5 @@
-//! Taking, keeping and giving back, from async Rust. What every language shares is tested by the
-//! conformance suite; this is what only Rust has, and what is quickest seen here.
+//! Acquire, renew and release with the async API. The conformance suite tests what all languages
+//! share; these tests cover what is specific to Rust, or quickest to check here.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -14,7 +14,7 @@ async fn client(stage: &Stage) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_leaves_nothing_and_fences_grow() {
+async fn a_release_leaves_no_keys_and_fences_grow() {
     let stage = Stage::new();
     let client = client(&stage).await;
     let lock = client.lock("a");
@@ -37,7 +37,7 @@ async fn a_waiter_gets_the_lock_from_the_release() {
     let fence = held.fence();
     let lock = b.lock("a");
     let waiting = tokio::spawn(async move { lock.acquire().await });
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     held.release().await.unwrap();
     let lease = waiting.await.unwrap().unwrap();
     assert!(lease.is_held() && lease.fence() > fence);
@@ -47,11 +47,11 @@ async fn a_waiter_gets_the_lock_from_the_release() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_leases_are_renewed_in_few_calls_and_one_that_is_gone_takes_no_other_along() {
+async fn renewals_are_batched_and_a_lost_lease_does_not_affect_the_others() {
     let stage = Stage::new();
     let client = client(&stage).await;
     let ttl = Duration::from_secs(6);
-    // At once: on a slow machine those acquired one by one would be due one by one.
+    // Acquire concurrently. Otherwise, on a slow machine, the renewals would not be due together.
     let acquiring = (0..450).map(|number| {
         let lock = client.lock(format!("l{number}")).ttl(ttl);
         tokio::spawn(async move { lock.acquire().await })
@@ -61,27 +61,27 @@ async fn many_leases_are_renewed_in_few_calls_and_one_that_is_gone_takes_no_othe
     for lease in acquiring {
         leases.push(lease.await.unwrap().unwrap());
     }
-    stage.ask::<u64>("DEL l7");
-    stage.ask::<u64>("DEL l8");
-    stage.ask::<u64>("RPUSH l8 not-a-lock");
-    let before = stage.calls();
+    stage.query::<u64>("DEL l7");
+    stage.query::<u64>("DEL l8");
+    stage.query::<u64>("RPUSH l8 not-a-lock");
+    let before = stage.script_calls();
     assert_eq!(leases[7].lost().await, LossReason::Refused);
-    // The error leaves it until its deadline; by then the others are renewed for the second time.
+    // After the error, the lease lasts until its deadline. By then the others were renewed twice.
     assert_eq!(leases[8].lost().await, LossReason::Expired);
     let lost: Vec<&str> = leases.iter().filter(|lease| !lease.is_held()).map(Lease::name).collect();
     assert_eq!(lost, ["l7", "l8"]);
-    // Some 900 extensions, and a try each 0.3 s for the one that fails.
-    let calls = stage.calls() - before;
+    // About 900 renewals in batches, plus a retry every 0.3 s for the one that fails.
+    let calls = stage.script_calls() - before;
     assert!(calls < 200, "{calls} calls");
 }
 
-/// What tasks of a runtime begin while others are ready goes to the server in one write.
+/// Requests that tasks start while other tasks are ready to run share one write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn what_many_tasks_begin_is_sent_together() {
+async fn requests_of_many_tasks_are_sent_together() {
     let stage = Stage::new();
     let client = client(&stage).await;
     let reads = || {
-        let stats = stage.ask::<String>("INFO stats");
+        let stats = stage.query::<String>("INFO stats");
         let reads = stats.lines().find_map(|line| line.strip_prefix("total_reads_processed:"));
         reads.unwrap().parse::<u64>().unwrap()
     };
@@ -100,7 +100,7 @@ async fn what_many_tasks_begin_is_sent_together() {
         task.await.unwrap();
     }
     let reads = reads() - before;
-    // Of 2,000 requests.
+    // The tasks have sent 2,000 requests.
     assert!(reads < 500, "{reads} reads");
 }
 
@@ -129,7 +129,7 @@ async fn many_tasks_of_one_client_take_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_timeout_is_told_and_leaves_the_queue() {
+async fn a_timed_out_acquire_fails_and_leaves_the_queue() {
     let stage = Stage::new();
     let (a, b) = (client(&stage).await, client(&stage).await);
     let held = a.lock("a").acquire().await.unwrap();
@@ -181,7 +181,7 @@ async fn a_deleted_key_is_noticed_by_the_renewal() {
     let stage = Stage::new();
     let client = client(&stage).await;
     let lease = client.lock("a").ttl(Duration::from_secs(3)).acquire().await.unwrap();
-    let _: u64 = stage.ask("DEL a");
+    let _: u64 = stage.query("DEL a");
     assert_eq!(lease.lost().await, LossReason::Refused);
 }
 
@@ -212,7 +212,7 @@ async fn an_abandoned_lease_lapses_and_is_not_released() {
     lease.abandon();
     assert!(!lease.is_held());
     drop(lease);
-    assert_eq!(stage.ask::<u64>("EXISTS a"), 1);
+    assert_eq!(stage.query::<u64>("EXISTS a"), 1);
     eventually("the lease lapses", || stage.is_clean("a"));
 }
 
@@ -226,7 +226,7 @@ async fn renewing_by_hand_gives_the_full_ttl() {
     assert!(lease.remaining() < Duration::from_millis(3700));
     lease.renew().await.unwrap();
     assert!(lease.remaining() > Duration::from_millis(3700));
-    let _: u64 = stage.ask("DEL a");
+    let _: u64 = stage.query("DEL a");
     assert_eq!(lease.renew().await.unwrap_err().loss(), Some(LossReason::Refused));
 }
 
@@ -237,7 +237,7 @@ async fn inspect_shows_holder_and_waiters_but_no_token() {
     let free = client.inspect("a").await.unwrap();
     assert!(free.holders.is_empty() && free.holder.is_none());
     let lease = client.lock("a").label("job 7").acquire().await.unwrap();
-    let token: String = stage.ask("GET a");
+    let token: String = stage.query("GET a");
     let seen = client.inspect("a").await.unwrap();
     let [holder] = &seen.holders[..] else { panic!("{seen:?}") };
     assert_eq!(seen.holder.as_ref(), Some(holder));
@@ -245,7 +245,7 @@ async fn inspect_shows_holder_and_waiters_but_no_token() {
     assert!(!holder.foreign && holder.ttl == Some(Duration::from_secs(10)));
     assert!(!format!("{seen:?} {lease:?} {client:?}").contains(&token[4..]));
     lease.release().await.unwrap();
-    let _: () = stage.ask("SET a foreign PX 60000");
+    let _: () = stage.query("SET a foreign PX 60000");
     let seen = client.inspect("a").await.unwrap();
     assert!(seen.holders.len() == 1 && seen.holders[0].foreign && seen.holders[0].fence.is_none());
 }
@@ -258,12 +258,12 @@ async fn prefixes_keep_clients_apart() {
     let two = Client::connect_with(&stage.url(), options).await.unwrap();
     let a = one.lock("a").acquire().await.unwrap();
     let b = two.lock("a").acquire().await.unwrap();
-    assert_eq!(stage.ask::<u64>("EXISTS one:a two:a"), 2);
+    assert_eq!(stage.query::<u64>("EXISTS one:a two:a"), 2);
     let waiting = tokio::spawn({
         let lock = two.lock("a");
         async move { lock.acquire().await }
     });
-    eventually("one waits", || stage.waiters("two:a") == 1);
+    eventually("a waiter is queued", || stage.waiters("two:a") == 1);
     b.release().await.unwrap();
     assert!(waiting.await.unwrap().unwrap().is_held(), "messages name the key with its prefix");
     assert!(a.is_held());
@@ -279,7 +279,7 @@ async fn closing_releases_and_ends_waits() {
         let lock = b.lock("a");
         async move { lock.acquire().await }
     });
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     b.close().await;
     assert_eq!(waiting.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
     assert_eq!(own.loss(), Some(LossReason::Closed));
@@ -295,19 +295,19 @@ async fn after_a_drop_the_lock_is_free_for_the_next_request() {
     let stage = Stage::new();
     let client = client(&stage).await;
     let lock = client.lock("a");
-    // It has tried out whether messages reach it.
-    let before = stage.calls();
+    // The count starts after the client's test of whether notifications reach it.
+    let before = stage.script_calls();
     for round in 0..100 {
         let lease = lock.try_acquire().await.unwrap();
         assert!(lease.is_some(), "round {round}");
     }
     eventually("the last is free, too", || stage.is_clean("a"));
-    // Two calls each: the first ones bring the scripts' texts along.
-    assert_eq!(stage.calls() - before, 200);
+    // Two calls per round. Loading a script takes no extra call, as its first call has the source.
+    assert_eq!(stage.script_calls() - before, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn closing_with_grace_lets_running_work_finish_and_begins_none() {
+async fn a_graceful_close_lets_holders_finish_and_refuses_new_acquires() {
     let stage = Stage::new();
     let (client, other) = (client(&stage).await, client(&stage).await);
     let held = other.lock("a").acquire().await.unwrap();
@@ -315,7 +315,7 @@ async fn closing_with_grace_lets_running_work_finish_and_begins_none() {
         let lock = client.lock("a");
         async move { lock.acquire().await }
     });
-    eventually("one waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     let ttl = Duration::from_millis(600);
     let working = client.lock("work").ttl(ttl).acquire().await.unwrap();
     let closing = tokio::spawn({
@@ -334,7 +334,7 @@ async fn closing_with_grace_lets_running_work_finish_and_begins_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_held_when_the_grace_is_over_or_cut_short_is_released() {
+async fn leases_are_released_when_the_grace_period_ends_or_is_cut_short() {
     let stage = Stage::new();
     for cut_short in [false, true] {
         let client = client(&stage).await;
@@ -356,7 +356,7 @@ async fn what_is_held_when_the_grace_is_over_or_cut_short_is_released() {
 }
 
 #[test]
-fn it_works_outside_tokio() {
+fn the_async_api_works_outside_tokio() {
     let stage = Stage::new();
     let wait = |future: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
         futures_executor::block_on(future);

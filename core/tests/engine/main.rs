@@ -1,5 +1,5 @@
-//! The engine's tests that may share a process: to link one program is much quicker than to link one for each file. What
-//! counts a process's allocations, forks or ends it has a program of its own beside this folder.
+//! The core's tests that can share a process, as one program links much faster than one per file. Tests
+//! that count allocations, fork or exit have their own programs in the parent folder.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -20,6 +20,7 @@ mod floods;
 mod holders;
 mod idioms;
 mod kvrocks;
+mod lanes;
 mod listening;
 mod lock;
 mod measured;
@@ -36,7 +37,9 @@ mod resp2;
 mod resumption;
 mod scripts;
 mod sentinel;
+mod several;
 mod tls;
+mod twemproxy;
 mod unix;
 mod waiters;
 #[cfg(target_os = "linux")]

@@ -1,5 +1,5 @@
-//! What only Rust has of measurements: listeners, the crate `metrics`, and spans of `tracing`. The scenarios test the
-//! numbers. Tests share this process, so each has a group of its own.
+//! The Rust-only parts of measurements: listeners, the `metrics` crate, and `tracing` spans. The scenarios test the
+//! values. Tests share this process, so each uses its own group.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -11,7 +11,7 @@ use fencelock::{Client, ClientOptions, blocking};
 use futures_util::FutureExt;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-fn is_of(measurement: &Measurement, group: &str) -> bool {
+fn has_group(measurement: &Measurement, group: &str) -> bool {
     measurement.attributes().any(|attribute| attribute == ("fencelock.group", group))
 }
 
@@ -20,15 +20,15 @@ fn client(prefix: &str) -> blocking::Client {
 }
 
 #[test]
-fn a_later_listener_learns_the_level_and_a_panic_harms_nobody() {
-    measurements::subscribe(|measurement| assert!(!is_of(measurement, "later"), "on purpose"));
+fn a_late_listener_gets_the_current_gauge_and_a_panicking_one_is_harmless() {
+    measurements::subscribe(|measurement| assert!(!has_group(measurement, "later"), "on purpose"));
     let lease = client("later:").lock("a").group("later").acquire().unwrap();
     let changes = Arc::new(Mutex::new(Vec::new()));
-    let heard = changes.clone();
+    let received = changes.clone();
     measurements::subscribe(move |measurement| {
-        if measurement.instrument() == Instrument::ActiveLeases && is_of(measurement, "later") {
+        if measurement.instrument() == Instrument::ActiveLeases && has_group(measurement, "later") {
             assert!(measurement.attributes().any(|it| it == ("fencelock.backend", "memory")));
-            heard.lock().unwrap().push(measurement.value());
+            received.lock().unwrap().push(measurement.value());
         }
     });
     lease.release().unwrap();
@@ -48,12 +48,12 @@ impl io::Write for Lines {
     }
 }
 
-/// The lines with this text that a function logs on this thread, with one for the end of each span.
+/// Returns the lines containing `text` that `work` logs on this thread, including one per closed span.
 fn logged(text: &str, work: impl FnOnce()) -> Vec<String> {
     let lines = Lines::default();
     let writer = lines.clone();
     let log = tracing_subscriber::fmt().with_ansi(false).with_span_events(FmtSpan::CLOSE);
-    // With only one subscriber, `tracing` remembers what the thread thinks of a span that reaches it first.
+    // With a single subscriber, `tracing` caches a span's interest from the first thread to reach it.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     tracing::subscriber::with_default(log.with_writer(move || writer.clone()).finish(), work);
     let all = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
@@ -98,7 +98,7 @@ mod crate_metrics {
 
     static CALLS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-    /// Notes each call of a series of the test's group.
+    /// Records each update of a series that belongs to the test's group.
     struct Series(Key);
 
     impl Series {
@@ -138,9 +138,9 @@ mod crate_metrics {
         }
     }
 
-    struct Noting;
+    struct TestRecorder;
 
-    impl Recorder for Noting {
+    impl Recorder for TestRecorder {
         fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
         fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -163,8 +163,8 @@ mod crate_metrics {
     }
 
     #[test]
-    fn the_recorder_hears_of_each_measurement_once() {
-        assert!(metrics::set_global_recorder(Noting).is_ok());
+    fn the_recorder_receives_each_measurement_once() {
+        assert!(metrics::set_global_recorder(TestRecorder).is_ok());
         measurements::report_to_metrics();
         measurements::report_to_metrics();
         client("recorded:").lock("a").group("recorded").acquire().unwrap().release().unwrap();

@@ -1,6 +1,6 @@
-//! Files that released versions wrote open whole, and nobody who still uses one by its older format
-//! holds a lock beside us. `stores/format-N.db` were written by the releases with that format: ten
-//! locks that are free, and "held", whose holder and two waiters crashed.
+//! Files from released versions open without loss, and are not converted while an older program
+//! uses them. Each `stores/format-N.db` was written by a release with that format. It has ten free
+//! locks, and the lock "held", whose holder and two waiters crashed.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::common::is_alone;
 
 const STORES: [(i64, &[u8]); 2] =
     [(1, include_bytes!("stores/format-1.db")), (3, include_bytes!("stores/format-3.db"))];
-/// Ahead of the clock: if a fence was forgotten, the next one is smaller.
+/// Puts fences ahead of the clock, so that a forgotten fence makes the next one smaller.
 const AHEAD: i64 = 1_000_000_000_000_000;
 
 /// A copy of an old file, in a directory of its own.
@@ -43,7 +43,7 @@ impl OldStore {
         format!("file:{}", self.file().display())
     }
 
-    /// Changes the file as nobody of ours would.
+    /// Runs SQL on the file directly, bypassing the client.
     fn change(&self, sql: &str) {
         Connection::open(self.file()).unwrap().execute_batch(sql).unwrap();
     }
@@ -53,8 +53,8 @@ impl OldStore {
         connection.query_row("PRAGMA user_version", [], |row| row.get(0)).unwrap()
     }
 
-    /// Opening it fails as long as this process is in it. Callers run alone, because a process opens
-    /// one store at a time, and the wait would use up the timeouts of other tests.
+    /// Asserts that connecting fails and names `process`. Tests that call this run alone, because a
+    /// process opens one store at a time, and the wait would use up the timeouts of other tests.
     fn assert_in_use_by(&self, process: &str) {
         let options = fencelock::ClientOptions::new().connect_timeout(Duration::from_secs(2));
         let refused = Client::connect_with(&self.url(), options).unwrap_err();
@@ -117,7 +117,7 @@ fn an_old_program_is_waited_for_and_named() {
     let store = OldStore::new("program", STORES[0].1);
     let dir = store.0.join("locks.db.d");
     fs::DirBuilder::new().mode(0o700).create(&dir).unwrap();
-    // What the release with this format has there while it uses the store.
+    // The release with format 1 keeps these two files while it uses the store.
     let name = format!("{}.1.2.their-id", std::process::id());
     fs::write(dir.join(format!("{name}.alive")), "").unwrap();
     let socket = UnixDatagram::bind(dir.join(format!("{name}.sock"))).unwrap();
@@ -133,9 +133,9 @@ fn an_old_program_is_waited_for_and_named() {
 }
 
 #[test]
-fn whoever_has_an_old_store_open_is_waited_for_even_if_its_files_beside_it_are_gone() {
+fn a_process_with_an_old_store_open_is_waited_for_even_without_side_files() {
     if !is_alone(
-        "old_stores::whoever_has_an_old_store_open_is_waited_for_even_if_its_files_beside_it_are_gone",
+        "old_stores::a_process_with_an_old_store_open_is_waited_for_even_without_side_files",
     ) {
         return;
     }
@@ -151,9 +151,9 @@ fn whoever_has_an_old_store_open_is_waited_for_even_if_its_files_beside_it_are_g
     Client::connect(&store.url()).unwrap();
 }
 
-/// Each in a program of its own: the clients of one share a connection.
+/// Each client runs in its own process, as the clients of one process share a connection.
 #[test]
-fn many_may_convert_a_store_at_once() {
+fn many_processes_can_convert_a_store_at_once() {
     const URL: &str = "FENCELOCK_OLD_STORE";
     if let Ok(url) = std::env::var(URL) {
         // The others wait for the conversion, which can outlast the default on a busy machine.
@@ -166,7 +166,7 @@ fn many_may_convert_a_store_at_once() {
     let start = || {
         let mut program = Command::new(std::env::current_exe().unwrap());
         program
-            .args(["old_stores::many_may_convert_a_store_at_once", "--exact"])
+            .args(["old_stores::many_processes_can_convert_a_store_at_once", "--exact"])
             .env(URL, store.url());
         program.stdout(Stdio::piped()).spawn().unwrap()
     };
@@ -182,7 +182,7 @@ fn many_may_convert_a_store_at_once() {
 #[test]
 fn a_conversion_that_fails_in_the_middle_leaves_the_store_as_it_is() {
     let store = OldStore::new("full", STORES[0].1);
-    // It stands for whatever may go wrong, such as a full disk.
+    // The conflicting table stands in for any failure, such as a full disk.
     store.change("CREATE TABLE client (x)");
     let before = store.fences();
     assert_eq!(Client::connect(&store.url()).unwrap_err().kind(), ErrorKind::Backend);

@@ -9,13 +9,13 @@ use fencelock_testserver::report::assert_within;
 use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{Stage, eventually};
-use crate::proxy::{self, Fate};
+use crate::proxy::{self, Action};
 
 const TTL: Duration = Duration::from_secs(1);
-const UNKNOWN: Fate = Fate::Refuse("ERR unknown command 'HELLO'");
+const UNKNOWN: Action = Action::Refuse("ERR unknown command 'HELLO'");
 
-/// Locks that are taken together are renewed together.
-fn are_renewed(port: u16) {
+/// Asserts that locks acquired at the same time, and so renewed in one batch, outlive their TTL.
+fn assert_leases_are_renewed(port: u16) {
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let names = ["a", "b", "c", "d"];
     let leases = names.map(|name| client.lock(name).ttl(TTL).acquire().unwrap());
@@ -28,7 +28,7 @@ fn are_renewed(port: u16) {
     });
     let listed = client.list("*", 10).unwrap();
     assert_eq!(listed.iter().map(|lock| &*lock.name).collect::<Vec<_>>(), names);
-    // One that is lost all the same is told.
+    // A holder is still notified of a real loss.
     assert!(client.force_release("b").unwrap());
     eventually("its holder hears of it", || !leases[1].is_held());
     for lease in [&leases[0], &leases[2], &leases[3]] {
@@ -41,9 +41,9 @@ fn shards_that_refuse_a_request_about_several_slots_keep_all_leases() {
     let cluster = TestCluster::start(1, 0);
     let port = proxy::start(vec![cluster.servers()[0].port()], |words| match &*words[0] {
         b"HELLO" | b"INFO" => UNKNOWN,
-        _ => Fate::Pass(0),
+        _ => Action::Pass(0),
     });
-    are_renewed(port);
+    assert_leases_are_renewed(port);
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn servers_that_know_nothing_of_each_other_keep_all_leases() {
             b"HELLO" | b"INFO" | b"SUBSCRIBE" | b"SCAN" => return UNKNOWN,
             _ => 1,
         };
-        // By the first letter of the first key.
-        Fate::Pass(words.get(key).map_or(0, |key| usize::from(key[0] % 2)))
+        // Route by the first letter of the first key.
+        Action::Pass(words.get(key).map_or(0, |key| usize::from(key[0] % 2)))
     });
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let leases = ["a", "b", "c"].map(|name| client.lock(name).ttl(TTL).acquire().unwrap());
@@ -70,31 +70,31 @@ fn servers_that_know_nothing_of_each_other_keep_all_leases() {
     }
 }
 
-/// A script that says `#!lua` may use the keys and channels of one slot only, as all scripts there.
+/// `#!lua` limits a script to the keys and channels of one slot, as some hosted servers do for all.
 #[test]
-fn where_scripts_reach_one_slot_alone_the_head_of_the_queue_polls() {
+fn the_first_waiter_polls_where_scripts_are_limited_to_one_slot() {
     let cluster = TestCluster::start(1, 0);
     let server = &cluster.servers()[0];
     let about: String = redis::cmd("INFO").arg("server").query(&mut server.connection()).unwrap();
-    // Redis 6.2 does not know `#!lua`, and has no channels of slots either.
+    // Redis 6.2 has neither `#!lua` nor shard channels.
     let is_old = about.contains("redis_version:6.");
     let port = proxy::start(vec![server.port()], move |words| {
         match &*words[0] {
             b"EVAL" if !is_old => words[1].splice(0..0, *b"#!lua\n").for_each(drop),
-            // Its text is sent then.
+            // An unknown hash makes the client send the script's source.
             b"EVALSHA" => words[1] = vec![b'0'; 40],
             _ => {}
         }
-        Fate::Pass(0)
+        Action::Pass(0)
     });
     let url =
         format!("redis://127.0.0.1:{port}?announced=127.0.0.1:{}=127.0.0.1:{port}", server.port());
     let client = Client::connect(&url).unwrap();
     std::thread::scope(|scope| {
-        // Given back also where this fails, or the waiting thread would never end.
+        // Declared in the scope, so that a panic releases the lock and the waiting thread can end.
         let lease = client.lock("a").acquire().unwrap();
         let waiting = scope.spawn(|| client.lock("a").acquire().unwrap());
-        eventually("it waits", || client.inspect("a").unwrap().waiters == 1);
+        eventually("a waiter is queued", || client.inspect("a").unwrap().waiters == 1);
         let begun = Instant::now();
         lease.release().unwrap();
         waiting.join().unwrap().release().unwrap();
@@ -116,9 +116,9 @@ fn a_command_that_the_server_lacks_in_scripts_is_named_at_once() {
     }
 }
 
-/// A name stays known for a week; whoever lists locks looks only at those in use.
+/// A lock's fence key stays for a week, but `list` inspects only the locks in use.
 #[test]
-fn free_locks_cost_a_list_next_to_nothing() {
+fn list_makes_no_calls_for_free_locks() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     drop(client.lock("x").acquire().unwrap());
@@ -127,9 +127,9 @@ fn free_locks_cost_a_list_next_to_nothing() {
         .arg(0);
     many.exec(&mut stage.server.connection()).unwrap();
     let held = ["x7", "x4000", "y{x}"].map(|name| client.lock(name).acquire().unwrap());
-    let before = stage.calls();
+    let before = stage.script_calls();
     let listed = client.list("*", 1000).unwrap();
     assert_eq!(listed.iter().map(|lock| &*lock.name).collect::<Vec<_>>(), ["x4000", "x7", "y{x}"]);
-    assert!(stage.calls() - before < 10, "{}", stage.calls() - before);
+    assert!(stage.script_calls() - before < 10, "{}", stage.script_calls() - before);
     drop(held);
 }

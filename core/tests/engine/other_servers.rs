@@ -1,4 +1,4 @@
-//! Servers that differ from Redis in one point, which a proxy before a real Redis imitates.
+//! Servers that differ from Redis in one respect, imitated by a proxy in front of a real Redis.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{eventually, is_alone};
 use crate::either::{Kind, on_both_clients};
-use crate::proxy::{self, Fate};
+use crate::proxy::{self, Action};
 
 /// Makes `TIME` return two numbers to a script, as Dragonfly does.
 const TIME_AS_NUMBERS: &[u8] = b"local real = redis
@@ -28,7 +28,7 @@ fn a_lock_is_granted_where_time_returns_numbers(kind: Kind) {
             b"EVALSHA" => words[1] = vec![b'0'; 40],
             _ => {}
         }
-        Fate::Pass(0)
+        Action::Pass(0)
     });
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let reader = LockSettings { shared: true, ..LockSettings::default() };
@@ -76,7 +76,7 @@ fn servers_that_can_grant_a_lock_twice_are_named_in_a_warning() {
                     let info = format!("{policy}\r\n{}\r\n", if is_asked { line } else { "" });
                     *words = vec![b"ECHO".to_vec(), info.into_bytes()];
                 }
-                Fate::Pass(0)
+                Action::Pass(0)
             });
             log.0.lock().unwrap().clear();
             let _client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();

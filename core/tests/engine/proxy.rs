@@ -1,24 +1,24 @@
-//! A proxy as providers have them: one address before several servers, which refuses or changes what is asked.
+//! A Redis proxy like those of hosting providers: one address for several servers. It can refuse or rewrite commands.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
-/// What becomes of a command.
-pub(crate) enum Fate {
-    /// The server with this number answers it, as it is now.
+/// What the proxy does with a command.
+pub(crate) enum Action {
+    /// Forwards the command, with any changes, to the server with this index.
     Pass(usize),
-    /// This error answers it.
+    /// Replies with this error.
     Refuse(&'static str),
     /// The proxy answers `CLIENT INFO` itself, with the client's true address.
     ShowAddress,
 }
 
-/// Starts one before the servers on these ports; its own port. `decide` sees each command, and may change it.
+/// Starts a proxy for the servers on these ports, and returns its port. `decide` sees each command, and may change it.
 pub(crate) fn start(
     servers: Vec<u16>,
-    decide: impl Fn(&mut Vec<Vec<u8>>) -> Fate + Send + Sync + 'static,
+    decide: impl Fn(&mut Vec<Vec<u8>>) -> Action + Send + Sync + 'static,
 ) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -29,34 +29,34 @@ pub(crate) fn start(
             let connect =
                 |port: &u16| BufReader::new(TcpStream::connect(("127.0.0.1", *port)).unwrap());
             let servers = servers.iter().map(connect).collect();
-            // It ends with one of its connections.
+            // The thread ends when the client or one of the servers disconnects.
             std::thread::spawn(move || serve(client, servers, &*decide));
         }
     });
     port
 }
 
-/// One answer after the other: so they stay in order, whoever gives them.
+/// Handles one command at a time, so that replies from different servers stay in order.
 fn serve(
     client: TcpStream,
     mut servers: Vec<BufReader<TcpStream>>,
-    decide: &dyn Fn(&mut Vec<Vec<u8>>) -> Fate,
+    decide: &dyn Fn(&mut Vec<Vec<u8>>) -> Action,
 ) -> Option<()> {
     let mut from = BufReader::new(client.try_clone().ok()?);
     let mut to = client;
     loop {
         let mut words = read_command(&mut from)?;
         let answer = match decide(&mut words) {
-            Fate::Refuse(error) => format!("-{error}\r\n").into_bytes(),
-            Fate::ShowAddress => {
+            Action::Refuse(error) => format!("-{error}\r\n").into_bytes(),
+            Action::ShowAddress => {
                 format!("+id=1 addr={} db=0\r\n", to.peer_addr().ok()?).into_bytes()
             }
-            Fate::Pass(number) => {
+            Action::Pass(number) => {
                 let server = &mut servers[number];
-                server.get_mut().write_all(&written(&words)).ok()?;
+                server.get_mut().write_all(&encode_command(&words)).ok()?;
                 let mut answer = Vec::new();
-                // Messages may come before the answer.
-                while read_part(server, &mut answer)? {}
+                // Pub/sub messages may precede the reply.
+                while read_value(server, &mut answer)? {}
                 answer
             }
         };
@@ -76,7 +76,7 @@ fn read_command(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {
     (0..count).map(word).collect()
 }
 
-fn written(words: &[Vec<u8>]) -> Vec<u8> {
+fn encode_command(words: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         bytes.extend(format!("${}\r\n", word.len()).into_bytes());
@@ -86,7 +86,7 @@ fn written(words: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// The kind of what follows, and the number in its line.
+/// Appends a RESP line to `bytes`, and returns its type byte and its number, or 0 if it has none.
 fn read_line(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<(u8, i64)> {
     let start = bytes.len();
     from.read_until(b'\n', bytes).ok()?;
@@ -94,8 +94,8 @@ fn read_line(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<(u8, i64)> 
     Some((bytes[start], line.trim_end().parse().unwrap_or(0)))
 }
 
-/// Reads one answer or message; whether it was a message.
-fn read_part(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<bool> {
+/// Appends one RESP value to `bytes`, and returns whether it is a pub/sub message.
+fn read_value(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<bool> {
     let begun = bytes.len();
     let (kind, number) = read_line(from, bytes)?;
     let parts = match kind {
@@ -110,7 +110,7 @@ fn read_part(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> Option<bool> {
         _ => 0,
     };
     for _ in 0..parts {
-        read_part(from, bytes)?;
+        read_value(from, bytes)?;
     }
     let said = &bytes[begun..];
     Some(kind == b'>' && said.windows(9).take(16).any(|part| part == b"message\r\n"))

@@ -14,7 +14,7 @@ fn theirs(address: ConnectionAddr, settings: RedisConnectionInfo) -> redis::Clie
         .unwrap()
 }
 
-fn sees_our_lock(theirs: &redis::Client) {
+fn assert_sees_our_lock(theirs: &redis::Client) {
     let lease = Client::try_from(theirs).unwrap().lock("a").acquire().unwrap();
     let value: String = theirs.get_connection().unwrap().get("a").unwrap();
     assert_eq!(value, lease.owner_token());
@@ -24,13 +24,15 @@ fn sees_our_lock(theirs: &redis::Client) {
 #[test]
 fn address_login_and_database_are_taken_over() {
     let stage = Stage::new();
-    sees_our_lock(&redis::Client::open(stage.server.unix_url().replace("db=0", "db=2")).unwrap());
+    assert_sees_our_lock(
+        &redis::Client::open(stage.server.unix_url().replace("db=0", "db=2")).unwrap(),
+    );
     let (user, password) = ("a:b@c", "/?#@:%41\u{e4}");
-    stage.ask::<()>(&format!("ACL SETUSER {user} on >{password} ~* &* +@all"));
-    stage.ask::<()>("ACL SETUSER default off");
+    stage.query::<()>(&format!("ACL SETUSER {user} on >{password} ~* &* +@all"));
+    stage.query::<()>("ACL SETUSER default off");
     let settings = RedisConnectionInfo::default().set_username(user).set_password(password);
     let address = ConnectionAddr::Tcp("127.0.0.1".into(), stage.server.port());
-    sees_our_lock(&theirs(address, settings.set_db(3)));
+    assert_sees_our_lock(&theirs(address, settings.set_db(3)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What the last release had, by the types that it had: a program that was written with it compiles and runs.
+//! The last release's API with its exact types, to check that programs written for it still compile and run.
 #![cfg(feature = "embedded")]
 
 use std::time::Duration;
@@ -177,9 +177,9 @@ const _: fn(Waiter) -> (String, String, Option<Duration>) =
 const _: [Duration; 3] = [fencelock::MIN_TTL, fencelock::MAX_TTL, fencelock::DEFAULT_TTL];
 const _: (usize, Text) = (fencelock::MAX_NAME_BYTES, fencelock::URL_VARIABLE);
 
-/// What is awaited has no type that could be named.
+/// Async functions can't be listed in `released!`, as their futures' types have no names.
 #[tokio::test]
-async fn async_functions_give_what_they_gave() {
+async fn async_functions_keep_their_released_types() {
     let options = ClientOptions::new().prefix("released:");
     let client: Client = Client::connect_with("memory:released", options).await.unwrap();
     let other: Client = Client::connect("memory:released").await.unwrap();

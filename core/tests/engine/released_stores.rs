@@ -2,7 +2,7 @@
 //! holders exclude others, and fencing tokens go on growing.
 //!
 //! `conformance/released/write_stores.py` makes the fixtures, and describes their `.facts`. Each
-//! test first makes its fixture as young as when it was saved. It also puts the fences ahead of the
+//! test first shifts times, so that its fixture seems just saved. It also puts the fences ahead of the
 //! clock, as otherwise the clock alone would make the next fence greater.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -141,7 +141,7 @@ impl Fixture {
             lease.release().unwrap();
         }
         for (job, tick) in &self.done {
-            let run = |tick| client.once(job, tick).run(|_| fencelock::Result::Ok(())).unwrap();
+            let run = |tick| client.once(job, tick).run(|_| Ok::<_, fencelock::Error>(())).unwrap();
             assert!(run(tick).is_none(), "[broken promise] {}: {job} ran twice", self.release());
             assert!(run("another tick").is_some());
         }

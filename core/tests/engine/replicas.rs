@@ -1,5 +1,5 @@
-//! `min_replicas` where the only replica stands still: since Redis 7.2 WAIT counts nothing but what its own
-//! connection wrote.
+//! `min_replicas` while the only replica is paused. Since Redis 7.2, WAIT covers only the writes of its
+//! own connection.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,20 +10,20 @@ use fencelock::blocking::{Client, Lock};
 use fencelock_testserver::TestServer;
 
 use crate::common::eventually;
-use crate::proxy::{self, Fate};
+use crate::proxy::{self, Action};
 
-fn ask<T: redis::FromRedisValue>(server: &TestServer, words: &str) -> T {
+fn query<T: redis::FromRedisValue>(server: &TestServer, words: &str) -> T {
     let mut words = words.split(' ');
     let mut command = redis::cmd(words.next().unwrap());
     command.arg(words.collect::<Vec<_>>());
     command.query(&mut server.connection()).unwrap()
 }
 
-/// Nobody gets a lock that no replica has, whatever this does to the server before.
-fn none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
+/// Asserts that no lock is granted while the replica is paused, after `disturb` has run.
+fn assert_none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
     let (primary, replica) = (TestServer::start(), TestServer::start());
-    let _: () = ask(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    eventually("the replica is in step", || ask::<u32>(&primary, "WAIT 1 100") == 1);
+    let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
     let (client, other) =
         (Client::connect(&primary.url()).unwrap(), Client::connect(&primary.url()).unwrap());
     let lock = |name: &str| client.lock(name).min_replicas(1);
@@ -31,11 +31,11 @@ fn none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
     for lock in &locks {
         assert_eq!(lock.acquire().unwrap().replicas(), 1);
     }
-    // Their leases are longer: ours change nothing in how long the lock is held.
+    // These leases are longer, so our acquires don't extend the expiry of the locks' keys.
     let longer = |lock: Lock| lock.ttl(Duration::from_secs(60)).acquire().unwrap();
     let others = [longer(other.lock("b").shared(true)), longer(other.lock("c").slots(3))];
     disturb(&primary, &other);
-    eventually("the replica is in step", || ask::<u32>(&primary, "WAIT 1 1000") == 1);
+    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 1000") == 1);
     replica.pause();
     for lock in &locks {
         let error = lock.try_acquire().unwrap_err();
@@ -51,33 +51,33 @@ fn none_is_granted(disturb: impl Fn(&TestServer, &Client)) {
 
 #[test]
 fn without_a_replica_that_answers_no_lock_is_granted() {
-    none_is_granted(|_, _| {});
+    assert_none_is_granted(|_, _| {});
 }
 
 #[test]
-fn nor_by_a_server_that_has_forgotten_the_scripts() {
-    none_is_granted(|primary, _| ask(primary, "SCRIPT FLUSH"));
-    // Those that were sent by EVAL go when there are 500 others.
-    none_is_granted(|primary, _| {
+fn without_a_replica_no_lock_is_granted_after_scripts_are_evicted() {
+    assert_none_is_granted(|primary, _| query(primary, "SCRIPT FLUSH"));
+    // The server evicts scripts that were sent by EVAL once it has 500 others.
+    assert_none_is_granted(|primary, _| {
         for number in 0..600 {
-            let _: () = ask(primary, &format!("EVAL --{number} 0"));
+            let _: () = query(primary, &format!("EVAL --{number} 0"));
         }
     });
 }
 
 #[test]
-fn who_is_given_another_requests_answer_asks_again() {
+fn a_wait_for_replicas_is_retried_after_a_mismatched_reply() {
     let (primary, replica) = (TestServer::start(), TestServer::start());
-    let _: () = ask(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    eventually("the replica is in step", || ask::<u32>(&primary, "WAIT 1 100") == 1);
+    let _: () = query(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    eventually("the replica is in step", || query::<u32>(&primary, "WAIT 1 100") == 1);
     let is_first = AtomicBool::new(true);
     let port = proxy::start(vec![primary.port()], move |words| {
         match &*words[0] {
-            b"HELLO" => return Fate::Refuse("ERR unknown command 'HELLO'"),
+            b"HELLO" => return Action::Refuse("ERR unknown command 'HELLO'"),
             b"WAIT" if is_first.swap(false, Ordering::Relaxed) => *words = vec![b"PING".to_vec()],
             _ => {}
         }
-        Fate::Pass(0)
+        Action::Pass(0)
     });
     let client = Client::connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     assert_eq!(client.lock("a").min_replicas(1).acquire().unwrap().replicas(), 1);

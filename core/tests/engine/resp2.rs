@@ -10,7 +10,7 @@ use fencelock::blocking::Client;
 
 use crate::common::{Stage, eventually};
 
-/// Passes commands on, but for some that it says it does not know.
+/// A proxy that rejects some commands as unknown, and forwards the rest.
 struct Proxy {
     port: u16,
     refused: Arc<AtomicUsize>,
@@ -47,7 +47,7 @@ fn pass(client: TcpStream, mut server: &TcpStream, unknown: &[&str], refused: &A
     while let Some((name, command)) = read_command(&mut reader) {
         if unknown.contains(&name.to_ascii_uppercase().as_str()) {
             refused.fetch_add(1, Ordering::SeqCst);
-            // Answered by the server, so that it comes in its turn.
+            // Send an unknown command instead, so that the server's error keeps its place among the replies.
             let none = format!("*1\r\n${}\r\nNO{name}\r\n", name.len() + 2);
             if server.write_all(none.as_bytes()).is_err() {
                 break;
@@ -59,7 +59,7 @@ fn pass(client: TcpStream, mut server: &TcpStream, unknown: &[&str], refused: &A
     let _ = server.shutdown(std::net::Shutdown::Write);
 }
 
-/// One command's first word, and all of its bytes.
+/// Reads one command, and returns its name and its raw bytes.
 fn read_command(reader: &mut BufReader<TcpStream>) -> Option<(String, Vec<u8>)> {
     let mut bytes = Vec::new();
     let words = read_number(reader, &mut bytes)?;
@@ -82,20 +82,20 @@ fn read_number(reader: &mut BufReader<TcpStream>, bytes: &mut Vec<u8>) -> Option
     std::str::from_utf8(bytes.get(start + 1..)?).ok()?.trim_end().parse().ok()
 }
 
-/// In which mode the only waiter is in the queue.
+/// Returns the notification mode of the only waiter: `P` for pub/sub, or `-` for polling.
 fn mode(stage: &Stage) -> String {
-    let entries: Vec<String> = stage.ask("HVALS {a}:fl:w");
+    let entries: Vec<String> = stage.query("HVALS {a}:fl:w");
     let waiter = entries.iter().find_map(|entry| entry.split(' ').nth(2));
     waiter.unwrap().to_owned()
 }
 
-/// Waits behind a holder, and is served; tells the mode in which it waited.
-fn waits_its_turn(stage: &Stage, url: &str) -> String {
+/// Waits behind a holder until the lock is granted, and returns the waiter's notification mode.
+fn wait_and_get_mode(stage: &Stage, url: &str) -> String {
     let client = Client::connect(url).unwrap();
     let lock = client.lock("a");
     let lease = lock.acquire().unwrap();
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
-    eventually("it waits", || stage.waiters("a") == 1);
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
     let mode = mode(stage);
     lease.renew().unwrap();
     lease.release().unwrap();
@@ -109,10 +109,10 @@ fn waits_its_turn(stage: &Stage, url: &str) -> String {
 fn without_resp3_messages_come_on_a_second_connection() {
     let stage = Stage::new();
     let proxy = Proxy::start(stage.server.port(), &["HELLO"]);
-    assert_eq!(waits_its_turn(&stage, &proxy.url()), "P");
+    assert_eq!(wait_and_get_mode(&stage, &proxy.url()), "P");
     assert!(proxy.refused.load(Ordering::SeqCst) > 0);
     let proxy = Proxy::start(stage.server.port(), &["HELLO"]);
-    assert_eq!(waits_its_turn(&stage, &format!("{}?protocol=2", proxy.url())), "P");
+    assert_eq!(wait_and_get_mode(&stage, &format!("{}?protocol=2", proxy.url())), "P");
     assert_eq!(proxy.refused.load(Ordering::SeqCst), 0, "HELLO was sent");
 }
 
@@ -127,13 +127,13 @@ fn without_messages_the_head_of_the_queue_polls() {
         &["PUBSUB"],
     ] {
         let proxy = Proxy::start(stage.server.port(), unknown);
-        assert_eq!(waits_its_turn(&stage, &proxy.url()), "-", "{unknown:?}");
+        assert_eq!(wait_and_get_mode(&stage, &proxy.url()), "-", "{unknown:?}");
         assert!(proxy.refused.load(Ordering::SeqCst) > 0);
     }
 }
 
 #[test]
-fn both_kinds_of_waiters_stand_in_one_line() {
+fn notified_and_polling_waiters_share_one_queue() {
     let stage = Stage::new();
     let proxy = Proxy::start(stage.server.port(), &["HELLO", "SUBSCRIBE"]);
     let clients = [&stage.url(), &proxy.url(), &stage.url(), &proxy.url()];
@@ -148,7 +148,7 @@ fn both_kinds_of_waiters_stand_in_one_line() {
                 send.send(number).unwrap();
                 lease.release().unwrap();
             });
-            eventually("it waits", || stage.waiters("a") == number as u64 + 1);
+            eventually("a waiter is queued", || stage.waiters("a") == number as u64 + 1);
             thread
         })
         .collect();

@@ -3,12 +3,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::{ErrorKind, Expiry, LockSettings, blocking};
 
 use crate::common::{Stage, eventually};
-use crate::either::{Kind, on_both_clients};
+use crate::either::{Client, Kind, on_both_clients, with};
 
 const BRIEF: Duration = Duration::from_millis(500);
 const WAIT: Option<Duration> = Some(Duration::from_secs(30));
@@ -25,7 +25,7 @@ fn an_event_loop_waits_again_at_its_old_place(kind: Kind) {
     let [late, second, third] =
         [(&brief(), 1), (&plain, 2), (&plain, 3)].map(|(settings, place)| {
             let pending = client.begin(&["a"], settings, WAIT).unwrap();
-            eventually("it waits", || stage.waiters("a") == place);
+            eventually("a waiter is queued", || stage.waiters("a") == place);
             pending
         });
     first.release().unwrap();
@@ -75,6 +75,40 @@ fn after_the_time_limit_one_attempt_decides(kind: Kind) {
     assert!(ended.resume().finish().unwrap().is_none(), "for a try, a taken lock is no error");
 }
 
+on_both_clients!(a_single_attempt_returns_no_lease_that_has_ended);
+fn a_single_attempt_returns_no_lease_that_has_ended(kind: Kind) {
+    let stage = Stage::new();
+    let client = kind.connect(&stage.url()).unwrap();
+    for wait in [None, Some(Duration::ZERO)] {
+        let ended = client.begin(&["a"], &brief(), wait).unwrap().grant().unwrap().unwrap();
+        let other = client.acquire("a", &LockSettings::default()).unwrap();
+        assert!(!ended.accept(), "[broken promise] two holders");
+        let outcome = ended.resume().finish().map(|lease| lease.is_some());
+        let expected = wait.map_or(Ok(false), |_| Err(ErrorKind::AcquireTimeout));
+        assert_eq!(outcome.map_err(|error| error.kind()), expected);
+        other.release().unwrap();
+    }
+}
+
+#[test]
+fn a_blocked_host_does_not_blame_the_server_for_its_single_attempt() {
+    let stage = Stage::new();
+    let client = Kind::Portable.connect(&stage.url()).unwrap();
+    let Client::Portable(host) = &client else { unreachable!() };
+    client.acquire("loads the script", &brief()).unwrap().release().unwrap();
+    stage.server.pause();
+    let pending = client.begin(&["a"], &brief(), None).unwrap();
+    with(host, |client, began| {
+        stage.server.resume();
+        let blocked = Instant::now();
+        eventually("the response timeout is over", || blocked.elapsed() > 2 * BRIEF);
+        stage.query::<()>("SET a theirs PX 60000");
+        // An event loop runs its timers before it reads its sockets.
+        client.wake(began + blocked.elapsed());
+    });
+    assert!(pending.finish().unwrap().is_none());
+}
+
 #[test]
 fn a_task_whose_runtime_was_blocked_waits_again() {
     let stage = Stage::new();
@@ -89,9 +123,9 @@ fn a_task_whose_runtime_was_blocked_waits_again() {
     };
     let first = other.lock("a").acquire().unwrap();
     let task = runtime.spawn(client.lock("a").ttl(BRIEF).renew(false).acquire());
-    run_until("it waits", &|| stage.waiters("a") == 1);
+    run_until("a waiter is queued", &|| stage.waiters("a") == 1);
     first.release().unwrap();
-    // The engine takes the grant for the runtime, which stands still until the lease has ended.
+    // The engine receives the grant, while the runtime is blocked until the lease has ended.
     let second = other.lock("a").acquire().unwrap();
     run_until("it waits again", &|| stage.waiters("a") == 1 || task.is_finished());
     assert!(!task.is_finished(), "[broken promise] two holders");
@@ -100,7 +134,7 @@ fn a_task_whose_runtime_was_blocked_waits_again() {
 }
 
 #[test]
-fn a_thread_that_stood_still_waits_again() {
+fn a_stalled_thread_waits_again() {
     let stage = Stage::new();
     let (client, other) = (stage.url(), stage.url());
     let [client, other] = [client, other].map(|url| blocking::Client::connect(&url).unwrap());
@@ -108,7 +142,7 @@ fn a_thread_that_stood_still_waits_again() {
     let first = other.lock("a").acquire().unwrap();
     thread::scope(|threads| {
         let waiter = threads.spawn(|| {
-            // So a signal handler of Python keeps a waiting thread.
+            // A Python signal handler can block a waiting thread in this way.
             let mut stand_still = || {
                 if stage.waiters("a") == 1 && !is_granted.swap(true, Ordering::Relaxed) {
                     eventually("the thread may run", || may_run.load(Ordering::Relaxed));

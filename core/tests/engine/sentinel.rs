@@ -1,4 +1,4 @@
-//! A primary whose place another server takes: Sentinels tell where it is.
+//! Redis Sentinel: finding the primary, and following a failover.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ fn take(client: &Client, name: &str) -> Lease {
 }
 
 #[track_caller]
-fn says(error: &Error, kind: ErrorKind, words: &[&str]) {
+fn assert_error(error: &Error, kind: ErrorKind, words: &[&str]) {
     assert_eq!(error.kind(), kind, "{error}");
     for word in words {
         assert!(error.to_string().contains(word), "{word:?} is missing: {error}");
@@ -35,7 +35,7 @@ fn says(error: &Error, kind: ErrorKind, words: &[&str]) {
 fn a_forced_fail_over_is_followed_by_holder_and_waiters() {
     let group = TestGroup::start(1);
     let holder = connect(&group.url());
-    // One Sentinel alone, which says itself what it is.
+    // This URL names one Sentinel, which the client must recognize as such.
     let other = connect(&group.one_url());
     let lease = take(&holder, "a");
     assert!(other.lock("a").try_acquire().unwrap().is_none());
@@ -44,7 +44,7 @@ fn a_forced_fail_over_is_followed_by_holder_and_waiters() {
         let next = take(&other, "a");
         (next.fence(), next.release())
     });
-    eventually("it waits", || holder.inspect("a").unwrap().waiters == 1);
+    eventually("a waiter is queued", || holder.inspect("a").unwrap().waiters == 1);
     group.await_replicas();
     group.fail_over();
     eventually("another one is the primary", || group.primary().port() != old.port());
@@ -73,7 +73,7 @@ fn a_killed_primary_costs_no_lease_that_its_replica_has() {
 }
 
 #[test]
-fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
+fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     let group = TestGroup::start(1);
     let client = connect(&group.url());
     drop(take(&client, "before"));
@@ -90,7 +90,7 @@ fn a_lease_that_the_new_primary_does_not_know_is_lost_for_that_reason() {
 }
 
 #[test]
-fn what_was_given_back_to_the_old_primary_is_free_at_the_new_one() {
+fn a_lock_released_on_the_old_primary_is_free_on_the_new_one() {
     let group = TestGroup::start(1);
     let client = connect(&group.url());
     let lease = client.lock("a").ttl(Duration::from_secs(600)).acquire().unwrap();
@@ -99,12 +99,12 @@ fn what_was_given_back_to_the_old_primary_is_free_at_the_new_one() {
     lease.release().unwrap();
     group.primary().kill();
     group.resume_replicas();
-    // Long before it would lapse there.
+    // The lock is free long before its TTL would end on the new primary.
     take(&connect(&group.url()), "a").release().unwrap();
 }
 
 #[test]
-fn whoever_connects_while_a_server_is_replaced_comes_to_the_new_one() {
+fn connecting_during_a_failover_reaches_the_new_primary() {
     let group = TestGroup::start(1);
     group.await_replicas();
     group.primary().kill();
@@ -113,7 +113,7 @@ fn whoever_connects_while_a_server_is_replaced_comes_to_the_new_one() {
 }
 
 #[test]
-fn a_lease_that_asks_for_replicas_lasts_only_as_long_as_they_know() {
+fn a_lease_with_min_replicas_expires_when_renewals_stop_replicating() {
     let group = TestGroup::start(1);
     let client = connect(&group.url());
     let lease = client.lock("a").min_replicas(1).ttl(Duration::from_secs(2)).acquire().unwrap();
@@ -122,7 +122,7 @@ fn a_lease_that_asks_for_replicas_lasts_only_as_long_as_they_know() {
     let (send, lost) = std::sync::mpsc::channel();
     lease.on_lost(move |reason| send.send(reason).unwrap());
     assert_eq!(lost.recv_timeout(Duration::from_secs(60)).expect(TIMING), LossReason::Expired);
-    // Whoever waits for replicas is ended by a close, as any other.
+    // Closing the client also ends an acquire that waits for replicas.
     let other = connect(&group.url());
     let waiting = other.clone();
     let waiting = std::thread::spawn(move || waiting.lock("b").min_replicas(1).acquire());
@@ -132,10 +132,14 @@ fn a_lease_that_asks_for_replicas_lasts_only_as_long_as_they_know() {
 }
 
 #[test]
-fn what_sentinels_cannot_tell_is_said() {
+fn errors_explain_a_misconfigured_sentinel() {
     let group = TestGroup::start(0);
     let url = group.url();
-    says(&refused(&format!("{url}?master=jobs")), ErrorKind::InvalidArgument, &["jobs", "locks"]);
+    assert_error(
+        &refused(&format!("{url}?master=jobs")),
+        ErrorKind::InvalidArgument,
+        &["jobs", "locks"],
+    );
     let port = group.servers()[0].port();
     let mut sentinel = group.sentinels()[0].connection();
     let monitor = |name: &str| {
@@ -145,16 +149,20 @@ fn what_sentinels_cannot_tell_is_said() {
     };
     monitor("jobs").exec(&mut sentinel).unwrap();
     let one = group.one_url();
-    says(&refused(&one), ErrorKind::InvalidArgument, &["jobs, locks", "master=NAME"]);
+    assert_error(&refused(&one), ErrorKind::InvalidArgument, &["jobs, locks", "master=NAME"]);
     drop(take(&connect(&format!("{one}?master=locks")), "a"));
 
     let nothing = TestServer::start_sentinel();
-    says(&refused(&nothing.url()), ErrorKind::Unavailable, &["watches no primary"]);
+    assert_error(&refused(&nothing.url()), ErrorKind::Unavailable, &["watches no primary"]);
     let server = TestServer::start();
     let sentinels = server.url().replace("redis:", "redis+sentinel:");
-    says(&refused(&sentinels), ErrorKind::Unsupported, &["is not a Sentinel", "unknown command"]);
+    assert_error(
+        &refused(&sentinels),
+        ErrorKind::Unsupported,
+        &["is not a Sentinel", "unknown command"],
+    );
     nothing.kill();
-    says(
+    assert_error(
         &refused(&nothing.url().replace("redis:", "redis+sentinel:")),
         ErrorKind::Unavailable,
         &[],
@@ -173,7 +181,7 @@ fn sentinels_and_servers_may_have_passwords_of_their_own() {
     set_password(&group.servers()[0], "server");
     // Sentinels without a password refuse one.
     drop(take(&connect(&with("")), "a"));
-    says(
+    assert_error(
         &refused(&with("?sentinel_password=x")),
         ErrorKind::Denied,
         &["has no password", "leave sentinel_password out"],
@@ -182,24 +190,28 @@ fn sentinels_and_servers_may_have_passwords_of_their_own() {
     for sentinel in group.sentinels() {
         set_password(sentinel, "sentinel");
     }
-    says(&refused(&with("")), ErrorKind::Denied, &["sentinel_password"]);
-    says(&refused(&with("?sentinel_password=wrong")), ErrorKind::Denied, &["sentinel_password"]);
+    assert_error(&refused(&with("")), ErrorKind::Denied, &["sentinel_password"]);
+    assert_error(
+        &refused(&with("?sentinel_password=wrong")),
+        ErrorKind::Denied,
+        &["sentinel_password"],
+    );
     drop(take(&connect(&with("?sentinel_password=sentinel")), "a"));
 }
 
 #[test]
-fn a_lock_may_ask_for_replicas() {
+fn a_lock_can_require_replicas() {
     let group = TestGroup::start(2);
     let client = connect(&group.url());
     let lease = client.lock("a").min_replicas(2).acquire().unwrap();
     assert_eq!(lease.replicas(), 2);
-    // What was handed on was written by whoever released it.
+    // A grant to a waiter is written by the releasing client's connection, and must replicate too.
     let other = connect(&format!("{}?min_replicas=1", group.url()));
     let waiting = std::thread::spawn(move || {
         let next = other.lock("a").acquire().unwrap();
         (next.replicas(), next.release())
     });
-    eventually("it waits", || client.inspect("a").unwrap().waiters == 1);
+    eventually("a waiter is queued", || client.inspect("a").unwrap().waiters == 1);
     lease.release().unwrap();
     let (replicas, released) = waiting.join().unwrap();
     assert!(replicas >= 1);
@@ -208,9 +220,9 @@ fn a_lock_may_ask_for_replicas() {
 
     let wanted = client.lock("a").min_replicas(3);
     let error = wanted.acquire_timeout(Duration::from_millis(300)).unwrap_err();
-    says(&error, ErrorKind::Unavailable, &["\"a\"", "only 2 of 3 replicas"]);
+    assert_error(&error, ErrorKind::Unavailable, &["\"a\"", "only 2 of 3 replicas"]);
     assert!(client.inspect("a").unwrap().holders.is_empty(), "it was given back");
     let error =
         Client::connect("memory:").unwrap().lock("a").min_replicas(1).acquire().unwrap_err();
-    says(&error, ErrorKind::Unsupported, &["min_replicas"]);
+    assert_error(&error, ErrorKind::Unsupported, &["min_replicas"]);
 }

@@ -10,7 +10,7 @@ use fencelock_testserver::{Authority, Issued, TestEnsemble, TestServer};
 
 use crate::common::{self, eventually};
 
-const HERE: [&str; 2] = ["localhost", "127.0.0.1"];
+const LOCAL_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 
 struct Stage {
     authority: Authority,
@@ -19,10 +19,10 @@ struct Stage {
 
 impl Stage {
     fn new() -> Self {
-        Self::showing(|authority| authority.issue(&HERE), false)
+        Self::with_certificate(|authority| authority.issue(&LOCAL_NAMES), false)
     }
 
-    fn showing(issue: impl FnOnce(&Authority) -> Issued, clients: bool) -> Self {
+    fn with_certificate(issue: impl FnOnce(&Authority) -> Issued, clients: bool) -> Self {
         let authority = Authority::new();
         let server = TestServer::start_tls(&authority, &issue(&authority), clients);
         Self { authority, server }
@@ -41,17 +41,17 @@ impl Stage {
     }
 }
 
-fn identified(options: ClientOptions, issued: &Issued) -> ClientOptions {
+fn with_client_certificate(options: ClientOptions, issued: &Issued) -> ClientOptions {
     options.tls_cert(Pem::file(&issued.cert)).tls_key(Pem::file(&issued.key))
 }
 
-/// Taken at once, waited for, renewed and given back.
-fn locks_work(client: &Client) {
+/// Acquires, waits for, renews and releases a lock.
+fn assert_locks_work(client: &Client) {
     let lock = client.lock("a").ttl(Duration::from_secs(2));
     let lease = lock.acquire().unwrap();
     assert!(lock.try_acquire().unwrap().is_none());
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
-    eventually("it waits", || client.inspect("a").unwrap().waiters == 1);
+    eventually("a waiter is queued", || client.inspect("a").unwrap().waiters == 1);
     lease.renew().unwrap();
     lease.release().unwrap();
     let next = waiting.join().unwrap();
@@ -60,7 +60,7 @@ fn locks_work(client: &Client) {
 }
 
 #[track_caller]
-fn says(error: &Error, kind: ErrorKind, words: &[&str]) {
+fn assert_error(error: &Error, kind: ErrorKind, words: &[&str]) {
     assert_eq!(error.kind(), kind, "{error}");
     for word in words {
         assert!(error.to_string().contains(word), "{word:?} is missing: {error}");
@@ -72,20 +72,20 @@ fn says(error: &Error, kind: ErrorKind, words: &[&str]) {
 fn locks_work_with_a_given_ca() {
     let stage = Stage::new();
     let client = stage.with(stage.trusting()).unwrap();
-    locks_work(&client);
+    assert_locks_work(&client);
     assert!(client.server().starts_with("rediss://127.0.0.1:"));
     let text = Pem::text(std::fs::read(stage.authority.ca()).unwrap());
-    locks_work(&stage.with(ClientOptions::new().tls_ca(text)).unwrap());
+    assert_locks_work(&stage.with(ClientOptions::new().tls_ca(text)).unwrap());
     let in_url = format!("{}?tls_ca={}", stage.server.tls_url(), stage.authority.ca().display());
-    locks_work(&Client::connect(&in_url).unwrap());
+    assert_locks_work(&Client::connect(&in_url).unwrap());
     let resp2 = format!("{in_url}&protocol=2&tls_min_version=1.3");
-    locks_work(&Client::connect(&resp2).unwrap());
+    assert_locks_work(&Client::connect(&resp2).unwrap());
 }
 
 #[test]
 fn locks_work_where_a_sentinel_leads_to_the_server() {
     let authority = Authority::new();
-    let issued = authority.issue(&HERE);
+    let issued = authority.issue(&LOCAL_NAMES);
     let server = TestServer::start_tls(&authority, &issued, false);
     let sentinel = TestServer::start_tls_sentinel(&authority, &issued);
     let url = server.tls_url();
@@ -94,20 +94,20 @@ fn locks_work_where_a_sentinel_leads_to_the_server() {
     monitor.arg("MONITOR").arg("locks").arg("127.0.0.1").arg(port).arg(1);
     monitor.exec(&mut sentinel.connection()).unwrap();
     let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
-    locks_work(&Client::connect_with(&sentinel.tls_url(), trusting.clone()).unwrap());
-    // Its other port speaks no TLS. The server still has to show what is trusted.
+    assert_locks_work(&Client::connect_with(&sentinel.tls_url(), trusting.clone()).unwrap());
+    // This port of the Sentinel has no TLS, but the primary's certificate is still verified.
     let url = sentinel.url().replace("redis://", "rediss://") + "?master=locks";
-    locks_work(&Client::connect_with(&url, trusting).unwrap());
+    assert_locks_work(&Client::connect_with(&url, trusting).unwrap());
     let strange = Authority::new();
     let another = ClientOptions::new().tls_ca(Pem::file(strange.ca()));
-    says(
+    assert_error(
         &Client::connect_with(&url, another).unwrap_err(),
         ErrorKind::Unavailable,
         &["certificate"],
     );
     let secret = format!("{url}&sentinel_password=secret");
     let options = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
-    says(
+    assert_error(
         &Client::connect_with(&secret, options).unwrap_err(),
         ErrorKind::Denied,
         &["does not speak TLS"],
@@ -117,41 +117,41 @@ fn locks_work_where_a_sentinel_leads_to_the_server() {
 #[test]
 fn locks_work_on_a_cluster() {
     let authority = Authority::new();
-    let issued = authority.issue(&HERE);
+    let issued = authority.issue(&LOCAL_NAMES);
     let sharded = ["--cluster-enabled", "yes", "--tls-cluster", "yes"];
     let server = TestServer::start_tls_with(&authority, &issued, false, "TLSv1.3", &sharded);
     let mut add = redis::cmd("CLUSTER");
     add.arg("ADDSLOTSRANGE").arg(0).arg(16_383).exec(&mut server.connection()).unwrap();
     let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
-    locks_work(&Client::connect_with(&server.tls_url(), trusting).unwrap());
+    assert_locks_work(&Client::connect_with(&server.tls_url(), trusting).unwrap());
 }
 
 #[test]
 fn locks_work_on_zookeeper() {
     let authority = Authority::new();
-    let ensemble = TestEnsemble::start_tls(500, &authority.issue(&HERE));
+    let ensemble = TestEnsemble::start_tls(500, &authority.issue(&LOCAL_NAMES));
     let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
-    locks_work(&Client::connect_with(&ensemble.tls_url(), trusting.clone()).unwrap());
+    assert_locks_work(&Client::connect_with(&ensemble.tls_url(), trusting.clone()).unwrap());
     let strange = Authority::new();
     let trusts_another = ClientOptions::new().tls_ca(Pem::file(strange.ca()));
     let error = Client::connect_with(&ensemble.tls_url(), trusts_another).unwrap_err();
-    says(&error, ErrorKind::Unavailable, &["no trusted CA", "tls_ca"]);
+    assert_error(&error, ErrorKind::Unavailable, &["no trusted CA", "tls_ca"]);
     let plain = ensemble.url().replace("zookeeper:", "zookeeper+tls:");
     let soon = trusting.connect_timeout(Duration::from_secs(2));
     let error = Client::connect_with(&plain, soon).unwrap_err();
-    says(&error, ErrorKind::Unavailable, &["secureClientPort"]);
+    assert_error(&error, ErrorKind::Unavailable, &["secureClientPort"]);
 }
 
 #[test]
 fn a_zookeeper_that_is_slow_to_answer_at_first_is_waited_for() {
     let authority = Authority::new();
-    let ensemble = TestEnsemble::start_tls(500, &authority.issue(&HERE));
+    let ensemble = TestEnsemble::start_tls(500, &authority.issue(&LOCAL_NAMES));
     let trusting = ClientOptions::new().tls_ca(Pem::file(authority.ca()));
     ensemble.pause(0);
     std::thread::scope(|threads| {
         let connecting =
             threads.spawn(|| Client::connect_with(&ensemble.tls_url(), trusting).map(drop));
-        // As long as Java may take for its first handshake. One attempt of ours takes a quarter of it.
+        // Java may take this long for its first handshake. One connection attempt gets a quarter of it.
         std::thread::sleep(Duration::from_secs(1));
         ensemble.resume(0);
         connecting.join().unwrap().unwrap();
@@ -174,76 +174,96 @@ fn a_server_that_cannot_be_trusted_is_refused() {
     let stage = Stage::new();
     let strange = Authority::new();
     let trusts_another = ClientOptions::new().tls_ca(Pem::file(strange.ca()));
-    says(&stage.refused(trusts_another), ErrorKind::Unavailable, &["no trusted CA", "tls_ca"]);
-    says(
+    assert_error(
+        &stage.refused(trusts_another),
+        ErrorKind::Unavailable,
+        &["no trusted CA", "tls_ca"],
+    );
+    assert_error(
         &stage.refused(ClientOptions::new()),
         ErrorKind::Unavailable,
         &["no trusted CA", "tls_ca"],
     );
     let renamed = stage.trusting().tls_server_name("redis.example");
-    says(&stage.refused(renamed), ErrorKind::Unavailable, &["redis.example", "tls_server_name"]);
-    let expired = Stage::showing(|authority| authority.issue_expired(&HERE), false);
-    says(&expired.refused(expired.trusting()), ErrorKind::Unavailable, &["expired", "clock"]);
+    assert_error(
+        &stage.refused(renamed),
+        ErrorKind::Unavailable,
+        &["redis.example", "tls_server_name"],
+    );
+    let expired = Stage::with_certificate(|authority| authority.issue_expired(&LOCAL_NAMES), false);
+    assert_error(
+        &expired.refused(expired.trusting()),
+        ErrorKind::Unavailable,
+        &["expired", "clock"],
+    );
 }
 
 #[test]
-fn another_name_can_be_expected() {
-    let stage = Stage::showing(|authority| authority.issue(&["redis.example"]), false);
-    says(&stage.refused(stage.trusting()), ErrorKind::Unavailable, &["127.0.0.1"]);
-    locks_work(&stage.with(stage.trusting().tls_server_name("redis.example")).unwrap());
+fn tls_server_name_sets_the_expected_name() {
+    let stage = Stage::with_certificate(|authority| authority.issue(&["redis.example"]), false);
+    assert_error(&stage.refused(stage.trusting()), ErrorKind::Unavailable, &["127.0.0.1"]);
+    assert_locks_work(&stage.with(stage.trusting().tls_server_name("redis.example")).unwrap());
 }
 
 #[test]
-fn only_danger_takes_whoever_answers() {
-    let stage = Stage::showing(|authority| authority.issue_expired(&["elsewhere"]), false);
-    locks_work(&stage.with(ClientOptions::new().danger_accept_invalid_certs(true)).unwrap());
+fn only_the_danger_option_accepts_an_invalid_certificate() {
+    let stage = Stage::with_certificate(|authority| authority.issue_expired(&["elsewhere"]), false);
+    assert_locks_work(&stage.with(ClientOptions::new().danger_accept_invalid_certs(true)).unwrap());
     let url = format!("{}?danger_accept_invalid_certs=true", stage.server.tls_url());
-    locks_work(&Client::connect(&url).unwrap());
+    assert_locks_work(&Client::connect(&url).unwrap());
     let off = ClientOptions::new().danger_accept_invalid_certs(false);
-    says(&stage.refused(off), ErrorKind::Unavailable, &["certificate"]);
+    assert_error(&stage.refused(off), ErrorKind::Unavailable, &["certificate"]);
 }
 
 #[test]
-fn a_server_may_want_a_certificate_of_ours() {
-    let stage = Stage::showing(|authority| authority.issue(&HERE), true);
+fn a_server_can_require_a_client_certificate() {
+    let stage = Stage::with_certificate(|authority| authority.issue(&LOCAL_NAMES), true);
     let own = stage.authority.issue(&["client"]);
-    locks_work(&stage.with(identified(stage.trusting(), &own)).unwrap());
+    assert_locks_work(&stage.with(with_client_certificate(stage.trusting(), &own)).unwrap());
     for version in [TlsVersion::V1_2, TlsVersion::V1_3] {
         let nobody = stage.trusting().tls_min_version(version);
-        says(&stage.refused(nobody.clone()), ErrorKind::Denied, &["certificate", "tls_cert"]);
-        // The first one to connect may be a thread of its own.
+        assert_error(
+            &stage.refused(nobody.clone()),
+            ErrorKind::Denied,
+            &["certificate", "tls_cert"],
+        );
+        // With a lazy client, the calling thread may open the first connection.
         let lazy = Client::lazy(&stage.server.tls_url(), nobody).unwrap();
-        says(&lazy.lock("a").try_acquire().unwrap_err(), ErrorKind::Denied, &["tls_cert"]);
+        assert_error(&lazy.lock("a").try_acquire().unwrap_err(), ErrorKind::Denied, &["tls_cert"]);
     }
     let strange = Authority::new();
-    let stranger = identified(stage.trusting(), &strange.issue(&["client"]));
-    says(&stage.refused(stranger), ErrorKind::Denied, &["rejected the client's TLS certificate"]);
+    let stranger = with_client_certificate(stage.trusting(), &strange.issue(&["client"]));
+    assert_error(
+        &stage.refused(stranger),
+        ErrorKind::Denied,
+        &["rejected the client's TLS certificate"],
+    );
 }
 
 #[test]
-fn the_old_version_is_spoken_unless_it_is_ruled_out() {
+fn tls_1_2_works_unless_the_minimum_version_excludes_it() {
     let authority = Authority::new();
-    let issued = authority.issue(&HERE);
+    let issued = authority.issue(&LOCAL_NAMES);
     let server = TestServer::start_tls_with(&authority, &issued, false, "TLSv1.2", &[]);
     let stage = Stage { authority, server };
-    locks_work(&stage.with(stage.trusting()).unwrap());
+    assert_locks_work(&stage.with(stage.trusting()).unwrap());
     let newer = stage.trusting().tls_min_version(TlsVersion::V1_3);
-    says(&stage.refused(newer), ErrorKind::Unavailable, &["version", "tls_min_version"]);
+    assert_error(&stage.refused(newer), ErrorKind::Unavailable, &["version", "tls_min_version"]);
 }
 
 #[test]
-fn the_wrong_port_is_told() {
+fn errors_explain_a_mismatch_of_scheme_and_port() {
     let stage = Stage::new();
     let plain = stage.server.url().replace("redis:", "rediss:");
     let soon = stage.trusting().connect_timeout(Duration::from_millis(500));
     let error = Client::connect_with(&plain, soon).unwrap_err();
-    says(&error, ErrorKind::Unavailable, &["TLS port"]);
+    assert_error(&error, ErrorKind::Unavailable, &["TLS port"]);
     let error = Client::connect(&stage.server.tls_url().replace("rediss:", "redis:")).unwrap_err();
-    says(&error, ErrorKind::Unavailable, &["rediss://"]);
+    assert_error(&error, ErrorKind::Unavailable, &["rediss://"]);
 }
 
 #[test]
-fn options_that_cannot_be_used_are_told_before_anything_is_sent() {
+fn invalid_options_are_refused_before_anything_is_sent() {
     let authority = Authority::new();
     let (issued, other) = (authority.issue(&["a"]), authority.issue(&["b"]));
     let (cert, key) = (Pem::file(&issued.cert), Pem::file(&issued.key));
@@ -266,39 +286,39 @@ fn options_that_cannot_be_used_are_told_before_anything_is_sent() {
     for (options, word) in wrong {
         assert!(!format!("{options:?}").contains(body));
         let error = Client::lazy("rediss://127.0.0.1:1", options).unwrap_err();
-        says(&error, ErrorKind::InvalidArgument, &[word]);
+        assert_error(&error, ErrorKind::InvalidArgument, &[word]);
         assert!(!format!("{error} {error:?}").contains(body));
     }
     for url in ["redis://127.0.0.1:1", "redis+unix:///nowhere"] {
         let error = Client::lazy(url, new().tls_ca(ca.clone())).unwrap_err();
-        says(&error, ErrorKind::InvalidArgument, &["rediss://"]);
+        assert_error(&error, ErrorKind::InvalidArgument, &["rediss://"]);
     }
     let twice = format!("rediss://127.0.0.1:1?tls_ca={}", issued.cert.display());
     let error = Client::lazy(&twice, new().tls_ca(ca)).unwrap_err();
-    says(&error, ErrorKind::InvalidArgument, &["tls_ca"]);
+    assert_error(&error, ErrorKind::InvalidArgument, &["tls_ca"]);
 }
 
 #[test]
-fn a_server_that_never_answers_is_given_up() {
+fn a_handshake_with_a_silent_server_times_out() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("rediss://{}", silent.local_addr().unwrap());
     let options = ClientOptions::new()
         .danger_accept_invalid_certs(true)
         .connect_timeout(Duration::from_millis(200));
     let error = Client::connect_with(&url, options).unwrap_err();
-    says(&error, ErrorKind::Unavailable, &["in time", "TLS port"]);
+    assert_error(&error, ErrorKind::Unavailable, &["in time", "TLS port"]);
 }
 
 #[test]
-fn what_is_held_and_waited_for_survives_its_connections() {
+fn holders_and_waiters_survive_killed_connections() {
     let stage = Stage::new();
     let client = stage.with(stage.trusting()).unwrap();
-    common::survives_its_connections(&client, &stage.server);
+    common::assert_survives_killed_connections(&client, &stage.server);
 }
 
 #[test]
 fn an_interrupted_wait_leaves_nothing_behind() {
     let stage = Stage::new();
     let client = stage.with(stage.trusting()).unwrap();
-    common::interrupted_while_unanswered(&client, &stage.server);
+    common::assert_interrupted_acquire_is_cancelled(&client, &stage.server);
 }

@@ -7,22 +7,22 @@ use fencelock_testserver::TestServer;
 
 use crate::common::{self, Stage, eventually};
 
-fn locks_work(url: &str) {
+fn assert_locks_work(url: &str) {
     let client = Client::connect(url).unwrap();
     let lock = client.lock("a");
     let lease = lock.acquire().unwrap();
     assert!(lock.try_acquire().unwrap().is_none());
     let waiting = std::thread::spawn(move || lock.acquire().unwrap());
-    eventually("it waits", || client.inspect("a").unwrap().waiters == 1);
+    eventually("a waiter is queued", || client.inspect("a").unwrap().waiters == 1);
     lease.renew().unwrap();
     lease.release().unwrap();
     waiting.join().unwrap().release().unwrap();
 }
 
 #[test]
-fn locks_work_in_every_spelling() {
+fn locks_work_with_every_form_of_url() {
     let stage = Stage::new();
-    stage.ask::<String>("CONFIG SET requirepass secret");
+    stage.query::<String>("CONFIG SET requirepass secret");
     let plain = stage.server.unix_url();
     let path = plain.strip_prefix("redis+unix://").unwrap().strip_suffix("?db=0").unwrap();
     for url in [
@@ -30,7 +30,7 @@ fn locks_work_in_every_spelling() {
         format!("unix://:secret@{path}?db=3"),
         format!("unix://default:secret@{path}?protocol=2"),
     ] {
-        locks_work(&url);
+        assert_locks_work(&url);
     }
     let error = Client::connect(&plain).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
@@ -49,14 +49,17 @@ fn databases_are_kept_apart() {
 }
 
 #[test]
-fn a_missing_socket_is_told() {
-    let error = Client::connect("unix:///nowhere/redis.sock").unwrap_err();
+fn the_error_names_a_missing_socket() {
+    let folder = fencelock_testserver::create_dir();
+    let socket = format!("{}/redis.sock", folder.display());
+    let error = Client::connect(&format!("unix://{socket}")).unwrap_err();
+    std::fs::remove_dir_all(folder).unwrap();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(error.to_string().contains("/nowhere/redis.sock"), "{error}");
+    assert!(error.to_string().contains(&socket), "{error}");
 }
 
 #[test]
-fn what_leads_to_other_servers_is_named_by_host() {
+fn sentinel_and_cluster_are_refused_on_a_unix_socket() {
     let sharded = TestServer::start_with(&["--cluster-enabled", "yes"]);
     for server in [TestServer::start_sentinel(), sharded] {
         let error = Client::connect(&server.unix_url()).unwrap_err();
@@ -66,15 +69,15 @@ fn what_leads_to_other_servers_is_named_by_host() {
 }
 
 #[test]
-fn what_is_held_and_waited_for_survives_its_connections() {
+fn holders_and_waiters_survive_killed_connections() {
     let stage = Stage::new();
     let client = Client::connect(&stage.server.unix_url()).unwrap();
-    common::survives_its_connections(&client, &stage.server);
+    common::assert_survives_killed_connections(&client, &stage.server);
 }
 
 #[test]
 fn an_interrupted_wait_leaves_nothing_behind() {
     let stage = Stage::new();
     let client = Client::connect(&stage.server.unix_url()).unwrap();
-    common::interrupted_while_unanswered(&client, &stage.server);
+    common::assert_interrupted_acquire_is_cancelled(&client, &stage.server);
 }

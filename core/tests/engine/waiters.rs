@@ -11,7 +11,7 @@ use fencelock_testserver::{TestEnsemble, TestPostgres};
 use crate::common::Stage;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Longer than the second to within which `ZooKeeper` knows the time of a grant.
+/// `ZooKeeper` knows the time of a grant only to within a second, so the gap must be longer.
 const GAP: Duration = Duration::from_millis(1200);
 /// `ZooKeeper`'s clock has whole ms.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -31,7 +31,7 @@ fn assert_age(age: Option<Duration>, least: Duration, earliest: Instant) {
     assert!((least..=most).contains(&age), "{age:?} is not from {least:?} to {most:?}");
 }
 
-fn waiters_and_holders_have_their_times(url: &str) {
+fn assert_wait_and_hold_times(url: &str) {
     let client = Client::connect(url).unwrap();
     let holder = || client.inspect("a").unwrap().holder.unwrap();
     let wait = |label: &str| {
@@ -44,7 +44,7 @@ fn waiters_and_holders_have_their_times(url: &str) {
     let (held, _other) = (client.lock("a").acquire().unwrap(), client.lock("b").acquire().unwrap());
     let first = wait("ann \0 é\n");
     await_waiters(&client, 1);
-    // The passing of time is what is tested.
+    // The test measures elapsed time, so it has to sleep.
     thread::sleep(GAP);
     let later = Instant::now();
     let second = wait("");
@@ -72,34 +72,34 @@ fn waiters_and_holders_have_their_times(url: &str) {
 
 #[test]
 fn on_redis() {
-    waiters_and_holders_have_their_times(&Stage::new().url());
+    assert_wait_and_hold_times(&Stage::new().url());
 }
 
 #[test]
 fn on_postgres() {
-    waiters_and_holders_have_their_times(&TestPostgres::start_with(&[]).url());
+    assert_wait_and_hold_times(&TestPostgres::start_with(&[]).url());
 }
 
 #[test]
 fn on_zookeeper() {
-    waiters_and_holders_have_their_times(&TestEnsemble::start(1, 2000).url());
+    assert_wait_and_hold_times(&TestEnsemble::start(1, 2000).url());
 }
 
 #[test]
 fn in_memory() {
-    waiters_and_holders_have_their_times("memory:waiters");
+    assert_wait_and_hold_times("memory:waiters");
 }
 
 #[test]
-fn the_ticket_of_an_older_client_is_no_time_and_a_hundred_waiters_are_shown() {
+fn older_clients_show_no_wait_time_and_at_most_100_waiters_are_listed() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let held = client.lock("a").acquire().unwrap();
     let lock = client.lock("a");
     let waiting = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());
     await_waiters(&client, 1);
-    let (_, ticket): (String, f64) = stage.ask("ZRANGE {a}:fl:q 0 0 WITHSCORES");
-    // This is how such clients join.
+    let (_, ticket): (String, f64) = stage.query("ZRANGE {a}:fl:q 0 0 WITHSCORES");
+    // Older clients join with a counter as their ticket.
     let mut join = redis::pipe();
     join.cmd("HSET").arg("{a}:fl:w").arg("@client").arg("99999999999999 150");
     for number in 1..=300 {

@@ -42,7 +42,7 @@ fn refuse_pidfds() {
 fn a_killed_holder_is_noticed_long_before_its_ttl() {
     if let Ok(url) = env::var(HOLD) {
         let _lease = Client::connect(&url).unwrap().lock("x").ttl(TTL).acquire().unwrap();
-        // The input ends with the test, if that fails before it kills us.
+        // If the test fails before it kills this process, stdin closes and ends the read.
         return drop(std::io::stdin().read(&mut [0]));
     }
     if !is_alone(TEST) {
@@ -63,7 +63,7 @@ fn a_killed_holder_is_noticed_long_before_its_ttl() {
     eventually("a waiter", || client.inspect("x").unwrap().waiters == 1);
     assert!(grant.recv_timeout(Duration::from_millis(150)).is_err(), "the holder lives");
     holder.kill().unwrap();
-    // Nobody waits for the holder yet, so it keeps its pid.
+    // The holder isn't reaped yet, so its pid still exists.
     let granted = grant.recv_timeout(Duration::from_secs(6));
     holder.wait().unwrap();
     client.close();

@@ -6,13 +6,13 @@ use fencelock_c::cancel as token;
 use fencelock_c::{client, events, inspection as seen, lease as held, lock};
 
 use super::settings::{c_text, text};
-use super::{Call, Known};
+use super::{Call, KnownHandles};
 use crate::bytes::Bytes;
 
-/// The longest wait, in ms: more only takes longer.
-const WAIT_MOST: u64 = 1;
+/// The longest wait, in ms. Longer waits would only slow the fuzzer down.
+const MAX_WAIT_MS: u64 = 1;
 
-/// Nothing that would look for a server, or leave a file.
+/// A `memory:` URL, so that no call connects to a server or creates a file.
 fn url(bytes: &mut Bytes<'_>) -> CString {
     match bytes.byte() % 4 {
         0 => c"memory:fuzz?prefix=p".into(),
@@ -21,7 +21,7 @@ fn url(bytes: &mut Bytes<'_>) -> CString {
     }
 }
 
-/// What the caller makes of an event; no handle is like it.
+/// A userdata value for an event. It never equals a valid handle.
 fn userdata(bytes: &mut Bytes<'_>) -> *mut c_void {
     std::ptr::without_provenance_mut(usize::from(bytes.byte()))
 }
@@ -30,10 +30,10 @@ unsafe extern "C" fn on_lost(_: *mut c_void, reason: i32) {
     assert!((1..=7).contains(&reason), "{reason}");
 }
 
-pub(super) fn client(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
+pub(super) fn client(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) -> i32 {
     let (which, handle) = (bytes.byte(), known.pick::<c_void>(bytes));
-    // SAFETY: any number may be given as a handle; texts live for the length of the call, and are
-    // as long as is said, or impossibly long; results have a place, or NULL.
+    // SAFETY: any number may be given as a handle; strings outlive the call, and have their stated
+    // length or an impossibly large one; output pointers are valid or NULL.
     unsafe {
         match which % 16 {
             0 => client::fencelock_client_close(handle.cast(), call.error()),
@@ -51,7 +51,7 @@ pub(super) fn client(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
     }
 }
 
-pub(super) fn inspection(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
+pub(super) fn inspection(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) -> i32 {
     let (which, handle) = (bytes.byte(), known.pick::<c_void>(bytes));
     let (inspection, index, mut length) = (handle.cast(), usize::from(which / 16), 0);
     // SAFETY: as in `client`.
@@ -109,7 +109,7 @@ pub(super) fn inspection(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i
     }
 }
 
-pub(super) fn lease(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
+pub(super) fn lease(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) -> i32 {
     let (which, handle) = (bytes.byte(), known.pick::<c_void>(bytes));
     let lease = handle.cast();
     // SAFETY: as in `client`; the callback may be called with any userdata.
@@ -139,16 +139,16 @@ pub(super) fn lease(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
 ///
 /// # Safety
 ///
-/// As the calls': what `call` points to must be there.
+/// The pointers in `call` must be valid, as the C functions require.
 unsafe fn take(
     bytes: &mut Bytes<'_>,
-    known: &Known,
+    known: &KnownHandles,
     call: &Call,
     which: u8,
     handle: *mut c_void,
 ) -> i32 {
     let (client, (name, length), options) = (handle.cast(), text(bytes), known.pick(bytes));
-    let wait = bytes.size() % (WAIT_MOST + 1);
+    let wait = bytes.size() % (MAX_WAIT_MS + 1);
     // SAFETY: as in `client`.
     unsafe {
         match which {
@@ -177,7 +177,7 @@ unsafe fn take(
     }
 }
 
-pub(super) fn event(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
+pub(super) fn event(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) -> i32 {
     let (which, handle) = (bytes.byte(), known.pick::<c_void>(bytes));
     let event = handle.cast();
     // SAFETY: as in `client`.

@@ -1,7 +1,6 @@
-//! The C interface: any sequence of calls that keeps to the header's rules about pointers, with
-//! handles that are stale, of another kind or made up. Every call answers with a status that the
-//! header knows, writes results on success only, and describes its failure; a handle is refused
-//! once it was freed.
+//! Fuzzes the C interface with any sequence of calls that follows the header's rules about pointers,
+//! with handles that are stale, of the wrong kind or made up. Every call must return a documented
+//! status, write results only on success, and describe its failure. A freed handle must be rejected.
 #![expect(unsafe_code, reason = "it calls as C does")]
 
 mod locks;
@@ -20,19 +19,19 @@ use fencelock_c::{cancel, client, client_options, events, inspection, lease, opt
 
 use crate::bytes::Bytes;
 
-/// More calls than that only take longer.
-const CALLS_MOST: usize = 64;
-/// Stands where a result is to come; no handle is like it.
+/// The most calls per input. More would only slow the fuzzer down.
+const MAX_CALLS: usize = 64;
+/// The initial value of an output, to detect that it was written. It never equals a valid handle.
 const UNTOUCHED: usize = 0x5A5A;
 
-/// Handles that the calls gave, freed ones among them.
+/// The handles that calls have returned, including freed ones.
 #[derive(Default)]
-struct Known {
+struct KnownHandles {
     handles: Vec<usize>,
 }
 
-impl Known {
-    /// Some handle as a pointer: one that was given, one like it, or NULL.
+impl KnownHandles {
+    /// Picks a handle: a known one, one with a flipped bit, a random one, or NULL.
     fn pick<T>(&self, bytes: &mut Bytes<'_>) -> *mut T {
         let (way, which) = (bytes.byte(), usize::from(bytes.byte()));
         let handle = match (way % 16, self.handles.len()) {
@@ -45,14 +44,14 @@ impl Known {
     }
 }
 
-/// One call: where its result and its error go.
+/// The output locations of one call: its result and its error.
 struct Call {
     out: Cell<usize>,
     error: Cell<*mut fencelock_error>,
     wants_out: bool,
     wants_error: bool,
-    /// Whether the call was given a place for an error: those that free take none.
-    told: Cell<bool>,
+    /// Whether the call was passed an error pointer. The functions that free take none.
+    has_error_pointer: Cell<bool>,
 }
 
 impl Call {
@@ -63,34 +62,34 @@ impl Call {
             error: Cell::new(ptr::null_mut()),
             wants_out: wants % 16 != 1,
             wants_error: wants % 4 != 2,
-            told: Cell::new(false),
+            has_error_pointer: Cell::new(false),
         }
     }
 
-    /// Where a result of any type goes that is no larger than a pointer.
+    /// The output pointer for a result of any type that is no larger than a pointer.
     fn out<T>(&self) -> *mut T {
         const { assert!(size_of::<T>() <= size_of::<usize>()) };
         if self.wants_out { self.out.as_ptr().cast() } else { ptr::null_mut() }
     }
 
     fn error(&self) -> *mut *mut fencelock_error {
-        self.told.set(self.wants_error);
+        self.has_error_pointer.set(self.wants_error);
         if self.wants_error { self.error.as_ptr() } else { ptr::null_mut() }
     }
 
-    /// Checks what came of it; gives the handle that was written, if it is one.
-    fn ended(&self, status: i32) -> Option<usize> {
+    /// Checks the call's status and outputs. Returns the result if it is a handle.
+    fn check_outcome(&self, status: i32) -> Option<usize> {
         let known = (FENCELOCK_OK..FENCELOCK_INTERNAL).contains(&status);
         assert!(known, "status {status}, or a panic");
         let (out, error) = (self.out.get(), self.error.get());
         if status == FENCELOCK_OK {
             assert!(error.is_null(), "an error of a success");
-            // Neither a number nor an address begins like this.
+            // Only handles have these top bits; numbers and addresses don't.
             return (out >> 62 == 0b10).then_some(out);
         }
         assert_eq!(out, UNTOUCHED, "a result of a failure");
-        if self.told.get() {
-            describe(error, status);
+        if self.has_error_pointer.get() {
+            check_error(error, status);
         } else {
             assert!(error.is_null());
         }
@@ -99,11 +98,11 @@ impl Call {
 }
 
 /// Reads an error as a program would, and frees it.
-fn describe(error: *mut fencelock_error, status: i32) {
+fn check_error(error: *mut fencelock_error, status: i32) {
     assert!(!error.is_null(), "a failure without an error");
     let (mut retryable, mut ambiguous, mut loss) = (-1, -1, -1);
     let (mut name, mut length): (*const c_char, usize) = (ptr::null(), 1);
-    // SAFETY: the error is live until it is freed, and so are its texts; the rest is ours.
+    // SAFETY: the error and its strings are live until it is freed; the other pointers are locals.
     unsafe {
         assert_eq!(fencelock_error_code(error), status);
         let message = CStr::from_ptr(fencelock_error_message(error)).to_str();
@@ -121,8 +120,8 @@ fn describe(error: *mut fencelock_error, status: i32) {
 }
 
 pub(crate) fn run(data: &[u8]) {
-    let (mut bytes, mut known) = (Bytes::new(data), Known::default());
-    for _ in 0..CALLS_MOST {
+    let (mut bytes, mut known) = (Bytes::new(data), KnownHandles::default());
+    for _ in 0..MAX_CALLS {
         if bytes.is_empty() {
             break;
         }
@@ -135,14 +134,14 @@ pub(crate) fn run(data: &[u8]) {
             4 => locks::event(&mut bytes, &known, &call),
             _ => locks::lease(&mut bytes, &known, &call),
         };
-        known.handles.extend(call.ended(status));
+        known.handles.extend(call.check_outcome(status));
     }
     for handle in known.handles {
         free_all(ptr::without_provenance_mut(handle));
     }
 }
 
-/// Frees what a handle stands for: of the kinds at most one knows it.
+/// Frees a handle as every kind of object. At most one kind may accept it.
 fn free_all(handle: *mut c_void) {
     // SAFETY: any number may be given as a handle.
     let statuses = unsafe {

@@ -6,10 +6,10 @@ use std::ptr;
 use fencelock_c::client_options as of_client;
 use fencelock_c::options as of_lock;
 
-use super::{Call, Known};
+use super::{Call, KnownHandles};
 use crate::bytes::Bytes;
 
-/// A text by pointer and length: of the length that it has, or NULL.
+/// A string as pointer and length: valid, NULL, or with an impossibly large length.
 pub(super) fn text<'a>(bytes: &mut Bytes<'a>) -> (*const c_char, usize) {
     let text: &'a [u8] = bytes.some();
     match (text.len(), bytes.byte()) {
@@ -24,10 +24,10 @@ pub(super) fn c_text(bytes: &mut Bytes<'_>) -> CString {
     CString::new(bytes.line()).unwrap_or_default()
 }
 
-pub(super) fn of_lock(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
+pub(super) fn of_lock(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) -> i32 {
     let (which, options) = (bytes.byte(), known.pick(bytes));
-    // SAFETY: any number may be given as a handle; texts live for the length of the call, and are
-    // as long as is said, or impossibly long; results have a place, or NULL.
+    // SAFETY: any number may be given as a handle; strings outlive the call, and have their stated
+    // length or an impossibly large one; output pointers are valid or NULL.
     unsafe {
         match which % 8 {
             0 => of_lock::fencelock_options_free(options),
@@ -47,7 +47,7 @@ pub(super) fn of_lock(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 
     }
 }
 
-pub(super) fn of_client(bytes: &mut Bytes<'_>, known: &Known, call: &Call) -> i32 {
+pub(super) fn of_client(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) -> i32 {
     let (which, handle) = (bytes.byte(), known.pick::<c_void>(bytes));
     let options = handle.cast();
     // SAFETY: as in `of_lock`.

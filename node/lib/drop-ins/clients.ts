@@ -1,4 +1,4 @@
-/** Finds the client of fencelock for what a program gives to a drop-in: a real client, or the double of a test. */
+/** Finds the fencelock client for what a program passes to a drop-in: a real client, or a test double. */
 
 import { type Client, URL_VARIABLE } from "../client.js";
 import { InvalidArgumentError } from "../error.js";
@@ -8,15 +8,15 @@ import { clientFor, clientOf } from "../shared-clients.js";
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type AnyClient = RedisClient | Client;
 
-/** How many ms of an outage a call outlasts, as an acquire without a timeout does. */
-const OUTAGE = 30_000;
+/** For how many ms a call is retried during an outage: as long as an acquire without a timeout. */
+const OUTAGE_RETRY_MS = 30_000;
 
-/** The methods by which every replaced library reaches the server. */
+/** The methods through which all replaced libraries send their scripts. */
 const SCRIPT_METHODS = ["sendCommand", "eval", "evalsha"];
 
 /**
- * Returns how many ms of an outage a call outlasts. A Redis client keeps its commands while it reconnects, unless it is set up to fail
- * at once.
+ * Returns for how many ms a call is retried during an outage. This mirrors the Redis client, which queues its commands while it
+ * reconnects, unless it is configured to fail at once.
  *
  * @internal
  */
@@ -26,18 +26,18 @@ export function outageOf(given: AnyClient): number {
         options?.enableOfflineQueue === false ||
         options?.enable_offline_queue === false ||
         options?.disableOfflineQueue === true;
-    return isRedisClient(given) && !failsAtOnce ? OUTAGE : 0;
+    return isRedisClient(given) && !failsAtOnce ? OUTAGE_RETRY_MS : 0;
 }
 
 /**
- * Refuses a client with its own version of a method that the replaced library calls. That method may change the keys, and fencelock's
+ * Refuses a client that overrides a method which the replaced library calls. The override may change the keys, and fencelock's
  * connections would bypass it. Tracing libraries patch the library's own class, which is allowed.
  *
- * @param more The methods besides those for scripts.
+ * @param more Further methods to check, besides `SCRIPT_METHODS`.
  * @internal
  */
 export function refuseOverrides(given: unknown, ...more: string[]): void {
-    // node-redis 4 and later make a subclass for each client, and the replaced libraries don't work with them.
+    // Skip node-redis 4 and later: each of its clients has a subclass of its own, and the replaced libraries don't support it.
     if (!isKnownRedisClient(given) || !("defineCommand" in given || "connection_options" in given)) {
         return;
     }
@@ -54,7 +54,7 @@ export function refuseOverrides(given: unknown, ...more: string[]): void {
     }
 }
 
-/** Returns the only client of a list. A double only fails at its first use, as a test may have replaced that use. @internal */
+/** Returns the only client of a list. A test double is not refused until its first use, which the test may have mocked too. @internal */
 export function onlyClient(clients: readonly unknown[]): AnyClient {
     const [client] = clients;
     if (clients.length > 1) {
@@ -74,8 +74,8 @@ export function isOwnClient(given: unknown): given is Client {
     return !isRedisClient(given) && typeof (given as Partial<Client> | undefined)?.forceRelease === "function";
 }
 
-/** Whether a value can't stand for a server: ioredis-mock, or an object that can't run a script. A wrapper of a real client can. */
-function isDouble(given: unknown): boolean {
+/** Whether a value is a test double: ioredis-mock, or an object that can't run a script. A wrapper of a real client is not one. */
+function isTestDouble(given: unknown): boolean {
     if (typeof given !== "object" || given === null) {
         return false;
     }
@@ -84,7 +84,7 @@ function isDouble(given: unknown): boolean {
 }
 
 /**
- * Returns the client that takes the locks.
+ * Returns the fencelock client that acquires the locks for the given client.
  *
  * @param database A database that replaces that of a Redis client.
  * @internal
@@ -95,10 +95,10 @@ export function lockingClient(given: AnyClient, database?: number): Client {
         return clientOf(given, database);
     }
     const url = process.env[URL_VARIABLE];
-    if (isDouble(given) && url?.startsWith("memory:")) {
+    if (isTestDouble(given) && url?.startsWith("memory:")) {
         return clientFor(url);
     }
-    const advice = isDouble(given)
+    const advice = isTestDouble(given)
         ? `in a test, set ${URL_VARIABLE}=memory:`
         : 'give the client itself, or in a test `await connect("memory:")`';
     throw new InvalidArgumentError(`the client is not one of ioredis, node-redis or fencelock; ${advice}`);

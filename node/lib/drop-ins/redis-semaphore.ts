@@ -1,30 +1,30 @@
 /**
  * A drop-in for the package `redis-semaphore`. All times are in ms.
  *
- * It uses the same keys. Old and new mutexes exclude each other. A semaphore's key has another type than before, so one kind gets a
- * `WRONGTYPE` error while the other kind holds it.
+ * It uses the same keys, so old and new mutexes exclude each other. A semaphore's key has a different Redis type, so an old or a new
+ * semaphore gets a `WRONGTYPE` error while the other kind holds the key.
  */
 
 import { randomUUID } from "node:crypto";
+import { setTimeout as pause } from "node:timers/promises";
 import { type Client, type DropInOptions, TokenAction } from "../client.js";
 import { AcquireTimeoutError, ClosedError, InvalidArgumentError, LockLostError } from "../error.js";
 import type { Lease } from "../lease.js";
-import type { Lock } from "../lock.js";
 import { type AnyClient, lockingClient, onlyClient, outageOf, refuseOverrides } from "./clients.js";
+import { untilClosed } from "./closing.js";
 import {
-    byTokens,
+    actByTokens,
     canRenew,
     checkExpiry,
-    ENDLESS,
-    expiring,
-    LONGEST_DELAY,
-    OWN_TOKEN,
+    expiringOptions,
+    MAX_TIMER_MS,
     releaseAll,
-    releaseRenewed,
     remainingOf,
-    renewed,
+    renewedOptions,
     storesTokens,
+    TOKEN_PREFIX,
     tokensOf,
+    UNLIMITED_WAIT_MS,
     type Untyped,
 } from "./common.js";
 
@@ -37,9 +37,9 @@ export interface TimeoutOptions {
     lockTimeout?: number | undefined;
     /** The longest wait in the queue. Default 10,000. */
     acquireTimeout?: number | undefined;
-    /** It shortens the wait to the pauses between so many attempts; 1 makes one attempt. Default: no limit. */
+    /** Limits the wait to the total of the pauses between this many attempts; 1 makes one attempt. Default: no limit. */
     acquireAttemptsLimit?: number | undefined;
-    /** The length of such a pause. Default 10. */
+    /** The length of one pause for `acquireAttemptsLimit`. Default 10. */
     retryInterval?: number | undefined;
     /** With 0, the lock expires after `lockTimeout`. Otherwise it is renewed at each third of that time. */
     refreshInterval?: number | undefined;
@@ -51,21 +51,21 @@ export type LockLostCallback = (this: Mutex, error: LostLockError) => void;
 /** All options of a lock. */
 export interface LockOptions extends TimeoutOptions {
     /**
-     * The value of a mutex's key on Redis. Elsewhere it is only the holder's label, of 128 bytes at most. With `acquiredExternally`,
-     * the first holder's `identifier`.
+     * The value of a mutex's key on Redis. For other locks it is only the holder's label, of 128 bytes at most. With
+     * `acquiredExternally`, pass the first holder's `identifier`.
      */
     identifier?: string | undefined;
-    /** The end of a random `identifier`. */
+    /** The suffix of a random `identifier`. */
     identifierSuffix?: string | undefined;
     /** Whether `acquire` takes over the lock that is held with `identifier`. */
     acquiredExternally?: true | undefined;
     /** The same as `identifier` with `acquiredExternally`. */
     externallyAcquiredIdentifier?: string | undefined;
-    /** By default, the error of a loss becomes an unhandled rejection, unless the program has closed the client. */
+    /** Called when the lock is lost. By default, a loss becomes an unhandled rejection, unless the program has closed the client. */
     onLockLost?: LockLostCallback | undefined;
 }
 
-/** The defaults. A change applies to the locks that are made later. */
+/** The default options. A change applies to locks that are created later. */
 export const defaultTimeoutOptions = {
     lockTimeout: 10_000,
     acquireTimeout: 10_000,
@@ -79,34 +79,37 @@ export class TimeoutError extends Error {}
 /** The lock was lost before its release. `cause` says why. */
 export class LostLockError extends Error {}
 
-/** What an object holds: leases, or only the owner tokens of abandoned ones. */
+/** The result of one acquire: its leases, or only their owner tokens once they are abandoned. */
 interface Holding {
     readonly client: Client;
     readonly tokens: string;
     leases: Lease[];
-    /** The end of abandoned leases, by `performance.now()`. */
+    /** When the abandoned leases expire, by `performance.now()`. */
     until: number;
-    /** It renews abandoned leases. */
+    /** The timer that renews abandoned leases. */
     timer?: NodeJS.Timeout;
 }
 
 /** The longest label, in bytes. */
-const LONGEST_LABEL = 128;
-/** The longest TTL in ms of the lock under which a `MultiSemaphore` collects its permits. */
-const LONGEST_TURN = 10_000;
+const MAX_LABEL_BYTES = 128;
+/**
+ * The longest TTL in ms of the lock under which a `MultiSemaphore` collects its permits. It exceeds the 10 s for which a lock is
+ * reserved for a waiter that has yet to claim it.
+ */
+const MAX_COLLECTOR_TTL = 20_000;
 
-/** A lock is renewed until its release, also if the program drops its object. */
+/** Keeps leases from being garbage-collected, so that a lock is renewed until its release even if the program drops its object. */
 const renewing = new Set<Holding>();
 
-function demand(condition: unknown, message: string): asserts condition {
+function checkThat(condition: unknown, message: string): asserts condition {
     if (!condition) {
         throw new InvalidArgumentError(message);
     }
 }
 
-function demandArgument(value: unknown, name: string, type: "string" | "number"): void {
-    demand(value, `"${name}" is required`);
-    demand(typeof value === type, `"${name}" must be a ${type}`);
+function checkArgument(value: unknown, name: string, type: "string" | "number"): void {
+    checkThat(value, `"${name}" is required`);
+    checkThat(typeof value === type, `"${name}" must be a ${type}`);
 }
 
 /** Returns the owner tokens of the lock that is to be taken over, if there is one. */
@@ -116,19 +119,19 @@ function externalTokens({
     externallyAcquiredIdentifier,
 }: LockOptions): string | undefined {
     const isText = identifier === undefined || (identifier && typeof identifier === "string");
-    demand(isText, "identifier must be not empty random string");
-    demand(identifier || !acquiredExternally, "acquiredExternally needs the identifier of the first holder");
-    demand(
+    checkThat(isText, "identifier must be not empty random string");
+    checkThat(identifier || !acquiredExternally, "acquiredExternally needs the identifier of the first holder");
+    checkThat(
         !(externallyAcquiredIdentifier && identifier),
         "give identifier with acquiredExternally, or externallyAcquiredIdentifier",
     );
     return (acquiredExternally ? identifier : externallyAcquiredIdentifier) || undefined;
 }
 
-/** Refuses a lock that replaces a step of redis-semaphore, as that would have no effect. */
-function refuseOwnSteps(lock: object): void {
+/** Refuses a subclass that overrides an internal method of redis-semaphore, as the override would have no effect. */
+function refuseInternalOverrides(lock: object): void {
     const own = ["_acquire", "_refresh", "_release"].find((name) => name in lock);
-    demand(own === undefined, `fencelock never calls ${own}(); override tryAcquire() or release() instead`);
+    checkThat(own === undefined, `fencelock never calls ${own}(); override tryAcquire() or release() instead`);
 }
 
 /** A lock for one holder, with the key `mutex:` and its name. */
@@ -145,36 +148,40 @@ export class Mutex implements AsyncDisposable {
     readonly #timeout: number;
     readonly #renews: boolean;
     /** The owner tokens of a lock that the next acquire takes over. */
-    #external: string | undefined;
-    /** The identifier that the program has given or read before an acquire, so that the key must have it. */
-    #chosen: string | undefined;
+    #externalTokens: string | undefined;
+    /** The identifier that the program has set or read before an acquire, which the key must therefore store. */
+    #chosenIdentifier: string | undefined;
     /** The owner tokens of the latest acquire. */
     #tokens: string | undefined;
     #fence: number | undefined;
-    /** A semaphore that is acquired again has several. */
+    /** What this object holds. A semaphore that is acquired repeatedly has several entries. */
     readonly #held = new Set<Holding>();
 
     /** @throws {InvalidArgumentError} An argument can't be used, or the client's settings can't be read. */
     constructor(client: RedisClient, key: string, options: LockOptions = {}) {
-        this.#external = externalTokens(options);
-        demand(client, '"client" is required');
-        demandArgument(key, "key", "string");
+        this.#externalTokens = externalTokens(options);
+        checkThat(client, '"client" is required');
+        checkArgument(key, "key", "string");
         this._key = `mutex:${key}`;
         this._client = onlyClient([client]);
         refuseOverrides(client, "set", "zrem");
-        refuseOwnSteps(this);
+        refuseInternalOverrides(this);
         const defaults = defaultTimeoutOptions;
         const attempts = options.acquireAttemptsLimit ?? defaults.acquireAttemptsLimit;
         const pauses = (attempts - 1) * Math.max(options.retryInterval ?? defaults.retryInterval, 1);
-        this.#timeout = Math.max(Math.min(options.acquireTimeout ?? defaults.acquireTimeout, pauses, ENDLESS), 0);
+        this.#timeout = Math.max(
+            Math.min(options.acquireTimeout ?? defaults.acquireTimeout, pauses, UNLIMITED_WAIT_MS),
+            0,
+        );
         this.#ttl = options.lockTimeout ?? defaults.lockTimeout;
         this.#renews = (options.refreshInterval ?? 1) > 0;
         // A token of fencelock belongs to one acquire, and can't be chosen for the next one.
-        if (this.#external?.startsWith(OWN_TOKEN)) {
-            this.#tokens = this.#external;
+        if (this.#externalTokens?.startsWith(TOKEN_PREFIX)) {
+            this.#tokens = this.#externalTokens;
         } else {
             const { identifier, identifierSuffix: suffix } = options;
-            this.#chosen = identifier ?? this.#external ?? (suffix ? `${randomUUID()}-${suffix}` : undefined);
+            this.#chosenIdentifier =
+                identifier ?? this.#externalTokens ?? (suffix ? `${randomUUID()}-${suffix}` : undefined);
         }
         this.#options = options;
     }
@@ -188,12 +195,12 @@ export class Mutex implements AsyncDisposable {
         if (this.#tokens !== undefined) {
             return this.#tokens;
         }
-        this.#chosen ??= randomUUID();
-        return this.#chosen;
+        this.#chosenIdentifier ??= randomUUID();
+        return this.#chosenIdentifier;
     }
 
     protected set _identifier(identifier: string) {
-        [this.#chosen, this.#tokens] = [identifier, undefined];
+        [this.#chosenIdentifier, this.#tokens] = [identifier, undefined];
     }
 
     /** Whether the lock is held at this moment. */
@@ -224,25 +231,37 @@ export class Mutex implements AsyncDisposable {
      * Waits as {@link acquire} does, and returns whether the lock is held.
      *
      * @throws The signal's reason, and the other errors of fencelock's `Lock.acquire`, such as `UnavailableError`.
+     * @throws {ClosedError} The Redis client is closed.
      */
     async tryAcquire(abortSignal?: AbortSignal): Promise<boolean> {
         // The constructor runs before a subclass sets its fields.
-        refuseOwnSteps(this);
+        refuseInternalOverrides(this);
         const client = lockingClient(this._client);
-        if (this.#external !== undefined) {
-            return this.#takeOver(client, this.#external);
+        return untilClosed(this._client, abortSignal, (signal) => this.#tryAcquire(client, signal));
+    }
+
+    async #tryAcquire(client: Client, abortSignal?: AbortSignal): Promise<boolean> {
+        if (this.#externalTokens !== undefined) {
+            abortSignal?.throwIfAborted();
+            return this.#takeOver(client, this.#externalTokens);
         }
-        const token = this._limit === undefined && storesTokens(client) ? this.#chosen : undefined;
+        if (this._permits > (this._limit ?? 1)) {
+            // This can never succeed. redis-semaphore retries until the timeout, but a wait in the queue would block all others.
+            const time = Math.min(this.#timeout, MAX_TIMER_MS);
+            await pause(time, undefined, { signal: abortSignal }).catch(() => abortSignal?.throwIfAborted());
+            return false;
+        }
+        const token = this._limit === undefined && storesTokens(client) ? this.#chosenIdentifier : undefined;
         const renews = this.#renews && (this._limit !== undefined || canRenew(client, this.#ttl, token));
         const label = this.#options.identifier ?? this.#options.identifierSuffix;
         const options = {
-            ...(renews ? renewed(this.#ttl) : expiring(client, this.#ttl, token)),
-            label: token !== undefined && Buffer.byteLength(label ?? "") > LONGEST_LABEL ? undefined : label,
+            ...(renews ? renewedOptions(this.#ttl) : expiringOptions(client, this.#ttl, token)),
+            label: token !== undefined && Buffer.byteLength(label ?? "") > MAX_LABEL_BYTES ? undefined : label,
             slots: this._limit,
             outage: outageOf(this._client),
         };
         try {
-            this.#keep(client, await this.acquireLeases(client, options, this.#timeout, abortSignal), renews);
+            this.#addHolding(client, await this.acquireLeases(client, options, this.#timeout, abortSignal), renews);
             return true;
         } catch (error) {
             if (error instanceof AcquireTimeoutError) {
@@ -262,12 +281,14 @@ export class Mutex implements AsyncDisposable {
         return [await client.dropInLock(this._key, options).acquire({ timeout, signal })];
     }
 
-    /** @param renews Whether the engine renews the leases. */
-    #keep(client: Client, leases: Lease[], renews: boolean): void {
+    /** Records an acquire's leases. Unless the engine `renews` them, they are abandoned, and a timer refreshes them if needed. */
+    #addHolding(client: Client, leases: Lease[], renews: boolean): void {
         const holding = { client, leases, tokens: tokensOf(leases), until: 0 };
         this.#fence = leases.at(-1)?.fence;
         this.#tokens =
-            this.#options.identifier === this.#chosen && this.#chosen !== undefined ? undefined : holding.tokens;
+            this.#options.identifier === this.#chosenIdentifier && this.#chosenIdentifier !== undefined
+                ? undefined
+                : holding.tokens;
         for (const earlier of this.#held) {
             if (
                 earlier.leases.length === 0 &&
@@ -278,13 +299,13 @@ export class Mutex implements AsyncDisposable {
         }
         this.#held.add(holding);
         if (!renews) {
-            this.#stop(holding);
+            this.#stopRenewing(holding);
             this.#refreshByTimer(holding);
             return;
         }
         renewing.add(holding);
         for (const lease of leases) {
-            lease.onLost((cause) => this.#lose(holding, cause));
+            lease.onLost((cause) => this.#handleLoss(holding, cause));
         }
     }
 
@@ -293,13 +314,13 @@ export class Mutex implements AsyncDisposable {
         if (!(await this.#refresh(holding, outageOf(this._client)))) {
             return false;
         }
-        this.#external = undefined;
+        this.#externalTokens = undefined;
         this.#held.add(holding);
         this.#refreshByTimer(holding);
         return true;
     }
 
-    /** The engine renews only its own leases, so a timer refreshes a lock that only its token names. */
+    /** Refreshes an abandoned or taken-over lock by its token on a timer, as the engine renews only the leases that it holds. */
     #refreshByTimer(holding: Holding): void {
         const refresh = async () => {
             let cause: unknown;
@@ -307,22 +328,22 @@ export class Mutex implements AsyncDisposable {
                 cause = error;
             });
             if (performance.now() >= holding.until) {
-                this.#lose(holding, cause);
+                this.#handleLoss(holding, cause);
             }
         };
         if (this.#renews) {
-            const interval = Math.min(this.#options.refreshInterval ?? this.#ttl, this.#ttl / 3, LONGEST_DELAY);
+            const interval = Math.min(this.#options.refreshInterval ?? this.#ttl, this.#ttl / 3, MAX_TIMER_MS);
             holding.timer = setInterval(refresh, interval).unref();
         }
     }
 
-    /** Gives the lock its `lockTimeout` again. Returns whether it was held. */
+    /** Resets the lock's expiry to `lockTimeout`. Returns whether the lock was held. */
     async #refresh(holding: Holding, outage: number): Promise<boolean> {
         checkExpiry(this.#ttl);
         const { client, tokens } = holding;
         const action = this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
         const start = performance.now();
-        const held = await byTokens(client, this.#names(), tokens, action, outage, this.#ttl);
+        const held = await actByTokens(client, this.#names(), tokens, action, outage, this.#ttl);
         const isHeld = held.length === this._permits;
         holding.until = isHeld ? Math.max(start + Math.min(...held), holding.until) : 0;
         return isHeld;
@@ -332,7 +353,7 @@ export class Mutex implements AsyncDisposable {
         return new Array(this._permits).fill(this._key);
     }
 
-    #lose(holding: Holding, cause?: unknown): void {
+    #handleLoss(holding: Holding, cause?: unknown): void {
         if (!this.#forget(holding)) {
             return;
         }
@@ -347,7 +368,7 @@ export class Mutex implements AsyncDisposable {
         }
     }
 
-    /** Returns whether the object still had it. */
+    /** Removes a holding and stops its timer. Returns whether this object still had it. */
     #forget(holding: Holding): boolean {
         clearInterval(holding.timer);
         renewing.delete(holding);
@@ -357,11 +378,11 @@ export class Mutex implements AsyncDisposable {
     /** Stops the renewal. The lock then expires, unless it is released before. */
     stopRefresh(): void {
         for (const holding of this.#held) {
-            this.#stop(holding);
+            this.#stopRenewing(holding);
         }
     }
 
-    #stop(holding: Holding): void {
+    #stopRenewing(holding: Holding): void {
         clearInterval(holding.timer);
         renewing.delete(holding);
         const leases = holding.leases.splice(0);
@@ -381,22 +402,22 @@ export class Mutex implements AsyncDisposable {
     async release(): Promise<void> {
         const outage = outageOf(this._client);
         const byToken = (client: Client, tokens: string) =>
-            byTokens(client, this.#names(), tokens, TokenAction.RELEASE, outage);
+            actByTokens(client, this.#names(), tokens, TokenAction.RELEASE, outage);
         const releases: Promise<unknown>[] = [...this.#held].map((holding) => {
             this.#forget(holding);
             const { client, leases, tokens } = holding;
             if (leases.length > 0) {
-                return releaseRenewed(client, leases, outage);
+                return releaseAll(leases);
             }
             return byToken(client, tokens).catch((error) => {
-                // Nothing repeats this release in the background, so the next call has to.
+                // Nothing retries this release in the background, so the next `release()` has to.
                 this.#held.add({ ...holding, until: 0 });
                 throw error;
             });
         });
-        if (this.#external !== undefined) {
-            releases.push(byToken(lockingClient(this._client), this.#external));
-            this.#external = undefined;
+        if (this.#externalTokens !== undefined) {
+            releases.push(byToken(lockingClient(this._client), this.#externalTokens));
+            this.#externalTokens = undefined;
         }
         await Promise.all(releases);
     }
@@ -411,9 +432,9 @@ export class Mutex implements AsyncDisposable {
 export class Semaphore extends Mutex {
     constructor(client: RedisClient, key: string, limit: number, options?: LockOptions) {
         super(client, key, options);
-        demandArgument(limit, "limit", "number");
-        demand(
-            externalTokens(options ?? {})?.startsWith(OWN_TOKEN) !== false,
+        checkArgument(limit, "limit", "number");
+        checkThat(
+            externalTokens(options ?? {})?.startsWith(TOKEN_PREFIX) !== false,
             "a semaphore can only take over its own locks; acquire without the option identifier, and then pass on the property identifier",
         );
         this._kind = "semaphore";
@@ -426,13 +447,13 @@ export class Semaphore extends Mutex {
 export class MultiSemaphore extends Semaphore {
     constructor(client: RedisClient, key: string, limit: number, permits: number, options?: LockOptions) {
         super(client, key, limit, options);
-        demandArgument(permits, "permits", "number");
-        demand(Number.isInteger(permits) && permits > 0, '"permits" must be a whole number from 1 on');
+        checkArgument(permits, "permits", "number");
+        checkThat(Number.isInteger(permits) && permits > 0, '"permits" must be a whole number from 1 on');
         this._kind = "multi-semaphore";
         this._permits = permits;
     }
 
-    /** Two callers with a part of their slots could wait for each other. So a second lock lets one caller at a time collect. @internal */
+    /** Collects the permits under a second lock, as two callers that each had some permits could wait for each other. @internal */
     protected override async acquireLeases(
         client: Client,
         options: DropInOptions,
@@ -442,45 +463,28 @@ export class MultiSemaphore extends Semaphore {
         if (this._permits === 1) {
             return super.acquireLeases(client, options, timeout, signal);
         }
-        const { ttl, expiry, outage } = options;
-        const slot = client.dropInLock(this._key, options);
-        const turn = client.dropInLock(`${this._key}:permits`, {
-            ...renewed(Math.min(ttl ?? expiry ?? 0, LONGEST_TURN)),
-            outage,
-        });
-        const end = performance.now() + timeout;
-        const acquire = (lock: Lock) => lock.acquire({ timeout: Math.max(end - performance.now(), 0), signal });
-        do {
-            const [leases, ownTurn]: [Lease[], Lease] = [[], await acquire(turn)];
-            try {
-                while (leases.length < this._permits) {
-                    leases.push(await acquire(slot));
-                }
-            } catch (error) {
-                await releaseAll([...leases, ownTurn]).catch(() => undefined);
-                throw error;
-            }
-            // Slots with a fixed expiry have aged during the wait for the last one.
-            const aged = expiry === undefined ? [] : leases.slice(0, -1);
-            await Promise.allSettled([ownTurn.release(), ...aged.map((lease) => lease.renew())]);
-            if (leases.every((lease) => lease.isHeld())) {
-                return leases;
-            }
-            await releaseAll(leases).catch(() => undefined);
-        } while (performance.now() < end);
-        throw new AcquireTimeoutError("a slot has expired during the wait", { lock: this._key });
+        const { ttl = 0, expiry, outage } = options;
+        const time = expiry
+            ? { expiry: Math.min(expiry, MAX_COLLECTOR_TTL) }
+            : { ttl: Math.min(ttl, MAX_COLLECTOR_TTL) };
+        const collectorLock = client.dropInLock(`${this._key}:permits`, { ...time, outage, confirmRelease: false });
+        const permits = new Array(this._permits).fill(client.dropInLock(this._key, options));
+        const leases = await client.lockAll([collectorLock, ...permits]).acquire({ timeout, signal });
+        // This release is not awaited, as the permits could expire meanwhile.
+        void leases.shift()?.end();
+        return leases;
     }
 }
 
-function onlyOf(clients: RedisClient[]): RedisClient {
-    demand(Array.isArray(clients), '"clients" array is required');
+function onlyClientOf(clients: RedisClient[]): RedisClient {
+    checkThat(Array.isArray(clients), '"clients" array is required');
     return onlyClient(clients);
 }
 
 /** A {@link Mutex} for a list of one client. More clients are refused. */
 export class RedlockMutex extends Mutex {
     constructor(clients: RedisClient[], key: string, options?: LockOptions) {
-        super(onlyOf(clients), key, options);
+        super(onlyClientOf(clients), key, options);
         this._kind = "redlock-mutex";
     }
 }
@@ -488,7 +492,7 @@ export class RedlockMutex extends Mutex {
 /** A {@link Semaphore} for a list of one client. More clients are refused. */
 export class RedlockSemaphore extends Semaphore {
     constructor(clients: RedisClient[], key: string, limit: number, options?: LockOptions) {
-        super(onlyOf(clients), key, limit, options);
+        super(onlyClientOf(clients), key, limit, options);
         this._kind = "redlock-semaphore";
     }
 }
@@ -496,7 +500,7 @@ export class RedlockSemaphore extends Semaphore {
 /** A {@link MultiSemaphore} for a list of one client. More clients are refused. */
 export class RedlockMultiSemaphore extends MultiSemaphore {
     constructor(clients: RedisClient[], key: string, limit: number, permits: number, options?: LockOptions) {
-        super(onlyOf(clients), key, limit, permits, options);
+        super(onlyClientOf(clients), key, limit, permits, options);
         this._kind = "redlock-multi-semaphore";
     }
 }

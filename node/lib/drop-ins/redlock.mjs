@@ -1,2 +1,2 @@
-// The same classes as for CommonJS. Its default has a name, since Node and bundlers disagree on what the default of CommonJS is.
+// Re-exports the CommonJS classes. The default is taken by name, as Node and bundlers disagree on the default export of CommonJS.
 export { ExecutionError, Lock, Redlock, Redlock5, Redlock5 as default, ResourceLockedError } from "./redlock.js";

@@ -9,13 +9,14 @@ import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../
 import type { Lease } from "../lease.js";
 import { isKnownRedisClient, readRedisClient } from "../redis-clients.js";
 import { type AnyClient, isOwnClient, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { closeSignalOf, quitClient } from "./closing.js";
 import {
-    byTokens,
+    actByTokens,
     canRenew,
-    expiring,
-    releaseRenewed,
+    expiringOptions,
+    releaseAll,
     remainingOf,
-    renewed,
+    renewedOptions,
     tokensOf,
     type Untyped,
 } from "./common.js";
@@ -28,45 +29,44 @@ import {
     extendAll,
     isFailure,
     namesOf,
-    quitClient,
     refuseScripts,
     type Timing,
     withNumbers,
 } from "./resources.js";
-import { Keeper, renewing } from "./using.js";
+import { extending, LockKeeper, renewing } from "./using.js";
 
 /** How to wait for a lock, and how long to trust it. */
 export interface Options {
-    /** The share of the duration by which `expiration` is early: 0.01 at least, which is the default. */
+    /** The fraction of the duration by which `expiration` is early. The default and the minimum are 0.01. */
     readonly driftFactor?: number;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     readonly retryCount?: number;
-    /** Default 200. */
+    /** The pause that each retry adds to the wait. Default 200. */
     readonly retryDelay?: number;
-    /** It lengthens the wait where it is above `retryDelay`, as no pause of redlock is negative. Default 100. */
+    /** Lengthens the wait if it exceeds `retryDelay`, because redlock's random pauses are never negative. Default 100. */
     readonly retryJitter?: number;
-    /** How early `using` extends a lock that the engine doesn't renew, such as that of a test's `acquire`. Default 500. */
+    /** How long before its expiration `using` extends a lock that the engine doesn't renew, such as a mocked one. Default 500. */
     readonly automaticExtensionThreshold?: number;
     /** The database, for the constructor of the export `Redlock`. Default 0. */
     readonly db?: number;
 }
 
-/** {@link Options} in a program's own variables. redlock declares each setting as required, and its fork as optional. */
+/** The type of {@link Options} for a program's own variables. It fits redlock, which requires each setting, and its fork. */
 export type Settings = { readonly [Name in keyof Options]?: Untyped };
 
-/** Custom scripts. A function is refused, and a text has no effect, as in redlock. */
+/** Custom scripts. A function is refused. A string has no effect, as in redlock. */
 export type Scripts = {
     readonly [Name in ScriptName]?: string | ((script: string) => string);
 };
 
 type ScriptName = "acquireScript" | "extendScript" | "releaseScript";
 
-/** The server's answer to one attempt. */
+/** The server's response to one attempt. */
 export type ClientExecutionResult =
     | { client: Untyped; vote: "for"; value: number }
     | { client: Untyped; vote: "against"; error: Error };
 
-/** The votes of one attempt. The only client has the only vote. */
+/** The votes of one attempt. There is only one client, and so only one vote. */
 export interface ExecutionStats {
     readonly membershipSize: number;
     readonly quorumSize: number;
@@ -88,7 +88,7 @@ export type RedlockAbortSignal = AbortSignal & { error?: Error };
 export interface RedlockUsingContext {
     /** The lock, with its fencing token and its current expiration. */
     lock: Lock;
-    /** It stays 0 while the engine renews in the background. */
+    /** How often a timer has extended the lock. It stays 0 while the engine renews the lock in the background. */
     extensions: number;
 }
 
@@ -113,9 +113,9 @@ export class ExecutionError extends Error {
     }
 }
 
-/** Resources that are held until `expiration`. Another process can make the same lock of `resources` and `value`. */
+/** Resources that are held until `expiration`. Another process can recreate the lock from `resources` and `value`. */
 export class Lock {
-    /** The fencing token of each resource, by name; empty for a lock that a program has made itself. A test's double may lack it. */
+    /** The fencing token of each resource, by name; empty for a lock that a program has constructed. A test double may lack it. */
     fences?: Untyped = {};
     /** The fencing token of the first resource. */
     fence?: number | undefined;
@@ -126,29 +126,29 @@ export class Lock {
         /** The value of the resources' keys. Where each has its own, as in a `using`, they are joined by commas. */
         readonly value: string,
         readonly attempts: ReadonlyArray<Promise<ExecutionStats>>,
-        /** The end of the lock by `Date.now()`; 0 after a release or an extension. */
+        /** When the lock expires, by `Date.now()`; 0 after a release or an extension. */
         public expiration: number,
         readonly settings?: Options | undefined,
     ) {}
 
-    /** As {@link Redlock5.release}. */
+    /** Releases this lock. See {@link Redlock5.release}. */
     release(): Promise<ExecutionResult> {
         return this.redlock.release(this);
     }
 
-    /** As {@link Redlock5.extend}. */
+    /** Extends this lock. See {@link Redlock5.extend}. */
     extend(duration: number): Promise<Lock> {
         // Only the fork extends with the settings of the acquire.
         return this.redlock.extend(this, duration, this.redlock instanceof Redlock ? this.settings : undefined);
     }
 }
 
-/** Programs compare these texts, so they are those of redlock. */
+/** These messages are redlock's own, as programs compare them. */
 const NO_QUORUM = "The operation was unable to achieve a quorum during its retry window.";
 const EXPIRED = "Cannot extend an already-expired lock.";
 
-/** The longest list of attempts, as `retryCount` has no limit. */
-const MOST_ATTEMPTS = 1000;
+/** The most entries in a list of attempts. `retryCount` itself has no limit. */
+const MAX_ATTEMPTS = 1000;
 
 function checkDuration(duration: number): void {
     if (Math.floor(duration) !== duration) {
@@ -156,7 +156,7 @@ function checkDuration(duration: number): void {
     }
 }
 
-function notApplied(applied: number, all: number, cause?: unknown): ResourceLockedError {
+function partlyAppliedError(applied: number, all: number, cause?: unknown): ResourceLockedError {
     const message = `The operation was applied to: ${applied} of the ${all} requested resources.`;
     return new ResourceLockedError(message, cause === undefined ? undefined : { cause });
 }
@@ -165,7 +165,7 @@ function notApplied(applied: number, all: number, cause?: unknown): ResourceLock
 export class Redlock5 extends EventEmitter {
     readonly clients: Set<Untyped>;
     readonly settings: Required<Omit<Options, "db">> & Pick<Settings, "db">;
-    readonly #given: AnyClient;
+    readonly #givenClient: AnyClient;
     /** The database that replaces that of the client. @internal */
     protected database: number | undefined;
 
@@ -188,7 +188,7 @@ export class Redlock5 extends EventEmitter {
                 'redlock has no setting db; write import { Redlock } from "fencelock/redlock"',
             );
         }
-        this.#given = onlyClient([...this.clients]);
+        this.#givenClient = onlyClient([...this.clients]);
         const defaults = { ...DEFAULTS, automaticExtensionThreshold: 500, ...(this instanceof Redlock && { db: 0 }) };
         this.settings = withNumbers(defaults, settings);
     }
@@ -203,12 +203,12 @@ export class Redlock5 extends EventEmitter {
     }
 
     get #client(): Client {
-        return lockingClient(this.#given, this.database);
+        return lockingClient(this.#givenClient, this.database);
     }
 
-    /** Closes the client that the constructor got. */
+    /** Closes the client that was passed to the constructor. Waits end, and later acquires and extensions fail. */
     async quit(): Promise<void> {
-        await quitClient(this.#given);
+        await quitClient(this.#givenClient);
     }
 
     /**
@@ -220,15 +220,15 @@ export class Redlock5 extends EventEmitter {
     async acquire(resources: string[], duration: number, settings?: Options): Promise<Lock> {
         checkDuration(duration);
         const [client, value, timing] = [this.#client, chosenValue(this), this.#timing(settings)];
-        const renews = Keeper.of(settings) !== undefined && canRenew(client, duration, value);
-        const options = renews ? renewed(duration) : expiring(client, duration, value);
-        const leases = await this.#acquire(resources, { ...options, outage: outageOf(this.#given) }, timing);
+        const renews = LockKeeper.of(settings) !== undefined && canRenew(client, duration, value);
+        const options = renews ? renewedOptions(duration) : expiringOptions(client, duration, value);
+        const leases = await this.#acquire(resources, { ...options, outage: outageOf(this.#givenClient) }, timing);
         const expiration = expirationOf(Date.now(), remainingOf(leases), duration, timing);
         const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
         lock.fences = Object.fromEntries(leases.map(({ name, fence }) => [name, fence]));
         lock.fence = leases[0]?.fence;
-        // A subclass may have given up this call meanwhile, and its `using` with it.
-        const keeper = Keeper.of(settings);
+        // Look the keeper up again: a subclass may have stopped waiting for this call meanwhile, which ends its `using`.
+        const keeper = LockKeeper.of(settings);
         if (renews && keeper && leases.length > 0) {
             keeper.keep(lock.value, leases);
             return lock;
@@ -241,9 +241,15 @@ export class Redlock5 extends EventEmitter {
 
     async #acquire(resources: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
         try {
-            return await acquireAll(this.#client, namesOf(resources), options, timing);
+            return await acquireAll(
+                this.#client,
+                namesOf(resources),
+                options,
+                timing,
+                closeSignalOf(this.#givenClient),
+            );
         } catch (error) {
-            const vote = error instanceof AcquireTimeoutError ? notApplied(0, resources.length, error) : error;
+            const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
             throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
         }
     }
@@ -253,10 +259,10 @@ export class Redlock5 extends EventEmitter {
     }
 
     #attempts(against?: Error, count = 1): Promise<ExecutionStats>[] {
-        const votesFor = new Set(against ? [] : [this.#given]);
-        const votesAgainst = new Map(against ? [[this.#given, against]] : []);
+        const votesFor = new Set(against ? [] : [this.#givenClient]);
+        const votesAgainst = new Map(against ? [[this.#givenClient, against]] : []);
         const stats = Promise.resolve({ membershipSize: 1, quorumSize: 1, votesFor, votesAgainst });
-        return new Array(Math.min(Math.floor(count), MOST_ATTEMPTS)).fill(stats);
+        return new Array(Math.min(Math.floor(count), MAX_ATTEMPTS)).fill(stats);
     }
 
     #failure(vote: Error, attempts = 1): ExecutionError {
@@ -280,16 +286,16 @@ export class Redlock5 extends EventEmitter {
      * @throws {ExecutionError} The lock had expired or was released before, or the server failed.
      */
     async release(lock: Lock, _settings?: Options): Promise<ExecutionResult> {
-        const [start, names, outage] = [Date.now(), namesOf(lock.resources), outageOf(this.#given)];
+        const [start, names, outage] = [Date.now(), namesOf(lock.resources), outageOf(this.#givenClient)];
         lock.expiration = 0;
         const leases = renewing.get(lock.value);
         renewing.delete(lock.value);
         const request = leases
-            ? releaseRenewed(this.#client, leases, outage)
-            : byTokens(this.#client, names, lock.value, TokenAction.RELEASE, outage).then((held) => held.length);
+            ? releaseAll(leases)
+            : actByTokens(this.#client, names, lock.value, TokenAction.RELEASE, outage).then((held) => held.length);
         const applied = await this.#send(request);
         if (applied < names.length) {
-            throw this.#failure(notApplied(applied, names.length));
+            throw this.#failure(partlyAppliedError(applied, names.length));
         }
         return { attempts: this.#attempts(), start };
     }
@@ -306,11 +312,13 @@ export class Redlock5 extends EventEmitter {
             throw new ExecutionError(EXPIRED, []);
         }
         const { resources, value } = existing;
-        const [start, names, outage] = [Date.now(), namesOf(resources), outageOf(this.#given)];
+        const [start, names, closed] = [Date.now(), namesOf(resources), closeSignalOf(this.#givenClient)];
+        // redlock's `using` retries an extension until the lock expires, whatever the client's settings are.
+        const outage = extending.has(existing) ? Math.max(existing.expiration - start, 0) : outageOf(this.#givenClient);
         const action = renewing.has(value) ? TokenAction.AT_LEAST : TokenAction.SET;
-        const safe = await this.#send(extendAll(this.#client, names, value, duration, outage, action));
+        const safe = await this.#send(extendAll(this.#client, names, value, duration, outage, closed, action));
         if (safe === false) {
-            throw this.#failure(notApplied(0, names.length));
+            throw this.#failure(partlyAppliedError(0, names.length));
         }
         existing.expiration = 0;
         const expiration = expirationOf(start, safe, duration, this.#timing(settings));
@@ -330,7 +338,7 @@ export class Redlock5 extends EventEmitter {
      * @throws The routine's error.
      */
     using<T>(resources: string[], duration: number, settings: Options, routine?: Routine<T>): Promise<T>;
-    /** Does the same with the settings of the constructor. */
+    /** Acquires all resources with the constructor's settings, runs a routine, and releases them. */
     using<T>(resources: string[], duration: number, routine: Routine<T>): Promise<T>;
     async using<T>(
         resources: string[],
@@ -346,7 +354,7 @@ export class Redlock5 extends EventEmitter {
             );
         }
         const controller = new AbortController();
-        const keeper = new Keeper((cause) => this.#abort(controller, cause));
+        const keeper = new LockKeeper((cause) => this.#abort(controller, cause));
         const all = { ...this.settings, ...settings };
         try {
             const lock = await keeper.acquire(all, () => this.acquire(resources, duration, all));
@@ -401,9 +409,9 @@ function contextOf(first: Lock, expiration: (leases: Lease[]) => number): { lock
     };
 }
 
-/** The same for `@sesamecare-oss/redlock`, whose setting `db` names the database. */
+/** The drop-in for `@sesamecare-oss/redlock`. It is like the default export, but its setting `db` chooses the database. */
 export class Redlock extends Redlock5 {
-    /** @throws {InvalidArgumentError} As the default export, and if the database is not clear. */
+    /** @throws {InvalidArgumentError} As for the default export, and if the database is invalid or ambiguous. */
     constructor(clients: Iterable<AnyClient>, settings: Options = {}) {
         super(clients, settings);
         const [client] = this.clients;

@@ -4,7 +4,8 @@ import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../error.js";
 import { type AnyClient, lockingClient, onlyClient, outageOf } from "./clients.js";
-import { byTokens, expiring, remainingOf, tokensOf, type Untyped } from "./common.js";
+import { closeSignalOf, quitClient } from "./closing.js";
+import { actByTokens, expiringOptions, remainingOf, tokensOf, type Untyped } from "./common.js";
 import {
     acquireAll,
     attemptsOf,
@@ -14,7 +15,6 @@ import {
     extendAll,
     isFailure,
     namesOf,
-    quitClient,
     refuseScripts,
     withNumbers,
 } from "./resources.js";
@@ -30,23 +30,23 @@ interface CompatibleRedisClient {
 
 /** How to wait for a lock, and how long to trust it. */
 interface Options {
-    /** The share of the TTL by which `expiration` is early: 0.01 at least, which is the default. */
+    /** The fraction of the TTL by which `expiration` is early. The default and the minimum are 0.01. */
     driftFactor?: number | undefined;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     retryCount?: number | undefined;
-    /** Default 200. */
+    /** The pause that each retry adds to the wait. Default 200. */
     retryDelay?: number | undefined;
-    /** It lengthens the wait where it is above `retryDelay`, as no pause of redlock is negative. Default 100. */
+    /** Lengthens the wait if it exceeds `retryDelay`, because redlock's random pauses are never negative. Default 100. */
     retryJitter?: number | undefined;
-    /** A function is refused, and a text has no effect, as in redlock. */
+    /** A custom script. A function is refused. A string has no effect, as in redlock. */
     lockScript?: ScriptFunction | string | undefined;
-    /** As `lockScript`. */
+    /** A custom script, which is treated like `lockScript`. */
     unlockScript?: ScriptFunction | string | undefined;
-    /** As `lockScript`. */
+    /** A custom script, which is treated like `lockScript`. */
     extendScript?: ScriptFunction | string | undefined;
 }
 
-/** redlock 4 returns promises of Bluebird. A program that uses their own methods has that package installed. */
+/** Bluebird if it is installed, as redlock 4 returns its promises. A program that uses Bluebird's methods has that package. */
 const promises: Pick<PromiseConstructor, "resolve"> = (() => {
     try {
         return require("bluebird");
@@ -55,7 +55,7 @@ const promises: Pick<PromiseConstructor, "resolve"> = (() => {
     }
 })();
 
-function reported<T>(work: Promise<T>, callback?: Callback<T>): Promise<T> {
+function withCallback<T>(work: Promise<T>, callback?: Callback<T>): Promise<T> {
     const promise = promises.resolve(work);
     if (callback) {
         // An error of the callback is thrown outside of the promise, as in other callbacks of Node.
@@ -73,7 +73,7 @@ class LockError extends Error {
 
     constructor(
         message = "Failed to lock the resource.",
-        /** How many attempts redlock would have made in that time. */
+        /** How many attempts redlock would have made before it failed. */
         public attempts = 0,
         options?: { cause?: unknown },
     ) {
@@ -81,11 +81,11 @@ class LockError extends Error {
     }
 }
 
-/** Resources that are held until `expiration`. Another process can make the same lock of `resource` and `value`. */
+/** Resources that are held until `expiration`. Another process can recreate the lock from `resource` and `value`. */
 class Lock {
-    /** The fencing token of the first resource; `undefined` for a lock that a program has made itself. */
+    /** The fencing token of the first resource; `undefined` for a lock that a program has constructed. */
     fence?: number | undefined;
-    /** How many of its retries redlock would not have needed. */
+    /** How many retries redlock would have had left when it got the lock. */
     attemptsRemaining?: Untyped;
 
     constructor(
@@ -94,7 +94,7 @@ class Lock {
         public resource: Untyped,
         /** The value of the resources' keys. Where each has its own, they are joined by commas. */
         public value: Untyped,
-        /** The end of the lock by `Date.now()`; 0 after a release. */
+        /** When the lock expires, by `Date.now()`; 0 after a release. */
         public expiration: number,
         /** How many attempts redlock would have made during the wait. */
         public attempts = 1,
@@ -103,12 +103,12 @@ class Lock {
         this.attemptsRemaining = attemptsRemaining;
     }
 
-    /** As {@link Redlock.unlock}. */
+    /** Releases this lock. See {@link Redlock.unlock}. */
     unlock(callback?: Callback<void>): Promise<void> {
         return this.redlock.unlock(this, callback);
     }
 
-    /** As {@link Redlock.extend}. */
+    /** Extends this lock. See {@link Redlock.extend}. */
     extend(ttl: number, callback?: Callback<Lock>): Promise<Lock> {
         return this.redlock.extend(this, ttl, callback);
     }
@@ -121,13 +121,13 @@ class Redlock extends EventEmitter {
 
     Lock = Lock;
     LockError = LockError;
-    /** The clients that the constructor got. */
+    /** The clients that were passed to the constructor. */
     servers: Untyped[];
     driftFactor = DEFAULTS.driftFactor;
     retryCount = DEFAULTS.retryCount;
     retryDelay = DEFAULTS.retryDelay;
     retryJitter = DEFAULTS.retryJitter;
-    readonly #given: AnyClient;
+    readonly #givenClient: AnyClient;
 
     /**
      * @param servers One client of ioredis, node-redis or fencelock.
@@ -141,16 +141,16 @@ class Redlock extends EventEmitter {
         }
         refuseScripts(...Object.values(options ?? {}));
         Object.assign(this, withNumbers(DEFAULTS, options));
-        this.#given = onlyClient(servers);
+        this.#givenClient = onlyClient(servers);
     }
 
     get #client(): Client {
-        return lockingClient(this.#given);
+        return lockingClient(this.#givenClient);
     }
 
-    /** Closes the client that the constructor got. */
+    /** Closes the client that was passed to the constructor. Waits end, and later acquires and extensions fail. */
     quit(callback?: Callback<Untyped>): Promise<Untyped> {
-        return reported(Promise.all([quitClient(this.#given)]), callback);
+        return withCallback(Promise.all([quitClient(this.#givenClient)]), callback);
     }
 
     /** Acquires all resources for `ttl`. The lock is not renewed, and outlasts this process. */
@@ -158,21 +158,27 @@ class Redlock extends EventEmitter {
         return this.lockWithOptions(resource, ttl, {}, callback);
     }
 
-    /** As {@link lock}, with another `retryCount` or `retryDelay`. */
+    /** Like {@link lock}, with a different `retryCount` or `retryDelay`. */
     lockWithOptions(resource: Resource, ttl: number, options: Options, callback?: Callback<Lock>): Promise<Lock> {
-        return reported(this.#lock(resource, ttl, options), callback);
+        return withCallback(this.#lock(resource, ttl, options), callback);
     }
 
     async #lock(resource: Resource, ttl: number, { retryCount, retryDelay }: Options = {}): Promise<Lock> {
-        // redlock takes a 0 in these options for no value.
+        // redlock treats a 0 in these options as missing.
         const timing = {
             ...this,
             retryCount: retryCount || this.retryCount,
             retryDelay: retryDelay || this.retryDelay,
         };
         const client = this.#client;
-        const options = { ...expiring(client, ttl, chosenValue(this)), outage: outageOf(this.#given) };
-        const leases = await acquireAll(client, namesOf(resource), options, timing).catch((error) => {
+        const options = { ...expiringOptions(client, ttl, chosenValue(this)), outage: outageOf(this.#givenClient) };
+        const leases = await acquireAll(
+            client,
+            namesOf(resource),
+            options,
+            timing,
+            closeSignalOf(this.#givenClient),
+        ).catch((error) => {
             const message = `Exceeded ${timing.retryCount} attempts to lock the resource "${resource}".`;
             throw this.#failure(error, message, attemptsOf(timing));
         });
@@ -208,12 +214,12 @@ class Redlock extends EventEmitter {
     /** Releases a lock. It fails if the lock had expired or was released before. */
     unlock(lock: Lock, callback?: Callback<void>): Promise<void> {
         lock.expiration = 0;
-        return reported(this.#unlock(lock), callback);
+        return withCallback(this.#unlock(lock), callback);
     }
 
     async #unlock({ resource, value }: Lock): Promise<void> {
         const [names, message] = [namesOf(resource), `Unable to fully release the lock on resource "${resource}".`];
-        const request = byTokens(this.#client, names, value, TokenAction.RELEASE, outageOf(this.#given));
+        const request = actByTokens(this.#client, names, value, TokenAction.RELEASE, outageOf(this.#givenClient));
         if ((await this.#send(request, message)).length < names.length) {
             throw new LockError(message, 1);
         }
@@ -221,7 +227,7 @@ class Redlock extends EventEmitter {
 
     /** Keeps a lock for `ttl` from now on. The result is the same lock. */
     extend(lock: Lock, ttl: number, callback?: Callback<Lock>): Promise<Lock> {
-        return reported(this.#extend(lock, ttl), callback);
+        return withCallback(this.#extend(lock, ttl), callback);
     }
 
     async #extend(lock: Lock, ttl: number): Promise<Lock> {
@@ -230,7 +236,8 @@ class Redlock extends EventEmitter {
             throw new LockError(message, 0);
         }
         const start = Date.now();
-        const request = extendAll(this.#client, namesOf(lock.resource), lock.value, ttl, outageOf(this.#given));
+        const [outage, closed] = [outageOf(this.#givenClient), closeSignalOf(this.#givenClient)];
+        const request = extendAll(this.#client, namesOf(lock.resource), lock.value, ttl, outage, closed);
         const safe = await this.#send(request, message);
         if (safe === false) {
             throw new LockError(message, 1);
@@ -246,17 +253,17 @@ class Redlock extends EventEmitter {
         });
     }
 
-    /** As {@link lock}. */
+    /** An alias of {@link lock}. */
     acquire(resource: Resource, ttl: number, callback?: Callback<Lock>): Promise<Lock> {
         return this.lock(resource, ttl, callback);
     }
 
-    /** As {@link lockWithOptions}. */
+    /** An alias of {@link lockWithOptions}. */
     acquireWithOptions(resource: Resource, ttl: number, options: Options, callback?: Callback<Lock>): Promise<Lock> {
         return this.lockWithOptions(resource, ttl, options, callback);
     }
 
-    /** As {@link unlock}. */
+    /** An alias of {@link unlock}. */
     release(lock: Lock, callback?: Callback<void>): Promise<void> {
         return this.unlock(lock, callback);
     }

@@ -4,7 +4,7 @@ import { isUtf8 } from "node:buffer";
 import { type Client, type DropInOptions, TokenAction } from "../client.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../error.js";
 import type { Lease } from "../lease.js";
-import { byTokens, checkExpiry, ENDLESS } from "./common.js";
+import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";
 
 /** @internal */
 export interface Timing {
@@ -39,12 +39,12 @@ export function isFailure(error: unknown): error is FencelockError {
     );
 }
 
-/** Returns the names of the locks. redlock allows a resource twice. @internal */
+/** Returns the lock names without duplicates, as redlock allows a resource to be listed twice. @internal */
 export function namesOf(resources: string | readonly string[]): string[] {
     return [...new Set([resources].flat().map(nameOf))];
 }
 
-/** ioredis makes a text of any key, such as a number or an ID object. */
+/** Converts a resource to a string, as ioredis does with any key, such as a number or an ID object. */
 function nameOf(resource: unknown): string {
     if (resource === undefined || resource === null || (Buffer.isBuffer(resource) && !isUtf8(resource))) {
         throw new InvalidArgumentError("a resource is missing or is not UTF-8; give a text or a number for each");
@@ -53,14 +53,14 @@ function nameOf(resource: unknown): string {
 }
 
 /** Returns the mean of redlock's pauses in ms. Each is the delay plus or minus the jitter at most, but never negative. */
-function pauseOf({ retryDelay, retryJitter }: Timing): number {
+function meanPauseOf({ retryDelay, retryJitter }: Timing): number {
     const jitter = Math.abs(retryJitter);
     const longest = Math.max(retryDelay + jitter, 0);
     // A timer takes 1 ms at least.
     return Math.max((retryDelay >= jitter ? retryDelay : longest ** 2 / (4 * jitter)) || 0, 1);
 }
 
-/** Returns the value that a replaced `_random` method chooses for a lock, which redlock would store. @internal */
+/** Returns the value that redlock would store for a lock, if the program has overridden `_random`. @internal */
 export function chosenValue(redlock: object): string | undefined {
     const { _random } = redlock as { _random?: () => unknown };
     return typeof _random === "function" ? String(_random.call(redlock)) : undefined;
@@ -72,19 +72,23 @@ export async function acquireAll(
     names: string[],
     options: DropInOptions,
     timing: Timing,
+    signal: AbortSignal | undefined,
 ): Promise<Lease[]> {
     const { retryCount } = timing;
-    const timeout = retryCount === -1 ? ENDLESS : Math.min(Math.max(retryCount * pauseOf(timing), 0), ENDLESS);
+    const timeout =
+        retryCount === -1
+            ? UNLIMITED_WAIT_MS
+            : Math.min(Math.max(retryCount * meanPauseOf(timing), 0), UNLIMITED_WAIT_MS);
     const locks = names.map((name) => client.dropInLock(name, options));
     return locks.length > 1
-        ? client.lockAll(locks).acquire({ timeout })
-        : Promise.all(locks.map((lock) => lock.acquire({ timeout })));
+        ? client.lockAll(locks).acquire({ timeout, signal })
+        : Promise.all(locks.map((lock) => lock.acquire({ timeout, signal })));
 }
 
 /**
  * Sets the expiry of all resources. As in redlock, none is changed if one is lost.
  *
- * @returns For how many ms all are safe, from the start of the call; `false` if one is not held.
+ * @returns For how many ms from the start of the call all are certainly held; `false` if one is not held.
  * @internal
  */
 export async function extendAll(
@@ -93,36 +97,36 @@ export async function extendAll(
     value: string,
     duration: number,
     outage: number,
+    closed: AbortSignal | undefined,
     action: TokenAction = TokenAction.SET,
 ): Promise<number | false> {
     checkExpiry(duration);
-    if (names.length > 1 && (await byTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length) {
+    closed?.throwIfAborted();
+    if (
+        names.length > 1 &&
+        (await actByTokens(client, names, value, TokenAction.CHECK, outage)).length < names.length
+    ) {
         return false;
     }
-    const held = await byTokens(client, names, value, action, outage, duration);
+    const held = await actByTokens(client, names, value, action, outage, duration);
     return held.length === names.length && Math.min(...held);
 }
 
 /** Returns how many attempts redlock would have made in the wait for these leases, or in a wait without success. @internal */
 export function attemptsOf(timing: Timing, leases?: readonly Lease[]): number {
     const most = timing.retryCount >= 0 ? timing.retryCount : Number.POSITIVE_INFINITY;
-    const waited = leases === undefined ? ENDLESS : Math.max(0, ...leases.map((lease) => lease.waited));
-    return 1 + Math.min(most, Math.ceil(waited / pauseOf(timing)));
+    const waited = leases === undefined ? UNLIMITED_WAIT_MS : Math.max(0, ...leases.map((lease) => lease.waited));
+    return 1 + Math.min(most, Math.ceil(waited / meanPauseOf(timing)));
 }
 
 /**
- * Returns the end of a lock by `Date.now()`: that of the engine, or an earlier one for a larger `driftFactor`.
+ * Returns when a lock expires, by `Date.now()`: the engine's deadline, which allows for the default drift, less the share of a
+ * larger `driftFactor`.
  *
- * @param start When the engine was asked.
+ * @param start When the request to the engine began.
  * @param safe For how many ms the engine counts the lock as held from then on.
  * @internal
  */
 export function expirationOf(start: number, safe: number, duration: number, { driftFactor }: Timing): number {
-    return start + Math.floor(Math.min(safe, duration - Math.round(driftFactor * duration) - 2));
-}
-
-/** Closes a client of any library. @internal */
-export function quitClient(client: object): Promise<unknown> {
-    const { quit, close } = client as Partial<Record<"quit" | "close", () => unknown>>;
-    return Promise.resolve((quit ?? close)?.call(client));
+    return start + Math.floor(safe - Math.max(driftFactor - DEFAULTS.driftFactor, 0) * duration);
 }

@@ -1,39 +1,38 @@
 /**
- * Keeps the lock of redlock's `using`. That lock comes from `acquire`, which a subclass or a test may replace. The original `acquire`
- * knows a `using` by its settings object, and then has the engine renew the lock if it can. Any other lock is extended by a timer.
+ * Keeps the lock of redlock's `using` alive. That lock comes from `acquire`, which a subclass or a test may override. The original
+ * `acquire` recognizes a `using` by its settings object, and then has the engine renew the lock if it can. A timer extends any other.
  */
 
 import type { Lease } from "../lease.js";
-import { LONGEST_DELAY } from "./common.js";
+import { MAX_TIMER_MS } from "./common.js";
 
-/** What a timer needs of a lock. A test's double may lack both. */
+/** The members of a lock that the timer needs. A test double may lack both. */
 interface Extensible {
     readonly expiration: number;
     extend(duration: number): Promise<this>;
 }
 
-/** The ms between a failed extension and the next one. */
-const PAUSE = 50;
-
-/** The calls of `using` that are in their `acquire`, by the settings that they gave it. */
-const acquiring = new WeakMap<object, Keeper>();
-/** The leases that the engine renews, by the `value` of their lock, which also a copy of the lock has. @internal */
+/** The calls of `using` that are waiting for `acquire`, keyed by the settings object that they passed to it. */
+const acquiring = new WeakMap<object, LockKeeper>();
+/** The leases that the engine renews, keyed by their lock's `value`, so that a copy of the lock finds them too. @internal */
 export const renewing = new Map<string, Lease[]>();
+/** The locks that a timer extends. The engine retries such an extension until the lock expires. @internal */
+export const extending = new WeakSet<object>();
 
-/** Keeps the lock of one `using`. @internal */
-export class Keeper {
+/** Keeps the lock of one `using` alive. @internal */
+export class LockKeeper {
     readonly #values: string[] = [];
-    readonly #lost: (cause: unknown) => void;
+    readonly #onLost: (cause: unknown) => void;
     #timer: NodeJS.Timeout | undefined;
     #extension: Promise<void> | undefined;
     #isStopped = false;
 
-    constructor(lost: (cause: unknown) => void) {
-        this.#lost = lost;
+    constructor(onLost: (cause: unknown) => void) {
+        this.#onLost = onLost;
     }
 
     /** Returns the keeper of the `using` that waits for an `acquire` with these settings. */
-    static of(settings: object | undefined): Keeper | undefined {
+    static of(settings: object | undefined): LockKeeper | undefined {
         return settings && acquiring.get(settings);
     }
 
@@ -52,31 +51,32 @@ export class Keeper {
         this.#values.push(value);
         renewing.set(value, leases);
         for (const lease of leases) {
-            lease.onLost(this.#lost);
+            lease.onLost(this.#onLost);
         }
     }
 
     /** Extends a lock `lead` ms before each expiration, as redlock does. */
     extend(context: { lock: Extensible; extensions: number }, duration: number, lead: number): void {
-        const plan = (delay: number) => {
+        const schedule = () => {
+            const delay = context.lock?.expiration - Date.now() - lead;
             if (!this.#isStopped && !Number.isNaN(delay)) {
-                this.#timer = setTimeout(begin, Math.min(Math.max(delay, 1), LONGEST_DELAY));
+                this.#timer = setTimeout(begin, Math.min(Math.max(delay, 1), MAX_TIMER_MS));
             }
         };
-        const left = () => context.lock?.expiration - Date.now();
         const extend = async () => {
             try {
+                extending.add(context.lock);
                 context.lock = await context.lock.extend(duration);
                 context.extensions += 1;
-                plan(left() - lead);
+                schedule();
             } catch (error) {
-                left() > PAUSE ? plan(PAUSE) : this.#lost(error);
+                this.#onLost(error);
             }
         };
         const begin = () => {
             this.#extension = extend();
         };
-        plan(left() - lead);
+        schedule();
     }
 
     /** Stops the timer, and waits for its last extension. */
@@ -86,7 +86,7 @@ export class Keeper {
         await this.#extension;
     }
 
-    /** Lets the leases expire that a replaced `release` has left. */
+    /** Abandons the leases that an overridden `release` did not release, so that they expire. */
     end(): void {
         for (const value of this.#values) {
             for (const lease of renewing.get(value) ?? []) {

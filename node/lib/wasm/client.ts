@@ -1,12 +1,12 @@
-/** A client: what `native.d.ts` says of it. */
+/** Implements `Client` of `native.d.ts` on the WebAssembly module. */
 
 import type * as Native from "../native.js";
-import { joined } from "./instance.js";
+import { concatBytes } from "./instance.js";
 import { platform } from "./platform.js";
 import type { Port } from "./port.js";
 import { Session } from "./session.js";
 
-/** Closes what was thrown away. */
+/** Closes the session of a client that was garbage-collected. */
 const collected = new FinalizationRegistry((close: () => void) => close());
 
 export class Client implements Native.Client {
@@ -14,37 +14,37 @@ export class Client implements Native.Client {
 
     private constructor(
         readonly port: Port,
-        /** Makes it anew: after a bug. */
-        readonly make: () => Session | Native.Failure,
+        /** Creates a replacement session after the module has trapped. */
+        readonly createSession: () => Session | Native.Failure,
         session: Session,
     ) {
         this.#session = session;
-        this.#keep();
+        this.#register();
     }
 
     static describe(port: Port, url: string, parts: Native.ConnectParts): Client | Native.Failure {
-        const make = () => Session.make(port, url, parts);
-        const session = make();
-        return session instanceof Session ? new Client(port, make, session) : session;
+        const createSession = () => Session.make(port, url, parts);
+        const session = createSession();
+        return session instanceof Session ? new Client(port, createSession, session) : session;
     }
 
-    /** The module that runs for it now. */
+    /** The current session. A session whose module has trapped is replaced first. */
     get session(): Session {
-        if (this.#session.isOver) {
-            const session = this.make();
+        if (this.#session.hasTrapped) {
+            const session = this.createSession();
             if (session instanceof Session) {
                 collected.unregister(this);
                 this.#session = session;
-                this.#keep();
+                this.#register();
             }
         }
         return this.#session;
     }
 
-    #keep(): void {
+    #register(): void {
         const { port } = this;
         const session = this.#session;
-        port.keep(session);
+        port.addSession(session);
         collected.register(this, () => port.close(session, 0), this);
     }
 
@@ -56,31 +56,35 @@ export class Client implements Native.Client {
         return this.#session.prefix;
     }
 
+    get expirySupport(): Native.Client["expirySupport"] {
+        return this.#session.expirySupport;
+    }
+
     beginConnect(): number {
         platform().guard?.prepare();
-        return this.port.begin({ session: this.session }, (calls, number, now) => calls.connect(number, now));
+        return this.port.begin({ session: this.session }, (wasm, number, now) => wasm.connect(number, now));
     }
 
     beginInspect(name: string): number {
         const { session, port } = this;
         const { instance } = session.runner;
-        return port.begin({ session }, (calls, number, now) => calls.inspect(number, instance.putText(name), now));
+        return port.begin({ session }, (wasm, number, now) => wasm.inspect(number, instance.putText(name), now));
     }
 
     beginForceRelease(name: string): number {
         const { session, port } = this;
         const { instance } = session.runner;
-        return port.begin({ session, result: ({ detail }) => detail === 1 }, (calls, number, now) =>
-            calls.force_release(number, instance.putText(name), now),
+        return port.begin({ session, result: ({ detail }) => detail === 1 }, (wasm, number, now) =>
+            wasm.force_release(number, instance.putText(name), now),
         );
     }
 
     beginTokenAction(name: string, token: Uint8Array, action: number, time: number, outage?: number | null): number {
         const { session, port } = this;
         const key = Buffer.from(name);
-        return port.begin({ session, result: ({ detail, number }) => detail === 1 && number }, (calls, number, now) => {
-            session.runner.instance.put(joined([key, token]));
-            calls.token_action(number, key.length, token.length, action, time, outage ?? Number.NaN, now);
+        return port.begin({ session, result: ({ detail, number }) => detail === 1 && number }, (wasm, number, now) => {
+            session.runner.instance.put(concatBytes([key, token]));
+            wasm.token_action(number, key.length, token.length, action, time, outage ?? Number.NaN, now);
         });
     }
 

@@ -1,9 +1,9 @@
-/** What `runtime.ts` is to edge workers. */
+/** Replaces `runtime.ts` in edge workers. */
 
 import type * as Runtime from "../runtime.js";
 
-/** Their channels copy each message for another worker, and a lease can't be copied. @internal */
+/** No diagnostics channels: an edge worker copies each message to another worker, and a lease can't be copied. @internal */
 export const channels: typeof Runtime.channels = undefined;
 
-/** A timer there belongs to one request, and is refused outside of one. So only `flush` takes measurements. @internal */
+/** Does nothing: an edge worker allows timers only within a request. So only `flush` collects measurements. @internal */
 export const repeat: typeof Runtime.repeat = () => () => undefined;

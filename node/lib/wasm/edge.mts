@@ -1,19 +1,21 @@
-/** The module in edge workers. They compile no WebAssembly themselves, so that the bundler has to include it. */
+/** The entry point for edge workers. They can't compile WebAssembly at run time, so the bundler has to include the module. */
 
 import { connect } from "cloudflare:sockets";
-import compiled from "../fencelock.wasm";
+import compiled from "../fencelock-redis.wasm";
+import { createDial } from "./edge-sockets.js";
 import * as native from "./index.js";
-import { usePlatform } from "./platform.js";
-import { dialBy } from "./streams.js";
+import { setPlatform } from "./platform.js";
 
-usePlatform({
-    dial: dialBy(connect),
+setPlatform({
+    dial: createDial(connect),
+    nativeAdvice: "Edge workers have only Redis and Valkey",
     load: () => compiled,
     read: () => {
         throw new Error("edge workers have no files");
     },
-    apart: (run) => run(),
-    // It stands still while the worker computes.
+    environment: undefined,
+    runDetached: (run) => run(),
+    // This clock does not advance while the worker computes.
     clock: () => performance.now(),
     guard: undefined,
 });

@@ -1,9 +1,9 @@
-/** What the module exports. bindings/wasm/README.md says what each does, and what a record is. */
+/** The exports of the WebAssembly module. bindings/wasm/README.md describes each function, and the format of records. */
 
-/** The version of that interface for which this host is written. */
-export const VERSION = 3;
+/** The version of the module's interface that this host implements. */
+export const VERSION = 5;
 
-/** What the module tells, by a record's kind. */
+/** The kinds of the module's output records. */
 export const Kind = {
     CONNECT: 1,
     CLOSE: 2,
@@ -15,10 +15,18 @@ export const Kind = {
     LOST: 8,
     TOLD: 9,
     LOG: 10,
+    START_TLS: 11,
+    WAKE: 12,
 } as const;
 
-/** Where a record's fields are. */
+/** The byte offsets of a record's fields, and the size of a record. */
 export const Field = { NUMBER: 0, KIND: 8, OF: 12, DETAIL: 16, TEXT: 20, LENGTH: 24, MORE: 28, SIZE: 32 } as const;
+
+/** The byte offsets of the fields in the result of `turn`. */
+export const Turn = { WAKE_AT: 0, RECORDS: 8, COUNT: 12, TAKEOVER_AT: 16 } as const;
+
+/** The results of the import `stat`. */
+export const Stat = { MISSING: -1, FAILED: -2, FILE: 1, OPEN_TO_OTHERS: 2 } as const;
 
 export interface Exports {
     readonly memory: WebAssembly.Memory;
@@ -29,6 +37,8 @@ export interface Exports {
     wake(now: number): void;
 
     client(length: number, now: number): number;
+    select(client: number): void;
+    forget_client(client: number): void;
     connect(call: number, now: number): void;
     lock(length: number): number;
     drop_in(lock: number, length: number): number;
@@ -36,6 +46,10 @@ export interface Exports {
     several(lock: number, count: number): number;
     forget_lock(lock: number): void;
     place(lock: number): number;
+    group(count: number, length: number, wait: number, now: number): number;
+    group_step(group: number, areHeld: number, now: number): number;
+    group_accept(group: number, areHeld: number, now: number): number;
+    forget_group(group: number): void;
     acquire(lock: number, call: number, wait: number, now: number): void;
     try_acquire(lock: number, call: number, within: number, now: number): void;
     take_lingering(lock: number, now: number): number;
@@ -61,7 +75,9 @@ export interface Exports {
     ): void;
     close(call: number, grace: number, now: number): void;
     log(rank: number): void;
-    danger(): number;
+    catch_up(now: number): void;
+    take_over(): void;
+    takeover_at(): number;
     measure(on: number): void;
     measurements(): number;
     instruments(): number;
@@ -80,6 +96,7 @@ export interface Exports {
     released(length: number): number;
 
     connected(connection: number, now: number): void;
+    tls_started(connection: number, certificate: number, alpn: number, sent: number, now: number): void;
     received(connection: number, length: number, now: number): void;
     broken(connection: number, why: number, length: number, now: number): void;
 }

@@ -1,124 +1,127 @@
-/** The guard's thread: see `guard.ts`. */
+/** The entry point of the guard thread. `guard.ts` explains its purpose. */
 
 import { parentPort, workerData } from "node:worker_threads";
-import { Control, GUARD, PROGRAM } from "./control.js";
 import { Kind } from "./exports.js";
-import type { Beginning, Order, Report } from "./guard.js";
+import type { GuardCommand, GuardReport, GuardWorkerData } from "./guard.js";
 import { Instance } from "./instance.js";
-import { usePlatform } from "./platform.js";
-import { Runner, type Told, type Users } from "./runner.js";
-import { LAST_CALL, type Shared } from "./session.js";
-import { clockOfThread, system } from "./system.js";
+import { setPlatform } from "./platform.js";
+import { delayUntil, type EventSink, type ModuleEvent, Runner } from "./runner.js";
+import { EXIT_CALL, type SharedClient } from "./session.js";
+import { GUARD, Mutex, PROGRAM, SharedState } from "./shared-state.js";
+import { clockOffset, system } from "./system.js";
 
-const { port, ended, bytes, clock } = workerData as Beginning;
-const ahead = clock - clockOfThread();
-usePlatform({ ...system, clock: () => system.clock() + ahead, guard: undefined });
+const { port, closedFlag, bytes, programClockOffset } = workerData as GuardWorkerData;
+const clockSkew = programClockOffset - clockOffset();
+setPlatform({ ...system, clock: () => system.clock() + clockSkew, guard: undefined });
 
 const compiled = new WebAssembly.Module(bytes);
-/** A program's thread that comes this part of a TTL too late is blocked. */
-const LATE = 1 / 20;
 const NEVER = Number.POSITIVE_INFINITY;
 
-const clients = new Map<number, Guarded>();
-/** Those that are to be closed before the process ends. */
-const ending = new Set<number>();
+const clients = new Map<number, GuardedClient>();
+/** The IDs of the clients that still have to close before the process exits. */
+const closing = new Set<number>();
 
-class Guarded implements Users {
+/** A client as the guard thread sees it. */
+class GuardedClient implements EventSink {
     readonly #runner: Runner;
-    /** The shortest time for which its leases last. */
-    #ttl = NEVER;
+    /** When the timer is due. */
+    #checkAt = NEVER;
     #timer: NodeJS.Timeout | undefined;
 
     constructor(
         readonly id: number,
-        { memory, control }: Shared,
+        { memory, mutex, state, client }: SharedClient,
     ) {
-        this.#runner = new Runner(new Instance(compiled, memory), new Control(control), GUARD, system.dial, this);
+        const instance = new Instance(compiled, memory, new Mutex(mutex));
+        this.#runner = new Runner(instance, new SharedState(state), GUARD, system.dial, this);
+        this.#runner.client = client;
     }
 
-    guard(ttl: number): void {
-        this.#ttl = Math.min(this.#ttl, ttl);
-        this.#look();
+    scheduleCheck(at: number): void {
+        // Reading the clock needs the mutex, which the caller may hold.
+        queueMicrotask(() => {
+            if (at < this.#checkAt) {
+                const delay = this.#runner.query((_, now) => delayUntil(at, now), 0);
+                clearTimeout(this.#timer);
+                this.#checkAt = at;
+                this.#timer = setTimeout(() => this.#check(), delay);
+            }
+        });
     }
 
-    /** Runs the client if its leases or its places in queues are in danger, and the program's thread does nothing about it. */
-    #look(): void {
-        clearTimeout(this.#timer);
-        const { control, instance } = this.#runner;
-        const next = this.#runner.look((calls) => {
-            const danger = calls.danger();
-            control.guarded = danger !== NEVER;
-            return Math.max(danger, control.wakeAt) + this.#ttl * LATE - instance.now();
-        }, NEVER);
-        if (next === NEVER) {
-            this.#ttl = NEVER;
-            return;
+    /** Takes the client over if the module's time for that has come, and schedules the next check. */
+    #check(): void {
+        this.#checkAt = NEVER;
+        const isDue = this.#runner.query((wasm, now) => {
+            const at = wasm.takeover_at();
+            this.#runner.state.checkAt = at;
+            this.scheduleCheck(at);
+            return at <= now;
+        }, false);
+        if (isDue) {
+            this.#runner.run((wasm, now) => wasm.wake(now), true, true);
         }
-        if (next <= 0 && control.runs === PROGRAM) {
-            this.#runner.run((calls, now) => calls.wake(now), true, true);
-        }
-        // No order announces a new lease or wait that is as short as an earlier one.
-        const pause = Math.min(Math.max(next, this.#ttl * LATE), this.#ttl / 2);
-        this.#timer = setTimeout(() => this.#look(), pause);
     }
 
-    /** Ends what this thread has of it. */
-    rest(): void {
-        if (this.#runner.control.runs === PROGRAM) {
-            this.#runner.giveWay();
+    /** Gives up this thread's connections and timer, if the program's thread owns the client again. */
+    yieldToProgram(): void {
+        if (this.#runner.state.owner === PROGRAM) {
+            this.#runner.yieldConnections();
         }
     }
 
     close(): void {
-        this.#runner.run((calls, now) => calls.close(LAST_CALL, 0, now), true, true);
+        this.#runner.run((wasm, now) => wasm.close(EXIT_CALL, 0, now), true, true);
     }
 
     forget(): void {
         clearTimeout(this.#timer);
-        this.#runner.drop();
+        // No check that is being scheduled is earlier.
+        this.#checkAt = -NEVER;
+        this.#runner.disconnect();
     }
 
-    tell(told: Told[]): void {
-        this.#report({ id: this.id, told });
-        if (told.some(({ kind, of }) => kind === Kind.DONE && of === LAST_CALL)) {
-            this.#isClosed();
+    handleEvents(events: ModuleEvent[]): void {
+        this.#report({ id: this.id, events });
+        if (events.some(({ kind, of }) => kind === Kind.DONE && of === EXIT_CALL)) {
+            this.#markClosed();
         }
     }
 
-    takenOver(): void {}
+    handleTakeover(): void {}
 
-    ended(bug: string): void {
-        this.#report({ id: this.id, told: [], bug });
-        this.#isClosed();
+    handleTrap(trap: string): void {
+        this.#report({ id: this.id, events: [], trap });
+        this.#markClosed();
     }
 
-    #report(report: Report): void {
+    #report(report: GuardReport): void {
         port.postMessage(report);
     }
 
-    #isClosed(): void {
-        if (ending.delete(this.id) && ending.size === 0) {
-            Atomics.store(ended, 0, 1);
-            Atomics.notify(ended, 0);
+    #markClosed(): void {
+        if (closing.delete(this.id) && closing.size === 0) {
+            Atomics.store(closedFlag, 0, 1);
+            Atomics.notify(closedFlag, 0);
         }
     }
 }
 
-parentPort?.on("message", (order: Order) => {
-    if (order.kind === "end") {
-        order.ids.forEach((id) => void ending.add(id));
-        order.ids.forEach((id) => void clients.get(id)?.close());
+parentPort?.on("message", (command: GuardCommand) => {
+    if (command.kind === "close") {
+        command.ids.forEach((id) => void closing.add(id));
+        command.ids.forEach((id) => void clients.get(id)?.close());
         return;
     }
-    let client = clients.get(order.id);
-    if (order.kind === "guard") {
-        client ??= new Guarded(order.id, order.client);
-        clients.set(order.id, client);
-        client.guard(order.ttl);
-    } else if (order.kind === "rest") {
-        client?.rest();
+    let client = clients.get(command.id);
+    if (command.kind === "guard") {
+        client ??= new GuardedClient(command.id, command.client);
+        clients.set(command.id, client);
+        client.scheduleCheck(command.at);
+    } else if (command.kind === "yield") {
+        client?.yieldToProgram();
     } else {
         client?.forget();
-        clients.delete(order.id);
+        clients.delete(command.id);
     }
 });

@@ -1,6 +1,6 @@
 /**
- * Keeps the leases and waits of a program whose thread is blocked: a second thread runs the client then. The program's thread takes it
- * back with its next call.
+ * Keeps leases and queue positions alive while the program's thread is blocked: a second thread, the guard, then runs the client.
+ * The program's thread takes the client back with its next call.
  */
 
 import { join } from "node:path";
@@ -8,99 +8,96 @@ import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "
 import { Kind } from "./exports.js";
 import { load } from "./module.js";
 import type { Guard } from "./platform.js";
-import type { Told } from "./runner.js";
-import type { Session, Shared } from "./session.js";
-import { clockOfThread, system } from "./system.js";
+import type { ModuleEvent } from "./runner.js";
+import type { Session, SharedClient } from "./session.js";
+import { clockOffset, system } from "./system.js";
 
-/** What the program's thread tells the guard. */
-export type Order =
-    /** Look after the leases and waits of this client, which last for so many ms without it. */
-    | { readonly kind: "guard"; readonly id: number; readonly client: Shared; readonly ttl: number }
-    /** The program's thread runs it again. */
-    | { readonly kind: "rest"; readonly id: number }
+/** A message from the program's thread to the guard thread. */
+export type GuardCommand =
+    /** Look at this client at the time `at`, or earlier. */
+    | { readonly kind: "guard"; readonly id: number; readonly client: SharedClient; readonly at: number }
+    /** The program's thread has taken the client back. */
+    | { readonly kind: "yield"; readonly id: number }
     | { readonly kind: "forget"; readonly id: number }
-    /** Close these clients, and say so in `Beginning.ended`. */
-    | { readonly kind: "end"; readonly ids: number[] };
+    /** Close these clients, then set `GuardWorkerData.closedFlag`. */
+    | { readonly kind: "close"; readonly ids: number[] };
 
-/** What a client has told the guard, or the bug that ended it. */
-export interface Report {
+/** A message from the guard thread: a client's events, or the text of the trap that ended the client. */
+export interface GuardReport {
     readonly id: number;
-    readonly told: Told[];
-    readonly bug?: string;
+    readonly events: ModuleEvent[];
+    readonly trap?: string;
 }
 
-export interface Beginning {
+/** The `workerData` of the guard thread. */
+export interface GuardWorkerData {
     readonly port: MessagePort;
-    /** 1 once all clients are closed at the end of the process. */
-    readonly ended: Int32Array;
-    /** The module for a thread that shares its memory. */
+    /** Set to 1 once the guard has closed all clients at the exit of the process. */
+    readonly closedFlag: Int32Array;
+    /** The module, rewritten to use memory that another thread has initialized. */
     readonly bytes: Uint8Array;
-    /** The program's clock less the time of the day, in ms. */
-    readonly clock: number;
+    /** The result of `clockOffset` on the program's thread. */
+    readonly programClockOffset: number;
 }
 
-/** The end of the process waits for the server for so many ms at most. */
-const END_TIME = 1200;
-/** How grave a warning is. */
+/** The longest time in ms that the exit of the process waits for the server. */
+const EXIT_TIMEOUT_MS = 1200;
+/** The module's log level for warnings. */
 const WARN = 2;
 
-/** A client that the guard knows. */
-interface Known {
-    readonly id: number;
-    /** The shortest time for which its leases last, as far as the guard knows. */
-    ttl: number;
-}
-
+/** The program's side of the guard. It starts the guard thread on first use. */
 export class ThreadGuard implements Guard {
-    readonly #ended = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
-    readonly #known = new Map<Session, Known>();
+    readonly #closedFlag = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
+    /** The IDs of the clients that were announced to the guard thread. */
+    readonly #ids = new Map<Session, number>();
     readonly #sessions = new Map<number, Session>();
-    #last = 0;
+    #lastId = 0;
     #worker: Worker | undefined;
     #port: MessagePort | undefined;
 
     prepare(): void {
-        // There a new thread keeps the program's waiting for 100 ms, which would be missing in the first lease.
+        // In Deno, starting a thread blocks the program for 100 ms, which the first lease would lose.
         if (process.versions.deno !== undefined) {
-            this.#worker ??= system.apart(() => this.#start());
+            this.#worker ??= system.runDetached(() => this.#start());
         }
     }
 
-    expect(session: Session, ttl: number): void {
-        const { control } = session.runner;
-        const known = this.#known.get(session) ?? this.#add(session);
-        if (!control.guarded || ttl < known.ttl) {
-            known.ttl = control.guarded ? Math.min(ttl, known.ttl) : ttl;
-            control.guarded = true;
-            this.#order({ kind: "guard", id: known.id, client: session.shared as Shared, ttl });
+    scheduleCheck(session: Session, at: number): void {
+        const id = this.#ids.get(session) ?? this.#add(session);
+        try {
+            this.#send({ kind: "guard", id, client: session.shared as SharedClient, at });
+        } catch (error) {
+            // The runtime may forbid threads. The caller would take that for a trap of the module.
+            this.#warn(error as Error);
+            this.#ids.delete(session);
+            this.#sessions.delete(id);
         }
     }
 
-    #add(session: Session): Known {
-        this.#last += 1;
-        const known = { id: this.#last, ttl: Number.POSITIVE_INFINITY };
-        this.#known.set(session, known);
-        this.#sessions.set(known.id, session);
-        return known;
+    #add(session: Session): number {
+        this.#lastId += 1;
+        this.#ids.set(session, this.#lastId);
+        this.#sessions.set(this.#lastId, session);
+        return this.#lastId;
     }
 
-    #order(order: Order): void {
-        this.#worker ??= system.apart(() => this.#start());
-        this.#worker.postMessage(order);
+    #send(command: GuardCommand): void {
+        this.#worker ??= system.runDetached(() => this.#start());
+        this.#worker.postMessage(command);
     }
 
     #start(): Worker {
         const { port1, port2 } = new MessageChannel();
-        const [bytes, clock] = [load().other as Uint8Array, clockOfThread()];
-        const beginning: Beginning = { port: port2, ended: this.#ended, bytes, clock };
-        // Node would open the program's own output for the thread, and a pipe that it opens never blocks: writes by
-        // `fs.writeSync` could then lose their end.
+        const [bytes, programClockOffset] = [load().guardBytes as Uint8Array, clockOffset()];
+        const workerData: GuardWorkerData = { port: port2, closedFlag: this.#closedFlag, bytes, programClockOffset };
+        // By default Node opens the program's stdout and stderr for a worker, which makes a pipe non-blocking. The program's own
+        // `fs.writeSync` could then be cut short.
         const output = { stdout: true, stderr: true };
-        const options = { workerData: beginning, transferList: [port2], execArgv: [], name: "fencelock", ...output };
+        const options = { workerData, transferList: [port2], execArgv: [], name: "fencelock", ...output };
         const worker = new Worker(join(__dirname, "guard-thread.js"), options);
         worker.on("error", (error) => this.#warn(error));
-        port1.on("message", (report: Report) => this.#hear(report));
-        // Neither keeps the process.
+        port1.on("message", (report: GuardReport) => this.#handleReport(report));
+        // Neither the port nor the worker may keep the process alive.
         port1.unref();
         worker.unref();
         this.#port = port1;
@@ -110,45 +107,46 @@ export class ThreadGuard implements Guard {
     #warn(error: Error): void {
         const message = `leases are lost while the program blocks its event loop: the thread that renews them then has ended by ${error}`;
         const [session] = this.#sessions.values();
-        session?.tell([{ kind: Kind.LOG, of: 0, number: 0, detail: WARN, said: { message, fields: [] } }]);
+        session?.handleEvents([{ kind: Kind.LOG, of: 0, number: 0, detail: WARN, payload: { message, fields: [] } }]);
     }
 
-    #hear({ id, told, bug }: Report): void {
+    #handleReport({ id, events, trap }: GuardReport): void {
         const session = this.#sessions.get(id);
-        session?.tell(told);
-        if (bug !== undefined) {
-            session?.ended(bug);
+        session?.handleEvents(events);
+        if (trap !== undefined) {
+            // Another client of the same instance may be running, and its mutex is not reentrant.
+            queueMicrotask(() => session?.handleTrap(trap));
         }
     }
 
-    takenOver(session: Session): void {
-        for (let next = this.#next(); next !== undefined; next = this.#next()) {
-            this.#hear(next.message);
+    handleTakeover(session: Session): void {
+        for (let next = this.#receiveReport(); next !== undefined; next = this.#receiveReport()) {
+            this.#handleReport(next.message);
         }
-        const known = this.#known.get(session);
-        if (known !== undefined) {
-            this.#order({ kind: "rest", id: known.id });
+        const id = this.#ids.get(session);
+        if (id !== undefined) {
+            this.#send({ kind: "yield", id });
         }
     }
 
-    #next(): { message: Report } | undefined {
+    #receiveReport(): { message: GuardReport } | undefined {
         return this.#port && receiveMessageOnPort(this.#port);
     }
 
     forget(session: Session): void {
-        const known = this.#known.get(session);
-        if (known !== undefined) {
-            this.#known.delete(session);
-            this.#sessions.delete(known.id);
-            this.#order({ kind: "forget", id: known.id });
+        const id = this.#ids.get(session);
+        if (id !== undefined) {
+            this.#ids.delete(session);
+            this.#sessions.delete(id);
+            this.#send({ kind: "forget", id });
         }
     }
 
-    end(sessions: readonly Session[]): void {
-        const ids = sessions.flatMap((session) => this.#known.get(session)?.id ?? []);
+    closeAtExit(sessions: readonly Session[]): void {
+        const ids = sessions.flatMap((session) => this.#ids.get(session) ?? []);
         if (ids.length > 0) {
-            this.#order({ kind: "end", ids });
-            Atomics.wait(this.#ended, 0, 0, END_TIME);
+            this.#send({ kind: "close", ids });
+            Atomics.wait(this.#closedFlag, 0, 0, EXIT_TIMEOUT_MS);
         }
     }
 }

@@ -1,4 +1,4 @@
-/** The classes of `native.d.ts`, on the WebAssembly module. */
+/** The classes of `native.d.ts`, implemented on the WebAssembly module. */
 
 export { Client } from "./client.js";
 export { Lock } from "./lock.js";

@@ -1,39 +1,45 @@
-/** One running module: its memory, and the time. It has no sockets and decides nothing. */
+/** An instance of the module: its imports, its memory and its clock. This layer has no sockets and makes no decisions. */
 
 import type { Failure } from "../native.js";
-import { type Exports, Field, VERSION } from "./exports.js";
+import { type Exports, Field, Stat, VERSION } from "./exports.js";
 import { platform } from "./platform.js";
+import { Mutex } from "./shared-state.js";
 
-// The program's tests may put another in its place.
-const wall = Date.now;
+// Captured at load, as the program's tests may install a fake clock.
+const wallClock = Date.now;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-/** Between two looks the time of the day gets ahead of the other clock by so many ms at most, or something has happened. */
-const APART = 2;
+/** A change of this many ms in the offset between the wall clock and the monotonic clock means a sleep or a pause. */
+const MAX_CLOCK_DRIFT_MS = 2;
 
-/** What a clock says, and the time of the day at the same moment. */
-export function together(clock: () => number): [number, number] {
+/** Reads `clock` and the wall clock within 1 ms of each other, and returns both times. */
+export function readClocks(clock: () => number): [number, number] {
     for (;;) {
         const before = clock();
-        const time = wall();
+        const time = wallClock();
         if (clock() - before < 1) {
             return [before, time];
         }
     }
 }
 
-/** Node's buffers share memory, and are made faster. */
-const room: (length: number) => Uint8Array =
+/** Allocates bytes without zeroing them. Node's pooled buffers are faster than a new `Uint8Array`. */
+const allocate: (length: number) => Uint8Array =
     typeof Buffer === "undefined" ? (length) => new Uint8Array(length) : Buffer.allocUnsafe;
 
-/** Why a lease was lost, by number. */
+/** The names of error details, indexed by their number in a record. */
+const DETAILS = [undefined, "no_permission", "open_transaction"];
+/** The names of loss reasons, indexed by their number in a record. */
 const LOSSES = ["", "expired", "refused", "max_hold", "closed", "forked", "session", "failed_over"];
 
 export const lossName = (number: number): string => LOSSES[number] ?? "expired";
 
-/** Byte arrays, one behind the other. */
-export function joined(parts: Uint8Array[]): Uint8Array {
+/** Returns the message of anything that was thrown. */
+export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+
+/** Concatenates byte arrays. */
+export function concatBytes(parts: Uint8Array[]): Uint8Array {
     const all = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
     let at = 0;
     for (const part of parts) {
@@ -44,30 +50,46 @@ export function joined(parts: Uint8Array[]): Uint8Array {
 }
 
 export class Instance {
-    readonly calls: Exports;
-    /** What a bug of the module has said. */
+    readonly wasm: Exports;
+    /** The message of the module's panic, which it reports just before it traps. */
     panic: string | undefined;
+    /** Why the runtime denied access to a variable or a file. The module treats those as missing, so the host fails the call. */
+    denial: string | undefined;
     readonly #memory: WebAssembly.Memory;
     readonly #clock = platform().clock;
-    /** How far the time of the day was ahead of that at the last look. */
-    #apart = Number.NaN;
+    /** The wall clock minus the monotonic clock, when both were last read together. */
+    #wallOffset = Number.NaN;
     #bytes: Uint8Array = new Uint8Array();
     #view: DataView = new DataView(new ArrayBuffer(0));
 
-    /** @param memory The memory that it shares with another thread; without one it has its own. */
-    constructor(module: WebAssembly.Module, memory?: WebAssembly.Memory) {
+    /**
+     * @param memory Memory shared with another thread. Without it, the instance has its own.
+     * @param mutex The mutex of the thread that instantiated the module on this memory first.
+     */
+    constructor(
+        module: WebAssembly.Module,
+        readonly memory?: WebAssembly.Memory,
+        readonly mutex: Mutex = Mutex.make(memory !== undefined),
+    ) {
         const host = {
             memory,
-            random: (to: number, count: number) => this.#random(to, count),
-            read: (path: number, length: number, to: number, room: number) => this.#read(path, length, to, room),
+            random: (to: number, count: number) => this.#fillRandom(to, count),
+            read: (path: number, length: number, to: number, capacity: number) =>
+                this.#readFile(path, length, to, capacity),
+            variable: (name: number, length: number, to: number, capacity: number) =>
+                this.#writeText(() => platform().environment?.variable(this.text(name, length)), to, capacity),
+            fact: (which: number, to: number, capacity: number) =>
+                this.#writeText(() => platform().environment?.facts[which]?.(), to, capacity),
+            stat: (path: number, length: number, size: number) => this.#stat(this.text(path, length), size),
+            unix_time: () => wallClock(),
             panicked: (text: number, length: number) => {
                 this.panic = this.text(text, length);
             },
         };
         const { exports } = new WebAssembly.Instance(module, { host });
-        this.calls = exports as unknown as Exports;
-        this.#memory = memory ?? this.calls.memory;
-        const version = this.calls.version();
+        this.wasm = exports as unknown as Exports;
+        this.#memory = memory ?? this.wasm.memory;
+        const version = this.wasm.version();
         if (version !== VERSION) {
             throw new Error(
                 `fencelock.wasm speaks version ${version} of its interface, and this package ${VERSION}; install both from one release`,
@@ -75,36 +97,36 @@ export class Instance {
         }
     }
 
-    /** The time by a clock that runs on while the machine sleeps. */
+    /** Returns the time in ms by a clock that keeps running while the machine sleeps. */
     now(): number {
         let clock = this.#clock();
-        let time = wall();
-        if (!(Math.abs(time - clock - this.#apart) < APART)) {
-            // The machine has slept, or this thread had to stand still between the two.
-            [clock, time] = together(this.#clock);
-            this.#apart = time - clock;
+        let time = wallClock();
+        if (!(Math.abs(time - clock - this.#wallOffset) < MAX_CLOCK_DRIFT_MS)) {
+            // The machine has slept, or this thread was paused between the two readings.
+            [clock, time] = readClocks(this.#clock);
+            this.#wallOffset = time - clock;
         }
-        return this.calls.time(clock, time);
+        return this.wasm.time(clock, time);
     }
 
-    /** Memory dies when it grows, unless it is shared: then there is more of it elsewhere. */
-    #reach(end: number): void {
+    /** Recreates the views unless they cover `end`. Growth detaches the views of unshared memory, and does not extend shared ones. */
+    #refreshViews(end: number): void {
         if (end > this.#bytes.length) {
             this.#bytes = new Uint8Array(this.#memory.buffer);
             this.#view = new DataView(this.#memory.buffer);
         }
     }
 
-    /** A view that shows this record. */
-    record(at: number): DataView {
-        this.#reach(at + Field.SIZE);
+    /** Returns a view of the whole memory that covers the record at this address. */
+    viewRecord(at: number): DataView {
+        this.#refreshViews(at + Field.SIZE);
         return this.#view;
     }
 
-    /** What stands somewhere, to keep. */
+    /** Copies bytes out of the module's memory, so that they outlive the next call. */
     copy(at: number, length: number): Uint8Array {
-        this.#reach(at + length);
-        const copy = room(length);
+        this.#refreshViews(at + length);
+        const copy = allocate(length);
         copy.set(this.#bytes.subarray(at, at + length));
         return copy;
     }
@@ -113,16 +135,16 @@ export class Instance {
         return length === 0 ? "" : decoder.decode(this.copy(at, length));
     }
 
-    /** The text of a record. */
+    /** Reads the text of the record at this address. */
     recordText(at: number): string {
-        const view = this.record(at);
+        const view = this.viewRecord(at);
         return this.text(view.getUint32(at + Field.TEXT, true), view.getUint32(at + Field.LENGTH, true));
     }
 
-    /** Writes bytes where the next call reads them; their length. */
+    /** Writes the input of the next call, and returns its length in bytes. */
     put(bytes: Uint8Array): number {
-        const at = this.calls.buffer(bytes.length);
-        this.#reach(at + bytes.length);
+        const at = this.wasm.buffer(bytes.length);
+        this.#refreshViews(at + bytes.length);
         this.#bytes.set(bytes, at);
         return bytes.length;
     }
@@ -131,30 +153,31 @@ export class Instance {
         return this.put(encoder.encode(text));
     }
 
-    /** Writes whole numbers for the next call; how many. */
+    /** Writes 32-bit integers as the input of the next call, and returns their count. */
     putNumbers(numbers: number[]): number {
         const written = new Uint8Array(Uint32Array.from(numbers).buffer);
         return this.put(written) / Uint32Array.BYTES_PER_ELEMENT;
     }
 
-    /** Writes a description: numbers, and behind them texts, whose lengths are among them. */
-    describe(numbers: (number | undefined)[], texts: (string | Uint8Array | undefined)[]): number {
+    /** Writes the input of the next call as floats (`numbers`, then the lengths of `texts`) followed by the texts. Returns its length. */
+    putDescription(numbers: (number | undefined)[], texts: (string | Uint8Array | undefined)[]): number {
         const written = texts.map((text) =>
             typeof text === "string" ? encoder.encode(text) : (text ?? new Uint8Array()),
         );
         const lengths = texts.map((text, at) => (text === undefined ? Number.NaN : (written[at] as Uint8Array).length));
         const all = Float64Array.from([...numbers.map((number) => number ?? Number.NaN), ...lengths]);
-        return this.put(joined([new Uint8Array(all.buffer), ...written]));
+        return this.put(concatBytes([new Uint8Array(all.buffer), ...written]));
     }
 
-    /** The error in a record of that kind. */
-    failure(at: number): Failure {
-        const view = this.record(at);
+    /** Decodes the error in a `FAILED` record. */
+    readFailure(at: number): Failure {
+        const view = this.viewRecord(at);
         const detail = view.getUint32(at + Field.DETAIL, true);
         const more = view.getUint32(at + Field.MORE, true);
         const [from, length] = [view.getUint32(at + Field.TEXT, true), view.getUint32(at + Field.LENGTH, true)];
         const name = view.getFloat64(at + Field.NUMBER, true);
         const loss = more >>> 8;
+        const code = DETAILS[(more & 0xff) >>> 2];
         return {
             number: detail,
             message: this.text(from, length - name),
@@ -162,28 +185,57 @@ export class Instance {
             ambiguous: (more & 2) !== 0,
             ...(name === 0 ? {} : { lock: this.text(from + length - name, name) }),
             ...(loss === 0 ? {} : { reason: lossName(loss) }),
+            ...(code === undefined ? {} : { detail: code }),
         };
     }
 
-    #random(to: number, count: number): void {
-        // Shared memory can't be filled directly. Each token has its own bytes: a copy of this process would repeat a store of them.
+    #fillRandom(to: number, count: number): void {
+        // `getRandomValues` refuses shared memory. Nothing is buffered, as a copy of this process would repeat the buffered bytes.
         const bytes = crypto.getRandomValues(new Uint8Array(count));
-        this.#reach(to + count);
+        this.#refreshViews(to + count);
         this.#bytes.set(bytes, to);
     }
 
-    #give(bytes: Uint8Array, to: number, room: number): number {
-        const given = bytes.subarray(0, room);
-        this.#reach(to + room);
-        this.#bytes.set(given, to);
-        return given.length;
+    #writeBytes(bytes: Uint8Array, to: number, capacity: number): number {
+        const truncated = bytes.subarray(0, capacity);
+        this.#refreshViews(to + capacity);
+        this.#bytes.set(truncated, to);
+        return truncated.length;
     }
 
-    #read(path: number, length: number, to: number, room: number): number {
+    /** Writes the result of `find` to the module's memory, and returns its length; -1 if it is missing or can't be found out. */
+    #writeText(find: () => string | undefined, to: number, capacity: number): number {
         try {
-            return this.#give(platform().read(this.text(path, length)), to, room);
+            const text = find();
+            return text === undefined ? -1 : this.#writeBytes(encoder.encode(text), to, capacity);
         } catch (error) {
-            return -1 - this.#give(encoder.encode(error instanceof Error ? error.message : String(error)), to, room);
+            this.denial ??= messageOf(error);
+            return -1;
+        }
+    }
+
+    #stat(path: string, size: number): number {
+        try {
+            const file = platform().environment?.stat(path);
+            if (file === undefined) {
+                return Stat.MISSING;
+            }
+            this.viewRecord(size).setFloat64(size, file.size, true);
+            return (file.isFile ? Stat.FILE : 0) | (file.isOpenToOthers ? Stat.OPEN_TO_OTHERS : 0);
+        } catch (error) {
+            // The module treats an error of the operating system as the native one does.
+            if ((error as NodeJS.ErrnoException).syscall === undefined) {
+                this.denial ??= messageOf(error);
+            }
+            return Stat.FAILED;
+        }
+    }
+
+    #readFile(path: number, length: number, to: number, capacity: number): number {
+        try {
+            return this.#writeBytes(platform().read(this.text(path, length)), to, capacity);
+        } catch (error) {
+            return -1 - this.#writeBytes(encoder.encode(messageOf(error)), to, capacity);
         }
     }
 }

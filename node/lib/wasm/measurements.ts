@@ -1,4 +1,4 @@
-/** The measurements of this thread's clients, added up: what `native.d.ts` says of a `Meter`. Each module only knows its own. */
+/** Implements `Meter` of `native.d.ts`. Each instance of the module measures only itself, so this file sums this thread's clients. */
 
 import type { Instrument, Series } from "../measurements.js";
 import type * as Native from "../native.js";
@@ -6,44 +6,44 @@ import { Instance } from "./instance.js";
 import { load } from "./module.js";
 import type { Runner } from "./runner.js";
 
-/** The limits of one module also hold for all together, as an edge worker has a client for each request. */
-const MOST_VALUES = 2000;
-const MOST_GROUPS = 100;
+/** The module's limits on histogram values and groups. They also apply to the sum, as an edge worker has a client per request. */
+const MAX_VALUES = 2000;
+const MAX_GROUPS = 100;
 const GROUP = "fencelock.group";
 
-/** A series until it is taken. */
-interface Sum extends Series {
+/** A series that accumulates until the next `take`. */
+interface AccumulatedSeries extends Series {
     readonly values: number[];
-    /** How many values of a histogram there were. */
+    /** How many values a histogram has had, including those that sampling dropped. */
     seen: number;
 }
 
 const clients = new Set<Runner>();
 const groups = new Set<string>();
-const sums = new Map<string, Sum>();
-let isOn = false;
-let described: string | undefined;
+const sums = new Map<string, AccumulatedSeries>();
+let isMeasuring = false;
+let instrumentsJson: string | undefined;
 let kinds: Map<string, Instrument["kind"]> | undefined;
 
-/** Measures a new client like the others. */
+/** Adds a new client to the measured ones. */
 export function addClient(runner: Runner): void {
     clients.add(runner);
-    if (isOn) {
-        runner.look((calls) => calls.measure(1), undefined);
+    if (isMeasuring) {
+        runner.query((wasm) => wasm.measure(1), undefined);
     }
 }
 
-/** Keeps the last measurements of a client that is over. */
+/** Removes a client that has ended, and keeps its last measurements. */
 export function removeClient(runner: Runner): void {
-    if (clients.delete(runner) && isOn) {
-        const last = takeFrom(runner);
-        // It has no leases and waiters any more, whatever it has counted.
-        last.map((series) => (kindOf(series) === "level" ? { ...series, values: [0] } : series)).forEach(add);
+    if (clients.delete(runner) && isMeasuring) {
+        const last = takeSeriesFrom(runner);
+        // The client has no leases or waiters any more, whatever its last levels were.
+        last.map((series) => (kindOf(series) === "level" ? { ...series, values: [0] } : series)).forEach(accumulate);
     }
 }
 
-function takeFrom(runner: Runner): Series[] {
-    return JSON.parse(runner.look((calls) => runner.instance.recordText(calls.measurements()), "[]"));
+function takeSeriesFrom(runner: Runner): Series[] {
+    return JSON.parse(runner.query((wasm) => runner.instance.recordText(wasm.measurements()), "[]"));
 }
 
 function kindOf({ name }: Series): Instrument["kind"] | undefined {
@@ -51,22 +51,22 @@ function kindOf({ name }: Series): Instrument["kind"] | undefined {
     return kinds.get(name);
 }
 
-/** Moves a surplus group to `other`. */
-function admitted(attributes: Series["attributes"]): Series["attributes"] {
+/** Returns the attributes, with the group replaced by `other` once there are too many groups. */
+function limitGroups(attributes: Series["attributes"]): Series["attributes"] {
     const group = attributes[GROUP];
     if (group === undefined || group === "default" || groups.has(group)) {
         return attributes;
     }
-    if (groups.size >= MOST_GROUPS) {
+    if (groups.size >= MAX_GROUPS) {
         return { ...attributes, [GROUP]: "other" };
     }
     groups.add(group);
     return attributes;
 }
 
-function add(series: Series): void {
+function accumulate(series: Series): void {
     const { name } = series;
-    const attributes = admitted(series.attributes);
+    const attributes = limitGroups(series.attributes);
     const key = JSON.stringify([name, attributes]);
     const sum = sums.get(key) ?? { name, attributes, values: [], seen: 0 };
     sums.set(key, sum);
@@ -74,10 +74,10 @@ function add(series: Series): void {
     for (const value of series.values) {
         if (isHistogram) {
             sum.seen += 1;
-            // Every value has the same chance to be among those that are kept.
-            const place = sum.seen <= MOST_VALUES ? sum.seen - 1 : Math.floor(Math.random() * sum.seen);
-            if (place < MOST_VALUES) {
-                sum.values[place] = value;
+            // Reservoir sampling: every value has the same chance to be kept.
+            const index = sum.seen <= MAX_VALUES ? sum.seen - 1 : Math.floor(Math.random() * sum.seen);
+            if (index < MAX_VALUES) {
+                sum.values[index] = value;
             }
         } else {
             sum.values[0] = (sum.values[0] ?? 0) + value;
@@ -85,8 +85,8 @@ function add(series: Series): void {
     }
 }
 
-/** Levels stay, so that the level of a client that is gone falls to 0. */
-function beginAnew(): void {
+/** Clears the sums. Levels are kept at 0, so that the level of a removed client is still reported. */
+function resetSums(): void {
     for (const [key, sum] of sums) {
         if (kindOf(sum) === "level") {
             sum.values[0] = 0;
@@ -96,41 +96,41 @@ function beginAnew(): void {
     }
 }
 
-function measure(on: boolean): void {
-    isOn = on;
-    beginAnew();
+function setMeasuring(on: boolean): void {
+    isMeasuring = on;
+    resetSums();
     for (const runner of clients) {
-        runner.look((calls) => calls.measure(Number(on)), undefined);
+        runner.query((wasm) => wasm.measure(Number(on)), undefined);
     }
 }
 
-/** A thread has one at a time. */
+/** Turns measuring on for this thread's clients. A thread has one meter at a time. */
 export class Meter implements Native.Meter {
     static start(): Meter {
-        measure(true);
+        setMeasuring(true);
         return new Meter();
     }
 
     static instruments(): string {
-        if (described === undefined) {
+        if (instrumentsJson === undefined) {
             const { module, memory } = load();
             const instance = new Instance(module, memory?.());
-            described = instance.recordText(instance.calls.instruments());
+            instrumentsJson = instance.recordText(instance.wasm.instruments());
         }
-        return described;
+        return instrumentsJson;
     }
 
     take(): string {
         for (const runner of clients) {
-            takeFrom(runner).forEach(add);
+            takeSeriesFrom(runner).forEach(accumulate);
         }
         const all = [...sums.values()].map(({ name, attributes, values }) => ({ name, attributes, values }));
         const taken = JSON.stringify(all);
-        beginAnew();
+        resetSums();
         return taken;
     }
 
     stop(): void {
-        measure(false);
+        setMeasuring(false);
     }
 }

@@ -1,32 +1,32 @@
 /** Compiles the module once. */
 
 import { platform } from "./platform.js";
-import { shareable } from "./sharing.js";
+import { toShareable } from "./shared-memory.js";
 
-export interface Loaded {
+export interface LoadedModule {
     readonly module: WebAssembly.Module;
-    /** Makes memory for a client that threads share; without it each client has its own. */
+    /** Creates shared memory for an instance; missing in runtimes without threads, where an instance has its own memory. */
     readonly memory?: () => WebAssembly.Memory;
-    /** The module's bytes for the other thread. */
-    readonly other?: Uint8Array;
+    /** The module's bytes for the guard thread. */
+    readonly guardBytes?: Uint8Array;
 }
 
-let loaded: Loaded | undefined;
+let loaded: LoadedModule | undefined;
 
-export function load(): Loaded {
+export function load(): LoadedModule {
     loaded ??= compile();
     return loaded;
 }
 
-function compile(): Loaded {
+function compile(): LoadedModule {
     const { guard, load } = platform();
-    const given = load();
-    if (given instanceof WebAssembly.Module) {
-        return { module: given };
+    const source = load();
+    if (source instanceof WebAssembly.Module) {
+        return { module: source };
     }
     if (guard === undefined) {
-        return { module: new WebAssembly.Module(given) };
+        return { module: new WebAssembly.Module(source) };
     }
-    const { first, other, pages } = shareable(given);
-    return { module: new WebAssembly.Module(first), memory: () => new WebAssembly.Memory(pages), other };
+    const { programBytes, guardBytes, pages } = toShareable(source);
+    return { module: new WebAssembly.Module(programBytes), memory: () => new WebAssembly.Memory(pages), guardBytes };
 }

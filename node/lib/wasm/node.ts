@@ -1,10 +1,11 @@
-/** The module in Node, Bun and Deno. */
+/** The entry point of the WebAssembly host for Node, Bun and Deno. */
 
+import { onDenoCrash } from "./deno.js";
 import { ThreadGuard } from "./guard.js";
 import * as native from "./index.js";
-import { usePlatform } from "./platform.js";
+import { setPlatform } from "./platform.js";
 import { system } from "./system.js";
 
-usePlatform({ ...system, guard: new ThreadGuard() });
+setPlatform({ ...system, onCrash: onDenoCrash, guard: new ThreadGuard() });
 
 export { native };

@@ -1,81 +1,81 @@
-/** Collects what the clients of this thread tell, and delivers it to JavaScript: most of it as numbers. */
+/** Queues the events of this thread's clients, and delivers them as outcomes in the native module's format: mostly numbers. */
 
 import type * as Native from "../native.js";
 import { Kind } from "./exports.js";
-import type { Told } from "./runner.js";
+import type { ModuleEvent } from "./runner.js";
 import type { Session } from "./session.js";
 
 const LEVELS = ["", "error", "warn", "info", "debug", "trace"];
-const EACH = 5;
+const NUMBERS_PER_OUTCOME = 5;
 
 export class Outcomes {
-    #told: [Session, Told[]][] = [];
-    /** Five for each outcome: the operation's, whether it brought a lease, that lease's, its fence, and the ms that it waited. */
+    #events: [Session, ModuleEvent[]][] = [];
+    /** Five numbers per outcome: the operation, 1 if a lease was granted, the lease, its fencing token, and the ms that it waited. */
     #numbers: number[] = [];
-    #others: [number: number, failed: boolean, outcome: unknown][] = [];
-    #waits = false;
+    #nonNumericOutcomes: [number: number, failed: boolean, outcome: unknown][] = [];
+    #isScheduled = false;
 
     constructor(
         readonly numbers: Float64Array,
         readonly deliver: (count: number, others: unknown[] | null) => void,
-        /** Turns an event of the module into an outcome, by one of the three below. */
-        readonly read: (session: Session, told: Told) => void,
+        /** Turns an event of the module into an outcome, by calling `addGrant`, `addDone` or `add`. */
+        readonly handleEvent: (session: Session, event: ModuleEvent) => void,
     ) {}
 
-    /** Whoever has begun an operation just now begins to wait for it before it is delivered. */
-    #soon(): void {
-        if (!this.#waits) {
-            this.#waits = true;
-            queueMicrotask(() => this.#tell());
+    /** Delivers in a microtask, so that a caller can start waiting first, even if its operation completed at once. */
+    #scheduleDelivery(): void {
+        if (!this.#isScheduled) {
+            this.#isScheduled = true;
+            queueMicrotask(() => this.#processEvents());
         }
     }
 
-    told(session: Session, told: Told[]): void {
-        this.#told.push([session, told]);
-        this.#soon();
+    addEvents(session: Session, events: ModuleEvent[]): void {
+        this.#events.push([session, events]);
+        this.#scheduleDelivery();
     }
 
-    granted(number: number, lease: number, fence: number, waited: number): void {
+    addGrant(number: number, lease: number, fence: number, waited: number): void {
         this.#numbers.push(number, 1, lease, fence, waited);
-        this.#soon();
+        this.#scheduleDelivery();
     }
 
-    done(number: number): void {
+    addDone(number: number): void {
         this.#numbers.push(number, 0, 0, 0, 0);
-        this.#soon();
+        this.#scheduleDelivery();
     }
 
     add(number: number, failed: boolean, outcome: unknown): void {
-        this.#others.push([number, failed, outcome]);
-        this.#soon();
+        this.#nonNumericOutcomes.push([number, failed, outcome]);
+        this.#scheduleDelivery();
     }
 
-    #tell(): void {
-        // What is read may have the clients tell more.
-        for (let next = this.#told.shift(); next !== undefined; next = this.#told.shift()) {
-            const [session, told] = next;
-            for (const each of told) {
-                if (each.kind === Kind.LOG) {
-                    const record = { ...(each.said as Native.RecordParts), level: LEVELS[each.detail] };
-                    this.#others.push([0, false, record]);
+    #processEvents(): void {
+        // Handling an event may call the module, and so queue more events.
+        for (let next = this.#events.shift(); next !== undefined; next = this.#events.shift()) {
+            const [session, events] = next;
+            for (const event of events) {
+                if (event.kind === Kind.LOG) {
+                    const record = { ...(event.payload as Native.RecordParts), level: LEVELS[event.detail] };
+                    this.#nonNumericOutcomes.push([0, false, record]);
                 } else {
-                    this.read(session, each);
+                    this.handleEvent(session, event);
                 }
             }
         }
-        this.#waits = false;
+        this.#isScheduled = false;
         this.#flush();
     }
 
     #flush(): void {
-        const [numbers, others] = [this.#numbers, this.#others];
+        const [numbers, others] = [this.#numbers, this.#nonNumericOutcomes];
         this.#numbers = [];
-        this.#others = [];
-        const room = this.numbers.length;
-        for (let at = 0; at < numbers.length; at += room) {
-            const now = numbers.length <= room ? numbers : numbers.slice(at, at + room);
-            this.numbers.set(now);
-            this.deliver(now.length / EACH, null);
+        this.#nonNumericOutcomes = [];
+        const capacity = this.numbers.length;
+        for (let at = 0; at < numbers.length; at += capacity) {
+            const batch = numbers.length <= capacity ? numbers : numbers.slice(at, at + capacity);
+            this.numbers.set(batch);
+            this.deliver(batch.length / NUMBERS_PER_OUTCOME, null);
         }
         if (others.length > 0) {
             this.deliver(0, others);

@@ -1,14 +1,14 @@
-/** The operations of this thread's clients, and the leases that they brought, by number: what `native.d.ts` says of a `Port`. */
+/** Implements `Port` of `native.d.ts`: tracks the pending operations and the leases of this thread's clients by number. */
 
 import type * as Native from "../native.js";
 import { type Exports, Field, Kind } from "./exports.js";
 import { lossName } from "./instance.js";
 import { Outcomes } from "./outcomes.js";
 import { platform } from "./platform.js";
-import type { Told } from "./runner.js";
-import { forwardLog, type Listener, latestSession, type Session } from "./session.js";
+import type { ModuleEvent } from "./runner.js";
+import { forwardLog, latestSession, type Session, type SessionListener } from "./session.js";
 
-const KINDS = [
+const ERROR_KINDS = [
     "acquire_timeout",
     "would_deadlock",
     "not_held",
@@ -26,45 +26,50 @@ const LOST = 4;
 const INTERNAL = 12;
 const EXPIRED = 1;
 const FOREVER = Number.POSITIVE_INFINITY;
-const LONGEST_TIMER = 2 ** 31 - 1;
+const MAX_TIMER_MS = 2 ** 31 - 1;
+/** The highest number of an operation or a lease, after which the numbers restart at 1. */
+const MAX_NUMBER = 2 ** 31 - 1;
 
-/** What somebody waits for. */
+/** An operation whose outcome a caller is waiting for. */
 export interface Operation {
-    /** The client's; several have those of an operation with parts. */
+    /** The session that runs the operation; missing for an acquire across clients, whose parts are separate operations. */
     readonly session?: Session;
-    /** The lease whose number is nobody's after it. */
+    /** For a release: the lease whose number is freed on success. */
     readonly releases?: number;
     /** Reads the result from the record `done`, for an operation that has one. */
-    readonly result?: (done: Told) => unknown;
-    /** For an acquire that may wait: for how many ms its place in the queue lasts without the client. */
-    readonly window?: number | undefined;
-    /** For how many ms a lease lasts that it brings, if that is renewed. */
-    readonly renewed?: number | undefined;
-    /** Hears of its outcome, instead of JavaScript. */
-    readonly ended?: ((told: Told) => void) | undefined;
-    /** Gives up an operation with parts. */
-    readonly giveUp?: () => void;
-    /** Whether the client is over after it. */
+    readonly result?: (done: ModuleEvent) => unknown;
+    /** Receives the outcome in place of `deliver`. */
+    readonly onOutcome?: ((event: ModuleEvent) => void) | undefined;
+    /** Cancels an acquire across clients. */
+    readonly cancel?: () => void;
+    /** Whether the operation closes the client. */
     readonly closes?: boolean;
 }
 
-type Begun = Operation & { readonly session: Session };
+type SessionOperation = Operation & { readonly session: Session };
 
-/** A lease of this thread's. */
-interface Held {
-    readonly session: Session;
-    /** The module's number of it. */
-    readonly lease: number;
-    /** Those that were taken with it, and that nobody has asked for. */
-    others?: number[];
-    /** The acquire that brought the lease, which continues if its caller can't accept the lease. */
-    acquire?: Operation | undefined;
-    /** For the first lease of locks of several clients: releases all of them, and begins their acquire again. */
-    restart?: (() => number) | undefined;
-    watched: boolean;
+/** An acquire that continues if its caller can't accept its leases. */
+interface Resumable {
+    accept(): boolean;
+    /** Returns the number of the new operation. */
+    resume(): number;
 }
 
-function failure(number: number, text: string): Native.Failure {
+/** The port's record of a lease. */
+interface LeaseEntry {
+    readonly session: Session;
+    /** The lease's number in the module, which differs from its number in the port. */
+    readonly lease: number;
+    /** The leases of other clients that were acquired with this one, and that `takeOther` has not returned yet. */
+    others?: number[];
+    /** The acquire that got the lease. It is resumed if its caller can't accept the lease. */
+    acquire?: Operation | undefined;
+    /** Set on the first lease of an acquire across clients: that acquire. */
+    group?: Resumable;
+    isWatched: boolean;
+}
+
+function bugFailure(number: number, text: string): Native.Failure {
     return {
         number,
         message: `${text}; this is a bug in fencelock, please report it`,
@@ -73,23 +78,27 @@ function failure(number: number, text: string): Native.Failure {
     };
 }
 
+/** Creates an internal error, which reports a bug in fencelock. */
+export const internalFailure = (text: string): Native.Failure => bugFailure(INTERNAL, text);
+
 const { setInterval } = globalThis;
 
-export class Port implements Native.Port, Listener {
+export class Port implements Native.Port, SessionListener {
     readonly #outcomes: Outcomes;
-    readonly #underWay = new Map<number, Operation>();
-    readonly #leases = new Map<number, Held>();
+    readonly #pending = new Map<number, Operation>();
+    readonly #leases = new Map<number, LeaseEntry>();
     readonly #sessions = new Set<Session>();
-    #last = 0;
-    /** Keeps the process alive while somebody waits. */
-    #alive: NodeJS.Timeout | undefined;
+    #lastNumber = 0;
+    /** An idle timer that keeps the process alive while an operation is pending. */
+    #keepAlive: NodeJS.Timeout | undefined;
 
     constructor(numbers: Float64Array, deliver: (count: number, others: unknown[] | null) => void) {
-        this.#outcomes = new Outcomes(numbers, deliver, (session, told) => this.#outcome(session, told));
+        this.#outcomes = new Outcomes(numbers, deliver, (session, event) => this.#handleEvent(session, event));
+        platform().onCrash?.(() => this.#closeSessions());
     }
 
     static errorKinds(): [number, string][] {
-        return KINDS.map((name, at) => [at + 1, name]);
+        return ERROR_KINDS.map((name, at) => [at + 1, name]);
     }
 
     static lossReasons(): string[] {
@@ -103,149 +112,147 @@ export class Port implements Native.Port, Listener {
     static released(lock: string): Native.Failure {
         const { runner } = latestSession();
         const { instance } = runner;
-        const ended = failure(INTERNAL, `lock ${JSON.stringify(lock)}: its client came to an end`);
-        return runner.look((calls) => instance.failure(calls.released(instance.putText(lock))), ended);
+        const trapped = bugFailure(INTERNAL, `lock ${JSON.stringify(lock)}: its client came to an end`);
+        return runner.query((wasm) => instance.readFailure(wasm.released(instance.putText(lock))), trapped);
     }
 
     // Operations.
 
-    /** Never 0. */
-    #next(): number {
-        this.#last = this.#last === LONGEST_TIMER ? 1 : this.#last + 1;
-        return this.#last;
+    /** Returns the next number for an operation or a lease. It is never 0, which marks a log record. */
+    #nextNumber(): number {
+        this.#lastNumber = this.#lastNumber === MAX_NUMBER ? 1 : this.#lastNumber + 1;
+        return this.#lastNumber;
     }
 
-    /** Begins an operation, whose outcome has the number that comes back. */
-    begin(operation: Begun, call: (calls: Exports, number: number, now: number) => void): number {
+    /** Starts an operation, and returns the number under which its outcome is delivered. */
+    begin(operation: SessionOperation, call: (wasm: Exports, number: number, now: number) => void): number {
         const { session } = operation;
-        if (session.isOver) {
-            return this.refuse(failure(INTERNAL, "the client came to an end"));
+        if (session.hasTrapped) {
+            return this.reject(bugFailure(INTERNAL, "the client came to an end"));
         }
-        const number = this.#wait(operation);
-        session.begin((calls, now) => call(calls, number, now), this.#underWay.size === 1);
-        session.expect(operation.window);
+        const number = this.#addPending(operation);
+        session.begin((wasm, now) => call(wasm, number, now), this.#pending.size === 1);
         return number;
     }
 
-    #wait(operation: Operation): number {
-        const number = this.#next();
-        this.#underWay.set(number, operation);
-        if (this.#underWay.size === 1) {
-            this.#alive ??= platform().apart(() => setInterval(() => undefined, LONGEST_TIMER));
-            this.#alive.ref?.();
+    #addPending(operation: Operation): number {
+        const number = this.#nextNumber();
+        this.#pending.set(number, operation);
+        if (this.#pending.size === 1) {
+            this.#keepAlive ??= platform().runDetached(() => setInterval(() => undefined, MAX_TIMER_MS));
+            this.#keepAlive.ref?.();
         }
         return number;
     }
 
-    /** Notes an operation that consists of others, and ends by one of the two below. */
-    open(giveUp: () => void): number {
-        return this.#wait({ giveUp });
+    /** Registers an acquire across clients, and returns its number. `finishGroup` or `grantGroup` ends it. */
+    beginGroup(cancel: () => void): number {
+        return this.#addPending({ cancel });
     }
 
-    conclude(number: number, failure?: Native.Failure): void {
-        this.#take(number);
+    finishGroup(number: number, failure?: Native.Failure): void {
+        this.#takePending(number);
         if (failure === undefined) {
-            this.#outcomes.done(number);
+            this.#outcomes.addDone(number);
         } else {
             this.#outcomes.add(number, true, failure);
         }
     }
 
-    grantTogether(number: number, [first, ...others]: number[], restart: (() => number) | undefined): void {
+    grantGroup(number: number, [first, ...others]: number[], group: Resumable): void {
         const held = this.#leases.get(first as number);
-        this.#take(number);
+        this.#takePending(number);
         if (held !== undefined) {
             held.others = others;
-            held.restart = restart;
-            this.#outcomes.granted(number, first as number, ...this.#grant(first as number));
+            held.group = group;
+            this.#outcomes.addGrant(number, first as number, ...this.#readGrant(first as number));
         }
     }
 
-    #grant(lease: number): [fence: number, waited: number] {
-        return this.#look(lease, (calls, held) => [calls.fence(held), calls.waited(held)], [0, 0]);
+    #readGrant(lease: number): [fence: number, waited: number] {
+        return this.#queryLease(lease, (wasm, held) => [wasm.fence(held), wasm.waited(held)], [0, 0]);
     }
 
-    /** Tells an error under a new number: nothing was begun. */
-    refuse(failure: Native.Failure): number {
-        const number = this.#next();
+    /** Returns the number of an operation that fails at once with this error. */
+    reject(failure: Native.Failure): number {
+        const number = this.#nextNumber();
         this.#outcomes.add(number, true, failure);
         return number;
     }
 
     cancel(number: number): void {
-        const operation = this.#take(number);
-        operation?.giveUp?.();
-        operation?.session?.begin((calls, now) => calls.give_up(number, now), true);
+        const operation = this.#takePending(number);
+        operation?.cancel?.();
+        operation?.session?.begin((wasm, now) => wasm.give_up(number, now), true);
     }
 
-    /** The operation, if somebody waited for it; it is over then. */
-    #take(number: number): Operation | undefined {
-        const operation = this.#underWay.get(number);
+    /** Removes a pending operation and returns it; `undefined` if it has ended or was cancelled. */
+    #takePending(number: number): Operation | undefined {
+        const operation = this.#pending.get(number);
         if (operation !== undefined) {
-            this.#underWay.delete(number);
-            if (this.#underWay.size === 0) {
-                this.#alive?.unref?.();
+            this.#pending.delete(number);
+            if (this.#pending.size === 0) {
+                this.#keepAlive?.unref?.();
             }
         }
         return operation;
     }
 
-    told(session: Session, told: Told[]): void {
-        this.#outcomes.told(session, told);
+    handleEvents(session: Session, events: ModuleEvent[]): void {
+        this.#outcomes.addEvents(session, events);
     }
 
-    #outcome(session: Session, told: Told): void {
-        const { kind, of, number, detail, said } = told;
+    #handleEvent(session: Session, event: ModuleEvent): void {
+        const { kind, of, number, detail, payload } = event;
         if (kind === Kind.LOST) {
             const lease = session.leases.get(of);
-            if (lease !== undefined && this.#leases.get(lease)?.watched) {
+            if (lease !== undefined && this.#leases.get(lease)?.isWatched) {
                 this.#outcomes.add(lease, false, lossName(detail));
             }
             return;
         }
-        const operation = this.#take(of);
+        const operation = this.#takePending(of);
         if (operation === undefined) {
             if (kind === Kind.ACQUIRED) {
-                // It was given up when the lock was there already.
-                session.begin((calls, now) => calls.release(detail, this.#next(), FOREVER, now), false);
+                // The acquire was cancelled after the module had granted the lock.
+                session.begin((wasm, now) => wasm.release(detail, this.#nextNumber(), FOREVER, now), false);
             }
-        } else if (operation.ended !== undefined) {
-            operation.ended(told);
+        } else if (operation.onOutcome !== undefined) {
+            operation.onOutcome(event);
         } else if (kind === Kind.ACQUIRED) {
-            const waited = session.runner.look((calls) => calls.waited(detail), 0);
-            this.#outcomes.granted(of, this.add(session, detail, operation.renewed, operation), number, waited);
+            const waited = session.runner.query((wasm) => wasm.waited(detail), 0);
+            this.#outcomes.addGrant(of, this.addLease(session, detail, operation), number, waited);
         } else if (kind === Kind.FAILED || kind === Kind.TOLD) {
-            this.#outcomes.add(of, kind === Kind.FAILED, said);
+            this.#outcomes.add(of, kind === Kind.FAILED, payload);
         } else if (operation.result !== undefined) {
-            this.#outcomes.add(of, false, operation.result(told));
+            this.#outcomes.add(of, false, operation.result(event));
         } else {
-            this.#forget(operation.releases ?? 0);
+            this.#forgetLease(operation.releases ?? 0);
             if (operation.closes) {
                 this.#sessions.delete(session);
                 session.forget();
             }
-            this.#outcomes.done(of);
+            this.#outcomes.addDone(of);
         }
     }
 
     // Leases.
 
-    /** Notes a lease, under the number that comes back. */
-    add(session: Session, lease: number, renewed?: number, acquire?: Operation): number {
-        const number = this.#next();
-        this.#leases.set(number, { session, lease, acquire, watched: false });
+    /** Registers a lease of the module, and returns its number in the port. */
+    addLease(session: Session, lease: number, acquire?: Operation): number {
+        const number = this.#nextNumber();
+        this.#leases.set(number, { session, lease, acquire, isWatched: false });
         session.leases.set(lease, number);
-        session.expect(renewed);
         return number;
     }
 
-    /** As above, and puts the fence where JavaScript reads numbers. */
-    addTelling(session: Session, lease: number, renewed?: number): number {
-        this.#outcomes.numbers[0] = session.runner.look((calls) => calls.fence(lease), 0);
-        return this.add(session, lease, renewed);
+    /** Like `addLease`, and writes the fencing token to the first of the port's shared numbers, as `takeLingering` promises. */
+    addLingeringLease(session: Session, lease: number): number {
+        this.#outcomes.numbers[0] = session.runner.query((wasm) => wasm.fence(lease), 0);
+        return this.addLease(session, lease);
     }
 
-    #forget(number: number): void {
+    #forgetLease(number: number): void {
         const held = this.#leases.get(number);
         if (held !== undefined) {
             this.#leases.delete(number);
@@ -253,22 +260,22 @@ export class Port implements Native.Port, Listener {
         }
     }
 
-    #look<T>(number: number, look: (calls: Exports, lease: number, now: number) => T, otherwise: T): T {
+    #queryLease<T>(number: number, query: (wasm: Exports, lease: number, now: number) => T, fallback: T): T {
         const held = this.#leases.get(number);
         return held === undefined
-            ? otherwise
-            : held.session.runner.look((calls, now) => look(calls, held.lease, now), otherwise);
+            ? fallback
+            : held.session.runner.query((wasm, now) => query(wasm, held.lease, now), fallback);
     }
 
     accept(lease: number): boolean {
         const held = this.#leases.get(lease);
-        if (held?.restart !== undefined) {
-            return [lease, ...(held.others ?? [])].every((each) => this.isHeld(each));
+        if (held?.group !== undefined) {
+            return held.group.accept();
         }
         let isAccepted = true;
         if (held?.acquire !== undefined) {
-            held.session.begin((calls, now) => {
-                isAccepted = calls.accept(held.lease, now) === 1;
+            held.session.begin((wasm, now) => {
+                isAccepted = wasm.accept(held.lease, now) === 1;
             }, false);
         }
         return isAccepted;
@@ -277,72 +284,72 @@ export class Port implements Native.Port, Listener {
     beginResume(lease: number): number {
         const held = this.#leases.get(lease);
         if (held?.acquire === undefined) {
-            return held?.restart?.() ?? this.refuse(Port.released(""));
+            return held?.group?.resume() ?? this.reject(Port.released(""));
         }
-        this.#forget(lease);
+        this.#forgetLease(lease);
         const operation = { ...held.acquire, session: held.session };
-        return this.begin(operation, (calls, number, now) => calls.resume(held.lease, number, now));
+        return this.begin(operation, (wasm, number, now) => wasm.resume(held.lease, number, now));
     }
 
     isHeld(lease: number): boolean {
-        return this.#look(lease, (calls, held, now) => calls.is_held(held, now) === 1, false);
+        return this.#queryLease(lease, (wasm, held, now) => wasm.is_held(held, now) === 1, false);
     }
 
     remaining(lease: number): number {
-        return this.#look(lease, (calls, held, now) => calls.remaining(held, now), 0);
+        return this.#queryLease(lease, (wasm, held, now) => wasm.remaining(held, now), 0);
     }
 
     replicas(lease: number): number {
-        return this.#look(lease, (calls, held) => calls.replicas(held), 0);
+        return this.#queryLease(lease, (wasm, held) => wasm.replicas(held), 0);
     }
 
     slot(lease: number): number {
-        return this.#look(lease, (calls, held) => calls.slot(held), 0);
+        return this.#queryLease(lease, (wasm, held) => wasm.slot(held), 0);
     }
 
     ownerToken(lease: number): string {
         const instance = this.#leases.get(lease)?.session.runner.instance;
-        return this.#look(lease, (calls, held) => instance?.recordText(calls.owner_token(held)) ?? "", "");
+        return this.#queryLease(lease, (wasm, held) => instance?.recordText(wasm.owner_token(held)) ?? "", "");
     }
 
     isDone(lease: number): boolean {
-        return this.#look(lease, (calls, held) => calls.is_done(held) === 1, false);
+        return this.#queryLease(lease, (wasm, held) => wasm.is_done(held) === 1, false);
     }
 
     lostReason(lease: number): string | null {
-        const reason = this.#look(lease, (calls, held, now) => calls.lost(held, now), EXPIRED);
+        const reason = this.#queryLease(lease, (wasm, held, now) => wasm.lost(held, now), EXPIRED);
         return reason === 0 ? null : lossName(reason);
     }
 
     check(lease: number): Native.Failure | null {
         const instance = this.#leases.get(lease)?.session.runner.instance;
-        const look = (calls: Exports, held: number, now: number) => {
-            const at = calls.check(held, now);
-            const isHeld = instance?.record(at).getUint32(at + Field.KIND, true) !== Kind.FAILED;
-            return isHeld ? null : (instance?.failure(at) ?? null);
+        const query = (wasm: Exports, held: number, now: number) => {
+            const at = wasm.check(held, now);
+            const isHeld = instance?.viewRecord(at).getUint32(at + Field.KIND, true) !== Kind.FAILED;
+            return isHeld ? null : (instance?.readFailure(at) ?? null);
         };
-        const lost = { ...failure(LOST, "the lease was lost, since its client came to an end"), reason: "expired" };
-        return this.#look<Native.Failure | null>(lease, look, lost);
+        const lost = { ...bugFailure(LOST, "the lease was lost, since its client came to an end"), reason: "expired" };
+        return this.#queryLease<Native.Failure | null>(lease, query, lost);
     }
 
     takeOther(lease: number): [number, number, number] | null {
         const held = this.#leases.get(lease);
         const other = held?.others?.shift();
         if (other !== undefined) {
-            return [other, ...this.#grant(other)];
+            return [other, ...this.#readGrant(other)];
         }
-        const next = this.#look(lease, (calls, first) => calls.next(first), 0);
+        const next = this.#queryLease(lease, (wasm, first) => wasm.next(first), 0);
         if (held === undefined || next === 0) {
             return null;
         }
-        const number = this.add(held.session, next);
-        return [number, ...this.#grant(number)];
+        const number = this.addLease(held.session, next);
+        return [number, ...this.#readGrant(number)];
     }
 
     watch(lease: number): void {
         const held = this.#leases.get(lease);
-        if (held !== undefined && !held.watched) {
-            held.watched = true;
+        if (held !== undefined && !held.isWatched) {
+            held.isWatched = true;
             const reason = this.lostReason(lease);
             if (reason !== null) {
                 this.#outcomes.add(lease, false, reason);
@@ -350,83 +357,83 @@ export class Port implements Native.Port, Listener {
         }
     }
 
-    #beginOf(
+    #beginOnLease(
         lease: number,
-        call: (calls: Exports, lease: number, number: number, now: number) => void,
+        call: (wasm: Exports, lease: number, number: number, now: number) => void,
         releases = 0,
     ): number {
         const held = this.#leases.get(lease);
         return held === undefined
-            ? this.refuse(Port.released(""))
-            : this.begin({ session: held.session, releases }, (calls, number, now) =>
-                  call(calls, held.lease, number, now),
+            ? this.reject(Port.released(""))
+            : this.begin({ session: held.session, releases }, (wasm, number, now) =>
+                  call(wasm, held.lease, number, now),
               );
     }
 
     beginMarkDone(lease: number): number {
-        return this.#beginOf(lease, (calls, held, number, now) => calls.mark_done(held, number, now));
+        return this.#beginOnLease(lease, (wasm, held, number, now) => wasm.mark_done(held, number, now));
     }
 
     beginRenew(lease: number): number {
-        return this.#beginOf(lease, (calls, held, number, now) => calls.renew(held, number, now));
+        return this.#beginOnLease(lease, (wasm, held, number, now) => wasm.renew(held, number, now));
     }
 
     beginRelease(lease: number, limit?: number | null): number {
-        const most = limit ?? FOREVER;
-        return this.#beginOf(lease, (calls, held, number, now) => calls.release(held, number, most, now), lease);
+        const timeout = limit ?? FOREVER;
+        return this.#beginOnLease(lease, (wasm, held, number, now) => wasm.release(held, number, timeout, now), lease);
     }
 
     handOn(lease: number): boolean {
-        return this.#endBy("hand_on", lease);
+        return this.#endWithoutWait("hand_on", lease);
     }
 
     leave(lease: number): boolean {
-        return this.#endBy("leave", lease);
+        return this.#endWithoutWait("leave", lease);
     }
 
-    /** Ends a lease without a wait, if that is possible. At the end of a scope its release is written at once. */
-    #endBy(way: "hand_on" | "leave", lease: number): boolean {
+    /** Ends a lease without waiting for the server, and returns whether that was possible. `leave` writes its release at once. */
+    #endWithoutWait(method: "hand_on" | "leave", lease: number): boolean {
         const held = this.#leases.get(lease);
-        let isOver = false;
-        held?.session.begin((calls, now) => {
-            isOver = calls[way](held.lease, now) === 1;
-        }, way === "leave");
-        if (isOver) {
-            this.#forget(lease);
+        let hasEnded = false;
+        held?.session.begin((wasm, now) => {
+            hasEnded = wasm[method](held.lease, now) === 1;
+        }, method === "leave");
+        if (hasEnded) {
+            this.#forgetLease(lease);
         }
-        return isOver;
+        return hasEnded;
     }
 
     discard(lease: number): void {
         const held = this.#leases.get(lease);
-        this.#forget(lease);
-        held?.session.begin((calls, now) => calls.discard(held.lease, now), false);
+        this.#forgetLease(lease);
+        held?.session.begin((wasm, now) => wasm.discard(held.lease, now), false);
     }
 
-    // The end.
+    // Closing.
 
-    /** Closes a client at the end of the process, unless it is over before. */
-    keep(session: Session): void {
+    /** Registers a session to be closed at the exit of the process, unless it ends earlier. */
+    addSession(session: Session): void {
         this.#sessions.add(session);
     }
 
-    /** Leases that are held may go on for so many ms. */
+    /** Starts to close a client. Held leases may continue for `grace` ms. */
     close(session: Session, grace: number): number {
-        if (session.isOver) {
-            const number = this.#next();
-            this.#outcomes.done(number);
+        if (session.hasTrapped) {
+            const number = this.#nextNumber();
+            this.#outcomes.addDone(number);
             return number;
         }
-        return this.begin({ session, closes: true }, (calls, number, now) => calls.close(number, grace, now));
+        return this.begin({ session, closes: true }, (wasm, number, now) => wasm.close(number, grace, now));
     }
 
-    /** There was a bug: every call ends, and so does every lease. The next call begins a new client. */
-    ended(session: Session, text: string): void {
+    /** Fails all operations and leases of a session whose module has trapped. The client's next call creates a new session. */
+    handleTrap(session: Session, text: string): void {
         this.#sessions.delete(session);
-        const internal = failure(INTERNAL, `the client came to an end: ${text}`);
-        for (const [number, operation] of this.#underWay) {
+        const payload = internalFailure(`the client came to an end: ${text}`);
+        for (const [number, operation] of this.#pending) {
             if (operation.session === session) {
-                this.told(session, [{ kind: Kind.FAILED, of: number, number: 0, detail: INTERNAL, said: internal }]);
+                this.handleEvents(session, [{ kind: Kind.FAILED, of: number, number: 0, detail: INTERNAL, payload }]);
             }
         }
         const losses = [...session.leases.keys()].map((of) => ({
@@ -434,19 +441,23 @@ export class Port implements Native.Port, Listener {
             of,
             number: 0,
             detail: EXPIRED,
-            said: undefined,
+            payload: undefined,
         }));
-        this.told(session, losses);
+        this.handleEvents(session, losses);
     }
 
     end(): void {
-        // As with the native module, the program hears nothing of the leases that its exit ends.
+        // As with the native module, leases that the exit ends are not reported as lost.
         for (const held of this.#leases.values()) {
-            held.watched = false;
+            held.isWatched = false;
         }
-        const others = [...this.#sessions].filter((session) => !session.finish());
+        this.#closeSessions();
+    }
+
+    #closeSessions(): void {
+        const others = [...this.#sessions].filter((session) => !session.closeAtExit());
         if (others.length > 0) {
-            platform().guard?.end(others);
+            platform().guard?.closeAtExit(others);
         }
     }
 }

@@ -1,28 +1,34 @@
-/** Runs a client on this thread: calls the module, and does what it asks for. It opens connections, writes, and wakes it in time. */
+/** Drives a client on one thread: calls the module, opens its connections, writes its bytes, and wakes it at its timeout. */
 
-import { type Control, PROGRAM } from "./control.js";
-import { type Exports, Field, Kind } from "./exports.js";
-import type { Instance } from "./instance.js";
+import { type Exports, Field, Kind, Turn } from "./exports.js";
+import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
+import { PROGRAM, type SharedState } from "./shared-state.js";
 
-/** Where a connection leads. */
-export interface Where {
+/** The server to connect to, from a `CONNECT` record. */
+export interface Address {
     host?: string;
     port?: number;
-    /** A Unix socket instead. */
+    /** The path of a Unix socket, in place of host and port. */
     path?: string;
-    tls?: {
-        server_name: string;
-        min_version: "1.2" | "1.3";
-        ca?: string;
-        cert?: string;
-        key?: string;
-        accept_invalid?: boolean;
-    };
+    tls?: TlsSettings;
 }
 
-/** Why a connection ended, or was never there. */
-export const Why = {
+/** The TLS settings of a connection. bindings/wasm/README.md describes the fields. */
+export interface TlsSettings {
+    server_name: string;
+    verify: "full" | "chain" | "none";
+    min_version: "1.2" | "1.3";
+    max_version?: "1.2" | "1.3";
+    ca?: string;
+    cert?: string;
+    key?: string;
+    alpn?: string;
+    no_sni?: boolean;
+}
+
+/** Why a connection ended or could not be opened, as the export `broken` takes it. */
+export const Cause = {
     NETWORK: 0,
     NO_TLS: 1,
     UNKNOWN_CA: 2,
@@ -34,254 +40,308 @@ export const Why = {
     OTHER: 9,
 } as const;
 
-/** What is heard of a connection. Nothing is, before the function that dials has returned. */
-export interface Heard {
-    opened(): void;
-    received(bytes: Uint8Array): void;
-    broken(why: number, text: string): void;
+/** Receives the events of a connection. No method is called before `Dial` has returned. */
+export interface ConnectionHandler {
+    onOpen(): void;
+    /** The handshake of `startTls` is complete. An argument that the runtime does not reveal is empty. */
+    onTlsStarted(certificate: Uint8Array, alpn: string): void;
+    onData(bytes: Uint8Array): void;
+    onBroken(cause: number, text: string): void;
 }
 
 export interface Connection {
-    /** Sends bytes, which nobody changes any more. */
+    /** Sends bytes. The caller does not change them afterwards, so they need not be copied. */
     write(bytes: Uint8Array): void;
-    /** Ends it. Nothing is heard of it any more. */
+    /** Starts a TLS handshake on the open connection; missing in edge workers, whose Redis-only module does not need it. */
+    startTls?(tls: TlsSettings): void;
+    /** Closes the connection. The runner ignores its later events. */
     close(): void;
 }
 
-export type Dial = (where: Where, heard: Heard) => Connection;
+export type Dial = (address: Address, handler: ConnectionHandler) => Connection;
 
-/** What a record tells the client's users, or its log. */
-export interface Told {
+/** A decoded record that is not about a connection: the outcome of a call, a loss, a log line or a wake-up of another client. */
+export interface ModuleEvent {
     kind: number;
+    /** The number of the call, lease or client that the record is about. */
     of: number;
+    /** The meaning of this field and of `detail` depends on the kind: see "Records" in bindings/wasm/README.md. */
     number: number;
     detail: number;
-    /** An error, or what was asked about. */
-    said: unknown;
+    /** The decoded error of a `FAILED` record, or the parsed JSON of another one. */
+    payload: unknown;
 }
 
-export interface Users {
-    /** Keeps these events, and returns: their receivers may call the module again. */
-    tell(told: Told[]): void;
-    /** Another thread has run the client until now. */
-    takenOver(): void;
-    /** There was a bug in the module, and the client is at its end. */
-    ended(text: string): void;
+/** Receives what a runner reports. */
+export interface EventSink {
+    /** Called with the mutex held, so it must only queue the events: their receivers may call the module again. */
+    handleEvents(events: ModuleEvent[]): void;
+    /** Called with the mutex held if the guard has to look at the client earlier than it has planned. */
+    scheduleCheck(at: number): void;
+    /** Called when this thread has taken the client over from the other one. */
+    handleTakeover(): void;
+    /** Called after the module has trapped, which ends the client. */
+    handleTrap(text: string): void;
 }
 
-const LONGEST_TIMER = 2 ** 31 - 1;
-/** After a change of threads, the old connections stay open for so many ms, unread. */
-const OVERLAP = 1000;
+const MAX_TIMER_MS = 2 ** 31 - 1;
+/** A thread whose timer is overdue by this many ms has been blocked. */
+const BLOCKED_MS = 20;
+/** How many ms the old connections stay open, unread, after the other thread has taken the client over. */
+const OVERLAP_MS = 1000;
+
+/** No runtime reveals whether a server has asked for the client's certificate. */
+const SENT_UNKNOWN = -1;
 
 const { setTimeout, clearTimeout } = globalThis;
+
+/** Returns the delay in ms of a timer that is due at this time. */
+export const delayUntil = (at: number, now: number): number => Math.min(Math.max(0, Math.ceil(at - now)), MAX_TIMER_MS);
 
 export class Runner {
     readonly #connections = new Map<number, Connection>();
     #timer: NodeJS.Timeout | undefined;
     #wakeAt = Number.POSITIVE_INFINITY;
-    /** How many times it has written. */
-    writes = 0;
+    /** If the timer has not fired by then, this thread has been blocked. */
+    #blockedAt = Number.POSITIVE_INFINITY;
+    /** How many `WRITE` records this runner has handled. */
+    writeCount = 0;
+    /** The client's number in the instance; 0 until the client is created. */
+    client = 0;
 
-    /** @param thread Which of the two threads this is. */
+    /** @param thread `PROGRAM` or `GUARD`. */
     constructor(
         readonly instance: Instance,
-        readonly control: Control,
+        readonly state: SharedState,
         readonly thread: number,
         readonly dial: Dial,
-        readonly users: Users,
+        readonly sink: EventSink,
     ) {}
 
-    /** Calls the module, which changes nothing, whichever thread runs it. */
-    look<T>(call: (calls: Exports, now: number) => T, otherwise: T): T {
-        this.control.enter();
+    /** Makes a call that needs no `turn`, whichever thread owns the client. Returns `fallback` if the module has trapped. */
+    query<T>(call: (wasm: Exports, now: number) => T, fallback: T): T {
+        this.instance.mutex.enter();
         try {
-            return this.control.ended ? otherwise : call(this.instance.calls, this.instance.now());
+            if (this.state.hasTrapped) {
+                return fallback;
+            }
+            this.instance.wasm.select(this.client);
+            return call(this.instance.wasm, this.instance.now());
         } catch (error) {
-            this.#fail(error);
-            return otherwise;
+            this.#handleTrap(error);
+            return fallback;
         } finally {
-            this.control.leave();
+            this.instance.mutex.leave();
         }
     }
 
     /**
-     * Calls the module.
+     * Makes a call that may produce records.
      *
-     * @param turn Whether to do now what follows from it, and not in a later call.
-     * @param takes Whether to take the client over, if the other thread runs it.
+     * @param turn Whether to handle those records now, rather than in a later call.
+     * @param mayTakeOver Whether to take the client over if the other thread owns it. Otherwise the call is skipped.
      */
-    run(call: (calls: Exports, now: number) => void, turn = true, takes = this.thread === PROGRAM): void {
-        this.control.enter();
+    run(call: (wasm: Exports, now: number) => void, turn = true, mayTakeOver = this.thread === PROGRAM): void {
+        this.instance.mutex.enter();
         try {
-            if (this.control.ended) {
+            if (this.state.hasTrapped) {
                 return;
             }
+            this.instance.wasm.select(this.client);
             const now = this.instance.now();
-            if (this.control.runs !== this.thread) {
-                if (!takes) {
-                    this.giveWay();
+            if (this.state.owner !== this.thread) {
+                if (!mayTakeOver) {
+                    this.yieldConnections();
                     return;
                 }
                 this.#takeOver(now);
+            } else if (now > this.#blockedAt) {
+                this.#blockedAt = now + BLOCKED_MS;
+                this.instance.wasm.catch_up(now);
             }
-            call(this.instance.calls, now);
+            call(this.instance.wasm, now);
             if (turn) {
                 this.#turn(now);
             }
         } catch (error) {
-            this.#fail(error);
+            this.#handleTrap(error);
         } finally {
-            this.control.leave();
+            this.instance.mutex.leave();
         }
     }
 
-    /** As `run`, for what happened to a connection, if it is one yet. */
-    #happened(connection: number, call: (calls: Exports, now: number) => void): void {
+    /** Passes a connection's event to the module, unless this runner has given up the connection. */
+    #handleConnectionEvent(connection: number, call: (wasm: Exports, now: number) => void): void {
         if (this.#connections.has(connection)) {
-            this.run((calls, now) => {
-                // It may have been taken over, and ended with that.
+            this.run((wasm, now) => {
+                // `run` may just have taken the client back, which gives up all earlier connections.
                 if (this.#connections.has(connection)) {
-                    call(calls, now);
+                    call(wasm, now);
                 }
             });
         }
     }
 
-    /** The other thread has the connections, and does not go on with them. */
+    /** Makes this thread the owner. Sockets can't move between threads, so the module's connections are reported as broken. */
     #takeOver(now: number): void {
-        this.giveWay();
-        this.control.runs = this.thread;
-        const why = this.instance.putText("the thread that had the connection was blocked");
-        for (const connection of [...this.control.open]) {
-            this.control.closed(connection);
-            this.instance.calls.broken(connection, Why.NETWORK, why, now);
+        this.yieldConnections();
+        this.state.owner = this.thread;
+        this.instance.wasm.take_over();
+        const reason = this.instance.putText("the thread that had the connection was blocked");
+        for (const connection of [...this.state.connections]) {
+            this.state.removeConnection(connection);
+            this.instance.wasm.broken(connection, Cause.NETWORK, reason, now);
         }
-        this.users.takenOver();
+        this.sink.handleTakeover();
     }
 
     /**
-     * As `drop`, but the connections are closed only when new ones have had time to subscribe: the server passes over a waiter whose
-     * client has no subscription.
+     * Like `disconnect`, but closes the connections only after the new owner has had time to subscribe: the server skips a waiter
+     * whose client has no subscription.
      */
-    giveWay(): void {
+    yieldConnections(): void {
         const old = [...this.#connections.values()];
         this.#connections.clear();
-        this.drop();
+        this.disconnect();
         if (old.length > 0) {
             const close = () => old.forEach((connection) => void connection.close());
-            platform().apart(() => setTimeout(close, OVERLAP).unref?.());
+            platform().runDetached(() => setTimeout(close, OVERLAP_MS).unref?.());
         }
     }
 
-    /** Ends what this thread has of the client. */
-    drop(): void {
+    /** Closes this thread's connections, and stops its timer. */
+    disconnect(): void {
         for (const connection of this.#connections.values()) {
             connection.close();
         }
         this.#connections.clear();
+        this.#stopTimer();
+    }
+
+    #stopTimer(): void {
         this.#wakeAt = Number.POSITIVE_INFINITY;
+        this.#blockedAt = Number.POSITIVE_INFINITY;
         clearTimeout(this.#timer);
     }
 
     #turn(now: number): void {
         const { instance } = this;
-        const told: Told[] = [];
-        const turn = instance.calls.turn();
-        let view = instance.record(turn);
-        const wakeAt = view.getFloat64(turn, true);
-        let at = view.getUint32(turn + 8, true);
-        const end = at + view.getUint32(turn + 12, true) * Field.SIZE;
+        const events: ModuleEvent[] = [];
+        const turn = instance.wasm.turn();
+        let view = instance.viewRecord(turn);
+        const wakeAt = view.getFloat64(turn + Turn.WAKE_AT, true);
+        const takeoverAt = view.getFloat64(turn + Turn.TAKEOVER_AT, true);
+        let at = view.getUint32(turn + Turn.RECORDS, true);
+        const end = at + view.getUint32(turn + Turn.COUNT, true) * Field.SIZE;
         for (; at < end; at += Field.SIZE) {
-            view = instance.record(at);
+            view = instance.viewRecord(at);
             const kind = view.getUint32(at + Field.KIND, true);
             const of = view.getUint32(at + Field.OF, true);
             const text = view.getUint32(at + Field.TEXT, true);
             const length = view.getUint32(at + Field.LENGTH, true);
             switch (kind) {
                 case Kind.WRITE:
-                    this.writes += 1;
+                    this.writeCount += 1;
                     this.#connections.get(of)?.write(instance.copy(text, length));
                     break;
                 case Kind.CONNECT:
                     this.#connect(of, JSON.parse(instance.text(text, length)));
                     break;
+                case Kind.START_TLS:
+                    this.#startTls(of, JSON.parse(instance.text(text, length)));
+                    break;
                 case Kind.CLOSE:
-                    this.control.closed(of);
+                    this.state.removeConnection(of);
                     this.#connections.get(of)?.close();
                     this.#connections.delete(of);
                     break;
                 default:
-                    told.push({
+                    events.push({
                         kind,
                         of,
                         number: view.getFloat64(at + Field.NUMBER, true),
                         detail: view.getUint32(at + Field.DETAIL, true),
-                        said: this.#said(kind, at, text, length),
+                        payload: this.#readPayload(kind, at, text, length),
                     });
             }
         }
-        this.control.wakeAt = wakeAt;
-        if (wakeAt < this.#wakeAt) {
-            this.#sleep(wakeAt, now);
+        if (takeoverAt < this.state.checkAt) {
+            this.state.checkAt = takeoverAt;
+            this.sink.scheduleCheck(takeoverAt);
         }
-        if (told.length > 0) {
-            this.users.tell(told);
+        if (wakeAt < this.#wakeAt) {
+            this.#setTimer(wakeAt, now);
+        }
+        if (events.length > 0) {
+            this.sink.handleEvents(events);
         }
     }
 
-    #said(kind: number, at: number, text: number, length: number): unknown {
+    #readPayload(kind: number, at: number, text: number, length: number): unknown {
         if (kind === Kind.FAILED) {
-            return this.instance.failure(at);
+            return this.instance.readFailure(at);
         }
         return length === 0 ? undefined : JSON.parse(this.instance.text(text, length));
     }
 
-    #connect(number: number, where: Where): void {
-        this.control.opened(number);
-        const heard: Heard = {
-            opened: () => this.#happened(number, (calls, now) => calls.connected(number, now)),
-            received: (bytes) =>
-                this.#happened(number, (calls, now) => calls.received(number, this.instance.put(bytes), now)),
-            broken: (why, text) =>
-                this.#happened(number, (calls, now) => {
-                    this.control.closed(number);
+    #connect(number: number, address: Address): void {
+        this.state.addConnection(number);
+        const handler: ConnectionHandler = {
+            onOpen: () => this.#handleConnectionEvent(number, (wasm, now) => wasm.connected(number, now)),
+            onTlsStarted: (certificate, alpn) =>
+                this.#handleConnectionEvent(number, (wasm, now) => {
+                    const length = this.instance.put(concatBytes([certificate, new TextEncoder().encode(alpn)]));
+                    wasm.tls_started(number, certificate.length, length - certificate.length, SENT_UNKNOWN, now);
+                }),
+            onData: (bytes) =>
+                this.#handleConnectionEvent(number, (wasm, now) =>
+                    wasm.received(number, this.instance.put(bytes), now),
+                ),
+            onBroken: (cause, text) =>
+                this.#handleConnectionEvent(number, (wasm, now) => {
+                    this.state.removeConnection(number);
                     this.#connections.delete(number);
-                    calls.broken(number, why, this.instance.putText(text), now);
+                    wasm.broken(number, cause, this.instance.putText(text), now);
                 }),
         };
-        const connection = platform().apart(() => this.#dial(where, heard));
+        const connection = platform().runDetached(() => this.#dial(address, handler));
         this.#connections.set(number, connection);
     }
 
-    /** A key that can't be read, for one, is an error at once, and no bug of the module. */
-    #dial(where: Where, heard: Heard): Connection {
+    #startTls(number: number, tls: TlsSettings): void {
+        platform().runDetached(() => this.#connections.get(number)?.startTls?.(tls));
+    }
+
+    /** Reports an exception from dialing, such as for an unreadable key, as a broken connection. It must not count as a trap. */
+    #dial(address: Address, handler: ConnectionHandler): Connection {
         try {
-            return this.dial(where, heard);
+            return this.dial(address, handler);
         } catch (error) {
-            const text = error instanceof Error ? error.message : String(error);
-            queueMicrotask(() => heard.broken(where.tls ? Why.OTHER : Why.NETWORK, text));
+            const text = messageOf(error);
+            queueMicrotask(() => handler.onBroken(address.tls ? Cause.OTHER : Cause.NETWORK, text));
             return { write: () => undefined, close: () => undefined };
         }
     }
 
-    #sleep(wakeAt: number, now: number): void {
+    #setTimer(wakeAt: number, now: number): void {
         clearTimeout(this.#timer);
         this.#wakeAt = wakeAt;
-        const pause = Math.min(Math.max(0, Math.ceil(wakeAt - now)), LONGEST_TIMER);
-        const wake = () => {
-            this.#wakeAt = Number.POSITIVE_INFINITY;
-            this.run((calls, now) => calls.wake(now));
-        };
-        this.#timer = platform().apart(() => setTimeout(wake, pause));
-        // Only what is awaited keeps the process.
+        this.#blockedAt = wakeAt + BLOCKED_MS;
+        const wake = () =>
+            this.run((wasm, now) => {
+                this.#stopTimer();
+                wasm.wake(now);
+            });
+        this.#timer = platform().runDetached(() => setTimeout(wake, delayUntil(wakeAt, now)));
+        // Only pending operations keep the process alive.
         this.#timer.unref?.();
     }
 
-    /** No call comes back any more, of any thread. */
-    #fail(error: unknown): void {
-        this.control.end();
-        this.drop();
+    /** Ends the client after a trap. Neither thread calls the module for it again. */
+    #handleTrap(error: unknown): void {
+        this.state.markTrapped();
+        this.disconnect();
         const text = this.instance.panic ?? String(error);
-        queueMicrotask(() => this.users.ended(text));
+        queueMicrotask(() => this.sink.handleTrap(text));
     }
 }

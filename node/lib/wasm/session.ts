@@ -1,41 +1,42 @@
-/** One module that runs: a client of this thread's, and the receiver of its events. */
+/** The life of one client in an instance of the module, on the program's thread. After a trap, the client gets a new session. */
 
-import type { ConnectParts, Failure } from "../native.js";
-import { Control, GUARD, PROGRAM } from "./control.js";
+import type { Client, ConnectParts, Failure } from "../native.js";
 import { type Exports, Field, Kind } from "./exports.js";
-import { Instance } from "./instance.js";
+import { Instance, messageOf } from "./instance.js";
 import { addClient, removeClient } from "./measurements.js";
 import { load } from "./module.js";
 import { platform } from "./platform.js";
-import { Runner, type Told, type Users } from "./runner.js";
+import { type EventSink, type ModuleEvent, Runner, type TlsSettings } from "./runner.js";
+import { GUARD, PROGRAM, SharedState } from "./shared-state.js";
 
 /** The receiver of a client's events. */
-export interface Listener {
-    told(session: Session, told: Told[]): void;
-    /** A bug has ended the client. */
-    ended(session: Session, text: string): void;
+export interface SessionListener {
+    handleEvents(session: Session, events: ModuleEvent[]): void;
+    /** Called after the module has trapped, which ends the session. */
+    handleTrap(session: Session, text: string): void;
 }
 
-/** No port gives a call this number. */
-export const LAST_CALL = 2 ** 32 - 1;
+/** The call number of the `close` at the exit of the process. A port never uses this number. */
+export const EXIT_CALL = 2 ** 32 - 1;
 
+const INVALID_ARGUMENT = 9;
 const UNSUPPORTED = 10;
-const NATIVE_ADVICE =
-    "Only Node itself can load that: run `npm install --include=optional fencelock`, or `make build-node` in a clone";
 
-const all = new Set<Session>();
+const refusal = (number: number, message: string): Failure => ({ number, message, retryable: false, ambiguous: false });
+
+const sessions = new Set<Session>();
 let latest: Session | undefined;
 let logRank = 2;
 
-/** Has all clients tell what is at least this grave. */
+/** Sets the lowest severity that all clients log: 0 for none, 1 for errors, up to 5 for all. */
 export function forwardLog(rank: number): void {
     logRank = rank;
-    for (const session of all) {
-        session.runner.look((calls) => calls.log(rank), undefined);
+    for (const session of sessions) {
+        session.runner.query((wasm) => wasm.log(rank), undefined);
     }
 }
 
-/** Some questions are not about one client. */
+/** Returns the newest session, for calls of the module that don't depend on a client. */
 export function latestSession(): Session {
     if (latest === undefined) {
         throw new Error("fencelock has no client yet");
@@ -43,130 +44,222 @@ export function latestSession(): Session {
     return latest;
 }
 
-/** What another thread needs to run the client, too. */
-export interface Shared {
+/** What the guard thread needs to run the same client. */
+export interface SharedClient {
     readonly memory: WebAssembly.Memory;
-    readonly control: SharedArrayBuffer;
+    readonly mutex: Int32Array;
+    readonly state: SharedArrayBuffer;
+    readonly client: number;
 }
 
-export class Session implements Users {
+/** The module's description of a new client. */
+interface ClientInfo {
+    readonly number: number;
+    readonly server: string;
+    readonly prefix: string;
+    readonly expiries: Client["expirySupport"];
+    readonly tls?: TlsSettings;
+    /** Set for a `memory:` client, which must live in the common instance. */
+    readonly shared?: true;
+}
+
+/** The instance of this thread's `memory:` clients, which keeps their stores, and those clients by their numbers. */
+let common: { readonly instance: Instance; readonly sessions: Map<number, Session> } | undefined;
+
+/** Frees the memory of a client in the common instance. A closed client still has to refuse calls. */
+const collected = new FinalizationRegistry(({ instance, client }: { instance: Instance; client: number }) => {
+    if (instance === common?.instance) {
+        instance.mutex.enter();
+        try {
+            instance.wasm.forget_client(client);
+        } catch {
+            // A bug has ended the instance. Its other clients report that at their next call.
+            common = undefined;
+        } finally {
+            instance.mutex.leave();
+        }
+    }
+});
+
+const { setImmediate } = globalThis;
+
+export class Session implements EventSink {
     readonly runner: Runner;
-    readonly shared: Shared | undefined;
     /** The server, without password. */
     server = "";
     prefix = "";
-    /** What the port calls the leases that the module names. */
+    expirySupport: Client["expirySupport"] = null;
+    /** Maps the module's lease numbers to those of the port. */
     readonly leases = new Map<number, number>();
     readonly #guard = platform().guard;
-    #flushes = false;
+    readonly #stateBuffer: SharedArrayBuffer | undefined;
+    /** If this client shares its WebAssembly instance with others: all clients of that instance, by number. */
+    #commonSessions: Map<number, Session> | undefined;
+    #isFlushScheduled = false;
     #isClosed = false;
 
-    private constructor(readonly listener: Listener) {
-        const { module, memory } = load();
-        this.shared = memory && { memory: memory(), control: Control.memory() };
-        const instance = new Instance(module, this.shared?.memory);
-        this.runner = new Runner(instance, new Control(this.shared?.control), PROGRAM, platform().dial, this);
-        instance.calls.log(logRank);
+    private constructor(
+        readonly listener: SessionListener,
+        instance: Instance,
+    ) {
+        this.#stateBuffer = instance.memory && SharedState.allocate();
+        this.runner = new Runner(instance, new SharedState(this.#stateBuffer), PROGRAM, platform().dial, this);
+        this.runner.state.checkAt = Number.POSITIVE_INFINITY;
     }
 
-    /** A client that connects when it is used first. */
-    static make(listener: Listener, url: string, parts: ConnectParts): Session | Failure {
+    /** Creates a client that connects on first use, or returns why it can't be created. */
+    static make(listener: SessionListener, url: string, parts: ConnectParts): Session | Failure {
         try {
-            const session = new Session(listener);
-            return session.#begin(url, parts) ?? session;
+            const { module, memory } = load();
+            const instance = new Instance(module, memory?.());
+            let session = new Session(listener, instance);
+            let result = session.#describe(url, parts);
+            if ("shared" in result) {
+                common ??= { instance, sessions: new Map() };
+                if (common.instance !== instance) {
+                    session = new Session(listener, common.instance);
+                    result = session.#describe(url, parts);
+                }
+            }
+            return "server" in result ? session.#register(result) : result;
         } catch (error) {
-            const message = `fencelock's WebAssembly module can't be used: ${error instanceof Error ? error.message : error}`;
-            return { number: UNSUPPORTED, message, retryable: false, ambiguous: false };
+            return refusal(UNSUPPORTED, `fencelock's WebAssembly module can't be used: ${messageOf(error)}`);
         }
     }
 
-    #begin(url: string, parts: ConnectParts): Failure | undefined {
+    #describe(url: string, parts: ConnectParts): ClientInfo | Failure {
         const { instance } = this.runner;
         const { connectTimeout, responseTimeout, dangerAcceptInvalidCerts: accept } = parts;
         const pems = [parts.tlsCa, parts.tlsCert, parts.tlsKey];
-        const length = instance.describe(
-            [connectTimeout, responseTimeout, accept === undefined ? undefined : Number(accept)],
-            [
-                url,
-                // Whoever calls has looked at the environment.
-                undefined,
-                parts.prefix,
-                parts.tlsServerName,
-                parts.tlsMinVersion,
-                ...pems.map((pem) => (typeof pem === "string" ? undefined : pem)),
-                ...pems.map((pem) => (typeof pem === "string" ? pem : undefined)),
-            ],
-        );
-        const at = instance.calls.client(length, instance.now());
-        const view = instance.record(at);
-        if (view.getUint32(at + Field.KIND, true) === Kind.FAILED) {
-            const failure = instance.failure(at);
-            // No server was contacted yet, so only the backend can be unsupported.
-            const needsNative = failure.number === UNSUPPORTED;
-            return needsNative ? { ...failure, message: `${failure.message}. ${NATIVE_ADVICE}` } : failure;
+        const result = this.runner.query<ClientInfo | Failure | undefined>((wasm, now) => {
+            wasm.log(logRank);
+            const length = instance.putDescription(
+                [connectTimeout, responseTimeout, accept === undefined ? undefined : Number(accept)],
+                [
+                    url,
+                    // The caller has read FENCELOCK_URL already.
+                    undefined,
+                    parts.prefix,
+                    parts.tlsServerName,
+                    parts.tlsMinVersion,
+                    ...pems.map((pem) => (typeof pem === "string" ? undefined : pem)),
+                    ...pems.map((pem) => (typeof pem === "string" ? pem : undefined)),
+                ],
+            );
+            const at = wasm.client(length, now);
+            const hasFailed = instance.viewRecord(at).getUint32(at + Field.KIND, true) === Kind.FAILED;
+            return hasFailed ? instance.readFailure(at) : JSON.parse(instance.recordText(at));
+        }, undefined);
+        if (result === undefined) {
+            throw new Error(instance.panic ?? "it trapped");
         }
-        Object.assign(this, JSON.parse(instance.recordText(at)) as { server: string; prefix: string });
-        all.add(this);
+        if (instance.denial !== undefined) {
+            const advice = "allow that, as these settings may require a check of the server's certificate";
+            return refusal(INVALID_ARGUMENT, `PostgreSQL's settings can't be read: ${instance.denial}; ${advice}`);
+        }
+        if ("tls" in result) {
+            try {
+                platform().checkTls?.(result.tls);
+            } catch (error) {
+                return refusal(INVALID_ARGUMENT, messageOf(error));
+            }
+        }
+        // No server was contacted yet, so "unsupported" means a feature that only the native module has.
+        const needsNative = "message" in result && result.number === UNSUPPORTED;
+        return needsNative ? { ...result, message: `${result.message}. ${platform().nativeAdvice}` } : result;
+    }
+
+    #register({ number: client, server, prefix, expiries, shared }: ClientInfo): Session {
+        Object.assign(this, { server, prefix, expirySupport: expiries });
+        this.runner.client = client;
+        if (shared) {
+            this.#commonSessions = common?.sessions.set(client, this);
+            collected.register(this, { instance: this.runner.instance, client });
+        }
+        sessions.add(this);
         addClient(this.runner);
         latest = this;
-        return undefined;
+        return this;
     }
 
-    /** Whether a bug has ended it. */
-    get isOver(): boolean {
-        return this.runner.control.ended;
+    /** The handles for the guard thread; `undefined` in runtimes without threads. */
+    get shared(): SharedClient | undefined {
+        const { instance, client } = this.runner;
+        const [{ memory, mutex }, state] = [instance, this.#stateBuffer];
+        return memory && state && { memory, mutex: mutex.cell, state, client };
     }
 
-    /** Calls the module. What follows is done at once, or with all that is asked for in this turn of the loop. */
-    begin(call: (calls: Exports, now: number) => void, atOnce: boolean): void {
+    /** Whether the module has trapped, which ends this session. */
+    get hasTrapped(): boolean {
+        return this.runner.state.hasTrapped;
+    }
+
+    /** Calls the module. Unless `atOnce`, the resulting records are handled in a microtask, which batches the writes of several calls. */
+    begin(call: (wasm: Exports, now: number) => void, atOnce: boolean): void {
         this.runner.run(call, atOnce);
-        if (!atOnce && !this.#flushes) {
-            this.#flushes = true;
+        if (!atOnce && !this.#isFlushScheduled) {
+            this.#isFlushScheduled = true;
             queueMicrotask(() => {
-                this.#flushes = false;
+                this.#isFlushScheduled = false;
                 this.runner.run(() => undefined);
             });
         }
     }
 
-    /** It has a lease that is renewed, or a wait, which lasts for so many ms without the client. */
-    expect(ttl: number | undefined): void {
-        if (ttl !== undefined) {
-            this.#guard?.expect(this, ttl);
+    scheduleCheck(at: number): void {
+        if (sessions.has(this)) {
+            this.#guard?.scheduleCheck(this, at);
         }
     }
 
-    /** Closes it at the end of the process, or the other thread has to do that: false. */
-    finish(): boolean {
+    /** Closes the client at the exit of the process. Returns false if the guard thread has to close it instead. */
+    closeAtExit(): boolean {
         const { runner } = this;
-        if (runner.control.runs === GUARD) {
+        if (runner.state.owner === GUARD) {
             return false;
         }
-        const before = runner.writes;
-        runner.run((calls, now) => calls.close(LAST_CALL, 0, now));
-        // Sockets write at once what fits into the system's buffers.
-        return this.#isClosed || runner.writes > before;
+        const before = runner.writeCount;
+        runner.run((wasm, now) => wasm.close(EXIT_CALL, 0, now));
+        // A socket writes synchronously as much as fits into the system's buffer, so the releases have been sent.
+        return this.#isClosed || runner.writeCount > before;
     }
 
-    /** Nobody uses it any more. */
+    /** Removes a session that has ended from the log, the measurements and the guard. */
     forget(): void {
-        all.delete(this);
+        sessions.delete(this);
+        this.#commonSessions?.delete(this.runner.client);
         removeClient(this.runner);
         this.#guard?.forget(this);
     }
 
-    tell(told: Told[]): void {
-        this.#isClosed ||= told.some(({ of }) => of === LAST_CALL);
-        this.listener.told(this, told);
+    handleEvents(events: ModuleEvent[]): void {
+        this.#isClosed ||= events.some(({ of }) => of === EXIT_CALL);
+        if (this.#commonSessions === undefined) {
+            this.listener.handleEvents(this, events);
+        } else {
+            // Without a server every call ends at once, and a loop of calls would never let a timer run.
+            platform().runDetached(() => setImmediate(() => this.#dispatchCommonEvents(events)));
+        }
     }
 
-    takenOver(): void {
-        this.#guard?.takenOver(this);
+    #dispatchCommonEvents(events: ModuleEvent[]): void {
+        for (const { of } of events.filter(({ kind }) => kind === Kind.WAKE)) {
+            this.#commonSessions?.get(of)?.runner.run((wasm, now) => wasm.wake(now));
+        }
+        const own = events.filter(({ kind }) => kind !== Kind.WAKE);
+        this.listener.handleEvents(this, own);
     }
 
-    ended(text: string): void {
-        this.runner.drop();
+    handleTakeover(): void {
+        this.#guard?.handleTakeover(this);
+    }
+
+    handleTrap(text: string): void {
+        if (common?.instance === this.runner.instance) {
+            common = undefined;
+        }
+        this.runner.disconnect();
         this.forget();
-        this.listener.ended(this, text);
+        this.listener.handleTrap(this, text);
     }
 }

@@ -1,110 +1,180 @@
-/** Connections by `node:net` and `node:tls`. */
+/** Connections over `node:net` and `node:tls`. */
 
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { connect, type NetConnectOpts, type Socket, type SocketConnectOpts } from "node:net";
 import * as tls from "node:tls";
-import { type Connection, type Heard, type Where, Why } from "./runner.js";
+import { messageOf } from "./instance.js";
+import { type Address, Cause, type Connection, type ConnectionHandler, type TlsSettings } from "./runner.js";
 
-const NEXT_ADDRESS = 250;
-const KEEP_ALIVE = 30_000;
-const ROOM = 65_536;
+const NEXT_ADDRESS_DELAY_MS = 250;
+const KEEP_ALIVE_MS = 30_000;
+const READ_BUFFER_SIZE = 65_536;
 
-/** Where what has come can go to the module past the machinery of streams. */
-const readsInto = process.versions.bun === undefined && process.versions.deno === undefined;
+/** Whether to use `onread`, which passes received bytes to the module without the overhead of streams. */
+const usesOnread = process.versions.bun === undefined && process.versions.deno === undefined;
 
-/** What OpenSSL and Node call what is wrong. */
-const REASONS: [RegExp, number][] = [
-    [/ALTNAME/, Why.OTHER_NAME],
-    [/EXPIRED|NOT_YET_VALID/, Why.OUT_OF_DATE],
-    [/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY)|CERT_UNTRUSTED/, Why.UNKNOWN_CA],
-    [/ALERT_PROTOCOL_VERSION|UNSUPPORTED_PROTOCOL|NO_PROTOCOLS/, Why.NO_COMMON_VERSION],
-    [/ALERT_(UNKNOWN_CA|CERTIFICATE|BAD_CERTIFICATE|UNSUPPORTED_CERTIFICATE|HANDSHAKE|ACCESS)/, Why.CLIENT_CERTIFICATE],
-    [/^(CERT|CRL|INVALID_(CA|PURPOSE)|PATH_LENGTH|HOSTNAME)|_CERT/, Why.BAD_CERTIFICATE],
-    [/^(ERR_SSL|EPROTO|ECONNRESET)/, Why.NO_TLS],
+/** Maps the error codes of OpenSSL and Node to causes. The first match wins. */
+const CAUSES: [RegExp, number][] = [
+    [/ALTNAME/, Cause.OTHER_NAME],
+    [/EXPIRED|NOT_YET_VALID/, Cause.OUT_OF_DATE],
+    [/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY)|CERT_UNTRUSTED/, Cause.UNKNOWN_CA],
+    [/ALERT_PROTOCOL_VERSION|UNSUPPORTED_PROTOCOL|NO_PROTOCOLS/, Cause.NO_COMMON_VERSION],
+    [
+        /ALERT_(UNKNOWN_CA|CERTIFICATE|BAD_CERTIFICATE|UNSUPPORTED_CERTIFICATE|HANDSHAKE|ACCESS)/,
+        Cause.CLIENT_CERTIFICATE,
+    ],
+    [/^(CERT|CRL|INVALID_(CA|PURPOSE)|PATH_LENGTH|HOSTNAME)|_CERT/, Cause.BAD_CERTIFICATE],
+    [/^(ERR_SSL|EPROTO|ECONNRESET)/, Cause.NO_TLS],
 ];
 
-function reasonOf(error: NodeJS.ErrnoException | undefined): number {
+function causeOf(error: NodeJS.ErrnoException | undefined): number {
     const code = error?.code ?? "";
-    return REASONS.find(([names]) => names.test(code))?.[1] ?? Why.NETWORK;
+    return CAUSES.find(([names]) => names.test(code))?.[1] ?? Cause.NETWORK;
 }
 
-let system: string[] | undefined;
+let cachedCas: string[] | undefined;
 
-/** Whom to trust by default: whom Node does and, where it tells, whom the system does. */
-function trusted(): string[] | undefined {
+/** Returns the default CAs: Node's and the system's. `undefined`, if the runtime can't list them, leaves Node's own default. */
+function defaultCas(): string[] | undefined {
     const { getCACertificates } = tls as { getCACertificates?: (kind: string) => string[] };
-    system ??= getCACertificates && [...getCACertificates("default"), ...getCACertificates("system")];
-    return system;
+    cachedCas ??= getCACertificates && [...getCACertificates("default"), ...getCACertificates("system")];
+    return cachedCas;
 }
 
-function secured(options: SocketConnectOpts, { server_name: name, ...given }: NonNullable<Where["tls"]>): Socket {
-    const all: tls.ConnectionOptions = {
-        ...(options as object),
-        // An address can't be asked for by name.
-        ...(/^[\d.]+$|:/.test(name) ? {} : { servername: name }),
-        checkServerIdentity: (_, certificate) => tls.checkServerIdentity(name, certificate),
-        minVersion: given.min_version === "1.3" ? "TLSv1.3" : "TLSv1.2",
-        rejectUnauthorized: given.accept_invalid !== true,
-        ca: given.ca ?? trusted(),
-        cert: given.cert,
-        key: given.key,
-    };
-    const socket = tls.connect(all);
-    // `tls` does not pass these options on.
-    socket.once("connect", () => {
-        socket.setNoDelay(true);
-        socket.setKeepAlive(true, KEEP_ALIVE);
-    });
-    return socket;
+/** Returns the first PEM block whose label ends so. Deno reads only a file's first block, and a file may hold both kinds. */
+function findPem(text: string, label: string): string {
+    return new RegExp(`-----BEGIN [A-Z ]*${label}-----[^]*?-----END [A-Z ]*${label}-----`).exec(text)?.[0] ?? text;
 }
 
-export function dial(where: Where, heard: Heard): Connection {
-    const place = where.path === undefined ? { host: where.host, port: where.port } : { path: where.path };
-    const received = (bytes: Uint8Array) => heard.received(bytes);
-    const options = {
-        ...place,
-        noDelay: true,
-        keepAlive: true,
-        keepAliveInitialDelay: KEEP_ALIVE,
-        autoSelectFamily: true,
-        autoSelectFamilyAttemptTimeout: NEXT_ADDRESS,
-    } as NetConnectOpts;
-    const { tls: secure } = where;
-    let socket: Socket;
-    if (secure !== undefined) {
-        socket = secured(options, secure);
-    } else if (readsInto) {
-        const callback = (length: number, buffer: Uint8Array) => {
-            received(buffer.subarray(0, length));
-            return true;
-        };
-        socket = connect({ ...options, onread: { buffer: new Uint8Array(ROOM), callback } });
-    } else {
-        socket = connect(options);
+/** Throws if the default CAs are needed but not available, or if the client's key is not that of its certificate. */
+export function checkTls({ verify, ca, cert, key }: TlsSettings): void {
+    try {
+        if (ca === undefined && verify !== "none") {
+            defaultCas();
+        }
+    } catch (error) {
+        throw new Error(`the system's CAs can't be read: ${messageOf(error)}; allow that, or give the CA as tls_ca`);
     }
-    // Only what is awaited keeps the process.
-    socket.unref();
-    let isOpen = false;
-    let error: NodeJS.ErrnoException | undefined;
-    socket.on(secure ? "secureConnect" : "connect", () => {
-        isOpen = true;
-        heard.opened();
-    });
-    if (secure !== undefined || !readsInto) {
-        socket.on("data", received);
+    try {
+        if (cert !== undefined && key !== undefined) {
+            const certificate = new X509Certificate(findPem(cert, "CERTIFICATE"));
+            if (!certificate.checkPrivateKey(createPrivateKey(findPem(key, "PRIVATE KEY")))) {
+                throw new Error("the key does not match the certificate");
+            }
+        }
+    } catch (error) {
+        const advice = "give a certificate and the key that belongs to it";
+        throw new Error(`tls_cert and tls_key can't be used: ${messageOf(error)}; ${advice}`);
     }
-    socket.on("error", (failed) => {
-        error = failed;
+}
+
+function connectTls(transport: SocketConnectOpts | { socket: Socket }, settings: TlsSettings): tls.TLSSocket {
+    const { server_name: name, verify } = settings;
+    return tls.connect({
+        ...(transport as object),
+        // SNI does not allow IP addresses.
+        ...(settings.no_sni || /^[\d.]+$|:/.test(name) ? {} : { servername: name }),
+        ...(settings.alpn === undefined ? {} : { ALPNProtocols: [settings.alpn] }),
+        ...(settings.max_version === "1.2" ? { maxVersion: "TLSv1.2" } : {}),
+        checkServerIdentity: (_, certificate) =>
+            verify === "full" ? tls.checkServerIdentity(name, certificate) : undefined,
+        minVersion: settings.min_version === "1.3" ? "TLSv1.3" : "TLSv1.2",
+        rejectUnauthorized: verify !== "none",
+        ca: settings.ca ?? (verify === "none" ? undefined : defaultCas()),
+        cert: settings.cert,
+        key: settings.key,
     });
-    socket.on("close", () => {
-        // A server looks at our certificate after the handshake.
-        const why = secure ? reasonOf(error) : Why.NETWORK;
-        heard.broken(
-            isOpen && why === Why.NO_TLS ? Why.NETWORK : why,
-            error?.message || error?.code || "the server closed the connection",
-        );
-    });
-    return {
-        write: (bytes) => socket.write(bytes),
-        close: () => socket.destroy(),
-    };
+}
+
+class SocketConnection implements Connection {
+    /** The plain socket, or the TLS socket that wraps it. The `close` of a replaced socket is ignored. */
+    #socket: Socket;
+    readonly #onData = (bytes: Uint8Array) => this.handler.onData(bytes);
+
+    constructor(
+        address: Address,
+        readonly handler: ConnectionHandler,
+    ) {
+        const options = {
+            ...(address.path === undefined ? { host: address.host, port: address.port } : { path: address.path }),
+            noDelay: true,
+            keepAlive: true,
+            keepAliveInitialDelay: KEEP_ALIVE_MS,
+            autoSelectFamily: true,
+            autoSelectFamilyAttemptTimeout: NEXT_ADDRESS_DELAY_MS,
+        } as NetConnectOpts;
+        if (address.tls !== undefined) {
+            const socket = connectTls(options, address.tls).on("data", this.#onData);
+            // `tls` does not pass these options on.
+            this.#socket = socket.once("connect", () => {
+                socket.setNoDelay(true);
+                socket.setKeepAlive(true, KEEP_ALIVE_MS);
+            });
+        } else if (usesOnread) {
+            const callback = (length: number, buffer: Uint8Array) => {
+                this.#onData(buffer.subarray(0, length));
+                return true;
+            };
+            this.#socket = connect({ ...options, onread: { buffer: new Uint8Array(READ_BUFFER_SIZE), callback } });
+        } else {
+            this.#socket = connect(options).on("data", this.#onData);
+        }
+        this.#watch(address.tls !== undefined, () => handler.onOpen());
+    }
+
+    /** Reports when the current socket opens and closes. */
+    #watch(isTls: boolean, onOpen: () => void): void {
+        const socket = this.#socket;
+        // Only pending operations keep the process alive.
+        socket.unref();
+        let isOpen = false;
+        let error: NodeJS.ErrnoException | undefined;
+        socket.once(isTls ? "secureConnect" : "connect", () => {
+            isOpen = true;
+            onOpen();
+        });
+        socket.on("error", (failed) => {
+            error = failed;
+        });
+        socket.on("close", () => {
+            if (socket === this.#socket) {
+                // A server may reject the client's certificate after the handshake, so an open socket can still have a TLS error.
+                const cause = isTls ? causeOf(error) : Cause.NETWORK;
+                this.handler.onBroken(
+                    isOpen && cause === Cause.NO_TLS ? Cause.NETWORK : cause,
+                    error?.message || error?.code || "the server closed the connection",
+                );
+            }
+        });
+    }
+
+    startTls(settings: TlsSettings): void {
+        const plain = this.#socket.off("data", this.#onData);
+        try {
+            const socket = connectTls({ socket: plain }, settings).on("data", this.#onData);
+            this.#socket = socket;
+            this.#watch(true, () =>
+                this.handler.onTlsStarted(
+                    socket.getPeerCertificate()?.raw ?? new Uint8Array(),
+                    socket.alpnProtocol || "",
+                ),
+            );
+        } catch (error) {
+            // Setting up TLS throws for an unreadable key, for example.
+            queueMicrotask(() => this.handler.onBroken(Cause.OTHER, messageOf(error)));
+            plain.destroy();
+        }
+    }
+
+    write(bytes: Uint8Array): void {
+        this.#socket.write(bytes);
+    }
+
+    close(): void {
+        this.#socket.destroy();
+    }
+}
+
+export function dial(address: Address, handler: ConnectionHandler): Connection {
+    return new SocketConnection(address, handler);
 }

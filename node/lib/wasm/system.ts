@@ -1,21 +1,62 @@
-/** What every thread of a process in Node, Bun and Deno has of it. */
+/** The platform of Node, Bun and Deno, as both the program's thread and the guard thread use it. */
 
 import { AsyncResource } from "node:async_hooks";
-import { readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
+import { homedir, userInfo } from "node:os";
 import { join } from "node:path";
-import { together } from "./instance.js";
-import type { Platform } from "./platform.js";
-import { dial } from "./sockets.js";
+import { readClocks } from "./instance.js";
+import type { Environment, Platform } from "./platform.js";
+import { checkTls, dial } from "./sockets.js";
 
-// The program's tests may put another in its place.
+// Captured at load, as the program's tests may install a fake clock.
 const { hrtime } = process;
-const nobodys = new AsyncResource("fencelock");
+const emptyContext = new AsyncResource("fencelock");
+
+const isWindows = process.platform === "win32";
+
+/** Returns the result of a look-up in the system's list of users; `undefined` if this user has no entry. */
+function lookUpUser(find: () => string): string | undefined {
+    try {
+        return find();
+    } catch (error) {
+        const { code, info } = error as { code?: string; info?: { code?: string } };
+        if ((info?.code ?? code) === "ENOENT") {
+            return undefined;
+        }
+        throw error;
+    }
+}
+
+const environment: Environment = {
+    variable: (name) => process.env[name],
+    facts: [
+        () => lookUpUser(() => userInfo().username),
+        // `homedir` also begins with HOME, but Deno wants --allow-sys for it.
+        () => process.env.HOME || lookUpUser(homedir),
+        () => (isWindows ? "windows" : process.platform),
+    ],
+    stat(path) {
+        try {
+            const file = statSync(path);
+            return { isFile: file.isFile(), isOpenToOthers: !isWindows && (file.mode & 0o077) !== 0, size: file.size };
+        } catch (error) {
+            if (["ENOENT", "ENOTDIR"].includes((error as NodeJS.ErrnoException).code ?? "")) {
+                return undefined;
+            }
+            throw error;
+        }
+    },
+};
 
 export const system: Omit<Platform, "guard"> = {
     dial,
+    checkTls,
+    nativeAdvice:
+        "Only Node itself can load that: run `npm install --include=optional fencelock`, or `make build-node` in a clone",
     load: () => readFileSync(join(__dirname, "..", "fencelock.wasm")),
     read: (path) => readFileSync(path),
-    apart: (run) => nobodys.runInAsyncScope(run),
+    environment,
+    runDetached: (run) => emptyContext.runInAsyncScope(run),
     clock() {
         const [seconds, nanoseconds] = hrtime();
         return seconds * 1e3 + nanoseconds / 1e6;
@@ -23,14 +64,14 @@ export const system: Omit<Platform, "guard"> = {
 };
 
 /**
- * What this thread's clock says less the time of the day, in ms. Node has one clock for all threads. Bun and Deno start
- * another with each, and only the time of the day tells how far they are apart.
+ * Returns this thread's clock minus the wall clock, in ms. Bun and Deno start a new clock for each thread, so only the wall clock
+ * can align them. Node has one clock for all threads, and gets 0.
  */
-export function clockOfThread(): number {
+export function clockOffset(): number {
     const { bun, deno } = process.versions;
     if (bun === undefined && deno === undefined) {
         return 0;
     }
-    const [clock, time] = together(system.clock);
+    const [clock, time] = readClocks(system.clock);
     return clock - time;
 }

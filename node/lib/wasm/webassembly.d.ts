@@ -1,4 +1,4 @@
-/** The little of WebAssembly's interface that is used; Node's types lack it. */
+/** The part of the WebAssembly API that the host uses. Node's types lack it. */
 declare namespace WebAssembly {
     class Module {
         constructor(bytes: Uint8Array);
@@ -20,5 +20,5 @@ declare module "*.wasm" {
 }
 
 declare module "cloudflare:sockets" {
-    export const connect: import("./streams.js").Connect;
+    export const connect: import("./edge-sockets.js").Connect;
 }

@@ -22,7 +22,8 @@ the resource, and have the resource reject smaller ones.
 The logger `fencelock` gets warnings of lost leases, failed renewals and long holds. Passwords and
 owner tokens are never logged.
 
-This word keeps pytest from warning if the package is imported before it: PYTEST_DONT_REWRITE.
+The following marker keeps pytest from warning if the package was imported before pytest started:
+PYTEST_DONT_REWRITE.
 """
 
 import importlib
@@ -101,7 +102,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Imports these modules, and the libraries that they need, at their first use."""
+        """Imports the optional submodules, and the libraries that they need, at their first use."""
         if name not in ("aio", "measurements", "otel", "redis", "valkey"):
             raise AttributeError(f"module 'fencelock' has no attribute {name!r}")
         return importlib.import_module(f"fencelock.{name}")

@@ -9,82 +9,97 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
 from weakref import WeakKeyDictionary, ref
 
-from fencelock import _events, _green, _hints, _native, _servers
+from fencelock import _events, _greenlets, _hints, _native, _servers
 from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, seconds, url_text
+from fencelock._options import DEFAULT_GROUP, Duration, check_url, optional_seconds, to_seconds
 from fencelock._redis_clients import RedisClient, Server, library_of
-from fencelock._scopes import Entries, Key, Origin, Place, here, surrounding, would_deadlock
+from fencelock._scopes import (
+    CallerId,
+    Entries,
+    FrameInfo,
+    LockKey,
+    current_caller,
+    deadlock_error,
+    enclosing_leases,
+)
 from fencelock.client import Client
 from fencelock.errors import (
     InvalidArgumentError,
     LockLostError,
     NotHeldError,
 )
-from fencelock.lease import Lease, leave
+from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 
 DEFAULT_URL = "redis://localhost:6379/0"
 DEFAULT_TTL: Final = 4
-"""Seconds. Less than `blocking_timeout`, so that a wait outlasts the lease of a crashed holder.
+"""The default TTL in seconds. It is below the default `blocking_timeout`, so that a wait outlasts
+the lease of a crashed holder.
 
-On ZooKeeper, such a lease lasts up to 2 s longer.
+On ZooKeeper, a crashed holder's lease lasts up to 2 s longer.
 """
 
-_told: list[bool] = []
+_warned_of_default_url: list[bool] = []
+"""Not empty once the warning about `DEFAULT_URL` has been logged."""
 
 
-class _Own:
-    """The lease of a lock: one for all threads, or one for each greenlet."""
-
-    lease: Lease | None = None
-    place: Place | None = None
-    """The place where the lease was acquired."""
-
-
-class _PerThread(threading.local):
-    """The lease of each thread."""
+class _LeaseCell:
+    """Stores the lease of one greenlet, or the lease that all threads share."""
 
     lease: Lease | None = None
-    place: Place | None = None
+    caller_id: CallerId | None = None
+    """The thread, task and greenlet that acquired the lease."""
 
 
-class _Owners:
-    """The leases of one `DistributedLock`. That of a thread or greenlet is dropped at its end."""
+class _ThreadCell(threading.local):
+    """Like `_LeaseCell`, with a separate lease for each thread."""
 
-    __slots__ = ("_of_greenlets", "_of_thread", "_thread_local")
+    lease: Lease | None = None
+    caller_id: CallerId | None = None
+
+
+class _LeaseCells:
+    """The lease cells of one `DistributedLock`. Each is dropped with its thread or greenlet."""
+
+    __slots__ = ("_greenlet_cells", "_thread_cell", "_thread_local")
 
     def __init__(self, thread_local: bool) -> None:
         self._thread_local = thread_local
-        self._of_thread: _PerThread | _Own = _PerThread() if thread_local else _Own()
-        self._of_greenlets: WeakKeyDictionary[object, _Own] = WeakKeyDictionary()
+        self._thread_cell: _ThreadCell | _LeaseCell = (
+            _ThreadCell() if thread_local else _LeaseCell()
+        )
+        self._greenlet_cells: WeakKeyDictionary[object, _LeaseCell] = WeakKeyDictionary()
 
-    def of_caller(self) -> _PerThread | _Own:
-        greenlet = _green.greenlet() if self._thread_local else None
+    def for_caller(self) -> _ThreadCell | _LeaseCell:
+        greenlet = _greenlets.current_greenlet() if self._thread_local else None
         if greenlet is None:
-            return self._of_thread
-        return self._of_greenlets.setdefault(greenlet, _Own())
+            return self._thread_cell
+        return self._greenlet_cells.setdefault(greenlet, _LeaseCell())
 
 
-_acquired: dict[Key, tuple[int, ref[DistributedLock], _Owners]] = {}
-"""The fence, the object and the leases of each held lock, so that a lease outlasts its object."""
+_acquired: dict[LockKey, tuple[int, ref[DistributedLock], _LeaseCells]] = {}
+"""For each held lock: its fencing token, its object and its cells. This keeps the lease alive if
+the program discards the object.
+"""
 
 
 def _release(lease: Lease) -> None:
+    """Removes the lease from `_acquired`, and releases it."""
     key = lease._lock._key
-    # After a loss, the entry may be that of a later holder.
+    # If this lease was lost, the entry may belong to a later holder.
     if (entry := _acquired.get(key)) is not None and entry[0] == lease.fence:
         _acquired.pop(key, None)
-    lease._leave()
+    lease._release_at_scope_end()
 
 
-class _Entered:
-    """The lease of a `with`, and its place."""
+class _BlockLease:
+    """The lease that one `with` block acquired, and the caller that acquired it."""
 
-    __slots__ = ("lease", "place")
+    __slots__ = ("caller_id", "lease")
 
     def __init__(self) -> None:
         self.lease: Lease | None = None
-        self.place: Place | None = None
+        self.caller_id: CallerId | None = None
 
     def is_held(self) -> bool:
         return self.lease is not None and self.lease.is_held()
@@ -93,9 +108,10 @@ class _Entered:
 class DistributedLock:
     """A lock with the methods of `threading.Lock`, for all processes and hosts that use its name.
 
-    `acquire()` holds the lock until `release()`, and renews the lease in the background. After a
-    wait without success, `acquire()` raises an error and never returns False. The object need not
-    be kept: once it is gone, the same thread or task can release by a new one of the same name.
+    `acquire()` holds the lock until `release()`, and renews the lease in the background. If the
+    wait times out, `acquire()` raises an error instead of returning False. The object need not be
+    kept: once it is gone, the same thread or task can release through a new object of the same
+    name.
 
     Only the thread that acquired can release. So a `finally: release()` after a timeout can't
     release the lock of another thread. A `with` releases its own lease in any thread. With gevent
@@ -113,8 +129,8 @@ class DistributedLock:
             only an outage of the server ends the wait, after 30 s. Default 8.
         client: The client to use instead of a URL: one of fencelock, redis-py or valkey-py.
         thread_local: Whether only the thread that acquired can release. Default True.
-        group: The kind of lock under which it is measured, as in `Client.lock`.
-        refused: Other arguments of redis-py's Lock. The error says what to write instead.
+        group: The group under which the lock's metrics are reported, as in `Client.lock`.
+        refused: Unsupported arguments of redis-py's Lock. The error says what to write instead.
 
     Raises:
         InvalidArgumentError: An option can't be used, or both url and client are given.
@@ -133,7 +149,7 @@ class DistributedLock:
         lock_name: The lock's name.
     """
 
-    # Pickles of earlier releases have no group, and no server of a Redis client.
+    # Defaults for pickles of earlier releases, which lack these two attributes.
     _group: str = DEFAULT_GROUP
     _server: Server | None = None
 
@@ -149,58 +165,60 @@ class DistributedLock:
         group: str = DEFAULT_GROUP,
         **refused: Never,
     ) -> None:
-        """Describes the lock. Nothing is sent."""
-        _refuse_mix_up(lock_name, url, client)
-        _hints.refuse("DistributedLock()", lock_name, refused, _hints.DISTRIBUTED_LOCK)
+        """Creates the lock object, without contacting the server."""
+        _reject_misplaced_arguments(lock_name, url, client)
+        _hints.reject_keywords("DistributedLock()", lock_name, refused, _hints.DISTRIBUTED_LOCK)
         if url is not None and client is not None:
             raise InvalidArgumentError(
                 f"lock {lock_name!r}: both url and client are given; give one", lock=lock_name
             )
         self.lock_name = lock_name
         other = client if url is None else url
-        self._server = _servers.of_client(other) if library_of(other) else None
-        self._url = None if url is None or self._server else url_text(url)
+        self._server = _servers.server_of(other) if library_of(other) else None
+        self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
         self._group = group
         self._limit = optional_seconds(blocking_timeout, "blocking_timeout")
         self._client = client if isinstance(client, Client) else None
         self._thread_local = thread_local
-        self._begin()
+        self._init_process_state()
 
-    def _begin(self) -> None:
-        """Makes the state that belongs to this process."""
-        self._used = self._client or _servers.shared(Client, self._server or _server(self._url))
-        self._lock = self._describe()
-        self._owners = _Owners(self._thread_local)
+    def _init_process_state(self) -> None:
+        """Initializes the attributes that are not pickled."""
+        self._active_client = self._client or _servers.shared_client(
+            Client, self._server or _resolve_server(self._url)
+        )
+        self._lock = self._create_lock()
+        self._lease_cells = _LeaseCells(self._thread_local)
         self._has_tried = False
-        self._entries: Entries[_Entered] = Entries(self.lock_name)
+        self._entries: Entries[_BlockLease] = Entries(self.lock_name)
 
     @property
-    def _own(self) -> _PerThread | _Own:
-        """The place of the caller's lease."""
-        return self._owners.of_caller()
+    def _lease_cell(self) -> _ThreadCell | _LeaseCell:
+        """The cell that stores the calling thread's or greenlet's lease."""
+        return self._lease_cells.for_caller()
 
-    def _describe(self) -> Lock:
-        return self._used.lock(self.lock_name, ttl=self._ttl, group=self._group)
+    def _create_lock(self) -> Lock:
+        return self._active_client.lock(self.lock_name, ttl=self._ttl, group=self._group)
 
-    def _current(self) -> Lock:
-        """The lock of the present name."""
+    def _current_lock(self) -> Lock:
+        """Returns the underlying `Lock`, recreated if the program has changed `lock_name`."""
         if self._lock.name != self.lock_name:
-            self._lock = self._describe()
+            self._lock = self._create_lock()
         return self._lock
 
     @property
     def lease(self) -> Lease | None:
         """This thread's lease, for `check()` and `remaining()`; None if it holds nothing."""
-        return self._own.lease
+        return self._lease_cell.lease
 
-    def _held(self, advice: str) -> Lease:
+    def _require_lease(self, advice: str) -> Lease:
         """Returns this thread's lease.
 
         Raises:
             NotHeldError: This thread holds nothing.
         """
-        lease = self._own.lease
+        lease = self._lease_cell.lease
         if lease is None:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; {advice}, in the thread "
@@ -216,20 +234,20 @@ class DistributedLock:
         Raises:
             NotHeldError: This thread holds nothing.
         """
-        return self._held("read its fence between acquire() and release()").fence
+        return self._require_lease("read its fence between acquire() and release()").fence
 
     def owned(self) -> bool:
         """Whether this thread holds the lock at this moment. It needs no round trip."""
-        lease = self._own.lease
+        lease = self._lease_cell.lease
         return lease is not None and lease.is_held()
 
     def locked(self) -> bool:
-        """Whether any client holds the lock at this moment. It asks the server.
+        """Whether any client holds the lock at this moment. This queries the server.
 
         Raises:
-            FencelockError: As `Client.inspect`.
+            FencelockError: The same errors as `Client.inspect`.
         """
-        return bool(self._used.inspect(self.lock_name).holders)
+        return bool(self._active_client.inspect(self.lock_name).holders)
 
     def acquire(
         self,
@@ -250,69 +268,75 @@ class DistributedLock:
             True once the lock is held. With `blocking=False`, False if another client has it.
 
         Raises:
-            AcquireTimeoutError: The time to wait was over, and another client still held the lock.
+            AcquireTimeoutError: The wait timed out while another client still held the lock.
             InvalidArgumentError: An argument has a wrong type, or two arguments contradict.
             WouldDeadlockError: This thread holds the lock already.
             UnavailableError: The server can't be reached.
-            FencelockError: As `Lock.acquire`.
+            FencelockError: The same errors as `Lock.acquire`.
         """
         limit = self._limit
         if blocking is not True or timeout is not None or blocking_timeout is not None:
-            limit = self._chosen_limit(blocking, timeout, blocking_timeout)
-        own, caller, lock, this = self._own, here(), self._current(), ref(self)
+            limit = self._resolve_timeout(blocking, timeout, blocking_timeout)
+        cell, caller, lock, self_ref = (
+            self._lease_cell,
+            current_caller(),
+            self._current_lock(),
+            ref(self),
+        )
         self._has_tried = True
-        # A web framework may have entered for another request on this thread, which can wait.
-        # A lease that any thread may release is no reason not to wait.
-        if self._thread_local and own.lease is not None and own.lease in surrounding():
-            raise would_deadlock(
+        # A lease in this thread's cell does not prove a deadlock: a web framework may have acquired
+        # it on this thread for another request. Without `thread_local`, another thread may also
+        # release it.
+        if self._thread_local and cell.lease is not None and cell.lease in enclosing_leases():
+            raise deadlock_error(
                 "this thread holds it already, and would wait for itself; release it first",
                 lock._key,
-                limited=limit is not None,
+                has_timeout=limit is not None,
             )
-        place = caller if self._thread_local else None
+        caller_id = caller if self._thread_local else None
         if blocking:
-            lease = lock._acquire(limit, place)
-        elif (tried := lock._try_acquire(None, place)) is not None:
+            lease = lock._acquire(limit, caller_id)
+        elif (tried := lock._try_acquire(None, caller_id)) is not None:
             lease = tried
         else:
             return False
-        own.lease, own.place = lease, caller
-        _acquired[lock._key] = lease._native.fence, this, self._owners
+        cell.lease, cell.caller_id = lease, caller
+        _acquired[lock._key] = lease._native.fence, self_ref, self._lease_cells
         return True
 
-    def _chosen_limit(
+    def _resolve_timeout(
         self, blocking: bool, timeout: Duration | None, blocking_timeout: Duration | None
     ) -> float | None:
-        """Returns the longest wait of one `acquire`, in seconds."""
-        wrong = None
-        # 0 and 1 work as with `threading.Lock`. Another number is probably meant as a time.
+        """Validates the arguments of `acquire`, and returns its timeout in seconds."""
+        problem = None
+        # 0 and 1 work as with `threading.Lock`. Any other number was probably meant as a timeout.
         if not isinstance(blocking, int) or blocking not in (0, 1):
-            wrong = (
+            problem = (
                 f"blocking is {blocking!r}; give True or False, and timeout for the time to wait"
             )
         elif timeout is not None and blocking_timeout is not None:
-            wrong = "timeout and blocking_timeout mean the same; give one"
+            problem = "timeout and blocking_timeout mean the same; give one"
         elif not blocking and (timeout is not None or blocking_timeout is not None):
-            wrong = "blocking=False does not wait; leave it out, or the timeout"
-        if wrong:
-            raise InvalidArgumentError(f"lock {self.lock_name!r}: {wrong}", lock=self.lock_name)
+            problem = "blocking=False does not wait; leave it out, or the timeout"
+        if problem:
+            raise InvalidArgumentError(f"lock {self.lock_name!r}: {problem}", lock=self.lock_name)
         if timeout is not None:
-            return seconds(timeout, "timeout")
+            return to_seconds(timeout, "timeout")
         if blocking_timeout is not None:
-            return seconds(blocking_timeout, "blocking_timeout")
+            return to_seconds(blocking_timeout, "blocking_timeout")
         return self._limit
 
     def reacquire(self) -> bool:
-        """Renews the lease now, for its full TTL. Background renewal goes on as before.
+        """Renews the lease now, for its full TTL. Background renewal is not affected.
 
         Returns:
             True.
 
         Raises:
             NotHeldError: This thread holds nothing.
-            FencelockError: As `Lease.renew`.
+            FencelockError: The same errors as `Lease.renew`.
         """
-        self._held("renew between acquire() and release()").renew()
+        self._require_lease("renew between acquire() and release()").renew()
         return True
 
     def release(self) -> bool:
@@ -324,38 +348,41 @@ class DistributedLock:
         Raises:
             NotHeldError: This thread holds nothing. Another thread's lock stays as it is.
             LockLostError: The lease was lost before.
-            UnavailableError: The server did not confirm the release. It is repeated in the
+            UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
-        own = self._own if self._has_tried else self._of_discarded() or self._own
-        lease = own.lease or self._held("release once")
-        own.lease = None
+        cell = (
+            self._lease_cell if self._has_tried else self._find_orphaned_cell() or self._lease_cell
+        )
+        lease = cell.lease or self._require_lease("release once")
+        cell.lease = None
         _release(lease)
         return True
 
-    def _of_discarded(self) -> _PerThread | _Own | None:
-        """Returns the place of a lease that the caller acquired by an object which is gone.
+    def _find_orphaned_cell(self) -> _ThreadCell | _LeaseCell | None:
+        """Returns the cell of a lease that the caller acquired through a since discarded object.
 
-        Only an object that has never tried to acquire may release it. Otherwise, a
+        Only an object that has never tried to acquire may release that lease. Otherwise, a
         `finally: release()` after a timeout would release the lock of an outer caller.
         """
-        entry = _acquired.get(self._current()._key)
+        entry = _acquired.get(self._current_lock()._key)
         if entry is None or entry[1]() is not None:
             return None
-        own, is_shared = entry[2].of_caller(), not (self._thread_local or entry[2]._thread_local)
-        return own if is_shared or own.place == here() else None
+        cell, is_shared = entry[2].for_caller(), not (self._thread_local or entry[2]._thread_local)
+        return cell if is_shared or cell.caller_id == current_caller() else None
 
     def __enter__(self) -> Self:
         """Acquires the lock, as `acquire()`."""
         frame, inside = sys._getframe().f_back, self._entries.inside
-        origin = Origin(frame) if NO_GIL else None
-        own, entered = self._own, _Entered()
-        before = own.lease
+        frame_info = FrameInfo(frame) if NO_GIL else None
+        cell, block = self._lease_cell, _BlockLease()
+        before = cell.lease
         self.acquire()
-        # No calls from here on: Ctrl-C may come after one, and the lock would stay taken.
-        if own.lease is not before:
-            entered.lease, entered.place = own.lease, own.place
-        inside += [(frame, entered, origin)]
+        # Call no function from here on: Python may raise KeyboardInterrupt after any call, and the
+        # lock would then stay held.
+        if cell.lease is not before:
+            block.lease, block.caller_id = cell.lease, cell.caller_id
+        inside += [(frame, block, frame_info)]
         return self
 
     @_native.Leaving
@@ -365,67 +392,72 @@ class DistributedLock:
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the lease of this `with`, in whatever thread it ends, unless the body has.
+        """Releases the lease of this `with`, in any thread, unless the block already did.
 
         Raises:
-            LockLostError: The body ended well, but the lease was lost.
+            LockLostError: The block raised no exception, but the lease was lost.
         """
         if self._entries.inside:
-            entry = self._entries.entry()
+            entry = self._entries.find_exiting()
             try:
-                leave(lambda: self._give_back(entry[1]), exc)
+                exit_scope(lambda: self._release_block(entry[1]), exc)
             except LockLostError:
-                self._entries.end(entry)
+                self._entries.remove(entry)
                 raise
-            # Not in a `finally`: after an exception of the program's, the entry is still needed.
-            self._entries.end(entry)
+            # Not in a `finally`, for the reason given in `Lock.__exit__`.
+            self._entries.remove(entry)
         else:
             # The program used `ExitStack.push` after `acquire()`.
-            leave(self.release, exc)
+            exit_scope(self.release, exc)
 
-    def _give_back(self, entered: _Entered) -> None:
-        own = self._own
-        if own.lease is entered.lease or self._is_taken_anew(own, entered):
+    def _release_block(self, block: _BlockLease) -> None:
+        """Releases the lease of a `with` block, or the one that the block acquired in its place."""
+        cell = self._lease_cell
+        if cell.lease is block.lease or self._was_reacquired(cell, block):
             self.release()
-        elif entered.lease is not None:
-            _release(entered.lease)
+        elif block.lease is not None:
+            _release(block.lease)
 
-    def _is_taken_anew(self, own: _PerThread | _Own, entered: _Entered) -> bool:
+    def _was_reacquired(self, cell: _ThreadCell | _LeaseCell, block: _BlockLease) -> bool:
         """Whether the body of a `with` has released the lock and acquired it again."""
         others = [entry[1].lease for entry in self._entries.inside.copy()]
-        return own.lease is not None and own.place == entered.place and own.lease not in others
+        return (
+            cell.lease is not None
+            and cell.caller_id == block.caller_id
+            and cell.lease not in others
+        )
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __aenter__ = _hints.is_synchronous("DistributedLock", is_listed=True)
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __aenter__ = _hints.sync_only("DistributedLock", is_listed=True)
 
-        # Programs derive from this class, so it has no metaclass.
+        # `_hints.HintedMeta` is not used here, as a metaclass could conflict with a subclass's.
         def __getattr__(self, name: str) -> NoReturn:
-            """Says what to write instead.
+            """Raises an error that names the replacement of a redis-py method, if there is one.
 
             Raises:
                 AttributeError: Always.
             """
-            raise _hints.missing(self, name, _hints.EXTEND)
+            raise _hints.attribute_error(self, name, _hints.EXTEND)
 
     def __getstate__(self) -> dict[str, Any]:
         """Pickles the options (the URL with its password), never the lease."""
         state = self.__dict__.copy()
-        for key in ("_used", "_lock", "_owners", "_has_tried", "_entries"):
+        for key in ("_active_client", "_lock", "_lease_cells", "_has_tried", "_entries"):
             del state[key]
         return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """Describes the same lock in this process, without a lease."""
+        """Restores the options from a pickle. The copy holds no lease."""
         self.__dict__.update(state)
-        self._begin()
+        self._init_process_state()
 
     def __repr__(self) -> str:
         """Shows the name and this thread's lease."""
-        return f"<{type(self).__name__} {self.lock_name!r} lease={self._own.lease!r}>"
+        return f"<{type(self).__name__} {self.lock_name!r} lease={self._lease_cell.lease!r}>"
 
 
-def _refuse_mix_up(lock_name: object, url: object, client: object) -> None:
-    """Refuses wrong things in the place of a name, a URL or a client, with a hint."""
+def _reject_misplaced_arguments(lock_name: object, url: object, client: object) -> None:
+    """Rejects arguments in the wrong position or of the wrong type, and shows the right call."""
     if isinstance(lock_name, Client) or isinstance(url, Client) or library_of(lock_name):
         raise InvalidArgumentError("write DistributedLock(name, client=client)")
     if isinstance(url, (int, float)):
@@ -436,13 +468,13 @@ def _refuse_mix_up(lock_name: object, url: object, client: object) -> None:
         )
 
 
-def _server(url: str | None) -> Server:
-    """Returns the server of a URL, or the default one."""
+def _resolve_server(url: str | None) -> Server:
+    """Returns the server at `url`, otherwise at `FENCELOCK_URL`, otherwise at `DEFAULT_URL`."""
     chosen = url if url is not None else os.environ.get(_native.URL_VARIABLE)
     if not chosen:
         chosen = DEFAULT_URL
-        if not _told:
-            _told.append(True)
+        if not _warned_of_default_url:
+            _warned_of_default_url.append(True)
             _events.logger.warning(
                 "DistributedLock uses %s, as neither url nor %s is set. Processes on other hosts "
                 "don't share its locks: set one of the two",

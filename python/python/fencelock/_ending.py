@@ -1,163 +1,232 @@
-"""Fails waits that would keep a program from its end.
+"""Fails deadlocked waits that would keep the program from exiting.
 
 After the main thread has ended, Python waits for the other threads. If they all wait for locks that
-this process holds, and no thread is left to release these, the program would keep the locks for
-ever. Then the waits fail. No lease is released here: any thread may be working under it.
+this process holds, or for each other, the program would keep the locks forever. A watcher thread
+then fails the waits. No lease is released here, since any thread may be working under it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import threading
 import time
-from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencelock import _events, _forks, _green, _native
+from fencelock import _events, _forks, _frames, _greenlets, _native, _stalls
+from fencelock._stalls import LoopWait, Stall, Wait
 from fencelock.errors import WouldDeadlockError
 
 if TYPE_CHECKING:
-    from fencelock._shared import LeaseBase, LockBase
+    from fencelock._base import LeaseBase, LockBase
 
-NO_LIMIT: Final = 1e9
-"""A grace that outlasts every program, in seconds."""
+_ENDLESS_GRACE: Final = 1e9
+"""A grace period that is effectively infinite, in seconds."""
 
 DAEMON_GRACE = 10.0
-"""How many seconds a daemon thread has to release a lease that the program's end waits for."""
+"""How many seconds a daemon thread gets to release a lease that blocks the program's exit."""
+
+_CHECK_INTERVAL: Final = 0.25
+"""The seconds between the watcher's checks."""
+
+_REQUIRED_REPEATS: Final = 3
+"""How many checks in a row must find the same stalls. A woken thread looks stalled until it runs.
+"""
 
 leases: set[ref[LeaseBase]] = set()
-"""Every lease that exists. A `WeakSet` would be slower, and can't be copied in one step."""
+"""Every live lease. A `WeakSet` would be slower, and can't be copied atomically."""
 
-_waits: dict[int | None, LockBase[Any]] = {}
-"""The lock that each thread waits for without a time limit, since the main thread's end."""
+loop_waits: set[ref[LoopWait]] = set()
+"""The waits without a timeout of all tasks that run outside the main thread."""
 
-_blocking_since: WeakKeyDictionary[LeaseBase, float] = WeakKeyDictionary()
-"""When each lease was first found to block such a wait."""
+_waits: dict[int, Wait] = {}
+"""The blocking waits without a timeout, by thread id. Filled only after the main thread ends."""
 
-_logged: WeakSet[LeaseBase] = WeakSet()
-
-_is_behind_pools: bool | None = None
-"""Whether our exit function runs before that of `concurrent.futures`; None: not registered."""
+_is_registered_after_pools: bool | None = None
+"""Whether `concurrent.futures` was imported when our exit hook was last registered; None if the
+hook has not been registered.
+"""
 
 _forks.after_fork(_waits.clear)
+_forks.after_fork(loop_waits.clear)
 
 
-class _Caller(threading.local):
-    """The calling thread."""
+class _CurrentThread(threading.local):
+    """Caches for each thread whether it is the main thread, and registers the exit hook."""
 
     def __init__(self) -> None:
-        self.delays_exit = not threading.current_thread().daemon
-        watch()
+        self.is_secondary_thread = threading.current_thread() is not threading.main_thread()
+        register_exit_hook()
 
 
-def watch() -> None:
-    """Registers a function for the end of the main thread. Each thread that acquires calls this."""
-    global _is_behind_pools
-    # The function that is registered last runs first. That of the pools waits for their threads.
+def is_secondary_thread() -> bool:
+    """Whether the calling thread is not the main thread, and so may outlive it."""
+    return _current_thread.is_secondary_thread
+
+
+def register_exit_hook() -> None:
+    """Registers the hook that runs when the main thread ends. Each acquiring thread calls this."""
+    global _is_registered_after_pools
+    # The hook registered last runs first. That of `concurrent.futures` joins the pool threads, so
+    # ours must be registered again once that module is imported.
     pools = "concurrent.futures.thread" in sys.modules
-    if _is_behind_pools is None or pools > _is_behind_pools:
-        _is_behind_pools = pools
+    if _is_registered_after_pools is None or pools > _is_registered_after_pools:
+        _is_registered_after_pools = pools
         register = getattr(threading, "_register_atexit", None)
         if register is not None:
             try:
-                register(_main_has_ended)
+                register(_on_main_thread_end)
             except RuntimeError:
-                # Python refuses the function once the main thread has ended.
-                _native.note_main_thread_ended()
+                # Python refuses new hooks once the main thread has ended.
+                _start_watcher()
 
 
-def _main_has_ended() -> None:
-    if _green.here() is not None or not others():
+def _on_main_thread_end() -> None:
+    if _greenlets.current_hub() is not None or not non_daemon_threads():
         return
     if getattr(sys, "last_type", None) is KeyboardInterrupt:
-        # Ctrl-C is meant for the whole program, and not only for the main thread.
-        _end_waits()
-    _native.note_main_thread_ended()
+        # Ctrl-C should stop the whole program, not only the main thread.
+        _close_clients()
+    _start_watcher()
 
 
-def _end_waits() -> None:
+def _close_clients() -> None:
     """Ends every wait with `ClosedError`. Leases are kept until their holders release them."""
-    from fencelock._shared import live
+    from fencelock._base import live_clients
 
-    for client in list(live):
-        client._native.begin_close(_native.Port(), 0, NO_LIMIT)
+    for client in list(live_clients):
+        client._native.begin_close(_native.Port(), 0, _ENDLESS_GRACE)
 
 
-def others() -> list[threading.Thread]:
-    """Returns the threads for which Python waits at its exit."""
+def non_daemon_threads() -> list[threading.Thread]:
+    """Returns the non-daemon threads other than the main thread, which Python joins at exit."""
     main = threading.main_thread()
-    return [one for one in threading.enumerate() if not one.daemon and one is not main]
+    return [other for other in threading.enumerate() if not other.daemon and other is not main]
 
 
 def check_wait(lock: LockBase[Any]) -> None:
-    """Checks the calling thread's wait. The native module calls this after the main thread's end.
+    """Registers or polls this thread's wait. The extension calls it after the main thread ends.
 
     Raises:
-        WouldDeadlockError: No thread that keeps the program alive can ever go on.
+        WouldDeadlockError: The watcher has found that the wait would never end.
     """
-    _waits[threading.get_ident()] = lock
-    # The threads are read first: one that ends later may release a lease before it does.
-    threads, waits = others(), _waits.copy()
-    unattended = _unattended(waits)
-    blocker = _blocker(lock, unattended)
-    if blocker is None:
-        return
-    now = time.monotonic()
-    is_overdue = now - _blocking_since.setdefault(blocker, now) >= DAEMON_GRACE
-    is_stuck = all(one.ident in waits and _blocker(waits[one.ident], unattended) for one in threads)
-    if is_stuck and (is_overdue or not _has_daemon_threads()):
-        raise WouldDeadlockError(
-            f"lock {blocker.name!r}: this process holds it, but the main thread has ended and all "
-            "other threads wait for locks, so this wait would never end; release it in a `with` "
-            "block, or give the wait a timeout if a daemon thread releases it",
-            lock=blocker.name,
-        )
-    if is_overdue and blocker not in _logged:
-        _logged.add(blocker)
-        _events.logger.warning(
-            "lock %r: a thread waits for it, and the thread that acquired it has ended or waits "
-            "too; the program can't end until another thread releases it",
-            blocker.name,
-            extra=_events.about(blocker.name, fence=blocker.fence),
-        )
+    error = _waits.setdefault(threading.get_ident(), Wait(lock)).error
+    if error is not None:
+        raise error
 
 
 def end_wait() -> None:
-    """Forgets the wait that `check_wait` has noted for the calling thread."""
+    """Unregisters the wait that `check_wait` registered for the calling thread."""
     _waits.pop(threading.get_ident(), None)
 
 
-def _unattended(waiting: Collection[int | None]) -> list[LeaseBase]:
-    """Returns the leases that never end by themselves, of threads that have ended or wait."""
-    inactive = {None, threading.main_thread().ident, *waiting}
+def _start_watcher() -> None:
+    _native.note_main_thread_ended()
+    if not any(other.name == _Watcher.NAME for other in threading.enumerate()):
+        # Python before 3.12.3 may refuse to start a thread here. Locks work without the watcher.
+        with contextlib.suppress(RuntimeError):
+            _greenlets.start_daemon(_Watcher().run, _Watcher.NAME)
+
+
+class _Watcher:
+    """Looks for deadlocked waits periodically, once the main thread has ended."""
+
+    NAME: Final = "fencelock-ending"
+
+    def __init__(self) -> None:
+        self._blocking_since: WeakKeyDictionary[LeaseBase, float] = WeakKeyDictionary()
+        self._logged_blockers: WeakSet[LeaseBase] = WeakSet()
+        self._last_stalls: list[Stall] = []
+        self._same_stalls_count = 0
+
+    def run(self) -> None:
+        """Checks the waits until no non-daemon thread is left."""
+        while non_daemon_threads():
+            time.sleep(_CHECK_INTERVAL)
+            # An event loop that wakes up may change a collection while `_check` iterates over it.
+            with contextlib.suppress(RuntimeError):
+                self._check()
+
+    def _check(self) -> None:
+        waits = [*_waits.copy().values(), *filter(None, (weak() for weak in loop_waits.copy()))]
+        if not waits:
+            self._last_stalls = []
+            return
+        # Read the threads before the leases: a thread may release a lease just before it ends.
+        main, frames = threading.main_thread(), _frames.current_frames()
+        threads = [
+            other
+            for other in threading.enumerate()
+            if other is not main and not _is_fencelock_thread(other)
+        ]
+        stalls: dict[threading.Thread, Stall] = {}
+        for thread in threads:
+            own = [wait for wait in waits if wait.thread is thread]
+            if stall := _stalls.classify_thread(own, frames.get(thread.ident or 0)):
+                stalls[thread] = stall
+        blockers = _stalls.find_blockers(stalls, _unexpiring_leases())
+        overdue = {wait: lease for wait, lease in blockers.items() if self._is_overdue(lease)}
+        non_daemon_stalls = [stalls.get(other) for other in threads if not other.daemon]
+        if all(other in stalls and stalls[other].is_certain for other in threads):
+            current, deadlocked = list(stalls.values()), blockers
+        elif all(stall and (stall.waits or not stall.can_be_woken) for stall in non_daemon_stalls):
+            # A daemon thread is still running, and the program may have passed it the lease.
+            current, deadlocked = list(filter(None, non_daemon_stalls)), overdue
+        else:
+            current, deadlocked = [], {}
+        self._same_stalls_count = self._same_stalls_count + 1 if current == self._last_stalls else 1
+        self._last_stalls = current
+        if deadlocked and self._same_stalls_count >= _REQUIRED_REPEATS:
+            self._last_stalls = []
+            _fail_waits(deadlocked)
+        elif not deadlocked:
+            self._log_blockers(set(overdue.values()))
+
+    def _is_overdue(self, lease: LeaseBase) -> bool:
+        """Whether the lease has blocked a wait for at least `DAEMON_GRACE`."""
+        now = time.monotonic()
+        return now - self._blocking_since.setdefault(lease, now) >= DAEMON_GRACE
+
+    def _log_blockers(self, blockers: set[LeaseBase]) -> None:
+        for lease in blockers - set(self._logged_blockers):
+            self._logged_blockers.add(lease)
+            _events.logger.warning(
+                "lock %r: a thread waits for it, and the thread that acquired it has ended or "
+                "waits too; the program can't end until another thread releases it",
+                lease.name,
+                extra=_events.log_extra(lease.name, fence=lease.fence),
+            )
+
+
+def _fail_waits(blockers: dict[Wait, LeaseBase]) -> None:
+    """Fails deadlocked waits with `WouldDeadlockError`.
+
+    If some are blocked by leases of ended threads, only those fail, as that may unblock the rest.
+    """
+    ended = {None, threading.main_thread().ident}
+    first = {wait: lease for wait, lease in blockers.items() if lease._native.thread in ended}
+    for wait, lease in (first or blockers).items():
+        text = (
+            f"lock {lease.name!r}: this process holds it, but the main thread has ended and all "
+            "other threads wait, so this wait would never end; release it in a `with` block, or "
+            "give the wait a timeout if a daemon thread releases it"
+        )
+        wait.fail(WouldDeadlockError(text, lock=lease.name))
+
+
+def _unexpiring_leases() -> list[LeaseBase]:
+    """Returns the held leases that never expire: those renewed and without `max_hold`."""
     return [
         lease
-        for known in leases.copy()
-        if (lease := known()) is not None and lease._native.thread in inactive
+        for weak in leases.copy()
+        if (lease := weak()) is not None
         if lease._lock.renew and lease._lock.max_hold is None and lease.is_held()
     ]
 
 
-def _blocker(wanted: LockBase[Any], held: list[LeaseBase]) -> LeaseBase | None:
-    """Returns one of these leases if they alone keep a lock, or one of several, from its waiter."""
-    for lock in (wanted, *wanted._others):
-        rivals = [
-            lease
-            for lease in held
-            if lease._lock._key == lock._key and not (lock.shared and lease._lock.shared)
-        ]
-        taken = sum(1 if lease._lock.slots else lock.slots or 1 for lease in rivals)
-        if taken >= (lock.slots or 1):
-            return rivals[0]
-    return None
+def _is_fencelock_thread(thread: threading.Thread) -> bool:
+    return thread.daemon and thread.name.startswith("fencelock-")
 
 
-def _has_daemon_threads() -> bool:
-    """Whether the program has a daemon thread, to which it may have passed a lease."""
-    return any(
-        one.daemon and not one.name.startswith("fencelock-") for one in threading.enumerate()
-    )
-
-
-caller = _Caller()
+_current_thread = _CurrentThread()

@@ -2,7 +2,7 @@
 
 The engine's threads never enter the interpreter. They put events on a queue, which this thread
 reads. The thread starts at its first use, and again in a forked child. After gevent or eventlet
-have patched `threading`, it is a greenlet, so callbacks and log handlers may use their locks.
+have patched `threading`, it is a greenlet, so callbacks and log handlers may use patched locks.
 """
 
 from __future__ import annotations
@@ -16,160 +16,167 @@ from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
 
-from fencelock import _forks, _green, _native
+from fencelock import _forks, _greenlets, _native
 
 if TYPE_CHECKING:
-    from fencelock._shared import LeaseBase
+    from fencelock._base import LeaseBase
     from fencelock.lease import Lease
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 
 logger = logging.getLogger("fencelock")
 
-running = 0
-"""The engine's number of the process that started the thread. A forked child has another number. 0:
-the thread was not started."""
+started_generation = 0
+"""The fork generation in which the event thread was started; 0 if it is not running."""
 
 _thread: threading.Thread | None = None
-_ticket = itertools.count()
-_watched: WeakValueDictionary[int, Lease] = WeakValueDictionary()
-_starting: list[Callable[[], None]] = []
-_exiting: list[Callable[[], None]] = []
-_stopping: list[Callable[[], None]] = []
+_start_tickets = itertools.count()
+_has_start_failed = False
+"""Whether the last start of the thread failed. Only the first failure in a row is logged."""
+_watched_leases: WeakValueDictionary[int, Lease] = WeakValueDictionary()
+"""The leases that have `on_lost` callbacks, by callback id."""
+_start_hooks: list[Callable[[], None]] = []
+_exit_hooks: list[Callable[[], None]] = []
+_stop_hooks: list[Callable[[], None]] = []
 
 
 def at_start(function: Callable[[], None]) -> Callable[[], None]:
-    """Decorates a function that `start` calls, so also the first use of a lock after a fork."""
-    _starting.append(function)
+    """Registers a hook for `start`, which also runs at the first use of a lock after a fork."""
+    _start_hooks.append(function)
     return function
 
 
 def at_exit(function: Callable[[], None]) -> Callable[[], None]:
-    """Decorates a function that is called before the exit handlers from before our import."""
-    _exiting.append(function)
+    """Registers an exit hook. It runs before any `atexit` handler older than fencelock's import."""
+    _exit_hooks.append(function)
     return function
 
 
 def at_stop(function: Callable[[], None]) -> Callable[[], None]:
-    """Decorates a function that is called at the exit, after all clients were closed."""
-    _stopping.append(function)
+    """Registers a hook that runs at exit, after all clients have been closed."""
+    _stop_hooks.append(function)
     return function
 
 
 def start() -> None:
-    """Starts the thread, unless it runs. If that fails, the next call tries again."""
-    global running, _thread
-    process = _forks.notice()
-    _follow_level()
-    for function in _starting:
+    """Starts the event thread, unless it is running. If that fails, the next call retries."""
+    global started_generation, _thread, _has_start_failed
+    generation = _forks.check_for_fork()
+    _sync_log_level()
+    for function in _start_hooks:
         function()
-    # This is atomic, and uses no mutex that a forked child could inherit locked.
-    if running or next(_ticket) > 0:
+    # Only the first caller draws ticket 0. Unlike a mutex, the counter can't be inherited locked by
+    # a forked child.
+    if started_generation or next(_start_tickets) > 0:
         return
     try:
-        _thread = _green.start_daemon(_run, "fencelock-events")
+        _thread = _greenlets.start_daemon(_dispatch_events, "fencelock-events")
     except RuntimeError as error:
-        # The system may have too many threads for a moment. Locks work without this thread.
-        _begin_anew()
-        logger.warning(
-            "fencelock can't start its thread for callbacks and logs, and will try again: %s", error
-        )
+        # The system may be out of threads for a moment. Locks work without the event thread.
+        _reset_thread_state()
+        if not _has_start_failed:
+            _has_start_failed = True
+            logger.warning(
+                "fencelock can't start its thread for callbacks and logs, and will try again: %s",
+                error,
+            )
     else:
-        running = process
+        started_generation, _has_start_failed = generation, False
 
 
-def begin_exit() -> None:
-    """Calls the functions of `at_exit`."""
-    for function in _exiting:
+def run_exit_hooks() -> None:
+    """Runs the hooks registered with `at_exit`."""
+    for function in _exit_hooks:
         function()
 
 
 def stop() -> None:
-    """Ends the thread after the events on the queue, in 1 s at most."""
-    _forks.notice()
-    for function in _stopping:
+    """Runs the `at_stop` hooks, and gives the event thread up to 1 s to drain its queue and end."""
+    _forks.check_for_fork()
+    for function in _stop_hooks:
         function()
     _native.stop_events()
     if _thread is not None and _thread is not threading.current_thread():
-        _green.join(_thread, 1)
+        _greenlets.join(_thread, 1)
 
 
-def watch(lease: Lease, number: int) -> None:
-    """Calls `lease._lost` with this number when the lease is lost."""
-    _watched[number] = lease
+def watch_lease(lease: Lease, callback_id: int) -> None:
+    """Arranges for the lease's callback with this id to run when the lease is lost."""
+    _watched_leases[callback_id] = lease
     start()
 
 
-def _run() -> None:
+def _dispatch_events() -> None:
     try:
-        while (event := _next()) is not None:
+        while (event := _next_event()) is not None:
             try:
                 if event[0] == "lost":
-                    _tell(event[1])
+                    _notify_lost(event[1])
                 else:
                     _log(*event[1:])
             except Exception:
-                # A log handler of the program failed. Callbacks must go on.
+                # One of the program's log handlers raised. Later callbacks must still run.
                 traceback.print_exc()
     except BaseException:
-        # A handler exited, or the program killed every greenlet.
-        _begin_anew()
+        # A handler called `sys.exit`, or the program killed every greenlet. Allow a restart.
+        _reset_thread_state()
         raise
 
 
-def _next() -> _native._Event | None:
-    hub = _green.here()
+def _next_event() -> _native._Event | None:
+    hub = _greenlets.current_hub()
     return _native.next_event() if hub is None else hub.next_event()
 
 
-def _tell(number: int) -> None:
-    lease = _watched.pop(number, None)
+def _notify_lost(callback_id: int) -> None:
+    lease = _watched_leases.pop(callback_id, None)
     if lease is not None:
-        lease._lost(number)
+        lease._run_callback(callback_id)
 
 
-def call(callback: Callable[[LeaseT], object], lease: LeaseT) -> None:
-    """Calls a callback, and logs its exception."""
+def run_callback(callback: Callable[[LeaseT], object], lease: LeaseT) -> None:
+    """Calls an `on_lost` callback, and logs any exception that it raises."""
     try:
-        answer = callback(lease)
-        if isinstance(answer, Generator):
-            # The function has a `yield`, so its body has not run yet.
-            deque(answer, maxlen=0)
+        result = callback(lease)
+        if isinstance(result, Generator):
+            # The callback is a generator function, so its body has not run yet.
+            deque(result, maxlen=0)
     except BaseException:
         logger.exception(
-            "on_lost of lock %r failed", lease.name, extra=about(lease.name, fence=lease.fence)
+            "on_lost of lock %r failed", lease.name, extra=log_extra(lease.name, fence=lease.fence)
         )
 
 
-def about(lock: str | None, **fields: object) -> dict[str, object]:
-    """Makes the `extra` of a log record, as the engine's records have it."""
+def log_extra(lock: str | None, **fields: object) -> dict[str, object]:
+    """Builds the `extra` of a log record, in the same form as the engine's records."""
     return {"fencelock": fields if lock is None else {"lock": lock, **fields}}
 
 
 def _is_number(name: str, text: str) -> bool:
+    """Whether a field of one of the engine's log records should be converted to int."""
     return (name == "fence" or name.endswith("_ms")) and text.isdecimal()
 
 
-def _log(level: int, message: str, texts: list[tuple[str, str]]) -> None:
-    fields = {name: int(text) if _is_number(name, text) else text for name, text in texts}
-    shown = ", ".join(f"{name}={value!r}" for name, value in fields.items())
-    text = f"{message} ({shown})" if shown else message
+def _log(level: int, message: str, raw_fields: list[tuple[str, str]]) -> None:
+    fields = {name: int(text) if _is_number(name, text) else text for name, text in raw_fields}
+    details = ", ".join(f"{name}={value!r}" for name, value in fields.items())
+    text = f"{message} ({details})" if details else message
     logger.log(level, "%s", text, extra={"fencelock": fields})
-    _follow_level()
+    _sync_log_level()
 
 
-def _follow_level() -> None:
+def _sync_log_level() -> None:
     """Sets the engine's log level to that of the logger."""
     level = logger.getEffectiveLevel()
     _native.forward_log(level if logger.isEnabledFor(level) else logging.CRITICAL)
 
 
-def _begin_anew() -> None:
-    global running, _thread, _ticket
-    running, _thread, _ticket = 0, None, itertools.count()
+def _reset_thread_state() -> None:
+    global started_generation, _thread, _start_tickets
+    started_generation, _thread, _start_tickets = 0, None, itertools.count()
 
 
 @_forks.after_fork
 def _after_fork() -> None:
-    _begin_anew()
-    _watched.clear()
+    _reset_thread_state()
+    _watched_leases.clear()

@@ -7,42 +7,50 @@ import threading
 
 from fencelock import _ending, _events, _workers, client
 
+has_shut_down = False
+"""Whether the exit has closed the clients, or is closing them. All exit handlers have run then."""
 
-def _leave() -> None:
+
+def _shut_down() -> None:
+    global has_shut_down
     try:
-        client.finish_all()
+        client.wait_for_grace_periods()
     finally:
-        # This releases all leases, and ends all waits. Remaining callbacks run after it.
+        has_shut_down = True
+        # This releases all leases and ends all waits. Pending callbacks then run in `stop`.
         client.close_all()
         _events.stop()
 
 
-class _Handler:
+class _ExitHandler:
     """An exit handler whose destructor closes fencelock.
 
-    Handlers run in the reverse order of their registration, so those from before our import run
-    after ours. `atexit` drops the handlers when all have run, and the interpreter still works then.
+    Handlers run in reverse order of registration, so those registered before our import run after
+    ours, and may still use locks. `atexit` drops the handlers once all have run, while the
+    interpreter still works. The destructor therefore runs last.
     """
 
     was_called = False
 
     def __call__(self) -> None:
         self.was_called = True
-        # Running work and measurements may need what a later handler shuts down.
-        client.finish_all()
-        _events.begin_exit()
+        # Do this now: running work and metrics may depend on things that a later handler shuts
+        # down.
+        client.wait_for_grace_periods()
+        _events.run_exit_hooks()
         if _workers.will_be_joined():
-            # A worker that waits for one of our leases would keep the process from its end.
-            for known in _ending.leases.copy():
-                if (lease := known()) is not None and lease.is_held():
+            # A `multiprocessing` worker that waits for one of our leases would block the exit.
+            for lease_ref in _ending.leases.copy():
+                if (lease := lease_ref()) is not None and lease.is_held():
                     lease._lock._client._native.close()
 
     def __del__(self) -> None:
-        # `multiprocessing` drops the handlers uncalled in a new worker, which goes on. A handler
-        # that imports fencelock registers ours too late for a call.
+        # A new `multiprocessing` worker drops the handlers uncalled and keeps running: don't close
+        # then. If an exit handler imports fencelock, ours is registered too late to be called, but
+        # the main thread has ended: do close then.
         if self.was_called or not threading.main_thread().is_alive():
-            _leave()
+            _shut_down()
 
 
-atexit.register(_Handler())
-_workers.leave = _leave
+atexit.register(_ExitHandler())
+_workers.shut_down = _shut_down

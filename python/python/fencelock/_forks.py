@@ -1,7 +1,7 @@
-"""Notices that this process is a forked child, also without Python's hooks.
+"""Detects that this process is a forked child, even if Python's fork hooks did not run.
 
-uWSGI forks in C, and runs none of Python's hooks by default. The engine notices every fork. It also
-notices a daemon that closes all descriptors, and treats it as a child.
+uWSGI forks in C, and runs none of Python's hooks by default. The engine detects every fork. It also
+detects a daemon that closes all descriptors, and treats it as a child.
 """
 
 from __future__ import annotations
@@ -12,29 +12,29 @@ from typing import TypeVar
 
 from fencelock import _native
 
-ForgetT = TypeVar("ForgetT", bound=Callable[[], object])
+HookT = TypeVar("HookT", bound=Callable[[], object])
 
 generation = _native.fork_generation()
-"""The engine's number of this process, as `notice` saw it last."""
-_forgetting: list[Callable[[], object]] = []
+"""The engine's fork generation at the last `check_for_fork`. It changes in each forked child."""
+_child_hooks: list[Callable[[], object]] = []
 
 
-def after_fork(forget: ForgetT) -> ForgetT:
-    """Decorates a function that forgets the parent's threads and descriptors in a child."""
-    _forgetting.append(forget)
-    return forget
+def after_fork(hook: HookT) -> HookT:
+    """Registers a hook that discards the parent's threads and descriptors in a forked child."""
+    _child_hooks.append(hook)
+    return hook
 
 
-def notice() -> int:
-    """Forgets the parent's state after a fork. Returns the engine's number of this process."""
+def check_for_fork() -> int:
+    """Runs the `after_fork` hooks if the process has forked. Returns the fork generation."""
     global generation
     now = _native.fork_generation()
     if now != generation:
         generation = now
-        for forget in _forgetting:
-            forget()
+        for hook in _child_hooks:
+            hook()
     return now
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=notice)
+    os.register_at_fork(after_in_child=check_for_fork)

@@ -1,4 +1,4 @@
-"""Errors that say what to write, for users of other libraries and for frequent slips."""
+"""Errors that suggest the right call, for users of other lock libraries and for common mistakes."""
 
 from __future__ import annotations
 
@@ -11,51 +11,54 @@ ClassT = TypeVar("ClassT", bound=type)
 
 
 class Hint:
-    """Stands for an attribute that a class lacks, and says what to write.
+    """A descriptor for an attribute that a class lacks. Reading it raises an error with advice.
 
-    `hasattr` does not see a hint. Hide it from type checkers, which report the attribute anyway.
+    `hasattr` is false for a hint. Hide hints from type checkers, so that they still report the
+    attribute as missing.
     """
 
     def __init__(self, hint: str, *, is_listed: bool = False) -> None:
         self._hint = hint
-        # Programs that read every name of `dir` from a class need a value.
+        # Without `HintedMeta`, `dir` lists the hint, so reading it from the class must not raise.
         self._is_listed = is_listed
 
     def __get__(self, instance: object, owner: type | None = None) -> Self:
-        """Says what to write.
+        """Raises the hint.
 
         Raises:
-            AttributeError: Always, except for a class that is not `Explained`.
+            AttributeError: Always, unless a hint with `is_listed` is read from the class.
         """
         if instance is None and self._is_listed:
             return self
         raise AttributeError(self._hint)
 
 
-def is_synchronous(cls: str, *, is_listed: bool = False) -> Hint:
-    """Makes the `__aenter__` of a class that blocks its thread."""
+def sync_only(cls: str, *, is_listed: bool = False) -> Hint:
+    """Returns the hint that stands in for `__aenter__` in a synchronous class."""
     return Hint(
         f"{cls} is for `with`, and would block the event loop; in `async def` use fencelock.aio",
         is_listed=is_listed,
     )
 
 
-def is_asynchronous(cls: str) -> Hint:
-    """Makes the `__enter__` of a class that must be awaited."""
+def async_only(cls: str) -> Hint:
+    """Returns the hint that stands in for `__enter__` in an asynchronous class."""
     return Hint(f"{cls} is for `async with`, not `with`")
 
 
-_SLEEP = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
-_RAISE_ON_RELEASE_ERROR = "leave it out: a `with` whose lease was lost always raises LockLostError"
+_SLEEP_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
+_RAISE_ON_RELEASE_ERROR_HINT = (
+    "leave it out: a `with` whose lease was lost always raises LockLostError"
+)
 
 CLIENT_LOCK: Final = {
     "timeout": "in redis-py the TTL: give ttl for how long a lease lasts, and acquire(timeout=...) "
     "for how long to wait",
     "blocking_timeout": "give acquire(timeout=...)",
     "blocking": "use try_acquire() for one attempt",
-    "sleep": _SLEEP,
+    "sleep": _SLEEP_HINT,
     "thread_local": "leave it out: every thread that has the lease may release it",
-    "raise_on_release_error": _RAISE_ON_RELEASE_ERROR,
+    "raise_on_release_error": _RAISE_ON_RELEASE_ERROR_HINT,
     "lock_class": "leave it out",
 }
 """Arguments of redis-py's `Redis.lock` that `Client.lock` lacks."""
@@ -63,18 +66,18 @@ CLIENT_LOCK: Final = {
 LOCK_ACQUIRE: Final = {
     "blocking": "use try_acquire() for one attempt",
     "blocking_timeout": "give timeout for how long to wait",
-    "sleep": _SLEEP,
+    "sleep": _SLEEP_HINT,
     "token": "leave it out: each lease makes its own",
     "confirm_release": "write client.lock(name, confirm_release=False)",
 }
-"""Arguments of redis-py's `Lock.acquire` that ours lacks, and one that belongs to the lock."""
+"""Arguments of redis-py's `Lock.acquire` that ours lacks, and our option `confirm_release`."""
 
 DISTRIBUTED_LOCK: Final = {
     "timeout": "in redis-py the TTL: give ttl for how long a crashed holder blocks others, and "
     "blocking_timeout for how long to wait",
     "blocking": "use acquire(blocking=False) for one attempt",
-    "sleep": _SLEEP,
-    "raise_on_release_error": _RAISE_ON_RELEASE_ERROR,
+    "sleep": _SLEEP_HINT,
+    "raise_on_release_error": _RAISE_ON_RELEASE_ERROR_HINT,
     "shared": "use fencelock.connect(url).lock(name, shared=True)",
     "slots": "use fencelock.connect(url).lock(name, slots=count)",
     "linger": "use fencelock.connect(url).lock(name, linger=seconds)",
@@ -88,7 +91,8 @@ EXTEND: Final = {
 }
 """Attributes of redis-py's `Lock` that `DistributedLock` and leases lack."""
 
-OF_LEASE: Final = ("check", "fence", "is_held", "lost_reason", "release", "remaining")
+LEASE_ATTRIBUTES: Final = ("check", "fence", "is_held", "lost_reason", "release", "remaining")
+"""Attributes of a lease that users often look for on the lock."""
 NOT_IN_LOCK: Final = EXTEND | {
     "locked": "read client.inspect(name).holders, which is empty if the lock is free",
     "owned": "call is_held() of the lease that acquire() returns",
@@ -96,15 +100,15 @@ NOT_IN_LOCK: Final = EXTEND | {
 }
 """Attributes of redis-py's `Lock` that ours lacks. Those of a lease are added below."""
 
-for _name in OF_LEASE:
+for _name in LEASE_ATTRIBUTES:
     NOT_IN_LOCK[_name] = (
         f"{_name!r} belongs to the lease that acquire() returns: write `lease = lock.acquire()` "
         f"and `lease.{_name}`, or `with lock as lease:`"
     )
 
 
-class Explained(type):
-    """The type of classes that have hints.
+class HintedMeta(type):
+    """The metaclass of classes that have `Hint` attributes.
 
     `dir` does not list hints, so completion, `help` and mocks don't take them for attributes.
     """
@@ -114,40 +118,42 @@ class Explained(type):
         return [name for name in super().__dir__() if hasattr(cls, name)]
 
 
-def missing(thing: object, name: str, hints: Mapping[str, str]) -> AttributeError:
-    """Makes the error for a missing attribute, with a hint if there is one."""
+def attribute_error(instance: object, name: str, hints: Mapping[str, str]) -> AttributeError:
+    """Builds the error for a missing attribute, with a hint if there is one."""
     if name in hints:
         return AttributeError(hints[name])
-    # With name and object Python adds what else may be meant.
-    told = f"{type(thing).__name__!r} object has no attribute {name!r}"
-    return AttributeError(told, name=name, obj=thing)
+    # Given `name` and `obj`, Python adds its "Did you mean" suggestion.
+    message = f"{type(instance).__name__!r} object has no attribute {name!r}"
+    return AttributeError(message, name=name, obj=instance)
 
 
-def explaining(hints: Mapping[str, str]) -> Callable[[ClassT], ClassT]:
-    """Decorates an `Explained`: the errors for these attributes say what to write.
+def with_hints(hints: Mapping[str, str]) -> Callable[[ClassT], ClassT]:
+    """Returns a class decorator that adds a `Hint` for each entry. The class must use `HintedMeta`.
 
     A `__getattr__` could do the same, but would slow down every other attribute.
     """
 
-    def known(thing: object) -> list[str]:
-        return [name for name in object.__dir__(thing) if name not in hints]
+    def list_attributes(instance: object) -> list[str]:
+        return [name for name in object.__dir__(instance) if name not in hints]
 
-    def explained(cls: ClassT) -> ClassT:
+    def decorate(cls: ClassT) -> ClassT:
         for name, hint in hints.items():
             setattr(cls, name, Hint(hint))
-        # Completion must not offer them.
-        setattr(cls, "__dir__", known)  # noqa: B010 -- no checker lets it be assigned
+        # Hide the hints from `dir(instance)` too, so that completion does not offer them.
+        setattr(cls, "__dir__", list_attributes)  # noqa: B010 -- mypy rejects an assignment
         return cls
 
-    return explained
+    return decorate
 
 
-def refuse(call: str, lock: object, given: Mapping[str, object], known: Mapping[str, str]) -> None:
-    """Refuses arguments that a call does not take.
+def reject_keywords(
+    call: str, lock: object, given: Mapping[str, object], known: Mapping[str, str]
+) -> None:
+    """Rejects unsupported keyword arguments.
 
     Raises:
-        InvalidArgumentError: redis-py takes them. The error says what to write instead of each.
-        TypeError: No library takes them.
+        InvalidArgumentError: All of them have hints. The error says what to write instead of each.
+        TypeError: One of them has no hint.
     """
     for name in given:
         if name not in known:

@@ -1,7 +1,7 @@
-"""What free-threaded Python needs.
+"""Detects free-threaded Python.
 
-There, a look into the frame of a running thread may crash the interpreter. So each `with` notes the
-facts about its own frame (`_scopes.Origin`).
+Without the GIL, reading the frame of another running thread may crash the interpreter. So each
+`with` records what is needed from its own frame (`_scopes.FrameInfo`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks of arguments, for all classes."""
+"""Validation of the arguments of the public classes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final, TypeAlias, TypeVar
 from fencelock.errors import InvalidArgumentError
 
 Duration: TypeAlias = int | float | timedelta
-"""A time: seconds as int or float, or a `timedelta`."""
+"""A duration: seconds as int or float, or a `timedelta`."""
 
 Pem: TypeAlias = str | os.PathLike[str] | bytes
 """Certificates or a key in PEM: a file's path, or the text."""
@@ -26,69 +26,73 @@ TlsParts: TypeAlias = tuple[
     str | None,
     bool | None,
 ]
-"""CA, certificate, key (paths as str, PEM as bytes), server name, oldest version, danger."""
+"""The TLS options of `connect`, in the order of its parameters. Paths are str, and PEM is bytes."""
 
 DEFAULT_GROUP: Final = "default"
-"""The group of a lock that names none."""
+"""The metrics group of a lock that does not set `group`."""
 
 
-_short = reprlib.Repr()
-_short.maxstring = _short.maxother = _short.maxlong = 200
+_repr = reprlib.Repr()
+_repr.maxstring = _repr.maxother = _repr.maxlong = 200
 
 
-def shown(value: object) -> str:
-    """Shortens a value for an error."""
+def short_repr(value: object) -> str:
+    """Returns a shortened `repr` for an error message."""
     try:
-        return _short.repr(value)
-    except ValueError:  # An int of more digits than Python writes.
+        return _repr.repr(value)
+    except ValueError:  # An int with more digits than Python converts to str.
         return "a very large number"
 
 
-def seconds(value: Duration, what: str) -> float:
-    """Returns a duration in seconds, and refuses other values."""
+def to_seconds(value: Duration, name: str) -> float:
+    """Converts a duration to seconds, and rejects other values. `name` names the argument."""
     if isinstance(value, timedelta):
         number = value.total_seconds()
     elif isinstance(value, (int, float)) and not isinstance(value, bool):
-        number = _float(value)
+        number = _to_float(value)
     else:
         raise InvalidArgumentError(
-            f"{what} is {shown(value)}, of type {type(value).__name__}; give seconds as int or "
-            "float, or a timedelta"
+            f"{name} is {short_repr(value)}, of type {type(value).__name__}; give seconds as "
+            "int or float, or a timedelta"
         )
     if not 0 <= number < math.inf:
-        raise InvalidArgumentError(f"{what} is {shown(value)}; give a finite time of 0 or more")
+        raise InvalidArgumentError(
+            f"{name} is {short_repr(value)}; give a finite time of 0 or more"
+        )
     return number
 
 
-def _float(value: float) -> float:
+def _to_float(value: float) -> float:
     try:
         return float(value)
     except OverflowError:
         return math.inf
 
 
-def optional_seconds(value: Duration | None, what: str) -> float | None:
-    """As `seconds`, but None stays None."""
-    return None if value is None else seconds(value, what)
+def optional_seconds(value: Duration | None, name: str) -> float | None:
+    """Like `to_seconds`, but None stays None."""
+    return None if value is None else to_seconds(value, name)
 
 
-def flag(value: bool, what: str) -> bool:
-    """Returns a bool, and refuses other values."""
+def check_bool(value: bool, name: str) -> bool:
+    """Returns `value` if it is a bool, and raises otherwise."""
     if not isinstance(value, bool):
-        raise InvalidArgumentError(f"{what} is {shown(value)}; give True or False")
+        raise InvalidArgumentError(f"{name} is {short_repr(value)}; give True or False")
     return value
 
 
-def whole(value: int, what: str, least: int = 0) -> int:
-    """Returns a whole number, and refuses other values."""
-    # A bool is an int, but surely a slip.
-    if not isinstance(value, int) or isinstance(value, bool) or not least <= value < 2**32:
-        raise InvalidArgumentError(f"{what} is {shown(value)}; give a whole number from {least} on")
+def check_count(value: int, name: str, minimum: int = 0) -> int:
+    """Returns `value` if it is an int from `minimum` up to 2^32 - 1, and raises otherwise."""
+    # A bool is an int, but passing one is surely a mistake.
+    if not isinstance(value, int) or isinstance(value, bool) or not minimum <= value < 2**32:
+        raise InvalidArgumentError(
+            f"{name} is {short_repr(value)}; give a whole number from {minimum} on"
+        )
     return value
 
 
-def time_to_wait(timeout: Duration | None) -> float | None:
-    """Checks the timeout of `acquire`. The error helps users of threading's -1 and False."""
+def timeout_seconds(timeout: Duration | None) -> float | None:
+    """Converts the timeout of `acquire` to seconds. The error says what replaces -1 and False."""
     try:
         return optional_seconds(timeout, "timeout")
     except InvalidArgumentError as error:
@@ -97,8 +101,8 @@ def time_to_wait(timeout: Duration | None) -> float | None:
         ) from None
 
 
-def text(value: object, what: str) -> str:
-    """Returns a `str`, and refuses other values."""
+def check_str(value: object, name: str) -> str:
+    """Returns `value` if it is a `str`, and raises otherwise."""
     if isinstance(value, str):
         return value
     advice = "give a str"
@@ -107,57 +111,57 @@ def text(value: object, what: str) -> str:
     elif value is not None and not callable(value):
         advice += ", such as str(…) of it"
     # The value is not shown, as it may be a URL object with a password.
-    raise InvalidArgumentError(f"{what} is of type {type(value).__name__}; {advice}")
+    raise InvalidArgumentError(f"{name} is of type {type(value).__name__}; {advice}")
 
 
-def url_text(value: object) -> str:
-    """Checks a URL."""
+def check_url(value: object) -> str:
+    """Returns the URL if it is a `str`, and raises otherwise."""
     if isinstance(value, os.PathLike):
         raise InvalidArgumentError("the URL is a path; write file: before it, as a str")
-    return text(value, "the URL")
+    return check_str(value, "the URL")
 
 
-def optional_text(value: str | None, what: str) -> str | None:
-    """As `text`, but None stays None."""
-    return None if value is None else text(value, what)
+def optional_str(value: str | None, name: str) -> str | None:
+    """Like `check_str`, but None stays None."""
+    return None if value is None else check_str(value, name)
 
 
 CallbackT = TypeVar("CallbackT", bound=Callable[..., object])
 
 
-def deferred(value: object) -> str | None:
-    """Names the kind of a function whose body a plain call does not run; None for others."""
+def deferred_kind(value: object) -> str | None:
+    """Names the kind of a coroutine or generator function; returns None for other values."""
     kinds: dict[str, Callable[[object], bool]] = {
         "a coroutine function": inspect.iscoroutinefunction,
         "an async generator function": inspect.isasyncgenfunction,
         "a generator function": inspect.isgeneratorfunction,
     }
-    called = getattr(value, "__call__", None)  # noqa: B004 -- an object with one
+    called = getattr(value, "__call__", None)  # noqa: B004 -- inspects callable objects
     found = (kind for kind, is_kind in kinds.items() if is_kind(value) or is_kind(called))
     return next(found, None)
 
 
-def callback(value: CallbackT, what: str, *, may_be: str | None = None) -> CallbackT:
-    """Checks a callback. A deferred function is refused, unless the caller runs its body."""
+def check_callback(value: CallbackT, name: str, *, allow: str | None = None) -> CallbackT:
+    """Validates a callback. Coroutine and generator functions are rejected, except for `allow`."""
     if not callable(value):
         raise InvalidArgumentError(
-            f"{what} is {shown(value)}, which can't be called; give a function"
+            f"{name} is {short_repr(value)}, which can't be called; give a function"
         )
-    kind = deferred(value)
-    if kind is not None and kind != may_be:
+    kind = deferred_kind(value)
+    if kind is not None and kind != allow:
         raise InvalidArgumentError(
-            f"{what} is {shown(value)}, {kind}, whose body a plain call does not run; give a plain "
-            "function"
+            f"{name} is {short_repr(value)}, {kind}, whose body a plain call does not run; give a "
+            "plain function"
         )
     return value
 
 
-def on_lost(value: CallbackT) -> CallbackT:
+def check_on_lost(value: CallbackT) -> CallbackT:
     """Checks an `on_lost` callback. A generator function is allowed, and runs to its end."""
-    return callback(value, "on_lost", may_be="a generator function")
+    return check_callback(value, "on_lost", allow="a generator function")
 
 
-def optional_pem(value: Pem | None, what: str) -> str | bytes | None:
+def optional_pem(value: Pem | None, name: str) -> str | bytes | None:
     """Returns a path as `str` and PEM as `bytes`. Errors never show the value."""
     if isinstance(value, os.PathLike):
         value = os.fspath(value)
@@ -166,7 +170,7 @@ def optional_pem(value: Pem | None, what: str) -> str | bytes | None:
     if value is None or isinstance(value, (str, bytes)):
         return value
     raise InvalidArgumentError(
-        f"{what} is of type {type(value).__name__}; give a path, or PEM as bytes or str"
+        f"{name} is of type {type(value).__name__}; give a path, or PEM as bytes or str"
     )
 
 
@@ -188,7 +192,7 @@ def tls_parts(
         optional_pem(ca, "tls_ca"),
         optional_pem(cert, "tls_cert"),
         optional_pem(key, "tls_key"),
-        optional_text(server_name, "tls_server_name"),
-        optional_text(min_version, "tls_min_version"),
+        optional_str(server_name, "tls_server_name"),
+        optional_str(min_version, "tls_min_version"),
         danger_accept_invalid_certs,
     )

@@ -1,7 +1,7 @@
-"""Warnings for a thread that waits for a lock which it has acquired itself.
+"""Diagnoses a thread that waits for a lock which it acquired itself.
 
-Such a wait is no error, as any thread may release a lease. But Django's `sync_to_async` runs the
-synchronous code of all tasks on one thread. There, the release can't run before the wait ends.
+Such a wait is legal, as any thread may release a lease. But Django's `sync_to_async` runs the
+synchronous code of all tasks on one thread, so there the release can't run before the wait ends.
 """
 
 from __future__ import annotations
@@ -9,88 +9,92 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 from weakref import ref
 
 from fencelock import _events
-from fencelock._scopes import would_deadlock
+from fencelock._scopes import deadlock_error
 from fencelock.errors import AcquireTimeoutError
 
 if TYPE_CHECKING:
-    from fencelock._scopes import Key
+    from fencelock._scopes import LockKey
     from fencelock.lease import Lease
 
-TOLD_AFTER: Final = 2.0
-"""How many seconds such a wait lasts before the log warns of it."""
+WARN_AFTER: Final = 2.0
+"""How many seconds a thread waits for its own lock before a warning is logged."""
 
-FORGET_AT: Final = 64
-"""How many leases of a thread are remembered before the first clean-up."""
+PRUNE_AT: Final = 64
+"""How many leases are tracked for a thread before the ended ones are first pruned."""
 
-waiting_code: object = None
-"""The code of the function in which a thread waits for a lock."""
+acquire_code: object = None
+"""The code object of `Lock._take`, which identifies the stack frames of blocking acquires."""
 
 
-class Leases:
-    """The leases that one thread acquired, by their locks."""
+class LeaseTable:
+    """Weak references to the leases that one thread acquired, by lock."""
 
-    __slots__ = ("_known", "_most")
+    __slots__ = ("_leases", "_prune_at")
 
     def __init__(self) -> None:
-        self._known: dict[Key, ref[Lease]] = {}
-        self._most = FORGET_AT
+        self._leases: dict[LockKey, ref[Lease]] = {}
+        self._prune_at = PRUNE_AT
 
-    def add(self, key: Key, lease: Lease) -> None:
-        """Remembers a lease."""
-        known = self._known
-        known[key] = ref(lease)
-        if len(known) > self._most:
-            self._known = {key: lease for key, lease in known.copy().items() if self.holds(key)}
-            self._most = max(FORGET_AT, 2 * len(self._known))
+    def add(self, key: LockKey, lease: Lease) -> None:
+        """Tracks a lease, and prunes ended ones when the table has grown."""
+        tracked = self._leases
+        tracked[key] = ref(lease)
+        if len(tracked) > self._prune_at:
+            self._leases = {key: lease for key, lease in tracked.copy().items() if self.holds(key)}
+            self._prune_at = max(PRUNE_AT, 2 * len(self._leases))
 
-    def holds(self, key: Key) -> bool:
+    def holds(self, key: LockKey) -> bool:
         """Whether the thread holds this lock."""
-        known = self._known.get(key)
-        lease = None if known is None else known()
+        tracked = self._leases.get(key)
+        lease = None if tracked is None else tracked()
         return lease is not None and lease._native.is_held()
 
 
-class Taken(threading.local):
-    """The leases of the calling thread. Only programs that may have asyncio tasks keep them."""
+class _ThreadLeases(threading.local):
+    """The calling thread's leases. They are tracked only if the program has imported asyncio."""
 
     def __init__(self) -> None:
-        self.leases = Leases()
+        self.leases = LeaseTable()
 
 
-taken = Taken()
+this_thread = _ThreadLeases()
 
 
 def refuse_behind_interrupted() -> None:
-    """Ends the wait of a signal handler that would deadlock.
+    """Fails a signal handler's wait if it would deadlock. The extension calls this.
 
     Raises:
-        WouldDeadlockError: The handler interrupted a wait for the same lock. The interrupted wait
-            is first in the queue, and can't go on.
+        WouldDeadlockError: The handler interrupted a wait for the same lock. That wait is ahead in
+            the queue, and can't continue until the handler returns.
     """
     waits = []
     frame = sys._getframe().f_back
     while frame is not None:
-        if frame.f_code is waiting_code:
+        if frame.f_code is acquire_code:
             waits.append(frame.f_locals)
         frame = frame.f_back
     if not waits:
         return
     lock, limit = waits[0]["self"], waits[0]["limit"]
-    if any(one["self"]._key == lock._key for one in waits[1:]) and not lock._has_room_for_others():
-        raise would_deadlock(
+    if (
+        any(wait["self"]._key == lock._key for wait in waits[1:])
+        and not lock._allows_many_holders()
+    ):
+        raise deadlock_error(
             "a signal handler waits for it, and interrupted an earlier wait for it, which can't "
             "go on; set a flag in the handler, and acquire after it",
             lock._key,
-            limited=limit is not None,
+            has_timeout=limit is not None,
         )
 
 
-def _advice() -> str:
+def _own_wait_advice() -> str:
+    """Returns advice for this kind of thread on how to avoid waiting for its own lock."""
     asgiref = sys.modules.get("asgiref.sync")
     if asgiref is not None and hasattr(asgiref.SyncToAsync.threadlocal, "main_event_loop"):
         runner, instead = "sync_to_async", "sync_to_async(..., thread_sensitive=False)"
@@ -102,17 +106,19 @@ def _advice() -> str:
 
 
 @contextmanager
-def told(key: Key) -> Iterator[None]:
-    """Explains such a wait in the log, and in the error after a timeout."""
-    why = f"this thread acquired the lock itself; {_advice()}"
+def explain_own_wait(key: LockKey) -> Iterator[None]:
+    """Wraps a thread's wait for its own lock: logs a warning, and adds advice to a timeout."""
+    why = f"this thread acquired the lock itself; {_own_wait_advice()}"
     timer = threading.Timer(
-        TOLD_AFTER,
+        WARN_AFTER,
         _events.logger.warning,
-        ("lock %r: a wait has lasted %g s; %s", key[2], TOLD_AFTER, why),
-        {"extra": _events.about(key[2], waited_ms=round(TOLD_AFTER * 1000))},
+        ("lock %r: a wait has lasted %g s; %s", key[2], WARN_AFTER, why),
+        {"extra": _events.log_extra(key[2], waited_ms=round(WARN_AFTER * 1000))},
     )
     timer.name, timer.daemon = "fencelock-warning", True
-    timer.start()
+    # If the system has no thread to spare, the wait goes on without the warning.
+    with suppress(RuntimeError):
+        timer.start()
     try:
         yield
     except AcquireTimeoutError as error:

@@ -1,7 +1,7 @@
-"""The span of each acquire, for OpenTelemetry.
+"""Creates an OpenTelemetry span for each acquire.
 
-Every way to acquire passes through one of four methods. They are wrapped only while spans are
-wanted, so other programs pay nothing.
+Every acquire passes through one of four methods. They are wrapped only while tracing is on, so
+other programs pay nothing.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer
 
 from fencelock import aio
-from fencelock._shared import LeaseBase, LockBase
+from fencelock._base import LeaseBase, LockBase
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, FencelockError
 from fencelock.lock import Lock
 
@@ -26,12 +26,12 @@ _originals: dict[tuple[type, str], object] = {}
 def trace(tracer: Tracer) -> None:
     """Gives each acquire a span, until `untrace`."""
     wrappers: dict[tuple[type, str], object] = {
-        (Lock, "_take"): _blocking(tracer, Lock._take),
-        (Lock, "_try_take"): _blocking(tracer, Lock._try_take),
-        (aio.Lock, "_acquire"): _awaited(tracer, aio.Lock._acquire),
-        (aio.Lock, "try_acquire"): _awaited(tracer, aio.Lock.try_acquire),
-        # This shortcut of `async with` would pass by `_acquire`.
-        (aio.Lock, "_take_at_once"): lambda _lock, _place: None,
+        (Lock, "_take"): _wrap_sync(tracer, Lock._take),
+        (Lock, "_try_take"): _wrap_sync(tracer, Lock._try_take),
+        (aio.Lock, "_acquire"): _wrap_async(tracer, aio.Lock._acquire),
+        (aio.Lock, "try_acquire"): _wrap_async(tracer, aio.Lock.try_acquire),
+        # Disable the fast path of `async with`, which would bypass `_acquire`.
+        (aio.Lock, "_take_fast"): lambda _lock, _caller_id: None,
     }
     for (kind, name), wrapper in wrappers.items():
         _originals.setdefault((kind, name), vars(kind)[name])
@@ -44,41 +44,41 @@ def untrace() -> None:
         setattr(kind, name, method)
 
 
-def _blocking(tracer: Tracer, take: Take) -> Take:
-    def traced(lock: LockBase[Any], limit: float | None, place: object) -> LeaseBase | None:
-        span = _begin(tracer, lock)
+def _wrap_sync(tracer: Tracer, take: Take) -> Take:
+    def traced(lock: LockBase[Any], limit: float | None, caller_id: object) -> LeaseBase | None:
+        span = _start_span(tracer, lock)
         try:
-            lease = take(lock, limit, place)
+            lease = take(lock, limit, caller_id)
         except BaseException as error:
-            _fail(span, error, waits=limit != 0)
+            _fail_span(span, error, waits=limit != 0)
             raise
-        return _end(span, lease)
+        return _end_span(span, lease)
 
     return functools.wraps(take)(traced)
 
 
-def _awaited(tracer: Tracer, take: AsyncTake) -> AsyncTake:
+def _wrap_async(tracer: Tracer, take: AsyncTake) -> AsyncTake:
     @functools.wraps(take)
     async def traced(lock: LockBase[Any], *args: object, **kwargs: object) -> LeaseBase | None:
-        span = _begin(tracer, lock)
+        span = _start_span(tracer, lock)
         try:
             lease = await take(lock, *args, **kwargs)
         except BaseException as error:
-            # The first argument is the time limit.
-            _fail(span, error, waits=args[:1] != (0,))
+            # The first argument is the timeout.
+            _fail_span(span, error, waits=args[:1] != (0,))
             raise
-        return _end(span, lease)
+        return _end_span(span, lease)
 
     return traced
 
 
-def _begin(tracer: Tracer, lock: LockBase[Any]) -> Span:
-    """Begins a child of the current span. It never becomes current, as it has no children."""
+def _start_span(tracer: Tracer, lock: LockBase[Any]) -> Span:
+    """Starts a child of the current span. The child is not made current, as it has no children."""
     attributes = {"fencelock.lock.name": lock._name, "fencelock.group": lock._group}
     return tracer.start_span("fencelock.acquire", kind=SpanKind.CLIENT, attributes=attributes)
 
 
-def _end(span: Span, lease: LeaseBase | None) -> LeaseBase | None:
+def _end_span(span: Span, lease: LeaseBase | None) -> LeaseBase | None:
     try:
         if lease is None:
             span.set_attribute("fencelock.outcome", "busy")
@@ -92,16 +92,16 @@ def _end(span: Span, lease: LeaseBase | None) -> LeaseBase | None:
             )
         span.end()
     except BaseException:
-        # An exporter may run here, or be interrupted by Ctrl-C. The caller never gets the lease.
+        # An exporter may raise here, or Ctrl-C may arrive. The caller then never gets the lease.
         if lease is not None:
             lease._native.give_back()
         raise
     return lease
 
 
-def _fail(span: Span, error: BaseException, *, waits: bool) -> None:
+def _fail_span(span: Span, error: BaseException, *, waits: bool) -> None:
     if not isinstance(error, FencelockError) or isinstance(error, AcquireCancelledError):
-        # The caller has given up: by Ctrl-C, a cancelled task or a killed greenlet.
+        # The wait was interrupted by Ctrl-C, a cancelled task or a killed greenlet.
         outcome = AcquireCancelledError.kind
     elif isinstance(error, AcquireTimeoutError) and not waits:
         outcome = "busy"

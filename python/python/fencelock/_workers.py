@@ -1,4 +1,4 @@
-"""Workers of `multiprocessing`, which often end without running `atexit` functions."""
+"""Closes fencelock in `multiprocessing` workers, which often exit without running `atexit`."""
 
 from __future__ import annotations
 
@@ -7,40 +7,40 @@ import sys
 import threading
 from collections.abc import Callable
 
-leave: Callable[[], object] | None = None
-"""The function to call at the end of the process."""
+shut_down: Callable[[], object] | None = None
+"""The function that closes fencelock. `_exit` sets it, which avoids an import cycle."""
 
-_watched = 0
-"""The process in which our exit function is registered."""
+_registered_pid = 0
+"""The id of the process in which the finalizer is registered."""
 
 
-def _leave() -> None:
+def _on_worker_exit() -> None:
     from fencelock import _ending
 
-    if _ending.others():
-        # Other threads may hold locks, and Python waits for them after this.
+    if _ending.non_daemon_threads():
+        # Other threads may still hold locks, and Python joins them only after the finalizers.
         util = sys.modules["multiprocessing.util"]
-        util.Finalize(None, _leave_after_threads, exitpriority=-1000)
-    elif leave is not None:
-        leave()
+        util.Finalize(None, _shut_down_after_threads, exitpriority=-1000)
+    elif shut_down is not None:
+        shut_down()
 
 
-def _leave_after_threads() -> None:
-    # Python calls this function next. Its second call does nothing.
-    getattr(threading, "_shutdown")()  # noqa: B009 -- no checker knows it
-    if leave is not None:
-        leave()
+def _shut_down_after_threads() -> None:
+    # Join the threads now. Python calls `_shutdown` again next, which then does nothing.
+    getattr(threading, "_shutdown")()  # noqa: B009 -- not in the type stubs
+    if shut_down is not None:
+        shut_down()
 
 
-def watch() -> None:
-    """Registers our exit function, if this process is a worker. Each new client calls this."""
-    global _watched
+def register_finalizer() -> None:
+    """Registers our finalizer if this process is a worker. Each new client calls this."""
+    global _registered_pid
     util, process = (sys.modules.get(f"multiprocessing.{name}") for name in ("util", "process"))
-    if util is None or process is None or _watched == os.getpid():
+    if util is None or process is None or _registered_pid == os.getpid():
         return
     if process.parent_process() is not None:
-        _watched = os.getpid()
-        util.Finalize(None, _leave, exitpriority=0)
+        _registered_pid = os.getpid()
+        util.Finalize(None, _on_worker_exit, exitpriority=0)
 
 
 def will_be_joined() -> bool:
@@ -49,15 +49,15 @@ def will_be_joined() -> bool:
     if util is None or process is None or util.is_exiting():
         return False
     # A forked child inherits the list of workers, and `active_children` would poll them.
-    workers = [one for one in process._children.copy() if one._parent_pid == os.getpid()]
-    return any(not one.daemon and one.is_alive() for one in workers)
+    workers = [worker for worker in process._children.copy() if worker._parent_pid == os.getpid()]
+    return any(not worker.daemon and worker.is_alive() for worker in workers)
 
 
 def _after_fork() -> None:
     util = sys.modules.get("multiprocessing.util")
     if util is not None:
-        # A worker first drops the exit functions of its parent, and then calls this.
-        util.register_after_fork(sys.modules[__name__], lambda _: watch())
+        # A new worker clears its parent's finalizers, and then runs the hooks registered here.
+        util.register_after_fork(sys.modules[__name__], lambda _: register_finalizer())
 
 
 if hasattr(os, "register_at_fork"):

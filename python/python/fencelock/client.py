@@ -1,4 +1,4 @@
-"""A client: the connection to the server of one URL."""
+"""The synchronous `Client`, and `connect`, which creates it."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from dataclasses import dataclass, field
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never
 
-from fencelock import _green, _hints, _native, _servers
+from fencelock import _greenlets, _hints, _native, _servers
+from fencelock._base import ClientBase, live_clients
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
     Pem,
-    flag,
-    seconds,
-    text,
+    check_bool,
+    check_str,
     tls_parts,
+    to_seconds,
 )
 from fencelock._redis_clients import RedisClient
-from fencelock._scopes import in_event_loop, in_signal_handler, surrounding
-from fencelock._shared import ClientBase, live
+from fencelock._scopes import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
@@ -50,7 +50,7 @@ class Holder:
     slot: int = 0
 
     def __setstate__(self, state: list[Any]) -> None:
-        """Reads pickles of every release: the first release had no slots."""
+        """Restores a pickle of any release. Those of the first release lack `slot`."""
         Holder.__init__(self, *state)
 
 
@@ -78,7 +78,7 @@ class Inspection:
         *,
         holder: Holder | None = None,
     ) -> None:
-        """Makes an inspection for tests, from all holders or from the only one."""
+        """Creates an inspection from all holders or from a single one, such as for a test."""
         if isinstance(holders, Holder):
             holders = (holders,)
         known = tuple(holders or ()) or (() if holder is None else (holder,))
@@ -87,12 +87,12 @@ class Inspection:
             object.__setattr__(self, part, value)
 
     def __setstate__(self, state: list[Any]) -> None:
-        """Reads pickles of every release: the first release had one holder, or None."""
+        """Restores a pickle of any release. The first release stored one holder, or None."""
         Inspection.__init__(self, *state[:3])
 
 
-def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
-    """Makes an `Inspection` of the engine's answer."""
+def to_inspection(name: str, parts: _native._InspectionParts) -> Inspection:
+    """Converts the engine's response to an `Inspection`."""
     holders, waiters = parts
     return Inspection(name, tuple(Holder(*holder) for holder in holders), waiters)
 
@@ -120,11 +120,11 @@ def connect(
             machine), `file:` (the user's own file) or `memory:` (this process). Default: the
             environment variable `FENCELOCK_URL`. Or a client, a pool or a cluster of redis-py or
             valkey-py: its address, database, login and TLS options are used, but not its
-            connections. TLS options of this call win.
-        prefix: A text before every lock's name in the key. Clients with different prefixes don't
-            exclude each other. Default none.
+            connections. TLS options of this call take precedence.
+        prefix: A string that is prepended to each lock's name to form its key. Clients with
+            different prefixes don't exclude each other. Default none.
         connect_timeout: How many seconds connecting may take. Default 5.
-        response_timeout: How many seconds an answer may take. Default 5.
+        response_timeout: How many seconds a response may take. Default 5.
         tls_ca: The CA certificates to trust instead of the system's: a file's path, or PEM as
             bytes. TLS options need a `rediss://`, `postgres://` or `zookeeper+tls://` URL, and are
             refused with others. The URL can also have each of them, under the same name and with
@@ -133,11 +133,12 @@ def connect(
         tls_key: The certificate's private key, not encrypted.
         tls_server_name: The name that the server's certificate must be for. Default: the URL's
             host.
-        tls_min_version: The oldest version of TLS to speak, "1.2" or "1.3". Default "1.2".
-        danger_accept_invalid_certs: Whether to accept any certificate. Anybody on the way can then
-            read the password and grant locks, so only use it to try things out. Default False.
-        lazy: Whether to connect at the first use of a lock. Use it for a client that is made at
-            import, without a server. URL and options are checked at once. Default False.
+        tls_min_version: The oldest TLS version to accept, "1.2" or "1.3". Default "1.2".
+        danger_accept_invalid_certs: Whether to accept any certificate. An attacker on the network
+            path can then read the password and grant locks, so use it only for experiments. Default
+            False.
+        lazy: Whether to connect at the first use of a lock. Use it for a client that is created at
+            import time, without a server. URL and options are checked at once. Default False.
 
     Returns:
         A client for any number of locks and threads. Close it at the end, or use `with`.
@@ -156,22 +157,43 @@ def connect(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )
     server = _servers.resolve(url, tls)
-    lazy = flag(lazy, "lazy")
+    lazy = check_bool(lazy, "lazy")
     return Client._open(
         server.url, prefix, connect_timeout, response_timeout, server.tls, lazy=lazy
     )
 
 
 class Client(ClientBase):
-    """The connection to one server, and the source of locks. `connect` makes it.
+    """A connection to one lock server, from which locks are created. `connect` returns it.
 
-    Any thread may use a client. After a `fork`, the child's copy connects again at its first use,
-    and leases stay with the parent. A `with` closes the client at its end.
+    Create one client for each server, and share it: it is thread-safe, and serves any number of
+    locks. It renews their leases in the background, and reconnects after an outage.
+
+    - `lock` creates a mutex, a read-write lock or a semaphore.
+    - `lock_all`, `election` and `once` build on locks: several at once, a leader, and a job that
+      runs once.
+    - `inspect` and `force_release` are for operators and tests.
+
+    `close` releases every lease. The end of a `with` block calls it, and the interpreter's exit
+    closes a client that is still open. After a `fork`, the child's copy reconnects at its first
+    use, and the leases stay with the parent. A client can't be pickled or copied.
+
+    Calls block the calling thread; under gevent or eventlet, only the calling greenlet. In
+    `async def`, use `fencelock.aio.Client`.
+
+    Examples:
+        >>> import fencelock
+        >>> with fencelock.connect() as client:  # the URL from FENCELOCK_URL
+        ...     with client.lock("orders", label="worker-1"):
+        ...         print(client.inspect("orders").holder.label)
+        ...     print(client.inspect("orders").holder)
+        worker-1
+        None
     """
 
     __slots__ = ()
 
-    _title = "fencelock.Client"
+    _display_name = "fencelock.Client"
 
     def lock(
         self,
@@ -190,7 +212,7 @@ class Client(ClientBase):
         on_lost: Callable[[Lease], object] | None = None,
         **refused: Never,
     ) -> Lock:
-        """Describes a lock. Nothing is sent.
+        """Creates a lock object, without acquiring it or contacting the server.
 
         Args:
             name: 1 to 512 bytes in UTF-8.
@@ -200,29 +222,32 @@ class Client(ClientBase):
                 Without renewal, the lease ends after its TTL. Default True.
             max_hold: The longest time that a lease is held, in seconds. Then the lease is lost, and
                 the lock is free. Default: no limit.
-            label: A text about the holder that `inspect` shows, at most 128 bytes.
-            group: The kind of lock under which it is measured, such as "orders": 1 to 64 bytes,
-                without an id. A process tells 100 groups apart. Default "default".
-            min_replicas: How many replicas of a Redis must have the lock before it is granted.
-                With fewer, the lock is released, and `UnavailableError` says how many had it.
-                Renewals need as many replicas. Default 0.
+            label: A description of the holder that `inspect` shows, at most 128 bytes.
+            group: The group under which the lock's metrics are reported, such as "orders": 1 to 64
+                bytes, with no ids in it. A process distinguishes up to 100 groups. Default
+                "default".
+            min_replicas: How many Redis replicas must have the lock before it is granted. With
+                fewer, the lock is released, and `UnavailableError` says how many had it. Renewals
+                need as many replicas. Default 0.
             shared: Whether others may hold the lock too if they also set `shared`: a read-write
                 lock. Without `shared`, one writer holds it alone. Default False.
-            slots: How many may hold the lock at a time, 1 to 1024: a semaphore. `lease.slot` is a
-                holder's slot. By default, one client holds the lock alone.
+            slots: How many holders may have the lock at a time, 1 to 1024: a semaphore.
+                `lease.slot` is a holder's slot. By default, one client holds the lock alone.
             linger: How many seconds this client may keep the lock for its own threads while
                 another client waits: 0.001 to 1, such as 0.02. The next thread gets the lock in
                 microseconds. By default, each release goes to the server.
-            confirm_release: Whether the end of a `with` waits for the server's answer.
-                Without that wait, a section takes one round trip instead of two. A loss that only
-                the answer shows is then logged, not raised. `release()` always waits. Default True.
+            confirm_release: Whether the end of a `with` waits for the server's response. Without
+                that wait, a critical section takes one round trip instead of two. A loss that only
+                the response shows is then logged, not raised. `release()` always waits. Default
+                True.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
-            refused: Other arguments of redis-py's `lock`. The error says what to write instead.
+            refused: Unsupported arguments of redis-py's `lock`. The error says what to write
+                instead.
 
         Raises:
             InvalidArgumentError: The name or an option can't be used.
         """
-        _hints.refuse("lock()", name, refused, _hints.CLIENT_LOCK)
+        _hints.reject_keywords("lock()", name, refused, _hints.CLIENT_LOCK)
         return Lock(
             self,
             name,
@@ -240,7 +265,7 @@ class Client(ClientBase):
         )
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
-        """Describes several locks that are held together: all of them, or none.
+        """Combines several locks into one object that acquires all of them, or none.
 
         `with client.lock_all([a, b]) as (x, y):` gives a lease for each. Callers can't deadlock,
         in whatever order they name the locks.
@@ -262,12 +287,12 @@ class Client(ClientBase):
         ttl: Duration = _native.DEFAULT_TTL,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
-        """Describes an election. One candidate at a time leads: the holder of this lock.
+        """Creates a leader election, in which the holder of the lock `name` is the leader.
 
         Args:
             name: The name of the lock that the leader holds.
-            label: A text about this candidate that `leader()` shows, such as its host.
-            group: The kind of lock under which it is measured, as in `lock`.
+            label: A description of this candidate that `leader()` shows, such as its host.
+            group: The group under which the lock's metrics are reported, as in `lock`.
             ttl: How many seconds pass before a dead leader is replaced. Default 10.
             on_lost: A function that is called with the lease when the lead is lost, before another
                 candidate leads.
@@ -296,12 +321,12 @@ class Client(ClientBase):
 
         Args:
             name: The job's name.
-            tick: A text that is the same on all hosts, such as the planned time of the run.
+            tick: A string that identifies this run on all hosts, such as its scheduled time.
             job: A function. If it has a parameter, it gets the lease, for its fencing token.
             timeout: How many seconds to wait for the host that runs the job. Default: until the job
                 is done.
-            label: A text about the running host that `inspect` shows.
-            group: The kind of lock under which it is measured, as in `lock`.
+            label: A description of the running host that `inspect` shows.
+            group: The group under which the lock's metrics are reported, as in `lock`.
             ttl: How many seconds a dead host keeps the others from the job. Default 10.
             keep: How many seconds a finished job is remembered, counted from its start. Default 7
                 days.
@@ -310,9 +335,9 @@ class Client(ClientBase):
             Whether the job ran here.
 
         Raises:
-            AcquireTimeoutError: The timeout was over, and another host still ran the job.
+            AcquireTimeoutError: The wait timed out while another host still ran the job.
             LockLostError: The lease was lost while the job ran. Another host may run it again.
-            FencelockError: As `Lock.acquire`.
+            FencelockError: The same errors as `Lock.acquire`.
 
         Examples:
             >>> with connect() as client:
@@ -326,26 +351,26 @@ class Client(ClientBase):
         return run_once(lock, job, timeout)
 
     def inspect(self, name: str) -> Inspection:
-        """Shows the holders of a lock and the number of waiters. The lock stays as it is.
+        """Returns the holders of a lock and the number of waiters. It does not change the lock.
 
         Raises:
             InvalidArgumentError: The name can't be used.
             UnavailableError: The server can't be reached.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
-        name, hub = text(name, "the name"), _green.here()
+        name, hub = check_str(name, "the name"), _greenlets.current_hub()
         if hub is None:
-            return inspection(name, self._native.inspect(name))
-        return inspection(name, hub.run(self._native.begin_inspect, name))
+            return to_inspection(name, self._native.inspect(name))
+        return to_inspection(name, hub.run(self._native.begin_inspect, name))
 
     def force_release(self, name: str) -> bool:
         """Takes a lock away from its holder, and hands it to the first waiter.
 
         Use it when a holder hangs, and in tests of a lost lease. The holder loses its lease at
-        once, with the reason `refused`, but its work goes on. Only a check of the fencing token
-        rejects its late writes.
+        once, with the reason `refused`, but its code keeps running. Only a check of the fencing
+        token rejects its late writes.
 
         Returns:
             Whether the lock was held, also by a client of another library.
@@ -357,7 +382,7 @@ class Client(ClientBase):
                 holder loses it, too.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
 
         Examples:
             >>> client = connect()
@@ -367,7 +392,7 @@ class Client(ClientBase):
             >>> client.force_release("orders")
             False
         """
-        name, hub = text(name, "the name"), _green.here()
+        name, hub = check_str(name, "the name"), _greenlets.current_hub()
         if hub is None:
             return self._native.force_release(name)
         forced: bool = hub.run(self._native.begin_force_release, name)
@@ -380,8 +405,8 @@ class Client(ClientBase):
         up to about 1 s more than the grace. A second call can only shorten the grace.
 
         Args:
-            grace: How many seconds running work may go on. No new lock is acquired, and leases are
-                renewed until their holders release them. Default 0. In a signal handler, in an
+            grace: How many seconds running work may continue. No new lock is acquired, and leases
+                are renewed until their holders release them. Default 0. In a signal handler, in an
                 event loop, and inside a `with` that holds a lock of this client, the call returns
                 at once. The interpreter then waits at its exit.
 
@@ -392,14 +417,14 @@ class Client(ClientBase):
             >>> client = connect()
             >>> client.close(grace=20)  # returns at once: nothing is held
         """
-        limit = seconds(grace, "grace")
-        if limit and (self._is_used_by_caller() or _would_stop_others()):
+        limit = to_seconds(grace, "grace")
+        if limit and (self._is_used_by_caller() or _would_stall_thread()):
             self._begin_close(limit)
         else:
             _close(self, limit)
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __aenter__ = _hints.is_synchronous("fencelock.Client")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __aenter__ = _hints.sync_only("fencelock.Client")
 
     def __enter__(self) -> Client:
         """Returns the client itself."""
@@ -415,25 +440,26 @@ class Client(ClientBase):
         self.close()
 
 
-def _would_stop_others() -> bool:
-    """Whether other work of this thread goes on only when the caller returns."""
-    return in_signal_handler() or in_event_loop() or _green.in_hub()
+def _would_stall_thread() -> bool:
+    """Whether blocking would stall this thread's other work, which may have a lease to release."""
+    return is_in_signal_handler() or is_in_event_loop() or _greenlets.is_hub_callback()
 
 
 def _close(client: ClientBase, grace: float) -> None:
-    hub = _green.here()
+    """Closes a client and waits until it is closed. Under a hub, only this greenlet blocks."""
+    hub = _greenlets.current_hub()
     if hub is None:
         client._native.close(grace)
     else:
         hub.run(client._native.begin_close, grace)
 
 
-def finish_all() -> None:
-    """Waits for the grace of each `close` that could not wait itself."""
-    closing = [client for client in live if client._grace_left()]
+def wait_for_grace_periods() -> None:
+    """At exit, waits out the grace period of each `close` that returned without waiting."""
+    closing = [client for client in live_clients if client._grace_left()]
     if not closing:
         return
-    for lease in surrounding():
+    for lease in enclosing_leases():
         # The main thread has ended, and can't release this lease any more.
         if isinstance(lease, Lease):
             with suppress(FencelockError):
@@ -444,11 +470,21 @@ def finish_all() -> None:
 
 def close_all() -> None:
     """Closes every client at the interpreter's exit. From then on, no lock is acquired."""
-    clients = [client._native for client in list(live)]
-    hub = _green.here()
+    clients = [client._native for client in list(live_clients)]
+    hub = _greenlets.current_hub()
     if hub is None:
         _native.close_all(clients)
         return
     _native.close_all([])
     for closing in [hub.begin(client.begin_close) for client in clients]:
         hub.finish(*closing)
+
+
+def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
+    """The name of `to_inspection` in earlier releases."""
+    return to_inspection(name, parts)
+
+
+def finish_all() -> None:
+    """The name of `wait_for_grace_periods` in earlier releases."""
+    wait_for_grace_periods()

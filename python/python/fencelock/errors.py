@@ -56,7 +56,7 @@ class FencelockError(Exception):
         kind: The name of the kind, such as `"acquire_timeout"`.
         lock: The lock's name; None for an error without a lock.
         retryable: Whether the same call may succeed later.
-        ambiguous: Whether the server may have carried out the command, without an answer.
+        ambiguous: Whether the server may have executed the command although no response arrived.
         reason: Why the lease was lost; None for other errors.
         detail: What sets the error apart from others of its kind: `"no_permission"`,
             `"open_transaction"` or None.
@@ -75,7 +75,7 @@ class FencelockError(Exception):
         ambiguous: bool = False,
         reason: LossReason | None = None,
     ) -> None:
-        """Makes an error, for fencelock and for tests."""
+        """Creates an error. Tests may call this too."""
         super().__init__(message)
         self.lock = lock
         self.retryable = retryable
@@ -84,7 +84,7 @@ class FencelockError(Exception):
 
 
 class AcquireTimeoutError(FencelockError, TimeoutError):
-    """The time to wait was over, and another client still held the lock."""
+    """The wait timed out while another client still held the lock."""
 
     code = 1
     kind = "acquire_timeout"
@@ -151,14 +151,14 @@ class InvalidArgumentError(FencelockError, ValueError):
 
 
 class UnsupportedError(FencelockError):
-    """This build or this server lacks what was asked for."""
+    """This build or this server does not support the requested feature."""
 
     code = 10
     kind = "unsupported"
 
 
 class BackendError(FencelockError):
-    """The server answered with an error."""
+    """The server responded with an error."""
 
     code = 11
     kind = "backend"

@@ -14,7 +14,7 @@ from fastapi.exceptions import RequestValidationError
 from fastapi.requests import HTTPConnection
 
 from fencelock import _servers, aio
-from fencelock._options import Duration, time_to_wait
+from fencelock._options import Duration, timeout_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.aio import Lease
 from fencelock.errors import (
@@ -41,16 +41,16 @@ def locked(
 ) -> Any:  # noqa: ANN401 -- as `Depends`
     """Returns a `Depends` that holds a lock, and gives the handler its lease.
 
-    The answer is `status_code` if the lock stays taken. It is 503 with `Retry-After` if the server
-    can't be reached, or if the handler's `lease.check()` fails. A lost lease does not cancel the
-    handler, and does not change an answer that the handler has given.
+    The response has `status_code` if the lock stays taken. It is 503 with `Retry-After` if the
+    server can't be reached, or if the handler's `lease.check()` fails. A lost lease does not cancel
+    the handler, and does not change a response that the handler has returned.
 
     Args:
         name: The lock's name with path parameters, such as `"invoice-{number}"`. They have the
             types that the handler declares, so `/17` and `/017` get one lock. The name may also be
             a dependency that returns it.
         timeout: The longest wait in seconds; 0 makes one attempt, None sets no limit. Default 0.5.
-        status_code: The answer if the lock is taken. Default 409.
+        status_code: The HTTP status if the lock is taken. Default 409.
         scope: With `"request"`, the lock is released last: after the response, the background
             tasks, and the end of all other dependencies, which may commit. With `"function"`, it is
             released before the response, so the handler must commit. Default `"request"`.
@@ -60,25 +60,26 @@ def locked(
     Raises:
         InvalidArgumentError: An argument can't be used.
     """
-    limit = time_to_wait(timeout)
+    limit = timeout_seconds(timeout)
     if scope not in ("request", "function"):
         raise InvalidArgumentError(f'scope is {scope!r}; give "request" or "function"')
     if client is not None and not isinstance(client, aio.Client):
         raise InvalidArgumentError("give as client what fencelock.aio.connect(lazy=True) returns")
     if "on_loss" in options:
         raise InvalidArgumentError("a loss can't cancel a handler; leave on_loss out")
-    # A wrong option fails now. Later, only the name can be wrong.
+    # Validate the options now, so that only the name can be invalid during a request.
     (client or _shared_client("memory:")).lock("name", **options)
-    # In the annotation, Python 3.14 would check the name only later.
-    get_name = name if callable(name) else _from_path(name)
+    # Build this here, so that a bad name fails now. Python 3.14 evaluates the annotation below
+    # lazily.
+    get_name = name if callable(name) else _name_dependency(name)
 
     async def hold(
         connection: HTTPConnection,
         lock_name: Annotated[str, Depends(get_name)],
     ) -> AsyncIterator[Lease]:
-        lock = _describe(client or _shared_client(None), lock_name, options)
-        async with AsyncExitStack() as own:
-            stack = own if scope == "function" else _outermost(connection)
+        lock = _create_lock(client or _shared_client(None), lock_name, options)
+        async with AsyncExitStack() as local_stack:
+            stack = local_stack if scope == "function" else _outermost_stack(connection)
             lease = await _acquire(lock, limit, status_code)
             stack.push_async_callback(_release, lease)
             try:
@@ -87,16 +88,16 @@ def locked(
             except LockLostError as error:
                 if lease.is_held():
                     raise
-                raise _try_again() from error
+                raise _unavailable_error() from error
 
     return Depends(hold, scope=scope)
 
 
 def _shared_client(url: str | None) -> aio.Client:
-    return _servers.shared(aio.Client, _servers.resolve(url, NO_TLS))
+    return _servers.shared_client(aio.Client, _servers.resolve(url, NO_TLS))
 
 
-def _describe(client: aio.Client, name: str, options: dict[str, Any]) -> aio.Lock:
+def _create_lock(client: aio.Client, name: str, options: dict[str, Any]) -> aio.Lock:
     try:
         return client.lock(name, on_loss="event", **options)
     except InvalidArgumentError as error:
@@ -109,25 +110,25 @@ async def _acquire(lock: aio.Lock, limit: float | None, status_code: int) -> Lea
     try:
         return await lock.acquire(limit)
     except WouldDeadlockError:
-        # Two dependencies of one request name the same lock, which is a fault of the program.
+        # Two dependencies of one request name the same lock, which is a bug in the program.
         raise
     except AcquireTimeoutError as error:
         raise HTTPException(status_code, "another request holds the lock") from error
     except (UnavailableError, ClosedError) as error:
-        raise _try_again() from error
+        raise _unavailable_error() from error
 
 
-def _try_again() -> HTTPException:
+def _unavailable_error() -> HTTPException:
     return HTTPException(503, "the lock is not available; try again", {"Retry-After": "5"})
 
 
 async def _release(lease: Lease) -> None:
-    # The work is committed by now, and the log has the loss.
+    # Ignore a lost lease: the handler's work is already committed, and the loss is already logged.
     with suppress(LockLostError):
         await lease.__aexit__(None, None, None)
 
 
-def _outermost(connection: HTTPConnection) -> AsyncExitStack:
+def _outermost_stack(connection: HTTPConnection) -> AsyncExitStack:
     """Returns the stack that FastAPI closes after all dependencies, whatever their order."""
     stack: AsyncExitStack | None = connection.scope.get("fastapi_middleware_astack")
     if stack is None:
@@ -138,7 +139,7 @@ def _outermost(connection: HTTPConnection) -> AsyncExitStack:
     return stack
 
 
-def _from_path(template: str) -> Callable[..., object]:
+def _name_dependency(template: str) -> Callable[..., object]:
     """Returns the dependency that fills path parameters into a name."""
     if not isinstance(template, str) or not template:
         raise InvalidArgumentError('give a name such as "invoice-{number}", or a dependency')
@@ -152,12 +153,12 @@ def _from_path(template: str) -> Callable[..., object]:
                 f"lock {template!r}: the route has no path parameter {min(missing)!r}; for other "
                 "values, give a dependency that returns the name"
             )
-        return template.format_map({field: _value(connection, field) for field in fields})
+        return template.format_map({field: _path_value(connection, field) for field in fields})
 
     return name
 
 
-def _value(connection: HTTPConnection, name: str) -> object:
+def _path_value(connection: HTTPConnection, name: str) -> object:
     """Returns a path parameter as the handler or one of its dependencies gets it."""
     given = connection.path_params[name]
     dependants = [connection.scope["route"].dependant]

@@ -1,4 +1,4 @@
-"""A lease: a lock that is held."""
+"""The synchronous `Lease`."""
 
 from __future__ import annotations
 
@@ -7,18 +7,22 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from fencelock import _events, _green, _hints, _native, _options
-from fencelock._scopes import begin_scope, end_scope, here, in_tasks
-from fencelock._shared import LeaseBase
+from fencelock import _events, _greenlets, _hints, _native, _options
+from fencelock._base import LeaseBase
+from fencelock._scopes import begin_scope, current_caller, end_scope, task_scopes
 from fencelock.errors import FencelockError, LockLostError, NotHeldError
 
 
 class Lease(LeaseBase):
-    """A lock that is held, from its grant until it is released or lost.
+    """One hold of a lock, from its grant until it is released or lost.
 
-    A lease is renewed in the background. While `is_held()` is true and the backend's assumptions
-    hold, no other client holds the lock. A process can be paused between that check and its write.
-    Where correctness matters, pass `fence` to the resource, and have it reject smaller tokens.
+    By default, a lease is renewed in the background. It is lost if it can't be renewed in time, if
+    the server no longer has it, or for another `LossReason`. A lost lease never comes back.
+    `check`, `is_held` and `on_lost` report a loss without a round trip.
+
+    While `is_held()` is true and the backend's assumptions hold, no other client holds the lock.
+    But a process can be paused between that check and its write. Where correctness matters, pass
+    `fence` to the resource, and have the resource reject tokens below the largest that it has seen.
 
     Any thread may call the methods. A `with` releases the lease at its end.
 
@@ -32,14 +36,30 @@ class Lease(LeaseBase):
         ...         lease.check()
         ...     print(lease)
         <fencelock.Lease 'orders' fence=... released>
+
+        A holder that has lost its lease has a smaller fencing token than its successor:
+
+        >>> client = fencelock.connect()
+        >>> old = client.lock("orders").acquire()
+        >>> client.force_release("orders")
+        True
+        >>> with client.lock("orders") as new:
+        ...     print(new.fence > old.fence)
+        True
+        >>> try:
+        ...     old.release()
+        ... except fencelock.LockLostError as error:
+        ...     print(error.reason)
+        refused
+        >>> client.close()
     """
 
     __slots__ = ()
 
-    _title = "fencelock.Lease"
+    _display_name = "fencelock.Lease"
 
     def renew(self) -> None:
-        """Renews the lease now, for its full TTL. Background renewal goes on as before.
+        """Renews the lease now, for its full TTL. Background renewal is not affected.
 
         Raises:
             LockLostError: The server refused the renewal, or the lease had ended.
@@ -47,7 +67,7 @@ class Lease(LeaseBase):
             UnavailableError: The server could not be reached. The lease is still held until its
                 deadline.
         """
-        hub = _green.here()
+        hub = _greenlets.current_hub()
         if hub is None:
             self._native.renew()
         else:
@@ -59,27 +79,27 @@ class Lease(LeaseBase):
         Raises:
             LockLostError: The lease was lost before.
             NotHeldError: The lease was released before.
-            UnavailableError: The server did not confirm the release. It is repeated in the
+            UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
         try:
             if self._lock._linger is not None and self._native.hand_on():
                 return
-            hub = _green.here() if "greenlet" in sys.modules else None
+            hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if hub is None:
                 self._native.release()
             else:
                 hub.run(self._native.begin_release)
         except LockLostError:
-            self._await_callbacks()
+            self._keep_until_notified()
             raise
 
-    def _leave(self) -> None:
-        """Releases at the end of a scope."""
-        if in_tasks:
+    def _release_at_scope_end(self) -> None:
+        """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""
+        if task_scopes:
             end_scope(self)
         if not self._lock._confirm_release:
-            hub = _green.here() if "greenlet" in sys.modules else None
+            hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):
                 return
         self.release()
@@ -89,19 +109,19 @@ class Lease(LeaseBase):
 
         Callbacks run one after the other on fencelock's own thread, so they should be quick. If
         gevent or eventlet have patched `threading`, they run in a greenlet. If the lease is already
-        lost, the callback runs soon. After a release, or once no variable has the lease, it never
-        runs. An exception of the callback is logged.
+        lost, the callback runs soon. After a release, or once the lease is garbage-collected, it
+        never runs. An exception of the callback is logged.
 
         Raises:
             InvalidArgumentError: The callback can't be called, or is a coroutine function.
         """
-        callback = _options.on_lost(callback)
-        number = self._keep(callback)
-        _events.watch(self, number)
-        self._native.watch(number)
+        callback = _options.check_on_lost(callback)
+        callback_id = self._add_callback(callback)
+        _events.watch_lease(self, callback_id)
+        self._native.watch(callback_id)
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __aenter__ = _hints.is_synchronous("fencelock.Lease")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __aenter__ = _hints.sync_only("fencelock.Lease")
 
     @_native.Entering
     def __enter__(self) -> Lease:
@@ -112,7 +132,7 @@ class Lease(LeaseBase):
             NotHeldError: The lease was released.
         """
         self._native.check()
-        begin_scope(self, here())
+        begin_scope(self, current_caller())
         return self
 
     @_native.Leaving
@@ -122,39 +142,49 @@ class Lease(LeaseBase):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the lease, unless the body has.
+        """Releases the lease, unless the block already did.
 
         Raises:
-            LockLostError: The body ended well, but the lease was lost.
+            LockLostError: The block raised no exception, but the lease was lost.
         """
-        leave(self._leave, exc)
+        exit_scope(self._release_at_scope_end, exc)
 
 
 def note_loss(failure: BaseException, loss: LockLostError) -> None:
-    """Adds a loss as a note to the exception that ended the body, unless it is the same loss."""
+    """Adds the loss as a note to the block's exception, unless that already reports it."""
     if not isinstance(failure, LockLostError) or str(failure) != str(loss):
         failure.add_note(f"fencelock: {loss}")
 
 
-def leave(release: Callable[[], object], failure: BaseException | None) -> None:
-    """Ends a scope: releases the lease, and reports a loss.
+def log_unconfirmed_release(error: FencelockError) -> None:
+    """Logs the failure of a release at the end of a scope. The engine keeps retrying it."""
+    _events.logger.warning(
+        "a release was not confirmed: %s", error, extra=_events.log_extra(error.lock)
+    )
 
-    If the body raised an exception, that one goes on, with the loss as a note. A release that the
-    server did not confirm is logged.
+
+def exit_scope(release: Callable[[], object], failure: BaseException | None) -> None:
+    """Ends a scope by calling `release`, and reports a lost lease.
+
+    If the block raised `failure`, that exception propagates, with the loss as a note. A release
+    that the server did not confirm is only logged.
 
     Raises:
-        LockLostError: The body ended well, but the lease was lost.
+        LockLostError: The block raised no exception, but the lease was lost.
     """
     try:
         release()
     except NotHeldError:
-        # The body has released the lease.
+        # The block already released the lease.
         return
     except LockLostError as loss:
         if failure is None:
             raise
         note_loss(failure, loss)
     except FencelockError as error:
-        _events.logger.warning(
-            "a release was not confirmed: %s", error, extra=_events.about(error.lock)
-        )
+        log_unconfirmed_release(error)
+
+
+def leave(release: Callable[[], object], failure: BaseException | None) -> None:
+    """The name of `exit_scope` in earlier releases."""
+    exit_scope(release, failure)

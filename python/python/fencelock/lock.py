@@ -1,4 +1,4 @@
-"""A lock: its name and options."""
+"""The synchronous `Lock`."""
 
 from __future__ import annotations
 
@@ -8,33 +8,41 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
-from fencelock import _ending, _events, _green, _hints, _native, _own_waits
+from fencelock import _ending, _events, _greenlets, _hints, _native, _own_waits
+from fencelock._base import LockBase
 from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, deferred, optional_seconds, time_to_wait
-from fencelock._own_waits import taken, told
+from fencelock._options import Duration, deferred_kind, optional_seconds, timeout_seconds
+from fencelock._own_waits import explain_own_wait, this_thread
 from fencelock._scopes import (
-    Origin,
-    Place,
+    CallerId,
+    FrameInfo,
     begin_scope,
-    here,
-    in_tasks,
-    innermost,
-    refuse_inner,
-    refuse_to_block_holder,
+    check_holder_not_blocked,
+    check_not_nested,
+    current_caller,
+    innermost_scope,
+    task_scopes,
 )
-from fencelock._shared import LockBase
 from fencelock.errors import LockLostError, WouldDeadlockError
-from fencelock.lease import Lease, leave
+from fencelock.lease import Lease, exit_scope
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
 class Lock(LockBase[Lease]):
-    """A lock's name and options. `Client.lock` makes it.
+    """A named lock and its options, created by `Client.lock`.
 
-    Any thread may use a lock, as often as needed. Each acquire returns its own `Lease`. Locks are
-    not reentrant.
+    The object itself holds nothing: each acquire returns its own `Lease`. So one object may be
+    reused, and shared between threads. All locks with the same server, prefix and name exclude
+    each other, in any process. Waiters are served in the order of their arrival.
+
+    - `with lock as lease:` waits for the lock, and releases it at the end of the block.
+    - `@lock` does the same around each call of a function.
+    - `acquire` waits with an optional timeout, and `try_acquire` does not wait.
+
+    Locks are not reentrant: a wait inside a `with` that holds the same lock raises
+    `WouldDeadlockError`. The options of `Client.lock` are read-only properties.
 
     Examples:
         >>> import fencelock
@@ -43,6 +51,9 @@ class Lock(LockBase[Lease]):
         >>> with lock as lease:
         ...     print(lease.name, lock.try_acquire())
         orders None
+        >>> with lock.acquire(timeout=5) as lease:  # or AcquireTimeoutError
+        ...     print(lease.is_held())
+        True
         >>> @lock
         ... def settle(order: int) -> str:
         ...     return f"order {order} is settled"
@@ -53,7 +64,7 @@ class Lock(LockBase[Lease]):
 
     __slots__ = ()
 
-    _title = "fencelock.Lock"
+    _display_name = "fencelock.Lock"
 
     def acquire(
         self,
@@ -67,139 +78,146 @@ class Lock(LockBase[Lease]):
         Args:
             timeout: The longest wait in seconds, also through outages; 0 makes one attempt. By
                 default, only an outage of the server ends the wait, after 30 s.
-            refused: Other arguments of redis-py's `acquire`. The error says what to write instead.
+            refused: Unsupported arguments of redis-py's `acquire`. The error says what to write
+                instead.
 
         Returns:
             The lease. Keep it: a discarded lease is not renewed, and expires.
 
         Raises:
-            AcquireTimeoutError: The time was over, and another client still held the lock.
+            AcquireTimeoutError: The wait timed out while another client still held the lock.
             WouldDeadlockError: This thread, asyncio task or greenlet is inside a `with` that holds
                 this lock, also through another object, and no other caller can end that `with`. Or
                 another task of this thread's event loop holds the lock, and this call would block
                 the loop. With a timeout, the error is also an `AcquireTimeoutError`. Without one,
-                it is also raised if the main thread has ended, and all other threads wait for
-                locks that this process holds.
-            UnavailableError: The server could not be reached until the timeout was over, or for
-                30 s without one. To go on waiting, call again.
+                it is also raised if the main thread has ended, and no thread can release the lease
+                of this process that blocks the wait.
+            UnavailableError: The server could not be reached before the timeout, or for 30 s
+                without one. To keep waiting, call again.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
             InvalidArgumentError: The timeout is not a duration of 0 or more.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
         if refused:
-            _hints.refuse("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
-        lease = self._take(None if timeout is None else time_to_wait(timeout), None)
-        # This is `_acquire` without its call.
-        lease._native.handed_over = True
+            _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
+        lease = self._take(None if timeout is None else timeout_seconds(timeout), None)
+        # `_acquire` is inlined here to save a call.
+        lease._native.has_reached_caller = True
         return lease
 
-    def _acquire(self, limit: float | None, place: Place | None) -> Lease:
-        """As `acquire`. If a place is given, the caller's scope begins there."""
-        lease = self._take(limit, place)
-        # From here on the lease is the caller's. Before, Ctrl-C would release it. No signal is
-        # handled between this line and the caller's next one.
-        lease._native.handed_over = True
+    def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
+        lease = self._take(limit, caller_id)
+        # The caller owns the lease from here on. Until now, Ctrl-C would have dropped and so
+        # released it. Python runs no signal handler between this line and the caller's next one.
+        lease._native.has_reached_caller = True
         return lease
 
-    def _take(self, limit: float | None, place: Place | None) -> Lease:
-        """As `_acquire`, but a lease that is dropped before its hand-over is released."""
-        # Most calls need none of these checks, and a condition is cheaper than a call.
-        if self._linger is not None and (lease := self._take_lingering(place)) is not None:
+    def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
+        # The checks below are guarded by inline conditions: most acquires need none of them, and a
+        # condition is cheaper than a call.
+        if self._linger is not None and (lease := self._take_lingering(caller_id)) is not None:
             return lease
         key, waits = self._key, limit != 0
-        if waits and innermost() is not None:
+        if waits and innermost_scope() is not None:
             try:
-                refuse_inner(key, limited=limit is not None)
+                check_not_nested(key, has_timeout=limit is not None)
             except WouldDeadlockError:
-                # One more may hold the lock, unless a waiter needs it alone.
-                lease = self._attempt(None, place) if self._has_room_for_others() else None
+                # A shared lock or a semaphore may admit this caller again, so try without waiting.
+                lease = (
+                    self._try_take_untraced(None, caller_id)
+                    if self._allows_many_holders()
+                    else None
+                )
                 if lease is None:
                     raise
                 return lease
-        if _events.running != _native.fork_generation():
+        if _events.started_generation != _native.fork_generation():
             _events.start()
-        if "greenlet" in sys.modules and (hub := _green.here()) is not None:
-            return self._held(hub.run(self._native.begin_acquire, limit), place)
-        # Only a wait without a limit can keep the program from its end.
-        checked = self if limit is None and _ending.caller.delays_exit else None
+        if "greenlet" in sys.modules and (hub := _greenlets.current_hub()) is not None:
+            return self._wrap_lease(hub.run(self._native.begin_acquire, limit), caller_id)
+        # A wait without a timeout, outside the main thread, could keep the program from exiting.
+        checked = self if limit is None and _ending.is_secondary_thread() else None
         if "asyncio" not in sys.modules:
-            return self._held(self._native.acquire(limit, checked), place)
-        if waits and in_tasks:
-            refuse_to_block_holder(key, limited=limit is not None)
-        own = taken.leases
-        if waits and own.holds(key):
-            with told(key):
+            return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+        if waits and task_scopes:
+            check_holder_not_blocked(key, has_timeout=limit is not None)
+        own_leases = this_thread.leases
+        if waits and own_leases.holds(key):
+            with explain_own_wait(key):
                 native = self._native.acquire(limit, checked)
         else:
             native = self._native.acquire(limit, checked)
-        lease = self._held(native, place)
-        own.add(key, lease)
+        lease = self._wrap_lease(native, caller_id)
+        own_leases.add(key, lease)
         return lease
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
 
         Args:
-            within: How many seconds the server may take to answer. The default, and the most, is
+            within: How many seconds the server may take to respond. The default, and the most, is
                 the client's `response_timeout`.
 
         Returns:
             The lease, or None if another client holds the lock or waits for it.
 
         Raises:
-            UnavailableError: The server can't be reached, or did not answer within this time.
+            UnavailableError: The server can't be reached, or did not respond within this time.
+            InvalidArgumentError: `within` is not a duration.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
         return self._try_acquire(optional_seconds(within, "within"), None)
 
-    def _try_acquire(self, within: float | None, place: Place | None) -> Lease | None:
-        """As `try_acquire`. If a place is given, the caller's scope begins there."""
-        lease = self._try_take(within, place)
+    def _try_acquire(self, within: float | None, caller_id: CallerId | None) -> Lease | None:
+        """Implements `try_acquire`. With a `caller_id`, it also begins a scope for that caller."""
+        lease = self._try_take(within, caller_id)
         if lease is not None:
-            lease._native.handed_over = True
+            lease._native.has_reached_caller = True
         return lease
 
-    def _try_take(self, within: float | None, place: Place | None) -> Lease | None:
-        """As `_take`, without a wait."""
-        if _events.running != _native.fork_generation():
+    def _try_take(self, within: float | None, caller_id: CallerId | None) -> Lease | None:
+        """Like `_take`, but makes a single attempt."""
+        if _events.started_generation != _native.fork_generation():
             _events.start()
-        hub = _green.here()
+        hub = _greenlets.current_hub()
         if hub is None:
             native = self._native.try_acquire(within)
         else:
             native = hub.run(self._native.begin_try_acquire, within)
-        return None if native is None else self._held(native, place)
+        return None if native is None else self._wrap_lease(native, caller_id)
 
-    # `_spans` wraps `_try_take`, and an attempt inside `_take` has a span already.
-    _attempt = _try_take
+    # An alias that `_spans` does not wrap, since an attempt inside `_take` already has a span.
+    _try_take_untraced = _try_take
 
-    def _held(self, native: _native.Lease, place: Place | None) -> Lease:
+    def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)
-        if place is not None:
-            begin_scope(lease, place)
+        if caller_id is not None:
+            begin_scope(lease, caller_id)
         if self._on_lost is not None:
             lease.on_lost(self._on_lost)
         return lease
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __aenter__ = _hints.is_synchronous("fencelock.Lock")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __aenter__ = _hints.sync_only("fencelock.Lock")
 
     def __enter__(self) -> Lease:
         """Acquires the lock, and waits as `acquire()` without a timeout does.
 
         Raises:
-            FencelockError: As `acquire`.
+            FencelockError: The same errors as `acquire`.
         """
         frame, inside = sys._getframe().f_back, self._entries.inside
-        origin = Origin(frame) if NO_GIL else None
-        lease = self._take(self._patience, here())
-        # From here on the lease is the caller's, as in `_acquire`. No `append`: Ctrl-C may come
-        # after a call, and the lease would not be released.
-        lease._native.handed_over = True
-        inside += [(frame, lease, origin)]
+        frame_info = FrameInfo(frame) if NO_GIL else None
+        lease = self._take(self._enter_timeout, current_caller())
+        # The caller owns the lease from here on, as in `_acquire`. `+=` replaces `append`, because
+        # Python may raise KeyboardInterrupt after any call, and the lease would then stay held.
+        lease._native.has_reached_caller = True
+        inside += [(frame, lease, frame_info)]
         return lease
 
     @_native.Leaving
@@ -209,20 +227,21 @@ class Lock(LockBase[Lease]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the lease of this `with`, in whatever thread it ends.
+        """Releases the lease of this `with`, even if it ends in another thread.
 
         Raises:
-            LockLostError: The body ended well, but the lease was lost.
+            LockLostError: The block raised no exception, but the lease was lost.
         """
         entries = self._entries
-        entry = entries.entry()
+        entry = entries.find_exiting()
         try:
-            leave(entry[1]._leave, exc)
+            exit_scope(entry[1]._release_at_scope_end, exc)
         except LockLostError:
-            entries.end(entry)
+            entries.remove(entry)
             raise
-        # Not in a `finally`: after an exception of the program's, the entry is still needed.
-        entries.end(entry)
+        # Not in a `finally`: if a signal handler's exception interrupts the release,
+        # `_native.Leaving` needs the entry to find the lease.
+        entries.remove(entry)
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorates a function: each call holds the lock, as in a `with`.
@@ -231,7 +250,7 @@ class Lock(LockBase[Lease]):
             TypeError: The function is asynchronous or a generator. The lock would be released
                 before its body runs.
         """
-        _refuse_deferred(function)
+        _reject_async_or_generator(function)
 
         @functools.wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -241,11 +260,12 @@ class Lock(LockBase[Lease]):
         return locked
 
 
-_own_waits.waiting_code = Lock._take.__code__
+_own_waits.acquire_code = Lock._take.__code__
 
 
-def _refuse_deferred(function: Callable[P, R]) -> None:
-    kind = deferred(function)
+def _reject_async_or_generator(function: Callable[P, R]) -> None:
+    """Raises `TypeError` unless calling `function` runs its body to the end."""
+    kind = deferred_kind(function)
     if kind is not None:
         raise TypeError(
             f"{function!r} is {kind}: the lock would be released before its body runs; "

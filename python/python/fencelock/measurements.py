@@ -1,4 +1,4 @@
-"""What the clients of this process measure, for any library of metrics.
+"""The metrics of this process's clients, for use with any metrics library.
 
     >>> import fencelock
     >>> def show(taken):
@@ -24,22 +24,22 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
 
-from fencelock import _events, _forks, _green, _native
-from fencelock._options import callback
+from fencelock import _events, _forks, _greenlets, _native
+from fencelock._options import check_callback
 
 __all__ = ["INSTRUMENTS", "Instrument", "Listener", "Series", "flush", "subscribe"]
 
 
 @dataclass(frozen=True, slots=True)
 class Instrument:
-    """Something that is measured.
+    """The definition of one metric.
 
     Attributes:
         name: Its name by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
         kind: A counter only grows, a level rises and falls, and a histogram is a distribution.
-        unit: `s`, `1` for a share, or the thing that is counted, in braces.
-        description: One sentence for people.
-        buckets: The upper bounds that suit a histogram, in its unit; empty for other kinds.
+        unit: `s` for seconds, `1` for a ratio, or the thing that is counted, in braces.
+        description: A one-sentence description.
+        buckets: The suggested upper bounds of a histogram, in its unit; empty for other kinds.
     """
 
     name: str
@@ -55,10 +55,10 @@ class Series:
 
     Attributes:
         name: The instrument's name.
-        attributes: Texts such as `fencelock.group`. An instrument always has the same keys.
-        values: A counter has one value: its growth since the last take, which may be 0. A level
-            has one, in every take: its present height. A histogram has its values since the last
-            take, or a random 2,000 of them.
+        attributes: Labels such as `fencelock.group`. An instrument always has the same keys.
+        values: A counter has one value: its increase since the last collection, which may be 0. A
+            level has one value in every collection: its current one. A histogram has its values
+            since the last collection, or a random 2,000 of them.
     """
 
     name: str
@@ -67,7 +67,7 @@ class Series:
 
 
 Listener: TypeAlias = Callable[[Sequence[Series]], object]
-"""A function that gets the series of each take. There may be none."""
+"""A function that receives the series of each collection. The sequence may be empty."""
 
 INSTRUMENTS: Final[Mapping[str, Instrument]] = MappingProxyType(
     {
@@ -77,10 +77,10 @@ INSTRUMENTS: Final[Mapping[str, Instrument]] = MappingProxyType(
 )
 """Every instrument, by its name."""
 
-_INTERVAL: Final = 1.0
-"""Seconds between two takes."""
+_COLLECT_INTERVAL: Final = 1.0
+"""The seconds between two collections."""
 
-_PATIENCE: Final = 1.0
+_LISTENER_TIMEOUT: Final = 1.0
 """How many seconds a fork, an exit or an export waits for a slow listener."""
 
 
@@ -88,18 +88,20 @@ _PATIENCE: Final = 1.0
 class _Subscription:
     listener: Listener
     missed: Sequence[Series]
-    """The series that precede its first take."""
+    """Earlier series that the listener receives together with its first collection."""
     is_failing: bool = False
 
 
 _subscriptions: list[_Subscription] = []
 _mutex = threading.RLock()
-"""It is held during a take, so that listeners hear of levels in order, and one at a time."""
-_is_taking = False
-_taker: object = None
-"""The token of the thread that takes. A thread with another token ends."""
-_zeros: dict[object, Series] = {}
-"""The counters that the engine began with 0. It says so once, and late listeners need it, too."""
+"""Held during a collection, so that listeners run one at a time and see levels in order."""
+_is_collecting = False
+_collector_token: object = None
+"""Identifies the current collector thread. A thread that was started with another token exits."""
+_zero_counters: dict[object, Series] = {}
+"""The counters that the engine initialized to 0. It reports each once, so they are kept for
+listeners that subscribe later.
+"""
 
 
 def subscribe(listener: Listener) -> Callable[[], None]:
@@ -109,9 +111,9 @@ def subscribe(listener: Listener) -> Callable[[], None]:
     the subscriptions, and reports only its own locks.
 
     Args:
-        listener: A quick function. It runs on a thread of fencelock, or in `flush`, and never twice
-            at a time. Its exceptions are logged. It must not wait for a lock, as `flush` and the
-            exit wait for it.
+        listener: A function that returns quickly. It runs on a thread of fencelock, or in `flush`,
+            and never concurrently. Its exceptions are logged. It must not wait for a lock, as
+            `flush` and the exit wait for it.
 
     Returns:
         A function that flushes and ends the subscription. Further calls of it do nothing.
@@ -119,82 +121,83 @@ def subscribe(listener: Listener) -> Callable[[], None]:
     Raises:
         InvalidArgumentError: The listener is not a plain function.
     """
-    callback(listener, "the listener")
-    _forks.notice()
+    check_callback(listener, "the listener")
+    _forks.check_for_fork()
     with _mutex:
-        # Earlier measurements belong to the earlier subscribers.
-        _take()
-        subscription = _Subscription(listener, tuple(_zeros.values()))
+        # Deliver pending measurements to the existing subscribers before adding the new one.
+        _collect()
+        subscription = _Subscription(listener, tuple(_zero_counters.values()))
         _subscriptions.append(subscription)
         _native.keep_measurements(True)
-    _start()
+    _start_collector()
     return lambda: _unsubscribe(subscription)
 
 
 def flush() -> None:
     """Passes the measurements to the listeners now. Inside a listener, it does nothing."""
-    _forks.notice()
+    _forks.check_for_fork()
     with _mutex:
-        _take()
+        _collect()
 
 
 @_events.at_exit
 def _flush_unless_stuck() -> None:
-    """As `flush`, for a caller that a listener may be waiting for."""
-    _forks.notice()
+    """Like `flush`, but gives up after a timeout, as a listener may be waiting for the caller."""
+    _forks.check_for_fork()
     mutex = _mutex
-    if mutex.acquire(timeout=_PATIENCE):
+    if mutex.acquire(timeout=_LISTENER_TIMEOUT):
         try:
-            _take()
+            _collect()
         finally:
             mutex.release()
 
 
 def _unsubscribe(subscription: _Subscription) -> None:
-    global _taker
-    _forks.notice()
+    global _collector_token
+    _forks.check_for_fork()
     with _mutex:
         if subscription in _subscriptions:
-            _take()
-        # The listener may have unsubscribed itself in that take.
+            _collect()
+        # The listener may have unsubscribed itself during that collection.
         with suppress(ValueError):
             _subscriptions.remove(subscription)
         if not _subscriptions:
             _native.keep_measurements(False)
-            _taker = None
-            _zeros.clear()
+            _collector_token = None
+            _zero_counters.clear()
 
 
-def _take() -> None:
-    global _is_taking
-    if _is_taking or not _subscriptions:
+def _collect() -> None:
+    """Takes the engine's measurements, and calls each listener. The caller holds `_mutex`."""
+    global _is_collecting
+    if _is_collecting or not _subscriptions:
         return
     try:
-        _is_taking = True
-        taken = tuple(
+        _is_collecting = True
+        collected = tuple(
             Series(name, MappingProxyType(dict(attributes)), tuple(values))
             for name, attributes, values in _native.take_measurements()
         )
-        for series in taken:
+        for series in collected:
             if series.values == (0,) and INSTRUMENTS[series.name].kind == "counter":
-                _zeros[series.name, *series.attributes.values()] = series
+                _zero_counters[series.name, *series.attributes.values()] = series
         for subscription in _subscriptions.copy():
             if subscription in _subscriptions:
-                _tell(subscription, taken)
+                _call_listener(subscription, collected)
     finally:
-        _is_taking = False
+        _is_collecting = False
 
 
-def _tell(subscription: _Subscription, taken: Sequence[Series]) -> None:
+def _call_listener(subscription: _Subscription, collected: Sequence[Series]) -> None:
     missed, subscription.missed = subscription.missed, ()
     try:
-        subscription.listener((*missed, *taken))
+        subscription.listener((*missed, *collected))
     except KeyboardInterrupt:
-        # It is meant for the caller of `flush`.
+        # Ctrl-C is meant for the caller of `flush`.
         raise
     except BaseException:
-        # Neither `sys.exit` nor a `CancelledError` may silence the other listeners. A broken one
-        # is logged once, as it would fill the log with a record each second.
+        # Neither `sys.exit` nor a `CancelledError` may stop the other listeners. A failing listener
+        # is logged once, as it would otherwise add a record each second.
         if not subscription.is_failing:
             _events.logger.exception("a listener of measurements failed")
         subscription.is_failing = True
@@ -203,53 +206,53 @@ def _tell(subscription: _Subscription, taken: Sequence[Series]) -> None:
 
 
 @_events.at_start
-def _start() -> None:
-    """Starts the taker, if it is needed. A forked child does so at its first use of a lock."""
-    global _taker
-    if _taker is not None or not _subscriptions:
+def _start_collector() -> None:
+    """Starts the collector thread if needed. A forked child does so at its first use of a lock."""
+    global _collector_token
+    if _collector_token is not None or not _subscriptions:
         return
-    _taker = token = object()
+    _collector_token = token = object()
     try:
-        _green.start_daemon(lambda: _run(token), "fencelock-measurements")
+        _greenlets.start_daemon(lambda: _run_collector(token), "fencelock-measurements")
     except RuntimeError as error:
-        _taker = None
+        _collector_token = None
         _events.logger.warning(
             "fencelock can't start its thread for measurements, and will try again: %s", error
         )
 
 
-def _run(token: object) -> None:
+def _run_collector(token: object) -> None:
     while True:
-        _green.sleep_in_background(_INTERVAL)
-        if _taker is not token:
+        _greenlets.sleep_in_background(_COLLECT_INTERVAL)
+        if _collector_token is not token:
             return
         flush()
 
 
 @_events.at_stop
-def _stop() -> None:
-    global _taker
-    _taker = None
+def _stop_collector() -> None:
+    global _collector_token
+    _collector_token = None
     _flush_unless_stuck()
 
 
 def _before_fork() -> None:
     # A listener may hold mutexes of its library, and the child would inherit them locked.
-    _mutex.acquire(timeout=_PATIENCE)
+    _mutex.acquire(timeout=_LISTENER_TIMEOUT)
 
 
-def _in_parent() -> None:
+def _after_fork_in_parent() -> None:
     # The wait for the mutex may have timed out.
     with suppress(RuntimeError):
         _mutex.release()
 
 
 @_forks.after_fork
-def _in_child() -> None:
-    global _is_taking, _mutex, _taker
-    _is_taking, _mutex, _taker = False, threading.RLock(), None
-    _zeros.clear()
+def _after_fork_in_child() -> None:
+    global _is_collecting, _mutex, _collector_token
+    _is_collecting, _mutex, _collector_token = False, threading.RLock(), None
+    _zero_counters.clear()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent)
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)

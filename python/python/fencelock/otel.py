@@ -30,38 +30,40 @@ __all__ = ["Instrumentor", "instrument", "uninstrument"]
 _SCOPE: Final = "fencelock"
 
 _NO_SPAN: Final = trace.set_span_in_context(trace.INVALID_SPAN)
-"""The span of a caller of `flush` is no example for the values of other callers."""
+"""A context without a span. Otherwise the SDK would link all callers' values, as exemplars, to the
+span that is active during a `flush`.
+"""
 
 
 class _Recorder:
-    """Passes the series of each take to the instruments of one provider."""
+    """Records each collection in the instruments of one meter provider."""
 
     def __init__(self, provider: metrics.MeterProvider | None) -> None:
-        # The global provider may be a stand-in for one that is set later.
+        # None stands for the global provider, which may be a proxy for one that is set later.
         self.provider = None if provider is metrics.get_meter_provider() else provider
         self.levels: Sequence[Series] = ()
         self.was_collected = False
-        self._record: dict[str, Callable[..., None]] = {}
+        self._record_by_name: dict[str, Callable[..., None]] = {}
         meter = metrics.get_meter(_SCOPE, __version__, provider)
-        for name, one in INSTRUMENTS.items():
-            about = one.unit, one.description
-            if one.kind == "counter":
-                self._record[name] = meter.create_counter(name, *about).add
-            elif one.kind == "histogram":
-                self._record[name] = meter.create_histogram(
-                    name, *about, explicit_bucket_boundaries_advisory=list(one.buckets)
+        for name, definition in INSTRUMENTS.items():
+            metadata = definition.unit, definition.description
+            if definition.kind == "counter":
+                self._record_by_name[name] = meter.create_counter(name, *metadata).add
+            elif definition.kind == "histogram":
+                self._record_by_name[name] = meter.create_histogram(
+                    name, *metadata, explicit_bucket_boundaries_advisory=list(definition.buckets)
                 ).record
             else:
-                observe = functools.partial(_observe, self.provider, name)
-                meter.create_observable_up_down_counter(name, [observe], *about)
+                observe = functools.partial(_observe_level, self.provider, name)
+                meter.create_observable_up_down_counter(name, [observe], *metadata)
 
-    def hear(self, taken: Sequence[Series]) -> None:
-        self.levels = [series for series in taken if series.name not in self._record]
-        self.record(taken)
+    def on_collection(self, collected: Sequence[Series]) -> None:
+        self.levels = [series for series in collected if series.name not in self._record_by_name]
+        self.record(collected)
 
-    def record(self, taken: Sequence[Series]) -> None:
-        for series in taken:
-            record, attributes = self._record.get(series.name), dict(series.attributes)
+    def record(self, collected: Sequence[Series]) -> None:
+        for series in collected:
+            record, attributes = self._record_by_name.get(series.name), dict(series.attributes)
             if record is not None:
                 is_count = INSTRUMENTS[series.name].kind == "counter"
                 for value in series.values:
@@ -72,19 +74,22 @@ _recorder: _Recorder | None = None
 _unsubscribe: Callable[[], None] | None = None
 
 
-def _observe(
+def _observe_level(
     provider: metrics.MeterProvider | None, name: str, _options: metrics.CallbackOptions
 ) -> list[metrics.Observation]:
-    """Reports a level. A provider keeps its first callback forever, so that serves all later."""
+    """Reports a level's current values.
+
+    A provider keeps its first callback forever, so the callback looks up the current `_recorder`.
+    """
     recorder, default = _recorder, metrics.get_meter_provider()
     if recorder is None or (recorder.provider or default) is not (provider or default):
         return []
-    # A provider asks for levels first. So its counters are current, too, also in its last export.
+    # A provider collects levels first, so flushing here also updates the counters for this export.
     measurements._flush_unless_stuck()
     if not recorder.was_collected:
-        # A provider that was set late has missed them.
+        # A provider that was set late has missed the counters' initial zeros.
         recorder.was_collected = True
-        recorder.record(list(measurements._zeros.values()))
+        recorder.record(list(measurements._zero_counters.values()))
     return [
         metrics.Observation(int(series.values[0]), dict(series.attributes), _NO_SPAN)
         for series in recorder.levels
@@ -98,7 +103,8 @@ def instrument(
 ) -> None:
     """Reports metrics of all clients of this process, and a span for each acquire.
 
-    Forked children report, too. A further call replaces the providers, and doubles nothing.
+    Forked children report, too. Calling this again replaces the providers, without duplicating
+    metrics or spans.
 
     Args:
         meter_provider: The provider for metrics. Default: the global one, also if it is set later.
@@ -109,22 +115,22 @@ def instrument(
         InvalidArgumentError: An argument is not a provider of its kind.
     """
     global _recorder, _unsubscribe
-    _check(meter_provider, "meter_provider", "get_meter")
-    _check(tracer_provider, "tracer_provider", "get_tracer")
+    _check_provider(meter_provider, "meter_provider", "get_meter")
+    _check_provider(tracer_provider, "tracer_provider", "get_tracer")
     tracer = trace.get_tracer(_SCOPE, __version__, tracer_provider)
     recorder = _Recorder(meter_provider)
-    # One subscription serves each recorder in turn, so the engine measures without a gap.
+    # Successive recorders share one subscription, so that the engine measures without a gap.
     measurements.flush()
     _recorder = recorder
-    _unsubscribe = _unsubscribe or measurements.subscribe(_hear)
+    _unsubscribe = _unsubscribe or measurements.subscribe(_on_collection)
     _spans.untrace()
     if not isinstance(tracer, trace.NoOpTracer):
         _spans.trace(tracer)
 
 
-def _hear(taken: Sequence[Series]) -> None:
+def _on_collection(collected: Sequence[Series]) -> None:
     if (recorder := _recorder) is not None:
-        recorder.hear(taken)
+        recorder.on_collection(collected)
 
 
 def uninstrument() -> None:
@@ -136,7 +142,7 @@ def uninstrument() -> None:
     _recorder = _unsubscribe = None
 
 
-def _check(provider: object, what: str, method: str) -> None:
+def _check_provider(provider: object, what: str, method: str) -> None:
     if provider is not None and not hasattr(provider, method):
         raise InvalidArgumentError(
             f"{what} is of type {type(provider).__name__}, which has no {method}(); give a "

@@ -1,4 +1,4 @@
-"""Uses of locks: several at once, an election, and a job that runs once."""
+"""Recipes built on locks: several locks at once, leader election, and a job that runs once."""
 
 from __future__ import annotations
 
@@ -10,13 +10,19 @@ from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
-from fencelock import _green, _native
+from fencelock import _greenlets, _native
+from fencelock._base import LeaseBase, LockBase
 from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, callback, optional_seconds, text, time_to_wait
-from fencelock._scopes import Entries, Origin, Place, here, refuse_inner
-from fencelock._shared import LeaseBase, LockBase
+from fencelock._options import (
+    Duration,
+    check_callback,
+    check_str,
+    optional_seconds,
+    timeout_seconds,
+)
+from fencelock._scopes import CallerId, Entries, FrameInfo, check_not_nested, current_caller
 from fencelock.errors import InvalidArgumentError, LockLostError
-from fencelock.lease import Lease, leave
+from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 
 if TYPE_CHECKING:
@@ -27,13 +33,14 @@ LeaseT = TypeVar("LeaseT", bound=LeaseBase)
 
 
 class LocksBase(Generic[LockT]):
-    """Several locks that are acquired together."""
+    """The common part of the synchronous and the asynchronous `Locks`."""
 
     __slots__ = ("_first", "_locks")
 
     def __init__(self, kind: type[LockT], locks: Iterable[LockT]) -> None:
-        """Made by `Client.lock_all` only."""
-        # The iterable may be endless. The engine refuses more than 100 locks.
+        """Not for direct use: call `Client.lock_all`."""
+        # The iterable may be infinite. 101 items are enough for the engine to reject it as too
+        # long.
         self._locks = tuple(islice(locks, 101))
         for lock in self._locks:
             if not isinstance(lock, kind):
@@ -44,14 +51,25 @@ class LocksBase(Generic[LockT]):
         if not self._locks:
             raise InvalidArgumentError("lock_all() was given no locks; give at least one")
         first, *others = self._locks
-        # The first lock acquires all of them, and its lease has those of the others.
-        self._first = first._taking(first._native.with_others([lock._native for lock in others]))
+        # Acquiring `_first` acquires all the locks, and its lease carries the other leases.
+        self._first = first._with_native(
+            first._native.with_others([lock._native for lock in others])
+        )
         self._first._others = tuple(others)
 
-    def _refuse_inner(self, *, limited: bool) -> None:
-        """Refuses a wait if the caller holds one of these locks in a scope."""
+    def _check_not_nested(self, *, has_timeout: bool) -> None:
+        """Raises `WouldDeadlockError` if a scope around the caller holds one of the locks."""
         for lock in self._locks:
-            refuse_inner(lock._key, limited=limited)
+            check_not_nested(lock._key, has_timeout=has_timeout)
+
+    def _all_leases(self, first: LeaseT, caller_id: CallerId | None) -> list[LeaseT]:
+        """Returns `first`, followed by the leases of the other locks that it carries."""
+        leases = [first]
+        for lock in self._locks[1:]:
+            native = first._native.take_other()
+            if native is not None:
+                leases.append(lock._wrap_lease(native, caller_id))
+        return leases
 
     def __repr__(self) -> str:
         """Shows the names."""
@@ -82,11 +100,11 @@ class Leases(tuple[Lease, ...]):
             for lease in self:
                 stack.callback(lease.release)
 
-    def _leave(self) -> None:
-        """Releases at the end of a scope."""
+    def _release_at_scope_end(self) -> None:
+        """Releases all leases at the end of their scope."""
         with ExitStack() as stack:
             for lease in self:
-                stack.callback(leave, lease._leave, None)
+                stack.callback(exit_scope, lease._release_at_scope_end, None)
 
     @_native.Entering
     def __enter__(self) -> Self:
@@ -107,16 +125,16 @@ class Leases(tuple[Lease, ...]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the leases, unless the body has.
+        """Releases the leases, unless the block already did.
 
         Raises:
-            LockLostError: The body ended well, but a lease was lost.
+            LockLostError: The block raised no exception, but a lease was lost.
         """
-        leave(self._leave, exc)
+        exit_scope(self._release_at_scope_end, exc)
 
 
 class Locks(LocksBase[Lock]):
-    """Several locks that are held together: all or none. `Client.lock_all` makes it.
+    """Several locks that are acquired together: all or none. Created by `Client.lock_all`.
 
     Examples:
         >>> import fencelock
@@ -130,7 +148,7 @@ class Locks(LocksBase[Lock]):
     __slots__ = ("_entries",)
 
     def __init__(self, locks: Iterable[Lock]) -> None:
-        """Made by `Client.lock_all` only."""
+        """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
         self._entries: Entries[Leases] = Entries(self._first.name)
 
@@ -145,15 +163,15 @@ class Locks(LocksBase[Lock]):
             The leases, in the order of the locks.
 
         Raises:
-            FencelockError: As `Lock.acquire`. The error names the lock that was taken, and no lock
-                is held.
+            FencelockError: The same errors as `Lock.acquire`. The error names the lock that was
+                taken, and no lock is held.
         """
-        return self._acquire(time_to_wait(timeout), None)
+        return self._acquire(timeout_seconds(timeout), None)
 
-    def _acquire(self, limit: float | None, place: Place | None) -> Leases:
+    def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
         if limit != 0:
-            self._refuse_inner(limited=limit is not None)
-        return self._with_others(self._first._take(limit, place), place)
+            self._check_not_nested(has_timeout=limit is not None)
+        return self._hand_over(self._first._take(limit, caller_id), caller_id)
 
     def try_acquire(self) -> Leases | None:
         """Acquires all locks if they are free at this moment.
@@ -162,33 +180,30 @@ class Locks(LocksBase[Lock]):
             The leases, or None if another client holds one of the locks or waits for it.
 
         Raises:
-            FencelockError: As `Lock.try_acquire`.
+            FencelockError: The same errors as `Lock.try_acquire`.
         """
         first = self._first._try_take(None, None)
-        return None if first is None else self._with_others(first, None)
+        return None if first is None else self._hand_over(first, None)
 
-    def _with_others(self, first: Lease, place: Place | None) -> Leases:
-        leases = [first]
-        for lock in self._locks[1:]:
-            native = first._native.take_other()
-            if native is not None:
-                leases.append(lock._held(native, place))
-        all_of_them, natives = Leases(leases), [lease._native for lease in leases[1:]]
-        # All leases become the caller's in one step, as in `Lock._acquire`.
-        first._native.handed_over_with = natives
-        return all_of_them
+    def _hand_over(self, first: Lease, caller_id: CallerId | None) -> Leases:
+        """Collects the leases of all locks, and makes the caller their owner."""
+        leases = self._all_leases(first, caller_id)
+        result, natives = Leases(leases), [lease._native for lease in leases[1:]]
+        # Hand all leases to the caller in one step, for the reason given in `Lock._acquire`.
+        first._native.has_reached_caller_with = natives
+        return result
 
     def __enter__(self) -> Leases:
         """Acquires all locks, and waits as `acquire()` without a timeout does.
 
         Raises:
-            FencelockError: As `acquire`.
+            FencelockError: The same errors as `acquire`.
         """
         frame, inside = sys._getframe().f_back, self._entries.inside
-        origin = Origin(frame) if NO_GIL else None
-        leases = self._acquire(None, here())
-        # As in `Lock.__enter__`.
-        inside += [(frame, leases, origin)]
+        frame_info = FrameInfo(frame) if NO_GIL else None
+        leases = self._acquire(None, current_caller())
+        # `+=` instead of `append`, for the reason given in `Lock.__enter__`.
+        inside += [(frame, leases, frame_info)]
         return leases
 
     @_native.Leaving
@@ -201,19 +216,19 @@ class Locks(LocksBase[Lock]):
         """Releases the leases of this `with`.
 
         Raises:
-            LockLostError: The body ended well, but a lease was lost.
+            LockLostError: The block raised no exception, but a lease was lost.
         """
-        entry = self._entries.entry()
+        entry = self._entries.find_exiting()
         try:
-            leave(entry[1]._leave, exc)
+            exit_scope(entry[1]._release_at_scope_end, exc)
         except LockLostError:
-            self._entries.end(entry)
+            self._entries.remove(entry)
             raise
-        self._entries.end(entry)
+        self._entries.remove(entry)
 
 
 class Election:
-    """An election. The holder of its lock leads. `Client.election` makes it.
+    """A leader election, in which the holder of a lock leads. Created by `Client.election`.
 
     Examples:
         >>> import fencelock
@@ -229,7 +244,7 @@ class Election:
     __slots__ = ("_client", "_lock")
 
     def __init__(self, client: Client, lock: Lock) -> None:
-        """Made by `Client.election` only."""
+        """Not for direct use: call `Client.election`."""
         self._client = client
         self._lock = lock
 
@@ -243,7 +258,7 @@ class Election:
             timeout: The longest wait in seconds. Default: no limit.
 
         Raises:
-            FencelockError: As `Lock.acquire`.
+            FencelockError: The same errors as `Lock.acquire`.
         """
         return self._lock.acquire(timeout)
 
@@ -251,17 +266,17 @@ class Election:
         """Returns the current leader; None if there is none.
 
         Raises:
-            FencelockError: As `Client.inspect`.
+            FencelockError: The same errors as `Client.inspect`.
         """
         holders = self._client.inspect(self._lock.name).holders
         return holders[0] if holders else None
 
 
 Job = Callable[[], object] | Callable[[Lease], object]
-"""A function that is called with the lease, if it needs an argument."""
+"""The job of `Client.once`: a function that takes the lease, or no argument."""
 
 
-def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
+def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
     """Returns a job's arguments: the lease, if the job has a parameter."""
     try:
         inspect.signature(job).bind()
@@ -273,26 +288,31 @@ def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
 
 
 def once_lock(lock: LockT, tick: str, keep: Duration | None) -> LockT:
-    """Makes the lock of a job that runs once for each tick."""
+    """Derives the lock for one tick of a job from the lock with the job's name."""
     keep = optional_seconds(keep, "keep")
-    return lock._taking(lock._native.once(text(tick, "the tick"), keep))
+    return lock._with_native(lock._native.once(check_str(tick, "the tick"), keep))
 
 
 def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
-    """Runs a job, unless it was done. Returns whether the job ran here."""
-    callback(job, "the job")
-    lock._patience = time_to_wait(timeout)
+    """Runs a job under its lock, unless it is already done. Returns whether the job ran here."""
+    check_callback(job, "the job")
+    lock._enter_timeout = timeout_seconds(timeout)
     with lock as lease:
         if lease._native.is_done:
             return False
-        job(*arguments(job, lease))
+        job(*job_arguments(job, lease))
         _mark_done(lease._native)
     return True
 
 
 def _mark_done(lease: _native.Lease) -> None:
-    hub = _green.here()
+    hub = _greenlets.current_hub()
     if hub is None:
         lease.mark_done()
     else:
         hub.run(lease.begin_mark_done)
+
+
+def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
+    """The name of `job_arguments` in earlier releases."""
+    return job_arguments(job, lease)

@@ -19,44 +19,44 @@ def without_comments(path: Path) -> str:
     return re.sub(r"//.*", "", text)
 
 
-def normal(text: str) -> str:
+def normalize(text: str) -> str:
     return re.sub(r"\s*([*(),;{}])\s*", r"\1", re.sub(r"\s+", " ", text)).strip()
 
 
-def surface(path: Path) -> dict[str, str]:
-    """What a header declares: the name, and what programs know of it."""
+def read_declarations(path: Path) -> dict[str, str]:
+    """Returns the definition or signature of each name that a header declares."""
     text = without_comments(path)
     found = {
         name: value for name, value in re.findall(r"^#define (FENCELOCK_\w+) (\S.*)$", text, re.M)
     }
     for body, name in re.findall(r"typedef struct \{(.*?)\} (\w+);", text, re.S):
-        found[name] = normal(body)
+        found[name] = normalize(body)
     for name, arguments in re.findall(r"typedef void \(\*(\w+)\)\((.*?)\);", text, re.S):
-        found[name] = normal(re.sub(r"\w+(,|$)", r"\1", arguments))
-    for gives, name, arguments in re.findall(
+        found[name] = normalize(re.sub(r"\w+(,|$)", r"\1", arguments))
+    for return_type, name, arguments in re.findall(
         r"^((?:const )?\w+ \**)(fencelock_\w+)\(([^;]*)\);", text, re.M
     ):
         # Without the parameters' names, which can change.
         types = re.sub(r"\w+\s*(,|$)", r"\1", arguments)
-        found[name] = normal(f"{gives}({types})")
+        found[name] = normalize(f"{return_type}({types})")
     return found
 
 
 def main() -> int:
-    now = surface(ROOT / "include/fencelock.h")
+    now = read_declarations(ROOT / "include/fencelock.h")
     exported = set((ROOT / "bindings/c/symbols.txt").read_text().split())
     released: dict[str, set[str]] = {}
     for header in RELEASED.glob("*/include/fencelock.h"):
-        for name, was in surface(header).items():
-            released.setdefault(name, set()).add(was)
+        for name, form in read_declarations(header).items():
+            released.setdefault(name, set()).add(form)
     breaks = []
-    for name, all_were in sorted(released.items()):
-        is_function = name.startswith("fencelock_") and any("(" in was for was in all_were)
+    for name, released_forms in sorted(released.items()):
+        is_function = name.startswith("fencelock_") and any("(" in form for form in released_forms)
         if name not in now or (is_function and name not in exported):
             breaks.append(f"{name} is gone")
-        # Where releases differ the programs that are tested show that both work.
-        elif now[name] not in all_were:
-            breaks.append(f"{name} was {' or '.join(sorted(all_were))}, and is {now[name]}")
+        # If releases disagree, matching one is enough: the tests run each release's programs.
+        elif now[name] not in released_forms:
+            breaks.append(f"{name} was {' or '.join(sorted(released_forms))}, and is {now[name]}")
     for line in breaks:
         print(line)
     return bool(breaks)

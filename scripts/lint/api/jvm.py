@@ -1,7 +1,7 @@
-"""Compares what the JVM packages show with what the released ones did, by javap. Fails on a break.
+"""Compares the JVM packages' public API with the released one, by javap. Fails on a break.
 
-A compiled program finds a member by its whole signature: each that was there has to be there. With
---renew it writes the released ones anew.
+Compiled programs look members up by their full signature, so each released signature must still
+exist. --renew records today's API as the released one.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ DECLARED = re.compile(
 
 
 def public_classes() -> Iterator[tuple[str, bool]]:
-    """The classes that are public in the sources, and whether callers can make one.
+    """Yields each class that is public in the sources, and whether callers can construct it.
 
-    In bytecode more are public.
+    The bytecode can't tell: Kotlin's internal classes are public there.
     """
     for module in MODULES:
         for file in sorted([*module.glob("src/main/**/*.kt"), *module.glob("src/main/**/*.java")]):
@@ -36,20 +36,20 @@ def public_classes() -> Iterator[tuple[str, bool]]:
             for found in DECLARED.finditer(text):
                 package = found["package"] or package
                 if found["name"]:
-                    can_be_made = not found["inner"] or "public constructor(" in text
-                    yield f"{package}.{found['name']}", can_be_made
+                    is_constructible = not found["inner"] or "public constructor(" in text
+                    yield f"{package}.{found['name']}", is_constructible
 
 
-def shown(names: list[str]) -> dict[str, list[str]]:
-    """What javap says of each class, its own line first. One that is gone is not there."""
+def read_signatures(names: list[str]) -> dict[str, list[str]]:
+    """Returns javap's lines for each class that exists: its declaration, then its members."""
     path = ":".join(str(module / "target/classes") for module in MODULES)
     command = ["javap", "-public", "-cp", path, *names]
-    told = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-    # Kotlin's names for what is internal.
+    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    # Kotlin's mangled names for internal members.
     internal = re.compile(r"\$fencelock|access\$|DefaultConstructorMarker")
     classes: dict[str, list[str]] = {}
     lines: list[str] = []
-    for line in told.stdout.splitlines():
+    for line in result.stdout.splitlines():
         if line.startswith("public"):
             lines = classes[name_of(line)] = [line]
         elif line.startswith(" ") and not internal.search(line):
@@ -62,26 +62,28 @@ def name_of(line: str) -> str:
 
 
 def renew() -> None:
-    can_be_made = dict(public_classes())
+    is_constructible = dict(public_classes())
     text = ""
-    for name, (head, *rest) in shown(list(can_be_made)).items():
+    for name, (head, *rest) in read_signatures(list(is_constructible)).items():
         text += head + "\n"
         for line in rest:
-            # In Kotlin the constructor is internal; those without arguments are not.
-            made_inside = line.startswith(f"public {name}(") and not line.endswith("();")
-            if can_be_made[name] or not made_inside:
+            # Constructors with arguments may be internal in Kotlin; the others are public.
+            is_internal_constructor = line.startswith(f"public {name}(") and not line.endswith(
+                "();"
+            )
+            if is_constructible[name] or not is_internal_constructor:
                 text += f"  {line}\n"
     RELEASED.write_text(text)
 
 
-def stays(was: str, now: list[str]) -> bool:
-    """Whether programs find what they found. What is not final any more can be used as before."""
-    if was in now or was.replace(" final ", " ", 1) in now:
+def is_compatible(released: str, now: list[str]) -> bool:
+    """Whether a released declaration is still usable. Dropping `final` is compatible."""
+    if released in now or released.replace(" final ", " ", 1) in now:
         return True
-    if not was.endswith("{"):
+    if not released.endswith("{"):
         return False
-    # A class may have got more interfaces.
-    old, new = (set(re.split(r"[ ,]+", line)) for line in (was, now[0]))
+    # A class may have gained interfaces.
+    old, new = (set(re.split(r"[ ,]+", line)) for line in (released, now[0]))
     return old - new <= {"final"} and not (new - old) & {"final", "abstract"}
 
 
@@ -90,11 +92,11 @@ def main() -> int:
         renew()
         return 0
     lines = RELEASED.read_text().splitlines()
-    now = shown([name_of(line) for line in lines if line.startswith("public")])
+    now = read_signatures([name_of(line) for line in lines if line.startswith("public")])
     missing, name = [], ""
     for line in lines:
         name = name_of(line) if line.startswith("public") else name
-        if name not in now or not stays(line.strip(), now[name]):
+        if name not in now or not is_compatible(line.strip(), now[name]):
             missing.append(f"{name} lacks: {line.strip()}")
     for line in missing:
         print(line)

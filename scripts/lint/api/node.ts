@@ -1,4 +1,4 @@
-// What is written with the released declarations has to suit today's: if not, the compiler says where.
+// Code written against the released declarations must compile against today's. The compiler reports each break.
 
 import type * as Released from "../../../conformance/released/node/index.js";
 import type * as Today from "../../../node/build/released/index.js";
@@ -9,7 +9,7 @@ declare const todaysRedlock: typeof import("../../../node/build/released/drop-in
 declare const todaysRedlock4: typeof import("../../../node/build/released/drop-ins/redlock4.js");
 declare const todaysSemaphore: typeof import("../../../node/build/released/drop-ins/redis-semaphore.js");
 
-// Every function and class, with all that leads to and from them.
+// Every exported function and class, with their parameter and return types.
 export const released: typeof Released = today;
 
 // The package's other entry points.
@@ -19,14 +19,14 @@ export const redlock4: typeof import("../../../conformance/released/node/drop-in
 export const semaphore: typeof import("../../../conformance/released/node/drop-ins/redis-semaphore.js") =
     todaysSemaphore;
 
-// What is a type alone: one that programs give, and one that they get.
+// Exported types: `given` checks one that programs pass in, and `got` one that they receive.
 declare function given<New>(): <Old extends New>(old?: Old) => void;
 declare function got<Old>(): <New extends Old>(now?: New) => void;
 given<Today.AcquireOptions>()<Released.AcquireOptions>();
 given<Today.Body<unknown>>()<Released.Body<unknown>>();
 given<Today.CloseOptions>()<Released.CloseOptions>();
 given<Today.ConnectOptions>()<Released.ConnectOptions>();
-// The client in them is one of today's, which may have more.
+// Without `client`, which is always today's Client and may have more members.
 given<Omit<Today.DistributedLockOptions, "client">>()<Omit<Released.DistributedLockOptions, "client">>();
 given<Today.ElectionOptions>()<Released.ElectionOptions>();
 given<Today.LockOptions>()<Released.LockOptions>();

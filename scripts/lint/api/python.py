@@ -1,6 +1,6 @@
 """Compares the Python package with the released one by griffe, and fails on a break.
 
-With --renew it writes the released one anew: the package as it is, without what functions do.
+--renew records today's package as the released one, without its function bodies.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ SOURCE = ROOT / "python/python"
 RELEASED = ROOT / "conformance/released/python"
 
 
-class Surface(ast.NodeTransformer):
-    """Leaves of a module what its callers see."""
+class ApiExtractor(ast.NodeTransformer):
+    """Strips a module down to its API."""
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.FunctionDef:
-        # What __init__ sets are attributes.
+        # Keep the body of __init__, whose assignments define attributes.
         if node.name != "__init__":
             node.body = [ast.Expr(ast.Constant(...))]
         return node
@@ -31,7 +31,7 @@ class Surface(ast.NodeTransformer):
         return node
 
     def visit_Expr(self, node: ast.Expr) -> ast.Expr | None:
-        # Docstrings.
+        # Remove docstrings.
         return None if isinstance(node.value, ast.Constant) else node
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.ClassDef:
@@ -47,7 +47,7 @@ def renew() -> None:
             continue
         target = RELEASED / file.relative_to(SOURCE)
         target.parent.mkdir(parents=True, exist_ok=True)
-        module = Surface().visit(ast.parse(file.read_text()))
+        module = ApiExtractor().visit(ast.parse(file.read_text()))
         target.write_text(ast.unparse(ast.fix_missing_locations(module)) + "\n")
 
 

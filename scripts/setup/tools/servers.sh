@@ -1,6 +1,7 @@
 # Servers for tests: Debian's, and other versions from conda-forge. Sourced by tool.sh.
 # shellcheck shell=bash disable=SC2034,SC2154 # tool.sh reads `folders`, and sets `into`.
 
+debian_package nutcracker env PATH="$PATH:/usr/sbin" nutcracker --version
 debian_package pgbouncer env PATH="$PATH:/usr/sbin" pgbouncer --version
 debian_package postgresql compgen -G "${FENCELOCK_POSTGRES_BIN:-/usr/lib/postgresql/*/bin}/postgres"
 debian_package prometheus command -v promtool

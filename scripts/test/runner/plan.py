@@ -113,9 +113,10 @@ def _names(steps: Iterable[Step]) -> list[str]:
 
 # Each test program of the workspace that no other suite claims is a part of `core`.
 _SEARCHES = targets.of("model", "reference", "interleavings", "fuzz")
+_SIM = targets.of("sim")
 _TORTURE = targets.of("torture")
 _C = targets.of("c")
-_CORE = targets.other_than(_SEARCHES, _TORTURE, _C, "--test scenarios --test postgres")
+_CORE = targets.other_than(_SEARCHES, _SIM, _TORTURE, _C, "--test scenarios --test postgres")
 # `--lib` also builds the libraries without tests. To exclude others than these would change the
 # features of shared dependencies, and so build those again.
 _UNITS = f"--exclude fencelock-python --exclude fencelock-wasm --lib {targets.programs()}"
@@ -136,17 +137,17 @@ _BUILDS = [
     _build("uniffi", "cargo_native -p fencelock-uniffi"),
     _build("jvm", "scripts/build/jvm.sh", "setup-jvm build-uniffi", Pool.COMPUTE),
     _build("go", "scripts/build/go.sh", "setup-go build-c-library", Pool.COMPUTE),
-    _build_tests("searches", f"{_SEARCHES} {_TORTURE} --test postgres"),
+    _build_tests("searches", f"{_SEARCHES} {_SIM} {_TORTURE} --test postgres"),
 ]
 
 _NEEDS_SERVER = "postgres or zookeeper"
 _PYTHON_SUITES = [_pytest("python", "python", "tests", "setup-redis build-python", workers=6)]
-_ABOUT_LOCKS = "deadlock,diagnostics,distributed,error,lock,log,lost,measurements,options,otel"
-_ABOUT_LOCKS += ",resume,second-acquire,steps"
-_ABOUT_LOCKS += ",redis-clients,redis-semaphore,redlock,redlock-differential" if _LONG else ""
+_WASM_TEST_FILES = "deadlock,diagnostics,distributed,error,lock,log,lost,measurements,options,otel"
+_WASM_TEST_FILES += ",resume,second-acquire,steps"
+_WASM_TEST_FILES += ",redis-clients,redis-semaphore,redlock,redlock-differential" if _LONG else ""
 _NODE_SUITES = [
     _node("node", "*"),
-    _node("node-wasm", f"{{{_ABOUT_LOCKS}}}", "FENCELOCK_MODULE=wasm"),
+    _node("node-wasm", f"{{{_WASM_TEST_FILES}}}", "FENCELOCK_MODULE=wasm"),
     # The build writes this file, which is also committed.
     _script("node-declarations", "git diff --exit-code -- node/lib/native.d.ts", "build-node"),
 ]
@@ -175,7 +176,7 @@ _CORE_SUITES = [
 _FIRST_SCENARIOS = _scenarios(
     "scenarios",
     "build-python build-node",
-    on="redis,file",
+    on="redis,file,memory",
     WITH="rust-async,rust-blocking,python-sync,python-aio,c,node,node-wasm,bun,deno",
 )
 
@@ -240,6 +241,23 @@ _OTHER_SUITES = [
         CARGO,
         may_repeat=False,
     ),
+    # The tests in modules compare the simulated servers with real ones.
+    Step(
+        "sim",
+        f"{_CARGO_TEST} {_SIM} --",
+        Pool.COMPUTE,
+        ["build-searches"],
+        CARGO,
+        "--skip ::",
+        may_repeat=False,
+    ),
+    _cargo(
+        "sim-servers",
+        _SIM,
+        f"{_SERVERS} build-searches",
+        # Three servers of ZooKeeper take a minute on a busy machine.
+        "redis:: postgres::" + " zookeeper::" * _LONG,
+    ),
     _cargo("torture", _TORTURE, f"{_SERVERS} build-python build-node build-searches"),
     _pytest(
         "docs",
@@ -249,6 +267,7 @@ _OTHER_SUITES = [
         workers=3,
     ),
     _pytest("scripts", "scripts", "lint test/runner", "setup-go setup-ruby setup-node"),
+    _pytest("bench-harness", "bench", "test_harness.py", "setup-redis"),
     # Go's case compiles the WebAssembly module twice more, and is left to `make test-all`.
     _script(
         "dependencies",
@@ -264,28 +283,33 @@ _OTHER_SUITES = [
         CARGO,
         weight=4,
     ),
-    _scenarios("scenarios-languages", _DRIVERS, on="redis,file", only="go,go-wasm,jvm,ruby"),
+    _scenarios("scenarios-languages", _DRIVERS, on="redis,file,memory", only="go,go-wasm,jvm,ruby"),
     _scenarios(
         "scenarios-servers", f"{_SERVERS} {_DRIVERS}", on="sentinel,cluster,postgres,zookeeper"
     ),
 ]
 
 
-def _alone(language: str, drivers: str, needs: str = "") -> Step:
+def _language_scenarios(language: str, drivers: str, needs: str = "") -> Step:
     """The scenarios of one language's drivers. redis-py needs Python."""
     without = {} if language == "python" else {"without": "redis-py"}
-    return _scenarios(f"scenarios-{language}", needs, on="redis,file", WITH=drivers, **without)
+    return _scenarios(
+        f"scenarios-{language}", needs, on="redis,file,memory", WITH=drivers, **without
+    )
 
 
 _LANGUAGES = {
-    "core": [*_CORE_SUITES, _alone("rust", "rust-async,rust-blocking")],
-    "python": [*_PYTHON_SUITES, _alone("python", "python-sync,python-aio", "build-python")],
-    "node": [*_NODE_SUITES, _alone("node", "node,node-wasm,bun,deno", "build-node")],
-    "c": [*_C_SUITES, _alone("c", "c")],
+    "core": [*_CORE_SUITES, _language_scenarios("rust", "rust-async,rust-blocking")],
+    "python": [
+        *_PYTHON_SUITES,
+        _language_scenarios("python", "python-sync,python-aio", "build-python"),
+    ],
+    "node": [*_NODE_SUITES, _language_scenarios("node", "node,node-wasm,bun,deno", "build-node")],
+    "c": [*_C_SUITES, _language_scenarios("c", "c")],
     "cli": _CLI_SUITES,
-    "go": [*_GO_SUITES, _alone("go", "go,go-wasm", "build-go")],
-    "jvm": [*_JVM_SUITES, _alone("jvm", "jvm", "build-jvm")],
-    "ruby": [*_RUBY_SUITES, _alone("ruby", "ruby", "build-ruby")],
+    "go": [*_GO_SUITES, _language_scenarios("go", "go,go-wasm", "build-go")],
+    "jvm": [*_JVM_SUITES, _language_scenarios("jvm", "jvm", "build-jvm")],
+    "ruby": [*_RUBY_SUITES, _language_scenarios("ruby", "ruby", "build-ruby")],
 }
 _FIRST = [*_PYTHON_SUITES, *_NODE_SUITES, *_CLI_SUITES, *_CORE_SUITES, *_C_SUITES, _FIRST_SCENARIOS]
 _REST = [*_SERVER_SUITES, *_GO_SUITES, *_JVM_SUITES, *_RUBY_SUITES, *_OTHER_SUITES]

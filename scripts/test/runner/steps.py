@@ -20,7 +20,7 @@ _INSTALL_LIMIT_S = 300
 
 
 class Pool(enum.Enum):
-    """What limits a step. Each pool runs only so many steps at a time."""
+    """The resource that limits a step. Each pool runs a limited number of steps at a time."""
 
     DOWNLOAD = enum.auto()
     CARGO = enum.auto()

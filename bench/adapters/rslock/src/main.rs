@@ -17,8 +17,7 @@ use tokio::task::JoinSet;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const TTL: Duration = Duration::from_secs(10);
-/// Its waiters sleep for a random time of up to this between two attempts, but after each third
-/// they do not sleep at all.
+/// The longest random sleep between two attempts. rslock skips the sleep after every third attempt.
 const POLL_MS: u32 = 200;
 
 struct Peer {
@@ -30,7 +29,7 @@ struct Peer {
 /// When acquire was called, when it returned, and when release was called.
 type Section = [i64; 3];
 
-/// `CLOCK_MONOTONIC`, which all processes share; `std::time::Instant` does not give its number.
+/// Reads `CLOCK_MONOTONIC`, which all processes share; `Instant` does not expose its value.
 fn now() -> i64 {
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec * 1_000_000_000 + time.tv_nsec
@@ -45,7 +44,7 @@ async fn section(
     let guard = locks.acquire(lock, TTL).await?;
     let acquired = now();
     if !hold.is_zero() {
-        // Not Tokio's, whose timers count in whole milliseconds.
+        // Block the thread, because Tokio's timers count in whole milliseconds.
         std::thread::sleep(hold);
     }
     let released = now();
@@ -99,7 +98,7 @@ impl Peer {
         })
     }
 
-    /// One section after the other, until this moment.
+    /// Runs sections back to back until the time `until`.
     fn sections(&self, lock: &str, until: i64, hold: Duration) -> Result<Vec<Section>> {
         let (locks, lock) = (self.locks.clone(), lock.to_owned());
         self.run(async move {
@@ -111,7 +110,7 @@ impl Peer {
         })
     }
 
-    /// So many waiters at once for one lock, each for one section.
+    /// Runs concurrent waiters on one lock, each for one section.
     fn crowd(&self, lock: &str, waiters: usize, out: &mut impl Write) -> Result<Vec<Section>> {
         let running: Vec<_> = (0..waiters)
             .map(|_| {
@@ -146,7 +145,7 @@ impl Peer {
         })
     }
 
-    /// Acquires and keeps; when acquire had returned.
+    /// Acquires and keeps the lock, and returns the time at which acquire returned.
     fn hold(&mut self, lock: &str) -> Result<i64> {
         let (locks, name) = (self.locks.clone(), lock.to_owned());
         let (guard, acquired) = self.run(async move {
@@ -157,7 +156,7 @@ impl Peer {
         Ok(acquired)
     }
 
-    /// Releases; when release was about to be called.
+    /// Releases the lock, and returns the time just before the call.
     fn free(&mut self, lock: &str) -> Result<i64> {
         let guard = self.held.remove(lock).ok_or("not held")?;
         self.run(async move {

@@ -8,7 +8,7 @@ use fencelock::{Client, Lease, Lock};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::{Contender, Result, Section, Tell, now};
+use crate::{Contender, ReportWaiting, Result, Section, now};
 
 pub(crate) struct Async {
     runtime: Runtime,
@@ -23,7 +23,7 @@ async fn section(lock: &Lock, hold: Duration) -> fencelock::Result<Section> {
     let lease = lock.acquire().await?;
     let acquired = now();
     if !hold.is_zero() {
-        // Not Tokio's, whose timers count in whole milliseconds.
+        // Block the thread, because Tokio's timers count in whole milliseconds.
         std::thread::sleep(hold);
     }
     let released = now();
@@ -42,8 +42,8 @@ impl Async {
         self.locks.entry(name.to_owned()).or_insert_with(|| self.client.lock(name)).clone()
     }
 
-    /// On a worker, where a service's code runs: on the main thread each await would pay for a
-    /// wake-up from the worker that drives the sockets.
+    /// Runs a future on a worker thread, as a service would. On the main thread, each await would
+    /// pay for a wake-up from the worker that drives the sockets.
     fn on_worker<T: Send + 'static>(
         &self,
         work: impl Future<Output = fencelock::Result<T>> + Send + 'static,
@@ -105,7 +105,7 @@ impl Contender for Async {
         lock: &str,
         waiters: usize,
         gap: Duration,
-        waiting: Tell<'_>,
+        waiting: ReportWaiting<'_>,
     ) -> Result<Vec<Section>> {
         let lock = self.lock(lock);
         let running: Vec<_> = (0..waiters)

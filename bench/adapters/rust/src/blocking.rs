@@ -6,7 +6,7 @@ use std::{mem, thread};
 
 use fencelock::blocking::{Client, Lease, Lock};
 
-use crate::{Contender, Result, Section, Tell, now};
+use crate::{Contender, ReportWaiting, Result, Section, now};
 
 pub(crate) struct Blocking {
     client: Client,
@@ -82,13 +82,13 @@ impl Contender for Blocking {
         Ok(done)
     }
 
-    /// A thread for each waiter.
+    /// Runs each waiter on its own thread.
     fn crowd(
         &mut self,
         lock: &str,
         waiters: usize,
         gap: Duration,
-        waiting: Tell<'_>,
+        waiting: ReportWaiting<'_>,
     ) -> Result<Vec<Section>> {
         let lock = self.lock(lock);
         thread::scope(|scope| {

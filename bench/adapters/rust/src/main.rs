@@ -13,48 +13,48 @@ use rustix::time::{ClockId, clock_gettime};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// What the runner can ask for; times are nanoseconds of [`now`].
+/// The requests that the runner can send. Times are nanoseconds of [`now`].
 trait Contender {
-    /// What it can be asked for.
+    /// Returns the supported requests, for the reply to `hello`.
     fn ops(&self) -> &'static str;
-    /// Acquires and releases so often; how long each pair took.
+    /// Acquires and releases `count` times, and returns the duration of each pair.
     fn pairs(&mut self, lock: &str, count: usize) -> Result<Vec<i64>>;
-    /// The same with scopes that don't wait for their release.
+    /// Like `pairs`, with scopes that don't wait for their release.
     fn scopes(&mut self, lock: &str, count: usize) -> Result<Vec<i64>>;
-    /// Acquires and releases so often; how long it took in all.
+    /// Acquires and releases `count` times, and returns the total duration.
     fn cycle(&mut self, lock: &str, count: usize) -> Result<i64>;
-    /// One section after the other, until this moment.
+    /// Runs sections back to back until the time `until`.
     fn sections(&mut self, lock: &str, until: i64, hold: Duration) -> Result<Vec<Section>>;
-    /// So many waiters for one lock, `gap` after one another, each for one section.
+    /// Starts waiters on one lock, `gap` apart, each for one section.
     fn crowd(
         &mut self,
         lock: &str,
         waiters: usize,
         gap: Duration,
-        waiting: Tell<'_>,
+        waiting: ReportWaiting<'_>,
     ) -> Result<Vec<Section>>;
-    /// Takes and gives back so many locks at once, each so often; how long it all took.
+    /// Runs pairs on many locks concurrently, and returns the total duration.
     fn flight(&mut self, _lock: &str, _tasks: usize, _sections: usize) -> Result<i64> {
         Err("not offered".into())
     }
-    /// Takes so many leases of this TTL, which are renewed until [`Contender::drop_kept`].
+    /// Acquires `leases` leases, which are renewed until [`Contender::drop_kept`].
     fn keep(&mut self, lock: &str, leases: usize, ttl: Duration) -> Result<()>;
-    /// The same, as fast as it can.
+    /// Like `keep`, but may acquire concurrently.
     fn hoard(&mut self, lock: &str, leases: usize, ttl: Duration) -> Result<()> {
         self.keep(lock, leases, ttl)
     }
-    /// How many of them are lost.
+    /// Returns how many of the kept leases are lost.
     fn lost(&self) -> usize;
-    /// Releases them.
+    /// Releases the kept leases.
     fn drop_kept(&mut self) -> Result<()>;
-    /// Acquires and keeps; when acquire had returned.
+    /// Acquires and keeps the lock, and returns the time at which acquire returned.
     fn hold(&mut self, lock: &str) -> Result<i64>;
-    /// Releases; when release was about to be called.
+    /// Releases the lock, and returns the time just before the call.
     fn free(&mut self, lock: &str) -> Result<i64>;
 }
 
-/// Says that all wait.
-type Tell<'a> = &'a mut dyn FnMut() -> io::Result<()>;
+/// A callback that reports to the runner that all waiters have started.
+type ReportWaiting<'a> = &'a mut dyn FnMut() -> io::Result<()>;
 
 /// When acquire was called, when it returned, and when release was called.
 type Section = [i64; 3];
@@ -65,7 +65,7 @@ fn processor_time() -> i64 {
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
 
-/// `CLOCK_MONOTONIC`, which all processes share; `std::time::Instant` does not give its number.
+/// Reads `CLOCK_MONOTONIC`, which all processes share; `Instant` does not expose its value.
 fn now() -> i64 {
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec * 1_000_000_000 + time.tv_nsec

@@ -1,5 +1,5 @@
-//! Writes `include/fencelock.h` from the C library's source; with `--check`, only tells whether it
-//! is as it should be.
+//! Generates `include/fencelock.h` from the C library's source. With `--check`, it only reports
+//! whether the header is up to date.
 
 use std::path::Path;
 use std::process::ExitCode;

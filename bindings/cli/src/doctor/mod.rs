@@ -1,4 +1,4 @@
-//! `fencelock doctor`: whether this server can keep the promise, what is missing, and what mends it.
+//! `fencelock doctor`: checks whether a server can keep the guarantees, and says how to fix it.
 
 mod postgres;
 mod probe;
@@ -7,17 +7,17 @@ mod redis;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use fencelock::{DEFAULT_TTL, Error};
+use fencelock::{DEFAULT_TTL, Error, ErrorKind};
 use serde_json::json;
 
 use crate::Server;
-use crate::conditions::{Info, Watch};
-use crate::duration::{measured, shown};
+use crate::conditions::{ConditionWatcher, Info};
+use crate::duration::{format_duration, format_latency};
 use crate::exit::Failure;
 use crate::output::{print, print_json};
 
 /// The lock that is inspected, and with `--probe` taken for a moment.
-const PROBE: &str = "fencelock-doctor";
+const PROBE_LOCK: &str = "fencelock-doctor";
 const ROUNDS: usize = 50;
 /// With a shorter TTL, a slow server could cost the probe its lease.
 const SHORTEST_TTL: Duration = Duration::from_secs(1);
@@ -38,50 +38,50 @@ pub(crate) struct Doctor {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
-    Good,
+    Ok,
     Warning,
-    Wrong,
+    Error,
 }
 
 impl Level {
     fn name(self) -> &'static str {
         match self {
-            Self::Good => "ok",
+            Self::Ok => "ok",
             Self::Warning => "warning",
-            Self::Wrong => "error",
+            Self::Error => "error",
         }
     }
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug)]
 struct Finding {
     level: Level,
     what: String,
-    /// What to do; empty if that is nothing.
+    /// How to fix the problem; empty if there is nothing to do.
     remedy: String,
 }
 
-fn good(what: String) -> Finding {
-    Finding { level: Level::Good, what, remedy: String::new() }
+fn ok_finding(what: String) -> Finding {
+    Finding { level: Level::Ok, what, remedy: String::new() }
 }
 
 fn warning(what: String, remedy: impl Into<String>) -> Finding {
     Finding { level: Level::Warning, what, remedy: remedy.into() }
 }
 
-fn wrong(what: String, remedy: &str) -> Finding {
-    Finding { level: Level::Wrong, what, remedy: remedy.to_owned() }
+fn error_finding(what: String, remedy: &str) -> Finding {
+    Finding { level: Level::Error, what, remedy: remedy.to_owned() }
 }
 
 impl Doctor {
-    pub(crate) fn carry_out(self) -> Result<u8, Failure> {
+    pub(crate) fn execute(self) -> Result<u8, Failure> {
         let begun = Instant::now();
         let client = if self.probe { self.server.connect() } else { self.server.observe() }?;
-        let mut findings = vec![good(format!(
+        let mut findings = vec![ok_finding(format!(
             "connected to {} in {}",
             client.server(),
-            measured(begun.elapsed())
+            format_latency(begun.elapsed())
         ))];
         let is_postgres = client.server().starts_with("postgres:");
         let (mut ttl, mut has_store) = (DEFAULT_TTL, true);
@@ -93,15 +93,16 @@ impl Doctor {
             has_store = false;
         }
         match client.server_info() {
-            Ok(said) => {
-                for (server, info) in said {
-                    let judge = if is_postgres { postgres::judge } else { redis::judge };
+            Ok(reports) => {
+                for (server, info) in reports {
+                    let check_server =
+                        if is_postgres { postgres::check_server } else { redis::check_server };
                     let info = Info(&info);
-                    findings.extend(judge(&server, &info));
-                    findings.extend(judge_clock(&info));
+                    findings.extend(check_server(&server, &info));
+                    findings.extend(check_clock(&info));
                     if is_postgres {
-                        let conditions = Watch::thorough().settle(&client);
-                        findings.extend(postgres::judge_conditions(&conditions));
+                        let conditions = ConditionWatcher::thorough().settle(&client);
+                        findings.extend(postgres::check_conditions(&conditions));
                     }
                     has_store = info.get("schema_version") != Some("0");
                     // PostgreSQL's pause after a crash is the longest TTL that it has ever seen.
@@ -110,12 +111,16 @@ impl Doctor {
                     }
                 }
             }
-            Err(error) if is_postgres => findings.push(wrong(error.to_string(), "")),
+            Err(error) if is_postgres => findings.push(error_finding(error.to_string(), "")),
             // Locks need no INFO, and some hosted servers lack it.
             Err(error) => findings.push(warning(
                 format!("the server does not report its configuration: {error}"),
-                "allow INFO to this user (+info), or make sure that the server's maxmemory-policy \
-                 is noeviction",
+                if error.kind() == ErrorKind::Unavailable {
+                    "make sure that the server's maxmemory-policy is noeviction"
+                } else {
+                    "allow INFO to this user (+info), or make sure that the server's \
+                     maxmemory-policy is noeviction"
+                },
             )),
         }
         let measurements = if self.probe {
@@ -123,27 +128,28 @@ impl Doctor {
         } else if !has_store {
             Ok(Vec::new())
         } else {
-            timed("a lock is inspected", || client.inspect(PROBE).map(drop)).map(|one| vec![one])
+            measure("a lock is inspected", || client.inspect(PROBE_LOCK).map(drop))
+                .map(|one| vec![one])
         };
         match measurements {
             Ok(found) => findings.extend(found),
-            Err(error) => findings.push(wrong(error.to_string(), "")),
+            Err(error) => findings.push(error_finding(error.to_string(), "")),
         }
         for Finding { level, what, remedy } in &findings {
             if self.json {
                 print_json(&json!({"level": level.name(), "what": what, "remedy": remedy}));
             } else {
-                // Each on a line of its own: a command is to be copied whole.
+                // Each remedy gets its own line, so that a command can be copied whole.
                 print(&format!("{:<8} {what}", level.name()));
                 remedy.lines().for_each(|line| print(&format!("         → {line}")));
             }
         }
-        Ok(u8::from(findings.iter().any(|finding| finding.level == Level::Wrong)))
+        Ok(u8::from(findings.iter().any(|finding| finding.level == Level::Error)))
     }
 }
 
-/// Measures an operation several times.
-fn timed(what: &str, operation: impl Fn() -> Result<(), Error>) -> Result<Finding, Error> {
+/// Runs an operation [`ROUNDS`] times, and reports the median and the slowest time.
+fn measure(what: &str, operation: impl Fn() -> Result<(), Error>) -> Result<Finding, Error> {
     let mut times = Vec::new();
     for _ in 0..ROUNDS {
         let begun = Instant::now();
@@ -151,21 +157,21 @@ fn timed(what: &str, operation: impl Fn() -> Result<(), Error>) -> Result<Findin
         times.push(begun.elapsed());
     }
     times.sort_unstable();
-    let (median, slowest) = (measured(times[ROUNDS / 2]), measured(times[ROUNDS - 1]));
-    Ok(good(format!("{what} in {median} (the slowest of {ROUNDS}: {slowest})")))
+    let (median, slowest) = (format_latency(times[ROUNDS / 2]), format_latency(times[ROUNDS - 1]));
+    Ok(ok_finding(format!("{what} in {median} (the slowest of {ROUNDS}: {slowest})")))
 }
 
 /// Compares the clock of a server, which has just reported it, with ours.
-fn judge_clock(info: &Info<'_>) -> Option<Finding> {
+fn check_clock(info: &Info<'_>) -> Option<Finding> {
     let theirs = Duration::from_micros(info.get("server_time_usec")?.parse().ok()?);
     let apart = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.abs_diff(theirs);
     Some(if apart < Duration::from_secs(5) {
-        good("the server's clock agrees with this machine's".to_owned())
+        ok_finding("the server's clock agrees with this machine's".to_owned())
     } else {
         warning(
             format!(
                 "the server's clock differs from this machine's by {}; leases don't depend on that",
-                shown(apart)
+                format_duration(apart)
             ),
             "synchronise both clocks by NTP",
         )

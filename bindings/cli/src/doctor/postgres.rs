@@ -1,16 +1,16 @@
-//! Judges what a PostgreSQL says of itself.
+//! Checks the configuration that a PostgreSQL server reports.
 
-use super::{Finding, Info, good, warning, wrong};
+use super::{Finding, Info, error_finding, ok_finding, warning};
 use crate::conditions::Conditions;
-use crate::output::visible;
+use crate::output::escape_controls;
 
-/// The remedy for messages that don't arrive.
+/// The remedy for notifications that don't arrive.
 pub(super) const WITHOUT_POOLER: &str = "connect to the server itself, or give fencelock a pool of its own: renewals need a free session";
 const GRANT: &str = "as the owner of the schema or the database, run: fencelock postgres-schema --grant ROLE | psql -v ON_ERROR_STOP=1 URL";
-/// From this share of the queue of notifications on, the server warns too.
+/// How full the NOTIFY queue must be for a warning. The server itself warns from this level, too.
 const FULL_QUEUE_PERCENT: u64 = 50;
 
-pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
+pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let text = |name| info.get(name).unwrap_or_default();
     let number = |name| text(name).parse::<u64>().unwrap_or(0);
     let has_schema = text("schema_version") != "0";
@@ -19,12 +19,12 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     } else {
         "without the schema".to_owned()
     };
-    let mut findings = vec![good(format!(
+    let mut findings = vec![ok_finding(format!(
         "{server} is a PostgreSQL {} {schema}, reached {} TLS",
         text("postgres_version"),
         if text("encrypted") == "true" { "by" } else { "without" }
     ))];
-    findings.extend(judge_schema(info));
+    findings.extend(check_schema(info));
     let (open, most) = (number("connections"), number("max_connections"));
     let queue = number("notify_queue_percent");
     let warnings = [
@@ -63,28 +63,28 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     ];
     let applying = warnings.into_iter().filter(|(applies, ..)| *applies);
     findings.extend(applying.map(|(_, what, remedy)| warning(what, remedy)));
-    findings.push(good(format!(
+    findings.push(ok_finding(format!(
         "after a crash or a fail-over, no lock is granted for {} ms, the longest TTL so far",
         number("longest_ms")
     )));
     findings
 }
 
-/// Whether the schema is there, complete, current, and open to this role.
-fn judge_schema(info: &Info<'_>) -> Vec<Finding> {
+/// Checks that the schema is installed, complete, current, and accessible to this role.
+fn check_schema(info: &Info<'_>) -> Vec<Finding> {
     let text = |name| info.get(name).unwrap_or_default();
     let [version, newest] =
         ["schema_version", "client_schema_version"].map(|name| text(name).parse::<u32>().ok());
     if version == Some(0) {
         return vec![if text("may_install") == "true" {
-            good("the first client installs the schema".to_owned())
+            ok_finding("the first client installs the schema".to_owned())
         } else {
-            wrong("this role may not install the schema".to_owned(), GRANT)
+            error_finding("this role may not install the schema".to_owned(), GRANT)
         }];
     }
     let mut findings = Vec::new();
     if text("may_lock") == "false" {
-        findings.push(wrong("this role lacks permissions to take locks".to_owned(), GRANT));
+        findings.push(error_finding("this role lacks permissions to take locks".to_owned(), GRANT));
     }
     let install = format!(
         "as the role {}, run: fencelock postgres-schema | psql -v ON_ERROR_STOP=1 URL",
@@ -94,17 +94,20 @@ fn judge_schema(info: &Info<'_>) -> Vec<Finding> {
         let what = "the schema is older than this program's: a long transaction slows locks down";
         findings.push(warning(what.to_owned(), install));
     } else if version == newest && !text("missing").is_empty() {
-        findings.push(wrong(format!("the schema lacks {}", text("missing")), &install));
+        findings.push(error_finding(format!("the schema lacks {}", text("missing")), &install));
     }
     findings
 }
 
 /// A warning for the pause, for each lock that a transaction keeps, and for each long transaction.
-pub(super) fn judge_conditions(conditions: &Conditions) -> Vec<Finding> {
+pub(super) fn check_conditions(conditions: &Conditions) -> Vec<Finding> {
     let wait = "wait so long: holders claim their leases back meanwhile";
     let pause = conditions.pause.iter().map(|pause| warning(pause.to_string(), wait));
     let kept = conditions.kept.iter().map(|(name, keeper)| {
-        warning(format!("{}: {}", visible(name), keeper.keeps()), keeper.remedy())
+        warning(
+            format!("{}: {}", escape_controls(name), keeper.describe_blocking()),
+            keeper.remedy(),
+        )
     });
     let long = conditions.long.iter().map(|long| warning(long.to_string(), long.remedy()));
     pause.chain(kept).chain(long).collect()
@@ -120,7 +123,10 @@ mod tests {
         let fine = "push:true\nfsync:on\nautovacuum:on\nmax_connections:100\nconnections:9\n\
             notify_queue_percent:1\npublished:false\nschema_version:4\nclient_schema_version:4";
         let warned = |info: &str| {
-            judge("x", &Info(info)).iter().filter(|found| found.level == Level::Warning).count()
+            check_server("x", &Info(info))
+                .iter()
+                .filter(|found| found.level == Level::Warning)
+                .count()
         };
         assert_eq!(warned(fine), 0);
         for (good, bad) in [

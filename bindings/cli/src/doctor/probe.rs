@@ -5,22 +5,26 @@ use std::time::{Duration, Instant};
 use fencelock::Error;
 use fencelock::blocking::{Client, Lock};
 
-use super::{Finding, PROBE, good, postgres, redis, timed, warning};
-use crate::duration::measured;
+use super::{Finding, PROBE_LOCK, measure, ok_finding, postgres, redis, warning};
+use crate::duration::format_latency;
 
-/// If something is forbidden, the error names it.
+/// Measures an acquire with its release, and a hand-over. An error names any missing permission.
 pub(super) fn probe(
     client: &Client,
     ttl: Duration,
     is_postgres: bool,
 ) -> Result<Vec<Finding>, Error> {
-    let lock = client.lock(PROBE).ttl(ttl).label("fencelock doctor");
+    let lock = client.lock(PROBE_LOCK).ttl(ttl).label("fencelock doctor");
     let pair = || lock.acquire_timeout(Duration::from_secs(10))?.release();
-    Ok(vec![timed("a lock is acquired and released", pair)?, hand_off(client, &lock, is_postgres)?])
+    Ok(vec![
+        measure("a lock is acquired and released", pair)?,
+        measure_hand_over(client, &lock, is_postgres)?,
+    ])
 }
 
-/// Measures the hand-over: a message has to call the waiter, which would otherwise poll.
-fn hand_off(client: &Client, lock: &Lock, is_postgres: bool) -> Result<Finding, Error> {
+/// Measures the hand-over to a waiter. It is slow if notifications don't arrive and the waiter
+/// polls.
+fn measure_hand_over(client: &Client, lock: &Lock, is_postgres: bool) -> Result<Finding, Error> {
     let held = lock.acquire_timeout(Duration::from_secs(10))?;
     let waiting = {
         let lock = lock.clone();
@@ -29,7 +33,7 @@ fn hand_off(client: &Client, lock: &Lock, is_postgres: bool) -> Result<Finding, 
         })
     };
     let limit = Instant::now() + Duration::from_secs(5);
-    while client.inspect(PROBE)?.waiters == 0 && Instant::now() < limit {
+    while client.inspect(PROBE_LOCK)?.waiters == 0 && Instant::now() < limit {
         std::thread::yield_now();
     }
     let released = Instant::now();
@@ -39,12 +43,12 @@ fn hand_off(client: &Client, lock: &Lock, is_postgres: bool) -> Result<Finding, 
     let took = at.saturating_duration_since(released);
     lease.release()?;
     Ok(if took < Duration::from_millis(500) {
-        good(format!("a waiter gets the lock {} after its release", measured(took)))
+        ok_finding(format!("a waiter gets the lock {} after its release", format_latency(took)))
     } else {
         warning(
             format!(
                 "a waiter gets the lock only {} after its release, as messages don't arrive",
-                measured(took)
+                format_latency(took)
             ),
             if is_postgres { postgres::WITHOUT_POOLER } else { redis::SUBSCRIBE },
         )

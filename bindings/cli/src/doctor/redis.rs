@@ -1,15 +1,15 @@
-//! Judges what a Redis says of itself.
+//! Checks the configuration that a Redis server reports.
 
 use fencelock::{Eviction, eviction, hazard};
 
-use super::{Finding, Info, Level, good, warning, wrong};
+use super::{Finding, Info, Level, error_finding, ok_finding, warning};
 
-/// The remedy for messages that don't arrive.
+/// The remedy for pub/sub messages that don't arrive.
 pub(super) const SUBSCRIBE: &str = "let this user subscribe to channels that begin with fl:c: (ACL \
     SETUSER … &fl:c:*), and connect without a proxy";
 
-/// How a server is set up otherwise: by a command that can be run as it stands, or where no command may do it.
-fn configure(info: &Info<'_>, name: &str, value: &str) -> String {
+/// Returns the remedy that changes a setting: a command to paste, or advice if CONFIG is forbidden.
+fn config_remedy(info: &Info<'_>, name: &str, value: &str) -> String {
     let (Some("yes"), Some(command)) = (info.get("may_configure"), info.get("redis_cli")) else {
         return format!(
             "this user may not use CONFIG: ask the server's administrator to set {name} to \
@@ -26,31 +26,31 @@ fn configure(info: &Info<'_>, name: &str, value: &str) -> String {
     format!("{command} CONFIG SET {name} {value} && {command} CONFIG REWRITE")
 }
 
-pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
+pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let config = |name: &str, value: &str| configure(info, name, value);
+    let config = |name: &str, value: &str| config_remedy(info, name, value);
     // The other servers also report a version of Redis, which they imitate.
     let (name, version) = [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version")]
         .into_iter()
         .find_map(|(name, field)| Some((name, info.get(field)?)))
         .unwrap_or_else(|| ("Redis", info.get("redis_version").unwrap_or("of an unknown version")));
-    findings.push(good(format!("{server} is a {name} {version}")));
+    findings.push(ok_finding(format!("{server} is a {name} {version}")));
     if let Some(hazard) = hazard(info.0) {
         findings.push(Finding {
-            level: Level::Wrong,
+            level: Level::Error,
             what: format!("the server is {}", hazard.what),
             remedy: hazard.remedy.to_owned(),
         });
     }
-    // Locks work without messages, which `push` reports.
+    // Locks work without pub/sub, whose absence is reported by the check of `push` below.
     let refused = info.get("refused_commands").unwrap_or_default().split_whitespace();
     for command in refused.filter(|command| !command.contains("pub")) {
         findings.push(match command.strip_prefix('!') {
-            Some(command) => wrong(
+            Some(command) => error_finding(
                 format!("scripts can't run {command} on this server, and locks need it"),
                 "don't rename or disable the command, or use another server",
             ),
-            None => wrong(
+            None => error_finding(
                 format!("this user may not run {command}, and locks need it"),
                 &format!("allow it: ACL SETUSER … +{command}"),
             ),
@@ -60,7 +60,7 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
         findings.push(warning("messages don't arrive, so waiters poll".to_owned(), SUBSCRIBE));
     }
     findings.push(match eviction(info.0) {
-        Eviction::Never => good("the server never evicts locks".to_owned()),
+        Eviction::Never => ok_finding("the server never evicts locks".to_owned()),
         Eviction::Untold => warning(
             "the server does not report whether it evicts keys when its memory is full: two \
              clients could then hold one lock"
@@ -76,7 +76,7 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
         ),
     });
     if info.get("aof_enabled") == Some("1") {
-        findings.push(good("the server keeps locks when it restarts (AOF)".to_owned()));
+        findings.push(ok_finding("the server keeps locks when it restarts (AOF)".to_owned()));
     } else if info.get("aof_enabled").is_none() {
         findings.push(warning(
             "the server does not report whether it keeps locks when it restarts".to_owned(),
@@ -92,7 +92,7 @@ pub(super) fn judge(server: &str, info: &Info<'_>) -> Vec<Finding> {
     }
     match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {
         Some(0) | None => {}
-        Some(count) => findings.push(good(format!(
+        Some(count) => findings.push(ok_finding(format!(
             "{count} replicas; with min_replicas=1, a lock outlives the loss of this server"
         ))),
     }
@@ -104,9 +104,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_lose_locks_is_told_with_its_remedy() {
+    fn settings_that_may_lose_locks_get_a_warning_with_a_remedy() {
         let warned = |info: &str| {
-            let findings = judge("x", &Info(info));
+            let findings = check_server("x", &Info(info));
             findings
                 .iter()
                 .filter(|found| found.level == Level::Warning && !found.remedy.is_empty())
@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn kvrocks_is_not_called_redis() {
-        let findings = judge("x", &Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n"));
+        let findings =
+            check_server("x", &Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n"));
         assert_eq!(findings[0].what, "x is a Kvrocks 2.14.0");
     }
 }

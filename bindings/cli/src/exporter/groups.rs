@@ -1,9 +1,9 @@
 //! Sorts locks into the groups of `--group`.
 
-/// The group of all other locks. Clients use the same name.
+/// The group of locks that match no rule. The client libraries use the same name.
 const DEFAULT: &str = "default";
 /// The longest name of a group, in bytes, as for the lock option `group`.
-const LONGEST: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 const QUOTES: [char; 2] = ['\'', '"'];
 
 /// One `--group NAME=PATTERN`.
@@ -29,18 +29,18 @@ impl Rule {
                 --group 'orders=a-*' --group 'orders=b-*'; for such a character in a name, write ?"
                 .into()),
             Some((group, pattern))
-                if (1..=LONGEST).contains(&group.len()) && !pattern.is_empty() =>
+                if (1..=MAX_NAME_LEN).contains(&group.len()) && !pattern.is_empty() =>
             {
                 Ok(Self { group: group.to_owned(), pattern: pattern.to_owned() })
             }
-            _ => {
-                Err(format!("write a name of 1 to {LONGEST} bytes and a pattern: 'orders=order-*'"))
-            }
+            _ => Err(format!(
+                "write a name of 1 to {MAX_NAME_LEN} bytes and a pattern: 'orders=order-*'"
+            )),
         }
     }
 }
 
-/// Whether a pattern looks like several. It would match none of the locks that are meant.
+/// Whether a pattern looks like a list of patterns, which would match none of the intended locks.
 fn is_list(pattern: &str) -> bool {
     pattern.contains(',') || ["*|", "*;", "* "].iter().any(|joint| pattern.contains(joint))
 }
@@ -54,7 +54,7 @@ impl Groups {
         Self(rules)
     }
 
-    /// The name of each group; a group with several patterns comes several times.
+    /// Returns the name of each group. A group with several patterns appears several times.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|rule| rule.group.as_str()).chain([DEFAULT])
     }

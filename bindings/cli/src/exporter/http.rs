@@ -1,4 +1,4 @@
-//! As much HTTP as a scrape needs: one request on each connection, and a thread for each connection.
+//! A minimal HTTP server for scrapes: one request per connection, and one thread per connection.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 use super::scrapes::Scrapes;
 
-/// So many connections are open at most.
-const CONNECTIONS: usize = 64;
+/// The maximum number of open connections.
+const MAX_CONNECTIONS: usize = 64;
 /// The longest request, in bytes.
-const LONGEST: usize = 16 * 1024;
-/// A client has this time to send its request, and as much to read the answer.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The time limit of a scrape that names none, and the highest that it may name, in seconds.
-const USUAL_LIMIT: f64 = 60.0;
-const HIGHEST_LIMIT: f64 = 600.0;
+const MAX_REQUEST_LEN: usize = 16 * 1024;
+/// How long a client has to send its request, and again to read the response.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default and the maximum time limit of a scrape, in seconds.
+const DEFAULT_SCRAPE_LIMIT: f64 = 60.0;
+const MAX_SCRAPE_LIMIT: f64 = 600.0;
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
@@ -27,7 +27,7 @@ const HOME: &str = "<!doctype html><title>fencelock exporter</title><h1>fenceloc
 
 struct Connection {
     stream: TcpStream,
-    /// Whether the client waits for us. Otherwise we wait for the client.
+    /// True while the client waits for us, false while we wait for the client.
     is_scraping: AtomicBool,
 }
 
@@ -41,32 +41,33 @@ pub(super) fn serve(listener: &TcpListener, scrapes: &Scrapes) {
             continue;
         };
         open.retain(|connection| connection.strong_count() > 0);
-        if open.len() >= CONNECTIONS && !make_room(&mut open) {
+        if open.len() >= MAX_CONNECTIONS && !close_idle_connection(&mut open) {
             continue;
         }
         let connection = Arc::new(Connection { stream, is_scraping: AtomicBool::new(false) });
         open.push(Arc::downgrade(&connection));
         let scrapes = scrapes.clone();
-        // Without a thread, or after an error, the connection is closed, and its client sees that.
-        let _ = thread::Builder::new().spawn(move || connection.answer(&scrapes));
+        // If the spawn or the request fails, the connection is closed, which the client notices.
+        let _ = thread::Builder::new().spawn(move || connection.respond(&scrapes));
     }
 }
 
-/// Closes the oldest connection whose client is slow, so that silent clients keep nobody out.
-fn make_room(open: &mut Vec<Weak<Connection>>) -> bool {
+/// Closes the oldest connection that waits for its client, so that idle clients can't block others.
+/// Returns false if there is none.
+fn close_idle_connection(open: &mut Vec<Weak<Connection>>) -> bool {
     let is_slow = |connection: &Weak<Connection>| {
         connection.upgrade().is_none_or(|it| !it.is_scraping.load(Ordering::Relaxed))
     };
-    let Some(place) = open.iter().position(is_slow) else { return false };
-    if let Some(connection) = open.remove(place).upgrade() {
+    let Some(index) = open.iter().position(is_slow) else { return false };
+    if let Some(connection) = open.remove(index).upgrade() {
         let _ = connection.stream.shutdown(Shutdown::Both);
     }
     true
 }
 
 impl Connection {
-    fn answer(&self, scrapes: &Scrapes) -> io::Result<()> {
-        let head = read_head(&mut Timed::new(&self.stream))?;
+    fn respond(&self, scrapes: &Scrapes) -> io::Result<()> {
+        let head = read_head(&mut DeadlineStream::new(&self.stream))?;
         let words: Vec<_> = head.iter().flat_map(|head| head.split_whitespace().take(3)).collect();
         let (status, kind, body): (_, _, Arc<str>) = match (&head, &words[..]) {
             (None, _) => ("431 Request Header Fields Too Large", PLAIN, "too long\n".into()),
@@ -84,20 +85,20 @@ impl Connection {
         };
         let length = body.len();
         let body = if words.first() == Some(&"HEAD") { "" } else { &body };
-        let answer = format!(
+        let response = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
              Allow: GET, HEAD\r\nConnection: close\r\n\r\n{body}"
         );
-        let mut stream = Timed::new(&self.stream);
-        stream.write_all(answer.as_bytes())?;
+        let mut stream = DeadlineStream::new(&self.stream);
+        stream.write_all(response.as_bytes())?;
         self.stream.shutdown(Shutdown::Write)?;
-        // A socket that is closed with unread bytes is reset, and the client may lose the answer.
-        io::copy(&mut stream.take(4 * LONGEST as u64), &mut io::sink()).map(drop)
+        // Closing a socket with unread bytes resets it, and the client may lose the response.
+        io::copy(&mut stream.take(4 * MAX_REQUEST_LEN as u64), &mut io::sink()).map(drop)
     }
 
     fn scrape(&self, scrapes: &Scrapes, head: &str) -> Arc<str> {
         self.is_scraping.store(true, Ordering::Relaxed);
-        let page = scrapes.page(limit(head));
+        let page = scrapes.page(scrape_limit(head));
         self.is_scraping.store(false, Ordering::Relaxed);
         page
     }
@@ -105,37 +106,39 @@ impl Connection {
 
 /// Reads a request up to its empty line; `None` if that is too long.
 fn read_head(stream: &mut impl Read) -> io::Result<Option<String>> {
-    let mut lines = BufReader::new(stream.take(LONGEST as u64));
+    let mut lines = BufReader::new(stream.take(MAX_REQUEST_LEN as u64));
     let mut head = Vec::new();
     while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
         if lines.read_until(b'\n', &mut head)? == 0 {
-            let is_too_long = head.len() == LONGEST;
+            let is_too_long = head.len() == MAX_REQUEST_LEN;
             return if is_too_long { Ok(None) } else { Err(ErrorKind::UnexpectedEof.into()) };
         }
     }
     Ok(Some(String::from_utf8_lossy(&head).into_owned()))
 }
 
-/// How long a look may take. The answer must come before Prometheus gives up, or a silent server
-/// would look like a dead exporter.
-fn limit(head: &str) -> Duration {
+/// Returns the time limit of a scrape. The response must arrive before Prometheus gives up, or an
+/// unresponsive server would look like a dead exporter.
+fn scrape_limit(head: &str) -> Duration {
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));
     let named = fields
         .find(|(name, _)| name.eq_ignore_ascii_case("X-Prometheus-Scrape-Timeout-Seconds"))
         .and_then(|(_, seconds)| seconds.trim().parse::<f64>().ok())
         .filter(|seconds| *seconds > 0.0);
-    Duration::from_secs_f64(named.map_or(USUAL_LIMIT, |seconds| seconds.min(HIGHEST_LIMIT) * 0.9))
+    Duration::from_secs_f64(
+        named.map_or(DEFAULT_SCRAPE_LIMIT, |seconds| seconds.min(MAX_SCRAPE_LIMIT) * 0.9),
+    )
 }
 
 /// A stream with one deadline for all its reads and writes, which a trickle of bytes can't extend.
-struct Timed<'a> {
+struct DeadlineStream<'a> {
     stream: &'a TcpStream,
     until: Instant,
 }
 
-impl<'a> Timed<'a> {
+impl<'a> DeadlineStream<'a> {
     fn new(stream: &'a TcpStream) -> Self {
-        Self { stream, until: Instant::now() + PATIENCE }
+        Self { stream, until: Instant::now() + IO_TIMEOUT }
     }
 
     fn left(&self) -> io::Result<Duration> {
@@ -144,14 +147,14 @@ impl<'a> Timed<'a> {
     }
 }
 
-impl Read for Timed<'_> {
+impl Read for DeadlineStream<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.stream.set_read_timeout(Some(self.left()?))?;
         self.stream.read(into)
     }
 }
 
-impl Write for Timed<'_> {
+impl Write for DeadlineStream<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.stream.set_write_timeout(Some(self.left()?))?;
         self.stream.write(bytes)

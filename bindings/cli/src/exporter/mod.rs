@@ -16,7 +16,7 @@ use clap::Args;
 use self::groups::{Groups, Rule};
 use self::scrapes::Scrapes;
 use self::survey::Surveyor;
-use crate::exit::{Failure, INTERNAL_FAILURE, WRONG_USE};
+use crate::exit::{Failure, INTERNAL_FAILURE, USAGE};
 use crate::output::print;
 use crate::signal::{SIGINT, SIGTERM, Signals};
 use crate::{Server, duration};
@@ -50,14 +50,14 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
 }
 
 impl Exporter {
-    pub(crate) fn carry_out(self) -> Result<u8, Failure> {
+    pub(crate) fn execute(self) -> Result<u8, Failure> {
         let internal = |error: std::io::Error| Failure::new(INTERNAL_FAILURE, error.to_string());
         let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(internal)?;
         self.server.check_store()?;
         let client = self.server.observe_lazily()?;
         let listener = TcpListener::bind(self.listen).map_err(|error| {
             let what = format!("can't listen on {}: {error}; give another --listen", self.listen);
-            Failure::new(WRONG_USE, what)
+            Failure::new(USAGE, what)
         })?;
         let address = listener.local_addr().map_err(internal)?;
         let surveyor = Surveyor {

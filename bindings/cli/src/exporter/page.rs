@@ -18,48 +18,52 @@ const MAY_EVICT: Metric = Metric(
     "Whether the server evicts locks when its memory is full; absent if it does not say.",
 );
 
-const OF_GROUPS: [Column; 7] = [
-    (Metric("fencelock_server_held_locks", "Locks that have a holder."), |of| {
-        Some(number(of.held))
+const GROUP_COLUMNS: [Column; 7] = [
+    (Metric("fencelock_server_held_locks", "Locks that have a holder."), |state| {
+        Some(number(state.held))
     }),
-    (Metric("fencelock_server_contended_locks", "Locks that have a waiter."), |of| {
-        Some(number(of.contended))
+    (Metric("fencelock_server_contended_locks", "Locks that have a waiter."), |state| {
+        Some(number(state.contended))
     }),
-    (Metric("fencelock_server_holders", "Holders, 100 at most for each lock."), |of| {
-        Some(number(of.holders))
+    (Metric("fencelock_server_holders", "Holders, 100 at most for each lock."), |state| {
+        Some(number(state.holders))
     }),
-    (Metric("fencelock_server_waiters", "Waiters in all queues."), |of| Some(number(of.waiters))),
-    (Metric("fencelock_server_oldest_holder_seconds", "The age of the oldest holder."), |of| {
-        Some(of.age.as_secs_f64())
+    (Metric("fencelock_server_waiters", "Waiters in all queues."), |state| {
+        Some(number(state.waiters))
     }),
-    (Metric("fencelock_server_longest_wait_seconds", "The longest wait that still lasts."), |of| {
-        Some(of.wait.as_secs_f64())
+    (Metric("fencelock_server_oldest_holder_seconds", "The age of the oldest holder."), |state| {
+        Some(state.age.as_secs_f64())
     }),
-    (Metric("fencelock_server_fence", "The highest fencing token of a holder."), |of| {
-        of.fence.map(number)
+    (
+        Metric("fencelock_server_longest_wait_seconds", "The longest wait that still lasts."),
+        |state| Some(state.wait.as_secs_f64()),
+    ),
+    (Metric("fencelock_server_fence", "The highest fencing token of a holder."), |state| {
+        state.fence.map(number)
     }),
 ];
 
-const OF_LOCKS: [Column; 5] = [
-    (Metric("fencelock_lock_holders", "The lock's holders, 100 at most."), |of| {
-        Some(number(of.holders))
+const LOCK_COLUMNS: [Column; 5] = [
+    (Metric("fencelock_lock_holders", "The lock's holders, 100 at most."), |state| {
+        Some(number(state.holders))
     }),
-    (Metric("fencelock_lock_waiters", "Waiters in the lock's queue."), |of| {
-        Some(number(of.waiters))
+    (Metric("fencelock_lock_waiters", "Waiters in the lock's queue."), |state| {
+        Some(number(state.waiters))
     }),
     (
         Metric("fencelock_lock_oldest_holder_seconds", "The age of the lock's oldest holder."),
-        |of| Some(of.age.as_secs_f64()),
+        |state| Some(state.age.as_secs_f64()),
     ),
-    (Metric("fencelock_lock_longest_wait_seconds", "The longest wait for the lock."), |of| {
-        Some(of.wait.as_secs_f64())
+    (Metric("fencelock_lock_longest_wait_seconds", "The longest wait for the lock."), |state| {
+        Some(state.wait.as_secs_f64())
     }),
-    (Metric("fencelock_lock_fence", "The highest fencing token of the lock's holders."), |of| {
-        of.fence.map(number)
+    (Metric("fencelock_lock_fence", "The highest fencing token of the lock's holders."), |state| {
+        state.fence.map(number)
     }),
 ];
 
-/// Without a survey the server counts as down, and the page has no numbers of locks.
+/// Renders the metrics page. Without a survey, it reports the server as down and has no lock
+/// metrics.
 pub(super) fn page(server: &str, survey: Option<&Survey>, took: Duration) -> String {
     let (mut page, none) = (Page::default(), Labels::default);
     let about = none().with("server", server).with("version", env!("CARGO_PKG_VERSION"));
@@ -71,12 +75,15 @@ pub(super) fn page(server: &str, survey: Option<&Survey>, took: Duration) -> Str
     let (mut groups, mut locks) = (Vec::new(), Vec::new());
     for group in &survey.groups {
         let labels = none().with("fencelock_group", &group.name);
-        locks.extend(group.top.iter().map(|(name, of)| (labels.with("fencelock_lock", name), of)));
+        locks.extend(
+            group.top.iter().map(|(name, state)| (labels.with("fencelock_lock", name), state)),
+        );
         groups.push((labels, &group.total));
     }
-    for (columns, rows) in [(&OF_GROUPS[..], groups), (&OF_LOCKS[..], locks)] {
+    for (columns, rows) in [(&GROUP_COLUMNS[..], groups), (&LOCK_COLUMNS[..], locks)] {
         for (metric, read) in columns {
-            let series = rows.iter().filter_map(|(labels, of)| Some((labels.clone(), read(of)?)));
+            let series =
+                rows.iter().filter_map(|(labels, state)| Some((labels.clone(), read(state)?)));
             page.add(*metric, series);
         }
     }

@@ -1,4 +1,5 @@
-//! Gives each scrape a fresh page. One thread looks at the server, and scrapes that overlap share its look.
+//! Gives each scrape a fresh page. One thread surveys the server, and overlapping scrapes share a
+//! survey.
 
 use std::io;
 use std::sync::Arc;
@@ -8,33 +9,34 @@ use std::time::{Duration, Instant};
 
 use super::page::page;
 use super::survey::Surveyor;
-use crate::output::say;
+use crate::output::print_notice;
 
-/// Where a scrape waits for its page.
-type Wish = Sender<Arc<str>>;
+/// The channel on which a scrape receives its page.
+type PageRequest = Sender<Arc<str>>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Scrapes {
-    wishes: Sender<Wish>,
+    requests: Sender<PageRequest>,
     /// The server's URL without its password.
     server: Arc<str>,
 }
 
 impl Scrapes {
     pub(super) fn start(surveyor: Surveyor) -> io::Result<Self> {
-        let (wishes, inbox) = channel();
+        let (requests, inbox) = channel();
         let server = surveyor.client.server().into();
-        thread::Builder::new().spawn(move || answer_all(surveyor, &inbox))?;
-        Ok(Self { wishes, server })
+        thread::Builder::new().spawn(move || serve_requests(surveyor, &inbox))?;
+        Ok(Self { requests, server })
     }
 
-    /// The page of the look that is under way, or of a new one. After `limit` the server counts as down.
+    /// Returns the page of the running survey, or of a new one. After `limit`, it reports the
+    /// server as down.
     pub(super) fn page(&self, limit: Duration) -> Arc<str> {
-        let (wish, answer) = channel();
-        // A wish that can't be sent is dropped, which ends the wait.
-        let _ = self.wishes.send(wish);
-        answer.recv_timeout(limit).unwrap_or_else(|_| {
-            say(&format!(
+        let (request, response) = channel();
+        // If the send fails, the sender is dropped, which ends the wait below.
+        let _ = self.requests.send(request);
+        response.recv_timeout(limit).unwrap_or_else(|_| {
+            print_notice(&format!(
                 "the server has not listed its locks within {limit:.1?}; if it has very many, \
                  raise scrape_timeout"
             ));
@@ -43,25 +45,26 @@ impl Scrapes {
     }
 }
 
-fn answer_all(mut surveyor: Surveyor, inbox: &Receiver<Wish>) {
+fn serve_requests(mut surveyor: Surveyor, inbox: &Receiver<PageRequest>) {
     let server = surveyor.client.server();
-    // The log has a line when the kind of trouble changes, and none for each scrape.
-    let mut trouble = None;
+    // Log only when the kind of error changes, and not for each scrape.
+    let mut last_error = None;
     for first in inbox {
         let begun = Instant::now();
-        let survey = surveyor.look();
+        let survey = surveyor.survey();
         let now = survey.as_ref().err().map(fencelock::Error::kind);
         match &survey {
-            _ if now == trouble => {}
-            Ok(_) => say(&format!("{server} answers again")),
-            Err(error) => say(&error.to_string()),
+            _ if now == last_error => {}
+            Ok(_) => print_notice(&format!("{server} answers again")),
+            Err(error) => print_notice(&error.to_string()),
         }
-        trouble = now;
+        last_error = now;
         let text: Arc<str> = page(&server, survey.as_ref().ok(), begun.elapsed()).into();
-        // All are taken before one is answered: a scrape that follows an answer needs a new look.
-        for wish in inbox.try_iter().chain([first]).collect::<Vec<_>>() {
-            // The scrape may have given up.
-            let _ = wish.send(text.clone());
+        // Collect all requests before responding: a scrape that follows a response needs a new
+        // survey.
+        for request in inbox.try_iter().chain([first]).collect::<Vec<_>>() {
+            // The scrape may have timed out.
+            let _ = request.send(text.clone());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One look at all locks of a server, boiled down to a few numbers.
+//! A survey: one listing of all locks of a server, summarised by group.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -8,14 +8,14 @@ use fencelock::blocking::Client;
 use fencelock::{Error, Eviction, Inspection, eviction};
 
 use super::groups::Groups;
-use crate::look::living;
+use crate::lock_commands::live_waiters;
 
-/// Each queue costs a request. So many are read behind the oldest holders of a group, and as many
-/// of its longest: a long wait has one of these causes.
-const QUEUES: usize = 200;
+/// Reading a queue costs a request. So for each group, only this many queues with the oldest
+/// holders and this many of the longest queues are read: a long wait has one of these two causes.
+const MAX_QUEUES: usize = 200;
 /// A queue of this length gives its lock series of its own, however fast it moves.
 const LONG_QUEUE: u64 = 10;
-/// A queue of this length does so when each look has found it for `--top-after`.
+/// A queue of this length gives its lock series of its own once it has lasted for `--top-after`.
 const SHORT_QUEUE: u64 = 2;
 
 /// The state of one lock, or of all locks of a group.
@@ -33,7 +33,7 @@ pub(super) struct State {
     pub(super) wait: Duration,
     /// The highest fencing token of a holder.
     pub(super) fence: Option<u64>,
-    /// For how long each look has found a queue of [`SHORT_QUEUE`].
+    /// How long every survey has found a queue of at least [`SHORT_QUEUE`].
     queued: Duration,
 }
 
@@ -51,7 +51,7 @@ impl State {
         }
     }
 
-    fn and(self, other: &Self) -> Self {
+    fn merge(self, other: &Self) -> Self {
         Self {
             held: self.held + other.held,
             contended: self.contended + other.contended,
@@ -65,20 +65,20 @@ impl State {
     }
 }
 
-type Named = (String, State);
+type NamedState = (String, State);
 
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) name: String,
     pub(super) total: State,
     /// The locks that get series of their own.
-    pub(super) top: Vec<Named>,
+    pub(super) top: Vec<NamedState>,
 }
 
 #[derive(Debug)]
 pub(super) struct Survey {
     pub(super) groups: Vec<Group>,
-    /// `None` if the server does not say.
+    /// Whether the server may evict locks; `None` if it does not report that.
     pub(super) may_evict: Option<bool>,
 }
 
@@ -87,12 +87,12 @@ pub(super) struct Surveyor {
     pub(super) groups: Groups,
     pub(super) top: usize,
     pub(super) top_after: Duration,
-    /// The locks that had a queue of [`SHORT_QUEUE`] at the last look, and since when.
+    /// The locks that had a queue of at least [`SHORT_QUEUE`] in the last survey, and since when.
     pub(super) queued_since: HashMap<String, Instant>,
 }
 
 impl Surveyor {
-    pub(super) fn look(&mut self) -> Result<Survey, Error> {
+    pub(super) fn survey(&mut self) -> Result<Survey, Error> {
         let mut sorted: BTreeMap<_, _> = self.groups.names().map(|name| (name, vec![])).collect();
         let (before, now) = (std::mem::take(&mut self.queued_since), Instant::now());
         for lock in self.client.list("*", usize::MAX)? {
@@ -107,12 +107,13 @@ impl Surveyor {
         Ok(Survey { groups: groups.collect::<Result<_, _>>()?, may_evict: self.may_evict() })
     }
 
-    fn group(&self, name: &str, mut locks: Vec<Named>) -> Result<Group, Error> {
-        let mut queues = highest(&locks, QUEUES, |lock| (lock.waiters > 0).then_some(lock.age));
-        queues.extend(highest(&locks, QUEUES, |lock| (lock.waiters > 0).then_some(lock.waiters)));
-        for place in queues {
-            let (name, state) = &mut locks[place];
-            let queue = living(&self.client, name, &mut state.waiters)?;
+    fn group(&self, name: &str, mut locks: Vec<NamedState>) -> Result<Group, Error> {
+        let mut queues = highest(&locks, MAX_QUEUES, |lock| (lock.waiters > 0).then_some(lock.age));
+        queues
+            .extend(highest(&locks, MAX_QUEUES, |lock| (lock.waiters > 0).then_some(lock.waiters)));
+        for index in queues {
+            let (name, state) = &mut locks[index];
+            let queue = live_waiters(&self.client, name, &mut state.waiters)?;
             state.contended = u64::from(state.waiters > 0);
             state.wait = queue.iter().filter_map(|waiter| waiter.waited).max().unwrap_or_default();
         }
@@ -127,8 +128,8 @@ impl Surveyor {
         top.extend(highest(&locks, self.top, crowd));
         Ok(Group {
             name: name.to_owned(),
-            total: locks.iter().map(|(_, state)| state).fold(State::default(), State::and),
-            top: top.into_iter().map(|place| locks[place].clone()).collect(),
+            total: locks.iter().map(|(_, state)| state).fold(State::default(), State::merge),
+            top: top.into_iter().map(|index| locks[index].clone()).collect(),
         })
     }
 
@@ -137,9 +138,9 @@ impl Surveyor {
             return Some(false);
         }
         // Locks need no INFO, and some hosted servers lack it. Other backends give an empty list.
-        let said = self.client.server_info().ok()?;
+        let reports = self.client.server_info().ok()?;
         let mut verdict = Some(false);
-        for (_, info) in &said {
+        for (_, info) in &reports {
             match eviction(info) {
                 Eviction::By(_) => return Some(true),
                 Eviction::Untold => verdict = None,
@@ -150,16 +151,17 @@ impl Surveyor {
     }
 }
 
-/// The places of the `count` locks with the highest rank. A lock without a rank is left out.
+/// Returns the indexes of the `count` locks with the highest rank. Locks without a rank are
+/// skipped.
 fn highest<R: Ord>(
-    locks: &[Named],
+    locks: &[NamedState],
     count: usize,
     rank: impl Fn(&State) -> Option<R>,
 ) -> BTreeSet<usize> {
-    let ranked = |(place, (_, state)): (usize, &Named)| Some((Reverse(rank(state)?), place));
+    let ranked = |(index, (_, state)): (usize, &NamedState)| Some((Reverse(rank(state)?), index));
     let mut ranks: Vec<_> = locks.iter().enumerate().filter_map(ranked).collect();
     if count < ranks.len() {
         ranks.select_nth_unstable(count);
     }
-    ranks.into_iter().take(count).map(|(_, place)| place).collect()
+    ranks.into_iter().take(count).map(|(_, index)| index).collect()
 }

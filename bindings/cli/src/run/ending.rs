@@ -5,17 +5,17 @@ use crate::exit::{Failure, LOST, NOT_EXECUTABLE, NOT_FOUND, UNAVAILABLE};
 
 /// How a run has ended, for `--metrics`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum EndReason {
     Success,
-    /// The command has ended with another code than 0, or can't be run.
+    /// The command exited with a non-zero code, or could not be started.
     Failure,
     /// The job of `--once-every` has already run.
     Done,
-    /// The lock was taken, and the run did not wait.
+    /// Another client held the lock, and the run did not wait.
     Busy,
     Timeout,
     Unavailable,
-    /// The lock was lost, or `--max-hold` was over.
+    /// The lock was lost, or `--max-hold` elapsed.
     Lost,
     Signal,
     /// `fencelock` itself was killed, which only another run can notice.
@@ -23,7 +23,7 @@ pub(super) enum Way {
     Error,
 }
 
-impl Way {
+impl EndReason {
     pub(super) const NAMES: [(Self, &str); 10] = [
         (Self::Success, "success"),
         (Self::Failure, "failure"),
@@ -37,7 +37,7 @@ impl Way {
         (Self::Error, "error"),
     ];
 
-    /// The way of a command that has ended by itself.
+    /// Classifies the exit code of a command that was not terminated for the lock's sake.
     pub(super) fn of_command(code: u32) -> Self {
         match code {
             0 => Self::Success,
@@ -49,26 +49,26 @@ impl Way {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ending {
-    pub(super) way: Way,
+    pub(super) reason: EndReason,
     pub(super) code: u32,
-    /// The signal by which the program is to end, in place of the code.
+    /// The signal with which the program terminates itself, instead of exiting with `code`.
     pub(super) signal: Option<i32>,
 }
 
 impl Ending {
-    pub(super) fn new(way: Way, code: u8) -> Self {
-        Self { way, code: code.into(), signal: None }
+    pub(super) fn new(reason: EndReason, code: u8) -> Self {
+        Self { reason, code: code.into(), signal: None }
     }
 
     /// Reports the failure on standard error.
-    pub(super) fn tell(failure: Failure) -> Self {
-        let code = failure.tell();
-        let way = match code {
-            UNAVAILABLE => Way::Unavailable,
-            LOST => Way::Lost,
-            NOT_EXECUTABLE | NOT_FOUND => Way::Failure,
-            _ => Way::Error,
+    pub(super) fn from_failure(failure: Failure) -> Self {
+        let code = failure.report();
+        let reason = match code {
+            UNAVAILABLE => EndReason::Unavailable,
+            LOST => EndReason::Lost,
+            NOT_EXECUTABLE | NOT_FOUND => EndReason::Failure,
+            _ => EndReason::Error,
         };
-        Self::new(way, code)
+        Self::new(reason, code)
     }
 }

@@ -1,42 +1,43 @@
-//! The command's family: the command and all that it has started, however deep.
+//! The command's family: the command and all of its descendants.
 //!
-//! A process group would not do: `timeout`, shells with job control and `sudo` begin groups of
-//! their own. In a terminal the command shares our group, with the rest of a pipeline and the
-//! script around it. A process that has begun a session without a terminal, by `setsid`, is a
-//! daemon: it has left the family with all that it starts.
+//! A process group is not enough: `timeout`, shells with job control and `sudo` start groups of
+//! their own. In a terminal the command shares our group with the rest of a pipeline and the
+//! enclosing script. A process that has started a session without a terminal, by `setsid`, is a
+//! daemon: it and its descendants no longer belong to the family.
 
 use std::collections::{HashMap, HashSet};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
-/// What the system tells of a process.
+/// An entry of the system's process table.
 #[derive(Clone, Copy, Debug)]
 struct Process {
     pid: Pid,
     parent: i32,
-    /// 0 if it was begun outside of our container, and so is the session.
+    /// The process group; 0 if it was created outside our container. The same holds for `session`.
     group: i32,
     session: i32,
     has_terminal: bool,
 }
 
-/// Whom a signal is for.
+/// Which members of the family get a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reach {
-    /// Those of our session. `sudo` and `script` pass signals on to what they run in a session of its own.
-    Near,
+pub(super) enum SignalScope {
+    /// Only processes of our session. `sudo` and `script` forward signals to the commands that they
+    /// run in a new session.
+    Session,
     All,
 }
 
-/// Sends a signal to all descendants of this process, except `spared`. Returns those that can't be
-/// sent any: `sudo` makes them another user's.
-pub(super) fn signal(signal: Signal, reach: Reach, spared: Option<Pid>) -> Vec<Pid> {
-    let (mut told, mut refused) = (HashSet::new(), Vec::new());
-    // Somebody may have been started while we looked.
+/// Sends a signal to all descendants of this process, except `spared`. Returns the processes that
+/// we lack the permission to signal, such as those that `sudo` runs as another user.
+pub(super) fn signal(signal: Signal, scope: SignalScope, spared: Option<Pid>) -> Vec<Pid> {
+    let (mut signalled, mut refused) = (HashSet::new(), Vec::new());
+    // Repeat, as a process may have been spawned during the scan.
     loop {
-        let found = descendants(reach);
-        let new: Vec<_> = found.into_iter().filter(|pid| told.insert(*pid)).collect();
+        let found = descendants(scope);
+        let new: Vec<_> = found.into_iter().filter(|pid| signalled.insert(*pid)).collect();
         if new.is_empty() {
             return refused;
         }
@@ -48,29 +49,30 @@ pub(super) fn signal(signal: Signal, reach: Reach, spared: Option<Pid>) -> Vec<P
     }
 }
 
-/// Whether a child of this process belongs to the family: one of its own that has left it lives on alone.
+/// Whether a child of this process still belongs to the family. Daemons don't count.
 pub(super) fn has_children() -> bool {
     let (us, session) = (getpid().as_raw_pid(), session());
     let mut children = processes().into_iter().filter(|process| process.parent == us).peekable();
-    // Where /proc hides other users' processes, the ones that we can't see count.
-    children.peek().is_none() || children.any(|child| !child.has_left(session))
+    // If no child is visible, /proc may be hiding other users' processes, so assume that one
+    // exists.
+    children.peek().is_none() || children.any(|child| !child.is_daemon(session))
 }
 
 /// Whether this child of ours has become a daemon.
-pub(super) fn has_left(child: Pid) -> bool {
-    Process::read(child.as_raw_pid()).is_some_and(|process| process.has_left(session()))
+pub(super) fn is_daemon(child: Pid) -> bool {
+    Process::read(child.as_raw_pid()).is_some_and(|process| process.is_daemon(session()))
 }
 
 pub(super) fn session() -> i32 {
     Process::read(getpid().as_raw_pid()).map_or(0, |us| us.session)
 }
 
-/// Our process group, unless it is another container's.
+/// Returns our process group; `None` if it belongs to another container.
 pub(super) fn group() -> Option<Pid> {
     Process::read(getpid().as_raw_pid()).and_then(|us| Pid::from_raw(us.group))
 }
 
-/// The processes above this one, from the next on.
+/// Returns the ancestors of this process, starting with its parent.
 pub(super) fn ancestors() -> impl Iterator<Item = i32> {
     let all: HashMap<i32, i32> =
         processes().into_iter().map(|process| (process.pid.as_raw_pid(), process.parent)).collect();
@@ -78,8 +80,8 @@ pub(super) fn ancestors() -> impl Iterator<Item = i32> {
     std::iter::successors(parent(&getpid().as_raw_pid()), parent)
 }
 
-/// From the top down: a shell that has ended starts nothing more.
-fn descendants(reach: Reach) -> Vec<Pid> {
+/// Lists parents before their children, so that a shell is signalled before it can spawn more.
+fn descendants(scope: SignalScope) -> Vec<Pid> {
     let session = session();
     let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
     for process in processes() {
@@ -89,7 +91,7 @@ fn descendants(reach: Reach) -> Vec<Pid> {
     let mut parents = vec![getpid().as_raw_pid()];
     while let Some(parent) = parents.pop() {
         for child in children.remove(&parent).unwrap_or_default() {
-            if child.session == session || reach == Reach::All && !child.has_left(session) {
+            if child.session == session || scope == SignalScope::All && !child.is_daemon(session) {
                 found.push(child.pid);
                 parents.push(child.pid.as_raw_pid());
             }
@@ -99,15 +101,15 @@ fn descendants(reach: Reach) -> Vec<Pid> {
 }
 
 impl Process {
-    fn has_left(&self, session: i32) -> bool {
+    fn is_daemon(&self, session: i32) -> bool {
         self.session != session && !self.has_terminal
     }
 
     #[cfg(target_os = "linux")]
     fn read(pid: i32) -> Option<Self> {
         let text = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-        // The program's name, in parentheses, may hold anything. The state follows, the parent, the group, the
-        // session and the terminal.
+        // The program's name, in parentheses, may contain any byte. It is followed by the state,
+        // the parent, the group, the session and the terminal.
         let end = text.iter().rposition(|&letter| letter == b')')?;
         let rest = String::from_utf8_lossy(&text[end + 1..]);
         let mut numbers = rest.split_whitespace().skip(1).map_while(|field| field.parse().ok());
@@ -131,9 +133,9 @@ fn processes() -> Vec<Process> {
 
 #[cfg(not(target_os = "linux"))]
 fn processes() -> Vec<Process> {
-    let mut ask = std::process::Command::new("ps");
-    let said = ask.args(["-A", "-o", "pid=,ppid=,pgid=,tty="]).output().map(|done| done.stdout);
-    let said = String::from_utf8_lossy(&said.unwrap_or_default()).into_owned();
+    let mut ps = std::process::Command::new("ps");
+    let output = ps.args(["-A", "-o", "pid=,ppid=,pgid=,tty="]).output().map(|done| done.stdout);
+    let output = String::from_utf8_lossy(&output.unwrap_or_default()).into_owned();
     let read = |line: &str| {
         let mut fields = line.split_whitespace();
         let pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
@@ -142,5 +144,5 @@ fn processes() -> Vec<Process> {
         let session = rustix::process::getsid(Some(pid)).map_or(0, Pid::as_raw_pid);
         Some(Process { pid, parent, group, session, has_terminal })
     };
-    said.lines().filter_map(read).collect()
+    output.lines().filter_map(read).collect()
 }

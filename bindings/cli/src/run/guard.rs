@@ -1,5 +1,6 @@
-//! The command's parent, as `fencelock run` sees it: a process of its own (`parent.rs`), which ends the command if
-//! this one is killed. If that one is killed, this one does so: see `Event::Alone`.
+//! The handle of `fencelock run` to the guard: a separate process (`parent.rs`) that is the
+//! command's parent, and kills the command if `fencelock run` is killed. If the guard is killed,
+//! `fencelock run` kills the command instead: see `Event::GuardExited`.
 
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
@@ -20,17 +21,17 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::Event;
-use super::family::{self, Reach};
+use super::family::{self, SignalScope};
 use super::protocol::{self, GUARD, VARIABLES};
 use super::system::has_terminal;
 use crate::exit::{Failure, NOT_EXECUTABLE};
 
-/// What it is called in lists of processes: `killall fencelock` is not to find both.
+/// The guard's process name. It differs from ours, so that `killall fencelock` doesn't kill both.
 pub(super) const NAME: &str = "command-guard";
 
-/// The guard reads lines: first the command to run, then again and again for how many ms the
-/// command may go on. If we end, its connection ends. The guard answers in lines, too: see
-/// [`protocol`].
+/// The connection to the guard. The guard reads lines: first the command to run, then repeatedly
+/// for how many ms the command may continue. It detects our exit by the closed socket. It responds
+/// in lines, too: see [`protocol`].
 pub(super) struct Guard {
     pid: Option<Pid>,
     socket: UnixStream,
@@ -38,13 +39,13 @@ pub(super) struct Guard {
     child: Cell<Option<Child>>,
 }
 
-/// Ends the guard, and waits for it: the first process of a container may wait for no orphans. The
-/// command's family has ended by now, or was never started, so the guard has nothing left to do.
+/// Kills and reaps the guard, as the init process of a container may not reap orphans. The
+/// command's family has exited by now, or was never started, so the guard has nothing left to do.
 impl Drop for Guard {
     fn drop(&mut self) {
-        // After a panic the command may still run, and the guard has to end it.
+        // After a panic the command may still be running, and the guard has to kill it.
         let Some(mut child) = self.child.take().filter(|_| !thread::panicking()) else { return };
-        // If `end_alone` has waited for the guard, its pid may be another process's by now.
+        // If `kill_orphans` has reaped the guard, its pid may have been reused.
         if matches!(child.try_wait(), Ok(None)) && child.kill().is_ok() {
             let _ = child.wait();
         }
@@ -55,17 +56,17 @@ impl Guard {
     pub(super) fn start(events: Sender<Event>) -> Result<Self, Failure> {
         let cannot =
             |error| Failure::new(NOT_EXECUTABLE, format!("can't start a process: {error}"));
-        let (socket, its) = UnixStream::pair().map_err(cannot)?;
-        fcntl_setfd(&its, FdFlags::empty()).map_err(|error| cannot(error.into()))?;
+        let (socket, guard_socket) = UnixStream::pair().map_err(cannot)?;
+        fcntl_setfd(&guard_socket, FdFlags::empty()).map_err(|error| cannot(error.into()))?;
         let program = std::env::current_exe().map_err(cannot)?;
         let mut command = Command::new(program);
-        command.arg0(NAME).arg(GUARD).arg(its.as_raw_fd().to_string());
+        command.arg0(NAME).arg(GUARD).arg(guard_socket.as_raw_fd().to_string());
         if !has_terminal() {
             // A signal that kills our group must not kill the guard.
             command.process_group(0);
         }
         let child = command.spawn().map_err(cannot)?;
-        protocol::report(socket.try_clone().map_err(cannot)?, events).map_err(cannot)?;
+        protocol::spawn_reader(socket.try_clone().map_err(cannot)?, events).map_err(cannot)?;
         Ok(Self { pid: Some(Pid::from_child(&child)), socket, child: Cell::new(Some(child)) })
     }
 
@@ -74,7 +75,7 @@ impl Guard {
         self.child.take();
     }
 
-    /// Has the guard start the command. The files stay open for as long as the command lives.
+    /// Makes the guard start the command. The command inherits `files`, and so keeps them open.
     pub(super) fn begin(
         &self,
         environment: &[String; VARIABLES.len()],
@@ -105,37 +106,39 @@ impl Guard {
             })
     }
 
-    pub(super) fn may_go_on_for(&self, time: Duration) {
-        self.tell(&format!("go {}", time.as_millis()));
+    pub(super) fn set_time_limit(&self, time: Duration) {
+        self.send_line(&format!("go {}", time.as_millis()));
     }
 
-    /// Has it tell whether it has got a signal, and then [`Event::AllTold`].
-    pub(super) fn ask_for(&self, signal: i32) {
-        self.tell(&format!("heard {signal}"));
+    /// Makes the guard report any pending signal, followed by [`Event::SignalsReported`].
+    pub(super) fn query_signal(&self, signal: i32) {
+        self.send_line(&format!("heard {signal}"));
     }
 
-    /// Asks the command's family to end, even if it is stopped. Returns whether all got the signal.
-    pub(super) fn ask_to_end(&self) -> bool {
-        let refused = family::signal(Signal::TERM, Reach::Near, self.pid);
-        family::signal(Signal::CONT, Reach::Near, self.pid);
+    /// Sends SIGTERM to the command's family, and SIGCONT in case it is stopped. Returns whether
+    /// every process could be signalled.
+    pub(super) fn terminate_family(&self) -> bool {
+        let refused = family::signal(Signal::TERM, SignalScope::Session, self.pid);
+        family::signal(Signal::CONT, SignalScope::Session, self.pid);
         refused.is_empty()
     }
 
-    /// Sends a signal to the command's family. Returns whether all got it.
-    pub(super) fn pass_on(&self, signal: i32) -> bool {
+    /// Sends a signal to the command's family. Returns whether every process could be signalled.
+    pub(super) fn forward_signal(&self, signal: i32) -> bool {
         Signal::from_named_raw(signal)
-            .is_none_or(|signal| family::signal(signal, Reach::Near, self.pid).is_empty())
+            .is_none_or(|signal| family::signal(signal, SignalScope::Session, self.pid).is_empty())
     }
 
     pub(super) fn kill_family(&self) {
-        family::signal(Signal::KILL, Reach::All, self.pid);
+        family::signal(Signal::KILL, SignalScope::All, self.pid);
     }
 
-    /// The command's parent was killed. The family is ours now, and the command itself was killed with it.
+    /// Kills and reaps the family after the guard was killed. The command itself died with the
+    /// guard, and its descendants are now our children.
     #[expect(clippy::unused_self, reason = "Windows needs it")]
-    pub(super) fn end_alone(&self) {
+    pub(super) fn kill_orphans(&self) {
         loop {
-            family::signal(Signal::KILL, Reach::All, None);
+            family::signal(Signal::KILL, SignalScope::All, None);
             loop {
                 match wait(WaitOptions::NOHANG) {
                     Ok(Some(_)) | Err(Errno::INTR) => {}
@@ -150,8 +153,8 @@ impl Guard {
         }
     }
 
-    fn tell(&self, what: &str) {
-        // An event reports its end.
+    fn send_line(&self, what: &str) {
+        // If the write fails, the guard has exited, which is reported as an event.
         let _ = (&self.socket).write_all(format!("{what}\n").as_bytes());
     }
 }

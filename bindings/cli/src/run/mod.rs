@@ -1,4 +1,4 @@
-//! `fencelock run`: a command runs while a lock is held, and not longer.
+//! `fencelock run`: runs a command while a lock is held, and never longer.
 
 mod ending;
 #[cfg(unix)]
@@ -12,6 +12,7 @@ mod parent;
 mod protocol;
 mod signals;
 mod status;
+mod supervisor;
 #[cfg_attr(windows, path = "windows/system.rs")]
 mod system;
 #[cfg(unix)]
@@ -19,7 +20,6 @@ mod terminal;
 mod waiting;
 #[cfg(windows)]
 mod windows;
-mod work;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, stderr};
@@ -33,14 +33,14 @@ use clap::{Args, Parser};
 use fencelock::blocking::{Client, Lease, Lock};
 use fencelock::{Error, ErrorDetail, ErrorKind};
 
-use self::ending::{Ending, Way};
+use self::ending::{EndReason, Ending};
 use self::metrics::Metrics;
 pub(crate) use self::parent::guard;
 pub(crate) use self::protocol::GUARD;
-use self::signals::Heard;
-use crate::exit::{self, BUSY, Failure, WRONG_USE};
-use crate::output::{flush, say};
-use crate::words::{held_for, who};
+use self::signals::Recipient;
+use crate::exit::{self, BUSY, Failure, USAGE};
+use crate::output::{flush, print_notice};
+use crate::wording::{held_for, holder_name};
 use crate::{Program, Server, duration};
 
 #[derive(Args, Debug)]
@@ -97,65 +97,68 @@ pub(crate) struct Run {
     server: Server,
 }
 
-/// The signal that asks the program to end while it waits; 0 for none.
-static ASKED_TO_END: AtomicI32 = AtomicI32::new(0);
+/// The terminating signal that was received, which cancels the wait for the lock; 0 for none.
+static TERMINATION_SIGNAL: AtomicI32 = AtomicI32::new(0);
 
-fn asked_to_end() -> Option<i32> {
-    Some(ASKED_TO_END.load(Ordering::Relaxed)).filter(|&signal| signal != 0)
+fn termination_signal() -> Option<i32> {
+    Some(TERMINATION_SIGNAL.load(Ordering::Relaxed)).filter(|&signal| signal != 0)
 }
 
-/// What may happen while a command runs.
+/// The events that are handled while a command runs.
 #[derive(Debug)]
 enum Event {
-    /// This program or the command's parent was sent a signal.
-    Signal(i32, Heard),
-    /// The command's parent has reported all such signals that it got.
-    AllTold(i32),
-    /// The command can't be started: the exit code, and why.
-    Failed(u8, String),
-    /// The command itself has ended, with this code; others of its family may live on.
-    Ended(u32),
-    /// The command has become a daemon, which would be killed at its parent's end.
+    /// This process or the guard received a signal.
+    Signal(i32, Recipient),
+    /// The guard has reported every signal of this number that it received.
+    SignalsReported(i32),
+    /// The command could not be started: the exit code, and the reason.
+    SpawnFailed(u8, String),
+    /// The command itself exited with this code; its descendants may still be running.
+    CommandExited(u32),
+    /// The command has become a daemon, so the guard must stay: its exit would kill the command.
     Detached,
-    /// Nobody is left.
-    Gone,
-    /// The command's parent has ended; without a word before it was killed.
-    Alone,
-    /// The lock.
+    /// The command and all its descendants have exited.
+    FamilyExited,
+    /// The guard has exited. Unless [`Event::FamilyExited`] came first, it was killed.
+    GuardExited,
+    /// The lease was lost.
     Lost,
 }
 
 impl Run {
-    /// Whether the name stands before `--`. `run $NAME -- sudo job` would take `sudo` for it if the variable is
-    /// empty, and run the job without. A name that begins with - has to stand behind.
-    pub(crate) fn is_named_by(&self, mut words: Vec<OsString>) -> bool {
+    /// Whether the lock's name precedes `--`. With an empty variable, `run $NAME -- sudo job` would
+    /// take `sudo` as the name, and run the job without it. A name that starts with `-` is exempt,
+    /// as it can only follow `--`.
+    pub(crate) fn has_name_before_separator(&self, mut words: Vec<OsString>) -> bool {
         let Some(end) = words.iter().position(|word| word == "--") else { return true };
         words.truncate(end);
         words.push("command".into());
         self.name.starts_with('-') || Program::try_parse_from(words).is_ok()
     }
 
-    pub(crate) fn carry_out(self) -> Result<u8, Failure> {
+    pub(crate) fn execute(self) -> Result<u8, Failure> {
         #[cfg(target_os = "linux")]
         if std::env::var_os(system::ENDS_WITH_PARENT).is_some() {
             system::end_with_parent();
         }
-        // From here on, a signal leaves time to note the end.
+        // Install the signal handlers first, so that a signalled run still records its outcome.
         let (sender, events) = signals::events()?;
         let begin = |file| Metrics::begin(file, &self.name);
         let mut metrics = self.metrics.as_deref().map(begin).transpose()?;
-        let ending = self.attempt(sender, &events, metrics.as_mut()).unwrap_or_else(Ending::tell);
+        let ending =
+            self.attempt(sender, &events, metrics.as_mut()).unwrap_or_else(Ending::from_failure);
         if let Some(metrics) = metrics {
             metrics.end(ending);
         }
         if let Some(signal) = ending.signal {
-            // A script that it is a step of ends, too, and systemd takes that for a good end.
-            exit::by_signal(signal);
+            // Dying by the signal also stops an enclosing script, and systemd counts it as a clean
+            // exit.
+            exit::terminate_by_signal(signal);
         }
         Ok(system::exit_with(ending.code))
     }
 
-    fn limits(&self) -> Result<work::Limits, Failure> {
+    fn limits(&self) -> Result<supervisor::Limits, Failure> {
         let (ttl, max_hold) = (self.ttl, self.max_hold);
         let grace = self.grace.unwrap_or_else(|| (ttl / 3).min(Duration::from_secs(5)));
         if grace > ttl / 3 {
@@ -163,9 +166,9 @@ impl Run {
                 "the grace time is {grace:?} and the TTL {ttl:?}; give a third of the TTL at most \
                  as --grace"
             );
-            return Err(Failure::new(WRONG_USE, what));
+            return Err(Failure::new(USAGE, what));
         }
-        Ok(work::Limits { grace, ttl, max_hold })
+        Ok(supervisor::Limits { grace, ttl, max_hold })
     }
 
     /// Acquires the lock, and runs the command.
@@ -177,60 +180,75 @@ impl Run {
     ) -> Result<Ending, Failure> {
         let limits = self.limits()?;
         system::adopt_orphans();
-        // Begun before anything that takes time.
+        // Start the guard before any step that can block.
         let guard = guard::Guard::start(sender.clone())?;
         let acquired = self.acquire();
-        if let (Err(_), Some(signal)) = (&acquired, asked_to_end()) {
-            // A script ends, too. What somebody has typed behind it in a line goes on, as nothing was begun.
-            let is_for_all =
-                !system::is_job() && signals::Signals::new(&guard).is_for_all(signal, events);
+        if let (Err(_), Some(signal)) = (&acquired, termination_signal()) {
+            // If the whole process group got the signal, die by it, so that an enclosing script
+            // stops. An interactive shell continues with the rest of its line, as no command was
+            // started.
+            let is_for_all = !system::is_interactive_job()
+                && signals::SignalRouter::new(&guard).is_for_all(signal, events);
             let code = system::code_after(signal);
-            return Ok(Ending { way: Way::Signal, code, signal: is_for_all.then_some(signal) });
+            return Ok(Ending {
+                reason: EndReason::Signal,
+                code,
+                signal: is_for_all.then_some(signal),
+            });
         }
         let (client, lease) = match acquired {
             Ok(acquired) => acquired,
-            // With `-n`, a taken lock is expected, as with `flock`; for a message, cron would send
+            // With `-n`, a taken lock is expected, as with `flock`. A message would make cron send
             // a mail.
-            Err(Refusal::Error(error)) if error.kind() == ErrorKind::AcquireTimeout => {
+            Err(AcquireError::Error(error)) if error.kind() == ErrorKind::AcquireTimeout => {
                 if error.detail() == Some(ErrorDetail::OpenTransaction) {
-                    // `show` would find no holder.
-                    say(&error.to_string());
-                } else if self.tells() || !self.nonblock {
-                    say(&format!(
+                    // `fencelock show` would list no holder, so print the error itself.
+                    print_notice(&error.to_string());
+                } else if self.prints_notices() || !self.nonblock {
+                    print_notice(&format!(
                         "another client holds the lock {0:?}; to see which: fencelock show {0:?}",
                         self.name
                     ));
                 }
-                let way = if self.nonblock { Way::Busy } else { Way::Timeout };
-                return Ok(Ending::new(way, self.conflict_exit_code));
+                let reason = if self.nonblock { EndReason::Busy } else { EndReason::Timeout };
+                return Ok(Ending::new(reason, self.conflict_exit_code));
             }
-            Err(Refusal::Error(error)) => return Err(error.into()),
-            Err(Refusal::Nested) => return Err(self.nested()),
+            Err(AcquireError::Error(error)) => return Err(error.into()),
+            Err(AcquireError::Nested) => return Err(self.nested_error()),
         };
         if self.server.verbose {
-            say(&format!("acquired the lock {:?} with fencing token {}", self.name, lease.fence()));
+            print_notice(&format!(
+                "acquired the lock {:?} with fencing token {}",
+                self.name,
+                lease.fence()
+            ));
         }
         if lease.is_done() {
-            self.tell_of_done(&client);
+            self.report_already_done(&client);
             client.close();
-            return Ok(Ending::new(Way::Done, 0));
+            return Ok(Ending::new(EndReason::Done, 0));
         }
         let outcome = thread::scope(|scope| {
             if let Some(metrics) = metrics {
-                // A slow disk must not delay the command's start, or the watch over its lease.
+                // A slow disk must not delay the command's start, or the supervision of its lease.
                 let fence = lease.fence();
-                let _ = thread::Builder::new().spawn_scoped(scope, move || metrics.running(fence));
+                let _ =
+                    thread::Builder::new().spawn_scoped(scope, move || metrics.record_start(fence));
             }
-            self.work(&lease, sender, events, &guard, limits)
+            self.run_command(&lease, sender, events, &guard, limits)
         });
         client.close();
         let outcome = outcome?;
-        let way = if outcome.was_ended { Way::Lost } else { Way::of_command(outcome.code()) };
-        Ok(Ending { way, code: outcome.code(), signal: outcome.signal() })
+        let reason = if outcome.was_terminated {
+            EndReason::Lost
+        } else {
+            EndReason::of_command(outcome.code())
+        };
+        Ok(Ending { reason, code: outcome.code(), signal: outcome.signal() })
     }
 
-    fn nested(&self) -> Failure {
-        let code = if self.wait.is_some() { self.conflict_exit_code } else { WRONG_USE };
+    fn nested_error(&self) -> Failure {
+        let code = if self.wait.is_some() { self.conflict_exit_code } else { USAGE };
         let what = format!(
             "the lock {:?} is held by the fencelock run around this one, which would wait for \
              itself; take the lock once, or use two names",
@@ -239,18 +257,22 @@ impl Run {
         Failure::new(code, what)
     }
 
-    /// Whether somebody reads what is not an error.
-    fn tells(&self) -> bool {
+    /// Whether to print informational messages: with `--verbose`, or on a terminal.
+    fn prints_notices(&self) -> bool {
         self.server.verbose || stderr().is_terminal()
     }
 
-    fn tell_of_done(&self, client: &Client) {
+    fn report_already_done(&self, client: &Client) {
         let seen = client.inspect(&fencelock::mark_of(&self.name));
-        if self.tells()
+        if self.prints_notices()
             && let Some(holder) = seen.ok().and_then(|seen| seen.holders.into_iter().next())
         {
             let ago = held_for(&holder).unwrap_or_default();
-            say(&format!("{:?} was done by {} {ago} ago", self.name, who(&holder)));
+            print_notice(&format!(
+                "{:?} was done by {} {ago} ago",
+                self.name,
+                holder_name(&holder)
+            ));
         }
     }
 
@@ -261,77 +283,82 @@ impl Run {
             lock = lock.slots(count);
         }
         if let Some(every) = self.once_every {
-            // Cron does not start all hosts at the same time, nor after the same time again.
+            // Cron's start times vary between hosts and between periods, so allow half a period.
             lock = lock.once_in(every / 2);
         }
         lock.check()?;
         Ok(lock)
     }
 
-    fn acquire(&self) -> Result<(Client, Lease), Refusal> {
+    fn acquire(&self) -> Result<(Client, Lease), AcquireError> {
         let waiting =
-            waiting::Waiting::new(if self.nonblock { Some(Duration::ZERO) } else { self.wait });
-        // From now on it can be had.
-        drop(system::life());
-        let client = waiting.insist(|left| self.server.connect_within(left))?;
+            waiting::WaitLimit::new(if self.nonblock { Some(Duration::ZERO) } else { self.wait });
+        // Call this before connecting, so that the liveness files of a `file:` store can be
+        // inherited.
+        drop(system::liveness_files());
+        let client = waiting.retry(|left| self.server.connect_within(left))?;
         let lock = self.lock(&client)?;
         if !self.nonblock && self.is_nested(&client)? {
-            return Err(Refusal::Nested);
+            return Err(AcquireError::Nested);
         }
         let _status = (!self.nonblock).then(|| status::Status::show(&client, lock.name()));
-        let mut interrupt = || asked_to_end().is_some();
-        match waiting.insist(|left| lock.acquire_with(left, Some(&mut interrupt))) {
+        let mut interrupt = || termination_signal().is_some();
+        match waiting.retry(|left| lock.acquire_with(left, Some(&mut interrupt))) {
             Ok(lease) => Ok((client, lease)),
             Err(error) => {
-                // After a signal there is no time to leave the queue.
+                // Leave the queue now: dying by a signal skips the normal cleanup.
                 client.close();
                 Err(error.into())
             }
         }
     }
 
-    fn work(
+    fn run_command(
         &self,
         lease: &Lease,
         sender: Sender<Event>,
         events: &Receiver<Event>,
         guard: &guard::Guard,
-        limits: work::Limits,
-    ) -> Result<work::Outcome, Failure> {
+        limits: supervisor::Limits,
+    ) -> Result<supervisor::Outcome, Failure> {
         let (fence, slot) = (lease.fence().to_string(), lease.slot().to_string());
         let environment = [self.name.clone(), fence, slot, self.held(lease)];
-        // What was said before comes before what the command says.
+        // Our messages must precede the command's output.
         flush();
         let foreground = system::Foreground::ours();
-        // If we are killed, a file: store keeps the lock until the command is gone.
-        let life = system::life();
-        guard.begin(&environment, &self.command, &life)?;
-        let work = work::Work { lease, guard, limits, tells: self.tells() };
-        let outcome = work.supervise(sender, events)?;
+        // If we are killed, these files make a `file:` store keep the lock until the command exits.
+        let liveness_files = system::liveness_files();
+        guard.begin(&environment, &self.command, &liveness_files)?;
+        let supervisor =
+            supervisor::Supervisor { lease, guard, limits, prints_notices: self.prints_notices() };
+        let outcome = supervisor.supervise(sender, events)?;
         if let Some(foreground) = foreground {
             foreground.restore();
         }
-        // If the command was killed, another host runs it. If it has failed, the readers of its
-        // output decide.
-        if self.once_every.is_some() && system::is_own(outcome.code()) && !outcome.was_ended {
+        // If the command was killed, another host runs the job. A command that failed by itself
+        // counts as done: an operator decides whether to repeat it.
+        if self.once_every.is_some()
+            && system::is_normal_exit(outcome.code())
+            && !outcome.was_terminated
+        {
             lease.mark_done_with(None)?;
         }
         match lease.release() {
-            // The command has ended, but may have run without the lock at the end.
-            Err(error) if error.loss().is_some() && !outcome.was_ended => Err(error.into()),
+            // The command finished, but its last moments may have run without the lock.
+            Err(error) if error.loss().is_some() && !outcome.was_terminated => Err(error.into()),
             _ => Ok(outcome),
         }
     }
 }
 
-/// Why there is no lease.
-enum Refusal {
+/// Why the lock was not acquired.
+enum AcquireError {
     Error(Error),
-    /// A run around this one has it.
+    /// An enclosing `fencelock run` holds the lock.
     Nested,
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for AcquireError {
     fn from(error: Error) -> Self {
         Self::Error(error)
     }

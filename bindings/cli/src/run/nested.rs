@@ -1,5 +1,5 @@
-//! A command that runs under a lock and runs another one under the same lock would wait for itself for ever. So each
-//! finds in its environment what the runs around it hold.
+//! Detects nested runs. A run inside another run of the same lock would wait for itself forever, so
+//! each run passes the locks that it and its enclosing runs hold in an environment variable.
 
 use fencelock::blocking::{Client, Lease};
 use fencelock::{Error, ErrorKind};
@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 
 use super::{Run, system};
 
-/// A list of locks, each with the fence by which the server knows whether it is held still.
+/// The variable with the JSON list of held locks. Each entry's fencing token shows whether that
+/// lease is still among the server's holders.
 pub(super) const HELD: &str = "FENCELOCK_HELD";
 
 impl Run {
-    /// What the runs around this command hold, this one included.
+    /// Returns the command's value of [`HELD`]: the locks of the enclosing runs, and this one.
     pub(super) fn held(&self, lease: &Lease) -> String {
-        let mut held = around();
+        let mut held = enclosing_locks();
         held.push(json!({
             "name": self.name, "fence": lease.fence(), "session": system::session(),
             "shares": self.shares(),
@@ -21,24 +22,24 @@ impl Run {
         Value::from(held).to_string()
     }
 
-    /// Whether others may hold it beside this one.
+    /// Whether other clients may hold the lock at the same time as this run.
     fn shares(&self) -> bool {
         self.shared || self.slots.is_some_and(|count| count > 1)
     }
 
-    /// Whether this run would wait for one that waits for it.
+    /// Whether this run would wait for an enclosing run, which in turn waits for this one.
     pub(super) fn is_nested(&self, client: &Client) -> Result<bool, Error> {
         let is_ours = |held: &&Value| {
             let is_daemon = held["session"] != system::session() && !system::has_terminal();
             held["name"] == *self.name && !is_daemon
         };
-        let mut held = around();
+        let mut held = enclosing_locks();
         held.retain(|held| is_ours(&held));
         if held.is_empty() {
             return Ok(false);
         }
         let seen = match client.inspect(&self.name) {
-            // A user who may not inspect locks waits like the others.
+            // Without the permission to inspect locks, skip the check and wait normally.
             Err(error) if error.kind() == ErrorKind::Denied => return Ok(false),
             seen => seen?,
         };
@@ -50,20 +51,21 @@ impl Run {
         }
         let is_full = match self.slots {
             Some(count) => held.len() >= count as usize,
-            // A waiter beside a reader is a writer, or waits behind one. A writer may give up
-            // sooner than we.
+            // A waiter on a shared lock is a writer, or queued behind one, so we would queue behind
+            // a writer that waits for the enclosing run. With `--wait`, that writer may give up
+            // first.
             None => self.wait.is_none() && seen.waiters > 0 && !held.is_empty(),
         };
         Ok(is_full || held.iter().any(|held| held["shares"] != true))
     }
 }
 
-fn around() -> Vec<Value> {
+fn enclosing_locks() -> Vec<Value> {
     let ours = std::env::var(HELD).ok().or_else(inherited).unwrap_or_default();
     serde_json::from_str(&ours).unwrap_or_default()
 }
 
-/// `sudo` clears the environment, but may let us read that of the processes above us.
+/// Reads [`HELD`] from the environment of an ancestor, if permitted, since `sudo` clears ours.
 fn inherited() -> Option<String> {
     system::ancestors().find_map(|pid| {
         let environment = std::fs::read(format!("/proc/{pid}/environ")).ok()?;

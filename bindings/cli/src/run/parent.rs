@@ -1,5 +1,5 @@
-//! The command's parent: a process that starts the command, tells what becomes of it, and kills it if `fencelock
-//! run` is killed, or stands still for so long that the lock would be lost.
+//! The guard process: it starts the command as its child, and reports the command's exit. It kills
+//! the command if `fencelock run` is killed, or stalls for so long that the lock would be lost.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -21,53 +21,53 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
 
-use super::family::{self, Reach};
+use super::family::{self, SignalScope};
 use super::protocol::VARIABLES;
 use super::signals;
 use super::system::{ENDS_WITH_PARENT, SIGNALLED, adopt_orphans, has_terminal};
 use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND};
 
 enum Event {
-    /// The command and its variables, as `command` reads them.
+    /// The values of the variables, followed by the command line: see `command`.
     Run(Vec<OsString>),
-    /// For so long the command may go on.
-    GoOn(Duration),
-    /// `fencelock run` was killed.
-    Left,
-    /// The command itself has ended, with this code; its family may live on.
-    Ended(u8),
+    /// How much longer the command may run.
+    TimeLimit(Duration),
+    /// `fencelock run` has exited or was killed.
+    RunExited,
+    /// The command itself exited with this code; its descendants may still be running.
+    CommandExited(u8),
     /// No child is left.
-    Nobody,
+    NoChildren,
 }
 
-/// What the process does.
+/// The entry point of the guard process.
 pub(crate) fn guard(socket: RawFd) -> Result<u8, Failure> {
-    // If the connection is broken, the process can only end.
+    // Without a working connection, the guard can only exit.
     let lost = |error: std::io::Error| Failure::new(NOT_EXECUTABLE, error.to_string());
-    let socket = own(socket).map_err(lost)?;
+    let socket = take_ownership(socket).map_err(lost)?;
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(c"command-guard");
     adopt_orphans();
-    let heard = Arc::new(AtomicUsize::new(0));
-    // First, as it must not be set after the signal was reported.
-    for signal in signals::PASSED_ON.into_iter().filter(|&signal| !signals::is_ignored(signal)) {
+    let received = Arc::new(AtomicUsize::new(0));
+    // Register the flag first: it must be set before the listener reports the signal and clears it.
+    for signal in signals::FORWARDED.into_iter().filter(|&signal| !signals::is_ignored(signal)) {
         let number = usize::try_from(signal).unwrap_or(0);
-        let _ = signal_hook::flag::register_usize(signal, heard.clone(), number);
+        let _ = signal_hook::flag::register_usize(signal, received.clone(), number);
     }
-    let (told, untold) = (socket.try_clone().map_err(lost)?, heard.clone());
-    // Ctrl-Z stops the job, but must not stop the process that watches the time.
+    let (reporter, unreported) = (socket.try_clone().map_err(lost)?, received.clone());
+    // Ctrl-Z stops the job, but must not stop the guard, which enforces the deadline.
     signals::listen(&[SIGTSTP, SIGTTIN, SIGTTOU], move |signal| {
-        if signals::PASSED_ON.contains(&signal) {
-            tell(&told, &format!("heard {signal}"));
-            untold.store(0, Ordering::Release);
+        if signals::FORWARDED.contains(&signal) {
+            send_line(&reporter, &format!("heard {signal}"));
+            unreported.store(0, Ordering::Release);
         }
     })?;
     let (sender, events) = channel();
-    let inbox = Inbox { socket: socket.try_clone().map_err(lost)?, heard };
+    let inbox = Inbox { socket: socket.try_clone().map_err(lost)?, received };
     let read = sender.clone();
     thread::spawn(move || inbox.read_all(&read));
     let Ok(Event::Run(words)) = events.recv() else {
-        // It has ended without a command.
+        // `fencelock run` exited without sending a command.
         return Ok(0);
     };
     let mut command = command(words);
@@ -76,37 +76,37 @@ pub(crate) fn guard(socket: RawFd) -> Result<u8, Failure> {
         Err(error) => {
             let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
             let program = command.get_program().to_string_lossy().replace('\n', " ");
-            tell(&socket, &format!("failed {code} {program}: {error}"));
+            send_line(&socket, &format!("failed {code} {program}: {error}"));
             return Ok(0);
         }
     };
-    // The reader of the command's output must not wait for us.
+    // Close our standard streams, so that a reader of the command's output doesn't wait for us.
     if let Ok(nothing) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(&nothing);
         let _ = rustix::stdio::dup2_stdout(&nothing);
         let _ = rustix::stdio::dup2_stderr(&nothing);
     }
     thread::spawn(move || wait_for_all(leader, &sender));
-    Parent { leader, events, socket }.mind();
+    Parent { leader, events, socket }.supervise();
     Ok(0)
 }
 
 #[expect(unsafe_code, reason = "a descriptor's number says nothing of who owns it")]
-fn own(socket: RawFd) -> std::io::Result<UnixStream> {
-    // SAFETY: this process was started with it, and nobody else knows it.
+fn take_ownership(socket: RawFd) -> std::io::Result<UnixStream> {
+    // SAFETY: this process inherited the descriptor at its start, and nothing else owns it.
     let socket = unsafe { UnixStream::from_raw_fd(socket) };
     fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
     Ok(socket)
 }
 
-/// What `fencelock run` says.
+/// Reads the requests of `fencelock run`.
 struct Inbox {
     socket: UnixStream,
     /// A signal that was received and not reported yet, or 0.
-    heard: Arc<AtomicUsize>,
+    received: Arc<AtomicUsize>,
 }
 
-/// Files that come with what is read are inherited: the command has them, too, for as long as it lives.
+/// Descriptors that arrive with the data are leaked on purpose, so that the command inherits them.
 impl Read for &Inbox {
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -131,27 +131,29 @@ impl Inbox {
             let number: u64 = number.parse().unwrap_or(0);
             match what {
                 "run" => {
-                    // Words that are not whole are none: we are alone.
+                    // An incomplete command means that `fencelock run` was killed, so it is not
+                    // run.
                     let words = (0..number).map_while(|_| word(&mut text)).collect::<Vec<_>>();
                     if words.len() as u64 == number {
                         let _ = events.send(Event::Run(words));
                     }
                 }
-                "go" => drop(events.send(Event::GoOn(Duration::from_millis(number)))),
+                "go" => drop(events.send(Event::TimeLimit(Duration::from_millis(number)))),
                 "heard" => {
-                    let is_untold =
-                        || self.heard.load(Ordering::Acquire) != 0 || signals::is_pending(number);
+                    let is_unreported = || {
+                        self.received.load(Ordering::Acquire) != 0 || signals::is_pending(number)
+                    };
                     let end = Instant::now() + Duration::from_secs(1);
-                    while is_untold() && Instant::now() < end {
+                    while is_unreported() && Instant::now() < end {
                         thread::sleep(Duration::from_millis(1));
                     }
-                    tell(&self.socket, &format!("told {number}"));
+                    send_line(&self.socket, &format!("told {number}"));
                 }
                 _ => {}
             }
             line.clear();
         }
-        let _ = events.send(Event::Left);
+        let _ = events.send(Event::RunExited);
     }
 }
 
@@ -161,7 +163,7 @@ fn word(text: &mut impl BufRead) -> Option<OsString> {
     word.pop().filter(|&end| end == 0).map(|_| OsString::from_vec(word))
 }
 
-/// The values of its variables come first.
+/// Builds the command. `words` has the values of [`VARIABLES`], followed by the command line.
 fn command(words: Vec<OsString>) -> Command {
     let mut words = words.into_iter();
     let variables: Vec<_> = VARIABLES.into_iter().zip(words.by_ref()).collect();
@@ -170,7 +172,8 @@ fn command(words: Vec<OsString>) -> Command {
     command
 }
 
-/// Called on the main thread: by the end of that the kernel knows our own.
+/// Spawns the command. Call it on the main thread: Linux sends the parent-death signal when the
+/// spawning thread exits.
 #[cfg_attr(
     target_os = "linux",
     expect(unsafe_code, reason = "there is no safe way to do something between fork and exec")
@@ -184,24 +187,24 @@ fn start(command: &mut Command) -> std::io::Result<Pid> {
         let us = rustix::process::getpid();
         let end_with_us = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            // We may have been killed before.
+            // The guard may have been killed before the death signal was set.
             if rustix::process::getppid() == Some(us) { Ok(()) } else { Err(Errno::SRCH.into()) }
         };
-        // SAFETY: it calls prctl and getppid, and allocates nothing.
+        // SAFETY: the closure only calls prctl and getppid, and allocates nothing.
         unsafe { command.pre_exec(end_with_us) };
     }
     command.spawn().map(|child| Pid::from_child(&child))
 }
 
-/// An orphan becomes our child, so that we notice its end.
+/// Reaps children until none is left. These include the command's orphans, which we adopt.
 fn wait_for_all(leader: Pid, events: &Sender<Event>) {
     loop {
         match wait(WaitOptions::empty()) {
             Ok(Some((process, status))) if process == leader => {
-                let _ = events.send(Event::Ended(code(status)));
+                let _ = events.send(Event::CommandExited(code(status)));
             }
             Ok(_) | Err(Errno::INTR) => {}
-            Err(_) => return drop(events.send(Event::Nobody)),
+            Err(_) => return drop(events.send(Event::NoChildren)),
         }
     }
 }
@@ -212,28 +215,29 @@ fn code(status: WaitStatus) -> u8 {
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
-fn tell(mut socket: &UnixStream, what: &str) {
-    // In one piece, as others write there, too. An event reports its end.
+fn send_line(mut socket: &UnixStream, what: &str) {
+    // Use a single write, as several threads share the socket. A closed socket is reported as an
+    // event.
     let _ = socket.write_all(format!("{what}\n").as_bytes());
 }
 
-/// What has been killed, or left behind, is looked for so often.
-const OFTEN: Duration = Duration::from_millis(50);
+/// The longest interval between checks for processes that were killed or left behind.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Looks again and again, and ever more seldom.
-struct Pace {
+/// The interval between scans of the process table, which grows exponentially.
+struct Backoff {
     pause: Duration,
-    most: Duration,
+    max: Duration,
 }
 
-impl Pace {
-    fn new(most: Duration) -> Self {
-        Self { pause: Duration::from_millis(1), most }
+impl Backoff {
+    fn new(max: Duration) -> Self {
+        Self { pause: Duration::from_millis(1), max }
     }
 
-    /// A look may take long where there are many processes.
-    fn next(&mut self, look: Duration) {
-        self.pause = (self.pause * 2).min(self.most).max(look * 20);
+    /// Doubles the interval. It is at least 20 times the scan's duration, as a large table is slow.
+    fn next(&mut self, scan_time: Duration) {
+        self.pause = (self.pause * 2).min(self.max).max(scan_time * 20);
     }
 }
 
@@ -244,61 +248,66 @@ struct Parent {
 }
 
 impl Parent {
-    /// Returns when nobody is left.
-    fn mind(&self) {
+    /// Supervises the command, and returns when its whole family has exited.
+    fn supervise(&self) {
         let mut until = None::<Instant>;
-        let (mut is_left, mut has_ended) = (false, false);
-        // In a terminal the command may leave us by itself, as it leads no group.
-        let mut leaves = has_terminal();
-        let mut pace = Pace::new(Duration::from_secs(1));
+        let (mut has_run_exited, mut has_ended) = (false, false);
+        // In a terminal the command leads no process group, so it can call `setsid` and become a
+        // daemon.
+        let mut may_detach = has_terminal();
+        let mut backoff = Backoff::new(Duration::from_secs(1));
         loop {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-            let is_over = is_left || left.is_some_and(|left| left.is_zero());
-            let looks = is_over || has_ended || leaves;
-            let most = if is_over { OFTEN } else { Duration::MAX };
-            let pause = looks.then(|| pace.pause.min(most));
+            let is_over = has_run_exited || left.is_some_and(|left| left.is_zero());
+            let should_scan = is_over || has_ended || may_detach;
+            let max = if is_over { POLL_INTERVAL } else { Duration::MAX };
+            let pause = should_scan.then(|| backoff.pause.min(max));
             let pause = [pause, left.filter(|left| !left.is_zero())].into_iter().flatten().min();
             if is_over {
-                family::signal(Signal::KILL, Reach::All, None);
+                family::signal(Signal::KILL, SignalScope::All, None);
             }
             match self.events.recv_timeout(pause.unwrap_or(Duration::MAX)) {
-                Ok(Event::GoOn(time)) => until = Instant::now().checked_add(time),
-                Ok(Event::Left) => is_left = true,
+                Ok(Event::TimeLimit(time)) => until = Instant::now().checked_add(time),
+                Ok(Event::RunExited) => has_run_exited = true,
                 Ok(Event::Run(_)) => {}
-                Ok(Event::Ended(code)) => {
-                    tell(&self.socket, &format!("ended {code}"));
-                    (has_ended, leaves) = (true, false);
-                    pace = Pace::new(OFTEN);
+                Ok(Event::CommandExited(code)) => {
+                    send_line(&self.socket, &format!("ended {code}"));
+                    (has_ended, may_detach) = (true, false);
+                    backoff = Backoff::new(POLL_INTERVAL);
                 }
-                Ok(Event::Nobody) | Err(RecvTimeoutError::Disconnected) => {
-                    return self.end(is_left);
+                Ok(Event::NoChildren) | Err(RecvTimeoutError::Disconnected) => {
+                    return self.end(has_run_exited);
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     let begun = Instant::now();
-                    // Somebody may have become our child while we looked.
+                    // Check twice, as an orphan may have become our child during the first scan.
                     if has_ended && !family::has_children() && !family::has_children() {
-                        return self.end(is_left);
+                        return self.end(has_run_exited);
                     }
-                    if leaves && family::has_left(self.leader) {
-                        tell(&self.socket, "detached");
-                        tell(&self.socket, "ended 0");
-                        tell(&self.socket, "gone");
-                        return self.outlive();
+                    if may_detach && family::is_daemon(self.leader) {
+                        send_line(&self.socket, "detached");
+                        send_line(&self.socket, "ended 0");
+                        send_line(&self.socket, "gone");
+                        return self.wait_for_daemon();
                     }
-                    pace.next(begun.elapsed());
+                    backoff.next(begun.elapsed());
                 }
             }
         }
     }
 
-    /// Nobody is left. The signal that has ended them may be for all, and reach us last: we still listen.
-    fn end(&self, is_left: bool) {
-        tell(&self.socket, "gone");
-        while !is_left && !matches!(self.events.recv(), Ok(Event::Left) | Err(_)) {}
+    /// Reports that the family has exited, and waits for `fencelock run` to exit. The signal that
+    /// ended the family may have gone to the whole group and reach us last, and must be reported.
+    fn end(&self, has_run_exited: bool) {
+        send_line(&self.socket, "gone");
+        while !has_run_exited && !matches!(self.events.recv(), Ok(Event::RunExited) | Err(_)) {}
     }
 
-    /// The kernel kills the command if we end: so we don't, as long as it is a daemon.
-    fn outlive(&self) {
-        while !matches!(self.events.recv(), Ok(Event::Ended(_) | Event::Nobody) | Err(_)) {}
+    /// Waits for a command that has become a daemon, as the kernel would kill it at our exit.
+    fn wait_for_daemon(&self) {
+        while !matches!(
+            self.events.recv(),
+            Ok(Event::CommandExited(_) | Event::NoChildren) | Err(_)
+        ) {}
     }
 }

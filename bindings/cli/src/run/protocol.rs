@@ -1,24 +1,27 @@
-//! What `fencelock run` and the command's parent agree on, on every system.
+//! The protocol between `fencelock run` and the guard, on all platforms.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::mpsc::Sender;
 use std::thread;
 
 use super::Event;
-use super::signals::Heard;
+use super::signals::Recipient;
 
-/// The subcommand that the command's parent is started by.
+/// The hidden subcommand that starts the guard.
 pub(crate) const GUARD: &str = "guard-of-a-command";
-/// What the command finds in its environment.
+/// The environment variables that are set for the command.
 pub(super) const VARIABLES: [&str; 4] =
     ["FENCELOCK_NAME", "FENCELOCK_FENCE", "FENCELOCK_SLOT", super::nested::HELD];
 
-/// Turns the answers of the command's parent into events, on a new thread.
-pub(super) fn report(answers: impl Read + Send + 'static, events: Sender<Event>) -> io::Result<()> {
+/// Spawns a thread that turns the guard's messages into events.
+pub(super) fn spawn_reader(
+    responses: impl Read + Send + 'static,
+    events: Sender<Event>,
+) -> io::Result<()> {
     let read = move || {
-        let lines = BufReader::new(answers).lines().map_while(Result::ok);
-        // It tells of the end of all before its own.
-        let all = lines.filter_map(|line| understand(&line)).chain([Event::Alone]);
+        let lines = BufReader::new(responses).lines().map_while(Result::ok);
+        // The end of the stream means that the guard has exited.
+        let all = lines.filter_map(|line| parse_event(&line)).chain([Event::GuardExited]);
         for event in all {
             if events.send(event).is_err() {
                 return;
@@ -28,19 +31,19 @@ pub(super) fn report(answers: impl Read + Send + 'static, events: Sender<Event>)
     thread::Builder::new().spawn(read).map(drop)
 }
 
-/// The other side of [`super::parent`]'s `tell`.
-fn understand(line: &str) -> Option<Event> {
+/// Parses a line that `send_line` in [`super::parent`] wrote.
+fn parse_event(line: &str) -> Option<Event> {
     let (what, more) = line.split_once(' ').unwrap_or((line, ""));
     match what {
-        "heard" => Some(Event::Signal(more.parse().ok()?, Heard::There)),
-        "told" => Some(Event::AllTold(more.parse().ok()?)),
+        "heard" => Some(Event::Signal(more.parse().ok()?, Recipient::Guard)),
+        "told" => Some(Event::SignalsReported(more.parse().ok()?)),
         "failed" => {
             let (code, why) = more.split_once(' ')?;
-            Some(Event::Failed(code.parse().ok()?, why.to_owned()))
+            Some(Event::SpawnFailed(code.parse().ok()?, why.to_owned()))
         }
-        "ended" => Some(Event::Ended(more.parse().ok()?)),
+        "ended" => Some(Event::CommandExited(more.parse().ok()?)),
         "detached" => Some(Event::Detached),
-        "gone" => Some(Event::Gone),
+        "gone" => Some(Event::FamilyExited),
         _ => None,
     }
 }

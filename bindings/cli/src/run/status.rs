@@ -1,4 +1,4 @@
-//! One line on the terminal during a wait: the holder, since when, and the number of waiters.
+//! The status line shown during a wait: the holder, its hold time, and the number of waiters.
 
 use std::io::{IsTerminal, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,13 +9,13 @@ use fencelock::Inspection;
 use fencelock::blocking::Client;
 
 use crate::output::write;
-use crate::words::has_it;
+use crate::wording::describe_hold;
 
-/// A short wait is not worth a line.
-const FIRST: Duration = Duration::from_millis(500);
-const NEXT: Duration = Duration::from_secs(2);
+/// The delay before the line first appears, so that a short wait shows nothing.
+const INITIAL_DELAY: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Is shown until it is dropped, and then gone at once: the terminal is the command's from there on.
+/// Shows the status line. Dropping it erases the line at once, before the command's output starts.
 #[derive(Debug)]
 pub(super) struct Status(Arc<Mutex<Line>>);
 
@@ -33,10 +33,10 @@ impl Status {
         }
         let (client, name, status) = (client.clone(), name.to_owned(), shared.clone());
         thread::spawn(move || {
-            let mut pause = FIRST;
+            let mut pause = INITIAL_DELAY;
             loop {
                 thread::sleep(pause);
-                pause = NEXT;
+                pause = REFRESH_INTERVAL;
                 let seen = client.inspect(&name);
                 let mut status = status.lock().unwrap_or_else(PoisonError::into_inner);
                 if status.is_over {
@@ -74,5 +74,5 @@ fn text(seen: &Inspection) -> String {
         0 | 1 => String::new(),
         waiters => format!(", {waiters} in the queue"),
     };
-    format!("waiting for {:?}: {}{others}", seen.name, has_it(holder))
+    format!("waiting for {:?}: {}{others}", seen.name, describe_hold(holder))
 }

@@ -1,4 +1,4 @@
-//! The terminal, if there is one. The command shares it with us, and with the pipeline or script that we are part of.
+//! The controlling terminal, which we share with the command and any enclosing pipeline or script.
 
 use std::fs::File;
 
@@ -20,7 +20,8 @@ impl Foreground {
         (tcgetpgrp(&terminal).ok()? == group).then_some(Self { terminal, group })
     }
 
-    /// A shell that the command had started, and that was killed, leaves the terminal to nobody.
+    /// Takes the foreground back if its group no longer exists, as after the command's shell was
+    /// killed.
     pub(super) fn restore(&self) {
         let is_lost = |group: Pid| group != self.group && test_kill_process_group(group).is_err();
         if tcgetpgrp(&self.terminal).is_ok_and(is_lost) {
@@ -28,8 +29,8 @@ impl Foreground {
         }
     }
 
-    /// A process in the background that changes the foreground is stopped, unless the signal for it
-    /// is blocked.
+    /// Makes our group the foreground. SIGTTOU is blocked meanwhile, as it would stop a background
+    /// process that does this.
     #[expect(unsafe_code, reason = "there is no safe interface for a thread's blocked signals")]
     fn take(&self) {
         let mut only = std::mem::MaybeUninit::<libc::sigset_t>::uninit();

@@ -1,4 +1,4 @@
-//! Fits texts into the cells of a terminal, of which a letter takes none, one or two.
+//! Fits text into terminal cells. A character is zero, one or two cells wide.
 
 use ratatui::style::Style;
 use ratatui::text::Span;
@@ -7,12 +7,13 @@ pub(super) fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// The text, without its middle if it is wider than `most`: names often differ only at their end.
-pub(super) fn fit(text: &str, most: usize) -> String {
-    if width(text) <= most {
+/// Cuts out the middle of a text that is wider than `max_width`, as names often differ only at the
+/// end.
+pub(super) fn fit(text: &str, max_width: usize) -> String {
+    if width(text) <= max_width {
         return text.to_owned();
     }
-    let Some(room) = most.checked_sub(1) else { return String::new() };
+    let Some(room) = max_width.checked_sub(1) else { return String::new() };
     let span = Span::raw(text);
     let letters: Vec<_> = span.styled_graphemes(Style::new()).map(|letter| letter.symbol).collect();
     let head = letters[..fitting(letters.iter(), room.div_ceil(2))].concat();
@@ -20,7 +21,7 @@ pub(super) fn fit(text: &str, most: usize) -> String {
     format!("{head}…{}", letters[letters.len() - tail..].concat())
 }
 
-/// How many of these letters have room.
+/// Returns how many of the characters fit into `room` cells.
 fn fitting<'a>(letters: impl Iterator<Item = &'a &'a str>, room: usize) -> usize {
     let mut used = 0;
     letters
@@ -31,14 +32,14 @@ fn fitting<'a>(letters: impl Iterator<Item = &'a &'a str>, room: usize) -> usize
         .count()
 }
 
-/// The text at the left of exactly so many cells.
+/// Left-aligns the text in exactly `cells` cells.
 pub(super) fn left(text: &str, cells: usize) -> String {
     let text = fit(text, cells);
     let blank = " ".repeat(cells.saturating_sub(width(&text)));
     text + &blank
 }
 
-/// The text at the right of exactly so many cells.
+/// Right-aligns the text in exactly `cells` cells.
 pub(super) fn right(text: &str, cells: usize) -> String {
     let text = fit(text, cells);
     " ".repeat(cells.saturating_sub(width(&text))) + &text

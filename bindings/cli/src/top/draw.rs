@@ -15,8 +15,8 @@ use super::keys::KEYS;
 use super::tables;
 use super::view::{Dialog, View};
 use crate::duration;
-use crate::output::visible;
-use crate::words::{self, CHANGED, FOR, LONGEST, RELEASE_QUESTION, WAIT};
+use crate::output::escape_controls;
+use crate::wording::{self, CHANGED, FOR, LONGEST, RELEASE_QUESTION, WAIT};
 
 /// What the columns mean, for the help.
 const COLUMNS: [(&str, &str); 4] = [
@@ -29,7 +29,7 @@ const COLUMNS: [(&str, &str); 4] = [
 pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
     let area = frame.area();
     let cells = usize::from(area.width);
-    // A low terminal is for the locks.
+    // In a short terminal, the table gets the space instead of the header.
     let notes = u16::try_from(view.notes.len()).unwrap_or(u16::MAX).min(area.height / 4);
     let header = if area.height < 8 { 1 } else { 3 + notes };
     let [above, middle, below] = Layout::vertical([Length(header), Fill(1), Length(1)]).areas(area);
@@ -54,14 +54,14 @@ pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
     }
 }
 
-/// The server, and how old the picture is. The age is the last to give way.
+/// Returns the title line: the server, and the age of the data. The server's name is cut first.
 fn title(view: &View, cells: usize) -> Line<'static> {
     let ago = |at: Instant| match at.elapsed() {
         age if age.as_secs() < 2 => "just now".to_owned(),
-        age => format!("{} ago", duration::shown(age)),
+        age => format!("{} ago", duration::format_duration(age)),
     };
-    let shown = view.details.and(view.selected()).map(|known| known.look.at);
-    let oldest = view.on_screen().map(|known| known.look.at).min();
+    let shown = view.details.and(view.selected()).map(|tracked| tracked.snapshot.at);
+    let oldest = view.on_screen().map(|tracked| tracked.snapshot.at).min();
     let age = match (view.listed.map(ago), shown.or(oldest).map(ago)) {
         (None, _) if view.failure().is_some() => "no answer".red().bold(),
         (None, _) => "looking …".into(),
@@ -71,7 +71,7 @@ fn title(view: &View, cells: usize) -> Line<'static> {
         (Some(all), Some(these)) if these != all => format!("seen {these}, all locks {all}").into(),
         (Some(all), _) => format!("seen {all}").into(),
     };
-    let server = left(&visible(&view.server), cells.saturating_sub(age.width() + 1));
+    let server = left(&escape_controls(&view.server), cells.saturating_sub(age.width() + 1));
     Line::from(vec![server.bold(), " ".into(), age])
 }
 
@@ -79,28 +79,30 @@ fn totals(view: &View) -> Line<'static> {
     if view.listed.is_none() {
         return Line::default();
     }
-    let (totals, subject) = (view.totals, &view.subject);
-    let mut parts = vec![format!("{} held", totals.held), words::wait(totals.waiters)];
-    parts.extend(totals.longest_wait.map(|time| format!("longest {}", duration::shown(time))));
-    if totals.in_use >= subject.limit {
-        parts.push(format!("only the first {} (--limit)", subject.limit));
+    let (totals, options) = (view.totals, &view.options);
+    let mut parts = vec![format!("{} held", totals.held), wording::wait(totals.waiters)];
+    parts.extend(
+        totals.longest_wait.map(|time| format!("longest {}", duration::format_duration(time))),
+    );
+    if totals.in_use >= options.limit {
+        parts.push(format!("only the first {} (--limit)", options.limit));
     }
-    if subject.pattern != "*" {
-        parts.push(format!("pattern {}", visible(&subject.pattern)));
+    if options.pattern != "*" {
+        parts.push(format!("pattern {}", escape_controls(&options.pattern)));
     }
     if !view.filter.is_empty() {
-        parts.push(format!("{} with \"{}\"", view.row_count(), visible(&view.filter)));
+        parts.push(format!("{} with \"{}\"", view.row_count(), escape_controls(&view.filter)));
     }
     parts.join(" · ").into()
 }
 
 fn bottom(view: &View, cells: usize) -> Line<'static> {
     if let Some(Dialog::Filter) = view.dialog {
-        let filter = fit(&visible(&view.filter), cells.saturating_sub(9));
+        let filter = fit(&escape_controls(&view.filter), cells.saturating_sub(9));
         return Line::from(vec!["filter: ".bold(), filter.into(), " ".reversed()]);
     }
     if let Some(message) = &view.message {
-        return visible(message).into_owned().yellow().bold().into();
+        return escape_controls(message).into_owned().yellow().bold().into();
     }
     let keys: &[_] = match view.details {
         Some(_) => &[("Esc", "back"), ("f", "free"), ("↑↓", "scroll")],
@@ -116,9 +118,9 @@ fn bottom(view: &View, cells: usize) -> Line<'static> {
     all.flat_map(|&(key, what)| [key.cyan().bold(), Span::from(format!(" {what}  "))]).collect()
 }
 
-/// Shows the error at the bottom of the table, and leaves most of that in sight.
+/// Shows the error at the bottom of the table, covering at most half of it.
 fn draw_failure(frame: &mut Frame<'_>, table: Rect, failure: &str) {
-    let text = visible(failure);
+    let text = escape_controls(failure);
     let lines = width(&text) / usize::from(table.width.max(1)) + 2;
     let lines = u16::try_from(lines).unwrap_or(u16::MAX).min(table.height / 2);
     let [_, area] = Layout::vertical([Fill(1), Length(lines)]).areas(table);
@@ -132,17 +134,18 @@ fn help() -> Vec<Line<'static>> {
     KEYS.map(line).into_iter().chain([Line::default()]).chain(COLUMNS.map(line)).collect()
 }
 
-/// What matters most comes first, for a low terminal.
+/// Returns the confirmation dialog. The most important lines come first, for short terminals.
 fn question(shown: &Inspection, cells: usize) -> Vec<Line<'static>> {
     let mut lines = vec![
         fit(&format!("{RELEASE_QUESTION} [y/N]"), cells).red().bold().into(),
-        fit(&visible(&shown.name), cells).bold().into(),
+        fit(&escape_controls(&shown.name), cells).bold().into(),
     ];
     if let [first, others @ ..] = &shown.holders[..] {
-        let described = words::described(first);
-        let holder = [described, words::has_it(first)].into_iter().find(|it| width(it) <= cells);
-        lines.push(holder.unwrap_or_else(|| fit(&words::who(first), cells)).into());
-        lines.extend((!others.is_empty()).then(|| words::and_more(others.len() as u64).into()));
+        let description = wording::describe_holder(first);
+        let holder =
+            [description, wording::describe_hold(first)].into_iter().find(|it| width(it) <= cells);
+        lines.push(holder.unwrap_or_else(|| fit(&wording::holder_name(first), cells)).into());
+        lines.extend((!others.is_empty()).then(|| wording::and_more(others.len() as u64).into()));
     }
     lines.extend([Line::default(), "The holder's work may go on.".into()]);
     lines
@@ -155,7 +158,7 @@ fn draw_box(frame: &mut Frame<'_>, lines: Vec<Line<'_>>) {
     let high = size(lines.len() + 2);
     let (mut area, mut text) = (frame.area(), Paragraph::new(lines));
     if high <= area.height {
-        // A wide letter that the frame cut in two would hide it, so whole lines are cleared.
+        // Clear whole lines: a wide character that the border cuts in two would hide the border.
         area = area.centered_vertically(Length(high));
         frame.render_widget(Clear, area);
         area = area.centered_horizontally(Length(wide));

@@ -4,7 +4,7 @@ use fencelock::Inspection;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::view::{Dialog, View};
-use crate::words::NOBODY_HOLDS;
+use crate::wording::NOBODY_HOLDS;
 
 /// Each key, and what it does, for the help.
 pub(super) const KEYS: [(&str, &str); 8] = [
@@ -18,21 +18,21 @@ pub(super) const KEYS: [(&str, &str); 8] = [
     ("q", "quit"),
 ];
 
-/// What a key asks for beyond the view.
-pub(super) enum Wish {
+/// An action that a key triggers outside the view.
+pub(super) enum Action {
     Quit,
     Suspend,
-    /// These holders are to lose the lock.
+    /// Release the lock of these holders by force.
     Release(Box<Inspection>),
 }
 
-pub(super) fn press(view: &mut View, key: KeyEvent) -> Option<Wish> {
+pub(super) fn press(view: &mut View, key: KeyEvent) -> Option<Action> {
     let both = KeyModifiers::CONTROL | KeyModifiers::ALT;
     // Windows reports AltGr as both, and many keyboards need it for letters such as @.
     if key.modifiers.intersects(both) && !(cfg!(windows) && key.modifiers.contains(both)) {
         return match (key.modifiers, key.code) {
-            (KeyModifiers::CONTROL, KeyCode::Char('c')) => Some(Wish::Quit),
-            (KeyModifiers::CONTROL, KeyCode::Char('z')) => Some(Wish::Suspend),
+            (KeyModifiers::CONTROL, KeyCode::Char('c')) => Some(Action::Quit),
+            (KeyModifiers::CONTROL, KeyCode::Char('z')) => Some(Action::Suspend),
             // Some terminals send this for Backspace.
             (KeyModifiers::CONTROL, KeyCode::Char('h')) => press(view, KeyCode::Backspace.into()),
             _ => None,
@@ -42,7 +42,7 @@ pub(super) fn press(view: &mut View, key: KeyEvent) -> Option<Wish> {
     match (view.dialog.take(), key.code) {
         (Some(Dialog::Release(shown)), KeyCode::Char('y' | 'Y')) => {
             view.message = Some("releasing …".to_owned());
-            return Some(Wish::Release(shown));
+            return Some(Action::Release(shown));
         }
         (Some(Dialog::Release(_) | Dialog::Help), _) => {}
         (Some(Dialog::Filter), code) => edit_filter(view, code),
@@ -64,7 +64,7 @@ fn edit_filter(view: &mut View, code: KeyCode) {
     view.arrange();
 }
 
-fn command(view: &mut View, code: KeyCode) -> Option<Wish> {
+fn command(view: &mut View, code: KeyCode) -> Option<Action> {
     let page = isize::try_from(view.page).unwrap_or(1);
     match code {
         KeyCode::Down | KeyCode::Char('j') => step(view, 1),
@@ -80,9 +80,9 @@ fn command(view: &mut View, code: KeyCode) -> Option<Wish> {
         }
         KeyCode::Esc if view.selected().is_some() => view.unselect(),
         KeyCode::Esc if !view.filter.is_empty() => edit_filter(view, code),
-        KeyCode::Esc | KeyCode::Char('q') => return Some(Wish::Quit),
+        KeyCode::Esc | KeyCode::Char('q') => return Some(Action::Quit),
         KeyCode::Char('s') => {
-            view.subject.order = view.subject.order.next();
+            view.options.order = view.options.order.next();
             view.arrange();
         }
         KeyCode::Char('/') => {
@@ -104,7 +104,7 @@ fn step(view: &mut View, by: isize) {
 }
 
 fn ask_to_release(view: &mut View) {
-    match view.selected().map(|known| known.lock().clone()) {
+    match view.selected().map(|tracked| tracked.lock().clone()) {
         None => view.message = Some("select a lock first, by ↓".to_owned()),
         Some(lock) if lock.holders.is_empty() => view.message = Some(NOBODY_HOLDS.to_owned()),
         Some(lock) => view.dialog = Some(Dialog::Release(Box::new(lock))),

@@ -1,4 +1,4 @@
-//! What is known of the locks from all looks so far, and their order.
+//! The state of the locks, merged from all snapshots so far, and their sort order.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use fencelock::{Inspection, Waiter};
 
-use super::looking::Look;
+use super::polling::Snapshot;
 use crate::conditions::Transaction;
 use crate::forcing::has_changed_hands;
 
-/// So many looks at a lock are remembered.
+/// How many snapshots of a lock the `CHANGED` column covers.
 const HISTORY: u32 = 10;
 
 /// The column by which locks are sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Order {
+pub(crate) enum SortOrder {
     /// The most waiters
     Wait,
     /// The longest wait
@@ -28,7 +28,7 @@ pub(crate) enum Order {
     Name,
 }
 
-impl Order {
+impl SortOrder {
     pub(super) fn next(self) -> Self {
         match self {
             Self::Wait => Self::Longest,
@@ -40,33 +40,33 @@ impl Order {
     }
 }
 
-/// A lock as it was seen last.
+/// A lock's latest snapshot, and its recent history.
 #[derive(Debug)]
-pub(super) struct Known {
-    pub(super) look: Look,
+pub(super) struct TrackedLock {
+    pub(super) snapshot: Snapshot,
     /// The open transaction that kept the lock at the last list.
     pub(super) keeper: Option<Transaction>,
-    /// A bit for each of the last looks: whether it found a new holder. No server counts grants.
+    /// One bit for each recent snapshot, set if it found a new holder. No server counts grants.
     changes: u16,
-    /// How many of these bits there are.
+    /// The number of valid bits in `changes`.
     compared: u32,
-    since: Since,
+    since: StartTimes,
 }
 
-impl Known {
+impl TrackedLock {
     pub(super) fn lock(&self) -> &Inspection {
-        &self.look.lock
+        &self.snapshot.lock
     }
 
     pub(super) fn queue(&self) -> &[Waiter] {
-        self.look.queue.as_deref().unwrap_or_default()
+        self.snapshot.queue.as_deref().unwrap_or_default()
     }
 
     pub(super) fn longest_wait(&self) -> Option<Duration> {
-        self.look.longest_wait()
+        self.snapshot.longest_wait()
     }
 
-    /// How many of the last looks found a new holder, and of how many.
+    /// Returns how many recent snapshots found a new holder, and how many were compared.
     pub(super) fn changes(&self) -> (u32, u32) {
         (self.changes.count_ones(), self.compared)
     }
@@ -75,7 +75,7 @@ impl Known {
         !self.lock().holders.is_empty() || self.lock().waiters > 0 || self.keeper.is_some()
     }
 
-    /// Whether the name or a label has this text, which is in lower case.
+    /// Whether the name or a label contains `text`, which must be in lower case.
     fn mentions(&self, text: &str) -> bool {
         let holders = self.lock().holders.iter().map(|holder| &holder.label);
         let labels = holders.chain(self.queue().iter().map(|waiter| &waiter.label));
@@ -83,60 +83,60 @@ impl Known {
             || labels.chain([&self.lock().name]).any(|it| it.to_lowercase().contains(text))
     }
 
-    fn update(&mut self, look: Look, origin: Instant) {
-        if look.at > self.look.at {
-            let is_new = has_changed_hands(self.lock(), &look.lock);
+    fn update(&mut self, snapshot: Snapshot, origin: Instant) {
+        if snapshot.at > self.snapshot.at {
+            let is_new = has_changed_hands(self.lock(), &snapshot.lock);
             self.changes = (self.changes << 1 | u16::from(is_new)) & ((1 << HISTORY) - 1);
             self.compared = HISTORY.min(self.compared + 1);
-            // The moment of a look is not exact. If the same hold got a new beginning at each look,
-            // rows would change places for ever.
-            let (before, since) = (self.since, Since::of(&look, origin));
-            let is_same_hold = look.lock.holders.first().map(|holder| holder.fence)
+            // A snapshot's time is not exact. If the start of the same hold were recomputed from
+            // each snapshot, rows would keep swapping places.
+            let (before, since) = (self.since, StartTimes::of(&snapshot, origin));
+            let is_same_hold = snapshot.lock.holders.first().map(|holder| holder.fence)
                 == self.lock().holders.first().map(|holder| holder.fence);
             self.since =
-                Since { held: if is_same_hold { before.held } else { since.held }, ..since };
-            self.look = look;
+                StartTimes { held: if is_same_hold { before.held } else { since.held }, ..since };
+            self.snapshot = snapshot;
         }
     }
 
-    /// Notes that a list of this moment did not have the lock.
-    fn vacate(&mut self, at: Instant) {
-        self.look.lock.holders.clear();
-        (self.look.lock.holder, self.look.lock.waiters) = (None, 0);
-        (self.look.queue, self.look.at, self.since) = (None, at, Since::NEVER);
+    /// Marks the lock as free, as the listing at `at` did not contain it.
+    fn mark_free(&mut self, at: Instant) {
+        self.snapshot.lock.holders.clear();
+        (self.snapshot.lock.holder, self.snapshot.lock.waiters) = (None, 0);
+        (self.snapshot.queue, self.snapshot.at, self.since) = (None, at, StartTimes::NEVER);
     }
 
-    /// The smaller, the earlier in this order.
-    fn rank(&self, order: Order) -> [i64; 3] {
-        let Since { held, waited } = self.since;
+    /// Returns the sort key for `order`; smaller keys come first.
+    fn rank(&self, order: SortOrder) -> [i64; 3] {
+        let StartTimes { held, waited } = self.since;
         let waiters = -i64::try_from(self.lock().waiters).unwrap_or(i64::MAX);
         match order {
-            Order::Wait => [waiters, waited, held],
-            Order::Longest => [waited, waiters, held],
-            Order::For => [held, waiters, waited],
-            Order::Changed => [-i64::from(self.changes().0), waiters, waited],
-            Order::Name => [0; 3],
+            SortOrder::Wait => [waiters, waited, held],
+            SortOrder::Longest => [waited, waiters, held],
+            SortOrder::For => [held, waiters, waited],
+            SortOrder::Changed => [-i64::from(self.changes().0), waiters, waited],
+            SortOrder::Name => [0; 3],
         }
     }
 }
 
-/// When a lock's hold and its longest wait began, in µs from a moment that all locks share. Looks
-/// differ in age, so their lengths of time can't be compared.
+/// When a lock's hold and its longest wait began, in µs from an origin that all locks share.
+/// Snapshots differ in age, so their durations can't be compared directly.
 #[derive(Clone, Copy, Debug)]
-struct Since {
+struct StartTimes {
     held: i64,
     waited: i64,
 }
 
-impl Since {
+impl StartTimes {
     const NEVER: Self = Self { held: i64::MAX, waited: i64::MAX };
 
-    fn of(look: &Look, origin: Instant) -> Self {
+    fn of(snapshot: &Snapshot, origin: Instant) -> Self {
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-        let at = micros(look.at.saturating_duration_since(origin));
+        let at = micros(snapshot.at.saturating_duration_since(origin));
         let since = |time: Option<Duration>| time.map_or(i64::MAX, |time| at - micros(time));
-        let held = look.lock.holders.first().and_then(|holder| holder.held);
-        Self { held: since(held), waited: since(look.longest_wait()) }
+        let held = snapshot.lock.holders.first().and_then(|holder| holder.held);
+        Self { held: since(held), waited: since(snapshot.longest_wait()) }
     }
 }
 
@@ -150,97 +150,97 @@ pub(super) struct Totals {
 
 #[derive(Debug)]
 pub(super) struct Locks {
-    /// A moment before all looks.
+    /// An instant before all snapshots.
     origin: Instant,
     /// Sorted by name.
-    known: Vec<Known>,
+    tracked: Vec<TrackedLock>,
 }
 
 impl Locks {
     pub(super) fn new() -> Self {
-        Self { origin: Instant::now(), known: Vec::new() }
+        Self { origin: Instant::now(), tracked: Vec::new() }
     }
 
-    pub(super) fn at(&self, index: usize) -> Option<&Known> {
-        self.known.get(index)
+    pub(super) fn at(&self, index: usize) -> Option<&TrackedLock> {
+        self.tracked.get(index)
     }
 
     pub(super) fn index_of(&self, name: &str) -> Option<usize> {
-        self.known.binary_search_by(|known| known.lock().name.as_str().cmp(name)).ok()
+        self.tracked.binary_search_by(|tracked| tracked.lock().name.as_str().cmp(name)).ok()
     }
 
-    /// Takes newer looks at locks that are known.
-    pub(super) fn update(&mut self, looks: Vec<Look>) {
-        for look in looks {
-            if let Some(index) = self.index_of(&look.lock.name) {
-                self.known[index].update(look, self.origin);
+    /// Applies newer snapshots of locks that are already tracked.
+    pub(super) fn update(&mut self, snapshots: Vec<Snapshot>) {
+        for snapshot in snapshots {
+            if let Some(index) = self.index_of(&snapshot.lock.name) {
+                self.tracked[index].update(snapshot, self.origin);
             }
         }
     }
 
-    /// Takes a list of the moment `at`. The lock `kept` stays known even if it is free.
-    pub(super) fn replace(&mut self, looks: Vec<Look>, at: Instant, kept: Option<&str>) {
-        let named = |known: Known| (known.lock().name.clone(), known);
-        let mut before: BTreeMap<_, _> = self.known.drain(..).map(named).collect();
-        for look in looks {
-            self.known.push(match before.remove(&look.lock.name) {
-                Some(mut known) => {
-                    known.update(look, self.origin);
-                    known
+    /// Applies a full listing taken at `at`. The lock `kept` stays tracked even if it is free.
+    pub(super) fn replace(&mut self, snapshots: Vec<Snapshot>, at: Instant, kept: Option<&str>) {
+        let named = |tracked: TrackedLock| (tracked.lock().name.clone(), tracked);
+        let mut before: BTreeMap<_, _> = self.tracked.drain(..).map(named).collect();
+        for snapshot in snapshots {
+            self.tracked.push(match before.remove(&snapshot.lock.name) {
+                Some(mut tracked) => {
+                    tracked.update(snapshot, self.origin);
+                    tracked
                 }
-                None => Known {
-                    since: Since::of(&look, self.origin),
-                    look,
+                None => TrackedLock {
+                    since: StartTimes::of(&snapshot, self.origin),
+                    snapshot,
                     keeper: None,
                     changes: 0,
                     compared: 0,
                 },
             });
         }
-        for (name, mut known) in before {
-            if known.look.at > at {
-                self.known.push(known);
+        for (name, mut tracked) in before {
+            if tracked.snapshot.at > at {
+                self.tracked.push(tracked);
             } else if kept == Some(&name) {
-                known.vacate(at);
-                self.known.push(known);
+                tracked.mark_free(at);
+                self.tracked.push(tracked);
             }
         }
-        self.known.sort_by(|a, b| a.lock().name.cmp(&b.lock().name));
+        self.tracked.sort_by(|a, b| a.lock().name.cmp(&b.lock().name));
     }
 
     pub(super) fn set_keepers(&mut self, kept: &BTreeMap<String, Transaction>) {
-        for known in &mut self.known {
-            known.keeper = kept.get(&known.look.lock.name).cloned();
+        for tracked in &mut self.tracked {
+            tracked.keeper = kept.get(&tracked.snapshot.lock.name).cloned();
         }
     }
 
     /// The indexes of the locks that are in use and mention `filter`, and of `kept`, in order.
-    pub(super) fn rows(&self, order: Order, filter: &str, kept: Option<&str>) -> Vec<usize> {
+    pub(super) fn rows(&self, order: SortOrder, filter: &str, kept: Option<&str>) -> Vec<usize> {
         let filter = filter.to_lowercase();
-        let is_shown = |known: &Known| {
-            known.is_in_use() && known.mentions(&filter) || kept == Some(&known.lock().name)
+        let is_shown = |tracked: &TrackedLock| {
+            tracked.is_in_use() && tracked.mentions(&filter) || kept == Some(&tracked.lock().name)
         };
         let mut rows: Vec<_> =
-            (0..self.known.len()).filter(|&at| is_shown(&self.known[at])).collect();
-        rows.sort_by_cached_key(|&at| self.known[at].rank(order));
+            (0..self.tracked.len()).filter(|&at| is_shown(&self.tracked[at])).collect();
+        rows.sort_by_cached_key(|&at| self.tracked[at].rank(order));
         rows
     }
 
-    /// Brings rows up to date after an [`update`](Self::update). Few of them have moved, so this is
-    /// much quicker than to make them anew.
-    pub(super) fn mend(&self, rows: &mut Vec<usize>, order: Order, kept: Option<&str>) {
+    /// Updates `rows` after an [`update`](Self::update). Few rows have moved, so this is much
+    /// faster than rebuilding them.
+    pub(super) fn refresh_rows(&self, rows: &mut Vec<usize>, order: SortOrder, kept: Option<&str>) {
         let kept = kept.and_then(|name| self.index_of(name));
-        rows.retain(|&at| self.known[at].is_in_use() || kept == Some(at));
-        rows.sort_by_key(|&at| self.known[at].rank(order));
+        rows.retain(|&at| self.tracked[at].is_in_use() || kept == Some(at));
+        rows.sort_by_key(|&at| self.tracked[at].rank(order));
     }
 
     pub(super) fn totals(&self) -> Totals {
         let mut totals = Totals::default();
-        for known in &self.known {
-            totals.in_use += usize::from(known.is_in_use());
-            totals.held += usize::from(!known.lock().holders.is_empty());
-            totals.waiters = totals.waiters.saturating_add(known.lock().waiters);
-            totals.longest_wait = totals.longest_wait.max(known.longest_wait());
+        for tracked in &self.tracked {
+            totals.in_use += usize::from(tracked.is_in_use());
+            totals.held += usize::from(!tracked.lock().holders.is_empty());
+            totals.waiters = totals.waiters.saturating_add(tracked.lock().waiters);
+            totals.longest_wait = totals.longest_wait.max(tracked.longest_wait());
         }
         totals
     }

@@ -1,13 +1,13 @@
 //! `fencelock top`: a live view of the busiest locks.
 //!
-//! Threads look at the server (`looking`) and listen to the terminal (`terminal`), so that neither
-//! holds up the other. What they report changes the `view`, which `draw` shows.
+//! Separate threads poll the server (`polling`) and read the terminal (`terminal`), so that neither
+//! blocks the other. Their events update the `view`, which `draw` renders.
 
 mod cells;
 mod draw;
 mod keys;
 mod locks;
-mod looking;
+mod polling;
 mod tables;
 mod terminal;
 #[cfg(test)]
@@ -22,19 +22,19 @@ use clap::Args;
 use fencelock::blocking::Client;
 use ratatui::crossterm::event::KeyEvent;
 
-use self::keys::Wish;
-pub(crate) use self::locks::Order;
-use self::looking::{Lookout, Report};
+use self::keys::Action;
+pub(crate) use self::locks::SortOrder;
+use self::polling::{Poller, Report};
 use self::terminal::Screen;
 use self::view::View;
-use crate::exit::{self, Failure, WRONG_USE};
+use crate::exit::{self, Failure, USAGE};
 use crate::signal::SIGTSTP;
 use crate::{Server, duration};
 
-/// The time between two looks, unless the user gives another.
+/// The default interval between polls.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
-/// So often the screen is drawn without news, as it tells its age.
-const TICK: Duration = Duration::from_millis(500);
+/// How often the screen is redrawn without an event, as it shows the age of its data.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The options of `fencelock top`.
 #[derive(Args, Debug)]
@@ -43,8 +43,8 @@ pub(crate) struct Top {
     #[arg(default_value = "*")]
     pattern: String,
     /// What comes first
-    #[arg(long, value_enum, default_value_t = Order::Wait, value_name = "COLUMN")]
-    sort: Order,
+    #[arg(long, value_enum, default_value_t = SortOrder::Wait, value_name = "COLUMN")]
+    sort: SortOrder,
     /// The time between two looks, 100ms to 1h [default: 1s]. A server with many locks is asked
     /// less often
     #[arg(long, value_parser = interval, value_name = "TIME")]
@@ -61,15 +61,15 @@ fn interval(text: &str) -> Result<Duration, String> {
 
 /// Which locks are shown, and how.
 #[derive(Clone, Debug)]
-pub(crate) struct Subject {
+pub(crate) struct ViewOptions {
     pub(crate) pattern: String,
     pub(crate) limit: usize,
-    pub(crate) order: Order,
+    pub(crate) order: SortOrder,
     pub(crate) interval: Duration,
 }
 
-/// What the threads report.
-enum News {
+/// An event from the polling, keyboard or signal threads.
+enum UiEvent {
     Server(Report),
     Key(KeyEvent),
     Resized,
@@ -78,63 +78,64 @@ enum News {
 }
 
 impl Top {
-    pub(crate) fn carry_out(self) -> Result<u8, Failure> {
+    pub(crate) fn execute(self) -> Result<u8, Failure> {
         let Self { pattern, sort: order, interval, server } = self;
         let interval = interval.unwrap_or(INTERVAL);
         server.check_store()?;
-        watch(&server.observe()?, Subject { pattern, limit: usize::MAX, order, interval })
+        watch(&server.observe()?, ViewOptions { pattern, limit: usize::MAX, order, interval })
     }
 }
 
-/// Shows the locks until somebody quits.
-pub(crate) fn watch(client: &Client, subject: Subject) -> Result<u8, Failure> {
+/// Shows the locks until the user quits.
+pub(crate) fn watch(client: &Client, options: ViewOptions) -> Result<u8, Failure> {
     let no_terminal = |error: io::Error| {
         let what = format!("there is no terminal to show a table in ({error}); use ls --json");
-        Failure::new(WRONG_USE, what)
+        Failure::new(USAGE, what)
     };
     if !stdout().is_terminal() {
         return Err(no_terminal(io::Error::other("the output is a pipe or a file")));
     }
-    let (sender, news) = channel();
+    let (sender, events) = channel();
     terminal::report_signals(sender.clone()).map_err(no_terminal)?;
     let screen = Screen::enter().map_err(no_terminal)?;
     terminal::report_keys(sender.clone());
-    let mut view = View::new(client.server(), subject);
-    let lookout = Lookout::begin(client, &view.subject, sender);
-    let signal = show(screen, &mut view, &lookout, &news);
-    // The threads that look keep the client, whose files beside a `file:` store would stay.
+    let mut view = View::new(client.server(), options);
+    let poller = Poller::begin(client, &view.options, sender);
+    let signal = show(screen, &mut view, &poller, &events);
+    // Close explicitly: the polling threads keep the client alive, so its files beside a `file:`
+    // store would be left behind.
     client.close();
     if let Some(signal) = signal.map_err(no_terminal)? {
-        exit::by_signal(signal);
+        exit::terminate_by_signal(signal);
     }
     Ok(0)
 }
 
-/// Returns the signal that has ended the view, if one has.
+/// Runs the event loop. Returns the signal that ended it, if any.
 fn show(
     mut screen: Screen,
     view: &mut View,
-    lookout: &Lookout,
-    news: &Receiver<News>,
+    poller: &Poller,
+    events: &Receiver<UiEvent>,
 ) -> io::Result<Option<i32>> {
     loop {
         screen.draw(|frame| draw::draw(frame, view))?;
-        lookout.focus_on(view.in_sight());
-        let wish = match news.recv_timeout(TICK) {
-            Ok(News::Server(report)) => {
-                view.note(report);
+        poller.request_refresh(view.stale_names());
+        let action = match events.recv_timeout(REDRAW_INTERVAL) {
+            Ok(UiEvent::Server(report)) => {
+                view.apply_report(report);
                 None
             }
-            Ok(News::Key(key)) => keys::press(view, key),
-            Ok(News::Signal(SIGTSTP)) => Some(Wish::Suspend),
-            Ok(News::Signal(signal)) => return Ok(Some(signal)),
-            Ok(News::TerminalGone(error)) => return Err(error),
-            Ok(News::Resized) | Err(_) => None,
+            Ok(UiEvent::Key(key)) => keys::press(view, key),
+            Ok(UiEvent::Signal(SIGTSTP)) => Some(Action::Suspend),
+            Ok(UiEvent::Signal(signal)) => return Ok(Some(signal)),
+            Ok(UiEvent::TerminalGone(error)) => return Err(error),
+            Ok(UiEvent::Resized) | Err(_) => None,
         };
-        match wish {
-            Some(Wish::Quit) => return Ok(None),
-            Some(Wish::Suspend) => screen = screen.suspend()?,
-            Some(Wish::Release(shown)) => lookout.release(*shown),
+        match action {
+            Some(Action::Quit) => return Ok(None),
+            Some(Action::Suspend) => screen = screen.suspend()?,
+            Some(Action::Release(shown)) => poller.release(*shown),
             None => {}
         }
     }

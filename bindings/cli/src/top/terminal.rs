@@ -15,15 +15,15 @@ use ratatui::crossterm::terminal::{
 };
 use ratatui::{Frame, Terminal};
 
-use super::News;
+use super::UiEvent;
 use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, Signals, emulate_default_handler};
 
-/// So long a signal waits for a terminal that takes no output.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long after a signal the process is terminated directly, in case the terminal blocks output.
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The whole terminal, until this is dropped.
+/// Keeps the terminal in raw mode on the alternate screen, and restores it when dropped.
 pub(super) struct Screen {
-    /// Its own `drop` panics if the terminal is gone.
+    /// Never dropped, as ratatui's `drop` panics if the terminal is gone.
     terminal: ManuallyDrop<Terminal<CrosstermBackend<Stdout>>>,
 }
 
@@ -50,36 +50,36 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // A terminal that refuses these is gone.
+        // These calls fail only if the terminal is gone.
         let _ = disable_raw_mode();
         let _ = execute!(stdout(), LeaveAlternateScreen, Show);
     }
 }
 
-pub(super) fn report_keys(news: Sender<News>) {
+pub(super) fn report_keys(events: Sender<UiEvent>) {
     thread::spawn(move || {
         loop {
-            let heard = match event::read() {
-                // Windows also reports that a key goes up.
-                Ok(Event::Key(key)) if !key.is_release() => News::Key(key),
-                Ok(Event::Resize(..)) => News::Resized,
+            let input = match event::read() {
+                // Windows also reports key releases.
+                Ok(Event::Key(key)) if !key.is_release() => UiEvent::Key(key),
+                Ok(Event::Resize(..)) => UiEvent::Resized,
                 Ok(_) => continue,
-                Err(error) => return drop(news.send(News::TerminalGone(error))),
+                Err(error) => return drop(events.send(UiEvent::TerminalGone(error))),
             };
-            if news.send(heard).is_err() {
+            if events.send(input).is_err() {
                 return;
             }
         }
     });
 }
 
-pub(super) fn report_signals(news: Sender<News>) -> io::Result<()> {
+pub(super) fn report_signals(events: Sender<UiEvent>) -> io::Result<()> {
     let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP])?;
     thread::spawn(move || {
         for signal in signals.forever() {
-            let _ = news.send(News::Signal(signal));
+            let _ = events.send(UiEvent::Signal(signal));
             if signal != SIGTSTP {
-                thread::sleep(PATIENCE);
+                thread::sleep(SIGNAL_TIMEOUT);
                 let _ = disable_raw_mode();
                 let _ = emulate_default_handler(signal);
             }

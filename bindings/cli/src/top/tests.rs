@@ -1,4 +1,5 @@
-//! What a terminal and a server can't be made to do on cue: each size, and looks that cross.
+//! Cases that a real terminal and server can't produce on demand: every size, and overlapping
+//! polls.
 
 use std::time::Instant;
 
@@ -7,17 +8,18 @@ use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::KeyCode;
 
-use super::looking::{Look, Report};
+use super::polling::{Report, Snapshot};
 use super::view::View;
-use super::{INTERVAL, Order, Subject, draw, keys};
+use super::{INTERVAL, SortOrder, ViewOptions, draw, keys};
 
 fn view() -> View {
-    let subject = Subject { pattern: "*".into(), limit: 9, order: Order::For, interval: INTERVAL };
-    View::new("memory:".into(), subject)
+    let options =
+        ViewOptions { pattern: "*".into(), limit: 9, order: SortOrder::For, interval: INTERVAL };
+    View::new("memory:".into(), options)
 }
 
-fn look(client: &Client, name: &str, at: Instant) -> Look {
-    Look { lock: client.inspect(name).unwrap(), queue: None, at }
+fn take_snapshot(client: &Client, name: &str, at: Instant) -> Snapshot {
+    Snapshot { lock: client.inspect(name).unwrap(), queue: None, at }
 }
 
 fn held(store: &str, names: [&str; 2]) -> (Client, [Lease; 2]) {
@@ -28,19 +30,19 @@ fn held(store: &str, names: [&str; 2]) -> (Client, [Lease; 2]) {
 
 fn rows(view: &mut View) -> Vec<String> {
     view.scroll(9);
-    view.on_screen().map(|known| known.lock().name.clone()).collect()
+    view.on_screen().map(|tracked| tracked.lock().name.clone()).collect()
 }
 
 #[test]
 fn everything_is_drawn_at_any_size() {
     let (client, _leases) = held("memory:sizes", ["a", "錠前"]);
     let (mut view, now) = (view(), Instant::now());
-    view.note(Report::All(
-        vec![look(&client, "a", now), look(&client, "錠前", now)],
+    view.apply_report(Report::Listing(
+        vec![take_snapshot(&client, "a", now), take_snapshot(&client, "錠前", now)],
         Box::default(),
         now,
     ));
-    view.note(Report::LookFailed(client.inspect("").unwrap_err()));
+    view.apply_report(Report::RefreshFailed(client.inspect("").unwrap_err()));
     let letters = "?xfn/前".chars().map(KeyCode::Char);
     for code in [KeyCode::End, KeyCode::Enter, KeyCode::End].into_iter().chain(letters) {
         assert!(keys::press(&mut view, code.into()).is_none());
@@ -54,21 +56,21 @@ fn everything_is_drawn_at_any_size() {
 }
 
 #[test]
-fn a_fresh_look_moves_no_row_and_a_slow_list_does_not_undo_it() {
+fn a_refresh_moves_no_row_and_a_stale_listing_does_not_undo_it() {
     let (client, [a, _b]) = held("memory:crossing", ["a", "b"]);
     let (mut view, now) = (view(), Instant::now());
     let list = |at| {
         // The holder of "b" is the younger one, however long this takes.
-        let b = look(&client, "b", at);
-        Report::All(vec![look(&client, "a", at), b], Box::default(), at)
+        let b = take_snapshot(&client, "b", at);
+        Report::Listing(vec![take_snapshot(&client, "a", at), b], Box::default(), at)
     };
-    view.note(list(now));
-    view.note(Report::Some(vec![look(&client, "a", now + INTERVAL * 60)]));
+    view.apply_report(list(now));
+    view.apply_report(Report::Refresh(vec![take_snapshot(&client, "a", now + INTERVAL * 60)]));
     assert_eq!(rows(&mut view), ["a", "b"]);
 
     let slow = list(now + INTERVAL * 61);
     a.release().unwrap();
-    view.note(Report::Some(vec![look(&client, "a", now + INTERVAL * 62)]));
-    view.note(slow);
+    view.apply_report(Report::Refresh(vec![take_snapshot(&client, "a", now + INTERVAL * 62)]));
+    view.apply_report(slow);
     assert_eq!(rows(&mut view), ["b"]);
 }

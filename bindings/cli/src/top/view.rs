@@ -1,35 +1,35 @@
-//! What is on the screen: the locks, the selection, and what the user is about to do.
+//! The state of the screen: the locks, the selection, and the open dialog.
 
 use std::time::Instant;
 
 use fencelock::Inspection;
 
-use super::Subject;
-use super::locks::{Known, Locks, Totals};
-use super::looking::Report;
+use super::ViewOptions;
+use super::locks::{Locks, Totals, TrackedLock};
+use super::polling::Report;
 
-/// What has the keys, above the list or a lock's details.
+/// A dialog that captures the keyboard, on top of the list or a lock's details.
 #[derive(Debug)]
 pub(super) enum Dialog {
     Filter,
     Help,
-    /// Asks whether these holders are to lose the lock. Later looks don't change them.
+    /// Confirms a release by force of these holders. Later snapshots don't change them.
     Release(Box<Inspection>),
 }
 
 pub(super) struct View {
     pub(super) server: String,
-    pub(super) subject: Subject,
+    pub(super) options: ViewOptions,
     pub(super) filter: String,
     pub(super) totals: Totals,
-    /// What the last list has found of the server as a whole.
+    /// The server-wide conditions that the last listing found.
     pub(super) notes: Vec<String>,
-    /// When the last list was begun.
+    /// When the last listing began.
     pub(super) listed: Option<Instant>,
-    /// Why the last list has failed, and why the last look at the locks on the screen.
+    /// The error of the last listing, and that of the last refresh of the locks on the screen.
     list_failure: Option<String>,
-    look_failure: Option<String>,
-    /// What came of the user's last wish. It is shown until the next key.
+    refresh_failure: Option<String>,
+    /// The result of the user's last action. It is shown until the next key press.
     pub(super) message: Option<String>,
     pub(super) dialog: Option<Dialog>,
     /// How far the selected lock's details are scrolled; `None` while the list is shown.
@@ -45,16 +45,16 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new(server: String, subject: Subject) -> Self {
+    pub(super) fn new(server: String, options: ViewOptions) -> Self {
         Self {
             server,
-            subject,
+            options,
             filter: String::new(),
             totals: Totals::default(),
             notes: Vec::new(),
             listed: None,
             list_failure: None,
-            look_failure: None,
+            refresh_failure: None,
             message: None,
             dialog: None,
             details: None,
@@ -66,41 +66,45 @@ impl View {
         }
     }
 
-    pub(super) fn note(&mut self, report: Report) {
+    pub(super) fn apply_report(&mut self, report: Report) {
         match report {
-            Report::All(looks, conditions, at) => {
-                self.locks.replace(looks, at, self.selected.as_deref());
+            Report::Listing(snapshots, conditions, at) => {
+                self.locks.replace(snapshots, at, self.selected.as_deref());
                 self.locks.set_keepers(&conditions.kept);
                 self.notes = conditions.notes();
                 (self.listed, self.list_failure) = (Some(at), None);
                 self.arrange();
             }
-            Report::Some(looks) => {
-                self.locks.update(looks);
-                self.locks.mend(&mut self.rows, self.subject.order, self.selected.as_deref());
+            Report::Refresh(snapshots) => {
+                self.locks.update(snapshots);
+                self.locks.refresh_rows(
+                    &mut self.rows,
+                    self.options.order,
+                    self.selected.as_deref(),
+                );
             }
             Report::ListFailed(error) => return self.list_failure = Some(error.to_string()),
-            Report::LookFailed(error) => return self.look_failure = Some(error.to_string()),
-            Report::Forced(told) => return self.message = Some(told),
+            Report::RefreshFailed(error) => return self.refresh_failure = Some(error.to_string()),
+            Report::ReleaseResult(message) => return self.message = Some(message),
         }
-        self.look_failure = None;
+        self.refresh_failure = None;
         self.totals = self.locks.totals();
     }
 
     pub(super) fn failure(&self) -> Option<&str> {
-        self.list_failure.as_deref().or(self.look_failure.as_deref())
+        self.list_failure.as_deref().or(self.refresh_failure.as_deref())
     }
 
-    /// Filters and sorts anew.
+    /// Rebuilds the rows with the current filter and order.
     pub(super) fn arrange(&mut self) {
-        self.rows = self.locks.rows(self.subject.order, &self.filter, self.selected.as_deref());
+        self.rows = self.locks.rows(self.options.order, &self.filter, self.selected.as_deref());
     }
 
     pub(super) fn row_count(&self) -> usize {
         self.rows.len()
     }
 
-    pub(super) fn selected(&self) -> Option<&Known> {
+    pub(super) fn selected(&self) -> Option<&TrackedLock> {
         self.locks.at(self.locks.index_of(self.selected.as_ref()?)?)
     }
 
@@ -109,15 +113,15 @@ impl View {
         self.rows.iter().position(|&row| row == index)
     }
 
-    /// Moves the selection by so many rows. The first step down selects the first row.
+    /// Moves the selection by `by` rows. The first step down selects the first row.
     pub(super) fn step(&mut self, by: isize) {
         let row = match self.selected_row() {
             Some(row) => row.saturating_add_signed(by),
             None => 0_usize.saturating_add_signed(by.saturating_sub(1)),
         };
         let index = self.rows.get(row).or(self.rows.last());
-        let known = index.and_then(|&index| self.locks.at(index));
-        self.selected = known.map(|known| known.lock().name.clone());
+        let tracked = index.and_then(|&index| self.locks.at(index));
+        self.selected = tracked.map(|tracked| tracked.lock().name.clone());
     }
 
     pub(super) fn unselect(&mut self) {
@@ -125,28 +129,28 @@ impl View {
         self.arrange();
     }
 
-    /// Scrolls the list so that a screen of `page` rows has the selection.
+    /// Scrolls the list so that the selection is visible on a screen of `page` rows.
     pub(super) fn scroll(&mut self, page: usize) {
         let row = self.selected_row().unwrap_or(0);
         let top = self.top.min(self.rows.len().saturating_sub(page));
         (self.top, self.page) = (top.max((row + 1).saturating_sub(page)).min(row), page);
     }
 
-    pub(super) fn on_screen(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn on_screen(&self) -> impl Iterator<Item = &TrackedLock> {
         self.rows.iter().skip(self.top).take(self.page).filter_map(|&index| self.locks.at(index))
     }
 
-    /// The locks on the screen that need a look of their own: the list is late, or lacks their
+    /// Returns the locks on the screen that need a refresh: their snapshot is stale, or lacks their
     /// waiters.
-    pub(super) fn in_sight(&self) -> Vec<String> {
-        let is_due = |known: &&Known| {
-            known.look.at.elapsed() > self.subject.interval * 3 / 2
-                || known.lock().waiters > 0 && known.look.queue.is_none()
+    pub(super) fn stale_names(&self) -> Vec<String> {
+        let is_due = |tracked: &&TrackedLock| {
+            tracked.snapshot.at.elapsed() > self.options.interval * 3 / 2
+                || tracked.lock().waiters > 0 && tracked.snapshot.queue.is_none()
         };
         let shown: Vec<_> = match self.details {
             Some(_) => self.selected().into_iter().collect(),
             None => self.on_screen().collect(),
         };
-        shown.into_iter().filter(is_due).map(|known| known.lock().name.clone()).collect()
+        shown.into_iter().filter(is_due).map(|tracked| tracked.lock().name.clone()).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! The events of a console as signals, so that the rest of the program has one kind of them.
+//! Maps console events to Unix signals, so that the rest of the program handles only signals.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -17,7 +17,7 @@ pub(crate) const SIGHUP: i32 = 1;
 pub(crate) const SIGINT: i32 = 2;
 /// Ctrl-Break, the only event that a program can send to chosen processes.
 pub(crate) const SIGTERM: i32 = 15;
-// These never come.
+// Windows never delivers the following signals.
 pub(crate) const SIGQUIT: i32 = 3;
 pub(crate) const SIGUSR1: i32 = 10;
 pub(crate) const SIGUSR2: i32 = 12;
@@ -26,7 +26,7 @@ pub(crate) const SIGTSTP: i32 = 20;
 /// The wanted signals, each with its listener.
 static LISTENERS: Mutex<Vec<(i32, Sender<i32>)>> = Mutex::new(Vec::new());
 
-/// Signals that no longer end the process.
+/// A subscription to signals, which then no longer end the process.
 pub(crate) struct Signals(Receiver<i32>);
 
 impl Signals {
@@ -34,8 +34,10 @@ impl Signals {
     pub(crate) fn new(wanted: impl IntoIterator<Item = i32>) -> io::Result<Self> {
         let (sender, signals) = channel();
         let mut listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
-        // SAFETY: `hear` may run on any thread, at any time.
-        if listeners.is_empty() && unsafe { SetConsoleCtrlHandler(Some(hear), 1) } == 0 {
+        // SAFETY: `handle_console_event` may run on any thread, at any time.
+        if listeners.is_empty()
+            && unsafe { SetConsoleCtrlHandler(Some(handle_console_event), 1) } == 0
+        {
             return Err(io::Error::last_os_error());
         }
         listeners.extend(wanted.into_iter().map(|signal| (signal, sender.clone())));
@@ -48,19 +50,20 @@ impl Signals {
 }
 
 /// Windows calls this on a new thread. The result says whether the event was handled.
-extern "system" fn hear(event: u32) -> BOOL {
+extern "system" fn handle_console_event(event: u32) -> BOOL {
     let signal = match event {
         CTRL_C_EVENT => SIGINT,
         CTRL_BREAK_EVENT => SIGTERM,
         CTRL_CLOSE_EVENT | CTRL_SHUTDOWN_EVENT => SIGHUP,
-        // A service also hears of other users who log off.
+        // Ignore the rest, such as the logoff events that a service gets for other users.
         _ => return 0,
     };
     let listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let told = listeners.iter().filter(|(wanted, to)| *wanted == signal && to.send(signal).is_ok());
-    let is_handled = told.count() > 0;
+    let notified =
+        listeners.iter().filter(|(wanted, to)| *wanted == signal && to.send(signal).is_ok());
+    let is_handled = notified.count() > 0;
     if is_handled && signal == SIGHUP {
-        // The process ends when this returns, and it has a lock to release first.
+        // Never return: Windows would end the process before it has released its lock.
         loop {
             thread::park();
         }

@@ -1,5 +1,5 @@
-// Command fencelock-check says whether programs that are built on this machine contain fencelock's C library, and what
-// is missing. Without the library, programs have no locks on files, PostgreSQL and ZooKeeper.
+// Command fencelock-check reports whether programs that are built on this machine contain fencelock's C library, and
+// what is missing if not. Without the library, programs can't use file: URLs.
 package main
 
 import (
@@ -9,18 +9,18 @@ import (
 	"strings"
 )
 
-// The version of the C library that the Go package needs.
+// version is the version of the C library that the Go package needs.
 const version = "0.1.0"
 
 type check struct {
-	what, remedy string
-	// Returns the description of the found part, or an error if it is missing.
+	name, remedy string
+	// find returns a description of the installed prerequisite, or an error if it is missing.
 	find func() (string, error)
 }
 
 func output(program string, arguments ...string) (string, error) {
-	said, err := exec.Command(program, arguments...).Output()
-	return strings.TrimSpace(string(said)), err
+	stdout, err := exec.Command(program, arguments...).Output()
+	return strings.TrimSpace(string(stdout)), err
 }
 
 func goEnv(name string) string {
@@ -65,10 +65,10 @@ func main() {
 		found, err := check.find()
 		if err != nil {
 			isComplete = false
-			fmt.Printf("MISSING  %s (%v)\n         %s\n", check.what, err, check.remedy)
+			fmt.Printf("MISSING  %s (%v)\n         %s\n", check.name, err, check.remedy)
 			continue
 		}
-		fmt.Printf("ok       %s: %s\n", check.what, found)
+		fmt.Printf("ok       %s: %s\n", check.name, found)
 	}
 	if !isComplete {
 		fmt.Println("Programs work without it, on Redis and Valkey.")

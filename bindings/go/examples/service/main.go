@@ -25,7 +25,7 @@ func pay(client *fencelock.Client) http.HandlerFunc {
 			fence, paid = lease.Fence(), err == nil
 			return err
 		})
-		// The commit decides: a lease that is lost after the payment is no reason to repeat it.
+		// Report success once the payment is committed, even if the lease was lost afterwards.
 		if err != nil && !paid {
 			http.Error(w, "please try again", http.StatusServiceUnavailable)
 			return
@@ -41,6 +41,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer client.Close()
 	http.HandleFunc("POST /invoices/{number}/pay", pay(client))
 	server := &http.Server{Addr: "127.0.0.1:" + os.Getenv("PORT")}
 	go func() {
@@ -52,7 +53,7 @@ func main() {
 	<-stopped.Done()
 	grace, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	// Both run at once: waiters give up, and holders may finish.
+	// Shut down the lock client and the HTTP server together: waiting requests fail, and holders may finish.
 	released := make(chan error, 1)
 	go func() { released <- client.Shutdown(grace) }()
 	if err := errors.Join(server.Shutdown(grace), <-released); err != nil {

@@ -1,7 +1,7 @@
-// Package dropin has the calls that only the drop-ins for other libraries may make. Package fencelock sets them, and
-// its types can't be named here: a client is a *fencelock.Client, and a lease a *fencelock.Lease.
+// Package dropin exposes the calls that only the drop-ins for other libraries may make. Package fencelock assigns them
+// in its init. Its types would be an import cycle here, so client is a *fencelock.Client, and lease a *fencelock.Lease.
 //
-// The drop-ins are modules of their own, and may be older than this one. So nothing is changed or removed here.
+// The drop-ins are separate modules, and may be older than this one. So never change or remove anything here.
 package dropin
 
 import (
@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	// OwnerToken is the secret by which the server knows a lease that is held.
+	// OwnerToken returns the secret that identifies a held lease on the server.
 	OwnerToken func(lease any) string
 	// Abandon ends a lease without a release. Its lock stays taken until it expires, even after the client is closed.
 	Abandon func(lease any)
@@ -25,8 +25,8 @@ var (
 	ActOnToken func(
 		ctx context.Context, client any, name, token string, action engine.TokenAction, expiry time.Duration,
 	) (engine.Validity, error)
-	// FixedExpiry makes the fencelock.LockOption of a lock that only the server ends, once its lease is abandoned. token
-	// is the value of its key; nil for a random one.
+	// FixedExpiry returns the fencelock.LockOption for a lock that lasts until the server expires it, once its lease is
+	// abandoned. token is the value to store in the lock's key; nil for a random one.
 	FixedExpiry func(expiry time.Duration, token *string) any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestAnAlarmRingsAgainWhileItsFirstCallIsHeldUp(t *testing.T) {
+func TestAnAlarmFiresAgainWhileItsFirstCallbackIsBlocked(t *testing.T) {
 	rings := make(chan struct{})
 	alarm := NewAlarm(func() {
 		select {

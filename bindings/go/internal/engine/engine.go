@@ -1,5 +1,5 @@
-// Package engine is what the public API asks of whatever carries out its calls: fencelock's native library, or the
-// same client as a WebAssembly module.
+// Package engine defines the interface between the public API and its two implementations: fencelock's C library
+// (package native), and the same client as a WebAssembly module (package wasm).
 package engine
 
 import (
@@ -11,30 +11,31 @@ import (
 	"time"
 )
 
-// Forever is a time without limit.
+// Forever is the duration that stands for no timeout.
 const Forever = time.Duration(math.MaxInt64)
 
-// Engine makes clients.
+// Engine creates clients, and controls their logging and measuring.
 type Engine interface {
-	// Connect makes a client, and connects it unless it is lazy. It ends with a Failure when ctx is done.
+	// Connect creates a client, and connects it unless it is lazy. It returns a Failure if ctx is done first.
 	Connect(ctx context.Context, options *ClientOptions) (Client, error)
-	// SetLog has Log called for what is at least this grave: 0 nothing, 1 errors, to 5 everything.
-	SetLog(rank int) error
-	// Measure begins or ends measuring, for all its clients. Beginning drops what was not taken.
+	// SetLog sets which records are passed to Log: 0 for none, 1 for errors only, up to 5 for all.
+	SetLog(verbosity int) error
+	// Measure turns measuring on or off for all clients. Turning it on discards measurements that were not collected.
 	Measure(isOn bool)
-	// TakeMeasurements returns what was measured since the last take, and every level. A series may come in parts.
+	// TakeMeasurements returns what was measured since the last call, and the current value of every level. A series may
+	// appear more than once, as clients may measure separately.
 	TakeMeasurements() []Series
-	// Instruments lists all that it can measure.
+	// Instruments lists everything that the engine can measure.
 	Instruments() []Instrument
 }
 
-// Native is the engine of fencelock's native library; nil if the program was built without that.
+// Native is the engine of fencelock's C library; nil if the program was built without that library.
 var Native Engine
 
-// Log writes a line of the log; rank is 1 for errors to 5 for traces. The public API sets it.
-var Log func(rank int, message string, fields ...any)
+// Log writes a log record; verbosity is 1 for errors up to 5 for traces. Package fencelock assigns it.
+var Log func(verbosity int, message string, fields ...any)
 
-// LogValue is the value of a field of the log. The name says whether it is a number, as a lock may be called "7".
+// LogValue converts a log field to a number or a string. The field's name decides, as a lock may be called "7".
 func LogValue(name, text string) any {
 	if name == "fence" || strings.HasSuffix(name, "_ms") {
 		if number, err := strconv.ParseInt(text, 10, 64); err == nil {
@@ -44,18 +45,18 @@ func LogValue(name, text string) any {
 	return text
 }
 
-// Client is the client of one URL. Any number of goroutines may use it. Errors are Failures.
+// Client is an engine's client for one URL. It is safe for concurrent use. Its errors are of type *Failure.
 type Client interface {
-	// Acquire takes a lock, or several, all or none: it waits so long at most, and makes one attempt if that is 0.
-	// It returns at the deadline of ctx, with an [*Overdue] if it has not ended by then.
+	// Acquire acquires all of the locks or none. It waits for at most wait, and makes a single attempt if wait is 0.
+	// It returns at the deadline of ctx, with an [*Overdue] if the acquire has not ended by then.
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
 	Inspect(ctx context.Context, name string) (Inspection, error)
 	ForceRelease(ctx context.Context, name string) (bool, error)
 	// ActOnToken acts on the lock if this token holds it. expiry is for [TokenSet] and [TokenAtLeast].
 	ActOnToken(ctx context.Context, name, token string, action TokenAction, expiry time.Duration) (Validity, error)
-	// Close lets leases go on for so long at most, releases them, and waits for that.
+	// Close waits up to grace for leases to be unlocked, then releases the remaining ones and waits for the responses.
 	Close(grace time.Duration) error
-	// Free ends a client that nobody has any more.
+	// Free releases the resources of a client that was garbage-collected.
 	Free()
 }
 
@@ -81,40 +82,40 @@ type Validity struct {
 	Remaining time.Duration
 }
 
-// Lease is one holding of a lock.
+// Lease is an engine's handle for one grant of a lock.
 type Lease interface {
 	Fence() uint64
 	Slot() int
 	Replicas() int
 	Waited() time.Duration
-	// IsDone says whether the job was done for whose tick the lock was taken.
+	// IsDone reports whether the job had already finished for the lock's Tick.
 	IsDone() bool
 	IsHeld() bool
 	Remaining() time.Duration
-	// Check is nil while it is held.
+	// Check returns nil while the lease is held, and otherwise the reason why it is not.
 	Check() error
 	Renew(ctx context.Context) error
 	MarkDone(ctx context.Context) error
-	// Release releases the lock: it is not held from here on. The function that it returns waits for the server's answer.
-	// Both return when ctx is done, within the [Grace].
-	Release(ctx context.Context) (answer func() error)
-	// Leave is Release for the end of a scope: a lock with ConfirmRelease off has no answer to wait for.
-	Leave(ctx context.Context) (answer func() error)
-	// Watch has a loss told, once, to a function that must not block.
-	Watch(lost func(error))
-	// Unwatch has it told no more.
+	// Release starts the release, and the lease counts as not held from then on. The returned function waits for the
+	// server's response. Both return at most [GracePeriod] after ctx is done.
+	Release(ctx context.Context) (awaitResponse func() error)
+	// Leave is Release for the end of a scope: with ConfirmRelease off, there is no response to wait for.
+	Leave(ctx context.Context) (awaitResponse func() error)
+	// Watch registers a function that is called once if the lease is lost. The function must not block.
+	Watch(onLoss func(error))
+	// Unwatch removes the function that Watch registered.
 	Unwatch()
-	// OwnerToken is the secret by which the server knows a lease that is held.
+	// OwnerToken returns the secret that identifies a held lease on the server.
 	OwnerToken() string
 	// Abandon ends the lease without a release: the lock stays taken until it expires.
 	Abandon()
-	// Forget is for a lease that nobody has any more: one that is held is left to lapse.
+	// Forget frees a lease that is no longer referenced. If it is still held, its lock is left to expire.
 	Forget()
 }
 
-// ClientOptions are how a client connects. What is nil has its default.
+// ClientOptions holds the options of a client. A nil field means the default.
 type ClientOptions struct {
-	// Empty for that of the environment.
+	// URL is empty to use the environment variable FENCELOCK_URL.
 	URL                             string
 	Prefix                          *string
 	ConnectTimeout, ResponseTimeout *time.Duration
@@ -122,11 +123,11 @@ type ClientOptions struct {
 	TLSCA, TLSCert, TLSKey          *string
 	TLSServerName, TLSMinVersion    *string
 	AcceptInvalidCerts              bool
-	// Only the WebAssembly module can use it, as Go makes its connections.
+	// TLSConfig works only with the WebAssembly module, whose connections are opened by Go.
 	TLSConfig *tls.Config
 }
 
-// Lock describes a lock. What is nil has its default.
+// Lock holds the name and the options of a lock. A nil field means the default.
 type Lock struct {
 	Name                 string
 	TTL, MaxHold, Linger *time.Duration
@@ -134,7 +135,7 @@ type Lock struct {
 	ConfirmRelease       *bool
 	MinReplicas, Slots   *int
 	Label, Group         *string
-	// Tick makes it the lock of a job that runs once for each; it is remembered for Keep, 0 for the default.
+	// Tick is set for a job that runs once per tick. A finished job is remembered for Keep; 0 means the default.
 	Tick *string
 	Keep time.Duration
 	// Expiry is a fixed expiry, in place of TTL and Renew.
@@ -143,13 +144,13 @@ type Lock struct {
 	Token *string
 }
 
-// Inspection is what a lock was like at a moment.
+// Inspection is a snapshot of the holders and waiters of a lock.
 type Inspection struct {
 	Holders []Holder
 	Waiters int
 }
 
-// Holder is somebody who holds a lock.
+// Holder describes one holder of a lock.
 type Holder struct {
 	ID, Label      string
 	Fence          uint64
@@ -158,7 +159,7 @@ type Holder struct {
 	Foreign        bool
 }
 
-// Codes of failures, as conformance/errors.toml has them.
+// The codes of a Failure, as conformance/errors.toml numbers them.
 const (
 	Timeout = iota + 1
 	WouldDeadlock
@@ -174,45 +175,45 @@ const (
 	Internal
 )
 
-var names = [...]string{
+var codeNames = [...]string{
 	Timeout: "acquire_timeout", WouldDeadlock: "would_deadlock", NotHeld: "not_held", Lost: "lost",
 	Unavailable: "unavailable", Denied: "denied", Cancelled: "cancelled", Closed: "closed",
 	InvalidArgument: "invalid_argument", Unsupported: "unsupported", Backend: "backend", Internal: "internal",
 }
 
-// NameOf is the name that a code has in measurements.
-func NameOf(code int) string {
-	if code < Timeout || code >= len(names) {
-		return names[Internal]
+// CodeName returns the name of an error code, as it appears in measurements.
+func CodeName(code int) string {
+	if code < Timeout || code >= len(codeNames) {
+		return codeNames[Internal]
 	}
-	return names[code]
+	return codeNames[code]
 }
 
-// Failure is what went wrong.
+// Failure is an engine's error, which package fencelock converts to its public Error.
 type Failure struct {
 	Code          int
 	Message, Lock string
-	// Loss is why a lease was lost, by its number; 0 if none was.
+	// Loss is the numeric reason why a lease was lost; 0 for other errors.
 	Loss                 int
 	Retryable, Ambiguous bool
-	// ByContext says that the caller's context ended the call before its answer.
+	// ByContext is true if the caller's context ended the call before its response came.
 	ByContext bool
-	// NeedsNative says that the URL names a backend that only the native library has.
+	// NeedsNative is true if the URL names a backend that only the C library supports.
 	NeedsNative bool
 }
 
 func (f *Failure) Error() string { return f.Message }
 
-// GaveUp is the failure of a call that its context has ended.
-func GaveUp(what string) *Failure {
-	return &Failure{Code: Cancelled, Message: what, ByContext: true}
+// CancelledByContext returns the failure of a call that was ended by its context.
+func CancelledByContext(message string) *Failure {
+	return &Failure{Code: Cancelled, Message: message, ByContext: true}
 }
 
-// Unanswered is what a call fails with whose caller did not wait for the answer.
-const Unanswered = "the caller did not wait for the answer"
+// NoResponseMessage is the error message of a call whose context ended before the response came.
+const NoResponseMessage = "the caller did not wait for the answer"
 
-// InBackground is what a release fails with whose caller did not wait for the answer.
-const InBackground = "the context was done; the release goes on in the background"
+// ReleaseContinuesMessage is the error message of a release whose context ended before the response came.
+const ReleaseContinuesMessage = "the context was done; the release goes on in the background"
 
-// Answered is the answer of a release that nobody has to wait for.
-func Answered() error { return nil }
+// NothingToAwait is what [Lease.Release] and [Lease.Leave] return if there is no response to wait for.
+func NothingToAwait() error { return nil }

@@ -1,6 +1,6 @@
 package engine
 
-// DefaultGroup is the group of a lock that names none.
+// DefaultGroup is the metrics group of a lock without the Group option.
 const DefaultGroup = "default"
 
 // Kinds of instruments.
@@ -10,13 +10,13 @@ const (
 	Histogram = "histogram"
 )
 
-// Instrument is something that an engine measures.
+// Instrument describes a metric that an engine measures.
 type Instrument struct {
 	Name, Kind, Unit, Description string
 	Buckets                       []float64
 }
 
-// Series is what was measured of one instrument with the same attributes. It has at least one value.
+// Series holds the values of one instrument for one set of attributes. It has at least one value.
 type Series struct {
 	Name       string
 	Attributes map[string]string

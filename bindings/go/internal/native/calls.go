@@ -11,32 +11,29 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// longestBlock is how long fencelock_acquire_or_begin and fencelock_release_or_begin block at most.
-const longestBlock = 300 * time.Millisecond
-
-// outcome is the content of an event.
+// outcome is the result of an asynchronous call, as the C library's event reports it.
 type outcome struct {
 	lease *C.fencelock_lease
 	fence uint64
 	err   error
 }
 
-// calls are the calls of one client that events answer. Goroutines wait for their channels, and one
-// goroutine waits for the events.
+// calls matches the C library's events to the asynchronous calls of one client. One goroutine receives all events, and
+// each caller waits on a channel of its own.
 type calls struct {
-	last atomic.Uintptr
-	// The number of calls without an answer.
-	underWay atomic.Int32
-	// Guards the two maps.
+	lastID atomic.Uintptr
+	// inFlight counts the acquires and releases that have not returned yet.
+	inFlight atomic.Int32
+	// mutex guards the two maps.
 	mutex sync.Mutex
-	// The functions that wait for the event of a call, by its number.
+	// waiting holds the callback of each call that awaits its event, by the call's ID.
 	waiting map[uintptr]func(outcome)
-	// Outcomes that came before the caller waited. Callers enter late, as most calls need no event.
+	// early holds outcomes that arrived before their callback was registered. Callers register only after starting a
+	// call, as most calls complete without an event.
 	early map[uintptr]outcome
 }
 
@@ -44,95 +41,95 @@ func newCalls() *calls {
 	return &calls{waiting: map[uintptr]func(outcome){}, early: map[uintptr]outcome{}}
 }
 
-// number returns the number of the next call.
-func (c *calls) number() uintptr { return c.last.Add(1) }
+// nextID returns a new call ID.
+func (c *calls) nextID() uintptr { return c.lastID.Add(1) }
 
-// on passes the outcome of a call to a function, which must not block.
-func (c *calls) on(number uintptr, told func(outcome)) {
+// onOutcome registers the callback for a call's outcome, or runs it at once if the outcome has arrived. The callback
+// must not block.
+func (c *calls) onOutcome(id uintptr, callback func(outcome)) {
 	c.mutex.Lock()
-	out, isHere := c.early[number]
-	if isHere {
-		delete(c.early, number)
+	out, hasArrived := c.early[id]
+	if hasArrived {
+		delete(c.early, id)
 	} else {
-		c.waiting[number] = told
+		c.waiting[id] = callback
 	}
 	c.mutex.Unlock()
-	if isHere {
-		told(out)
+	if hasArrived {
+		callback(out)
 	}
 }
 
 // wait returns a channel for the outcome of a call.
-func (c *calls) wait(number uintptr) <-chan outcome {
+func (c *calls) wait(id uintptr) <-chan outcome {
 	done := make(chan outcome, 1)
-	c.on(number, func(out outcome) { done <- out })
+	c.onOutcome(id, func(out outcome) { done <- out })
 	return done
 }
 
-// forget ends the watch for a loss.
-func (c *calls) forget(number uintptr) {
+// forget removes the callback that watches for the loss of a lease.
+func (c *calls) forget(id uintptr) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	delete(c.waiting, number)
+	delete(c.waiting, id)
 }
 
-func (c *calls) tell(number uintptr, isLoss bool, out outcome) {
+func (c *calls) dispatch(id uintptr, isLoss bool, out outcome) {
 	c.mutex.Lock()
-	told, isAwaited := c.waiting[number]
-	delete(c.waiting, number)
+	callback, isAwaited := c.waiting[id]
+	delete(c.waiting, id)
 	if !isAwaited && !isLoss {
-		c.early[number] = out
+		c.early[id] = out
 	}
 	c.mutex.Unlock()
 	if isAwaited {
-		told(out)
+		callback(out)
 	}
 }
 
-// serve passes on the events of a client until the client is closed and has no more. Go's own poller waits for
-// them. Go would take a thread that waits in C for a busy one, which costs each call more than the server does.
+// serve dispatches a client's events until the client is closed and has none left. It waits in Go's network poller if
+// possible: Go treats a thread that blocks in C as busy, which delays each call by more than the server's round trip.
 func (c *calls) serve(client *C.fencelock_client) {
 	err := c.serveByPoller(client)
 	if err == nil {
 		return
 	}
 	engine.Log(C.FENCELOCK_LOG_DEBUG, "a thread waits for events", "reason", err)
-	for c.passOn(client, C.FENCELOCK_FOREVER) {
+	for c.dispatchEvents(client, C.FENCELOCK_FOREVER) {
 	}
 }
 
 func (c *calls) serveByPoller(client *C.fencelock_client) error {
 	var fd C.int
-	var failed *C.fencelock_error
-	if err := taken(C.fencelock_client_fd(client, &fd, &failed), failed); err != nil {
+	var cErr *C.fencelock_error
+	if err := takeError(C.fencelock_client_fd(client, &fd, &cErr), cErr); err != nil {
 		return err
 	}
-	// The library closes its own descriptor.
-	own, err := syscall.Dup(int(fd))
+	// Use a duplicate, as the library closes its own descriptor.
+	duplicate, err := syscall.Dup(int(fd))
 	if err != nil {
 		return err
 	}
-	syscall.CloseOnExec(own)
-	if err := syscall.SetNonblock(own, true); err != nil {
+	syscall.CloseOnExec(duplicate)
+	if err := syscall.SetNonblock(duplicate, true); err != nil {
 		return err
 	}
-	readable := os.NewFile(uintptr(own), "fencelock's events")
+	readable := os.NewFile(uintptr(duplicate), "fencelock's events")
 	defer readable.Close()
 	poller, err := readable.SyscallConn()
 	if err != nil {
 		return err
 	}
-	return poller.Read(func(uintptr) bool { return !c.passOn(client, 0) })
+	return poller.Read(func(uintptr) bool { return !c.dispatchEvents(client, 0) })
 }
 
-// passOn passes on all events. If there is none, it waits up to so many ms. It returns false once no more events
-// can come.
-func (c *calls) passOn(client *C.fencelock_client, wait C.uint64_t) bool {
+// dispatchEvents dispatches events until none arrives within wait ms. It returns false once no more events can come.
+func (c *calls) dispatchEvents(client *C.fencelock_client, wait C.uint64_t) bool {
 	for {
 		var event C.fencelock_outcome
-		var failed *C.fencelock_error
-		if status := C.fencelock_wait_event(client, wait, &event, &failed); status != C.FENCELOCK_OK {
-			err := taken(status, failed)
+		var cErr *C.fencelock_error
+		if status := C.fencelock_wait_event(client, wait, &event, &cErr); status != C.FENCELOCK_OK {
+			err := takeError(status, cErr)
 			if status != C.FENCELOCK_CLOSED && status != C.FENCELOCK_INVALID_ARGUMENT {
 				engine.Log(C.FENCELOCK_LOG_ERROR, "events are not told any more", "error", err)
 			}
@@ -141,20 +138,19 @@ func (c *calls) passOn(client *C.fencelock_client, wait C.uint64_t) bool {
 		if event.kind == 0 {
 			return true
 		}
-		told := outcome{lease: event.lease, fence: uint64(event.fence), err: taken(event.status, event.error)}
-		c.tell(uintptr(event.userdata), event.kind == C.FENCELOCK_EVENT_LOST, told)
+		out := outcome{lease: event.lease, fence: uint64(event.fence), err: takeError(event.status, event.error)}
+		c.dispatch(uintptr(event.userdata), event.kind == C.FENCELOCK_EVENT_LOST, out)
 	}
 }
 
-// begin counts a call until end. Its caller defers end.
-func (c *calls) begin() { c.underWay.Add(1) }
+// begin counts a call as in flight. The caller must call end afterwards.
+func (c *calls) begin() { c.inFlight.Add(1) }
 
-// mayBlock says whether a call may block its thread for a moment. That is fastest if no other call is under way.
-// Many calls at once are faster on one connection, and need no threads. Nothing interrupts the blocked thread, so the
-// deadline must leave time for it.
+// mayBlock returns 1 if a call may briefly block its thread, which is fastest while no other call is in flight.
+// Concurrent calls are faster on the shared connection, where they need no threads. A blocked thread can't be
+// interrupted, so the call's context must be one that never ends.
 func (c *calls) mayBlock(ctx context.Context) C.int32_t {
-	deadline, has := ctx.Deadline()
-	return flag(c.underWay.Load() == 1 && (!has || time.Until(deadline) > longestBlock))
+	return cBool(c.inFlight.Load() == 1 && ctx.Done() == nil)
 }
 
-func (c *calls) end() { c.underWay.Add(-1) }
+func (c *calls) end() { c.inFlight.Add(-1) }

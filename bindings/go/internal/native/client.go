@@ -15,12 +15,13 @@ import (
 )
 
 type client struct {
-	native *C.fencelock_client
-	calls  *calls
-	known  knownOptions
+	native        *C.fencelock_client
+	calls         *calls
+	cachedOptions optionsCache
 }
 
-// Connect returns when ctx is done, though the library notices a cancel only after up to 50 ms.
+// Connect connects on another goroutine, so that it returns as soon as ctx is done. The library itself takes up to
+// 50 ms to notice a cancellation.
 func (library) Connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, error) {
 	type result struct {
 		client engine.Client
@@ -41,7 +42,7 @@ func (library) Connect(ctx context.Context, from *engine.ClientOptions) (engine.
 	case connected := <-done:
 		return connected.client, connected.err
 	case <-ctx.Done():
-		return nil, engine.GaveUp(engine.Unanswered)
+		return nil, engine.CancelledByContext(engine.NoResponseMessage)
 	}
 }
 
@@ -52,7 +53,7 @@ func connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, er
 	defer C.fencelock_client_options_free(options)
 	C.fencelock_cancel_new(&cancel, nil)
 	defer C.fencelock_cancel_free(cancel)
-	if err := clientOptions(options, from); err != nil {
+	if err := setClientOptions(options, from); err != nil {
 		return nil, err
 	}
 	C.fencelock_client_options_set_cancel(options, cancel, nil)
@@ -60,12 +61,12 @@ func connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, er
 
 	var url *C.char
 	if from.URL != "" {
-		url = withNul(from.URL)
+		url = cString(from.URL)
 	}
 	var connected *C.fencelock_client
-	var failed *C.fencelock_error
-	if status := C.fencelock_connect(url, options, &connected, &failed); status != C.FENCELOCK_OK {
-		return nil, taken(status, failed)
+	var cErr *C.fencelock_error
+	if status := C.fencelock_connect(url, options, &connected, &cErr); status != C.FENCELOCK_OK {
+		return nil, takeError(status, cErr)
 	}
 	c := &client{native: connected, calls: newCalls()}
 	go c.calls.serve(connected)
@@ -73,63 +74,63 @@ func connect(ctx context.Context, from *engine.ClientOptions) (engine.Client, er
 }
 
 func (c *client) Free() {
-	c.known.free()
+	c.cachedOptions.free()
 	C.fencelock_client_free(c.native)
 }
 
 func (c *client) Close(grace time.Duration) error {
-	var failed *C.fencelock_error
+	var cErr *C.fencelock_error
 	if grace == 0 {
-		return taken(C.fencelock_client_close(c.native, &failed), failed)
+		return takeError(C.fencelock_client_close(c.native, &cErr), cErr)
 	}
-	return taken(C.fencelock_client_close_within(c.native, millis(grace), &failed), failed)
+	return takeError(C.fencelock_client_close_within(c.native, millis(grace), &cErr), cErr)
 }
 
 func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine.Lock) ([]engine.Lease, error) {
-	options, isOwn, err := c.lockOptions(locks)
+	options, callerFrees, err := c.lockOptions(locks)
 	if err != nil {
 		return nil, err
 	}
-	if isOwn {
+	if callerFrees {
 		defer C.fencelock_options_free(options)
 	}
-	number := c.calls.number()
+	id := c.calls.nextID()
 	var out C.fencelock_outcome
-	var failed *C.fencelock_error
-	bytes, length := text(locks[0].Name)
+	var cErr *C.fencelock_error
+	bytes, length := cText(locks[0].Name)
 	c.calls.begin()
 	defer c.calls.end()
-	// Others who want a lock at this moment begin, too, and are served together. Besides, Go interrupts by signals,
-	// again and again, a goroutine that calls C for 10 ms without letting others run.
+	// Yield, so that other goroutines can start their acquires and the requests are batched. Besides, Go keeps sending
+	// preemption signals to a goroutine that calls C for 10 ms without yielding.
 	runtime.Gosched()
 	status := C.fencelock_go_acquire(
-		c.native, bytes, length, millis(wait), options, c.calls.mayBlock(ctx), C.uintptr_t(number), &out, &failed)
+		c.native, bytes, length, millis(wait), options, c.calls.mayBlock(ctx), C.uintptr_t(id), &out, &cErr)
 	if status != C.FENCELOCK_OK {
-		return nil, taken(status, failed)
+		return nil, takeError(status, cErr)
 	}
 	if out.lease != nil {
-		return c.granted(outcome{lease: out.lease, fence: uint64(out.fence)}, len(locks)), nil
+		return c.collectLeases(outcome{lease: out.lease, fence: uint64(out.fence)}, len(locks)), nil
 	}
-	done, token := c.calls.wait(number), out.cancel
+	done, token := c.calls.wait(id), out.cancel
 	cancel := func() outcome {
 		C.fencelock_cancel_fire(token, nil)
 		return <-done
 	}
-	return engine.AwaitAcquire(ctx, wait, done, cancel, func(told outcome) ([]engine.Lease, error) {
+	return engine.AwaitAcquire(ctx, wait, done, cancel, func(result outcome) ([]engine.Lease, error) {
 		C.fencelock_cancel_free(token)
-		if told.err != nil {
-			return nil, told.err
+		if result.err != nil {
+			return nil, result.err
 		}
-		return c.granted(told, len(locks)), nil
+		return c.collectLeases(result, len(locks)), nil
 	})
 }
 
-// granted gives the leases of locks that were taken together, the first of which C has told.
-func (c *client) granted(told outcome, count int) []engine.Lease {
+// collectLeases returns the count leases of one acquire, given the outcome that holds the first.
+func (c *client) collectLeases(result outcome, count int) []engine.Lease {
 	leases := make([]engine.Lease, 0, count)
-	first := told.lease
+	first := result.lease
 	for {
-		leases = append(leases, &lease{calls: c.calls, native: told.lease, fence: told.fence})
+		leases = append(leases, &lease{calls: c.calls, native: result.lease, fence: result.fence})
 		if len(leases) == count {
 			return leases
 		}
@@ -137,17 +138,17 @@ func (c *client) granted(told outcome, count int) []engine.Lease {
 		var fence C.uint64_t
 		C.fencelock_lease_next(first, &next, nil)
 		C.fencelock_lease_fence(next, &fence, nil)
-		told = outcome{lease: next, fence: uint64(fence)}
+		result = outcome{lease: next, fence: uint64(fence)}
 	}
 }
 
 func (c *client) Inspect(ctx context.Context, name string) (engine.Inspection, error) {
-	return await(ctx, func() (engine.Inspection, error) {
+	return runBlocking(ctx, func() (engine.Inspection, error) {
 		var seen *C.fencelock_inspection
-		var failed *C.fencelock_error
-		bytes, length := text(name)
-		if status := C.fencelock_inspect(c.native, bytes, length, &seen, &failed); status != 0 {
-			return engine.Inspection{}, taken(status, failed)
+		var cErr *C.fencelock_error
+		bytes, length := cText(name)
+		if status := C.fencelock_inspect(c.native, bytes, length, &seen, &cErr); status != 0 {
+			return engine.Inspection{}, takeError(status, cErr)
 		}
 		defer C.fencelock_inspection_free(seen)
 		var waiters C.uint64_t
@@ -156,13 +157,13 @@ func (c *client) Inspect(ctx context.Context, name string) (engine.Inspection, e
 		C.fencelock_inspection_holders(seen, &holders, nil)
 		inspection := engine.Inspection{Waiters: int(waiters)}
 		for index := C.size_t(0); index < holders; index++ {
-			inspection.Holders = append(inspection.Holders, holder(seen, index))
+			inspection.Holders = append(inspection.Holders, readHolder(seen, index))
 		}
 		return inspection, nil
 	})
 }
 
-func holder(seen *C.fencelock_inspection, index C.size_t) engine.Holder {
+func readHolder(seen *C.fencelock_inspection, index C.size_t) engine.Holder {
 	var fence, ttl, remaining C.uint64_t
 	var foreign C.int32_t
 	var slot C.uint32_t
@@ -187,46 +188,46 @@ func holder(seen *C.fencelock_inspection, index C.size_t) engine.Holder {
 }
 
 func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
-	return await(ctx, func() (bool, error) {
+	return runBlocking(ctx, func() (bool, error) {
 		var wasHeld C.int32_t
-		var failed *C.fencelock_error
-		bytes, length := text(name)
-		status := C.fencelock_force_release(c.native, bytes, length, &wasHeld, &failed)
-		return wasHeld != 0, taken(status, failed)
+		var cErr *C.fencelock_error
+		bytes, length := cText(name)
+		status := C.fencelock_force_release(c.native, bytes, length, &wasHeld, &cErr)
+		return wasHeld != 0, takeError(status, cErr)
 	})
 }
 
 func (c *client) ActOnToken(
 	ctx context.Context, name, token string, action engine.TokenAction, expiry time.Duration,
 ) (engine.Validity, error) {
-	return await(ctx, func() (engine.Validity, error) {
+	return runBlocking(ctx, func() (engine.Validity, error) {
 		var wasHeld C.int32_t
 		var remaining C.uint64_t
-		var failed *C.fencelock_error
-		nameBytes, nameLength := text(name)
-		tokenBytes, tokenLength := text(token)
+		var cErr *C.fencelock_error
+		nameBytes, nameLength := cText(name)
+		tokenBytes, tokenLength := cText(token)
 		status := C.fencelock_token_action(c.native, nameBytes, nameLength, tokenBytes, tokenLength, C.int32_t(action),
-			C.int64_t(min(millis(expiry), math.MaxInt64)), 0, &wasHeld, &remaining, &failed)
-		return engine.Validity{WasHeld: wasHeld != 0, Remaining: duration(remaining)}, taken(status, failed)
+			C.int64_t(min(millis(expiry), math.MaxInt64)), 0, &wasHeld, &remaining, &cErr)
+		return engine.Validity{WasHeld: wasHeld != 0, Remaining: duration(remaining)}, takeError(status, cErr)
 	})
 }
 
-// await has a call that blocks carried out for a caller who may give up sooner.
-func await[T any](ctx context.Context, call func() (T, error)) (T, error) {
-	type answer struct {
+// runBlocking runs a blocking call on another goroutine, and returns early if ctx is done.
+func runBlocking[T any](ctx context.Context, call func() (T, error)) (T, error) {
+	type response struct {
 		value T
 		err   error
 	}
-	done := make(chan answer, 1)
+	done := make(chan response, 1)
 	go func() {
 		value, err := call()
-		done <- answer{value, err}
+		done <- response{value, err}
 	}()
 	select {
 	case got := <-done:
 		return got.value, got.err
 	case <-ctx.Done():
 		var none T
-		return none, engine.GaveUp(engine.Unanswered)
+		return none, engine.CancelledByContext(engine.NoResponseMessage)
 	}
 }

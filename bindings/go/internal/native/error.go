@@ -11,8 +11,8 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// taken makes a failure of an error that C gave, and frees that; nil if the status says that it went well.
-func taken(status C.int32_t, native *C.fencelock_error) error {
+// takeError converts a C error to an [engine.Failure], and frees the C error. It returns nil for FENCELOCK_OK.
+func takeError(status C.int32_t, native *C.fencelock_error) error {
 	if status == C.FENCELOCK_OK {
 		return nil
 	}

@@ -16,7 +16,7 @@ type lease struct {
 	calls  *calls
 	native *C.fencelock_lease
 	fence  uint64
-	// Number of the call that tells of its loss; 0 if nobody watches it.
+	// watch is the call ID under which a loss of the lease is reported; 0 before Watch.
 	watch uintptr
 }
 
@@ -59,26 +59,26 @@ func (l *lease) Remaining() time.Duration {
 }
 
 func (l *lease) Check() error {
-	var failed *C.fencelock_error
-	return taken(C.fencelock_lease_check(l.native, &failed), failed)
+	var cErr *C.fencelock_error
+	return takeError(C.fencelock_lease_check(l.native, &cErr), cErr)
 }
 
 func (l *lease) Renew(ctx context.Context) error {
-	return l.await(ctx, func() error {
-		var failed *C.fencelock_error
-		return taken(C.fencelock_lease_renew(l.native, &failed), failed)
+	return l.runBlocking(ctx, func() error {
+		var cErr *C.fencelock_error
+		return takeError(C.fencelock_lease_renew(l.native, &cErr), cErr)
 	})
 }
 
 func (l *lease) MarkDone(ctx context.Context) error {
-	return l.await(ctx, func() error {
-		var failed *C.fencelock_error
-		return taken(C.fencelock_lease_mark_done(l.native, &failed), failed)
+	return l.runBlocking(ctx, func() error {
+		var cErr *C.fencelock_error
+		return takeError(C.fencelock_lease_mark_done(l.native, &cErr), cErr)
 	})
 }
 
-func (l *lease) await(ctx context.Context, call func() error) error {
-	_, err := await(ctx, func() (struct{}, error) { return struct{}{}, call() })
+func (l *lease) runBlocking(ctx context.Context, call func() error) error {
+	_, err := runBlocking(ctx, func() (struct{}, error) { return struct{}{}, call() })
 	return err
 }
 
@@ -86,31 +86,31 @@ func (l *lease) Release(ctx context.Context) func() error { return l.release(ctx
 
 func (l *lease) Leave(ctx context.Context) func() error { return l.release(ctx, true) }
 
-func (l *lease) release(ctx context.Context, leaves bool) func() error {
-	number := l.calls.number()
+func (l *lease) release(ctx context.Context, isScopeEnd bool) func() error {
+	id := l.calls.nextID()
 	var done C.int32_t
-	var failed *C.fencelock_error
+	var cErr *C.fencelock_error
 	l.calls.begin()
-	status := C.fencelock_go_release(l.native, flag(leaves), l.calls.mayBlock(ctx), C.uintptr_t(number), &done, &failed)
+	status := C.fencelock_go_release(l.native, cBool(isScopeEnd), l.calls.mayBlock(ctx), C.uintptr_t(id), &done, &cErr)
 	if status == C.FENCELOCK_OK && done != 0 {
 		l.calls.end()
-		return engine.Answered
+		return engine.NothingToAwait
 	}
 	return func() error {
 		defer l.calls.end()
 		if status != C.FENCELOCK_OK {
-			return taken(status, failed)
+			return takeError(status, cErr)
 		}
-		if told, ok := engine.Await(ctx, l.calls.wait(number)); ok {
-			return told.err
+		if result, ok := engine.Await(ctx, l.calls.wait(id)); ok {
+			return result.err
 		}
-		return engine.GaveUp(engine.InBackground)
+		return engine.CancelledByContext(engine.ReleaseContinuesMessage)
 	}
 }
 
-func (l *lease) Watch(lost func(error)) {
-	l.watch = l.calls.number()
-	l.calls.on(l.watch, func(told outcome) { lost(told.err) })
+func (l *lease) Watch(onLoss func(error)) {
+	l.watch = l.calls.nextID()
+	l.calls.onOutcome(l.watch, func(result outcome) { onLoss(result.err) })
 	C.fencelock_go_watch(l.native, C.uintptr_t(l.watch), nil)
 }
 

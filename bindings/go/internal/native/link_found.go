@@ -2,9 +2,9 @@
 
 package native
 
-// The linker takes the first libfencelock.a that it finds, in the folders of CGO_LDFLAGS and then in these. The last one is
-// empty, so that there always is one: then the functions are missing, and the WebAssembly module serves. The empty
-// one is beside this file, because `go mod vendor` copies no folder without Go files.
+// The linker uses the first libfencelock.a that it finds, in the folders of CGO_LDFLAGS and then in those below. The last
+// folder has an empty archive, so that linking always succeeds: the weak functions are then missing, and clients use the
+// WebAssembly module. The empty archive is next to this file, because `go mod vendor` skips folders without Go files.
 
 /*
 #cgo LDFLAGS: -L/usr/local/lib -L/usr/local/lib64 -L/usr/lib -L/usr/lib64 -L${SRCDIR}

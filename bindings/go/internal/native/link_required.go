@@ -2,7 +2,7 @@
 
 package native
 
-// With this tag the library is where pkg-config says, and the build fails without it.
+// With the tag fencelock_native, and on systems other than Linux, pkg-config must find the library, or the build fails.
 
 /*
 #cgo CFLAGS: -DFENCELOCK_REQUIRED

@@ -17,9 +17,9 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-func (library) SetLog(rank int) error {
-	var failed *C.fencelock_error
-	return taken(C.fencelock_go_set_log(C.int32_t(rank), &failed), failed)
+func (library) SetLog(verbosity int) error {
+	var cErr *C.fencelock_error
+	return takeError(C.fencelock_go_set_log(C.int32_t(verbosity), &cErr), cErr)
 }
 
 //export fencelockGoLog

@@ -28,7 +28,7 @@ var kinds = map[C.int32_t]string{
 	C.FENCELOCK_INSTRUMENT_HISTOGRAM: engine.Histogram,
 }
 
-func (library) Measure(isOn bool) { C.fencelock_measure(flag(isOn), nil) }
+func (library) Measure(isOn bool) { C.fencelock_measure(cBool(isOn), nil) }
 
 func (library) TakeMeasurements() []engine.Series {
 	return collect[engine.Series](func(list unsafe.Pointer) { C.fencelock_go_take(list) })
@@ -38,7 +38,7 @@ func (library) Instruments() []engine.Instrument {
 	return collect[engine.Instrument](func(list unsafe.Pointer) { C.fencelock_go_list(list) })
 }
 
-// collect returns what the callbacks of one call of C add. C gets a handle, as it may not have Go's pointers.
+// collect returns the items that the callbacks of one C call append. C gets a cgo.Handle, as it may not keep Go pointers.
 func collect[T any](call func(list unsafe.Pointer)) (all []T) {
 	handle := cgo.NewHandle(&all)
 	defer handle.Delete()
@@ -46,7 +46,7 @@ func collect[T any](call func(list unsafe.Pointer)) (all []T) {
 	return all
 }
 
-func add[T any](list unsafe.Pointer, one T) {
+func appendToList[T any](list unsafe.Pointer, one T) {
 	all := (*cgo.Handle)(list).Value().(*[]T)
 	*all = append(*all, one)
 }
@@ -58,21 +58,21 @@ func fencelockGoSeries(list unsafe.Pointer, series *C.fencelock_series) {
 		attributes[C.GoString(field.name)] = C.GoStringN(field.text, C.int(field.text_len))
 	}
 	name := C.GoString(series.instrument.name)
-	add(list, engine.Series{Name: name, Attributes: attributes, Values: numbers(series.values, series.value_count)})
+	appendToList(list, engine.Series{Name: name, Attributes: attributes, Values: copyDoubles(series.values, series.value_count)})
 }
 
 //export fencelockGoInstrument
 func fencelockGoInstrument(list unsafe.Pointer, instrument *C.fencelock_instrument) {
-	add(list, engine.Instrument{
+	appendToList(list, engine.Instrument{
 		Name:        C.GoString(instrument.name),
 		Kind:        kinds[instrument.kind],
 		Unit:        C.GoString(instrument.unit),
 		Description: C.GoString(instrument.description),
-		Buckets:     numbers(instrument.buckets, instrument.bucket_count),
+		Buckets:     copyDoubles(instrument.buckets, instrument.bucket_count),
 	})
 }
 
-// numbers copies what C lends.
-func numbers(first *C.double, count C.size_t) []float64 {
+// copyDoubles copies an array that is only valid during a callback.
+func copyDoubles(first *C.double, count C.size_t) []float64 {
 	return append([]float64(nil), unsafe.Slice((*float64)(first), count)...)
 }

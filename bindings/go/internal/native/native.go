@@ -1,6 +1,6 @@
 //go:build cgo
 
-// Package native is the engine of fencelock's C library, which it links into the program.
+// Package native implements the engine interface with fencelock's C library, which it links into the program.
 package native
 
 /*
@@ -19,21 +19,21 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// library makes clients of the C library.
+// library is the [engine.Engine] of the C library.
 type library struct{}
 
 func init() {
-	if C.fencelock_go_is_there() != 0 {
+	if C.fencelock_go_is_linked() != 0 {
 		engine.Native = library{}
 	}
 }
 
-// text gives the bytes of a string to C, for the length of a call.
-func text(s string) (*C.char, C.size_t) {
+// cText returns a string's pointer and length without copying. C may use them only during one call.
+func cText(s string) (*C.char, C.size_t) {
 	return (*C.char)(unsafe.Pointer(unsafe.StringData(s))), C.size_t(len(s))
 }
 
-// millis rounds up, so that a short time does not become zero.
+// millis converts a duration to ms. It rounds up, so that a short duration does not become zero.
 func millis(d time.Duration) C.uint64_t {
 	switch {
 	case d <= 0:
@@ -44,8 +44,8 @@ func millis(d time.Duration) C.uint64_t {
 	return C.uint64_t((d + time.Millisecond - 1) / time.Millisecond)
 }
 
-// chars passes bytes to C, for the duration of a call.
-func chars(b []byte) *C.char {
+// cBytes returns a slice's pointer without copying. C may use it only during one call.
+func cBytes(b []byte) *C.char {
 	return (*C.char)(unsafe.Pointer(unsafe.SliceData(b)))
 }
 

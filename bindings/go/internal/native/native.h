@@ -1,4 +1,4 @@
-// C's functions in a form for Go, in which a call's number is no pointer.
+// Wrappers of the C API that take a call's ID as an integer, as Go can't pass it as a pointer.
 #ifndef FENCELOCK_GO_NATIVE_H
 #define FENCELOCK_GO_NATIVE_H
 
@@ -8,7 +8,7 @@
 #include "fencelock.h"
 
 #ifndef FENCELOCK_REQUIRED
-// The program links without the library, too: then all of these are missing.
+// Weak symbols let the program link without the library. They are all null in that case.
 #pragma weak fencelock_abi_version
 #pragma weak fencelock_acquire_or_begin
 #pragma weak fencelock_cancel_fire
@@ -113,8 +113,8 @@ static inline int32_t fencelock_go_watch(fencelock_lease *lease, uintptr_t call,
   return fencelock_lease_watch(lease, (void *)call, error);
 }
 
-// Whether the library is there, and is the one that this header describes.
-static inline int32_t fencelock_go_is_there(void) {
+// Returns whether the library is linked, and has the ABI that fencelock.h describes.
+static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
   if (!fencelock_abi_version || !fencelock_token_action)

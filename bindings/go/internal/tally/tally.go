@@ -1,5 +1,5 @@
-// Package tally makes the series of a process from those of its engines. The native library measures the whole
-// process, but each instance of the WebAssembly module measures one client.
+// Package tally merges the engines' measurements into one set of series per process. The C library measures the whole
+// process, but the WebAssembly module measures each client separately.
 package tally
 
 import (
@@ -12,19 +12,19 @@ import (
 
 const (
 	groupKey = "fencelock.group"
-	// mostGroups is the limit that each instance has for itself. Many clients together must keep it, too.
-	mostGroups = 100
+	// maxGroups limits the distinct groups of the process. The module enforces the same limit, but only per client.
+	maxGroups  = 100
 	otherGroup = "other"
 )
 
-// Tally remembers what has to last from one take to the next. Its zero value is ready, for one goroutine at a time.
+// Tally holds the state that lasts between collections. Its zero value is ready to use. It is not safe for concurrent use.
 type Tally struct {
 	groups map[string]bool
-	// Every level so far. It is 0 once its clients are gone, and listeners have to hear of that.
+	// levels holds every level series seen so far, so that it can be reported as 0 once its clients are gone.
 	levels map[string]engine.Series
 }
 
-// Sum returns one series for each instrument and set of attributes, in a fixed order. It owns the parts from now on.
+// Sum returns one series for each instrument and set of attributes, in a fixed order. It may modify and keep parts.
 func (t *Tally) Sum(instruments []engine.Instrument, parts []engine.Series) []engine.Series {
 	if t.levels == nil {
 		t.groups, t.levels = map[string]bool{}, map[string]engine.Series{}
@@ -39,7 +39,7 @@ func (t *Tally) Sum(instruments []engine.Instrument, parts []engine.Series) []en
 		sums[key] = level
 	}
 	for _, part := range parts {
-		t.admit(part.Attributes)
+		t.limitGroup(part.Attributes)
 		key := keyOf(part)
 		sum, isKnown := sums[key]
 		switch {
@@ -62,12 +62,12 @@ func (t *Tally) Sum(instruments []engine.Instrument, parts []engine.Series) []en
 	return all
 }
 
-// admit moves a series of a surplus group to the group other.
-func (t *Tally) admit(attributes map[string]string) {
+// limitGroup replaces the group attribute with "other" if the group would exceed maxGroups.
+func (t *Tally) limitGroup(attributes map[string]string) {
 	group, has := attributes[groupKey]
 	switch {
 	case !has || t.groups[group] || group == engine.DefaultGroup || group == otherGroup:
-	case len(t.groups) < mostGroups:
+	case len(t.groups) < maxGroups:
 		t.groups[group] = true
 	default:
 		attributes[groupKey] = otherGroup
@@ -79,6 +79,6 @@ func keyOf(series engine.Series) string {
 	for _, name := range slices.Sorted(maps.Keys(series.Attributes)) {
 		texts = append(texts, series.Attributes[name])
 	}
-	// No UTF-8 has this byte.
+	// The separator can't occur in UTF-8.
 	return strings.Join(texts, "\xff")
 }

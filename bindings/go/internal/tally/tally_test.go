@@ -28,7 +28,7 @@ func TestPartsAreAddedUpAndALevelOutlivesItsClients(t *testing.T) {
 	}
 }
 
-func TestManyClientsTogetherHaveFewGroups(t *testing.T) {
+func TestTheGroupLimitAppliesAcrossClients(t *testing.T) {
 	var tally Tally
 	var parts []engine.Series
 	for client := range 1000 {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Server is a Redis that ends with its test.
+// Server is a Redis server that is stopped when its test ends.
 type Server struct {
 	// Address is its host and port, and Socket the path of its Unix socket.
 	Address, Socket string
@@ -57,10 +57,10 @@ func Start(t testing.TB, lines ...string) *Server {
 	return s
 }
 
-// URL is that of database 0.
+// URL returns the URL of the server's database 0.
 func (s *Server) URL() string { return "redis://" + s.Address }
 
-// Stop kills the server, which forgets everything.
+// Stop kills the server. Data that it has not persisted is lost.
 func (s *Server) Stop() {
 	if s.process != nil {
 		_ = s.process.Process.Kill()
@@ -83,17 +83,17 @@ func (s *Server) Resume() {
 	})
 }
 
-// Eventually waits until something is so, for 30 s at most.
-func Eventually(t testing.TB, what string, isSo func() bool) {
+// Eventually polls a condition until it is true, and fails the test after 30 s.
+func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	for begun := time.Now(); !isSo(); time.Sleep(2 * time.Millisecond) {
+	for begun := time.Now(); !condition(); time.Sleep(2 * time.Millisecond) {
 		if time.Since(begun) > 30*time.Second {
 			t.Fatalf("[timing] not after 30 s: %s", what)
 		}
 	}
 }
 
-// Must ends the test at an error.
+// Must fails the test at once if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

@@ -8,7 +8,8 @@ type clock struct{ begun time.Time }
 
 func newClock() clock { return clock{time.Now()} }
 
-// now is the time in ms. Go's clock may stop while the machine sleeps, so the module compares it with the time of the day.
+// now returns the module's time in ms. Go's monotonic clock may stop while the machine sleeps, so the module corrects it
+// by the wall clock.
 func (s *session) now() float64 {
 	now := time.Now()
 	day := float64(now.UnixNano()) / float64(time.Millisecond)

@@ -7,91 +7,131 @@ import (
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 )
 
 const (
-	// An address that has not answered for so long is not waited for alone any more.
-	nextAddress = 250 * time.Millisecond
-	keepAlive   = 30 * time.Second
-	readAtOnce  = 64 * 1024
-	// Limits catchUp, as a server may send without end.
-	mostCatchUpReads = 16
-	// A connection that is closed may still write for so long.
-	lastWrite = time.Second
-	// All addresses of a name share this time. The module gives up before.
-	dialTime = 10 * time.Second
+	// fallbackDelay is how long a dial waits for one address family before it also tries the other.
+	fallbackDelay = 250 * time.Millisecond
+	keepAlive     = 30 * time.Second
+	readSize      = 64 * 1024
+	// maxCatchUpReads bounds catchUp, as a server may never stop sending.
+	maxCatchUpReads = 16
+	// closeWriteTimeout is how long a closed connection may still write its backlog.
+	closeWriteTimeout = time.Second
+	// dialTimeout is shared by all addresses of a host name. The module's own timeout normally fires first.
+	dialTimeout = 10 * time.Second
 )
 
-// place is where a connection leads, as the module says.
-type place struct {
+// endpoint is the address to connect to, decoded from the module's connect record.
+type endpoint struct {
 	Host string       `json:"host"`
 	Port int          `json:"port"`
 	Path string       `json:"path"`
 	TLS  *tlsSettings `json:"tls"`
 }
 
-// connection is one of the module's connections. A goroutine of its own opens and reads it, unless a caller does (reading.go).
+// connection is a network connection that the module has requested. A background goroutine opens it, and reads it unless
+// a caller does (see reading.go).
 type connection struct {
 	session *session
 	number  uint32
-	to      *place
-	// Done when it is closed.
-	ctx     context.Context
-	cancel  context.CancelFunc
-	reading reading
-	// The goroutine that has locked the session owns it.
+	to      *endpoint
+	// ctx is done once the connection is closed.
+	ctx    context.Context
+	cancel context.CancelFunc
+	reader readerState
+	// isOpen is guarded by the session's mutex.
 	isOpen bool
-	// Guards the fields below. The first two don't change once the connection is open.
+	// mutex guards the fields below. socket and stream don't change once the connection is open.
 	mutex  sync.Mutex
 	socket *socket
-	// The socket, or TLS on it.
+	// stream is the socket, or the TLS stream on top of it.
 	stream net.Conn
-	// What is not written yet, and room for what comes next.
+	// pending holds the bytes that are not written yet. spare is the buffer that replaces it during a write.
 	pending, spare []byte
-	// Whether a goroutine writes: it also writes what others add.
+	// isWriting is true while a goroutine is in flush. That goroutine also writes what others enqueue.
 	isWriting, isClosed bool
+	// writeEnded is signalled when isWriting becomes false.
+	writeEnded sync.Cond
+	// isHandedOver is true once startTLS has passed the socket to a new connection.
+	isHandedOver bool
 }
 
-// dial begins to open a connection. The module hears of it only after it is unlocked.
-func (s *session) dial(number uint32, where []byte) *connection {
+func (s *session) newConnection(number uint32, to *endpoint) *connection {
 	ctx, cancel := context.WithCancel(context.Background())
-	opened := &connection{session: s, number: number, to: &place{}, ctx: ctx, cancel: cancel, reading: newReading()}
-	if err := json.Unmarshal(where, opened.to); err != nil {
+	c := &connection{session: s, number: number, to: to, ctx: ctx, cancel: cancel, reader: newReaderState()}
+	c.writeEnded.L = &c.mutex
+	return c
+}
+
+// dial opens a connection in the background. The result reaches the module only after the session is unlocked.
+func (s *session) dial(number uint32, endpointJSON []byte) *connection {
+	c := s.newConnection(number, &endpoint{})
+	if err := json.Unmarshal(endpointJSON, c.to); err != nil {
 		panic(err)
 	}
-	go opened.serve()
-	return opened
+	go func() {
+		socket, stream, err := open(c.ctx, c.to, s.tls)
+		c.serve(socket, stream, err, func(now float64) { s.module.Xconnected(int32(number), now) })
+	}()
+	return c
 }
 
-func (c *connection) serve() {
+// startTLS hands the socket to a new connection of the same number, which begins with a handshake. The session must be
+// locked. A reader of the old connection may still wait for input, but leaves that in the socket.
+func (c *connection) startTLS(settings []byte) *connection {
+	s := c.session
+	next := s.newConnection(c.number, &endpoint{})
+	if err := json.Unmarshal(settings, &next.to.TLS); err != nil {
+		panic(err)
+	}
+	c.mutex.Lock()
+	c.isHandedOver = true
+	c.mutex.Unlock()
+	c.cancel()
+	go func() {
+		stream, err := handshake(next.ctx, c.socket, next.to.TLS, s.tls)
+		next.serve(c.socket, stream, err, func(now float64) {
+			state := stream.ConnectionState()
+			certificate := state.PeerCertificates[0].Raw
+			s.writeInput(slices.Concat(certificate, []byte(state.NegotiatedProtocol)))
+			lengths := [2]int32{int32(len(certificate)), int32(len(state.NegotiatedProtocol))}
+			s.module.Xtls_started(int32(c.number), lengths[0], lengths[1], stream.sentCertificate, now)
+		})
+	}()
+	return next
+}
+
+// serve reports the result of opening the connection to the module, and then reads until the connection ends.
+func (c *connection) serve(socket *socket, stream net.Conn, err error, reportOpen func(now float64)) {
 	defer c.close()
-	socket, stream, err := open(c.ctx, c.to, c.session.tls)
 	if err != nil {
-		c.told(func(now float64) { c.reportBroken(causeOf(c.to, err), err, now) })
+		c.notify(func(now float64) { c.reportBroken(causeOf(c.to, err), err, now) })
 		return
 	}
-	if !c.begin(socket, stream) {
+	if !c.attach(socket, stream) {
 		return
 	}
-	c.told(func(now float64) {
+	c.notify(func(now float64) {
 		c.isOpen = true
-		c.session.module.Xconnected(int32(c.number), now)
+		reportOpen(now)
 	})
-	for c.mayRead() && c.read() {
+	for c.awaitReadTurn() && c.read() {
 	}
 }
 
-// read waits for input once, and passes it to the module; false at the end of the connection.
+// read waits for input once, and passes it to the module. It returns false once the connection has ended.
 func (c *connection) read() bool {
 	err := c.socket.awaitInput()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		// Somebody else is to read, or the caller's context is done.
+		// The deadline only interrupts this reader: another goroutine takes over, or the caller should stop waiting.
 		err = c.socket.SetReadDeadline(time.Time{})
 	}
-	c.toldBy(c, func(now float64) {
+	c.notifyFromReader(c, func(now float64) {
 		if c.deliver(now) && err != nil {
 			c.reportBroken(causeNetwork, err, now)
 		}
@@ -101,51 +141,53 @@ func (c *connection) read() bool {
 
 // catchUp passes input to the module that the connection's reader has not taken yet. The session must be locked.
 func (c *connection) catchUp(now float64) {
-	for range mostCatchUpReads {
+	for range maxCatchUpReads {
 		if !c.isOpen || !c.socket.pollInput() || !c.deliver(now) {
 			return
 		}
 	}
 }
 
-// deliver passes the socket's input to the module; false at the end of the connection. The session must be locked.
+// deliver passes the socket's input to the module, and returns false once the connection has ended. The session must be
+// locked.
 func (c *connection) deliver(now float64) bool {
 	for {
-		count, err := c.stream.Read(c.reading.buffer)
+		count, err := c.stream.Read(c.reader.buffer)
 		if count > 0 {
-			c.session.module.Xreceived(int32(c.number), c.session.put(c.reading.buffer[:count]), now)
+			c.session.module.Xreceived(int32(c.number), c.session.writeInput(c.reader.buffer[:count]), now)
 		}
 		if errors.Is(err, errNoInput) {
 			return true
 		}
 		if err != nil {
-			c.reportBroken(afterHandshake(c.to, err), err, now)
+			c.reportBroken(causeAfterHandshake(c.to, err), err, now)
 			return false
 		}
 	}
 }
 
-// reportBroken closes the connection, and tells the module why. The session must be locked.
+// reportBroken closes the connection, and reports the cause to the module. The session must be locked.
 func (c *connection) reportBroken(cause int32, err error, now float64) {
 	delete(c.session.connections, c.number)
 	c.close()
-	c.session.module.Xbroken(int32(c.number), cause, c.session.put([]byte(reason(err))), now)
+	c.session.module.Xbroken(int32(c.number), cause, c.session.writeInput([]byte(errorText(err))), now)
 }
 
-// told tells the module something, if the connection is still one of its own.
-func (c *connection) told(tell func(now float64)) { c.toldBy(nil, tell) }
+// notify calls the module about this connection, unless the connection has been closed or replaced.
+func (c *connection) notify(call func(now float64)) { c.notifyFromReader(nil, call) }
 
-// toldBy is the same for the goroutine that reads this connection.
-func (c *connection) toldBy(reader *connection, tell func(now float64)) {
-	c.session.runBy(reader, func(now float64) {
+// notifyFromReader is notify for a goroutine that is itself reading the connection given as reader. That goroutine is
+// not interrupted.
+func (c *connection) notifyFromReader(reader *connection, call func(now float64)) {
+	c.session.runFromReader(reader, func(now float64) {
 		if c.session.connections[c.number] == c {
-			tell(now)
+			call(now)
 		}
 	})
 }
 
-// begin keeps the socket; false if it is not wanted any more.
-func (c *connection) begin(socket *socket, stream net.Conn) bool {
+// attach stores the opened socket. It returns false if the connection was closed in the meantime.
+func (c *connection) attach(socket *socket, stream net.Conn) bool {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	c.socket, c.stream = socket, stream
@@ -157,25 +199,25 @@ func (c *connection) close() {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	c.isClosed = true
-	if c.socket == nil {
+	if c.socket == nil || c.isHandedOver {
 		return
 	}
-	// The socket may stay open for its last writes, which its reader must not wait for.
-	_ = c.socket.SetReadDeadline(past)
-	// Otherwise flush closes it, after what was added before.
+	// Interrupt the reader now, as the socket may stay open for its last writes.
+	_ = c.socket.SetReadDeadline(expiredDeadline)
+	// If writes are outstanding, flush closes the stream after them.
 	if !c.isWriting && len(c.pending) == 0 {
 		_ = c.stream.Close()
 	}
 }
 
-// add has bytes written behind all that was added before.
-func (c *connection) add(bytes []byte) {
+// enqueue appends bytes to the output that the next flush writes.
+func (c *connection) enqueue(bytes []byte) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	c.pending = append(c.pending, bytes...)
 }
 
-// flush writes what was added, unless another goroutine does. It never waits for the server.
+// flush writes the enqueued bytes, unless another goroutine is already doing so. It never waits for the server.
 func (c *connection) flush() {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -187,24 +229,34 @@ func (c *connection) flush() {
 		bytes := c.pending
 		c.pending = c.spare[:0]
 		c.mutex.Unlock()
-		// A failure is what the reader hears of, too.
+		// A write error is ignored, as the reader sees the broken connection too.
 		_, _ = c.stream.Write(bytes)
 		c.mutex.Lock()
 		c.spare = bytes[:0]
 	}
 	c.isWriting = false
+	c.writeEnded.Broadcast()
 	if c.isClosed {
 		_ = c.stream.Close()
 	}
 }
 
-// open connects. The stream is the socket, or TLS on it.
-func open(ctx context.Context, to *place, given *tls.Config) (opened *socket, stream net.Conn, err error) {
+// awaitWriter returns once no other goroutine is in flush, and so none still has to write this goroutine's bytes.
+func (c *connection) awaitWriter() {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	for c.isWriting {
+		c.writeEnded.Wait()
+	}
+}
+
+// open connects to an endpoint, with a TLS handshake if it has TLS settings. stream is the socket, or TLS on top of it.
+func open(ctx context.Context, to *endpoint, userConfig *tls.Config) (opened *socket, stream net.Conn, err error) {
 	network, address := "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port))
 	if to.Path != "" {
 		network, address = "unix", to.Path
 	}
-	dialer := net.Dialer{Timeout: dialTime, FallbackDelay: nextAddress, KeepAlive: keepAlive}
+	dialer := net.Dialer{Timeout: dialTimeout, FallbackDelay: fallbackDelay, KeepAlive: keepAlive}
 	conn, err := dialer.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, nil, err
@@ -215,11 +267,6 @@ func open(ctx context.Context, to *place, given *tls.Config) (opened *socket, st
 	if to.Path != "" || to.TLS == nil {
 		return opened, opened, nil
 	}
-	opened.isShakingHands = true
-	if stream, err = secured(ctx, opened, to.TLS, given); err != nil {
-		_ = opened.Close()
-		return nil, nil, err
-	}
-	opened.isShakingHands = false
-	return opened, stream, nil
+	stream, err = handshake(ctx, opened, to.TLS, userConfig)
+	return opened, stream, err
 }

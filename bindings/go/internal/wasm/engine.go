@@ -1,5 +1,5 @@
-// Package wasm runs fencelock's WebAssembly module, which is translated to Go (package module): it has the sockets, the
-// clock and the goroutines that the module lacks, and decides nothing. bindings/wasm/README.md describes the interface.
+// Package wasm is the host of fencelock's WebAssembly module, which is translated to Go (package module). It supplies
+// sockets, a clock and goroutines, and has no lock logic. bindings/wasm/README.md describes the module's interface.
 package wasm
 
 import (
@@ -11,24 +11,24 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// urlVariable names the server if no URL is given.
+// urlVariable is the environment variable with the default URL.
 const urlVariable = "FENCELOCK_URL"
 
-type factory struct{}
+type wasmEngine struct{}
 
-// Engine makes clients without the native library.
-var Engine engine.Engine = factory{}
+// Engine creates clients that need no C library.
+var Engine engine.Engine = wasmEngine{}
 
-// logRank is how grave a line of the log is at least: all clients tell it.
-var logRank atomic.Int32
+// logVerbosity is the log level of all clients, as in [engine.Engine.SetLog].
+var logVerbosity atomic.Int32
 
-func (factory) SetLog(rank int) error {
-	logRank.Store(int32(rank))
+func (wasmEngine) SetLog(verbosity int) error {
+	logVerbosity.Store(int32(verbosity))
 	return nil
 }
 
-func (factory) Connect(ctx context.Context, options *engine.ClientOptions) (engine.Client, error) {
-	if err := check(text{"the URL", &options.URL}, text{"the prefix", options.Prefix}); err != nil {
+func (wasmEngine) Connect(ctx context.Context, options *engine.ClientOptions) (engine.Client, error) {
+	if err := checkUTF8(stringArgument{"the URL", &options.URL}, stringArgument{"the prefix", options.Prefix}); err != nil {
 		return nil, err
 	}
 	c := &client{options: *options}
@@ -47,7 +47,7 @@ func (factory) Connect(ctx context.Context, options *engine.ClientOptions) (engi
 	return c, nil
 }
 
-// client is the client of one URL. After a bug in the module, the next call gets a new one.
+// client implements [engine.Client]. If a bug in the module ends its session, the next call starts a new session.
 type client struct {
 	options engine.ClientOptions
 	session atomic.Pointer[session]
@@ -70,9 +70,9 @@ func (c *client) current() (*session, error) {
 	return c.session.Load(), nil
 }
 
-// of is current, for a call about the lock of this name.
-func (c *client) of(name string) (*session, error) {
-	if err := check(text{"the name", &name}); err != nil {
+// sessionFor validates a lock's name, and returns the current session.
+func (c *client) sessionFor(name string) (*session, error) {
+	if err := checkUTF8(stringArgument{"the name", &name}); err != nil {
 		return nil, err
 	}
 	return c.current()
@@ -80,8 +80,8 @@ func (c *client) of(name string) (*session, error) {
 
 func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine.Lock) ([]engine.Lease, error) {
 	for _, lock := range locks {
-		err := check(text{"the name", &lock.Name}, text{"the label", lock.Label}, text{"the tick", lock.Tick},
-			text{"the group", lock.Group})
+		err := checkUTF8(stringArgument{"the name", &lock.Name}, stringArgument{"the label", lock.Label}, stringArgument{"the tick", lock.Tick},
+			stringArgument{"the group", lock.Group})
 		if err != nil {
 			return nil, err
 		}
@@ -94,45 +94,45 @@ func (c *client) Acquire(ctx context.Context, wait time.Duration, locks []engine
 }
 
 func (c *client) Inspect(ctx context.Context, name string) (engine.Inspection, error) {
-	s, err := c.of(name)
+	s, err := c.sessionFor(name)
 	if err != nil {
 		return engine.Inspection{}, err
 	}
-	told, err := s.call(ctx, func(call uint32, now float64) {
-		s.module.Xinspect(int32(call), s.put([]byte(name)), now)
+	result, err := s.call(ctx, func(call uint32, now float64) {
+		s.module.Xinspect(int32(call), s.writeInput([]byte(name)), now)
 	})
 	if err != nil {
 		return engine.Inspection{}, err
 	}
-	return readInspection(told.text)
+	return readInspection(result.text)
 }
 
 func (c *client) ForceRelease(ctx context.Context, name string) (bool, error) {
-	s, err := c.of(name)
+	s, err := c.sessionFor(name)
 	if err != nil {
 		return false, err
 	}
-	told, err := s.call(ctx, func(call uint32, now float64) {
-		s.module.Xforce_release(int32(call), s.put([]byte(name)), now)
+	result, err := s.call(ctx, func(call uint32, now float64) {
+		s.module.Xforce_release(int32(call), s.writeInput([]byte(name)), now)
 	})
-	return told.detail == 1, err
+	return result.detail == 1, err
 }
 
 func (c *client) ActOnToken(
 	ctx context.Context, name, token string, action engine.TokenAction, expiry time.Duration,
 ) (engine.Validity, error) {
-	s, err := c.of(name)
+	s, err := c.sessionFor(name)
 	if err != nil {
 		return engine.Validity{}, err
 	}
 	result, err := s.call(ctx, func(call uint32, now float64) {
-		s.put([]byte(name + token))
+		s.writeInput([]byte(name + token))
 		s.module.Xtoken_action(int32(call), int32(len(name)), int32(len(token)), int32(action), millis(expiry), missing, now)
 	})
 	if err != nil {
 		return engine.Validity{}, err
 	}
-	return engine.Validity{WasHeld: result.detail == 1, Remaining: duration(result.number)}, nil
+	return engine.Validity{WasHeld: result.detail == 1, Remaining: duration(result.numericValue)}, nil
 }
 
 func (c *client) Close(grace time.Duration) error {
@@ -153,4 +153,4 @@ func (c *client) Free() {
 	}()
 }
 
-func environment() string { return os.Getenv(urlVariable) }
+func urlFromEnvironment() string { return os.Getenv(urlVariable) }

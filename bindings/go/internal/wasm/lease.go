@@ -3,17 +3,19 @@ package wasm
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// mostLocks is how many plain locks a session has the module remember.
-const mostLocks = 1000
+// maxCachedLocks is how many locks without options a session keeps registered in the module.
+const maxCachedLocks = 1000
 
-// lockNumber describes a lock to the module.
-func (s *session) lockNumber(lock *engine.Lock) (int32, error) {
+// registerLock returns the module's number for a lock. Locks without options are registered once, and cached by name.
+func (s *session) registerLock(lock *engine.Lock) (int32, error) {
 	plain := *lock
 	plain.Name = ""
 	isPlain := plain == engine.Lock{}
@@ -26,7 +28,7 @@ func (s *session) lockNumber(lock *engine.Lock) (int32, error) {
 		defer s.module.Xforget_lock(base)
 	}
 	if number == 0 {
-		return 0, s.record(s.module.Xfailure()).err
+		return 0, s.readRecord(s.module.Xfailure()).err
 	}
 	if isPlain {
 		s.locks[lock.Name] = uint32(number)
@@ -34,40 +36,40 @@ func (s *session) lockNumber(lock *engine.Lock) (int32, error) {
 	return number, nil
 }
 
-// forgetLock has the module forget one that was described for a call alone.
+// forgetLock unregisters a lock from the module, unless it is cached.
 func (s *session) forgetLock(lock *engine.Lock, number int32) {
 	if s.locks[lock.Name] != uint32(number) {
 		s.module.Xforget_lock(number)
 	}
 }
 
-// describeAll gives the number of locks that are taken together.
-func (s *session) describeAll(locks []engine.Lock) (int32, error) {
-	// Not between two of them: the module must know all when they are joined.
-	if len(s.locks)+len(locks) > mostLocks {
+// registerLocks returns one module number that stands for all the locks of an acquire.
+func (s *session) registerLocks(locks []engine.Lock) (int32, error) {
+	// Evict before registering the first lock, as all of them must still be registered when Xseveral joins them.
+	if len(s.locks)+len(locks) > maxCachedLocks {
 		for name, number := range s.locks {
 			s.module.Xforget_lock(int32(number))
 			delete(s.locks, name)
 		}
 	}
-	first, err := s.lockNumber(&locks[0])
+	first, err := s.registerLock(&locks[0])
 	if err != nil || len(locks) == 1 {
 		return first, err
 	}
 	defer s.forgetLock(&locks[0], first)
 	others := make([]byte, 0, 4*len(locks))
 	for i := 1; i < len(locks); i++ {
-		other, err := s.lockNumber(&locks[i])
+		other, err := s.registerLock(&locks[i])
 		if err != nil {
 			return 0, err
 		}
 		defer s.forgetLock(&locks[i], other)
 		others = append(others, byte(other), byte(other>>8), byte(other>>16), byte(other>>24))
 	}
-	count := s.put(others) / 4
+	count := s.writeInput(others) / 4
 	all := s.module.Xseveral(first, count)
 	if all == 0 {
-		return 0, s.record(s.module.Xfailure()).err
+		return 0, s.readRecord(s.module.Xfailure()).err
 	}
 	return all, nil
 }
@@ -80,10 +82,10 @@ func (s *session) acquire(ctx context.Context, wait time.Duration, locks []engin
 	return s.awaitAcquire(ctx, wait, locks, call)
 }
 
-func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending, error) {
+func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pendingCall, error) {
 	var refused error
 	call := s.begin(func(call uint32, now float64) {
-		lock, err := s.describeAll(locks)
+		lock, err := s.registerLocks(locks)
 		if err != nil {
 			refused = err
 			delete(s.calls, call)
@@ -91,7 +93,7 @@ func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending
 		}
 		if len(locks) == 1 && locks[0].Linger != nil {
 			if lease := s.module.Xtake_lingering(lock, now); lease != 0 {
-				taken := told{kind: kindAcquired, detail: uint32(lease), number: s.module.Xfence(lease)}
+				taken := record{kind: kindAcquired, detail: uint32(lease), numericValue: s.module.Xfence(lease)}
 				s.calls[call] <- taken
 				delete(s.calls, call)
 				s.forgetLock(&locks[0], lock)
@@ -111,53 +113,53 @@ func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending
 // awaitAcquire waits for an acquire on its caller's goroutine, which may run long after the grant. If the module doesn't
 // accept the lease then, because it is only an offer or has ended, the acquire is resumed within its time limit.
 func (s *session) awaitAcquire(
-	ctx context.Context, wait time.Duration, locks []engine.Lock, call pending,
+	ctx context.Context, wait time.Duration, locks []engine.Lock, call pendingCall,
 ) ([]engine.Lease, error) {
-	var finish func(result told) ([]engine.Lease, error)
-	finish = func(result told) ([]engine.Lease, error) {
+	var finish func(result record) ([]engine.Lease, error)
+	finish = func(result record) ([]engine.Lease, error) {
 		if result.err != nil {
 			return nil, result.err
 		}
 		lease, isAccepted := int32(result.detail), false
 		s.run(func(now float64) { isAccepted = s.module.Xaccept(lease, now) != 0 })
 		if isAccepted {
-			return s.granted(result, locks), nil
+			return s.collectLeases(result, locks), nil
 		}
 		resumed := s.begin(func(call uint32, now float64) { s.module.Xresume(lease, int32(call), now) })
 		if ctx.Err() != nil {
-			// An overdue acquire is finished only once, so its resumption must not become overdue too.
+			// Cancel the resumed acquire at once: the caller has timed out, and Overdue.Finish is not called again.
 			return finish(s.cancelAcquire(resumed, locks[0].Name))
 		}
 		return s.awaitAcquire(ctx, wait, locks, resumed)
 	}
 	call.wait(ctx)
-	return engine.AwaitAcquire(ctx, wait, call.done, func() told { return s.cancelAcquire(call, locks[0].Name) }, finish)
+	return engine.AwaitAcquire(ctx, wait, call.done, func() record { return s.cancelAcquire(call, locks[0].Name) }, finish)
 }
 
 // cancelAcquire ends an acquire at once, and returns its result.
-func (s *session) cancelAcquire(call pending, name string) told {
+func (s *session) cancelAcquire(call pendingCall, name string) record {
 	s.run(func(now float64) {
-		// Otherwise the result came at the last moment.
+		// If the call is no longer registered, its result is already in the channel.
 		if _, isWaiting := s.calls[call.number]; isWaiting {
 			delete(s.calls, call.number)
 			what := fmt.Sprintf("lock %q: the wait was cancelled; acquire again if still wanted", name)
-			call.done <- told{err: &engine.Failure{Code: engine.Cancelled, Message: what, Lock: name}}
+			call.done <- record{err: &engine.Failure{Code: engine.Cancelled, Message: what, Lock: name}}
 			s.module.Xgive_up(int32(call.number), now)
 		}
 	})
 	return <-call.done
 }
 
-// granted gives the leases of locks that were taken together, given the event of the first one.
-func (s *session) granted(first told, locks []engine.Lock) []engine.Lease {
+// collectLeases returns the leases of one acquire, given the record of the first lease.
+func (s *session) collectLeases(first record, locks []engine.Lock) []engine.Lease {
 	leases := make([]engine.Lease, len(locks))
 	leases[0] = &lease{
-		session: s, number: int32(first.detail), fence: uint64(first.number), waited: first.waited,
+		session: s, number: int32(first.detail), fence: uint64(first.numericValue), waited: first.waited,
 		name: locks[0].Name,
 	}
 	for i := 1; i < len(locks); i++ {
 		next := &lease{session: s, name: locks[i].Name}
-		look(s, 0, func(float64) int {
+		query(s, 0, func(float64) int {
 			next.number = s.module.Xnext(int32(first.detail))
 			next.fence = uint64(s.module.Xfence(next.number))
 			next.waited = s.waited(next.number)
@@ -168,27 +170,28 @@ func (s *session) granted(first told, locks []engine.Lock) []engine.Lease {
 	return leases
 }
 
-// waited is asked at the grant, as the module forgets a lease at its release.
+// waited returns a lease's time in the queue. It must be read at the grant, as the module forgets a released lease.
 func (s *session) waited(lease int32) time.Duration {
 	return duration(s.module.Xwaited(lease))
 }
 
 type lease struct {
 	session *session
-	// Its number in the module; nobody's after the release.
+	// number identifies the lease in the module, and is invalid after the release.
 	number int32
 	fence  uint64
 	waited time.Duration
 	name   string
-	// Whether its release is over for the holder.
-	isReleased atomic.Bool
-	seen       atomic.Pointer[validity]
+	// isReleased is true once the module has dropped the lease, so that Forget has nothing left to do.
+	isReleased     atomic.Bool
+	cachedValidity atomic.Pointer[validity]
 }
 
-// validity is the module's answer to how long a lease lasts. It stands until the session's next turn.
+// validity caches the module's expiry of a lease. It applies until the next call that may change the module's state.
 type validity struct {
-	turn   uint64
-	expiry time.Time
+	// turnCount is the session's count of such calls when expiry was read.
+	turnCount uint64
+	expiry    time.Time
 }
 
 func (l *lease) Fence() uint64 { return l.fence }
@@ -196,34 +199,34 @@ func (l *lease) Fence() uint64 { return l.fence }
 func (l *lease) Waited() time.Duration { return l.waited }
 
 func (l *lease) Slot() int {
-	return look(l.session, 0, func(float64) int { return int(l.session.module.Xslot(l.number)) })
+	return query(l.session, 0, func(float64) int { return int(l.session.module.Xslot(l.number)) })
 }
 
 func (l *lease) Replicas() int {
-	return look(l.session, 0, func(float64) int { return int(l.session.module.Xreplicas(l.number)) })
+	return query(l.session, 0, func(float64) int { return int(l.session.module.Xreplicas(l.number)) })
 }
 
 func (l *lease) IsDone() bool {
-	return look(l.session, false, func(float64) bool { return l.session.module.Xis_done(l.number) != 0 })
+	return query(l.session, false, func(float64) bool { return l.session.module.Xis_done(l.number) != 0 })
 }
 
-// IsHeld doesn't lock the session while the last answer stands. Workers call it in loops, and one that is preempted with
-// the session locked holds up all renewals until it runs again.
+// IsHeld avoids locking the session while the cached validity applies. Workers call it in loops, and a worker that is
+// preempted with the session locked would block all renewals until it runs again.
 func (l *lease) IsHeld() bool {
 	s := l.session
-	if seen := l.seen.Load(); seen != nil && seen.turn == s.turns.Load() && !engine.IsPast(seen.expiry) {
+	if cached := l.cachedValidity.Load(); cached != nil && cached.turnCount == s.turns.Load() && !engine.IsPast(cached.expiry) {
 		return true
 	}
-	asked := time.Now()
-	return look(s, false, func(now float64) bool {
+	queriedAt := time.Now()
+	return query(s, false, func(now float64) bool {
 		remaining := duration(s.module.Xremaining(l.number, now))
-		l.seen.Store(&validity{turn: s.turns.Load(), expiry: asked.Add(remaining)})
+		l.cachedValidity.Store(&validity{turnCount: s.turns.Load(), expiry: queriedAt.Add(remaining)})
 		return s.module.Xis_held(l.number, now) != 0
 	})
 }
 
 func (l *lease) Remaining() time.Duration {
-	return look(l.session, 0, func(now float64) time.Duration {
+	return query(l.session, 0, func(now float64) time.Duration {
 		return duration(l.session.module.Xremaining(l.number, now))
 	})
 }
@@ -233,11 +236,11 @@ func (l *lease) Check() error {
 		return nil
 	}
 	s := l.session
-	return look(s, s.lost(), func(now float64) error {
-		checked := s.record(s.module.Xcheck(l.number, now))
-		if failure, isOurs := checked.err.(*engine.Failure); isOurs && failure.Lock == "" {
-			// The module has forgotten it.
-			return s.record(s.module.Xreleased(s.put([]byte(l.name)))).err
+	return query(s, s.lostError(), func(now float64) error {
+		checked := s.readRecord(s.module.Xcheck(l.number, now))
+		if failure, isFailure := checked.err.(*engine.Failure); isFailure && failure.Lock == "" {
+			// The module has dropped the released lease, and needs the lock's name to build the error.
+			return s.readRecord(s.module.Xreleased(s.writeInput([]byte(l.name)))).err
 		}
 		return checked.err
 	})
@@ -265,12 +268,12 @@ func (l *lease) Release(ctx context.Context) func() error {
 		result, ok := engine.Await(ctx, call.done)
 		if !ok {
 			s.forget(call.number)
-			return engine.GaveUp(engine.InBackground)
+			return engine.CancelledByContext(engine.ReleaseContinuesMessage)
 		}
 		err := result.err
 		l.isReleased.Store(err == nil)
-		if failure, isOurs := err.(*engine.Failure); isOurs && failure.Lock == "" && failure.Code == engine.NotHeld {
-			// The module has forgotten it.
+		if failure, isFailure := err.(*engine.Failure); isFailure && failure.Lock == "" && failure.Code == engine.NotHeld {
+			// The module has dropped the released lease, so its error lacks the lock's name. Check adds the name.
 			return l.Check()
 		}
 		return err
@@ -279,31 +282,40 @@ func (l *lease) Release(ctx context.Context) func() error {
 
 func (l *lease) Leave(ctx context.Context) func() error {
 	hasLeft := false
-	l.session.run(func(now float64) { hasLeft = l.session.module.Xleave(l.number, now) != 0 })
+	var connections []*connection
+	l.session.run(func(now float64) {
+		if hasLeft = l.session.module.Xleave(l.number, now) != 0; hasLeft {
+			connections = slices.Collect(maps.Values(l.session.connections))
+		}
+	})
 	if !hasLeft {
 		return l.Release(ctx)
 	}
+	// The release must be written before the scope ends, as the process may be killed next.
+	for _, connection := range connections {
+		connection.awaitWriter()
+	}
 	l.isReleased.Store(true)
-	return engine.Answered
+	return engine.NothingToAwait
 }
 
-func (l *lease) Watch(lost func(error)) {
+func (l *lease) Watch(onLoss func(error)) {
 	l.session.mutex.Lock()
 	defer l.session.mutex.Unlock()
 	if !l.session.ended {
-		l.session.watched[uint32(l.number)] = lost
+		l.session.lossCallbacks[uint32(l.number)] = onLoss
 	}
 }
 
 func (l *lease) Unwatch() {
 	l.session.mutex.Lock()
 	defer l.session.mutex.Unlock()
-	delete(l.session.watched, uint32(l.number))
+	delete(l.session.lossCallbacks, uint32(l.number))
 }
 
 func (l *lease) OwnerToken() string {
 	s := l.session
-	return look(s, "", func(float64) string { return string(s.record(s.module.Xowner_token(l.number)).text) })
+	return query(s, "", func(float64) string { return string(s.readRecord(s.module.Xowner_token(l.number)).text) })
 }
 
 func (l *lease) Abandon() { l.Forget() }
@@ -313,7 +325,7 @@ func (l *lease) Forget() {
 		return
 	}
 	l.session.run(func(now float64) {
-		delete(l.session.watched, uint32(l.number))
+		delete(l.session.lossCallbacks, uint32(l.number))
 		l.session.module.Xdiscard(l.number, now)
 	})
 }

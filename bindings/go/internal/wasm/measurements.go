@@ -5,79 +5,80 @@ import (
 	"sync"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
-	"github.com/fencelock/fencelock/bindings/go/internal/module"
 )
 
-// measured knows every session, as each of them measures for itself. Its mutex is locked before a session's.
-var measured = struct {
+// measuredSessions lists every session, as each one measures separately. Lock its mutex before a session's.
+var measuredSessions = struct {
 	sync.Mutex
 	isOn     bool
 	sessions map[*session]struct{}
-	// The last series of sessions that are gone.
-	left []engine.Series
+	// retiredSeries holds the uncollected series of sessions that have ended.
+	retiredSeries []engine.Series
 }{sessions: map[*session]struct{}{}}
 
-func (factory) Measure(isOn bool) {
-	measured.Lock()
-	defer measured.Unlock()
-	measured.isOn, measured.left = isOn, nil
-	for s := range measured.sessions {
+func (wasmEngine) Measure(isOn bool) {
+	measuredSessions.Lock()
+	defer measuredSessions.Unlock()
+	measuredSessions.isOn, measuredSessions.retiredSeries = isOn, nil
+	for s := range measuredSessions.sessions {
 		s.measure(isOn)
 	}
 }
 
-func (factory) TakeMeasurements() []engine.Series {
-	measured.Lock()
-	defer measured.Unlock()
-	all := measured.left
-	measured.left = nil
-	for s := range measured.sessions {
+func (wasmEngine) TakeMeasurements() []engine.Series {
+	measuredSessions.Lock()
+	defer measuredSessions.Unlock()
+	all := measuredSessions.retiredSeries
+	measuredSessions.retiredSeries = nil
+	for s := range measuredSessions.sessions {
 		all = append(all, s.takeMeasurements()...)
 	}
 	return all
 }
 
-func (factory) Instruments() []engine.Instrument {
-	s := &session{}
-	s.module = module.New(s)
-	s.memory = s.module.Xmemory().Slice()
-	return readList[engine.Instrument](s.record(s.module.Xinstruments()).text)
+func (wasmEngine) Instruments() []engine.Instrument {
+	s := &session{instance: newInstance()}
+	return decodeJSONList[engine.Instrument](s.readRecord(s.module.Xinstruments()).text)
 }
 
-// enrol has a new session measure whenever the others do, until it retires.
-func (s *session) enrol() {
-	measured.Lock()
-	defer measured.Unlock()
-	measured.sessions[s] = struct{}{}
-	if measured.isOn {
+// registerForMeasurements adds a new session to measuredSessions, and turns its measuring on if that is on globally.
+func (s *session) registerForMeasurements() {
+	measuredSessions.Lock()
+	defer measuredSessions.Unlock()
+	measuredSessions.sessions[s] = struct{}{}
+	if measuredSessions.isOn {
 		s.measure(true)
 	}
 }
 
-// retire keeps the last measurements of a session that nobody has any more, and lets it be collected.
+// retire unregisters a session that is no longer used, so that it can be garbage-collected, and saves its last
+// measurements.
 func (s *session) retire() {
-	measured.Lock()
-	defer measured.Unlock()
-	delete(measured.sessions, s)
-	if measured.isOn {
-		measured.left = append(measured.left, s.takeMeasurements()...)
+	s.mutex.Lock()
+	delete(s.sessions, uint32(s.number))
+	s.mutex.Unlock()
+	measuredSessions.Lock()
+	defer measuredSessions.Unlock()
+	delete(measuredSessions.sessions, s)
+	if measuredSessions.isOn {
+		measuredSessions.retiredSeries = append(measuredSessions.retiredSeries, s.takeMeasurements()...)
 	}
 }
 
 func (s *session) measure(isOn bool) {
-	look(s, false, func(float64) bool {
-		s.module.Xmeasure(int32(flag(isOn)))
+	query(s, false, func(float64) bool {
+		s.module.Xmeasure(int32(boolToFloat(isOn)))
 		return true
 	})
 }
 
 func (s *session) takeMeasurements() []engine.Series {
-	return readList[engine.Series](look(s, []byte("[]"), func(float64) []byte {
-		return s.record(s.module.Xmeasurements()).text
+	return decodeJSONList[engine.Series](query(s, []byte("[]"), func(float64) []byte {
+		return s.readRecord(s.module.Xmeasurements()).text
 	}))
 }
 
-func readList[T any](text []byte) []T {
+func decodeJSONList[T any](text []byte) []T {
 	var all []T
 	if err := json.Unmarshal(text, &all); err != nil {
 		engine.Log(1, "measurements can't be read; this is a bug in fencelock, please report it", "error", err)

@@ -8,10 +8,10 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-func enrolled() int {
-	measured.Lock()
-	defer measured.Unlock()
-	return len(measured.sessions)
+func registeredSessions() int {
+	measuredSessions.Lock()
+	defer measuredSessions.Unlock()
+	return len(measuredSessions.sessions)
 }
 
 func TestAFreedClientIsForgottenButNotItsMeasurements(t *testing.T) {
@@ -22,11 +22,11 @@ func TestAFreedClientIsForgottenButNotItsMeasurements(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.Acquire(t.Context(), 0, []engine.Lock{{Name: "a"}}); err == nil || enrolled() != 1 {
-		t.Fatal(err, enrolled())
+	if _, err := client.Acquire(t.Context(), 0, []engine.Lock{{Name: "a"}}); err == nil || registeredSessions() != 1 {
+		t.Fatal(err, registeredSessions())
 	}
 	client.Free()
-	for begun := time.Now(); enrolled() > 0; time.Sleep(time.Millisecond) {
+	for begun := time.Now(); registeredSessions() > 0; time.Sleep(time.Millisecond) {
 		if time.Since(begun) > time.Minute {
 			t.Fatal("[timing] the session can't be collected")
 		}

@@ -6,51 +6,51 @@ import (
 	"time"
 )
 
-// idleTime is how long nobody reads a connection after a caller has: the next call mostly follows at once.
-const idleTime = time.Millisecond
+// readerIdleDelay is how long a connection stays without a reader after a caller has read it, as another call usually follows.
+const readerIdleDelay = time.Millisecond
 
-// past is a time limit that is over.
-var past = time.Unix(1, 0)
+// expiredDeadline is a read deadline in the past. Setting it interrupts a blocked reader.
+var expiredDeadline = time.Unix(1, 0)
 
-// Which goroutine reads a connection.
+// The values of readerState.owner: which goroutine reads a connection.
 const (
-	readByOwn = iota
+	readByBackground = iota
 	readByCaller
 	readByNobody
 )
 
-// reading says who reads a connection. A caller that waits alone reads it itself: to be woken by another goroutine would
-// take it longer than the module does.
-type reading struct {
-	// The goroutine that has locked the session owns it.
+// readerState tracks which goroutine reads a connection. A caller that is the only one waiting reads the response itself,
+// because a wake-up by another goroutine would take longer than the module's own work.
+type readerState struct {
+	// buffer is guarded by the session's mutex.
 	buffer []byte
-	// Guards the fields below.
+	// mutex guards the fields below.
 	mutex sync.Mutex
-	by    int
-	// When a caller has read last.
+	owner int
+	// usedAt is when a caller last read the connection, or tried to.
 	usedAt time.Time
-	// Has the connection's own goroutine read again, and says that it does not.
-	resume, yielded chan struct{}
-	isWanted        bool
-	idle            *time.Timer
+	// resume wakes the background reader. yielded confirms to a caller that the background reader has stopped.
+	resume, yielded  chan struct{}
+	isYieldRequested bool
+	idle             *time.Timer
 }
 
-func newReading() reading {
-	return reading{
-		buffer:  make([]byte, readAtOnce),
+func newReaderState() readerState {
+	return readerState{
+		buffer:  make([]byte, readSize),
 		resume:  make(chan struct{}, 1),
 		yielded: make(chan struct{}, 1),
 	}
 }
 
-// mayRead has the connection's own goroutine wait for as long as callers read; false when the connection is closed.
-func (c *connection) mayRead() bool {
-	r := &c.reading
+// awaitReadTurn parks the background reader while callers read. It returns false once the connection is closed.
+func (c *connection) awaitReadTurn() bool {
+	r := &c.reader
 	r.mutex.Lock()
-	isWanted := r.isWanted
-	r.isWanted = false
+	isYieldRequested := r.isYieldRequested
+	r.isYieldRequested = false
 	r.mutex.Unlock()
-	if !isWanted {
+	if !isYieldRequested {
 		return c.ctx.Err() == nil
 	}
 	r.yielded <- struct{}{}
@@ -62,20 +62,20 @@ func (c *connection) mayRead() bool {
 	}
 }
 
-// take has the caller read; false if another goroutine goes on with that.
-func (c *connection) take() bool {
-	r := &c.reading
+// tryBecomeReader makes the calling goroutine the connection's reader. It returns false if another one keeps reading.
+func (c *connection) tryBecomeReader() bool {
+	r := &c.reader
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
-	if r.by == readByOwn {
-		// It is only worth it if the last call was not long ago.
-		isBusy := time.Since(r.usedAt) < idleTime
+	if r.owner == readByBackground {
+		// Taking over from the background reader only pays off if calls come in quick succession.
+		isBusy := time.Since(r.usedAt) < readerIdleDelay
 		r.usedAt = time.Now()
 		if !isBusy {
 			return false
 		}
-		r.by, r.isWanted = readByCaller, true
-		_ = c.socket.SetReadDeadline(past)
+		r.owner, r.isYieldRequested = readByCaller, true
+		_ = c.socket.SetReadDeadline(expiredDeadline)
 		r.mutex.Unlock()
 		defer r.mutex.Lock()
 		select {
@@ -85,78 +85,79 @@ func (c *connection) take() bool {
 			return false
 		}
 	}
-	if r.by == readByCaller {
+	if r.owner == readByCaller {
 		return false
 	}
-	r.by = readByCaller
+	r.owner = readByCaller
 	return true
 }
 
-// giveBack ends that. Nobody reads until the next call, unless others wait, or that takes too long.
-func (c *connection) giveBack() {
-	r := &c.reading
+// releaseReader ends a caller's reading. The background reader resumes at once if other calls are pending, and otherwise
+// after readerIdleDelay without a new call.
+func (c *connection) releaseReader() {
+	r := &c.reader
 	r.mutex.Lock()
-	r.by = readByNobody
+	r.owner = readByNobody
 	r.usedAt = time.Now()
 	if r.idle == nil {
-		r.idle = time.AfterFunc(idleTime, c.isIdle)
+		r.idle = time.AfterFunc(readerIdleDelay, c.onIdleTimer)
 	}
 	r.mutex.Unlock()
 	c.session.mutex.Lock()
 	isAwaited := len(c.session.calls) > 0
 	c.session.mutex.Unlock()
 	if isAwaited {
-		c.haveRead()
+		c.resumeBackgroundReader()
 	}
 }
 
-func (c *connection) isIdle() {
-	r := &c.reading
+func (c *connection) onIdleTimer() {
+	r := &c.reader
 	r.mutex.Lock()
-	left := idleTime - time.Since(r.usedAt)
-	if r.by == readByNobody && left > 0 {
+	left := readerIdleDelay - time.Since(r.usedAt)
+	if r.owner == readByNobody && left > 0 {
 		r.idle.Reset(left)
 		r.mutex.Unlock()
 		return
 	}
 	r.idle = nil
 	r.mutex.Unlock()
-	c.haveRead()
+	c.resumeBackgroundReader()
 }
 
-// interrupt has a caller that reads look whether its call has ended.
+// interrupt wakes a caller that is reading the connection, so that it checks whether its call has completed.
 func (c *connection) interrupt() {
-	r := &c.reading
+	r := &c.reader
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
-	if r.by == readByCaller {
-		_ = c.socket.SetReadDeadline(past)
+	if r.owner == readByCaller {
+		_ = c.socket.SetReadDeadline(expiredDeadline)
 	}
 }
 
-// haveRead has the connection's own goroutine read, if nobody does.
-func (c *connection) haveRead() {
-	r := &c.reading
+// resumeBackgroundReader wakes the background reader if the connection has no reader.
+func (c *connection) resumeBackgroundReader() {
+	r := &c.reader
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
-	if r.by == readByNobody {
-		r.by = readByOwn
+	if r.owner == readByNobody {
+		r.owner = readByBackground
 		r.resume <- struct{}{}
 	}
 }
 
-// wait waits for the end of a call, or until the context is done. If nobody else waits for anything, it reads what comes on
-// the connection.
-func (p pending) wait(ctx context.Context) {
-	c := p.alone
-	if c == nil || !c.take() {
+// wait reads the connection on the caller's goroutine until the call completes or ctx is done. It returns at once if
+// the caller can't become the reader, so the caller must still wait for p.done.
+func (p pendingCall) wait(ctx context.Context) {
+	c := p.soleConnection
+	if c == nil || !c.tryBecomeReader() {
 		return
 	}
 	if ctx.Done() != nil {
-		defer context.AfterFunc(ctx, func() { _ = c.socket.SetReadDeadline(past) })()
+		defer context.AfterFunc(ctx, func() { _ = c.socket.SetReadDeadline(expiredDeadline) })()
 	}
 	for isOpen := true; isOpen && ctx.Err() == nil && len(p.done) == 0; {
 		isOpen = c.read()
 	}
-	c.giveBack()
+	c.releaseReader()
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// What the module tells, by a record's kind.
+// The kinds of the module's output records.
 const (
 	kindConnect = iota + 1
 	kindClose
@@ -19,89 +19,99 @@ const (
 	kindBusy
 	kindFailed
 	kindLost
-	kindTold
+	kindJSON
 	kindLog
+	kindStartTLS
+	kindWake
 )
 
 const recordSize = 32
 
-func (s *session) u32(at uint32) uint32 { return binary.LittleEndian.Uint32((*s.memory)[at:]) }
+func (s *session) readUint32(at uint32) uint32 { return binary.LittleEndian.Uint32((*s.memory)[at:]) }
 
-func (s *session) f64(at uint32) float64 {
+func (s *session) readFloat64(at uint32) float64 {
 	return math.Float64frombits(binary.LittleEndian.Uint64((*s.memory)[at:]))
 }
 
-// text is what a record points to; it is valid until the next call.
-func (s *session) text(at uint32) []byte {
-	from := s.u32(at + 20)
-	return (*s.memory)[from:][:s.u32(at+24)]
+// recordText returns the text of the record at this address. It is valid until the next call of the module.
+func (s *session) recordText(at uint32) []byte {
+	from := s.readUint32(at + 20)
+	return (*s.memory)[from:][:s.readUint32(at+24)]
 }
 
-// record reads one that is kept.
-func (s *session) record(at int32) told {
+// readRecord copies the record at this address out of the module's memory.
+func (s *session) readRecord(at int32) record {
 	from := uint32(at)
-	said := told{kind: s.u32(from + 8), detail: s.u32(from + 16), more: s.u32(from + 28), number: s.f64(from)}
-	text := s.text(from)
-	if said.kind == kindFailed {
-		said.err = failure(&said, text)
+	result := record{kind: s.readUint32(from + 8), detail: s.readUint32(from + 16), more: s.readUint32(from + 28), numericValue: s.readFloat64(from)}
+	text := s.recordText(from)
+	if result.kind == kindFailed {
+		result.err = decodeFailure(&result, text)
 	} else if len(text) > 0 {
-		said.text = append([]byte(nil), text...)
+		result.text = append([]byte(nil), text...)
 	}
-	return said
+	return result
 }
 
-// failure is the error in a record: its message, and behind that the lock's name.
-func failure(said *told, text []byte) error {
-	split := len(text) - int(said.number)
+// decodeFailure decodes a failed record, whose text is the message followed by the lock's name.
+func decodeFailure(result *record, text []byte) error {
+	split := len(text) - int(result.numericValue)
 	return &engine.Failure{
-		Code:      int(said.detail),
+		Code:      int(result.detail),
 		Message:   string(text[:split]),
 		Lock:      string(text[split:]),
-		Loss:      int(said.more >> 8),
-		Retryable: said.more&1 != 0,
-		Ambiguous: said.more&2 != 0,
+		Loss:      int(result.more >> 8),
+		Retryable: result.more&1 != 0,
+		Ambiguous: result.more&2 != 0,
 	}
 }
 
-// carryOut does what the module asks for.
-func (s *session) carryOut() {
+// handleOutput processes the records of the module's current turn, and sets the timer. The session must be locked.
+func (s *session) handleOutput() {
 	turn := uint32(s.module.Xturn())
-	wakeAt, from, count := s.f64(turn), s.u32(turn+8), s.u32(turn+12)
+	wakeAt, from, count := s.readFloat64(turn), s.readUint32(turn+8), s.readUint32(turn+12)
 	for at := from; at < from+count*recordSize; at += recordSize {
-		kind, of := s.u32(at+8), s.u32(at+12)
+		kind, of := s.readUint32(at+8), s.readUint32(at+12)
 		switch kind {
 		case kindWrite:
 			if connection := s.connections[of]; connection != nil {
-				connection.add(s.text(at))
+				connection.enqueue(s.recordText(at))
 				s.toWrite = append(s.toWrite, connection)
 			}
 		case kindConnect:
-			s.connections[of] = s.dial(of, s.text(at))
+			s.connections[of] = s.dial(of, s.recordText(at))
+		case kindStartTLS:
+			if connection := s.connections[of]; connection != nil {
+				s.connections[of] = connection.startTLS(s.recordText(at))
+			}
+		case kindWake:
+			if other := s.sessions[of]; other != nil {
+				s.toWake = append(s.toWake, other)
+			}
 		case kindClose:
 			if connection := s.connections[of]; connection != nil {
 				delete(s.connections, of)
 				connection.close()
 			}
 		case kindLost:
-			if lost := s.watched[of]; lost != nil {
-				delete(s.watched, of)
-				loss := s.record(s.module.Xcheck(int32(of), s.now()))
-				s.losses = append(s.losses, func() { lost(loss.err) })
+			if onLoss := s.lossCallbacks[of]; onLoss != nil {
+				delete(s.lossCallbacks, of)
+				loss := s.readRecord(s.module.Xcheck(int32(of), s.now()))
+				s.losses = append(s.losses, func() { onLoss(loss.err) })
 			}
 		case kindLog:
-			s.lines = append(s.lines, s.record(int32(at)))
+			s.logRecords = append(s.logRecords, s.readRecord(int32(at)))
 		default:
 			if done := s.calls[of]; done != nil {
 				delete(s.calls, of)
-				said := s.record(int32(at))
+				result := s.readRecord(int32(at))
 				if kind == kindAcquired {
-					said.waited = s.waited(int32(said.detail))
+					result.waited = s.waited(int32(result.detail))
 				}
-				done <- said
-				s.hasAnswered = true
+				done <- result
+				s.hasCompletedCalls = true
 			} else if kind == kindAcquired {
-				// Nobody waits for it any more.
-				s.module.Xdiscard(int32(s.u32(at+16)), s.now())
+				// The caller has stopped waiting, so nothing refers to this lease.
+				s.module.Xdiscard(int32(s.readUint32(at+16)), s.now())
 			}
 		}
 	}
@@ -111,59 +121,59 @@ func (s *session) carryOut() {
 	}
 }
 
-// put writes bytes where the next call reads them; how many.
-func (s *session) put(bytes []byte) int32 {
+// writeInput copies bytes into the module's input buffer, and returns their length.
+func (s *session) writeInput(bytes []byte) int32 {
 	at := uint32(s.module.Xbuffer(int32(len(bytes))))
 	copy((*s.memory)[at:], bytes)
 	return int32(len(bytes))
 }
 
-// description is numbers, and behind them texts whose lengths are among them.
-type description struct {
+// inputBuilder builds the module's input format: an array of numbers, followed by the texts whose lengths are among them.
+type inputBuilder struct {
 	numbers []float64
 	texts   []byte
 }
 
 var missing = math.NaN()
 
-func number[T any](d *description, given *T, as func(T) float64) {
+func addNumber[T any](d *inputBuilder, option *T, as func(T) float64) {
 	value := missing
-	if given != nil {
-		value = as(*given)
+	if option != nil {
+		value = as(*option)
 	}
 	d.numbers = append(d.numbers, value)
 }
 
-func (d *description) text(given *string) {
-	if given == nil {
+func (d *inputBuilder) addText(option *string) {
+	if option == nil {
 		d.numbers = append(d.numbers, missing)
 		return
 	}
-	d.numbers = append(d.numbers, float64(len(*given)))
-	d.texts = append(d.texts, *given...)
+	d.numbers = append(d.numbers, float64(len(*option)))
+	d.texts = append(d.texts, *option...)
 }
 
-func (s *session) describe(d *description) int32 {
+func (s *session) writeBuiltInput(d *inputBuilder) int32 {
 	bytes := make([]byte, 0, 8*len(d.numbers)+len(d.texts))
 	for _, number := range d.numbers {
 		bytes = binary.LittleEndian.AppendUint64(bytes, math.Float64bits(number))
 	}
-	return s.put(append(bytes, d.texts...))
+	return s.writeInput(append(bytes, d.texts...))
 }
 
-func flag(is bool) float64 {
+func boolToFloat(is bool) float64 {
 	if is {
 		return 1
 	}
 	return 0
 }
 
-// millis gives a time without limit as infinity.
-func millis(time_ time.Duration) float64 {
-	if time_ == engine.Forever {
+// millis converts a duration to ms, and [engine.Forever] to infinity.
+func millis(d time.Duration) float64 {
+	if d == engine.Forever {
 		return never
 	}
-	return float64(time_) / float64(time.Millisecond)
+	return float64(d) / float64(time.Millisecond)
 }
 
 // duration is the inverse of millis. A time that doesn't fit is [engine.Forever].
@@ -174,61 +184,62 @@ func duration(ms float64) time.Duration {
 	return engine.Forever
 }
 
-func count(number int) float64 { return float64(number) }
+func intToFloat(number int) float64 { return float64(number) }
 
 func (s *session) putClient(options *engine.ClientOptions) int32 {
-	var d description
-	number(&d, options.ConnectTimeout, millis)
-	number(&d, options.ResponseTimeout, millis)
+	var d inputBuilder
+	addNumber(&d, options.ConnectTimeout, millis)
+	addNumber(&d, options.ResponseTimeout, millis)
 	var accept *bool
 	if options.AcceptInvalidCerts {
 		accept = &options.AcceptInvalidCerts
 	}
-	number(&d, accept, flag)
+	addNumber(&d, accept, boolToFloat)
 	var url *string
 	if options.URL != "" {
 		url = &options.URL
 	}
-	d.text(url)
-	variable := environment()
-	d.text(&variable)
-	d.text(options.Prefix)
-	d.text(options.TLSServerName)
-	d.text(options.TLSMinVersion)
+	d.addText(url)
+	variable := urlFromEnvironment()
+	d.addText(&variable)
+	d.addText(options.Prefix)
+	d.addText(options.TLSServerName)
+	d.addText(options.TLSMinVersion)
 	for _, pem := range []*string{options.TLSCA, options.TLSCert, options.TLSKey, nil, nil, nil} {
-		d.text(pem)
+		d.addText(pem)
 	}
-	return s.describe(&d)
+	return s.writeBuiltInput(&d)
 }
 
 func (s *session) putLock(lock *engine.Lock) int32 {
-	var d description
-	number(&d, lock.TTL, millis)
-	number(&d, lock.Renew, flag)
-	number(&d, lock.MaxHold, millis)
-	number(&d, lock.MinReplicas, count)
-	number(&d, lock.Shared, flag)
-	number(&d, lock.Slots, count)
-	number(&d, lock.Linger, millis)
-	number(&d, lock.ConfirmRelease, flag)
+	var d inputBuilder
+	addNumber(&d, lock.TTL, millis)
+	addNumber(&d, lock.Renew, boolToFloat)
+	addNumber(&d, lock.MaxHold, millis)
+	addNumber(&d, lock.MinReplicas, intToFloat)
+	addNumber(&d, lock.Shared, boolToFloat)
+	addNumber(&d, lock.Slots, intToFloat)
+	addNumber(&d, lock.Linger, millis)
+	addNumber(&d, lock.ConfirmRelease, boolToFloat)
 	var keep *time.Duration
 	if lock.Keep > 0 {
 		keep = &lock.Keep
 	}
-	number(&d, keep, millis)
-	d.text(&lock.Name)
-	d.text(lock.Label)
-	d.text(lock.Tick)
-	d.text(lock.Group)
-	return s.describe(&d)
+	addNumber(&d, keep, millis)
+	d.addText(&lock.Name)
+	d.addText(lock.Label)
+	d.addText(lock.Tick)
+	d.addText(lock.Group)
+	return s.writeBuiltInput(&d)
 }
 
-// putFixedExpiry writes the input of the module's drop_in. The outage and the replaced holder keep their defaults.
+// putFixedExpiry writes the input of the module's export drop_in. Its other options, the outage retry time and the holder
+// to replace, keep their defaults.
 func (s *session) putFixedExpiry(lock *engine.Lock) int32 {
-	d := description{numbers: []float64{millis(*lock.Expiry), missing}}
-	d.text(lock.Token)
-	d.text(nil)
-	return s.describe(&d)
+	d := inputBuilder{numbers: []float64{millis(*lock.Expiry), missing}}
+	d.addText(lock.Token)
+	d.addText(nil)
+	return s.writeBuiltInput(&d)
 }
 
 func readInspection(text []byte) (engine.Inspection, error) {
@@ -244,7 +255,7 @@ func readInspection(text []byte) (engine.Inspection, error) {
 		Waiters int `json:"waiters"`
 	}
 	if err := json.Unmarshal(text, &seen); err != nil {
-		return engine.Inspection{}, internal("what the module tells of a lock can't be read: " + err.Error())
+		return engine.Inspection{}, internalError("what the module tells of a lock can't be read: " + err.Error())
 	}
 	inspection := engine.Inspection{Waiters: seen.Waiters}
 	for _, h := range seen.Holders {
@@ -256,17 +267,17 @@ func readInspection(text []byte) (engine.Inspection, error) {
 	return inspection, nil
 }
 
-func writeLog(line told) {
-	var said struct {
+func writeLog(line record) {
+	var result struct {
 		Message string      `json:"message"`
 		Fields  [][2]string `json:"fields"`
 	}
-	if json.Unmarshal(line.text, &said) != nil {
+	if json.Unmarshal(line.text, &result) != nil {
 		return
 	}
-	fields := make([]any, 0, 2*len(said.Fields))
-	for _, field := range said.Fields {
+	fields := make([]any, 0, 2*len(result.Fields))
+	for _, field := range result.Fields {
 		fields = append(fields, field[0], engine.LogValue(field[0], field[1]))
 	}
-	engine.Log(int(line.detail), said.Message, fields...)
+	engine.Log(int(line.detail), result.Message, fields...)
 }

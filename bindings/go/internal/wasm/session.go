@@ -2,126 +2,159 @@ package wasm
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/tls"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"math"
-	"os"
-	"sync"
+	"runtime"
 	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
-	"github.com/fencelock/fencelock/bindings/go/internal/module"
 )
 
-// version is that of the module's interface for which this host is written.
-const version = 3
+// version is the version of the module's interface that this host implements.
+const version = 5
 
-// never is the wake-up time of a module that waits for nothing.
+// never is the wake-up time of a module that has no timer running.
 var never = math.Inf(1)
 
-// session is one running module: a client, with its connections.
+// session is one client of an instance, with its connections.
 type session struct {
-	// The program's own settings for TLS; nil if it gave none.
+	*instance
+	// The client's number in the module.
+	number int32
+	// tls is the application's TLS configuration; nil if it gave none.
 	tls *tls.Config
-	// Counts the calls that may have changed the module. It grows only while the session is locked.
+	// turns counts the calls that may have changed the module's state. It grows only while the session is locked.
 	turns atomic.Uint64
-	// One goroutine calls the module at a time. The fields below belong to it.
-	mutex  sync.Mutex
-	module *module.Module
-	memory *[]byte
-	// What waits for the end of a call, by the call's number.
-	calls map[uint32]chan told
-	last  uint32
-	// What hears of the loss of a lease.
-	watched     map[uint32]func(error)
-	connections map[uint32]*connection
-	// Plain locks that the module knows.
-	locks   map[string]uint32
-	clock   clock
-	timer   *engine.Alarm
-	timerAt float64
-	logRank int32
-	// Losses to report, connections with something to write, and lines for the log: done when the module is not locked
-	// any more. Cancelling a context calls its parent, which may be that of another lease, and may call the module.
-	losses  []func()
-	toWrite []*connection
-	lines   []told
-	// Whether calls have ended since the module was locked.
-	hasAnswered bool
-	// What the bug said that has ended the module.
-	panic string
+
+	// The instance's mutex guards the fields below.
+
+	// calls holds the result channel of each pending call, by the call's number.
+	calls    map[uint32]chan record
+	lastCall uint32
+	// lossCallbacks holds the callback of each watched lease, by the lease's number.
+	lossCallbacks map[uint32]func(error)
+	connections   map[uint32]*connection
+	// locks caches the module's numbers of locks without options, by name.
+	locks        map[string]uint32
+	timer        *engine.Alarm
+	timerAt      float64
+	logVerbosity int32
+	// Losses to report, connections to flush and records to log. They are handled after the session is unlocked:
+	// cancelling a context calls its parent, which may belong to another lease and call the module.
+	losses     []func()
+	toWrite    []*connection
+	logRecords []record
+	// toWake lists other clients of the instance that have work to do. They are also woken after the unlock.
+	toWake []*session
+	// hasCompletedCalls is true if a call has completed since the session was locked.
+	hasCompletedCalls bool
+	// ended is true once a bug in the module has ended the session.
 	ended bool
 }
 
-// told is what the module says of a call.
-type told struct {
+// record is a copy of one of the module's output records. bindings/wasm/README.md describes the fields of each kind.
+type record struct {
 	kind, detail, more uint32
-	number             float64
-	text               []byte
-	// How long the caller of a lease was in the queue.
+	// numericValue is the record's field `number`. Its meaning depends on kind: for kindAcquired, it is the fence.
+	numericValue float64
+	text         []byte
+	// waited is the time that the acquire spent in the queue, for kindAcquired.
 	waited time.Duration
 	err    error
 }
 
+// newSession creates a client in a new instance, or in the shared instance if the module reports a memory: URL.
 func newSession(options *engine.ClientOptions) (*session, error) {
-	s := &session{
-		tls:         options.TLSConfig,
-		calls:       map[uint32]chan told{},
-		watched:     map[uint32]func(error){},
-		connections: map[uint32]*connection{},
-		locks:       map[string]uint32{},
-		clock:       newClock(),
-		timerAt:     never,
-		logRank:     -1,
+	own := newInstance()
+	if is := own.module.Xversion(); is != version {
+		return nil, internalError(fmt.Sprintf("the module speaks version %d of its interface, and this package %d", is, version))
 	}
-	s.module = module.New(s)
-	s.memory = s.module.Xmemory().Slice()
-	if is := s.module.Xversion(); is != version {
-		return nil, internal(fmt.Sprintf("the module speaks version %d of its interface, and this package %d", is, version))
-	}
-	s.timer = engine.NewAlarm(s.wake)
-	var made told
-	s.run(func(now float64) {
-		made = s.record(s.module.Xclient(s.putClient(options), now))
-	})
-	if s.ended {
-		return nil, s.over()
-	}
-	if made.err != nil {
-		s.timer.Stop()
-		if refusal, isOurs := made.err.(*engine.Failure); isOurs {
-			// No server was contacted yet, so only the backend can be unsupported.
-			refusal.NeedsNative = refusal.Code == engine.Unsupported
+	s, isShared, err := own.addSession(options)
+	if err == nil && isShared {
+		if shared := sharedInstanceOr(own); shared != own {
+			s.timer.Stop()
+			s, _, err = shared.addSession(options)
 		}
-		return nil, made.err
 	}
-	s.enrol()
+	if err != nil {
+		return nil, err
+	}
+	if isShared {
+		runtime.AddCleanup(s, s.instance.forget, s.number)
+	}
+	s.registerForMeasurements()
 	return s, nil
 }
 
-// run calls the module, and does what follows from that.
-func (s *session) run(call func(now float64)) { s.runBy(nil, call) }
+func (i *instance) addSession(options *engine.ClientOptions) (s *session, isShared bool, err error) {
+	s = &session{
+		instance:      i,
+		tls:           options.TLSConfig,
+		calls:         map[uint32]chan record{},
+		lossCallbacks: map[uint32]func(error){},
+		connections:   map[uint32]*connection{},
+		locks:         map[string]uint32{},
+		timerAt:       never,
+		logVerbosity:  -1,
+	}
+	s.timer = engine.NewAlarm(s.wake)
+	var result record
+	var info struct {
+		Number int32        `json:"number"`
+		Shared bool         `json:"shared"`
+		TLS    *tlsSettings `json:"tls"`
+	}
+	s.run(func(now float64) {
+		result = s.readRecord(s.module.Xclient(s.putClient(options), now))
+		if result.err == nil {
+			if err := json.Unmarshal(result.text, &info); err != nil {
+				panic(err)
+			}
+			s.number = info.Number
+			i.sessions[uint32(s.number)] = s
+		}
+	})
+	if s.hasEnded() {
+		return nil, false, s.endedError()
+	}
+	if result.err != nil {
+		s.timer.Stop()
+		if refusal, isFailure := result.err.(*engine.Failure); isFailure {
+			// No server was contacted yet, so Unsupported means a backend that only the C library has.
+			refusal.NeedsNative = refusal.Code == engine.Unsupported
+		}
+		return nil, false, result.err
+	}
+	if err := checkTLS(info.TLS); err != nil {
+		s.timer.Stop()
+		return nil, false, err
+	}
+	return s, info.Shared, nil
+}
 
-// runBy is run for the goroutine that reads this connection.
-func (s *session) runBy(reader *connection, call func(now float64)) {
+// run locks the session, calls the module, and handles the module's output.
+func (s *session) run(call func(now float64)) { s.runFromReader(nil, call) }
+
+// runFromReader is run for the goroutine that reads the connection reader, which needs no interrupt. reader may be nil.
+func (s *session) runFromReader(reader *connection, call func(now float64)) {
 	s.mutex.Lock()
 	if !s.ended {
 		s.turn(call)
 	}
-	if s.hasAnswered {
-		// A caller that reads would not see that its call has ended.
+	if s.hasCompletedCalls {
+		// A caller that is blocked reading a connection would not notice that its call has completed.
 		for _, connection := range s.connections {
 			if connection != reader {
 				connection.interrupt()
 			}
 		}
 	}
-	s.hasAnswered = false
-	losses, toWrite, lines := s.losses, s.toWrite, s.lines
-	s.losses, s.toWrite, s.lines = nil, nil, nil
+	s.hasCompletedCalls = false
+	losses, toWrite, logRecords, toWake := s.losses, s.toWrite, s.logRecords, s.toWake
+	s.losses, s.toWrite, s.logRecords, s.toWake = nil, nil, nil, nil
 	s.mutex.Unlock()
 	for _, report := range losses {
 		report()
@@ -129,104 +162,109 @@ func (s *session) runBy(reader *connection, call func(now float64)) {
 	for _, connection := range toWrite {
 		connection.flush()
 	}
-	for _, line := range lines {
+	for _, line := range logRecords {
 		writeLog(line)
+	}
+	for _, other := range toWake {
+		other.wake()
 	}
 }
 
-// turn is the part of run for which the module is locked.
+// turn calls the module and processes its records. The session must be locked.
 func (s *session) turn(call func(now float64)) {
-	// Only a bug in the module gets here.
+	// Only a bug in the module can panic here.
 	defer func() {
 		if bug := recover(); bug != nil {
 			s.end(bug)
 		}
 	}()
 	s.turns.Add(1)
-	if rank := logRank.Load(); rank != s.logRank {
-		s.logRank = rank
-		s.module.Xlog(rank)
+	s.module.Xselect(s.number)
+	if verbosity := logVerbosity.Load(); verbosity != s.logVerbosity {
+		s.logVerbosity = verbosity
+		s.module.Xlog(verbosity)
 	}
 	call(s.now())
-	s.carryOut()
+	s.handleOutput()
 }
 
-// look asks the module something that changes nothing outside of it.
-func look[T any](s *session, otherwise T, ask func(now float64) T) (answer T) {
+// query calls module functions that produce no output records. It returns fallback if a bug has ended the session.
+func query[T any](s *session, fallback T, read func(now float64) T) (answer T) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if s.ended {
-		return otherwise
+		return fallback
 	}
 	defer func() {
 		if bug := recover(); bug != nil {
 			s.end(bug)
-			answer = otherwise
+			answer = fallback
 		}
 	}()
-	return ask(s.now())
+	s.module.Xselect(s.number)
+	return read(s.now())
 }
 
-// pending is a call that has not ended.
-type pending struct {
+// pendingCall is a call of the module whose result arrives on done.
+type pendingCall struct {
 	number uint32
-	done   chan told
-	// The only connection, if nobody else waits for anything.
-	alone *connection
+	done   chan record
+	// soleConnection is the connection that the caller may read itself: set if there is only one, and no other call.
+	soleConnection *connection
 }
 
-// call begins a call, and waits for its end.
-func (s *session) call(ctx context.Context, begin func(call uint32, now float64)) (told, error) {
+// call starts a call, and waits for its result or the end of ctx.
+func (s *session) call(ctx context.Context, begin func(call uint32, now float64)) (record, error) {
 	call := s.begin(begin)
 	call.wait(ctx)
 	select {
-	case told := <-call.done:
-		return told, told.err
+	case result := <-call.done:
+		return result, result.err
 	case <-ctx.Done():
 		s.forget(call.number)
-		return told{}, engine.GaveUp(engine.Unanswered)
+		return record{}, engine.CancelledByContext(engine.NoResponseMessage)
 	}
 }
 
-// begin begins a call.
-func (s *session) begin(begin func(call uint32, now float64)) pending {
-	call := pending{done: make(chan told, 1)}
+// begin allocates a call number, and passes it to a function that starts the call in the module.
+func (s *session) begin(begin func(call uint32, now float64)) pendingCall {
+	call := pendingCall{done: make(chan record, 1)}
 	s.run(func(now float64) {
-		s.last++
-		if s.last == 0 {
-			s.last = 1
+		s.lastCall++
+		if s.lastCall == 0 {
+			s.lastCall = 1
 		}
-		call.number = s.last
+		call.number = s.lastCall
 		s.calls[call.number] = call.done
 		begin(call.number, now)
 		if len(s.calls) == 1 && len(s.connections) == 1 {
 			for _, connection := range s.connections {
 				if connection.isOpen {
-					call.alone = connection
+					call.soleConnection = connection
 				}
 			}
 		}
-		if call.alone == nil {
+		if call.soleConnection == nil {
 			for _, connection := range s.connections {
-				connection.haveRead()
+				connection.resumeBackgroundReader()
 			}
 		}
 	})
 	if call.number == 0 {
-		call.done <- told{err: s.over()}
+		call.done <- record{err: s.endedError()}
 	}
 	return call
 }
 
-// forget drops a call.
+// forget unregisters a call, so that its result is dropped.
 func (s *session) forget(number uint32) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	delete(s.calls, number)
 }
 
-// wake runs the module's timers. It first passes on the replies that have arrived, or the module would take the server
-// for silent, and drop the connection. In a busy program they can be seconds old: Go runs a timer's goroutine next, but
+// wake runs the module's timers. It first delivers the replies that have arrived, or the module would consider the server
+// unresponsive, and drop the connection. In a busy program they can be seconds old: Go runs a timer's goroutine next, but
 // a goroutine that the network wakes only after all others. So a renewal needs no goroutine but the timer's.
 func (s *session) wake() {
 	s.run(func(now float64) {
@@ -244,7 +282,7 @@ func (s *session) hasEnded() bool {
 	return s.ended
 }
 
-// end is called after a bug: no call comes back, and every lease is lost.
+// end shuts the session down after a panic in the module. Every pending call fails, and every lease is lost.
 func (s *session) end(bug any) {
 	s.ended = true
 	s.turns.Add(1)
@@ -257,68 +295,30 @@ func (s *session) end(bug any) {
 	}
 	for number, done := range s.calls {
 		delete(s.calls, number)
-		done <- told{err: s.over()}
+		done <- record{err: s.endedError()}
 	}
-	for lease, lost := range s.watched {
-		delete(s.watched, lease)
-		go lost(s.lost())
+	for lease, onLoss := range s.lossCallbacks {
+		delete(s.lossCallbacks, lease)
+		go onLoss(s.lostError())
 	}
 }
 
-// stop ends a client that nobody has.
+// stop closes a session that was never handed to a caller, without waiting for the result.
 func (s *session) stop() {
 	s.begin(func(call uint32, now float64) { s.module.Xclose(int32(call), 0, now) })
 	s.retire()
 }
 
-func (s *session) over() error {
-	return internal("the client came to an end: " + s.panic)
+func (s *session) endedError() error {
+	return internalError("the client came to an end: " + s.panic)
 }
 
-func (s *session) lost() error {
+func (s *session) lostError() error {
 	return &engine.Failure{
 		Code: engine.Lost, Message: "the lease was lost, since its client came to an end by a bug in fencelock", Loss: 1,
 	}
 }
 
-func internal(what string) error {
+func internalError(what string) error {
 	return &engine.Failure{Code: engine.Internal, Message: what + "; this is a bug in fencelock, please report it"}
-}
-
-// What the module asks for.
-
-// Xrandom fills memory with bytes that nobody can guess.
-func (s *session) Xrandom(to, count int32) {
-	if _, err := rand.Read((*s.memory)[uint32(to):][:count]); err != nil {
-		panic(err)
-	}
-}
-
-// Xread reads the first bytes of a file, or says why it can't.
-func (s *session) Xread(path, length, to, room int32) int32 {
-	memory := *s.memory
-	into := memory[uint32(to):][:room]
-	file, err := os.Open(string(memory[uint32(path):][:length]))
-	if err == nil {
-		defer file.Close()
-		count := 0
-		for count < len(into) {
-			read, failed := file.Read(into[count:])
-			count += read
-			if read == 0 || failed != nil {
-				break
-			}
-		}
-		return int32(count)
-	}
-	var failed *os.PathError
-	if errors.As(err, &failed) {
-		err = failed.Err
-	}
-	return -1 - int32(copy(into, err.Error()))
-}
-
-// Xpanicked hears of a bug, before the call comes to its end.
-func (s *session) Xpanicked(text, length int32) {
-	s.panic = string((*s.memory)[uint32(text):][:length])
 }

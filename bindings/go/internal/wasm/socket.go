@@ -18,12 +18,12 @@ var errNoInput = os.ErrDeadlineExceeded
 type socket struct {
 	net.Conn
 	raw syscall.RawConn
-	// True during the TLS handshake, which needs a Read that waits.
-	isShakingHands bool
+	// isHandshaking is true during the TLS handshake, which needs a blocking Read.
+	isHandshaking bool
 
 	inputMutex sync.Mutex
 	input      bytes.Buffer
-	// Why no more input comes.
+	// inputErr is the error, or io.EOF, that has ended the input.
 	inputErr error
 
 	outputMutex sync.Mutex
@@ -41,9 +41,22 @@ func newSocket(conn net.Conn) (*socket, error) {
 }
 
 func (s *socket) Read(into []byte) (int, error) {
-	if s.isShakingHands {
-		return s.Conn.Read(into)
+	for {
+		count, err := s.takeInput(into)
+		if !s.isHandshaking || !errors.Is(err, errNoInput) {
+			return count, err
+		}
+		// Clear a deadline and keep waiting: it was set to interrupt the socket's reader from before the handshake.
+		if err = s.awaitInput(); errors.Is(err, os.ErrDeadlineExceeded) {
+			err = s.SetReadDeadline(time.Time{})
+		}
+		if err != nil {
+			return 0, err
+		}
 	}
+}
+
+func (s *socket) takeInput(into []byte) (int, error) {
 	s.inputMutex.Lock()
 	defer s.inputMutex.Unlock()
 	switch {
@@ -55,7 +68,7 @@ func (s *socket) Read(into []byte) (int, error) {
 	return 0, errNoInput
 }
 
-// Write never fails: the reader learns of a broken connection, too.
+// Write never returns an error, as Read reports a broken connection.
 func (s *socket) Write(output []byte) (int, error) {
 	s.outputMutex.Lock()
 	defer s.outputMutex.Unlock()
@@ -68,7 +81,7 @@ func (s *socket) Write(output []byte) (int, error) {
 	return len(output), nil
 }
 
-// drain writes the backlog. The module closes a connection whose server takes nothing, which ends the wait.
+// drain writes the backlog. If the server stops reading, the module closes the connection, which ends the blocked write.
 func (s *socket) drain() {
 	s.outputMutex.Lock()
 	defer s.outputMutex.Unlock()
@@ -85,10 +98,10 @@ func (s *socket) drain() {
 	}
 }
 
-// SetWriteDeadline does nothing. TLS calls it when it closes, which would cut the backlog off.
+// SetWriteDeadline does nothing. crypto/tls sets a deadline when it closes, which would truncate the backlog.
 func (s *socket) SetWriteDeadline(time.Time) error { return nil }
 
-// Close returns at once. A backlog, which may hold releases, is still written for the time of lastWrite.
+// Close returns at once. A backlog, which may hold releases, is still written for up to closeWriteTimeout.
 func (s *socket) Close() error {
 	s.outputMutex.Lock()
 	defer s.outputMutex.Unlock()
@@ -97,7 +110,7 @@ func (s *socket) Close() error {
 	}
 	s.isClosed = true
 	if s.isDraining {
-		return s.Conn.SetWriteDeadline(time.Now().Add(lastWrite))
+		return s.Conn.SetWriteDeadline(time.Now().Add(closeWriteTimeout))
 	}
 	return s.Conn.Close()
 }

@@ -7,15 +7,15 @@ import (
 	"os"
 )
 
-// Go's sockets on these systems have no calls that return without waiting.
+// On these systems, Go offers no non-blocking reads or writes on a socket.
 
 // awaitInput waits until Read has bytes or an error. It fails at the read deadline.
 func (s *socket) awaitInput() error {
-	var room [4096]byte
-	count, err := s.Conn.Read(room[:])
+	var buffer [4096]byte
+	count, err := s.Conn.Read(buffer[:])
 	s.inputMutex.Lock()
 	defer s.inputMutex.Unlock()
-	s.input.Write(room[:count])
+	s.input.Write(buffer[:count])
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return err
 	}
@@ -23,7 +23,7 @@ func (s *socket) awaitInput() error {
 	return nil
 }
 
-// pollInput finds nothing, so only the connection's reader receives.
+// pollInput never reports input, so only the connection's reader receives.
 func (s *socket) pollInput() bool { return false }
 
 // tryWrite leaves all bytes to the backlog.

@@ -18,7 +18,7 @@ func TestWritesReturnWhileTheServerReadsNothingAndKeepTheirOrder(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	testredis.Must(t, err)
 	defer listener.Close()
-	client, _, err := open(t.Context(), &place{Host: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port}, nil)
+	client, _, err := open(t.Context(), &endpoint{Host: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port}, nil)
 	testredis.Must(t, err)
 	defer client.Close()
 	server, err := listener.Accept()
@@ -66,8 +66,8 @@ func TestARenewalNeedsOnlyTheTimer(t *testing.T) {
 	}
 	first := connections()[0]
 	// Become the connection's reader, and never read.
-	testredis.Eventually(t, "the connection has no other reader", func() bool { return first.take() || first.take() })
-	defer first.giveBack()
+	testredis.Eventually(t, "the connection has no other reader", func() bool { return first.tryBecomeReader() || first.tryBecomeReader() })
+	defer first.releaseReader()
 
 	renewal := s.begin(func(call uint32, now float64) { s.module.Xrenew(leases[0].(*lease).number, int32(call), now) })
 	testredis.Eventually(t, "the renewal has ended", func() bool {

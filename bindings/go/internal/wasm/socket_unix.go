@@ -24,11 +24,11 @@ func (s *socket) receive(fd uintptr) bool {
 	if s.inputErr != nil || s.input.Len() > 0 {
 		return true
 	}
-	s.input.Grow(readAtOnce)
-	room := s.input.AvailableBuffer()[:readAtOnce]
-	count, err := syscall.Read(int(fd), room)
+	s.input.Grow(readSize)
+	buffer := s.input.AvailableBuffer()[:readSize]
+	count, err := syscall.Read(int(fd), buffer)
 	for err == syscall.EINTR {
-		count, err = syscall.Read(int(fd), room)
+		count, err = syscall.Read(int(fd), buffer)
 	}
 	switch {
 	case err == syscall.EAGAIN:
@@ -38,7 +38,7 @@ func (s *socket) receive(fd uintptr) bool {
 	case count == 0:
 		s.inputErr = io.EOF
 	default:
-		s.input.Write(room[:count])
+		s.input.Write(buffer[:count])
 	}
 	return true
 }

@@ -6,16 +6,16 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// text is one that the caller gives, and what it is called.
-type text struct {
+// stringArgument is an optional string argument, with its name for error messages.
+type stringArgument struct {
 	name  string
-	given *string
+	value *string
 }
 
-// check refuses texts that are not UTF-8. The module would read something else than was meant.
-func check(texts ...text) error {
+// checkUTF8 rejects strings that are not valid UTF-8, which the module would misread.
+func checkUTF8(texts ...stringArgument) error {
 	for _, text := range texts {
-		if text.given != nil && !utf8.ValidString(*text.given) {
+		if text.value != nil && !utf8.ValidString(*text.value) {
 			return &engine.Failure{Code: engine.InvalidArgument, Message: text.name + " is not UTF-8"}
 		}
 	}

@@ -16,7 +16,7 @@ module Fencelock
   module ActiveJobLocks
     # The base of the errors that programs of activejob-uniqueness rescue.
     class Error < RuntimeError; end
-    # A duplicate met `on_conflict: :raise`.
+    # Raised for a duplicate job with `on_conflict: :raise`.
     class JobNotUnique < Error; end
     # `unique` was given an unknown strategy.
     class StrategyNotFound < Error; end
@@ -31,7 +31,7 @@ module Fencelock
       attr_accessor :redlock_options
 
       def initialize
-        @lock_ttl = JobLock::LONGEST
+        @lock_ttl = JobLock::DEFAULT_TTL
         @lock_prefix = "activejob_uniqueness"
         @digest_method = Digest::MD5
         @on_conflict = @on_redis_connection_error = :raise
@@ -39,14 +39,14 @@ module Fencelock
       end
 
       def on_conflict=(action)
-        @on_conflict = ActiveJobLocks.checked(action, :log, :raise)
+        @on_conflict = ActiveJobLocks.check_action(action, :log, :raise)
       end
 
       def on_redis_connection_error=(action)
-        @on_redis_connection_error = ActiveJobLocks.checked(action, :raise)
+        @on_redis_connection_error = ActiveJobLocks.check_action(action, :raise)
       end
 
-      # Sets the server of the locks: a list of one {Client}, or of what {Fencelock.connect} takes.
+      # Sets the server of the locks: an array with one {Client}, or with one target that {Fencelock.connect} accepts.
       def redlock_servers=(servers)
         unless servers.size == 1
           raise Fencelock.invalid("redlock_servers has #{servers.size} servers; give one, which may have replicas")
@@ -100,13 +100,13 @@ module Fencelock
       end
 
       # @api private
-      def checked(action, *names)
+      def check_action(action, *names)
         return action if action.nil? || names.include?(action) || action.respond_to?(:call)
 
         raise InvalidOnConflictAction, "Unexpected '#{action}' action; give a proc, or one of #{names.join(", ")}"
       end
 
-      # Frees the lock of a job that Sidekiq removes.
+      # Subscribes to Sidekiq's removals of jobs, to free the locks of those jobs.
       # @api private
       def watch_sidekiq
         require_relative "sidekiq/removals"
@@ -123,7 +123,7 @@ if defined?(ActiveJob::Uniqueness) || Gem.loaded_specs.key?("activejob-uniquenes
   raise LoadError, "fencelock/active_job replaces activejob-uniqueness; remove that gem from the Gemfile"
 end
 
-# The name under which programs know the calls of {Fencelock::ActiveJobLocks}.
+# The alias that keeps code for activejob-uniqueness working.
 ActiveJob::Uniqueness = Fencelock::ActiveJobLocks
 
 ActiveSupport.on_load(:active_job) do

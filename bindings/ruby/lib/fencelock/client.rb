@@ -1,17 +1,17 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Connects to a server, such as redis://localhost:6379/0. Without a URL, it uses the environment variable
-  # FENCELOCK_URL.
+  # Connects to a server, such as redis://localhost:6379/0, and returns a {Client}. Without a URL, it uses the
+  # environment variable FENCELOCK_URL.
   #
   # A client of redis-rb or redis-client can stand for the URL, as can its configuration, a `ConnectionPool`, a
   # `Redis::Namespace` or `Sidekiq`. Its address, login, TLS, database and namespace are used, but not its connections.
-  # Options given beside it win.
+  # Explicit options override these settings.
   #
   # Options, times in seconds:
   #
-  # - `prefix`: a text before every lock's name. Clients with different prefixes don't exclude each other. Default none.
-  # - `connect_timeout`, `response_timeout`: how long connecting and an answer of the server may take. Default 5.
+  # - `prefix`: prepended to every lock's name. Clients with different prefixes don't exclude each other. Default none.
+  # - `connect_timeout`, `response_timeout`: how long connecting and a response of the server may take. Default 5.
   # - `lazy`: whether to connect at the first use of a lock. Default false.
   # - `tls_ca`, `tls_cert`, `tls_key` (texts in PEM), `tls_server_name`, `tls_min_version` ("1.2" or "1.3") and
   #   `danger_accept_invalid_certs`: options for rediss://, postgres:// and zookeeper+tls:// URLs.
@@ -20,14 +20,14 @@ module Fencelock
   # reached, and {DeniedError} if the server refuses the password.
   def self.connect(url = nil, connect_timeout: nil, response_timeout: nil, **options)
     url, options = RedisClients.resolve(url, options)
-    start_log unless @log_of == Process.pid
+    start_log unless @log_pid == Process.pid
     Spans.use(:notifications, Notifications) if defined?(::ActiveSupport::Notifications)
     settings = FencelockCalls::ClientSettings.new(
       connect_timeout: connect_timeout && millis(:connect_timeout, connect_timeout),
       response_timeout: response_timeout && millis(:response_timeout, response_timeout),
       **options
     )
-    Client.new(calling { FencelockCalls.connect(url, settings) })
+    Client.new(call_uniffi { FencelockCalls.connect(url, settings) })
   end
 
   # A client that holds a lock. Times are in seconds. A client of another library has no `fence` and no `ttl`.
@@ -36,8 +36,19 @@ module Fencelock
   # The {Holder}s of a lock, none if it was free, and the number of waiters in the queue.
   Inspection = Struct.new(:holders, :waiters, keyword_init: true)
 
-  # The connection to one server, or to a group of them, and the source of locks. Make one for the whole program, which
-  # all threads and forked processes can use.
+  # A connection to a lock server, or to a group of servers. {Fencelock.connect} creates it.
+  #
+  # {#lock} returns a {Lock}, and acquiring that gives a {Lease}. The client renews its leases in the background, and
+  # reconnects by itself. Create one for the whole program: all threads and forked processes can use it. Failed calls
+  # raise a subclass of {Error}.
+  #
+  # @example
+  #   # A memory: store needs no server. In production, use a URL such as redis://localhost:6379/0.
+  #   client = Fencelock.connect("memory:")
+  #   client.lock("invoice-17").synchronize(timeout: 5) do |lease|
+  #     puts "writing under fence #{lease.fence}"
+  #   end
+  #   client.close
   class Client
     # @api private
     attr_reader :handle, :events
@@ -46,11 +57,11 @@ module Fencelock
     def initialize(handle)
       @handle = handle
       @events = Events.new(handle)
-      ObjectSpace.define_finalizer(self, self.class.free(handle, @events))
+      ObjectSpace.define_finalizer(self, self.class.finalizer(handle, @events))
     end
 
     # @api private
-    def self.free(handle, events)
+    def self.finalizer(handle, events)
       proc do
         unless Fencelock.ending?
           events.stop
@@ -59,7 +70,8 @@ module Fencelock
       end
     end
 
-    # Describes a lock. Nothing is sent until the lock is acquired.
+    # Returns the {Lock} with this name, which has 1 to 512 bytes with the client's prefix. Nothing is sent until the
+    # lock is acquired.
     #
     # Options, times in seconds:
     #
@@ -68,32 +80,32 @@ module Fencelock
     # - `max_hold`: the longest time that a lease is held. Then it is lost, and the lock is free. Default: no limit.
     # - `min_replicas`: how many replicas of the server must have the lock before it is granted or renewed. Default 0.
     # - `label`: a text about the holder that {#inspect_lock} shows, at most 128 bytes.
-    # - `group`: the kind of lock under which it is measured, such as "orders": 1 to 64 bytes, without an id. A process
-    #   tells 100 groups apart. Default "default".
+    # - `group`: the name under which the lock appears in metrics, such as "orders": 1 to 64 bytes. Leave IDs out of it,
+    #   as a process tracks at most 100 groups. Default "default".
     # - `shared`: whether others may hold the lock too if they also set `shared`: a read-write lock. Default false.
-    # - `slots`: how many may hold the lock at a time, 1 to 1024: a semaphore. {Lease#slot} is a holder's slot.
+    # - `slots`: how many holders the lock may have, 1 to 1024: a semaphore. {Lease#slot} is a holder's slot.
     # - `linger`: how long this client may keep the lock for its own threads while another client waits: 0.001 to 1,
     #   such as 0.02. The next thread gets the lock in microseconds. By default, each release goes to the server.
-    # - `confirm_release`: whether {Lock#synchronize} waits for the server's answer. Without that wait, a section takes
-    #   one round trip instead of two. A loss that only the answer shows is then logged, not raised. Default true.
+    # - `confirm_release`: whether {Lock#synchronize} waits for the server's response. Without that wait, it takes one
+    #   round trip instead of two. A loss that only the response shows is then logged, not raised. Default true.
     def lock(name, ttl: nil, max_hold: nil, linger: nil, group: nil, **options)
       times = {ttl:, max_hold:, linger:}.compact.to_h { |option, time| [option, Fencelock.millis(option, time)] }
       options = FencelockCalls::LockOptions.new(**times, group: group&.to_s, **options)
       Lock.new(self, name, options)
     end
 
-    # Describes 1 to 100 different locks that are held together: all of them, or none. They may belong to other clients.
-    # Callers can't deadlock, in whatever order they name the locks.
+    # Combines 1 to 100 different locks into {Locks}, which are acquired together: all of them, or none. They may belong
+    # to other clients. Callers can't deadlock, in whatever order they name the locks.
     #
     #   client.lock_all(from, to).synchronize { |x, y| move(x.fence, y.fence) }
     def lock_all(*locks) = Locks.new(locks.flatten)
 
-    # Describes an election. One candidate at a time leads: the holder of this lock. `label` is a text about this
+    # Returns an {Election}, in which the holder of the lock with this name is the leader. `label` is a text about this
     # candidate that {Election#leader} shows. The other options are those of {#lock}.
     def election(name, label: "", **options) = Election.new(self, lock(name, label:, **options))
 
-    # Runs the block, a job, on one host of many, once for each tick. A tick is a text that is the same on all hosts,
-    # such as the planned time of the run. Returns whether the job ran here.
+    # Runs the block, a job, on only one host for each tick. A tick is a string that is the same on all hosts, such as
+    # the scheduled time of the run. Returns whether the job ran here.
     #
     #   client.once("report", "2026-12-17T02:00") { |lease| write_report(lease.fence) }
     #
@@ -103,7 +115,7 @@ module Fencelock
     # `timeout` is the longest wait in seconds. By default, there is no limit. `keep` is how many seconds a finished job
     # is remembered, counted from its start. Default: 7 days. The other options are those of {#lock}.
     #
-    # Raises {AcquireTimeoutError} if the time to wait was over, and another host still ran the job. Raises
+    # Raises {AcquireTimeoutError} if the timeout expired while another host still ran the job. Raises
     # {LockLostError} if the lease was lost. Another host may then run the job again.
     def once(name, tick, timeout: nil, keep: nil, **options, &job)
       raise ArgumentError, "once needs a block that does the job" unless job
@@ -112,9 +124,10 @@ module Fencelock
       Once.run(lock(name, **options).once(Fencelock.utf8(tick), keep), timeout, job)
     end
 
-    # Shows the holders of a lock and the number of waiters, as an {Inspection}. The lock stays as it is.
+    # Returns the holders of a lock and the number of waiters as an {Inspection}, without changing the lock. Use it for
+    # diagnostics only, as the result may be out of date when it arrives.
     def inspect_lock(name)
-      seen = Fencelock.calling { FencelockCalls.inspect(@handle, name) }
+      seen = Fencelock.call_uniffi { FencelockCalls.inspect(@handle, name) }
       holders = seen.holders.map do |holder|
         Holder.new(
           id: holder.id, label: holder.label, fence: holder.fence, foreign: holder.foreign, slot: holder.slot,
@@ -125,33 +138,35 @@ module Fencelock
     end
 
     # Takes a lock away from its holder, and hands it to the first waiter. Returns whether the lock was held. The holder
-    # loses its lease at once, but its work goes on. Only a check of the fencing token rejects its late writes.
+    # loses its lease at once, but its code keeps running. Only a check of the fencing token rejects its late writes.
     def force_release(name)
-      Fencelock.calling { FencelockCalls.force_release(@handle, name) }
+      Fencelock.call_uniffi { FencelockCalls.force_release(@handle, name) }
     end
 
-    # As {#force_release}, but only if the {Holder} with this id still holds the lock.
+    # Acts on a lock if this owner token holds it, and returns whether it did. `action` is a key of
+    # `Native::TOKEN_ACTIONS`. For `:release_holder`, the token is the id of a {Holder}.
     # @api private
-    def release_holder(name, holder_id)
+    def token_action(name, token, action, seconds = 0)
       name = Fencelock.utf8(name)
       results = Native.results
       status = Native.fencelock_token_action(
-        @handle, name, name.bytesize, holder_id, holder_id.bytesize, Native::TOKEN_RELEASE_HOLDER, 0, 0,
+        @handle, name, name.bytesize, token, token.bytesize, Native::TOKEN_ACTIONS.fetch(action),
+        Fencelock.millis(:seconds, seconds), 0,
         results.done, FFI::MemoryPointer.new(:uint64), results.error
       )
-      raise Fencelock.taken(results.error) unless status.zero?
+      raise Fencelock.take_error(results.error) unless status.zero?
 
       results.done.read_int32 != 0
     end
 
-    # Ends every wait with {ClosedError}, releases every lease and closes the connections, in 1 s at most.
+    # Fails every waiting call with {ClosedError}, releases every lease and closes the connections, in 1 s at most.
     #
     # `grace` is how many seconds running work may take to finish before that. Meanwhile, no new lock is acquired, and
     # leases are renewed until their holders release them. Default 0.
     def close(grace: 0)
-      # This line raises in a handler of Signal.trap, which must not wait for the code that it interrupted.
+      # Detects a Signal.trap handler, where this raises ThreadError. A handler must not wait for the interrupted code.
       Mutex.new.synchronize { nil }
-      Fencelock.calling { FencelockCalls.close(@handle, Fencelock.millis(:grace, grace)) }
+      Fencelock.call_uniffi { FencelockCalls.close(@handle, Fencelock.millis(:grace, grace)) }
     rescue ThreadError
       Thread.new { close(grace:) }
     end

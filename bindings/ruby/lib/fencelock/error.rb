@@ -3,7 +3,7 @@
 module Fencelock
   # The base of every error of fencelock. The message says what happened, to which lock, and what to do.
   class Error < StandardError
-    # The number of the kind of error, the same in every language.
+    # The numeric code of this kind of error, which is the same in every language.
     attr_reader :code
     # The lock's name; nil for an error without a lock.
     attr_reader :lock
@@ -29,11 +29,11 @@ module Fencelock
     # Whether the same call may succeed later.
     def retryable? = @retryable
 
-    # Whether the server may have carried out the command, without an answer.
+    # Whether the server may have executed the command although no response arrived.
     def ambiguous? = @ambiguous
   end
 
-  # The time to wait was over, and another client still held the lock.
+  # The timeout expired while another client still held the lock.
   class AcquireTimeoutError < Error; end
   # The caller holds this lock already, and would wait for itself.
   class WouldDeadlockError < Error; end
@@ -45,25 +45,25 @@ module Fencelock
   class UnavailableError < Error; end
   # The server refused the password, the user or a command.
   class DeniedError < Error; end
-  # The caller gave up the wait.
+  # The caller cancelled the wait.
   class AcquireCancelledError < Error; end
   # The client was closed.
   class ClosedError < Error; end
   # An argument, an option or the URL is wrong. Nothing was sent.
   class InvalidArgumentError < Error; end
-  # This server lacks what was asked for.
+  # This server lacks the requested feature.
   class UnsupportedError < Error; end
-  # The server answered with an error.
+  # The server responded with an error.
   class BackendError < Error; end
   # A bug in fencelock.
   class InternalError < Error; end
 
-  # The errors by their numbers, from 1 on.
+  # The error classes in the order of their codes, which start at 1.
   KINDS = [
     AcquireTimeoutError, WouldDeadlockError, NotHeldError, LockLostError, UnavailableError, DeniedError,
     AcquireCancelledError, ClosedError, InvalidArgumentError, UnsupportedError, BackendError, InternalError
   ].freeze
-  # The reasons by their numbers, 0 for none.
+  # The reasons for a loss, indexed by their codes; 0 means no loss.
   LOSSES = [nil, :expired, :refused, :max_hold, :closed, :forked, :session, :failed_over].freeze
   private_constant :KINDS, :LOSSES
 
@@ -72,7 +72,7 @@ module Fencelock
 
   # Makes a call through uniffi, and converts its errors.
   # @api private
-  def self.calling
+  def self.call_uniffi
     yield
   rescue FencelockCalls::CallFailed::Failed => e
     raise Error.of(e.details)
@@ -86,7 +86,7 @@ module Fencelock
     raise invalid("#{name} is #{seconds.inspect}; give a number of seconds")
   end
 
-  # Converts a name for the server.
+  # Converts a name to a UTF-8 string, and rejects an empty or invalid one.
   # @api private
   def self.utf8(name)
     text = name.to_s
@@ -102,14 +102,14 @@ module Fencelock
   # @api private
   def self.invalid(reason) = error(InvalidArgumentError, reason)
 
-  # Makes an error that this gem finds by itself.
+  # Builds an error that the gem detects itself, without the C library.
   # @api private
   def self.error(kind, reason, lock = nil)
     code = KINDS.index(kind) + 1
     kind.new(FencelockCalls::ErrorDetails.new(code:, reason:, lock:, loss: 0, retryable: false, ambiguous: false))
   end
 
-  # Makes the error for one that a function of the C library has written.
+  # Converts the error that a C function has written to this pointer, and frees the C error.
   # @api private
-  def self.taken(error) = Error.of(FencelockCalls.take_error(error.read_int64))
+  def self.take_error(error) = Error.of(FencelockCalls.take_error(error.read_int64))
 end

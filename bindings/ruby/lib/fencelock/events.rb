@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # A call that an event answers.
+  # An asynchronous call of the C library, which an event completes.
   # @api private
   class Call
     # The lease's handle; 0 for none.
@@ -12,35 +12,35 @@ module Fencelock
     attr_reader :failure
 
     def initialize
-      @told = Thread::Queue.new
+      @done = Thread::Queue.new
       @mutex = Mutex.new
-      @answered = ConditionVariable.new
+      @completion = ConditionVariable.new
     end
 
-    def answered? = @told.closed?
+    def completed? = @done.closed?
 
-    # Waits for the answer. After an exception from outside, it can be called again.
+    # Waits until the call is complete. It is safe to call again after an asynchronous exception.
     def wait
-      @told.pop
+      @done.pop
       self
     end
 
-    # Waits for the answer, for so many seconds at most.
+    # Waits until the call is complete, for at most this many seconds.
     def wait_for(seconds)
-      @mutex.synchronize { @answered.wait(@mutex, seconds) unless answered? }
+      @mutex.synchronize { @completion.wait(@mutex, seconds) unless completed? }
     end
 
-    def answer(lease, fence, failure)
+    def complete(lease, fence, failure)
       @lease = lease
       @fence = fence
       @failure = failure
-      @told.close
-      @mutex.synchronize { @answered.broadcast }
+      @done.close
+      @mutex.synchronize { @completion.broadcast }
     end
   end
   private_constant :Call
 
-  # The calls of a client that events answer. One thread waits for the events of all calls.
+  # Matches the C library's events to the asynchronous calls of one client. One thread receives all events.
   # @api private
   class Events
     LOST = 3
@@ -49,35 +49,35 @@ module Fencelock
     def initialize(client)
       @client = client
       @mutex = Mutex.new
-      @last = 0
+      @last_number = 0
     end
 
-    # Returns a number for a new call.
+    # Returns the number for a new call, and starts the event thread if it isn't running.
     def number
       @mutex.synchronize do
-        # After a fork, the thread and its calls stay with the parent.
-        begin_anew unless @thread&.alive?
-        @last += 1
+        # A forked process lacks the thread, and the parent's calls are not its own.
+        start_thread unless @thread&.alive?
+        @last_number += 1
       end
     end
 
-    # Returns the call with this number. The caller or the event adds the call, whichever comes first. Most calls need
-    # no event.
+    # Returns the {Call} with this number. The caller or the event creates it, whichever comes first. It isn't created
+    # with the number, as most calls complete without an event.
     def call(number)
       @mutex.synchronize { @calls[number] ||= Call.new }
     end
 
-    # Notifies a lease of its loss, which is watched under this number.
+    # Registers the object whose `lost` method receives the loss event with this number.
     def on_lost(number, lease)
       @mutex.synchronize { @losses[number] = lease }
     end
 
-    # Waits for an answer, and forgets the call. It reads the events itself: at the end of a process, the thread for
-    # events may end before a thread that releases a lock.
-    def settle(number)
+    # Waits until a call is complete, and returns and forgets it. It reads events itself, because at exit the event
+    # thread may end before a thread that releases a lock.
+    def await_call(number)
       call = call(number)
-      while pass_all_on && !call.answered?
-        # The thread for events may read the answer first, and then the file shows nothing.
+      while dispatch_events && !call.completed?
+        # If the event thread reads the event first, the descriptor won't become readable, so wait for the call then.
         @thread&.alive? && @thread != Thread.current ? call.wait_for(0.05) : @readable.wait_readable(0.05)
       end
       forget(number)
@@ -89,49 +89,49 @@ module Fencelock
       @mutex.synchronize { @calls.delete(number) || @losses.delete(number) }
     end
 
-    # Passes on the events that have arrived. Returns false if the client was closed and has no more events.
-    def pass_all_on
+    # Dispatches the events that have arrived. Returns false if the client was closed and has no more events.
+    def dispatch_events
       results = Native.results
       while Native.fencelock_wait_event(@client, 0, results.outcome, results.error).zero?
         return true if results.outcome[:kind].zero?
 
-        pass_on(results.outcome)
+        dispatch(results.outcome)
       end
-      Fencelock.taken(results.error)
+      Fencelock.take_error(results.error)
       false
     end
 
-    # Ends the thread for events. It is called before the client is freed.
+    # Stops the event thread. It must be called before the client is freed.
     def stop
       @thread&.kill&.join
     end
 
     private
 
-    def begin_anew
-      Fencelock.go_on_logging
-      Measurements.go_on
+    def start_thread
+      Fencelock.restart_log_after_fork
+      Measurements.ensure_collector
       @calls = {}
       @losses = {}
-      # Ruby itself waits for this file, as it can't end a thread that waits in a function of C.
-      @readable = IO.for_fd(Native.ask(:fencelock_client_fd, @client, :int32), autoclose: false)
-      # The thread ends only while it waits, as each event that it has read must be passed on.
+      # The thread waits in Ruby for this descriptor, as Ruby can't kill a thread that blocks in a C function.
+      @readable = IO.for_fd(Native.query(:fencelock_client_fd, @client, :int32), autoclose: false)
+      # The thread may be killed only while it waits, as each event that it has read must be dispatched.
       @thread = Thread.new { Thread.handle_interrupt(Object => :never) { serve } }
       @thread.name = "fencelock-events"
     rescue ThreadError
-      # The process is ending, and only releases its locks.
+      # No thread can start while the process exits. `await_call` then reads the events of the last releases.
     end
 
     def serve
-      Thread.handle_interrupt(Object => :immediate) { @readable.wait_readable } while pass_all_on
+      Thread.handle_interrupt(Object => :immediate) { @readable.wait_readable } while dispatch_events
     end
 
-    def pass_on(event)
+    def dispatch(event)
       failure = event[:status].zero? ? nil : Error.of(FencelockCalls.take_error(event[:error]))
       if event[:kind] == LOST
         forget(event[:call])&.lost(failure.reason)
       else
-        call(event[:call]).answer(event[:lease], event[:fence], failure)
+        call(event[:call]).complete(event[:lease], event[:fence], failure)
       end
     end
   end

@@ -1425,6 +1425,10 @@ module UniFFILib
     [:int64, RustBuffer.by_value, ],
     :uint64
 
+  attach_function :uniffi_fencelock_uniffi_fn_func_close_at_end,
+    [RustCallStatus.by_ref],
+    :void
+
   attach_function :uniffi_fencelock_uniffi_fn_func_connect,
     [RustBuffer.by_value, RustBuffer.by_value, ],
     :uint64
@@ -1678,6 +1682,10 @@ module UniFFILib
     :void
 
   attach_function :uniffi_fencelock_uniffi_checksum_func_close,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_close_at_end,
     [],
     :uint16
 
@@ -2122,6 +2130,13 @@ def self.close(client, grace)
     CallFailed
     )
 end
+
+
+
+def self.close_at_end()
+  ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_close_at_end,)
+end
+
 
 
 

@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
-# By default, uniffi calls a function of Ruby when a call can go on. That needs a thread of FFI, which a forked process
-# lacks. So the library itself writes to the pipe that Ruby waits for.
+# By default, uniffi calls back into Ruby when a future can make progress. That needs FFI's callback thread, which a
+# forked process lacks. This patch makes the library write directly to the pipe that Ruby waits on.
 module FencelockCalls
   pipes = Object.new
   def pipes.insert(pipe) = pipe.fileno

@@ -11,37 +11,37 @@ module Fencelock
 
   # The lock of one unique job of Sidekiq or ActiveJob, from its enqueue to its end.
   #
-  # A job in the queue has no process that could renew a lease. So its lease is abandoned, with the job's id as its
-  # label, and gets the job's TTL after the push. The worker replaces that lease by a renewed one, which ends soon
+  # A queued job has no process that could renew a lease. So its lease is abandoned, with the job's id as its label,
+  # and is extended to the job's TTL after the push. The worker replaces that lease by a renewed one, which expires soon
   # after a crash.
   #
-  # An owner token can't travel in the job instead, as Sidekiq repeats a failed job with its first payload.
+  # The payload can't carry an owner token instead, as Sidekiq retries a failed job with its original payload.
   #
   # The engine replaces a lease without a gap, and only if that lease still holds the lock.
   # @api private
   class JobLock
     STRATEGIES = %i[until_executed until_executing until_and_while_executing until_expired while_executing].freeze
-    # The longest time for which the engine keeps an abandoned lease, in seconds.
-    LONGEST = 86_400
+    # The default of `lock_ttl` in seconds.
+    DEFAULT_TTL = JobReservation::MAX_TTL
     # The TTL of a running job's lease. It is renewed at each third, so it survives an outage of nearly 20 s.
-    RUNNING = 30
-    # The longest wait for a lock of a process that is ending or has crashed.
-    PATIENCE = 2 * RUNNING
+    RUNNING_TTL = 30
+    # How many seconds to wait for a lock whose holder is shutting down or has crashed.
+    HANDOVER_WAIT = 2 * RUNNING_TTL
 
     class << self
       def current = Thread.current[:fencelock_job]
 
-      # Returns a `lock_ttl` in seconds. Nil and 0 stand for the longest.
+      # Returns a `lock_ttl` in seconds. Nil and 0 stand for the default.
       def ttl(given)
         seconds = Float(given.respond_to?(:to_str) ? given : given.to_f, exception: false)
-        return seconds.zero? ? LONGEST : seconds if seconds&.between?(0, LONGEST)
+        return seconds.zero? ? DEFAULT_TTL : seconds if seconds&.between?(0, Float::MAX)
 
-        raise Fencelock.invalid("lock_ttl is #{given.inspect}; give a number of seconds, at most #{LONGEST} (24 h)")
+        raise Fencelock.invalid("lock_ttl is #{given.inspect}; give a number of seconds")
       end
 
-      # Repeats the block while it raises one of these errors. A job that has left its queue exists only in this
-      # process, and an error would drop it: its retry can't be stored during an outage. A shutdown ends the wait.
-      def outlasting(id, *errors)
+      # Retries the block every second while it raises one of these errors. A fetched job exists only in this process,
+      # and an error would drop it, as its retry can't be stored during an outage. A shutdown ends the wait.
+      def retrying(id, *errors)
         attempts = 0
         begin
           yield
@@ -55,11 +55,11 @@ module Fencelock
     end
 
     attr_reader :name, :id
-    # The {JobReservation} of the last {#enqueue} or {#requeue}, which the caller settles; nil if it took no lock.
+    # The {JobReservation} of the last {#enqueue} or {#requeue}, to confirm or withdraw; nil if that acquired no lock.
     attr_reader :reservation
 
-    # `unavailable` is the class of the error that stands for {UnavailableError}.
-    def initialize(client, name, id, strategy: :until_executed, ttl: LONGEST, unavailable: UnavailableError)
+    # `unavailable` is the error class to raise in place of {UnavailableError}.
+    def initialize(client, name, id, strategy: :until_executed, ttl: DEFAULT_TTL, unavailable: UnavailableError)
       @client = client
       @name = name
       @id = id
@@ -70,21 +70,21 @@ module Fencelock
 
     def lease = @exclusive || @running
 
-    # Takes the lock for a new job that is due in `delay` seconds. Returns false if another job has the lock.
-    # The push may take `push` seconds.
-    def enqueue(delay, push = JobReservation::PUSH)
+    # Acquires the lock for a new job that is due in `delay` seconds. Returns false if another job has the lock. Until
+    # the reservation is confirmed, the lock lasts `push` seconds.
+    def enqueue(delay, push = JobReservation::PUSH_TTL)
       return true if @strategy == :while_executing
 
-      if delay >= LONGEST
-        raise Fencelock.invalid("the unique job #{@name} is due in more than 24 h, and no lock lasts so long; " \
-                                "schedule a plain job that enqueues it")
+      translate_outage do
+        reserve(delay) { |seconds| with_legacy_guard { queued_lock(seconds, push).try_acquire } } or next false
+        @reservation.confirm_now if [@ttl, delay].max > JobReservation::MAX_TTL
+        true
       end
-      asking { !reserve(delay) { |seconds| outside_old_take_over { queued_lock(seconds, push).try_acquire } }.nil? }
     end
 
-    # Takes the lock anew for a job that was accepted before: a retry, or a scheduled job that is due. Such a job is
-    # never refused, so it goes without the lock if another job has it, or if the server can't be reached.
-    def requeue(delay, push = JobReservation::PUSH)
+    # Acquires the lock again for a job that was accepted before: a retry, or a scheduled job that is due. Such a job is
+    # never refused, so it is queued without the lock if another job has it, or if the server can't be reached.
+    def requeue(delay, push = JobReservation::PUSH_TTL)
       running = JobLock.current
       if running && running != self && [running.name, running.id] == [@name, @id]
         running.requeue(delay, push)
@@ -106,13 +106,13 @@ module Fencelock
     # Runs the block as the job, and returns true. Returns false instead if another job is running under the lock
     # `exclusive` for more than `timeout` seconds. {#finish} must follow.
     #
-    # `fetched` says that a worker has taken the job from a queue: it then waits through an outage. `foreign` says that
-    # another library has enqueued the job, and may hold its lock. `options` are lock options.
+    # `fetched` is true if a worker has taken the job from a queue; the call then waits through an outage. `foreign` is
+    # true if another library has enqueued the job, and may hold its lock. `options` are lock options.
     def run(exclusive, fetched:, timeout: 0, foreign: false, **options)
       outer = JobLock.current
       @settled = false
       attempt = -> { begin_run(exclusive, timeout, foreign, options) }
-      return false unless fetched ? JobLock.outlasting(@id, UnavailableError, &attempt) : asking(&attempt)
+      return false unless fetched ? JobLock.retrying(@id, UnavailableError, &attempt) : translate_outage(&attempt)
 
       Thread.current[:fencelock_job] = self
       yield
@@ -122,7 +122,7 @@ module Fencelock
       release_exclusive
     end
 
-    # Ends the job's turn. `again` says that the job returns to the queue, and so keeps the lock that it has.
+    # Ends the lock after a run. `again` is true if the job returns to the queue, and so keeps its lock.
     def finish(again:)
       return if @settled || !ends_with_job?
       return again || dequeue unless @taken_over
@@ -135,27 +135,37 @@ module Fencelock
 
     def ends_with_job? = !%i[until_expired while_executing].include?(@strategy)
 
-    # A lock that only expires has another label, so the job's death doesn't free it.
+    # Returns the state in a queued job's label. :until_expired has its own, so that {#dequeue} doesn't free its lock.
     def queued_state = @strategy == :until_expired ? "expiring" : "queued"
 
     def label(state) = "#{state} job #{@id}"
 
-    # Workers of earlier releases free a job's lock before they take it again, and a duplicate could get in between.
-    # They hold one of 256 other locks meanwhile. Processes of this release share that lock, so only those workers
-    # make them wait.
-    def outside_old_take_over
+    # Runs the block under one of 256 guard locks. Workers of earlier releases free a job's lock before they acquire it
+    # again, and hold the guard meanwhile so that no duplicate gets in. This release holds the guard as a shared lock,
+    # so it only waits for those workers.
+    def with_legacy_guard
       guard = @client.lock("fencelock:job-guard:#{Zlib.crc32(@name) % 256}", shared: true, group: "job guards")
-      # The try fails at once without a server. A wait would last through the outage.
-      lease = guard.try_acquire || guard.acquire(timeout: PATIENCE)
+      # Try first, as that fails at once without a server, whereas a wait would last through the outage.
+      lease = guard.try_acquire || guard.acquire(timeout: HANDOVER_WAIT)
       yield
     ensure
-      lease&.give_back
+      lease&.release_nowait
     end
 
-    # Makes the job's reservation of the lease that the block returns. The block gets the lock's time in seconds.
+    # Sets the reservation from the lease that the block returns, if any. The block gets the lock's TTL in seconds.
     def reserve(delay)
-      seconds = (@ttl + [delay, 0].max).clamp(0.05, LONGEST)
+      seconds = queued_seconds([delay, 0].max)
       @reservation = yield(seconds)&.then { |lease| JobReservation.new(@client, lease, seconds) }
+    end
+
+    # Returns the TTL of a queued job's lock: its TTL plus its delay. Workers of earlier releases don't find the label
+    # of a lock above 24 h, so a short delay is capped at that. The job still gets its whole TTL: Sidekiq acquires the
+    # lock again when the job is due, and activejob-uniqueness counts from the enqueue. :until_expired is never capped,
+    # as its lock is neither acquired again nor looked up.
+    def queued_seconds(delay)
+      longest = JobReservation::MAX_TTL
+      seconds = [@ttl + delay, 0.05].max
+      ends_with_job? && @ttl <= longest && delay <= longest / 2 ? [seconds, longest].min : seconds
     end
 
     def queued_lock(seconds, push)
@@ -169,12 +179,12 @@ module Fencelock
       end
     end
 
-    # Acquires the lock that the block describes, in place of this job's lease if there is one. Returns nil if another
-    # job has the lock.
+    # Acquires the lock that the block returns, replacing this job's lease if there is one. Returns nil if another job
+    # has the lock.
     def replace_own(foreign: false)
       replaced = own_holder(foreign:)&.id
       until (lease = yield.replacing(replaced).try_acquire)
-        # A worker that stops and the next one have the same job at once, and the other may have replaced the lease.
+        # During a shutdown, two workers can have the same job, so the other one may have just replaced the lease.
         current = own_holder(foreign:)&.id
         return if current.nil? || current == replaced
 
@@ -183,24 +193,24 @@ module Fencelock
       lease
     end
 
-    def release_holder(holder) = holder && @client.release_holder(@name, holder.id)
+    def release_holder(holder) = holder && @client.token_action(@name, holder.id, :release_holder)
 
-    # Replaces the running lease by that of a queued job. After a loss, another worker may have finished this job
-    # already. No run would then free a new lease.
+    # Replaces the running job's lease by a queued job's lease, unless it was lost. After a loss, another worker may
+    # have finished the job, and nothing would free a new lease.
     def keep_for_retry
       holder = own_holder
       return release_running unless holder&.fence == @running.fence && abandon_running
 
       lease = nil
-      reserve(0) { |seconds| lease = queued_lock(seconds, JobReservation::PUSH).replacing(holder.id).try_acquire }
-      # Without a wait, the lock was free: the lease was lost just now.
+      reserve(0) { |seconds| lease = queued_lock(seconds, JobReservation::PUSH_TTL).replacing(holder.id).try_acquire }
+      # A replacement always waits. No wait means that the lock was free, so the lease was lost a moment ago.
       lease&.waited&.positive? ? @reservation.confirm : @reservation&.withdraw
     end
 
     # Returns whether the job may run.
     def begin_run(exclusive, timeout, foreign, options)
       if %i[while_executing until_and_while_executing].include?(@strategy)
-        # The lease of an earlier attempt may not have survived the outage.
+        # This method is retried during an outage, which the lease of an earlier attempt may not have survived.
         release_exclusive
         @exclusive = exclude(exclusive, timeout, options) or return false
       end
@@ -221,15 +231,16 @@ module Fencelock
       lock = running_lock(name, **options)
       lease = acquire_within(lock, timeout)
       # A worker that stops returns its job to the queue before it releases the lock. That job is no duplicate.
-      lease = acquire_within(lock, PATIENCE) if !lease && running_elsewhere?(name)
-      # A wait also runs out during an outage. Only the answer to a try shows that the job is a duplicate.
+      lease = acquire_within(lock, HANDOVER_WAIT) if !lease && running_elsewhere?(name)
+      # A wait also times out during an outage, so only the response to a try proves that the job is a duplicate.
       lease || lock.try_acquire
     end
 
     def running_elsewhere?(name) = @client.inspect_lock(name).holders.any? { |holder| holder.label == label("running") }
 
     def running_lock(name, **options)
-      @client.lock(name, ttl: RUNNING, max_hold: [@ttl, 0.05].max, label: label("running"), group: "jobs", **options)
+      max_hold = [@ttl, 0.05].max
+      @client.lock(name, ttl: RUNNING_TTL, max_hold:, label: label("running"), group: "jobs", **options)
     end
 
     def acquire_within(lock, timeout)
@@ -249,7 +260,7 @@ module Fencelock
     def abandon_running
       running = @running or return false
       @running = nil
-      running.abandon_for(JobReservation::PUSH)
+      running.abandon_for(JobReservation::PUSH_TTL)
       true
     rescue LockLostError
       false
@@ -263,10 +274,10 @@ module Fencelock
     def release(lease)
       lease&.release
     rescue Error
-      # An error would have a finished job run again. The engine logs a loss, and repeats a release without an answer.
+      # Raising would make a finished job run again. The engine logs a loss, and retries an unconfirmed release.
     end
 
-    def asking
+    def translate_outage
       yield
     rescue UnavailableError => e
       raise if e.is_a?(@unavailable)

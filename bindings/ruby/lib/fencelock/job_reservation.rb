@@ -1,41 +1,61 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # The lock of a job on its way into the queue. It ends soon unless it is confirmed, so a push that fails, or a process
-  # that dies, leaves no lasting lock without a job.
+  # The lock of a job that is being pushed to the queue. It expires soon unless it is confirmed, so a failed push or a
+  # crash leaves no lasting lock without a job.
   #
-  # Both requests name the lease by its owner token. So they do nothing once a worker has taken the lock over.
+  # Each request identifies the lease by its owner token, so it does nothing once a worker has taken the lock over.
   # @api private
   class JobReservation
-    # How many seconds the push of one job may take.
-    PUSH = 10
+    # How many seconds an unconfirmed lock lasts, which is the time allowed for pushing one job.
+    PUSH_TTL = 10
+    # The longest TTL of a lease in seconds. Only Redis keeps a lock for longer.
+    MAX_TTL = 86_400
 
-    # `seconds` is the lock's time once the job is in the queue.
+    # `seconds` is the lock's TTL once the job is in the queue.
     def initialize(client, lease, seconds)
       @client = client
       @name = lease.name
       @token = lease.abandon_to_token
-      @millis = Fencelock.millis(:seconds, seconds)
+      @seconds = seconds
     end
 
-    # Gives the lock its full time. Returns whether the server has answered.
-    def confirm = ask(:fencelock_renew_by_token, @millis)
+    # Extends the lock to its full TTL. Returns whether the request succeeded.
+    def confirm = logging_failure { @seconds > MAX_TTL ? keep_longer : act(:at_least, @seconds) }
 
-    # Frees the lock. Returns whether the server has answered.
-    def withdraw = ask(:fencelock_release_by_token)
+    # Extends the lock before the push, so that a TTL which the server can't keep raises before the job is queued.
+    def confirm_now
+      act(:set, @seconds)
+    rescue Error => e
+      withdraw
+      raise unless e.is_a?(UnsupportedError)
+
+      raise Fencelock.invalid("the unique job #{@name} has a lock_ttl or a delay above 24 h, which only Redis can " \
+                              "keep; give less, or schedule a plain job that enqueues it")
+    end
+
+    # Releases the lock. Returns whether the request succeeded.
+    def withdraw = logging_failure { act(:release) }
 
     def inspect = "#<Fencelock::JobReservation #{@name.inspect}>"
 
     private
 
-    def ask(function, *arguments)
-      results = Native.results
-      status = Native.public_send(function, @client.handle, @name, @name.bytesize, @token, *arguments,
-                                  results.done, results.error)
-      return true if status.zero?
+    def act(...) = @client.token_action(@name, @token, ...)
 
-      # An error would hide the outcome of the push from the caller.
-      Fencelock.logger.warn("the lock of a new job ends soon: #{Fencelock.taken(results.error).message}")
+    def keep_longer
+      act(:set, @seconds)
+    rescue UnsupportedError
+      Fencelock.logger.warn("the lock #{@name} ends after 24 h, not #{@seconds.round} s; only Redis keeps it longer")
+      act(:at_least, MAX_TTL)
+    end
+
+    def logging_failure
+      yield
+      true
+    rescue Error => e
+      # Raising would hide the outcome of the push from the caller.
+      Fencelock.logger.warn("the lock of a new job ends soon: #{e.message}")
       false
     end
   end

@@ -1,37 +1,50 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # A lock that is held, from its grant until it is released or lost. It is renewed in the background.
+  # One grant of a {Lock}, from its acquire until it is released or lost. By default it is renewed in the background.
   #
-  # Release every lease. If the garbage collector finds a forgotten one, its renewal stops, a warning names the lock,
-  # and the lease expires.
+  # A lease can be lost while it is in use, for example if the server is unreachable for longer than the TTL. Call
+  # {#check} before each step or register {#on_lost}, and pass {#fence} to the resource so that it rejects late writes.
+  #
+  # Release every lease, or use {Lock#synchronize}. If a forgotten lease is garbage-collected, its renewal stops, a
+  # warning names the lock, and the lock expires.
+  #
+  # @example
+  #   lease = client.lock("invoice-17").acquire
+  #   begin
+  #     lease.on_lost { |reason| warn "lost the lock: #{reason}" }
+  #     lease.check # raises LockLostError after a loss
+  #     puts "writing under fence #{lease.fence}"
+  #   ensure
+  #     lease.release
+  #   end
   class Lease
     # The lock's name, without the client's prefix.
     attr_reader :name
-    # The fencing token: larger than that of every earlier lease of this lock, and below 2^53. Pass it to the
-    # resource, and have the resource reject smaller ones.
+    # The fencing token, which is larger than that of every earlier lease of this lock, and below 2^53. Pass it to the
+    # resource with each write, and have the resource reject a token that is smaller than one it has seen.
     attr_reader :fence
     # How many seconds the acquire spent in the queue; 0 if its first attempt got the lock.
     attr_reader :waited
 
     # @api private
-    def initialize(client, name, handle, fence, waited = Native.ask(:fencelock_lease_waited_us, handle) / 1e6)
+    def initialize(client, name, handle, fence, waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6)
       @client = client
       @name = name
       # The finalizer shares this array, as it must not refer to the lease itself.
-      @holding = [handle]
+      @handle_box = [handle]
       @fence = fence
       @waited = waited
-      @when_lost = nil
+      @loss_callbacks = nil
       @loss_report = nil
-      ObjectSpace.define_finalizer(self, self.class.forget(@holding))
+      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle_box))
     end
 
     # @api private
-    def self.forget(holding)
+    def self.finalizer(handle_box)
       proc do
-        # At the end of the process, the library releases all locks.
-        if (handle = holding.pop) && !Fencelock.ending?
+        # At exit, the C library releases all locks, so they must not be abandoned.
+        if (handle = handle_box.pop) && !Fencelock.ending?
           Native.fencelock_lease_abandon(handle, nil)
           Native.fencelock_lease_free(handle)
         end
@@ -39,55 +52,55 @@ module Fencelock
     end
 
     # How many replicas had the lock when it was granted; 0 without `min_replicas`.
-    def replicas = Native.ask(:fencelock_lease_replicas, handle, :uint32)
+    def replicas = Native.query(:fencelock_lease_replicas, handle, :uint32)
 
-    # This holder's slot, from 0 on. No other holder has the same slot.
-    def slot = Native.ask(:fencelock_lease_slot, handle, :uint32)
+    # This holder's slot of a lock with `slots`, counted from 0. No other holder has the same slot.
+    def slot = Native.query(:fencelock_lease_slot, handle, :uint32)
 
-    # Whether the lock is held at this moment. It needs no round trip.
-    def held? = Native.ask(:fencelock_lease_is_held, handle, :int32) != 0
+    # Whether the lease is held at this moment. It sends no request to the server.
+    def held? = Native.query(:fencelock_lease_is_held, handle, :int32) != 0
 
-    # How many seconds the lease lasts without renewal; 0 if it is not held.
-    def remaining = Native.ask(:fencelock_lease_remaining_ms, handle) / 1000.0
+    # How many seconds the lease would last without another renewal; 0 if it is not held.
+    def remaining = Native.query(:fencelock_lease_remaining_ms, handle) / 1000.0
 
     # The reason of the loss, as {Error#reason}; nil if the lease is not lost.
-    def lost_reason = @lost_reason || Fencelock.loss(Native.ask(:fencelock_lease_lost_reason, handle, :int32))
+    def lost_reason = @lost_reason || Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32))
 
-    # Does nothing while the lock is held. Call it before each step of the protected work.
+    # Raises unless the lease is held. It sends no request, so it is cheap to call before each step of the work.
     #
     # Raises {LockLostError} if the lease was lost, and {NotHeldError} if it was released.
-    def check = ask(:fencelock_lease_check)
+    def check = call_native(:fencelock_lease_check)
 
-    # Renews the lease now, for its full TTL. Background renewal goes on as before.
+    # Renews the lease now, for its full TTL. Background renewal is not affected.
     #
     # Raises {LockLostError} if the server refused the renewal, and {UnavailableError} if the server could not be
     # reached. The lease is then still held until its deadline.
-    def renew = ask(:fencelock_lease_renew)
+    def renew = call_native(:fencelock_lease_renew)
 
     # Calls the block once with the reason when the lease is lost, before another client can get the lock. The block
     # runs on another thread. After a release, it is never called. It keeps the lease from being garbage-collected.
     def on_lost(&block)
-      (@when_lost ||= []) << block
+      (@loss_callbacks ||= []) << block
       return self if @watch
 
       @watch = @client.events.number
       @client.events.on_lost(@watch, self)
       FFI::MemoryPointer.new(:uint64) do |error|
-        raise Fencelock.taken(error) unless Native.fencelock_lease_watch(handle, @watch, error).zero?
+        raise Fencelock.take_error(error) unless Native.fencelock_lease_watch(handle, @watch, error).zero?
       end
       self
     end
 
-    # The lease of the next lock that was taken together with this one's.
+    # Returns the lease of the next lock that was acquired together with this one.
     # @api private
     def next(name)
-      other = Native.ask(:fencelock_lease_next, handle)
-      lease = Lease.new(@client, name, other, Native.ask(:fencelock_lease_fence, other))
-      lease.report_loss { @loss_report.another } if @loss_report
+      other = Native.query(:fencelock_lease_next, handle)
+      lease = Lease.new(@client, name, other, Native.query(:fencelock_lease_fence, other))
+      lease.report_loss { @loss_report.sibling } if @loss_report
       lease
     end
 
-    # Has the report that the block makes watch this lease.
+    # Attaches the LossReport that the block returns to this lease.
     # @api private
     def report_loss
       Thread.handle_interrupt(UNINTERRUPTED) do
@@ -95,37 +108,37 @@ module Fencelock
       end
     end
 
-    # Whether the job of this lease was done before.
+    # Whether the job had already finished for the tick of this lease.
     # @api private
-    def done? = Native.ask(:fencelock_lease_is_done, handle, :int32) != 0
+    def done? = Native.query(:fencelock_lease_is_done, handle, :int32) != 0
 
     # Records that the job of this lease is done.
     # @api private
-    def mark_done = ask(:fencelock_lease_mark_done)
+    def mark_done = call_native(:fencelock_lease_mark_done)
 
     # Ends the lease, and leaves the lock taken until it expires, even if the process ends. Returns the owner token.
     # @api private
     def abandon_to_token
       token = FFI::MemoryPointer.new(:char, 32)
-      ask(:fencelock_lease_owner_token, token)
-      ask(:fencelock_lease_abandon)
+      call_native(:fencelock_lease_owner_token, token)
+      call_native(:fencelock_lease_abandon)
       token.read_string
     ensure
-      give_back
+      release_nowait
     end
 
-    # Ends the lease, and leaves the lock taken for at least so many seconds. Raises as {#renew}.
+    # Ends the lease, and leaves the lock taken for at least this many seconds. Raises as {#renew} does.
     # @api private
     def abandon_for(seconds)
-      ask(:fencelock_lease_abandon_for, Fencelock.millis(:seconds, seconds))
+      call_native(:fencelock_lease_abandon_for, Fencelock.millis(:seconds, seconds))
     ensure
-      give_back
+      release_nowait
     end
 
     # @api private
     def lost(reason)
-      # This thread can't be interrupted, but those of the blocks can.
-      @when_lost.each do |block|
+      # New threads inherit the event thread's mask, which defers interrupts. The callbacks must be interruptible.
+      @loss_callbacks.each do |block|
         Thread.new { Thread.handle_interrupt(Object => :immediate) { block.call(reason) } }
       end
     end
@@ -133,7 +146,7 @@ module Fencelock
     # Releases the lock. The first waiter gets it at once.
     #
     # Raises {LockLostError} if the lease was lost before, and {NotHeldError} if it was released before. Raises
-    # {UnavailableError} if the server did not confirm the release, which is repeated in the background.
+    # {UnavailableError} if the server did not confirm the release, which is retried in the background.
     #
     # In a handler of Signal.trap, it does not wait for the server, and raises none of these.
     def release = finish(:fencelock_release_or_begin)
@@ -142,11 +155,11 @@ module Fencelock
     # @api private
     def leave = finish(:fencelock_leave_or_begin)
 
-    # Releases the lock without waiting for the answer, unless the lease has ended.
+    # Releases the lock without waiting for the server's response. It does nothing if the lease was released.
     # @api private
-    def give_back
-      handle = @holding.pop or return
-      reason = @loss_report && Fencelock.loss(Native.ask(:fencelock_lease_lost_reason, handle, :int32))
+    def release_nowait
+      handle = @handle_box.pop or return
+      reason = @loss_report && Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32))
       Native.fencelock_lease_free(handle)
       @loss_report&.finish(reason)
     end
@@ -156,13 +169,13 @@ module Fencelock
     private
 
     # The native handle; 0 after a release, which the library refuses.
-    def handle = @holding.first || 0
+    def handle = @handle_box.first || 0
 
-    def ask(function, *arguments)
-      raise released_before unless @holding.first
+    def call_native(function, *arguments)
+      raise released_before unless @handle_box.first
 
       FFI::MemoryPointer.new(:uint64) do |error|
-        raise Fencelock.taken(error) unless Native.public_send(function, handle, *arguments, error).zero?
+        raise Fencelock.take_error(error) unless Native.public_send(function, handle, *arguments, error).zero?
       end
       nil
     end
@@ -171,48 +184,49 @@ module Fencelock
 
     def finish(function)
       number = begin_release(function) or return
-      failure = @client.events.settle(number).failure
+      failure = @client.events.await_call(number).failure
       raise failure if failure
     rescue LockLostError => e
       @loss_report&.finish(e.reason)
       raise
     rescue ThreadError
-      raise unless @holding.first
+      raise unless @handle_box.first
 
-      # A handler of Signal.trap can't lock a mutex.
+      # A Signal.trap handler can't lock a mutex, so another thread releases the lock.
       Thread.new { release }
       nil
     end
 
-    # Begins a release. Returns the number of the call that an event will answer; nil if nothing is left to wait for.
+    # Starts a release. Returns the number of the call to wait for, or nil if the release is already complete.
     def begin_release(function)
-      # An exception from outside must not come between the release and its record.
+      # An asynchronous exception must not arrive between taking the handle and freeing it.
       Thread.handle_interrupt(UNINTERRUPTED) do
-        raise released_before unless @holding.first
+        raise released_before unless @handle_box.first
 
-        # This line comes before the handle is taken. If it raises, the lease is still held.
+        # This may raise ThreadError, so it comes before the handle is taken: the lease is then still held.
         number = @client.events.number
-        handle = @holding.pop or raise released_before
-        # To run the finalizer would cost more than all else here.
+        handle = @handle_box.pop or raise released_before
+        # Running the finalizer later would cost more than the rest of the release.
         ObjectSpace.undefine_finalizer(self) unless frozen?
         @client.events.forget(@watch) if @watch
         @loss_report&.finish(nil)
         results = Native.results
         status = Native.public_send(function, handle, 1, number, results.done, results.error)
-        @lost_reason = Fencelock.loss(Native.ask(:fencelock_lease_lost_reason, handle, :int32)) unless status.zero?
+        @lost_reason = Fencelock.loss(Native.query(:fencelock_lease_lost_reason, handle, :int32)) unless status.zero?
         Native.fencelock_lease_free(handle)
-        raise Fencelock.taken(results.error) unless status.zero?
+        raise Fencelock.take_error(results.error) unless status.zero?
 
         results.done.read_int32.zero? ? number : nil
       end
     end
   end
 
-  at_exit do
-    # After this block, Ruby ends by the same signal, and the library gets no chance to release the locks.
-    ObjectSpace.each_object(Client, &:close) if $ERROR_INFO.is_a?(SignalException)
-    @ending = true
-  end
+  at_exit { @ending = true }
+
+  # The finalizer of an object that is never collected runs at exit, when all other threads have ended. The C library's
+  # own exit handler is too late: it doesn't run after a fatal signal, and it runs after Ruby's VM is destroyed. While
+  # it waits for the server, the end of a cached native thread would crash in FFI's clean-up.
+  ObjectSpace.define_finalizer(@exit_guard = Object.new, proc { FencelockCalls.close_at_end })
 
   # @api private
   def self.ending? = @ending

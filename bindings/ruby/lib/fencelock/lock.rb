@@ -1,9 +1,18 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # A lock's name and options. {Client#lock} makes it. Keep one, and acquire it as often as needed.
+  # A lock's name and options, from {Client#lock}. Acquiring it gives a {Lease}. Waiters get the lock in the order of
+  # their arrival. All threads can share one `Lock`, and acquire it as often as needed.
   #
-  # Locks are not reentrant: a thread that holds the lock already waits for itself.
+  # Locks are not reentrant: a thread that already holds the lock waits for itself.
+  #
+  # @example
+  #   lock = client.lock("invoice-17", ttl: 30)
+  #   begin
+  #     lock.synchronize(timeout: 5) { |lease| puts "writing under fence #{lease.fence}" }
+  #   rescue Fencelock::AcquireTimeoutError
+  #     puts "another client still holds the lock"
+  #   end
   class Lock
     # The lock's name, without the client's prefix.
     attr_reader :name
@@ -12,16 +21,16 @@ module Fencelock
     def initialize(client, name, options)
       @client = client
       @name = Fencelock.utf8(name)
-      @described = options
-      @options = Fencelock.calling { FencelockCalls.keep_options(options) }
-      kept = @options
-      ObjectSpace.define_finalizer(self, self.class.free(kept))
+      @options = options
+      @options_handle = Fencelock.call_uniffi { FencelockCalls.keep_options(options) }
+      handle = @options_handle
+      ObjectSpace.define_finalizer(self, self.class.finalizer(handle))
     end
 
-    # Joins this lock with others. Its lease has theirs ({Lease#next}).
+    # Returns a lock whose acquire also acquires the others. {Lease#next} returns their leases.
     # @api private
-    def together(others)
-      Lock.new(@client, @name, @described).complete do |options, error|
+    def combined_with(others)
+      Lock.new(@client, @name, @options).configure_native do |options, error|
         others.each { |other| other.add_to(options, error) }
       end
     end
@@ -29,26 +38,35 @@ module Fencelock
     # Makes the lock of a job that runs once for each tick. A finished job is remembered for `keep` ms.
     # @api private
     def once(tick, keep)
-      Lock.new(@client, @name, @described).complete do |options, error|
+      Lock.new(@client, @name, @options).configure_native do |options, error|
         status = Native.fencelock_options_set_once(options, tick, tick.bytesize, keep, error)
-        raise Fencelock.taken(error) unless status.zero?
+        raise Fencelock.take_error(error) unless status.zero?
       end
     end
 
-    # Makes a lock whose acquire takes the place of the {Holder} with this id, if that one still holds the lock. No
-    # newcomer gets in between. Nil replaces no holder.
+    # Returns a lock whose acquire replaces the {Holder} with this id, if that one still holds the lock. No other client
+    # can get the lock in between. Nil replaces no holder.
     # @api private
     def replacing(holder_id)
       return self unless holder_id
 
-      Lock.new(@client, @name, @described).complete do |options, error|
+      Lock.new(@client, @name, @options).configure_native do |options, error|
         status = Native.fencelock_options_set_replaces(options, holder_id, holder_id.bytesize, error)
-        raise Fencelock.taken(error) unless status.zero?
+        raise Fencelock.take_error(error) unless status.zero?
+      end
+    end
+
+    # Makes a lock whose timeout only limits the wait for a taken lock, and never cuts the first attempt short.
+    # @api private
+    def with_full_first_attempt
+      Lock.new(@client, @name, @options).configure_native do |options, error|
+        status = Native.fencelock_options_set_outage_ms(options, 0, error)
+        raise Fencelock.take_error(error) unless status.zero?
       end
     end
 
     # @api private
-    def self.free(options) = proc { Native.fencelock_options_free(options) }
+    def self.finalizer(options) = proc { Native.fencelock_options_free(options) }
 
     # Acquires the lock, runs the block with the {Lease}, and always releases the lock. Returns the block's result.
     #
@@ -58,28 +76,28 @@ module Fencelock
     # Raises {AcquireTimeoutError}, {UnavailableError}, {DeniedError}, {ClosedError} or {InvalidArgumentError} without
     # running the block. Raises {LockLostError} after the block if the lease was lost meanwhile.
     def synchronize(timeout: nil)
-      taken = []
-      take(taken, timeout)
-      result = yield taken.first
-      release(taken.first)
+      leases = []
+      acquire_into(leases, timeout)
+      result = yield leases.first
+      release(leases.first)
       result
     ensure
-      # After a release, this does nothing. Otherwise an exception is on its way, which counts more than a loss.
-      taken&.first&.give_back
+      # This only releases if the block was left early. It raises nothing, so that a loss can't hide the block's error.
+      leases&.first&.release_nowait
     end
 
     # Acquires the lock, waits in the queue if it is taken, and returns a {Lease} that the caller must release.
-    # {#synchronize} always releases, even if an exception from outside arrives right after the grant.
+    # Prefer {#synchronize}, which releases even if an asynchronous exception arrives right after the grant.
     #
     # `timeout` and the errors are those of {#synchronize}.
     def acquire(timeout: nil)
       raise ArgumentError, "acquire takes no block; use synchronize, which also releases the lock" if block_given?
 
-      taken = []
-      take(taken, timeout)
-      taken.pop
+      leases = []
+      acquire_into(leases, timeout)
+      leases.pop
     ensure
-      taken&.first&.give_back
+      leases&.first&.release_nowait
     end
 
     # Acquires the lock if it is free at this moment. Returns nil if another client holds it or waits for it.
@@ -93,17 +111,17 @@ module Fencelock
 
     protected
 
-    # Sets more options in the C library, by the options' handle.
+    # Yields the handle of the C library's options and an error pointer, so that the block can set more options.
     # @api private
-    def complete
-      yield @options, Native.results.error
+    def configure_native
+      yield @options_handle, Native.results.error
       self
     end
 
     # @api private
     def add_to(options, error)
-      status = Native.fencelock_options_add_lock(options, @client.handle, @name, @name.bytesize, @options, error)
-      raise Fencelock.taken(error) unless status.zero?
+      status = Native.fencelock_options_add_lock(options, @client.handle, @name, @name.bytesize, @options_handle, error)
+      raise Fencelock.take_error(error) unless status.zero?
     end
 
     private
@@ -111,58 +129,77 @@ module Fencelock
     def release(lease)
       lease.leave
     rescue UnavailableError
-      # A release without confirmation is no reason to do the work again.
+      # Raising for an unconfirmed release would make the caller repeat work that has succeeded.
     end
 
-    # Puts the lease into `taken`, where the caller finds and releases it. An exception from outside may arrive at any
-    # moment.
-    def take(taken, timeout)
-      return take_unseen(taken, timeout) unless Spans.wanted?
+    # Acquires the lock, and appends the lease to `leases`. A return value could be lost to an asynchronous exception,
+    # but the caller's `ensure` always finds the array.
+    def acquire_into(leases, timeout)
+      return acquire_untraced(leases, timeout) unless Spans.wanted?
 
       acquire = lambda do
-        take_unseen(taken, timeout)
-        taken.first
+        acquire_untraced(leases, timeout)
+        leases.first
       end
-      Spans.around(@name, @described.group, millis(timeout).positive?, acquire)
+      Spans.around(@name, @options.group, millis(timeout).positive?, acquire)
     end
 
-    def take_unseen(taken, timeout)
+    def acquire_untraced(leases, timeout)
       waiting = []
-      begin_acquire(taken, waiting, timeout)
-      return if waiting.empty?
+      begin_acquire(leases, waiting, timeout)
+      until waiting.empty?
+        call = @client.events.call(waiting.first).wait
+        raise call.failure if call.failure
 
-      call = @client.events.call(waiting.first).wait
-      raise call.failure if call.failure
+        Thread.handle_interrupt(UNINTERRUPTED) do
+          number = waiting.first
+          end_wait(*waiting.shift(2))
+          accept(leases, waiting, number, call.lease) { Lease.new(@client, @name, call.lease, call.fence) }
+        end
+      end
     ensure
-      Thread.handle_interrupt(UNINTERRUPTED) { decide(taken, *waiting) } if waiting&.any?
+      Thread.handle_interrupt(UNINTERRUPTED) { Native.fencelock_lease_free(end_wait(*waiting).lease) } if waiting&.any?
     end
 
-    # Puts the lease into `taken` if the lock was free. Otherwise puts two numbers into `waiting`: that of the call that
-    # an event will answer, and the handle that cancels the call.
-    def begin_acquire(taken, waiting, timeout)
+    # Starts the acquire. Appends the lease to `leases` if the lock was free. Otherwise appends the number of the
+    # pending call and its cancellation handle to `waiting`.
+    def begin_acquire(leases, waiting, timeout)
       Thread.handle_interrupt(UNINTERRUPTED) do
         results = Native.results
         outcome = results.outcome
         number = @client.events.number
         status = Native.fencelock_acquire_or_begin(
-          @client.handle, @name, @name.bytesize, millis(timeout), @options, 1, number, outcome, results.error
+          @client.handle, @name, @name.bytesize, millis(timeout), @options_handle, 1, number, outcome, results.error
         )
-        raise Fencelock.taken(results.error) unless status.zero?
+        raise Fencelock.take_error(results.error) unless status.zero?
 
         if (lease = outcome[:lease]).zero?
           waiting.push(number, outcome[:cancel])
         else
-          taken << Lease.new(@client, @name, lease, outcome[:fence], 0.0)
+          accept(leases, waiting, number, lease) { Lease.new(@client, @name, lease, outcome[:fence], 0.0) }
         end
       end
     end
 
-    # Ends a wait, unless it has an outcome. The outcome is there at once.
-    def decide(taken, number, cancel)
+    # Appends the block's {Lease} to `leases`, unless the lease has ended while this thread waited for Ruby's global
+    # lock. The engine then resumes the acquire, and `waiting` gets its call number and cancellation handle.
+    def accept(leases, waiting, number, handle)
+      results = Native.results
+      status = Native.fencelock_accept_or_resume(handle, number, results.cancel, results.error)
+      cancel = results.cancel.read_uint64
+      return leases << yield if status.zero? && cancel.zero?
+
+      Native.fencelock_lease_free(handle)
+      raise Fencelock.take_error(results.error) unless status.zero?
+
+      waiting.push(number, cancel)
+    end
+
+    # Cancels a pending acquire, unless it is complete. Returns its call, which completes promptly in either case.
+    def end_wait(number, cancel)
       Native.fencelock_cancel_fire(cancel, nil)
       Native.fencelock_cancel_free(cancel)
-      call = @client.events.settle(number)
-      taken << Lease.new(@client, @name, call.lease, call.fence) unless call.lease.zero?
+      @client.events.await_call(number)
     end
 
     def millis(timeout)

@@ -6,12 +6,12 @@ module Fencelock
   LEVELS = [nil, Logger::ERROR, Logger::WARN, Logger::INFO, Logger::DEBUG, Logger::DEBUG].freeze
   private_constant :LEVELS
 
-  # A message of the log. It is a text that ends with its fields, so every logger can write it. A formatter for
-  # structured logs finds them apart.
+  # A log message. It is a string that ends with its fields, so every logger can write it. A formatter for structured
+  # logs can read {#text} and {#fields} separately.
   class LogMessage < String
     # The message without its fields.
     attr_reader :text
-    # The fields that apply: :lock and :reason as texts, :fence, :held_ms and :waited_ms as integers.
+    # The fields that apply: :lock and :reason as strings, :fence, :held_ms and :waited_ms as integers.
     attr_reader :fields
 
     # @api private
@@ -36,29 +36,29 @@ module Fencelock
 
     # @api private
     def start_log
-      # The library's levels have the opposite order.
-      most = LEVELS.rindex { |level| level && level >= @logger.level } || 0
+      # The C library's levels are the indexes of LEVELS, and grow with verbosity, unlike Logger's.
+      max_level = LEVELS.rindex { |level| level && level >= @logger.level } || 0
       write = new_writer
       FFI::MemoryPointer.new(:uint64) do |error|
-        raise taken(error) unless Native.fencelock_set_log_records(most, write, nil, error).zero?
+        raise take_error(error) unless Native.fencelock_set_log_records(max_level, write, nil, error).zero?
       end
       # This reference keeps the function from being garbage-collected.
       @write = write
-      @log_of = Process.pid
+      @log_pid = Process.pid
     end
 
-    # Starts the log again in a forked process, which lacks the thread that writes.
+    # Restarts the log in a forked process, which lacks FFI's callback thread.
     # @api private
-    def go_on_logging
-      start_log if @log_of && @log_of != Process.pid
+    def restart_log_after_fork
+      start_log if @log_pid && @log_pid != Process.pid
     rescue ThreadError
-      # The process is ending, and only releases its locks.
+      # No thread can start while the process exits, and its last releases work without the log.
     end
 
     private
 
-    # Only for a new function does ffi start its thread in a forked process. That thread inherits the mask of its
-    # maker. If it deferred interrupts, as an acquire does, Ruby could wait for it for ever at the exit.
+    # Returns a new log callback, as only creating one makes FFI start its callback thread in a forked process. That
+    # thread inherits its creator's interrupt mask. With an acquire's mask, Ruby could wait for it forever at exit.
     def new_writer
       Thread.new do
         Thread.handle_interrupt(Object => :immediate) do

@@ -1,24 +1,24 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Something that fencelock measures.
+  # A metric that fencelock measures.
   #
   # - `name`: by OpenTelemetry's conventions, such as "fencelock.wait.duration".
   # - `kind`: :counter, :level or :histogram.
-  # - `unit`: "s", "1" for a share, or what is counted, in braces.
+  # - `unit`: "s", "1" for a ratio, or the counted thing in braces.
   # - `buckets`: the upper bounds that suit a histogram, in its unit; empty for other kinds.
   Instrument = Struct.new(:name, :kind, :unit, :description, :buckets, keyword_init: true)
 
   # rubocop:disable Lint/StructNewOverride
 
-  # What was measured of one {Instrument} with the same attributes, a hash of texts.
+  # The values of one {Instrument} for one set of attributes, which is a hash of strings.
   #
-  # A counter has one of the `values`: its growth since the last take, which may be 0. A level has one, in every take:
-  # its present height. A histogram has its values since the last take, or a random 2,000 of them.
+  # A counter has one value: its growth since the last collection, which may be 0. A level is in every collection,
+  # with its current value. A histogram has the values since the last collection, or a random sample of 2,000.
   Series = Struct.new(:instrument, :attributes, :values, keyword_init: true)
   # rubocop:enable Lint/StructNewOverride
 
-  # What all clients of this process measure, for any library of metrics. Nothing is measured without a subscriber.
+  # The measurements of all clients in this process, for any metrics library. Nothing is measured without a subscriber.
   module Measurements
     # The subscription of a listener.
     class Subscription
@@ -27,24 +27,24 @@ module Fencelock
         @listener = listener
       end
 
-      # Passes on the last measurements, and ends the subscription. A second call does nothing.
+      # Flushes the last measurements, and ends the subscription. A second call does nothing.
       def unsubscribe = Measurements.remove(self)
 
       # @api private
-      def tell(taken)
-        @listener.call(taken)
+      def deliver(collected)
+        @listener.call(collected)
       rescue StandardError => e
         Fencelock.logger.warn("a listener of measurements failed: #{e.inspect}") unless @failed
         @failed = true
       end
     end
 
-    # Listeners run while it is held, so that no level's height overtakes a later one.
+    # Held while listeners run, so that they receive the values of a level in order.
     @mutex = Mutex.new
-    @starting = Mutex.new
+    @collector_mutex = Mutex.new
     @subscriptions = [].freeze
-    # The counters that began with 0. A later listener needs them too, or Prometheus misses the first increase.
-    @zeros = {}
+    # The counter series that were reported as 0. A later listener needs them, or Prometheus misses the first increase.
+    @zero_counters = {}
 
     class << self
       # Returns every {Instrument}.
@@ -57,7 +57,7 @@ module Fencelock
         end.freeze
       end
 
-      # Calls the block with the {Series} of each take: every second, at {flush}, at the end of the subscription and at
+      # Calls the block with the collected {Series}: every second, at {flush}, at the end of the subscription and at
       # a normal exit. Calls come one at a time. An error in the block is logged, the first time. A forked process
       # keeps the subscription, and measures its own locks. Returns a {Subscription}.
       #
@@ -69,19 +69,19 @@ module Fencelock
         flush
         locked do
           @subscriptions = [*@subscriptions, subscription].freeze
-          switch_on
-          subscription.tell(@zeros.values.freeze) if @zeros.any?
+          start_measuring
+          subscription.deliver(@zero_counters.values.freeze) if @zero_counters.any?
         end
         subscription
       end
 
-      # Passes what was measured since the last take to all listeners now. Within a listener, it does nothing.
+      # Passes all pending measurements to the listeners now. Within a listener, it does nothing.
       def flush
         return if @subscriptions.empty? || @mutex.owned?
 
         locked do
-          taken = take
-          @subscriptions.each { |one| one.tell(taken) if @subscriptions.include?(one) }
+          collected = collect
+          @subscriptions.each { |one| one.deliver(collected) if @subscriptions.include?(one) }
         end
         nil
       end
@@ -91,22 +91,22 @@ module Fencelock
         flush if @subscriptions.include?(subscription)
         locked do
           @subscriptions = (@subscriptions - [subscription]).freeze
-          switch_off if @subscriptions.empty?
+          stop_measuring if @subscriptions.empty?
         end
         nil
       end
 
-      # Starts the thread that takes, if it is wanted and missing, as in a forked process.
+      # Starts the collector thread if there are subscribers and it isn't running, as after a fork.
       # @api private
-      def go_on
-        @starting.synchronize do
-          next if @subscriptions.empty? || @taker&.alive?
+      def ensure_collector
+        @collector_mutex.synchronize do
+          next if @subscriptions.empty? || @collector&.alive?
 
-          # The thread inherits its starter's mask, and the process could not end with that.
-          @taker = Thread.new { Thread.handle_interrupt(Object => :immediate) { take_each_second } }
-          @taker.name = "fencelock-measurements"
+          # A thread inherits its creator's interrupt mask, and one that defers interrupts would block the exit.
+          @collector = Thread.new { Thread.handle_interrupt(Object => :immediate) { collect_each_second } }
+          @collector.name = "fencelock-measurements"
           # Puma warns of other threads that exist before it forks.
-          @taker.thread_variable_set(:fork_safe, true)
+          @collector.thread_variable_set(:fork_safe, true)
         end
       end
 
@@ -114,33 +114,33 @@ module Fencelock
 
       def locked(&) = @mutex.owned? ? yield : @mutex.synchronize(&)
 
-      def switch_on
+      def start_measuring
         FencelockCalls.keep_measurements(true)
         @at_exit ||= at_exit { flush }
-        go_on
+        ensure_collector
       end
 
-      def switch_off
+      def stop_measuring
         FencelockCalls.keep_measurements(false)
-        @zeros.clear
-        @starting.synchronize { @taker = nil }
+        @zero_counters.clear
+        @collector_mutex.synchronize { @collector = nil }
       end
 
-      def take_each_second
+      def collect_each_second
         loop do
           sleep 1
-          break unless @taker == Thread.current
+          break unless @collector == Thread.current
 
           flush
         end
       end
 
-      def take
-        @named ||= instruments.to_h { |instrument| [instrument.name, instrument] }
+      def collect
+        @instruments_by_name ||= instruments.to_h { |instrument| [instrument.name, instrument] }
         FencelockCalls.take_measurements.map do |one|
-          instrument = @named.fetch(one.name)
+          instrument = @instruments_by_name.fetch(one.name)
           series = Series.new(instrument:, attributes: one.attributes.freeze, values: one.values.freeze).freeze
-          @zeros[[one.name, one.attributes]] = series if instrument.kind == :counter && one.values.first.zero?
+          @zero_counters[[one.name, one.attributes]] = series if instrument.kind == :counter && one.values.first.zero?
           series
         end.freeze
       end

@@ -17,21 +17,22 @@ module Fencelock
                      "--add-platform #{RUBY_PLATFORM}` and `bundle install`, or `make gem` in a clone"
   end
 
-  # The mask of Thread.handle_interrupt that defers every exception from outside. A literal would be made at each call.
+  # The Thread.handle_interrupt mask that defers all asynchronous exceptions. A constant saves an allocation per call.
   UNINTERRUPTED = {Object => :never}.freeze
   private_constant :UNINTERRUPTED
 
-  # The C library's functions that acquire and release, as a call through uniffi takes longer than the server does.
-  # include/fencelock.h documents them. Its pointers to handles are numbers here.
+  # Direct bindings of the C functions for acquire and release, as a call through uniffi takes longer than the server's
+  # round trip. include/fencelock.h documents them. Handles are integers here.
   # @api private
   module Native
     extend FFI::Library
     ffi_lib LIBRARY
 
     FOREVER = (2**64) - 1
-    TOKEN_RELEASE_HOLDER = 5
+    # The values of FENCELOCK_TOKEN_….
+    TOKEN_ACTIONS = {release: 1, set: 2, at_least: 4, release_holder: 5}.freeze
 
-    # Other threads of Ruby run during these functions.
+    # These functions release Ruby's global lock, so other threads run meanwhile.
     blocking = {blocking: true}
     attach_function :fencelock_acquire_or_begin,
                     %i[uint64 buffer_in size_t uint64 uint64 int32 uint64 pointer pointer], :int32, blocking
@@ -40,14 +41,13 @@ module Fencelock
     attach_function :fencelock_lease_renew, %i[uint64 pointer], :int32, blocking
     attach_function :fencelock_lease_mark_done, %i[uint64 pointer], :int32, blocking
     attach_function :fencelock_lease_abandon_for, %i[uint64 uint64 pointer], :int32, blocking
-    attach_function :fencelock_release_by_token, %i[uint64 buffer_in size_t string pointer pointer], :int32, blocking
-    attach_function :fencelock_renew_by_token,
-                    %i[uint64 buffer_in size_t string uint64 pointer pointer], :int32, blocking
     attach_function :fencelock_token_action,
                     %i[uint64 buffer_in size_t buffer_in size_t int32 int64 uint64 pointer pointer pointer], :int32,
                     blocking
 
     attach_function :fencelock_wait_event, %i[uint64 uint64 pointer pointer], :int32
+    # This function keeps Ruby's global lock, so that the lease can't expire during a wait for that lock afterwards.
+    attach_function :fencelock_accept_or_resume, %i[uint64 uint64 pointer pointer], :int32
     attach_function :fencelock_client_fd, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_replicas, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_slot, %i[uint64 pointer pointer], :int32
@@ -68,11 +68,12 @@ module Fencelock
     attach_function :fencelock_options_add_lock, %i[uint64 uint64 buffer_in size_t uint64 pointer], :int32
     attach_function :fencelock_options_set_once, %i[uint64 buffer_in size_t uint64 pointer], :int32
     attach_function :fencelock_options_set_replaces, %i[uint64 buffer_in size_t pointer], :int32
+    attach_function :fencelock_options_set_outage_ms, %i[uint64 uint64 pointer], :int32
     attach_function :fencelock_options_free, %i[uint64], :int32
     attach_function :fencelock_client_free, %i[uint64], :int32
 
     callback :log, %i[pointer pointer], :void
-    # This function waits until a message is written, and that needs Ruby's global lock.
+    # This function waits for a running log callback, which needs Ruby's global lock.
     attach_function :fencelock_set_log_records, %i[int32 log pointer pointer], :int32, blocking
 
     # The outcome of a call: C's fencelock_outcome.
@@ -86,27 +87,27 @@ module Fencelock
       layout :level, :int32, :message, :string, :line, :string, :fields, :pointer, :field_count, :size_t
     end
 
-    # A field of such an entry: C's fencelock_field.
+    # A field of a log record: C's fencelock_field.
     class Field < FFI::Struct
       layout :name, :string, :text, :pointer, :text_len, :size_t, :number, :int64
     end
 
-    # The memory for the results of calls. Each fiber has its own.
-    Results = Struct.new(:outcome, :error, :done)
+    # Reusable memory for the out-parameters of C functions. Each fiber has its own.
+    Results = Struct.new(:outcome, :error, :done, :cancel)
 
     def self.results
       Thread.current[:fencelock_results] ||=
-        Results.new(Outcome.new, FFI::MemoryPointer.new(:uint64), FFI::MemoryPointer.new(:int32))
+        Results.new(Outcome.new, *%i[uint64 int32 uint64].map { |type| FFI::MemoryPointer.new(type) })
     end
 
-    # Returns the number that a function writes; 0 if the function fails.
-    def self.ask(function, handle, type = :uint64)
-      FFI::MemoryPointer.new(type) { |answer| return read(function, handle, answer, type) }
+    # Calls a getter of the C library, and returns the number that it writes; 0 if the getter fails.
+    def self.query(function, handle, type = :uint64)
+      FFI::MemoryPointer.new(type) { |pointer| return read(function, handle, pointer, type) }
     end
 
-    def self.read(function, handle, answer, type)
-      public_send(function, handle, answer, nil)
-      answer.get(type, 0)
+    def self.read(function, handle, pointer, type)
+      public_send(function, handle, pointer, nil)
+      pointer.get(type, 0)
     end
     private_class_method :read
   end

@@ -10,30 +10,30 @@ module Fencelock
       @group = group
     end
 
-    # Returns a report for another lease that was taken together with this one's.
-    def another = LossReport.new(@events, @group)
+    # Returns a report for another lease that was acquired together with this report's lease.
+    def sibling = LossReport.new(@events, @group)
 
     def watch(handle, lock, fence)
-      @untold = [{lock:, group: @group, fence:}]
+      @pending_payload = [{lock:, group: @group, fence:}]
       @number = @events.number
       @events.on_lost(@number, self)
       Native.fencelock_lease_watch(handle, @number, nil)
     end
 
-    # The thread for events calls it, and subscribers must not block that thread.
-    def lost(reason) = Thread.new { Thread.handle_interrupt(Object => :immediate) { tell(reason) } }
+    # Called on the event thread. Subscribers run on a new thread, as they must not block that one.
+    def lost(reason) = Thread.new { Thread.handle_interrupt(Object => :immediate) { publish(reason) } }
 
-    # Ends the watch. The end of a lease may show a loss before its event does.
+    # Ends the watch, and publishes a loss that the release found before the loss event arrived.
     def finish(reason)
       @events.forget(@number)
       # A lease that stays with the parent of a fork is not lost.
-      tell(reason) if reason && reason != :forked
+      publish(reason) if reason && reason != :forked
     end
 
     private
 
-    def tell(reason)
-      payload = @untold.pop or return
+    def publish(reason)
+      payload = @pending_payload.pop or return
       ::ActiveSupport::Notifications.instrument(Notifications::LOST, {**payload, reason:})
     rescue StandardError => e
       Fencelock.logger.warn("a subscriber of #{Notifications::LOST} failed: #{e.inspect}")
@@ -41,7 +41,7 @@ module Fencelock
   end
   private_constant :LossReport
 
-  # The events of ActiveSupport::Notifications. Each acquire looks which of them have subscribers.
+  # Publishes events to ActiveSupport::Notifications. Each acquire checks which of them have subscribers.
   # @api private
   module Notifications
     ACQUIRE = "acquire.fencelock"
@@ -52,8 +52,8 @@ module Fencelock
 
     class << self
       def around(report)
-        measure if @subscription.nil? && wanted?(MEASUREMENTS)
-        # Subscribers add to their payload.
+        subscribe_to_measurements if @subscription.nil? && wanted?(MEASUREMENTS)
+        # Subscribers may modify their payload, so they get a copy.
         payload = report.dup
         lease = ::ActiveSupport::Notifications.instrument(ACQUIRE, payload) do
           yield
@@ -73,18 +73,18 @@ module Fencelock
 
       private
 
-      def measure
-        # A listener of measurements may acquire a lock, so nobody waits here.
+      def subscribe_to_measurements
+        # A listener of measurements may acquire a lock and get here again, so waiting for the mutex could deadlock.
         return unless @mutex.try_lock
 
         begin
-          @subscription ||= Measurements.subscribe { |series| tell(series) }
+          @subscription ||= Measurements.subscribe { |series| publish(series) }
         ensure
           @mutex.unlock
         end
       end
 
-      def tell(series)
+      def publish(series)
         if wanted?(MEASUREMENTS)
           ::ActiveSupport::Notifications.instrument(MEASUREMENTS, {series:}) if series.any?
         elsif (ended = @subscription)

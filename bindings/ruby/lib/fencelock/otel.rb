@@ -41,34 +41,34 @@ module Fencelock
       end
     end
 
-    # The instruments of one provider.
+    # Records fencelock's metrics in the instruments of one meter provider.
     #
-    # Levels are up-down counters that get their changes, as an observable instrument of Ruby has only one series.
+    # Levels are up-down counters that receive differences, as an observable instrument in Ruby has only one series.
     # @api private
     class Metrics
       def initialize(provider)
         meter = provider.meter(SCOPE, version: VERSION)
         prepare_sdk(provider, meter) if provider.respond_to?(:add_view)
-        makers = {counter: :create_counter, level: :create_up_down_counter, histogram: :create_histogram}
-        @made = Measurements.instruments.to_h do |one|
-          [one.name, meter.public_send(makers.fetch(one.kind), one.name, unit: one.unit, description: one.description)]
+        create = {counter: :create_counter, level: :create_up_down_counter, histogram: :create_histogram}
+        @instruments = Measurements.instruments.to_h do |one|
+          [one.name, meter.public_send(create.fetch(one.kind), one.name, unit: one.unit, description: one.description)]
         end
-        @heights = {}
+        @levels = {}
       end
 
       def start
-        @subscription = Measurements.subscribe { |taken| record(taken) }
+        @subscription = Measurements.subscribe { |collected| record(collected) }
       end
 
       def stop
         @subscription.unsubscribe
-        move_levels({})
+        update_levels({})
       end
 
       private
 
       def prepare_sdk(provider, meter)
-        # The API has no advice for buckets, and the SDK's own are made for ms. A view of the program's has priority.
+        # The API has no bucket advice, and the SDK's default buckets suit ms. The application's views have priority.
         viewed = provider.registered_views.map(&:name)
         Measurements.instruments.each do |one|
           next if one.kind != :histogram || viewed.include?(one.name)
@@ -76,41 +76,41 @@ module Fencelock
           aggregation = OpenTelemetry::SDK::Metrics::Aggregation::ExplicitBucketHistogram.new(boundaries: one.buckets)
           provider.add_view(one.name, aggregation:, meter_name: SCOPE)
         end
-        # The SDK collects instruments in their order. This first one has no value, and makes the others current.
+        # The SDK collects instruments in the order of creation. This first one only serves to flush the others.
         meter.create_observable_gauge("fencelock.flush", callback: proc { Measurements.flush })
       end
 
-      # The SDK changes the hashes of attributes, so it gets copies.
-      def record(taken)
-        heights = {}
-        # The span of a thread that flushes is no exemplar of these values.
+      # Records the collected series. The SDK modifies attribute hashes, so it gets copies.
+      def record(collected)
+        levels = {}
+        # The root context keeps the flushing thread's span from becoming an exemplar of these values.
         OpenTelemetry::Context.with_current(OpenTelemetry::Context::ROOT) do
-          taken.each do |series|
+          collected.each do |series|
             instrument, attributes, values = *series
-            made = @made.fetch(instrument.name)
+            metric = @instruments.fetch(instrument.name)
             case instrument.kind
-            when :counter then made.add(values.first.to_i, attributes: attributes.dup)
-            when :level then heights[[instrument.name, attributes]] = values.first.to_i
-            else attributes.dup.then { |copy| values.each { |value| made.record(value, attributes: copy) } }
+            when :counter then metric.add(values.first.to_i, attributes: attributes.dup)
+            when :level then levels[[instrument.name, attributes]] = values.first.to_i
+            else attributes.dup.then { |copy| values.each { |value| metric.record(value, attributes: copy) } }
             end
           end
-          move_levels(heights)
+          update_levels(levels)
         end
       end
 
-      # A level that a take lacks is 0: a forked process has the sums of its parent, but not its leases.
-      def move_levels(heights)
-        (@heights.keys | heights.keys).each do |key|
+      # Adds each level's change. A missing level counts as 0: a forked process inherits the sums, but not the leases.
+      def update_levels(levels)
+        (@levels.keys | levels.keys).each do |key|
           name, attributes = key
-          @made.fetch(name).add(heights.fetch(key, 0) - @heights.fetch(key, 0), attributes: attributes.dup)
+          @instruments.fetch(name).add(levels.fetch(key, 0) - @levels.fetch(key, 0), attributes: attributes.dup)
         end
-        @heights = heights
+        @levels = levels
       end
     end
     private_constant :Traces, :Metrics
 
     @mutex = Mutex.new
-    # The SDK can't remove an instrument, and would export a second one of the same name, too.
+    # Metrics are cached by provider, as the SDK can't remove an instrument, and would export a duplicate too.
     @metrics_of = {}.compare_by_identity
 
     class << self
@@ -129,7 +129,7 @@ module Fencelock
         nil
       end
 
-      # Passes on the last measurements, and ends all reports.
+      # Flushes the last measurements, and stops reporting spans and metrics.
       def uninstall = install(tracer_provider: nil, meter_provider: nil)
 
       private

@@ -20,7 +20,7 @@ module Fencelock
     config.after_initialize do |app|
       settings = app.config.fencelock
       Fencelock.logger = settings.logger if settings.logger
-      # A wrong URL or option stops the boot, and not the first request.
+      # Create the client now, so that a wrong URL or option fails the boot instead of the first request.
       Fencelock.client if settings.url
     end
   end

@@ -10,50 +10,50 @@ module Fencelock
       end
 
       @locks = locks
-      @first = locks.first.together(locks.drop(1))
+      @first = locks.first.combined_with(locks.drop(1))
     end
 
     # Acquires all locks, runs the block with the leases, and always releases the locks. The leases are in the order of
     # the locks. Returns the block's result.
     #
     # `timeout` is the longest wait for all locks together, in seconds. The errors are those of {Lock#synchronize}. They
-    # name the lock that was taken, and no lock is held.
+    # name the lock that was unavailable, and no lock is held afterwards.
     def synchronize(timeout: nil)
       @first.synchronize(timeout:) do |first|
         others = []
         begin
-          take_others(first, others)
+          collect_other_leases(first, others)
           result = yield(first, *others)
           others.each(&:leave)
           result
         ensure
-          others.each(&:give_back)
+          others.each(&:release_nowait)
         end
       end
     end
 
     # Acquires all locks, and waits in the queue of each that is taken. Returns the leases, and the caller must release
     # each. `timeout` and the errors are those of {#synchronize}.
-    def acquire(timeout: nil) = with_others(@first.acquire(timeout:))
+    def acquire(timeout: nil) = all_leases(@first.acquire(timeout:))
 
     # Acquires all locks if they are free at this moment. Returns their leases; nil if one is taken.
-    def try_acquire = @first.try_acquire&.then { |first| with_others(first) }
+    def try_acquire = @first.try_acquire&.then { |first| all_leases(first) }
 
     def inspect = "#<Fencelock::Locks #{@locks.map { |lock| lock.name.inspect }.join(" ")}>"
 
     private
 
-    def with_others(first) = [first].tap { |leases| take_others(first, leases) }
+    def all_leases(first) = [first].tap { |leases| collect_other_leases(first, leases) }
 
-    # Puts the leases of the other locks into `leases`, where the caller finds and releases them.
-    def take_others(first, leases)
+    # Appends the leases of the other locks to `leases`, where the caller's `ensure` finds them.
+    def collect_other_leases(first, leases)
       Thread.handle_interrupt(Object => :never) do
         @locks.drop(1).each { |lock| leases << first.next(lock.name) }
       end
     end
   end
 
-  # An election. The holder of its lock leads. {Client#election} makes it.
+  # Elects one leader among its candidates: the holder of a lock. {Client#election} creates it.
   class Election
     # @api private
     def initialize(client, lock)

@@ -4,16 +4,16 @@ require_relative "redis_clients/address"
 require_relative "redis_clients/tls"
 
 module Fencelock
-  # Makes a URL and options of another library's client. It loads none of these libraries, and sends nothing.
+  # Builds a URL and options from another library's Redis client. It loads none of these libraries, and sends nothing.
   # @api private
   module RedisClients
-    # The connectors and drivers of redis-rb 4 that go where the options say.
+    # Matches redis-rb 4's built-in connectors and drivers. A custom one could connect elsewhere than its options say.
     PLAIN = /\ARedis::.*::(Connector|Sentinel|Ruby|Hiredis)\z/
 
     class << self
-      # Returns the URL and the options for a URL or a client. The `given` options win.
+      # Returns the URL and the options for a URL or a client. The `given` options override the client's.
       def resolve(target, given)
-        return [target, given] if one?(target, "String")
+        return [target, given] if kind?(target, "String")
 
         address = read(target) or return [target&.to_s, given]
         options = address.tls ? Tls.options(address.tls, given) : {}
@@ -26,18 +26,18 @@ module Fencelock
 
       private
 
-      # Returns an {Address}; nil for what is no client.
+      # Returns a client's {Address}; nil if the object is not a Redis client.
       def read(client)
-        return client.with { |pooled| read(pooled) } if one?(client, "ConnectionPool", "ConnectionPool::Wrapper")
+        return client.with { |pooled| read(pooled) } if kind?(client, "ConnectionPool", "ConnectionPool::Wrapper")
         return read(client.redis_pool) if client.respond_to?(:redis_pool)
-        return within(client, client.redis) if one?(client, "Redis::Namespace")
-        return within(client, client._client) if one?(client, "Redis::Store")
-        return read(client._client) if one?(client, "Redis")
-        return of_cluster(client) if one?(client, "RedisClient::ClusterConfig")
-        return of_config(client) if one?(client, "RedisClient::Config::Common")
+        return read_namespaced(client, client.redis) if kind?(client, "Redis::Namespace")
+        return read_namespaced(client, client._client) if kind?(client, "Redis::Store")
+        return read(client._client) if kind?(client, "Redis")
+        return read_cluster(client) if kind?(client, "RedisClient::ClusterConfig")
+        return read_config(client) if kind?(client, "RedisClient::Config::Common")
         return read(client.config) if client.respond_to?(:config)
-        return of_version4(client) if one?(client, "Redis::Client")
-        return of_cluster4(client) if one?(client, "Redis::Cluster")
+        return read_version4(client) if kind?(client, "Redis::Client")
+        return read_cluster4(client) if kind?(client, "Redis::Cluster")
 
         refuse_others(client)
       end
@@ -46,20 +46,20 @@ module Fencelock
         raise Fencelock.invalid("a hash is no URL; give a URL, or a client: Redis.new(settings)") if client.is_a?(Hash)
         return unless client.class.name&.match?(/redis/i)
 
-        if one?(client, "Redis::Distributed", "RedisClient::HashRing")
+        if kind?(client, "Redis::Distributed", "RedisClient::HashRing")
           refuse("spreads its keys over several servers", "give the URL of one server, the same in all processes")
         end
         refuse("is a #{client.class}, which fencelock can't read")
       end
 
-      # A pool's wrapper passes `is_a?` on to a connection, so its class is asked.
-      def one?(client, *names)
+      # Whether the client is an instance of a named class. It uses Class#===, as a pool's wrapper delegates `is_a?`.
+      def kind?(client, *names)
         names.any? { |name| Object.const_defined?(name) && Object.const_get(name).method(:===).call(client) }
       end
 
-      def within(namespaced, client)
+      def read_namespaced(namespaced, client)
         address = read(client) or refuse("has a namespace around a client that fencelock can't read")
-        # The reader would call a namespace that changes from call to call.
+        # The `namespace` reader would call a proc, and so hide that the namespace can change.
         namespace = namespaced.instance_variable_get(:@namespace)
         address.namespaces << namespace if namespace
         address
@@ -71,7 +71,7 @@ module Fencelock
       end
 
       # Reads a configuration of redis-client, which redis-rb has used since version 5.
-      def of_config(config)
+      def read_config(config)
         address = Address.new(login(config), config.db, config.ssl? && (config.ssl_params || {}))
         return address.at(config.path, [[config.host, config.port]]) unless config.sentinel?
 
@@ -88,33 +88,33 @@ module Fencelock
         [config.username, is_fixed ? config.password : password]
       end
 
-      def of_cluster(config) = of_nodes(config.startup_nodes.values, config)
+      def read_cluster(config) = read_nodes(config.startup_nodes.values, config)
 
-      def of_cluster4(cluster)
-        of_nodes(cluster.instance_variable_get(:@node).map(&:options), cluster.instance_variable_get(:@option))
+      def read_cluster4(cluster)
+        read_nodes(cluster.instance_variable_get(:@node).map(&:options), cluster.instance_variable_get(:@option))
       end
 
-      def of_nodes(nodes, settings)
+      def read_nodes(nodes, settings)
         unless settings.instance_variable_get(:@fixed_hostname).to_s.empty?
           refuse("has a fixed_hostname", "give a URL with the parameter announced or tls_server_name")
         end
-        of_options(nodes.first).at(nil, nodes.map { |node| node.values_at(:host, :port) })
+        read_options(nodes.first).at(nil, nodes.map { |node| node.values_at(:host, :port) })
       end
 
-      def of_version4(client)
+      def read_version4(client)
         options = client.options
         connector = client.instance_variable_get(:@connector)
         is_plain = [connector.class, options[:driver]].all? { |part| PLAIN.match?(part.name) }
         refuse("has a connector or a driver of its own") unless is_plain
-        return of_options(options).at(options[:path], [options.values_at(:host, :port)]) unless options[:sentinels]
+        return read_options(options).at(options[:path], [options.values_at(:host, :port)]) unless options[:sentinels]
 
         sentinels = options[:sentinels].map { |sentinel| sentinel.transform_keys(&:to_sym) }
-        of_options(options)
+        read_options(options)
           .at(nil, sentinels.map { _1.values_at(:host, :port) })
           .behind_sentinels(options[:host], options[:role], sentinels.map { _1.values_at(:username, :password) })
       end
 
-      def of_options(options)
+      def read_options(options)
         has_tls = options[:ssl] || options[:scheme] == "rediss"
         Address.new(options.values_at(:username, :password), options[:db], has_tls && (options[:ssl_params] || {}))
       end

@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # One lazy client for each address, login and set of options. Forked processes go on using them.
+  # Caches one lazy client for each address, login and set of options. Forked processes keep using them.
   # @api private
   module SharedClients
     @mutex = Mutex.new
@@ -34,7 +34,7 @@ module Fencelock
       @client = target && SharedClients.for(target)
     end
 
-    # Has {client} ask the block for its URL, a `fallback` for it, and its options.
+    # Sets the block that supplies the `url`, a `fallback` URL and the options for {client}.
     # @api private
     def client_settings(&settings)
       @settings = settings

@@ -15,7 +15,7 @@ module Fencelock
   # - `lock`: `:until_executed`, `:until_executing`, `:while_executing`, `:until_and_while_executing` or
   #   `:until_expired`.
   # - `lock_ttl`: the longest time in seconds that a job has its lock in the queue, and again while it runs. A
-  #   scheduled job's delay is added. Default and maximum: 24 h.
+  #   scheduled job's delay is added. Default 24 h. More needs Redis.
   # - `lock_timeout`: how many seconds a duplicate waits for the lock. Nil sets no limit. Default 0.
   # - `on_conflict`: `:log`, `:raise`, `:reject`, `:replace` or `:reschedule`, or a hash of them for `client` and
   #   `server`. By default, a duplicate is dropped silently.
@@ -25,7 +25,7 @@ module Fencelock
   module SidekiqLocks
     # The base of the errors that programs of sidekiq-unique-jobs rescue.
     class UniqueJobsError < RuntimeError; end
-    # A duplicate met `on_conflict: :raise`.
+    # Raised for a duplicate job with `on_conflict: :raise`.
     class Conflict < UniqueJobsError; end
 
     # Defaults for the options of all jobs. `enabled = false` turns the locks off.
@@ -53,7 +53,7 @@ module Fencelock
       # Yields the {Config}.
       def configure = yield(config)
 
-      # Keeps the locks with a {Client}, or with what {Fencelock.connect} takes. Default, and nil: Sidekiq's own Redis.
+      # Sets the server of the locks: a {Client}, or a target of {Fencelock.connect}. Default, and nil: Sidekiq's Redis.
       def client=(target)
         @client = target && SharedClients.for(target)
       end
@@ -65,7 +65,7 @@ module Fencelock
       # @api private
       def enabled? = config.enabled && !(defined?(::Sidekiq::Testing) && ::Sidekiq::Testing.enabled?)
 
-      # Adds the middleware, unless it is there. To require this file does that.
+      # Adds the middleware, unless it is already there. Requiring this file calls this method.
       # @api private
       def install(sidekiq)
         sidekiq.client_middleware { |chain| chain.add(Middleware::Client) }
@@ -90,5 +90,5 @@ if defined?(SidekiqUniqueJobs) || Gem.loaded_specs.key?("sidekiq-unique-jobs")
   raise LoadError, "fencelock/sidekiq replaces sidekiq-unique-jobs; remove that gem from the Gemfile"
 end
 
-# The name under which programs know the calls of {Fencelock::SidekiqLocks}.
+# The alias that keeps code for sidekiq-unique-jobs working.
 SidekiqUniqueJobs = Fencelock::SidekiqLocks

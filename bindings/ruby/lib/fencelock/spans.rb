@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # What surrounds each acquire: a span of OpenTelemetry, a notification of ActiveSupport.
+  # Runs each acquire inside the installed wrappers: an OpenTelemetry span, or an ActiveSupport notification.
   #
   # A wrapper has `wanted?` and `around(report) { … }`. The report is a hash with the :lock and the :group. When the
   # block has ended, in any way, it has the :outcome too, and :fence and :waited with a lease. The block returns the
@@ -13,7 +13,7 @@ module Fencelock
     @mutex = Mutex.new
 
     class << self
-      # Whether a wrapper wants the next acquire.
+      # Whether any wrapper wants to observe the next acquire.
       def wanted? = @wrappers&.any? { |_, wrapper| wrapper.wanted? }
 
       # Sets a wrapper, or removes it with nil.
@@ -33,7 +33,7 @@ module Fencelock
         rescue AcquireTimeoutError => e
           raise if waits
 
-          # A taken lock is an answer to a try, and monitors would count an exception as a failure.
+          # A taken lock is a normal result of a try. Hide the exception from wrappers, which would report a failure.
           busy = e
           nil
         end
@@ -44,7 +44,7 @@ module Fencelock
       private
 
       def attempt(report, waits, acquire)
-        # Timeout and Thread#kill leave by no error of fencelock.
+        # This outcome remains after Timeout or Thread#kill, which raise no Fencelock::Error.
         report[:outcome] = "cancelled"
         lease = acquire.call
         report.update(outcome: "acquired", fence: lease.fence, waited: lease.waited)

@@ -27,7 +27,7 @@ module Fencelock
     end
 
     class << self
-      # Keeps the locks of all models with a {Client}, or with what {Fencelock.connect} takes. Nil restores the default.
+      # Sets the server for all models' locks: a {Client}, or a target of {Fencelock.connect}. Nil restores the default.
       def client=(target)
         @client = target && SharedClients.for(target)
       end
@@ -39,7 +39,7 @@ module Fencelock
 end
 
 require "with_advisory_lock" if Gem.loaded_specs.key?("with_advisory_lock")
-# The name under which programs know the error and the result.
+# The alias under which code for with_advisory_lock finds the error and result classes.
 WithAdvisoryLock = Fencelock::AdvisoryLocks unless defined?(WithAdvisoryLock)
 
 ActiveSupport.on_load(:active_record) { Fencelock::AdvisoryLocks::Model.install(self) }

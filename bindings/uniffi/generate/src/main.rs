@@ -1,7 +1,7 @@
-//! Writes the Kotlin and Ruby that call `bindings/uniffi`, as the built library describes itself. With
-//! `--check` it only says whether they are as it would write them.
+//! Generates the Kotlin and Ruby bindings of `bindings/uniffi` from the built library's metadata.
+//! With `--check` it only reports whether the generated files are up to date.
 //!
-//! `scripts/build/uniffi.sh` builds both.
+//! `scripts/build/uniffi.sh` builds the library and this generator.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -12,12 +12,12 @@ use uniffi_bindgen::{BindgenPaths, BindgenPathsLayer};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// What is written, below `bindings/`.
+/// The generated files, relative to `bindings/`.
 const KOTLIN: &str =
     "jvm/fencelock/src/main/kotlin/io/github/fencelock/generated/fencelock_calls.kt";
 const RUBY: &str = "ruby/lib/fencelock/fencelock_calls.rb";
 
-/// Where `uniffi.toml` is.
+/// Points uniffi at the crate that contains `uniffi.toml`.
 struct Crate;
 
 impl BindgenPathsLayer for Crate {
@@ -42,7 +42,7 @@ fn generate(library: &str, language: TargetLanguage, written: &str) -> Result<St
     generate_with_bindgen_paths(options, paths)?;
     let text = fs::read_to_string(folder.join(written))?;
     fs::remove_dir_all(folder)?;
-    // Blanks at the ends of lines are all that no formatter need see here.
+    // No formatter runs on the generated code, so strip trailing whitespace here.
     Ok(text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n") + "\n")
 }
 
@@ -59,7 +59,7 @@ fn run() -> Result<bool> {
         (TargetLanguage::Kotlin, "io/github/fencelock/generated/fencelock_calls.kt", KOTLIN),
         (TargetLanguage::Ruby, "fencelock_calls.rb", RUBY),
     ] {
-        // Ruby would say with -w how it is indented.
+        // With `-w`, Ruby would warn about the indentation of the generated code.
         let head = if target == RUBY { "# warn-indent: false\n" } else { "" };
         let text = head.to_owned() + &generate(library, language, written)?;
         let target = bindings.join(target);

@@ -1,4 +1,4 @@
-//! A client that takes the lock once, and what is under way between it and the server.
+//! A client that takes the lock once, and what is in flight between it and the server.
 
 use super::server::{Answer, Request};
 use super::tables::Grant;
@@ -7,11 +7,11 @@ use super::tables::Grant;
 pub(super) enum Phase {
     #[default]
     Idle,
-    /// It has sent an acquire, and has no answer.
+    /// The client has sent an acquire, and has no response yet.
     Asking,
     Queued,
     Holding,
-    /// It holds, and was told to claim its lease back.
+    /// The client holds the lock, and was told to reclaim its lease.
     Claiming,
     Over,
 }
@@ -29,13 +29,13 @@ pub(super) enum Transaction {
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Client {
     pub phase: Phase,
-    /// Its lease lasts for so many ticks by its own clock. While it waits, a lease that came by a message would.
+    /// The ticks left on the lease by the client's clock. For a waiter: on a lease granted by message.
     pub left: u8,
-    /// It keeps its grant after the lease, as a late writer does.
+    /// The client's grant. It is kept after the lease ends, to model a late writer.
     pub grant: Option<Grant>,
-    /// An answer is under way, and a lease that it brings lasts for so many ticks.
+    /// A response in flight, and the ticks left on a lease that it brings.
     pub late: Option<(Answer, u8)>,
-    /// A request is under way whose answer nobody awaits.
+    /// A request in flight whose response the client no longer waits for.
     pub straggler: Option<Request>,
     pub message: Option<Grant>,
     pub transaction: Transaction,
@@ -50,8 +50,8 @@ impl Client {
         matches!(self.phase, Phase::Asking | Phase::Queued)
     }
 
-    /// For so many ticks it may hold the lock without asking the server again.
-    pub(super) fn reach(&self) -> u8 {
+    /// For how many ticks the client may hold the lock without another request.
+    pub(super) fn max_hold_ticks(&self) -> u8 {
         let promised = match self.late {
             Some((Answer::Granted(_) | Answer::Renewed, left)) => left,
             Some((Answer::Queued, left)) if self.message.is_some() => left,
@@ -60,7 +60,7 @@ impl Client {
         promised.max(if self.holds() || self.message.is_some() { self.left } else { 0 })
     }
 
-    /// The requests that it may send: one to go on, and one to stop.
+    /// The requests that the client may send: one to continue, and one to stop.
     pub(super) fn requests(&self) -> impl Iterator<Item = Request> + use<> {
         let (on, stop) = match self.phase {
             Phase::Idle => (Some(Request::Acquire), None),
@@ -78,15 +78,15 @@ impl Client {
             Request::Acquire if self.phase == Phase::Idle => {
                 (self.phase, self.left) = (Phase::Asking, ttl);
             }
-            // If the answer is lost, it begins again with a renewal, as the pause may be over by then.
+            // If the response is lost, the client starts over with a renewal, as the pause may have ended.
             Request::Reclaim => self.phase = Phase::Holding,
             Request::Release | Request::Cancel => self.stop(),
             _ => {}
         }
     }
 
-    /// Takes an answer, whose request was sent `left` ticks before the end of a TTL.
-    pub(super) fn hear(&mut self, answer: Answer, left: u8) {
+    /// Handles a response. `left` is the number of ticks until a TTL has passed since the request.
+    pub(super) fn handle_answer(&mut self, answer: Answer, left: u8) {
         match answer {
             Answer::Granted(grant) if left > 0 => self.hold(grant, left),
             Answer::Queued => (self.phase, self.left) = (Phase::Queued, left),

@@ -1,4 +1,4 @@
-//! Bugs on purpose, and assumptions that are dropped on purpose. A search has to find what each breaks.
+//! Planted bugs and dropped assumptions. A search has to find the rule that each of them breaks.
 
 use super::rules::Rule::{
     self, FencesGrow, ForceLasts, LeaseKept, NoLostUpdate, NotStuck, OneHolder,
@@ -67,7 +67,7 @@ impl Control {
     }
 }
 
-/// Each takes one part out of the server's or the client's rules.
+/// The controls that each remove one part of the server's or the client's logic.
 pub fn bugs() -> Vec<Control> {
     vec![
         Control(Flaw::NoPause, CRASHES, OneHolder),
@@ -107,7 +107,7 @@ pub fn bugs() -> Vec<Control> {
     ]
 }
 
-/// Each drops one of the model's assumptions.
+/// The controls that each drop one of the model's assumptions.
 pub fn limits() -> Vec<Control> {
     vec![
         Control(Flaw::SplitBrain, FAIL_OVER, OneHolder),

@@ -1,13 +1,14 @@
-//! The rule of the Postgres backend after a crash or a fail-over: nobody new gets in for one TTL, and holders claim their
-//! leases back. PL/pgSQL can't run here, so `server.rs` says again what the functions in `core/src/backend/postgres/sql` do to
-//! one lock. Timers count down, so each setting has finitely many states, and all of them are searched.
+//! Models the Postgres backend's recovery after a crash or a fail-over: no new lease is granted for
+//! one TTL (the pause), and holders reclaim their leases. PL/pgSQL can't run here, so `server.rs`
+//! restates what the functions in `core/src/protocol/postgres/sql` do to one lock. Timers count down,
+//! so each setting has finitely many states, and all of them are searched.
 //!
 //! The model makes four assumptions, and [`limits`] shows what breaks without each:
 //!
-//! - After a fail-over, nobody reaches the old primary.
+//! - After a fail-over, no client reaches the old primary.
 //! - If a fail-over loses a lease that is longer than the pause, its holder claims it back within the pause.
 //! - The new server's clock is not behind by more than the pause.
-//! - A message about a grant does not arrive after the answer to a later request.
+//! - A message about a grant does not arrive after the response to a later request.
 
 mod client;
 mod flaw;

@@ -1,4 +1,4 @@
-//! Every state of a setting, the nearest first, so that a path to a broken rule is a shortest one.
+//! A breadth-first search of all states of a setting, so that a path to a violation is a shortest one.
 
 use std::collections::{HashSet, VecDeque};
 use std::fmt;
@@ -6,10 +6,10 @@ use std::fmt;
 use super::flaw::Flaw;
 use super::rules::Rule;
 use super::setting::Setting;
-use super::world::{Game, Step, World};
+use super::world::{Step, Variant, World};
 use crate::fingerprint::fingerprint;
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Report {
     name: &'static str,
@@ -30,35 +30,36 @@ impl fmt::Display for Report {
 }
 
 impl Setting {
-    /// Looks at every state, until a rule is broken.
+    /// Visits every state, until a rule is broken.
     pub fn search(&self) -> Report {
         search(self, None, None)
     }
 }
 
-/// If one rule is `wanted`, a path that breaks another ends there.
+/// Searches a setting. If one rule is `wanted`, a path that breaks another rule is pruned.
 pub(super) fn search(setting: &Setting, flaw: Option<Flaw>, wanted: Option<Rule>) -> Report {
-    let game = Game { setting, flaw };
-    let first = World::new(game);
+    let variant = Variant { setting, flaw };
+    let first = World::new(variant);
     let mut seen = HashSet::from([fingerprint(&first)]);
-    // Each state was first reached from the state of this number, by its step of this number.
+    // For each state: the index of its parent state, and of the step that first reached it.
     let mut reached = vec![(0_u32, 0_u8)];
     let mut open = VecDeque::from([first]);
     let mut from = 0;
     while let Some(world) = open.pop_front() {
-        for (number, step) in (0..).zip(world.steps(game)) {
+        for (number, step) in (0..).zip(world.steps(variant)) {
             let mut after = world;
-            let taken = after.take(step, game);
+            let taken = after.take(step, variant);
             if taken.is_ok() && !seen.insert(fingerprint(&after)) {
                 continue;
             }
-            match taken.and_then(|()| after.judge_future(game)) {
+            match taken.and_then(|()| after.check_progress(variant)) {
                 Ok(()) => {
                     reached.push((from, number));
                     open.push_back(after);
                 }
                 Err(rule) if wanted.is_none_or(|wanted| wanted == rule) => {
-                    let found = Some((rule, format!("{:?}", path(game, &reached, (from, number)))));
+                    let found =
+                        Some((rule, format!("{:?}", path(variant, &reached, (from, number)))));
                     return Report { name: setting.name, states: seen.len(), found };
                 }
                 Err(_) => {}
@@ -69,14 +70,14 @@ pub(super) fn search(setting: &Setting, flaw: Option<Flaw>, wanted: Option<Rule>
     Report { name: setting.name, states: seen.len(), found: None }
 }
 
-fn path(game: Game, reached: &[(u32, u8)], last: (u32, u8)) -> Vec<Step> {
+fn path(variant: Variant, reached: &[(u32, u8)], last: (u32, u8)) -> Vec<Step> {
     let before = |&(from, _): &(u32, u8)| (from > 0).then(|| reached[from as usize]);
     let backwards: Vec<_> = std::iter::successors(Some(last), before).collect();
-    let mut world = World::new(game);
+    let mut world = World::new(variant);
     let again = |&(_, number): &(u32, u8)| {
-        let step = world.steps(game)[usize::from(number)];
-        // The last step breaks the rule, which is known.
-        let _ = world.take(step, game);
+        let step = world.steps(variant)[usize::from(number)];
+        // Ignore the error: the last step is known to break the rule.
+        let _ = world.take(step, variant);
         step
     };
     backwards.iter().rev().map(again).collect()

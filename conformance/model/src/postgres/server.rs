@@ -4,9 +4,9 @@ use super::flaw::Flaw;
 use super::setting::{CAP, CLIENTS, Mode, Setting};
 use super::tables::{Boot, Grant, Lease, Tables, Used};
 
-/// `use` marks the database for so many ticks.
+/// For how many ticks `use` marks the database as in use.
 const MARK: u8 = 2;
-/// So many ticks after its end, a mark is long over.
+/// How many ticks after its end a mark still causes a pause after a restart.
 const GRACE: u8 = CAP;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -36,13 +36,13 @@ pub(super) struct Server {
     pub tables: Tables,
     pub boot: Option<Boot>,
     pub timeline: u8,
-    /// Whose session lives. Other waiters are passed over.
+    /// For each client, whether its session is alive. Waiters without a session are skipped.
     pub listening: [bool; CLIENTS],
-    /// Whose open transaction has passed `check`, and so shares the key of its row.
+    /// For each client, whether its open transaction has passed `check`, and so locks its row's key.
     pub checked: [bool; CLIENTS],
-    /// The clock, as far as fences need it: it has passed this fence.
+    /// The clock, reduced to what fences need: the largest fence that it has passed.
     pub clock: u8,
-    /// For so many ticks the clock is behind the fences that the old primary gave.
+    /// For how many more ticks the clock is behind the fences that the old primary gave.
     pub behind: u8,
 }
 
@@ -70,9 +70,9 @@ pub(super) struct Call<'a> {
     server: &'a mut Server,
     setting: &'a Setting,
     flaw: Option<Flaw>,
-    /// Whether its commit waits for the disk.
+    /// Whether the commit waits for the disk.
     pub durable: bool,
-    /// The grants of which it tells by a message.
+    /// The grants that the transaction announces by message.
     pub messages: [Option<Grant>; CLIENTS],
 }
 
@@ -85,7 +85,8 @@ impl<'a> Call<'a> {
         self.flaw == Some(flaw)
     }
 
-    /// Answers a request. After `unready` the client's call of `use` follows at once, as the answer has changed nothing.
+    /// Executes a request. After `Unready`, the client's call of `use` is run immediately, as the
+    /// response has changed nothing.
     pub(super) fn answer(&mut self, client: usize, request: Request, grant: Grant) -> Answer {
         let needs_mark = match request {
             Request::Acquire | Request::Poll | Request::Reclaim => true,
@@ -97,7 +98,7 @@ impl<'a> Call<'a> {
             return Answer::Unready;
         }
         match request {
-            Request::Acquire | Request::Poll => self.ask(client, request),
+            Request::Acquire | Request::Poll => self.acquire_or_poll(client, request),
             Request::Extend => self.extend(client, grant),
             Request::Reclaim => self.reclaim(client, grant),
             Request::Release | Request::Cancel => self.release(client),
@@ -111,7 +112,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// This is `fencelock.use`.
+    /// Models `fencelock.use`.
     pub(super) fn mark(&mut self, ttl: u8) {
         let Server { tables: Tables { used, .. }, timeline, boot, .. } = *self.server;
         let longest = used.longest.max(ttl.min(CAP));
@@ -132,8 +133,8 @@ impl<'a> Call<'a> {
         self.durable |= !self.has(Flaw::MarkNotDurable);
     }
 
-    /// A change to a long lease waits for the disk, unless that is the flaw.
-    fn touch(&mut self, client: usize, unless: Flaw) {
+    /// Makes the commit durable if this client's lease is long, unless the flaw `unless` is planted.
+    fn make_durable_if_long(&mut self, client: usize, unless: Flaw) {
         self.durable |= self.setting.ttl(client) > CAP && !self.has(unless);
     }
 
@@ -152,15 +153,15 @@ impl<'a> Call<'a> {
             lease.left = self.setting.ttl(client);
             lease.confirmed = in_doubt;
         }
-        self.touch(client, Flaw::LongRenewalNotDurable);
+        self.make_durable_if_long(client, Flaw::LongRenewalNotDurable);
     }
 
-    fn ask(&mut self, client: usize, request: Request) -> Answer {
+    fn acquire_or_poll(&mut self, client: usize, request: Request) -> Answer {
         self.server.listening[client] = true;
         self.admit(Some(client));
         let is_new = request == Request::Acquire && self.server.tables.leases[client].is_none();
         if is_new {
-            self.server.tables.join_line(client);
+            self.server.tables.join_queue(client);
             self.admit(Some(client));
         }
         // In the pause, a later grant to another client may be forgotten.
@@ -178,7 +179,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Takes out the leases that are over, but for those of sharers who still write.
+    /// Removes expired leases, except those of sharers with an open transaction.
     fn sweep(&mut self) {
         for client in 0..self.setting.clients.len() {
             if !self.server.checked[client] || self.is_alone(client) {
@@ -187,7 +188,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether a new client would get the lock for itself, once those who wait are gone.
+    /// Whether a new client would get the lock exclusively, once the waiters are gone.
     pub(super) fn is_vacant(&mut self) -> bool {
         self.sweep();
         !self.server.in_doubt() && self.server.tables.leases.iter().all(Option::is_none)
@@ -201,13 +202,14 @@ impl<'a> Call<'a> {
         )
     }
 
-    /// Lets in those who are first in line. The caller hears of its own grant by the answer.
+    /// Grants the lock to the waiters at the head of the queue. The caller gets no message for its own
+    /// grant, which is in the response.
     fn admit(&mut self, caller: Option<usize>) {
         let open = !self.server.in_doubt() && self.is_ready(0);
         if !(open || caller.is_none() && self.has(Flaw::HandOffInPause)) {
             return;
         }
-        while let Some(first) = self.server.tables.first_in_line() {
+        while let Some(first) = self.server.tables.first_in_queue() {
             self.sweep();
             if self.is_guarded() && !self.has(Flaw::GrantPastWriter) {
                 return;
@@ -220,13 +222,13 @@ impl<'a> Call<'a> {
                 };
                 let grant = self.grant(first, slot);
                 if caller == Some(first) {
-                    self.touch(first, Flaw::LongGrantNotDurable);
+                    self.make_durable_if_long(first, Flaw::LongGrantNotDurable);
                 } else {
-                    self.touch(first, Flaw::LongHandOffNotDurable);
+                    self.make_durable_if_long(first, Flaw::LongHandOffNotDurable);
                     self.messages[first] = Some(grant);
                 }
             }
-            self.server.tables.leave_line(first);
+            self.server.tables.leave_queue(first);
         }
     }
 
@@ -283,14 +285,14 @@ impl<'a> Call<'a> {
         }
         let confirmed = self.server.in_doubt();
         let (left, tables) = (self.setting.ttl(client), &mut self.server.tables);
-        tables.leave_line(client);
+        tables.leave_queue(client);
         tables.fence = tables.fence.max(grant.fence);
         tables.leases[client] = Some(Lease { grant, left, ended: false, confirmed });
-        self.touch(client, Flaw::LongReclaimNotDurable);
+        self.make_durable_if_long(client, Flaw::LongReclaimNotDurable);
         Answer::Renewed
     }
 
-    /// Ends a client's lease, and says whether it was running.
+    /// Ends a client's lease, and returns whether it was still valid.
     fn end(&mut self, client: usize) -> bool {
         let Some(lease) = self.server.tables.leases[client].take() else { return false };
         let leaves_trace = if self.is_alone(client) {
@@ -301,12 +303,12 @@ impl<'a> Call<'a> {
         if leaves_trace {
             self.server.tables.leases[client] = Some(Lease { left: 0, ended: true, ..lease });
         }
-        self.touch(client, Flaw::LongReleaseNotDurable);
+        self.make_durable_if_long(client, Flaw::LongReleaseNotDurable);
         lease.left > 0
     }
 
     fn release(&mut self, client: usize) -> Answer {
-        self.server.tables.leave_line(client);
+        self.server.tables.leave_queue(client);
         let held = self.end(client);
         self.admit(None);
         let forgotten = self.server.in_doubt() && !self.has(Flaw::ForgottenReleaseFails);

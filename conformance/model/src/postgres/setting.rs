@@ -1,10 +1,10 @@
-//! Who takes part in a search, and what may happen to them.
+//! The clients and faults of a search.
 
 /// Time is counted in ticks. This many stand for 30 s: the longest pause, and the longest lease that does not wait for the disk.
 pub(super) const CAP: u8 = 2;
 /// The TTL of a lease that waits for the disk.
 pub(super) const LONG: u8 = CAP + 1;
-/// A setting has at most so many clients.
+/// The maximum number of clients in a setting.
 pub(super) const CLIENTS: usize = 3;
 
 /// How a client wants the lock.
@@ -12,11 +12,11 @@ pub(super) const CLIENTS: usize = 3;
 pub(super) enum Mode {
     Alone,
     Reader,
-    /// It wants one of two slots.
+    /// One of two slots.
     Slot,
 }
 
-/// What happens to the server.
+/// A fault of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Crash,
@@ -29,13 +29,13 @@ pub struct Setting {
     pub(super) name: &'static str,
     /// Each client has a mode and a TTL.
     pub(super) clients: &'static [(Mode, u8)],
-    /// They come in this order, each at any moment.
+    /// The faults, which occur in this order, each at any moment.
     pub(super) faults: &'static [Fault],
-    /// So many requests or answers may be late or lost. Messages always may.
-    pub(super) troubles: u8,
+    /// How many requests or responses may be late or lost. Messages always may.
+    pub(super) network_faults: u8,
     /// Whether clients write in transactions that call `check`.
     pub(super) writes: bool,
-    /// Whether somebody may force a release, once.
+    /// Whether one forced release may occur.
     pub(super) force: bool,
 }
 

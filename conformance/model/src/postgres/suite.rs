@@ -17,12 +17,12 @@ const TWO_SLOTS: Clients = &[(Slot, CAP), (Slot, CAP)];
 const SLOTS: Clients = &[(Slot, CAP), (Slot, CAP), (Slot, 1)];
 
 const fn plain(name: &'static str, clients: Clients, faults: &'static [Fault]) -> Setting {
-    Setting { name, clients, faults, troubles: 0, writes: false, force: false }
+    Setting { name, clients, faults, network_faults: 0, writes: false, force: false }
 }
 
 impl Setting {
-    const fn troubled(self, troubles: u8) -> Self {
-        Self { troubles, ..self }
+    const fn with_network_faults(self, network_faults: u8) -> Self {
+        Self { network_faults, ..self }
     }
 
     const fn writing(self) -> Self {
@@ -34,19 +34,23 @@ impl Setting {
     }
 }
 
-pub(super) const CRASHES: Setting = plain("two crashes", UNEQUAL, &[Crash, Crash]).troubled(1);
-pub(super) const FAIL_OVER: Setting = plain("a fail-over", UNEQUAL, &[FailOver]).troubled(1);
-pub(super) const WRITERS: Setting = plain("writers", TWO, &[Crash]).writing().troubled(1);
-pub(super) const LONG_LEASE: Setting = plain("a long lease", ONE_LONG, &[Crash]).troubled(1);
+pub(super) const CRASHES: Setting =
+    plain("two crashes", UNEQUAL, &[Crash, Crash]).with_network_faults(1);
+pub(super) const FAIL_OVER: Setting =
+    plain("a fail-over", UNEQUAL, &[FailOver]).with_network_faults(1);
+pub(super) const WRITERS: Setting =
+    plain("writers", TWO, &[Crash]).writing().with_network_faults(1);
+pub(super) const LONG_LEASE: Setting =
+    plain("a long lease", ONE_LONG, &[Crash]).with_network_faults(1);
 pub(super) const BOTH: Setting = plain("a fail-over, then a crash", ONE_LONG, &[FailOver, Crash]);
-pub(super) const LINE: Setting = plain("three in a line", THREE, &[Crash]);
-pub(super) const LONG_LINE: Setting = plain("a long lease in a line", LONG_WAITER, &[Crash]);
+pub(super) const LINE: Setting = plain("three in a queue", THREE, &[Crash]);
+pub(super) const LONG_LINE: Setting = plain("a long lease in a queue", LONG_WAITER, &[Crash]);
 pub(super) const FORCE: Setting = plain("a forced release", READER, &[FailOver]).writing().forced();
 const READING: Setting = plain("readers", READERS, &[Crash]);
-pub(super) const SHARING: Setting = plain("two with slots", TWO_SLOTS, &[Crash]).writing();
-const FULL: Setting = plain("three for two slots", SLOTS, &[Crash]);
+pub(super) const SHARING: Setting = plain("two clients with slots", TWO_SLOTS, &[Crash]).writing();
+const FULL: Setting = plain("three clients for two slots", SLOTS, &[Crash]);
 pub(super) const LATE_READER: Setting =
-    plain("a late reader", READER, &[Crash]).writing().troubled(1);
+    plain("a late reader", READER, &[Crash]).writing().with_network_faults(1);
 
 /// The settings of `make test-rest`.
 pub fn short() -> Vec<Setting> {
@@ -69,14 +73,17 @@ pub fn short() -> Vec<Setting> {
 /// The settings that `make model` adds.
 pub fn long() -> Vec<Setting> {
     vec![
-        plain("two fail-overs", UNEQUAL, &[FailOver, FailOver]).troubled(1),
+        plain("two fail-overs", UNEQUAL, &[FailOver, FailOver]).with_network_faults(1),
         plain("a crash, then a fail-over", UNEQUAL, &[Crash, FailOver]),
-        plain("a bad network", TWO, &[Crash, Crash]).troubled(3),
-        plain("a long lease on a bad network", ONE_LONG, &[FailOver, Crash]).troubled(1),
-        plain("writers, forced, a fail-over", TWO, &[FailOver]).writing().forced().troubled(1),
-        plain("three and a fail-over", THREE, &[FailOver]),
-        plain("three on a bad network", THREE, &[Crash]).troubled(1),
-        plain("readers who write", READERS, &[Crash]).writing(),
+        plain("a bad network", TWO, &[Crash, Crash]).with_network_faults(3),
+        plain("a long lease on a bad network", ONE_LONG, &[FailOver, Crash]).with_network_faults(1),
+        plain("writers, forced, a fail-over", TWO, &[FailOver])
+            .writing()
+            .forced()
+            .with_network_faults(1),
+        plain("three clients and a fail-over", THREE, &[FailOver]),
+        plain("three clients on a bad network", THREE, &[Crash]).with_network_faults(1),
+        plain("readers that write", READERS, &[Crash]).writing(),
         plain("readers, forced, two crashes", READERS, &[Crash, Crash]).forced(),
         plain("slots, with writers", SLOTS, &[Crash]).writing(),
         plain("slots, forced", TWO_SLOTS, &[FailOver, Crash]).writing().forced(),

@@ -1,8 +1,8 @@
-//! What the server keeps of one lock. A client has one token, so its number stands for the token.
+//! The server's tables for one lock. A client has one token, so its index stands for the token.
 
 use super::setting::CLIENTS;
 
-/// What a client is told of its lease.
+/// The fence and slot that a client is granted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Grant {
     pub fence: u8,
@@ -13,23 +13,23 @@ pub(super) struct Grant {
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Lease {
     pub grant: Grant,
-    /// It lapses after so many ticks.
+    /// The ticks until the lease expires.
     pub left: u8,
-    /// It was released, and its row still shows that it was there.
+    /// Whether the lease was released, and its row remains as a tombstone.
     pub ended: bool,
-    /// It was renewed or claimed in this pause.
+    /// Whether the lease was renewed or reclaimed during the current pause.
     pub confirmed: bool,
 }
 
 /// The logged tables, of which a crash or a fail-over leaves an earlier state.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Tables {
-    /// The last grant had this fence.
+    /// The fence of the last grant.
     pub fence: u8,
-    /// The lock had this fence at the last forced release.
+    /// The lock's fence at the last forced release.
     pub forced: u8,
     pub leases: [Option<Lease>; CLIENTS],
-    /// Each client's place in the line, from 1; 0 if it does not wait.
+    /// Each client's position in the queue, from 1; 0 if it is not waiting.
     pub places: [u8; CLIENTS],
     pub used: Used,
     /// The user's own data: the greatest fence under which a sole holder has written.
@@ -39,7 +39,7 @@ pub(super) struct Tables {
 /// The durable mark that locks are in use.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Used {
-    /// After so many ticks the mark is long over.
+    /// The ticks until the mark and its grace period have both ended.
     pub left: u8,
     pub longest: u8,
     pub timeline: u8,
@@ -48,9 +48,9 @@ pub(super) struct Used {
 /// The unlogged row, which a crash and a fail-over take away.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Boot {
-    /// Nobody new gets in for so many ticks.
+    /// The ticks left in the pause, during which no new lease is granted.
     pub pause: u8,
-    /// The mark runs out after so many ticks.
+    /// The ticks until the mark expires.
     pub marked: u8,
     pub longest: u8,
 }
@@ -63,7 +63,7 @@ impl Tables {
         }
     }
 
-    /// A confirmation names its pause, so it means nothing in the next one.
+    /// Clears all confirmations, as each is valid only in the pause in which it was made.
     pub(super) fn unconfirmed(mut self) -> Self {
         for lease in self.leases.iter_mut().flatten() {
             lease.confirmed = false;
@@ -71,17 +71,17 @@ impl Tables {
         self
     }
 
-    pub(super) fn first_in_line(&self) -> Option<usize> {
+    pub(super) fn first_in_queue(&self) -> Option<usize> {
         self.places.iter().position(|&place| place == 1)
     }
 
-    pub(super) fn join_line(&mut self, client: usize) {
+    pub(super) fn join_queue(&mut self, client: usize) {
         if self.places[client] == 0 {
             self.places[client] = self.places.into_iter().max().unwrap_or(0) + 1;
         }
     }
 
-    pub(super) fn leave_line(&mut self, client: usize) {
+    pub(super) fn leave_queue(&mut self, client: usize) {
         let left = std::mem::take(&mut self.places[client]);
         for place in self.places.iter_mut().filter(|place| left > 0 && **place > left) {
             *place -= 1;

@@ -1,5 +1,5 @@
-//! The fake Redis and a real one, told the same: they answer the same, publish the same, and hold
-//! the same afterwards. Their clocks stand still but for the steps that belong to the sequence.
+//! Given the same commands, the fake Redis and a real one must have the same replies, messages and
+//! data. Their clocks are frozen, except for the steps in the sequence.
 
 use std::cell::RefCell;
 use std::fmt::Write as _;
@@ -10,14 +10,14 @@ use fencelock_reference::{Bytes, Keyspace, Scripts};
 use redis::Value;
 
 use crate::ops::{self, Op, keys, sequence};
-use crate::real::{self, Heard, Real};
+use crate::real::{self, RealServer, Received};
 
-/// Runs a command as a script does.
+/// A script that runs its arguments as a command.
 const CALL: &str = "return redis.call(unpack(ARGV))";
 const PCALL: &str = "return redis.pcall(unpack(ARGV))";
 
-/// Each step's answer, and what was heard because of it.
-type Told = (Value, Heard);
+/// A step's reply, and the messages that it caused.
+type StepResult = (Value, Received);
 
 struct Fake {
     keyspace: Keyspace,
@@ -27,7 +27,8 @@ struct Fake {
 impl Fake {
     fn dump(&self) -> Value {
         let text = |text: &[u8]| Value::BulkString(text.to_vec());
-        let life = |expires: Option<i64>| expires.map_or(-1, |last| last - self.keyspace.now_ms());
+        let expiry =
+            |expires: Option<i64>| expires.map_or(-1, |last| last - self.keyspace.now_ms());
         let keys = keys().into_iter().map(|key| {
             let Some(entry) = self.keyspace.entry(key) else {
                 return Value::Array(vec![text(b"none"), Value::Int(-2), Value::Nil]);
@@ -45,12 +46,12 @@ impl Fake {
                     (&b"hash"[..], Value::Array(pairs.collect()))
                 }
             };
-            Value::Array(vec![text(kind), Value::Int(life(entry.expires)), value])
+            Value::Array(vec![text(kind), Value::Int(expiry(entry.expires)), value])
         });
         Value::Array(keys.collect())
     }
 
-    fn step(&mut self, op: &Op) -> Told {
+    fn step(&mut self, op: &Op) -> StepResult {
         let keyspace = &mut self.keyspace;
         let (value, published) = match op {
             Op::Clock(_) | Op::ToExpiry(_) => (Value::Nil, Vec::new()),
@@ -79,11 +80,11 @@ impl Fake {
             Op::Pcall(words) => self.scripts.eval(keyspace, PCALL, &[""; 0], words),
             Op::Script(name, keys, args) => self.scripts.run(keyspace, ops::sha1(name), keys, args),
         };
-        (value, real::heard(&published))
+        (value, real::received(&published))
     }
 }
 
-fn step_real(real: &mut Real, op: &Op) -> Told {
+fn step_real(real: &mut RealServer, op: &Op) -> StepResult {
     let value = match op {
         Op::Clock(_) | Op::ToExpiry(_) => Value::Nil,
         Op::OutOfMemory(out) => {
@@ -108,21 +109,21 @@ fn step_real(real: &mut Real, op: &Op) -> Told {
         Op::Pcall(words) => real.eval(PCALL, &[""; 0], words),
         Op::Script(name, keys, args) => real.run(ops::sha1(name), keys, args),
     };
-    (value, real.heard())
+    (value, real.received())
 }
 
-/// An error without what servers add to it. Old ones wrap it in ways of their own.
-fn plain(value: Value, old: bool) -> Value {
+/// Strips the details that servers add to an error. Old servers' errors are not compared at all.
+fn normalize_error(value: Value, old: bool) -> Value {
     let Value::ServerError(error) = &value else { return value };
     let line = format!("{} {}", error.code(), error.details().unwrap_or_default());
-    let said = if old { "an error" } else { line.split(" script: ").next().unwrap_or_default() };
-    Value::SimpleString(said.to_owned())
+    let text = if old { "an error" } else { line.split(" script: ").next().unwrap_or_default() };
+    Value::SimpleString(text.to_owned())
 }
 
-fn compare(real: &mut Real, fake: &mut Fake, old: bool, ops: &[Op]) -> Result<(), String> {
+fn compare(real: &mut RealServer, fake: &mut Fake, old: bool, ops: &[Op]) -> Result<(), String> {
     real.reset(START_US);
     fake.keyspace = Keyspace::new(START_US);
-    let mut story = String::new();
+    let mut trace = String::new();
     for (number, op) in ops.iter().enumerate() {
         let target = match op {
             Op::Clock(by) => Some(fake.keyspace.now_us() + by),
@@ -133,22 +134,22 @@ fn compare(real: &mut Real, fake: &mut Fake, old: bool, ops: &[Op]) -> Result<()
             real.set_clock(now_us);
             fake.keyspace.set_clock(now_us);
         }
-        let (told, heard) = step_real(real, op);
-        let (fake_told, fake_heard) = fake.step(op);
-        let real_side = (plain(told, old), heard, real.dump());
-        let fake_side = (plain(fake_told, old), fake_heard, fake.dump());
-        let _ = writeln!(story, "{number}. {op:?}");
+        let (reply, received) = step_real(real, op);
+        let (fake_reply, fake_received) = fake.step(op);
+        let real_side = (normalize_error(reply, old), received, real.dump());
+        let fake_side = (normalize_error(fake_reply, old), fake_received, fake.dump());
+        let _ = writeln!(trace, "{number}. {op:?}");
         if real_side != fake_side {
             let message = format!("real {real_side:?}\nfake {fake_side:?}");
-            return Err(story + &message);
+            return Err(trace + &message);
         }
     }
     Ok(())
 }
 
 #[test]
-fn the_fake_redis_does_as_a_real_one() {
-    let mut real = Real::start(&keys());
+fn the_fake_redis_matches_a_real_one() {
+    let mut real = RealServer::start(&keys());
     let old = real.is_old();
     let fake = Fake { keyspace: Keyspace::new(START_US), scripts: Scripts::new() };
     let both = RefCell::new((real, fake));

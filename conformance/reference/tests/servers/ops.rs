@@ -1,4 +1,4 @@
-//! What both servers are told, and how it is made up.
+//! The operations for the fake and the real server, and their random generators.
 
 use std::fmt;
 
@@ -68,16 +68,16 @@ impl Channel {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
-    /// The clock goes on by µs.
+    /// Moves the clock by this many µs.
     Clock(i64),
-    /// The clock goes to where the next key has expired, and so many µs further.
+    /// Moves the clock to the next key's expiry, plus this many µs.
     ToExpiry(i64),
     OutOfMemory(bool),
     Subscribe(u32, Channel),
     Unsubscribe(u32, Channel),
     Disconnect(u32),
     Raw(Vec<Word>),
-    /// `redis.call` and `redis.pcall`.
+    /// A command through `redis.call`; `Pcall` uses `redis.pcall`.
     Call(Vec<Word>),
     Pcall(Vec<Word>),
     Script(&'static str, Vec<Word>, Vec<Word>),
@@ -151,7 +151,7 @@ fn listening(old: bool) -> impl Strategy<Value = Op> {
     let shard = select(shards.to_vec()).prop_map(Channel::Shard);
     let listened = prop_oneof![8 => plain.clone(), 2 => shard.clone(), 1 => Just(Channel::All)];
     let listened = if old { plain.clone().boxed() } else { listened.boxed() };
-    // The fake takes back a name, whichever way it is listened to; a pattern never.
+    // The fake unsubscribes by name, from plain and shard channels alike, and never from a pattern.
     let left = if old { plain.boxed() } else { prop_oneof![3 => plain, 1 => shard].boxed() };
     prop_oneof![
         5 => (0_u32..3, listened).prop_map(|(to, channel)| Op::Subscribe(to, channel)),
@@ -175,7 +175,7 @@ fn key() -> impl Strategy<Value = Word> + Clone {
     ])
 }
 
-fn life() -> impl Strategy<Value = Word> + Clone {
+fn expiry() -> impl Strategy<Value = Word> + Clone {
     any_of(&["-5", "0", "1", "50", "1000", "30000", "9223372036854775807", "abc", "01", "+1"])
 }
 
@@ -195,13 +195,13 @@ fn value() -> impl Strategy<Value = Word> + Clone {
 }
 
 fn set() -> impl Strategy<Value = Vec<Word>> {
-    let set = (key(), value(), life());
-    set.prop_flat_map(|(key, value, life)| {
+    let set = (key(), value(), expiry());
+    set.prop_flat_map(|(key, value, expiry)| {
         let tails: Vec<Vec<Word>> = vec![
             vec![],
-            vec![word("NX"), word("PX"), life.clone()],
-            vec![word("PX"), life.clone()],
-            vec![word("px"), life, word("get")],
+            vec![word("NX"), word("PX"), expiry.clone()],
+            vec![word("PX"), expiry.clone()],
+            vec![word("px"), expiry, word("get")],
             vec![word("KEEPTTL")],
             vec![word("GET")],
             vec![word("KEEPTTL"), word("PX"), word("5")],
@@ -213,7 +213,7 @@ fn set() -> impl Strategy<Value = Vec<Word>> {
     })
 }
 
-/// Commands of foreigners, and of scripts that are not ours.
+/// Generates commands that foreign clients and scripts might send.
 fn command(old: bool) -> impl Strategy<Value = Vec<Word>> {
     let member = || any_of(&[TOKENS[0], TOKENS[1], TOKENS[2], "@c0", "@c1", "m"]);
     let score = || any_of(&["-1", "0", "1", "1", "2", "30"]);
@@ -242,7 +242,7 @@ fn command(old: bool) -> impl Strategy<Value = Vec<Word>> {
         one("zcard"),
         (select(&["DEL", "EXISTS"][..]), vec(key(), 1..3))
             .prop_map(|(name, keys)| [word(name)].into_iter().chain(keys).collect()),
-        (key(), life()).prop_map(|(key, life)| vec![word("PEXPIRE"), key, life]),
+        (key(), expiry()).prop_map(|(key, expiry)| vec![word("PEXPIRE"), key, expiry]),
         Just(vec![word("TIME")]),
         Just(vec![word("FLUSHALL")]),
     ];

@@ -1,20 +1,20 @@
-//! The scripts do as the protocol says: on the fake server, and on a real one.
+//! The scripts match the protocol, on the fake server and on a real one.
 
 use std::cell::RefCell;
 
 use fencelock_reference::compare::{START_US, cases, check, compare, sequence};
 use fencelock_reference::locks::Features;
 use fencelock_reference::scripted::KEYS;
-use fencelock_reference::sharing::{attack, steps};
+use fencelock_reference::sharing::{check_sharing_steps, steps};
 use fencelock_reference::{FakeServer, Keyspace, Scripted, Scripts};
 
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-use crate::real::Real;
+use crate::real::RealServer;
 
 #[test]
-fn the_scripts_do_as_the_oracle() {
+fn the_scripts_match_the_oracle() {
     let locks = RefCell::new(Scripted::new(FakeServer::new(Scripts::new())));
     check(cases(3000), &sequence(Features::REDIS), |ops| {
         let locks = &mut *locks.borrow_mut();
@@ -24,9 +24,9 @@ fn the_scripts_do_as_the_oracle() {
 }
 
 #[test]
-fn the_scripts_do_as_the_oracle_on_a_real_server() {
+fn the_scripts_match_the_oracle_on_a_real_server() {
     let keys = KEYS.map(|key| key.as_bytes().to_vec());
-    let locks = RefCell::new(Scripted::new(Real::start(&keys)));
+    let locks = RefCell::new(Scripted::new(RealServer::start(&keys)));
     check(cases(120), &sequence(Features::REDIS), |ops| {
         let locks = &mut *locks.borrow_mut();
         locks.server.reset(START_US);
@@ -35,18 +35,18 @@ fn the_scripts_do_as_the_oracle_on_a_real_server() {
 }
 
 #[test]
-fn readers_and_slots_on_a_real_server() {
+fn the_scripts_keep_the_sharing_rules_on_a_real_server() {
     let keys = KEYS.map(|key| key.as_bytes().to_vec());
-    let locks = RefCell::new(Scripted::new(Real::start(&keys)));
+    let locks = RefCell::new(Scripted::new(RealServer::start(&keys)));
     check(cases(60), &steps(), |steps| {
         let locks = &mut *locks.borrow_mut();
         locks.server.reset(START_US);
-        attack(locks, &steps)
+        check_sharing_steps(locks, &steps)
     });
 }
 
-/// Bugs on purpose: in all scripts, or in this one, this text becomes that.
-const BUGS: [(&str, &str, &str); 9] = [
+/// Planted bugs: a script's name (empty for all scripts), a text in it, and its replacement.
+const BUGS: [(&str, &str, &str); 12] = [
     ("release", "if call('GET', KEYS[1]) ~= ARGV[1] then return 0 end", ""),
     ("extend", "if call('GET', L) ~= token then return 0 end", ""),
     ("acquire", "if not granted and call('EXISTS', Q) == 0", "if not granted"),
@@ -55,11 +55,14 @@ const BUGS: [(&str, &str, &str); 9] = [
     ("", "+ 1, now_us)", "+ 1, 1)"),
     ("", "math.max(deadline or 0, now + window)", "now + window"),
     ("", "WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1000,", "WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1,"),
-    ("poll", "if heard(client) then hear(client, window, 0) end", ""),
+    ("poll", "if read_client_entry(client) then record_heartbeat(client, window, 0) end", ""),
+    ("", "stamp == expiry_stamp() and ", ""),
+    ("acquire_fixed", "elseif holder or call('EXISTS', Q) == 1", "elseif holder"),
+    ("expire", "if last_client == client and", "if false and"),
 ];
 
 #[test]
-fn a_bug_in_a_script_is_seen() {
+fn a_planted_bug_in_a_script_is_found() {
     for (name, text, bug) in BUGS {
         let scripts = Scripts::with(|script, source| {
             let here = name.is_empty() || name == script;

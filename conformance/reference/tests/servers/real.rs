@@ -1,4 +1,4 @@
-//! A real server whose clock stands still unless it is set, and who listens to it.
+//! A real server with a frozen clock, and its subscribers.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use fencelock_reference::{Connection, Published, Server};
 use fencelock_testserver::TestServer;
 use redis::{Cmd, ConnectionLike, Value};
 
-/// Tells all there is of some keys, in an order of its own.
+/// A script that returns the type, TTL and value of each key, with hash fields sorted.
 const DUMP: &str = "
     local out = {}
     for i, key in ipairs(KEYS) do
@@ -27,23 +27,23 @@ const DUMP: &str = "
     end
     return out";
 
-/// What a connection heard: channels and messages.
-pub(crate) type Heard = BTreeMap<Connection, Vec<(Vec<u8>, Vec<u8>)>>;
+/// The channel and payload of each message received, by connection.
+pub(crate) type Received = BTreeMap<Connection, Vec<(Vec<u8>, Vec<u8>)>>;
 
 struct Listener {
     connection: redis::Connection,
     id: Value,
 }
 
-pub(crate) struct Real {
+pub(crate) struct RealServer {
     server: TestServer,
     control: redis::Connection,
     listeners: BTreeMap<Connection, Listener>,
-    /// Every key that a test uses: they expire when they are looked at.
+    /// Every key that a test uses. They are accessed after each clock step, so that they expire.
     keys: Vec<Vec<u8>>,
 }
 
-impl Real {
+impl RealServer {
     pub(crate) fn start(keys: &[Vec<u8>]) -> Self {
         let server = TestServer::start_with_clock();
         let mut control = server.connection();
@@ -53,7 +53,7 @@ impl Real {
         Self { server, control, listeners: BTreeMap::new(), keys: keys.to_vec() }
     }
 
-    /// Redis 6.2 has no channels of shards, and says errors of scripts otherwise.
+    /// Whether this is Redis 6, which has no shard channels, and formats script errors differently.
     pub(crate) fn is_old(&mut self) -> bool {
         let info: redis::InfoDict =
             redis::cmd("INFO").arg("server").query(&mut self.control).unwrap();
@@ -61,7 +61,7 @@ impl Real {
         version.starts_with("6.")
     }
 
-    /// As if it had just been started, at this time.
+    /// Empties the server, drops its subscribers, and sets its clock.
     pub(crate) fn reset(&mut self, now_us: i64) {
         for connection in self.listeners.keys().copied().collect::<Vec<_>>() {
             self.disconnect(connection);
@@ -71,7 +71,7 @@ impl Real {
         self.set_clock(now_us);
     }
 
-    pub(crate) fn ask(&mut self, cmd: &Cmd) -> Value {
+    pub(crate) fn send(&mut self, cmd: &Cmd) -> Value {
         self.control.req_command(cmd).unwrap()
     }
 
@@ -80,7 +80,7 @@ impl Real {
         for word in words {
             cmd.arg(word.as_ref());
         }
-        self.ask(&cmd)
+        self.send(&cmd)
     }
 
     fn script(
@@ -98,10 +98,10 @@ impl Real {
         for arg in args {
             cmd.arg(arg.as_ref());
         }
-        self.ask(&cmd)
+        self.send(&cmd)
     }
 
-    /// EVALSHA.
+    /// Runs a script with EVALSHA.
     pub(crate) fn run(
         &mut self,
         sha1: &str,
@@ -111,7 +111,7 @@ impl Real {
         self.script("EVALSHA", sha1, keys, args)
     }
 
-    /// EVAL.
+    /// Runs a script with EVAL.
     pub(crate) fn eval(
         &mut self,
         text: &str,
@@ -121,7 +121,7 @@ impl Real {
         self.script("EVAL", text, keys, args)
     }
 
-    /// Per key its type, its life and its value.
+    /// Returns each key's type, TTL and value.
     pub(crate) fn dump(&mut self) -> Value {
         let keys = self.keys.clone();
         self.eval(DUMP, &keys, &[""; 0])
@@ -129,9 +129,9 @@ impl Real {
 
     pub(crate) fn set_clock(&mut self, now_us: i64) {
         self.server.stop_clock_at(now_us);
-        // An expired key that nobody has looked at would be back if the clock stepped back.
+        // Access every key, as an expired one would otherwise return if the clock stepped back.
         let mut cmd = redis::cmd("EXISTS");
-        self.ask(cmd.arg(&self.keys));
+        self.send(cmd.arg(&self.keys));
     }
 
     pub(crate) fn set_out_of_memory(&mut self, out: bool) {
@@ -144,7 +144,7 @@ impl Real {
             let mut made = self.server.connection();
             let id = made.req_command(redis::cmd("CLIENT").arg("ID")).unwrap();
             let mut listener = Listener { connection: made, id };
-            listener.confirm("SUBSCRIBE", &mark(connection));
+            listener.confirm("SUBSCRIBE", &marker(connection));
             listener
         });
         listener.confirm(how, channel);
@@ -164,41 +164,41 @@ impl Real {
                 Value::Int(id) => kill.arg(id),
                 other => panic!("not an id: {other:?}"),
             };
-            assert_eq!(self.ask(&kill), Value::Int(1));
+            assert_eq!(self.send(&kill), Value::Int(1));
         }
     }
 
-    /// What was heard since this was asked last.
-    pub(crate) fn heard(&mut self) -> Heard {
+    /// Returns the messages received since the last call. A marker message ends each connection's.
+    pub(crate) fn received(&mut self) -> Received {
         for &connection in self.listeners.keys() {
             let mut cmd = redis::cmd("PUBLISH");
-            self.control.req_command(cmd.arg(mark(connection)).arg("")).unwrap();
+            self.control.req_command(cmd.arg(marker(connection)).arg("")).unwrap();
         }
-        let heard = self.listeners.iter_mut().map(|(&connection, listener)| {
-            let mark = mark(connection);
-            let mut heard = Vec::new();
+        let received = self.listeners.iter_mut().map(|(&connection, listener)| {
+            let marker = marker(connection);
+            let mut received = Vec::new();
             loop {
                 let message = listener.next();
                 let payload = message[message.len() - 1].clone();
                 let channel = message[message.len() - 2].clone();
                 match &message[0][..] {
-                    b"message" if channel == mark => break (connection, heard),
-                    // Another's, or our own by a pattern.
+                    b"message" if channel == marker => break (connection, received),
+                    // Skip markers that arrive through a pattern subscription.
                     _ if channel.starts_with(b"mark:") => {}
-                    _ => heard.push((channel, payload)),
+                    _ => received.push((channel, payload)),
                 }
             }
         });
-        heard.filter(|(_, heard)| !heard.is_empty()).collect()
+        received.filter(|(_, received)| !received.is_empty()).collect()
     }
 }
 
-fn mark(connection: Connection) -> Vec<u8> {
+fn marker(connection: Connection) -> Vec<u8> {
     format!("mark:{connection}").into_bytes()
 }
 
 impl Listener {
-    /// Words that came, numbers left out.
+    /// Reads the next push message, and returns its strings without its integers.
     fn next(&mut self) -> Vec<Vec<u8>> {
         match self.connection.recv_response().unwrap() {
             Value::Array(words) => {
@@ -212,7 +212,7 @@ impl Listener {
         }
     }
 
-    /// Carries out a command of a subscriber.
+    /// Sends a subscribe or unsubscribe command, and waits for its confirmation.
     fn confirm(&mut self, how: &str, channel: &[u8]) {
         let cmd = redis::cmd(how).arg(channel).get_packed_command();
         self.connection.send_packed_command(&cmd).unwrap();
@@ -221,19 +221,19 @@ impl Listener {
     }
 }
 
-/// Who would hear what, of what the fake published.
-pub(crate) fn heard(published: &[Published]) -> Heard {
-    let mut heard = Heard::new();
+/// Groups the fake's published messages by receiving connection.
+pub(crate) fn received(published: &[Published]) -> Received {
+    let mut received = Received::new();
     for message in published {
         for &connection in &message.to {
             let what = (message.channel.name.to_vec(), message.payload.to_vec());
-            heard.entry(connection).or_default().push(what);
+            received.entry(connection).or_default().push(what);
         }
     }
-    heard
+    received
 }
 
-impl Server for Real {
+impl Server for RealServer {
     fn set_clock(&mut self, now_us: i64) {
         Self::set_clock(self, now_us);
     }
@@ -254,8 +254,10 @@ impl Server for Real {
         }
     }
 
-    fn heard(&mut self) -> Vec<(Connection, Vec<u8>)> {
-        let heard = Self::heard(self).into_iter();
-        heard.flat_map(|(to, heard)| heard.into_iter().map(move |(_, said)| (to, said))).collect()
+    fn received(&mut self) -> Vec<(Connection, Vec<u8>)> {
+        let received = Self::received(self).into_iter();
+        received
+            .flat_map(|(to, received)| received.into_iter().map(move |(_, text)| (to, text)))
+            .collect()
     }
 }

@@ -3,33 +3,33 @@
 use std::path::Path;
 use std::process::Child;
 
-use super::home::Home;
+use super::server_dir::ServerDir;
 use super::{POSTGRES, Session, TestPostgres, on_a_free_port, url};
 use crate::kill_and_reap;
 
-/// Debian puts it where a normal user's `PATH` does not lead.
-const DEBIAN: &str = "/usr/sbin/pgbouncer";
+/// The path of Debian's `PgBouncer`, which is not on a normal user's `PATH`.
+const DEBIAN_PATH: &str = "/usr/sbin/pgbouncer";
 
 /// A pooler in front of all databases of a server; dropping it stops the pooler.
 #[derive(Debug)]
 pub struct TestBouncer {
     port: u16,
     child: Child,
-    home: Home,
+    dir: ServerDir,
 }
 
 impl TestBouncer {
-    /// Starts a pooler that trusts the superuser. Its `mode` is `session`, `transaction` or `statement`.
-    /// `FENCELOCK_PGBOUNCER` names another program than the installed one.
+    /// Starts a pooler that trusts the superuser. Its `mode` is `session`, `transaction` or
+    /// `statement`. `FENCELOCK_PGBOUNCER` overrides the path of the program.
     pub fn start(server: &TestPostgres, mode: &str) -> Self {
         Self::start_with(server, mode, &[])
     }
 
-    /// As [`start`](Self::start), with further settings, such as `["default_pool_size=1"]`.
+    /// Like [`start`](Self::start), with further settings, such as `["default_pool_size=1"]`.
     pub fn start_with(server: &TestPostgres, mode: &str, settings: &[&str]) -> Self {
-        let home = Home::new();
-        home.write("users", &format!("\"{POSTGRES}\" \"\"\n"));
-        let installed = if Path::new(DEBIAN).exists() { DEBIAN } else { "pgbouncer" };
+        let dir = ServerDir::new();
+        dir.write("users", &format!("\"{POSTGRES}\" \"\"\n"));
+        let installed = if Path::new(DEBIAN_PATH).exists() { DEBIAN_PATH } else { "pgbouncer" };
         let program = std::env::var_os("FENCELOCK_PGBOUNCER").unwrap_or_else(|| installed.into());
         let (port, child) = on_a_free_port(|port| {
             let text = format!(
@@ -38,15 +38,15 @@ impl TestBouncer {
                  auth_type=trust\nauth_file=users\nadmin_users={POSTGRES}\nmax_client_conn=1000\n\
                  log_connections=0\nlog_disconnections=0\n{}\n",
                 server.port(),
-                home.path().display(),
+                dir.path().display(),
                 settings.join("\n")
             );
-            home.write("pgbouncer.ini", &text);
-            let mut command = home.command(Path::new(&program));
+            dir.write("pgbouncer.ini", &text);
+            let mut command = dir.command(Path::new(&program));
             command.arg("pgbouncer.ini");
-            home.serve(command, || Session::open(home.path(), port, POSTGRES, "pgbouncer").is_ok())
+            dir.serve(command, || Session::open(dir.path(), port, POSTGRES, "pgbouncer").is_ok())
         });
-        Self { port, child, home }
+        Self { port, child, dir }
     }
 
     /// The address of the database `postgres` through the pooler.
@@ -66,8 +66,8 @@ impl TestBouncer {
 
     /// A new session through the pooler. The database `pgbouncer` is its console.
     pub fn session(&self, database: &str) -> Session {
-        Session::open(self.home.path(), self.port, POSTGRES, database).unwrap_or_else(|error| {
-            panic!("the pooler gives no session: {error}\n{}", self.home.log())
+        Session::open(self.dir.path(), self.port, POSTGRES, database).unwrap_or_else(|error| {
+            panic!("the pooler gives no session: {error}\n{}", self.dir.log())
         })
     }
 }

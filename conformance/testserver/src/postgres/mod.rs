@@ -1,10 +1,10 @@
 //! Private `PostgreSQL` servers, their replicas, and a pooler in front of them.
 
 mod bouncer;
-mod family;
-mod home;
+mod process_tree;
 mod programs;
 mod replica;
+mod server_dir;
 mod session;
 
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 pub use bouncer::TestBouncer;
-use home::Home;
+use server_dir::ServerDir;
 pub use session::{Rows, Session, SqlError};
 
 use crate::{Authority, Issued, PORT_ATTEMPTS, START_LIMIT, fixed_port, next_number};
@@ -25,8 +25,8 @@ use crate::{Authority, Issued, PORT_ATTEMPTS, START_LIMIT, fixed_port, next_numb
 /// The superuser, and the database that every server has.
 const POSTGRES: &str = "postgres";
 
-/// Nothing has to outlast the machine, and what a killed process has written is kept without
-/// `fsync`. Shared memory is kept in files, which go with the directory.
+/// Settings for speed. `fsync` is off, as a killed process's writes survive without it. Shared
+/// memory is kept in files, so it is removed with the directory.
 const SETTINGS: &[&str] = &[
     "listen_addresses=127.0.0.1",
     "fsync=off",
@@ -39,16 +39,16 @@ const SETTINGS: &[&str] = &[
 
 /// A running private server; dropping it stops the server and removes its directory.
 ///
-/// Its programs are those in `FENCELOCK_POSTGRES_BIN`, or else Debian's newest.
+/// It runs the programs in `FENCELOCK_POSTGRES_BIN`, or Debian's newest version by default.
 #[derive(Debug)]
 pub struct TestPostgres {
     port: u16,
-    home: Home,
+    dir: ServerDir,
     postmaster: Mutex<Option<Child>>,
 }
 
 impl TestPostgres {
-    /// Starts a server that trusts every role, and returns when it answers.
+    /// Starts a server that trusts every role, and waits until it responds.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -58,26 +58,30 @@ impl TestPostgres {
         Self::start_in(programs::new_cluster(), settings)
     }
 
-    /// Starts a server that speaks TLS, too, on the same port, and shows this certificate.
-    pub fn start_tls(shown: &Issued) -> Self {
-        Self::start_tls_with(shown, None, &[])
+    /// Starts a server that also accepts TLS, on the same port, with this certificate.
+    pub fn start_tls(certificate: &Issued) -> Self {
+        Self::start_tls_with(certificate, None, &[])
     }
 
-    /// As [`start_tls`](Self::start_tls), with further settings. The server believes the
-    /// certificates of `clients`, and demands one where [`set_hba`](Self::set_hba) says `cert`.
-    pub fn start_tls_with(shown: &Issued, clients: Option<&Authority>, settings: &[&str]) -> Self {
-        let home = programs::new_cluster();
-        home.write("data/server.crt", &home::read(&shown.cert));
-        home.write("data/server.key", &home::read(&shown.key));
+    /// Like [`start_tls`](Self::start_tls), with further settings. The server trusts certificates
+    /// from `clients`, and requires one where [`set_hba`](Self::set_hba) says `cert`.
+    pub fn start_tls_with(
+        certificate: &Issued,
+        clients: Option<&Authority>,
+        settings: &[&str],
+    ) -> Self {
+        let dir = programs::new_cluster();
+        dir.write("data/server.crt", &server_dir::read(&certificate.cert));
+        dir.write("data/server.key", &server_dir::read(&certificate.key));
         let mut tls = vec!["ssl=on"];
         if let Some(authority) = clients {
-            home.write("data/clients.crt", &home::read(&authority.ca()));
+            dir.write("data/clients.crt", &server_dir::read(&authority.ca()));
             tls.push("ssl_ca_file=clients.crt");
         }
-        Self::start_in(home, &[&tls, settings].concat())
+        Self::start_in(dir, &[&tls, settings].concat())
     }
 
-    fn start_in(home: Home, settings: &[&str]) -> Self {
+    fn start_in(dir: ServerDir, settings: &[&str]) -> Self {
         // Settings in this file can be changed by `ALTER SYSTEM`, unlike those in arguments.
         let mut text = String::new();
         for setting in SETTINGS.iter().chain(settings) {
@@ -86,13 +90,13 @@ impl TestPostgres {
             };
             let _ = writeln!(text, "{name} = '{}'", value.replace('\'', "''"));
         }
-        home.write("data/postgresql.conf", &text);
-        Self::start_on_a_free_port(home)
+        dir.write("data/postgresql.conf", &text);
+        Self::start_on_a_free_port(dir)
     }
 
-    fn start_on_a_free_port(home: Home) -> Self {
-        let (port, postmaster) = on_a_free_port(|port| launch(&home, port));
-        Self { port, home, postmaster: Mutex::new(Some(postmaster)) }
+    fn start_on_a_free_port(dir: ServerDir) -> Self {
+        let (port, postmaster) = on_a_free_port(|port| launch(&dir, port));
+        Self { port, dir, postmaster: Mutex::new(Some(postmaster)) }
     }
 
     /// The address of the database `postgres`, for the superuser.
@@ -110,17 +114,17 @@ impl TestPostgres {
         self.port
     }
 
-    /// The directory of its Unix socket, whose name ends with the [`port`](Self::port).
+    /// The directory of the server's Unix socket, whose name ends with the [`port`](Self::port).
     pub fn socket_dir(&self) -> &Path {
-        self.home.path()
+        self.dir.path()
     }
 
-    /// What the server has logged since its first start.
+    /// Returns the server's log since its first start.
     pub fn log(&self) -> String {
-        self.home.log()
+        self.dir.log()
     }
 
-    /// Makes an empty database, and gives its name.
+    /// Creates an empty database, and returns its name.
     pub fn create_database(&self) -> String {
         let name = format!("db{}", next_number());
         self.session(POSTGRES).run(&format!("CREATE DATABASE {name}"));
@@ -138,27 +142,27 @@ impl TestPostgres {
             .unwrap_or_else(|error| panic!("{role} gets no session with {database}: {error}"))
     }
 
-    /// As [`session_as`](Self::session_as), with a server that may be down or refuse.
+    /// Like [`session_as`](Self::session_as), for a server that may be down or reject the role.
     ///
     /// # Errors
     ///
-    /// What the server or the socket says.
+    /// Returns the server's or the socket's error.
     pub fn try_session_as(&self, role: &str, database: &str) -> Result<Session, SqlError> {
         Session::open(self.socket_dir(), self.port, role, database)
     }
 
-    /// Replaces the rules of `pg_hba.conf`, as by `["host all app 127.0.0.1/32 scram-sha-256"]`,
-    /// and returns when they hold. The superuser stays trusted, and so does a role on the Unix
+    /// Replaces the rules of `pg_hba.conf`, for example with `["host all app 127.0.0.1/32 md5"]`,
+    /// and waits until they apply. The superuser stays trusted, and so does any role on the Unix
     /// socket that no rule names.
     pub fn set_hba(&self, rules: &[&str]) {
-        self.home.write("data/pg_hba.conf", &programs::hba(rules));
+        self.dir.write("data/pg_hba.conf", &programs::hba(rules));
         let mistakes = "SELECT error FROM pg_hba_file_rules WHERE error IS NOT NULL";
         let mistakes = self.session(POSTGRES).rows(mistakes);
         assert!(mistakes.is_empty(), "the server refuses {rules:?}: {mistakes:?}");
         self.reload();
     }
 
-    /// Has the server read its files anew, and returns when new sessions go by them.
+    /// Reloads the server's configuration, and waits until new sessions use it.
     pub fn reload(&self) {
         let loaded = || self.session(POSTGRES).text("SELECT pg_conf_load_time()");
         let before = loaded();
@@ -169,35 +173,35 @@ impl TestPostgres {
     /// Shuts the server down cleanly, which ends all sessions and keeps every commit.
     pub fn stop(&self) {
         if let Some(mut postmaster) = self.postmaster().take() {
-            self.let_go_on(&postmaster);
-            family::signal(postmaster.id(), Signal::INT);
+            self.resume_processes(&postmaster);
+            process_tree::signal(postmaster.id(), Signal::INT);
             let _ = postmaster.wait();
         }
     }
 
-    /// Kills all its processes (SIGKILL): asynchronous commits that were not written yet are lost.
+    /// Kills all the server's processes with SIGKILL. Unwritten asynchronous commits are lost.
     pub fn crash(&self) {
         if let Some(postmaster) = self.postmaster().take() {
-            family::kill(postmaster);
-            self.home.note_stopped(&[]);
+            process_tree::kill(postmaster);
+            self.dir.record_stopped(&[]);
         }
     }
 
-    /// Kills the process of one session, at which the server ends all others and recovers as from
-    /// a crash. Returns when it answers again.
+    /// Kills one session's process, so that the server ends all others and runs crash recovery.
+    /// Waits until it responds again.
     pub fn crash_in_place(&self) {
         let mut witness = self.session(POSTGRES);
         let mut victim = self.session(POSTGRES);
-        family::signal(victim.pid(), Signal::KILL);
+        process_tree::signal(victim.pid(), Signal::KILL);
         wait_until("the server has ended its sessions", || witness.query("").is_err());
         wait_until("the server has recovered", || self.try_session_as(POSTGRES, POSTGRES).is_ok());
     }
 
-    /// Starts a server that has stopped or crashed, on the same port; returns when it answers.
+    /// Starts a stopped or crashed server on the same port, and waits until it responds.
     pub fn start_again(&self) {
         let mut postmaster = self.postmaster();
         assert!(postmaster.is_none(), "the server on port {} still runs", self.port);
-        let started = launch(&self.home, self.port);
+        let started = launch(&self.dir, self.port);
         *postmaster = Some(started.unwrap_or_else(|reason| panic!("{reason}")));
     }
 
@@ -207,25 +211,26 @@ impl TestPostgres {
         self.start_again();
     }
 
-    /// Stops all its processes (SIGSTOP): connections stay open, nothing answers.
+    /// Suspends all the server's processes with SIGSTOP. Connections stay open, but get no
+    /// responses.
     pub fn pause(&self) {
         match &*self.postmaster() {
-            Some(postmaster) => self.home.note_stopped(&family::stop(postmaster)),
+            Some(postmaster) => self.dir.record_stopped(&process_tree::stop(postmaster)),
             None => panic!("the server on port {} does not run", self.port),
         }
     }
 
-    /// Lets a paused server go on (SIGCONT).
+    /// Resumes a paused server with SIGCONT.
     pub fn resume(&self) {
         match &*self.postmaster() {
-            Some(postmaster) => self.let_go_on(postmaster),
+            Some(postmaster) => self.resume_processes(postmaster),
             None => panic!("the server on port {} does not run", self.port),
         }
     }
 
-    fn let_go_on(&self, postmaster: &Child) {
-        family::resume(postmaster);
-        self.home.note_stopped(&[]);
+    fn resume_processes(&self, postmaster: &Child) {
+        process_tree::resume(postmaster);
+        self.dir.record_stopped(&[]);
     }
 
     fn postmaster(&self) -> MutexGuard<'_, Option<Child>> {
@@ -243,15 +248,15 @@ fn url(port: u16, database: &str) -> String {
     format!("postgres://{POSTGRES}@127.0.0.1:{port}/{database}")
 }
 
-fn launch(home: &Home, port: u16) -> Result<Child, String> {
-    // A killed server leaves this lock, and its process id may be another's by now.
-    let _ = fs::remove_file(home.path().join(format!(".s.PGSQL.{port}.lock")));
-    let mut command = home.command(&programs::path("postgres"));
-    command.args(["-D", "data", "-p", &port.to_string(), "-k"]).arg(home.path());
-    home.serve(command, || Session::open(home.path(), port, POSTGRES, POSTGRES).is_ok())
+fn launch(dir: &ServerDir, port: u16) -> Result<Child, String> {
+    // A killed server leaves this lock file, whose process id may have been reused by now.
+    let _ = fs::remove_file(dir.path().join(format!(".s.PGSQL.{port}.lock")));
+    let mut command = dir.command(&programs::path("postgres"));
+    command.args(["-D", "data", "-p", &port.to_string(), "-k"]).arg(dir.path());
+    dir.serve(command, || Session::open(dir.path(), port, POSTGRES, POSTGRES).is_ok())
 }
 
-/// Tries several ports, as somebody may take one between our look and the server's start.
+/// Tries several ports, as another process may take a free port before the server binds it.
 fn on_a_free_port(launch: impl Fn(u16) -> Result<Child, String>) -> (u16, Child) {
     let mut failure = String::new();
     for _ in 0..PORT_ATTEMPTS {
@@ -264,7 +269,7 @@ fn on_a_free_port(launch: impl Fn(u16) -> Result<Child, String>) -> (u16, Child)
     panic!("{failure}")
 }
 
-/// Waits for a state that nothing announces.
+/// Polls a condition until it holds. On timeout, panics with a message that names `what`.
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let give_up = Instant::now() + START_LIMIT;
     while !holds() {

@@ -10,7 +10,7 @@ use crate::START_LIMIT;
 /// Rows of values as text; `None` is `NULL`.
 pub type Rows = Vec<Vec<Option<String>>>;
 
-/// What the server has refused, or how the connection broke.
+/// An error from the server, or a broken connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError {
     /// The SQLSTATE; `08006` for a broken connection.
@@ -40,7 +40,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Logs in by the Unix socket, where no other test's server can answer.
+    /// Logs in over the Unix socket, which no other test's server can have taken.
     pub(super) fn open(
         dir: &Path,
         port: u16,
@@ -52,21 +52,21 @@ impl Session {
         let mut session = Self { stream: BufReader::new(stream) };
         // The first four bytes name version 3.0 of the protocol.
         session.send(b"", &format!("\0\x03\0\0user\0{role}\0database\0{database}\0\0"))?;
-        session.answer()?;
+        session.read_response()?;
         Ok(session)
     }
 
-    /// Sends one or more statements, and gives the rows of all.
+    /// Sends one or more statements, and returns the rows of all of them.
     ///
     /// # Errors
     ///
-    /// What the server or the socket says.
+    /// Returns the server's or the socket's error.
     pub fn query(&mut self, sql: &str) -> Result<Rows, SqlError> {
         self.send(b"Q", &format!("{sql}\0"))?;
-        self.answer()
+        self.read_response()
     }
 
-    /// The rows of statements that must succeed.
+    /// Like [`query`](Self::query), but panics on an error.
     #[track_caller]
     pub fn rows(&mut self, sql: &str) -> Rows {
         match self.query(sql) {
@@ -75,13 +75,13 @@ impl Session {
         }
     }
 
-    /// Carries out statements that must succeed.
+    /// Runs statements, discards their rows, and panics on an error.
     #[track_caller]
     pub fn run(&mut self, sql: &str) {
         self.rows(sql);
     }
 
-    /// The only value of the only row, which must not be `NULL`.
+    /// Runs a query that must return exactly one value other than `NULL`, and returns it.
     #[track_caller]
     pub fn text(&mut self, sql: &str) -> String {
         let rows = self.rows(sql);
@@ -91,7 +91,7 @@ impl Session {
         }
     }
 
-    /// As [`text`](Self::text), for an integer.
+    /// Like [`text`](Self::text), for an integer.
     #[track_caller]
     pub fn number(&mut self, sql: &str) -> i64 {
         let text = self.text(sql);
@@ -99,7 +99,7 @@ impl Session {
         number
     }
 
-    /// As [`text`](Self::text), for a boolean.
+    /// Like [`text`](Self::text), for a boolean.
     #[track_caller]
     pub fn truth(&mut self, sql: &str) -> bool {
         match self.text(sql).as_str() {
@@ -121,19 +121,19 @@ impl Session {
     }
 
     /// Reads until the server is ready for the next query.
-    fn answer(&mut self) -> Result<Rows, SqlError> {
-        let (mut rows, mut refusal) = (Rows::new(), None);
+    fn read_response(&mut self) -> Result<Rows, SqlError> {
+        let (mut rows, mut server_error) = (Rows::new(), None);
         loop {
             match self.receive() {
                 Ok((b'D', body)) => rows.push(row(&body)?),
-                Ok((b'E', body)) => refusal = Some(error(&body)),
+                Ok((b'E', body)) => server_error = Some(error(&body)),
                 Ok((b'R', body)) if body != [0; 4] => {
                     return Err(io::Error::other("the server does not trust this role").into());
                 }
-                Ok((b'Z', _)) => return refusal.map_or(Ok(rows), Err),
+                Ok((b'Z', _)) => return server_error.map_or(Ok(rows), Err),
                 Ok(_) => {}
-                // The server closes the connection behind a fatal error.
-                Err(broken) => return Err(refusal.unwrap_or_else(|| broken.into())),
+                // The server closes the connection after a fatal error.
+                Err(broken) => return Err(server_error.unwrap_or_else(|| broken.into())),
             }
         }
     }

@@ -1,68 +1,69 @@
-//! Who claimed to hold what, and when.
+//! Reconstructs from the log when each holder believed that it held its lock.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use fencelock_conformance::history::Sharing;
+use fencelock_conformance::history::HoldMode;
 
 use super::Verdict;
-use crate::event::{Event, What};
+use crate::event::{Event, EventKind};
 
-/// One lease: what its holder was told. Times are ns on the boot clock.
+/// One lease, as its holder saw it. Times are ns on the boot clock.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub(super) lease: String,
     pub(super) driver: String,
     pub(super) fence: u64,
-    /// When it was asked for. The grant fell between this and `from`.
-    pub(super) asked: u64,
-    /// When its request was first seen in the queue. The request had joined by then.
+    /// When the request was sent. The grant happened between this and `from`.
+    pub(super) requested: u64,
+    /// When the observer first saw the request in the queue.
     pub(super) queued: Option<u64>,
-    /// When it was granted at the earliest: no lease is counted from later than its grant.
+    /// The earliest possible time of the grant. A lease is never counted from later than its grant.
     pub(super) granted: u64,
-    /// When it was had.
+    /// When the acquire returned.
     pub(super) from: u64,
-    /// The end as far as the holder was told; or when it let go, or was told of the loss.
+    /// When the lease expired, was released or was reported lost, whichever came first.
     pub(super) until: u64,
-    /// The end as the holder was told it while it held it, in ns; no later than it was.
+    /// The last deadline that the holder saw. It is never later than the real one.
     pub(super) deadline: u64,
     pub(super) ttl: u64,
     pub(super) renewed: bool,
-    pub(super) sharing: Sharing,
-    /// When the holder knew that it is over, and whether it was told.
+    pub(super) sharing: HoldMode,
+    /// When the holder knew that the lease was over, and whether it learned that from the client.
     pub(super) closed: Option<(u64, bool)>,
-    /// Whether nothing but a kill has closed it. Until its process is dead it holds, and can say so.
+    /// Whether only a kill has closed the claim. The process may still report it held until it
+    /// dies.
     killed: bool,
 }
 
 impl Claim {
-    /// Whether the holder ever had time.
-    pub(super) fn is_real(&self) -> bool {
+    /// Whether the lease had any time left when the acquire returned.
+    pub(super) fn was_valid(&self) -> bool {
         self.until > self.from
     }
 }
 
-/// The claims on each lock, by the time that they were had.
+/// The claims on each lock, ordered by `from`.
 pub(super) struct Claims(pub(super) BTreeMap<String, Vec<Claim>>);
 
 impl Claims {
     #[expect(clippy::too_many_lines, reason = "a branch for each event")]
-    pub(super) fn of(events: &[Event], verdict: &mut Verdict) -> Self {
+    pub(super) fn from_events(events: &[Event], verdict: &mut Verdict) -> Self {
         let mut by_lock = BTreeMap::<String, Vec<Claim>>::new();
         let mut place = HashMap::<&str, (&str, usize)>::new();
         let mut open = HashMap::<&str, Vec<&str>>::new();
-        let mut asked = HashMap::<&str, u64>::new();
+        let mut requested = HashMap::<&str, u64>::new();
         let mut queued = HashMap::<&str, u64>::new();
         let mut killed = HashSet::<&str>::new();
         for event in events {
             let at = event.at;
-            match &event.what {
-                What::Ask { worker, .. } => {
-                    asked.insert(worker, at);
+            match &event.kind {
+                EventKind::Request { worker, .. } => {
+                    requested.insert(worker, at);
                 }
-                What::Queued { lease } => {
+                EventKind::Queued { lease } => {
                     queued.insert(lease, at);
                 }
-                What::Grant {
+                EventKind::Grant {
                     worker,
                     lock,
                     lease,
@@ -73,7 +74,7 @@ impl Claims {
                     renew,
                     sharing,
                 } => {
-                    let since = asked.get(worker.as_str()).copied().unwrap_or_default();
+                    let since = requested.get(worker.as_str()).copied().unwrap_or_default();
                     let until = at.saturating_add(*remaining);
                     let claims = by_lock.entry(lock.clone()).or_default();
                     place.insert(lease, (lock, claims.len()));
@@ -82,9 +83,9 @@ impl Claims {
                         lease: lease.clone(),
                         driver: driver.clone(),
                         fence: *fence,
-                        asked: since,
+                        requested: since,
                         queued: queued.remove(lease.as_str()),
-                        // Of one that is over nothing can be said.
+                        // A lease that had already expired says nothing about its start.
                         granted: if *remaining > 0 {
                             since.max(until.saturating_sub(*ttl))
                         } else {
@@ -104,17 +105,17 @@ impl Claims {
                     }
                     claims.push(claim);
                 }
-                What::Held { lease, .. }
-                | What::Unheld { lease }
-                | What::Lost { lease, .. }
-                | What::End { lease, .. } => {
+                EventKind::Held { lease, .. }
+                | EventKind::NotHeld { lease }
+                | EventKind::Lost { lease, .. }
+                | EventKind::End { lease, .. } => {
                     let Some((lock, index)) = place.get(lease.as_str()) else { continue };
                     let claim = by_lock.get_mut(*lock).and_then(|claims| claims.get_mut(*index));
                     if let Some(claim) = claim {
-                        claim.learn(event, verdict);
+                        claim.apply(event, verdict);
                     }
                 }
-                What::Killed { driver } => {
+                EventKind::Killed { driver } => {
                     killed.insert(driver);
                     for lease in open.remove(driver.as_str()).unwrap_or_default() {
                         let Some((lock, index)) = place.get(lease) else { continue };
@@ -133,9 +134,9 @@ impl Claims {
 }
 
 impl Claim {
-    fn close(&mut self, at: u64, told: bool) {
+    fn close(&mut self, at: u64, was_notified: bool) {
         self.until = self.until.min(at);
-        self.closed = self.closed.or(Some((at, told)));
+        self.closed = self.closed.or(Some((at, was_notified)));
         self.killed = false;
     }
 
@@ -144,12 +145,13 @@ impl Claim {
         self.killed = true;
     }
 
-    fn learn(&mut self, event: &Event, verdict: &mut Verdict) {
-        match &event.what {
-            What::Held { remaining, .. } => {
+    fn apply(&mut self, event: &Event, verdict: &mut Verdict) {
+        match &event.kind {
+            EventKind::Held { remaining, .. } => {
                 if *remaining > self.ttl {
-                    verdict
-                        .safety_violation(format!("I7: told {remaining} ns are left of {self:?}"));
+                    verdict.safety_violation(format!(
+                        "I7: {remaining} ns left exceed the TTL: {self:?}"
+                    ));
                 }
                 if self.killed {
                     self.until = self.until.max(event.at);
@@ -159,13 +161,13 @@ impl Claim {
                     let Self { lease, .. } = self;
                     let at = event.at;
                     verdict.safety_violation(format!(
-                        "I7: {lease} was over at {closed}, held at {at}"
+                        "I7: {lease} ended at {closed}, but was held at {at}"
                     ));
                 }
                 self.until = self.until.max(event.at.saturating_add(*remaining));
                 self.deadline = self.until;
             }
-            What::End { .. } => self.close(event.at, false),
+            EventKind::End { .. } => self.close(event.at, false),
             _ => self.close(event.at, true),
         }
     }

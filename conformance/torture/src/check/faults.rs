@@ -1,27 +1,27 @@
-//! The faults of a run, and the times without any.
+//! The faults of a run, and the quiet periods between them.
 
 use std::collections::HashMap;
 
 use super::claims::Claim;
-use crate::event::{Event, What};
-use crate::kind::Kind;
+use crate::event::{Event, EventKind};
+use crate::kind::FaultKind;
 
 /// A fault. Times are ns on the boot clock.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
-    pub(super) kind: Kind,
+    pub(super) kind: FaultKind,
     pub(super) lock: Option<String>,
     pub(super) driver: Option<String>,
     pub(super) begin: u64,
-    /// `u64::MAX` where nothing says that it was over.
+    /// `u64::MAX` if the log has no end for the fault.
     pub(super) end: u64,
-    /// Whether it was seen to have done something.
-    worked: bool,
-    /// How much longer than others its consequences may last.
+    /// Whether the fault had an observable effect.
+    had_effect: bool,
+    /// The additional time that recovery from this fault may take.
     pub(super) extra: u64,
 }
 
-/// All of a run, by their beginning, and when the machine stood still.
+/// All faults of a run in the order of their start, and the machine's stalls.
 pub(super) struct Faults {
     all: Vec<Fault>,
     stalls: Vec<(u64, u64)>,
@@ -29,21 +29,21 @@ pub(super) struct Faults {
     last: u64,
 }
 
-/// A time without faults.
+/// A period without faults.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Quiet {
+pub(super) struct QuietPeriod {
     pub(super) begin: u64,
     pub(super) end: u64,
 }
 
 impl Faults {
-    pub(super) fn of(events: &[Event]) -> Self {
+    pub(super) fn from_events(events: &[Event]) -> Self {
         let mut all = Vec::<Fault>::new();
         let mut known = HashMap::new();
         let mut stalls = Vec::new();
         for event in events {
-            match &event.what {
-                What::Begin { fault, kind, lock, driver } => {
+            match &event.kind {
+                EventKind::FaultStart { fault, kind, lock, driver } => {
                     known.insert(*fault, all.len());
                     all.push(Fault {
                         kind: *kind,
@@ -51,18 +51,20 @@ impl Faults {
                         driver: driver.clone(),
                         begin: event.at,
                         end: u64::MAX,
-                        worked: false,
+                        had_effect: false,
                         extra: 0,
                     });
                 }
-                What::Over { fault, worked, extra } => {
+                EventKind::FaultEnd { fault, had_effect, extra } => {
                     if let Some(fault) = known.get(fault).and_then(|&index| all.get_mut(index)) {
                         fault.end = event.at;
-                        fault.worked = *worked;
+                        fault.had_effect = *had_effect;
                         fault.extra = *extra;
                     }
                 }
-                What::Stall { took } => stalls.push((event.at.saturating_sub(*took), event.at)),
+                EventKind::Stall { took } => {
+                    stalls.push((event.at.saturating_sub(*took), event.at));
+                }
                 _ => {}
             }
         }
@@ -70,17 +72,17 @@ impl Faults {
         Self { all, stalls, first: at(events.first()), last: at(events.last()) }
     }
 
-    /// Those that were seen to have done something.
-    pub(super) fn done(&self) -> impl Iterator<Item = &Fault> {
-        self.all.iter().filter(|fault| fault.worked)
+    /// Returns the faults that had an observable effect.
+    pub(super) fn effective(&self) -> impl Iterator<Item = &Fault> {
+        self.all.iter().filter(|fault| fault.had_effect)
     }
 
-    /// Whether a fault outside the promise explains that both of two claims are valid, or the order
-    /// of their fences: one may have been granted before the fault was over, so that the server may
-    /// have forgotten it, and the other was had after it began.
-    pub(super) fn explain(&self, lock: &str, one: &Claim, other: &Claim) -> bool {
+    /// Whether a fault that voids mutual exclusion explains an overlap of two claims, or the order
+    /// of their fences. It does if one claim may have been granted before the fault ended, so that
+    /// the server may have forgotten it, and the other was acquired after the fault began.
+    pub(super) fn explains_overlap(&self, lock: &str, one: &Claim, other: &Claim) -> bool {
         let outside = |fault: &&Fault| {
-            fault.kind.outside() && fault.lock.as_ref().is_none_or(|of| of == lock)
+            fault.kind.voids_exclusion() && fault.lock.as_ref().is_none_or(|of| of == lock)
         };
         self.all.iter().filter(outside).any(|fault| {
             let split = |earlier: &Claim, later: &Claim| {
@@ -90,16 +92,16 @@ impl Faults {
         })
     }
 
-    /// Whether anything happened between two moments that may hold this driver up.
-    pub(super) fn disturb(&self, driver: &str, from: u64, to: u64) -> bool {
+    /// Whether a stall, or a fault aimed at this driver, overlaps the interval.
+    pub(super) fn may_have_delayed(&self, driver: &str, from: u64, to: u64) -> bool {
         let meets = |begin: u64, end: u64| begin <= to && end >= from;
-        let its = |fault: &&Fault| fault.driver.as_ref().is_some_and(|of| of == driver);
-        self.all.iter().filter(its).any(|fault| meets(fault.begin, fault.end))
+        let targets_driver = |fault: &&Fault| fault.driver.as_ref().is_some_and(|of| of == driver);
+        self.all.iter().filter(targets_driver).any(|fault| meets(fault.begin, fault.end))
             || self.stalls.iter().any(|&(begin, end)| meets(begin, end))
     }
 
-    /// The times without faults and stalls.
-    pub(super) fn quiet(&self) -> Vec<Quiet> {
+    /// Returns the periods without faults and stalls.
+    pub(super) fn quiet_periods(&self) -> Vec<QuietPeriod> {
         let mut busy: Vec<(u64, u64)> =
             self.all.iter().map(|fault| (fault.begin, fault.end)).collect();
         busy.extend(&self.stalls);
@@ -108,24 +110,24 @@ impl Faults {
         let mut begin = self.first;
         for (from, to) in busy {
             if from > begin {
-                quiet.push(Quiet { begin, end: from });
+                quiet.push(QuietPeriod { begin, end: from });
             }
             begin = begin.max(to);
         }
         if self.last > begin {
-            quiet.push(Quiet { begin, end: self.last });
+            quiet.push(QuietPeriod { begin, end: self.last });
         }
         quiet
     }
 
-    /// The fault that ended last before a moment, if there was one.
+    /// Returns the last fault that ended by `at`, if any.
     pub(super) fn before(&self, at: u64) -> Option<&Fault> {
         self.all.iter().filter(|fault| fault.end <= at).max_by_key(|fault| fault.end)
     }
 
-    /// Until when consequences of the faults before a moment may last, if things usually take so
-    /// long.
-    pub(super) fn patience(&self, at: u64, usual: u64) -> u64 {
+    /// Returns the time by which locks must have recovered from the faults that ended by `at`,
+    /// given the `usual` recovery time.
+    pub(super) fn recovery_deadline(&self, at: u64, usual: u64) -> u64 {
         let over = self.all.iter().filter(|fault| fault.end <= at);
         let lasts = over.map(|fault| fault.end + usual + fault.extra);
         lasts.max().unwrap_or(0).max(at + usual)

@@ -11,22 +11,24 @@ pub(super) fn check(claims: &Claims, faults: &Faults, verdict: &mut Verdict) {
         let mut known = HashSet::new();
         for claim in claims {
             if !known.insert(claim.fence) {
-                verdict.safety_violation(format!("I2: a fence of {lock} came twice: {claim:?}"));
+                verdict.safety_violation(format!(
+                    "I2: a fence of {lock} was granted twice: {claim:?}"
+                ));
             }
         }
-        had_before_asked(lock, claims, verdict);
-        held_one_after_the_other(lock, claims, faults, verdict);
+        check_request_order(lock, claims, verdict);
+        check_holding_order(lock, claims, faults, verdict);
     }
 }
 
-/// Who asks after another has had the lock gets a greater fence, whatever happens between.
-fn had_before_asked(lock: &str, claims: &[Claim], verdict: &mut Verdict) {
-    let mut asking: Vec<&Claim> = claims.iter().collect();
-    asking.sort_by_key(|claim| claim.asked);
-    let mut had = claims.iter().peekable();
+/// A request sent after another client's acquire returned gets a greater fence, despite any fault.
+fn check_request_order(lock: &str, claims: &[Claim], verdict: &mut Verdict) {
+    let mut by_request: Vec<&Claim> = claims.iter().collect();
+    by_request.sort_by_key(|claim| claim.requested);
+    let mut acquired = claims.iter().peekable();
     let mut greatest: Option<&Claim> = None;
-    for claim in asking {
-        while let Some(earlier) = had.next_if(|earlier| earlier.from < claim.asked) {
+    for claim in by_request {
+        while let Some(earlier) = acquired.next_if(|earlier| earlier.from < claim.requested) {
             if greatest.is_none_or(|greatest| greatest.fence < earlier.fence) {
                 greatest = Some(earlier);
             }
@@ -38,17 +40,17 @@ fn had_before_asked(lock: &str, claims: &[Claim], verdict: &mut Verdict) {
     }
 }
 
-/// Those who really held the lock held it in the order of their fences. A lease that was over
-/// when its holder heard of it says nothing about the order in which they were granted.
-fn held_one_after_the_other(lock: &str, claims: &[Claim], faults: &Faults, verdict: &mut Verdict) {
-    let real: Vec<&Claim> = claims.iter().filter(|claim| claim.is_real()).collect();
+/// Holders held the lock in the order of their fences. A lease that had expired before its acquire
+/// returned is skipped, as it says nothing about the order of the grants.
+fn check_holding_order(lock: &str, claims: &[Claim], faults: &Faults, verdict: &mut Verdict) {
+    let real: Vec<&Claim> = claims.iter().filter(|claim| claim.was_valid()).collect();
     let mut greatest = 0;
     for (index, claim) in real.iter().enumerate() {
         if claim.fence < greatest {
             let wrong = real[..index].iter().rev().find(|earlier| {
                 earlier.fence > claim.fence
-                    && !earlier.sharing.goes_with(claim.sharing)
-                    && !faults.explain(lock, earlier, claim)
+                    && !earlier.sharing.is_compatible_with(claim.sharing)
+                    && !faults.explains_overlap(lock, earlier, claim)
             });
             if let Some(earlier) = wrong {
                 verdict.safety_violation(format!(

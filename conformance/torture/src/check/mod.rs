@@ -1,22 +1,22 @@
-//! What must hold of a run, judged from its log alone when all is over.
+//! The invariants of a run, which are checked afterwards from its log alone.
 //!
 //! | | |
 //! |---|---|
-//! | I1 | no two claims on one lock overlap, but for what faults outside the promise explain |
+//! | I1 | no two claims on one lock overlap, unless a fault that voids mutual exclusion explains it |
 //! | I2 | fences are unique, and grow in the order of the grants |
-//! | I3 | the fenced store never took an older fence, and never lost an update |
-//! | I4 | after faults are over the next grant comes within a bound |
-//! | I5 | nothing is left behind, and drivers do not grow |
-//! | I6 | first come, first served, where there were no faults |
-//! | I7 | a loss is told no later than the deadline, and no lease comes back |
-//! | I8 | every request is answered |
-//! | I9 | no transaction that `fencelock.check` let commit has lost an update |
+//! | I3 | the fenced store never accepted an older fence, and never lost an update |
+//! | I4 | after a fault ends, the next grant comes within a bound |
+//! | I5 | nothing is left on the server, and drivers leak neither descriptors nor memory |
+//! | I6 | waiters are served in FIFO order between faults |
+//! | I7 | a loss is reported by the deadline, and a lost lease never returns |
+//! | I8 | every request gets a response |
+//! | I9 | no transaction that passed `fencelock.check` has lost an update |
 
 mod claims;
 mod exclusion;
 mod faults;
 mod fences;
-mod left;
+mod leaks;
 mod loss;
 mod order;
 mod records;
@@ -27,80 +27,81 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-pub use self::left::Growth;
+pub use self::leaks::Growth;
 pub use self::recovery::Recovery;
 
 use self::claims::Claims;
 use self::faults::Faults;
-use crate::event::{Event, What};
+use crate::event::{Event, EventKind};
 
 /// The bounds that a run is judged by, in ns.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The longest lease.
+    /// The longest TTL.
     pub lease: u64,
-    /// The longest time between two looks of a waiter.
+    /// The longest interval between a waiter's heartbeats.
     pub heartbeat: u64,
-    /// How much later anything may be on a busy machine.
+    /// The tolerance for delays on a busy machine.
     pub slack: u64,
 }
 
-/// What a run was found to be.
+/// The checker's findings and statistics for one run.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// Every invariant that did not hold, in words.
+    /// A description of each violation, up to the first 100.
     pub violations: Vec<String>,
-    /// The first violation of safety: of I1, I2, I3 or I9, a lease that outlasts its end, or a crash.
+    /// The first violation of safety: of I1, I2, I3 or I9, a lease that outlasts its end, or a
+    /// crash.
     pub broken_promise: Option<String>,
     /// Whether there is a violation that a slow machine can't explain.
     pub has_defect: bool,
-    /// How often a lock was asked for.
-    pub asks: u64,
-    /// How often it was had.
+    /// The number of acquire requests.
+    pub requests: u64,
+    /// The number of grants.
     pub grants: u64,
-    /// How often not, by kind of error, or `busy`, or `gone` with its driver.
+    /// The number of failed acquires by error kind, `busy`, or `gone` if the driver exited.
     pub refused: BTreeMap<String, u64>,
-    /// How often a holder looked whether it still holds.
-    pub looks: u64,
-    /// Everything that was asked of locks and stores.
+    /// How often a holder checked whether it still held its lease.
+    pub held_checks: u64,
+    /// The total number of operations on locks and stores.
     pub operations: u64,
-    /// Faults by kind, those alone that were seen to have done something.
+    /// The number of faults that had an observable effect, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Losses that were told, by reason.
+    /// The number of reported losses, by reason.
     pub losses: BTreeMap<String, u64>,
-    /// Pairs of claims that overlap inside the promise: none.
+    /// Pairs of overlapping claims that no fault explains. Must be zero.
     pub overlaps_inside: u64,
-    /// Pairs of claims that overlap where a fault outside the promise explains it.
+    /// Pairs of overlapping claims that a fault which voids mutual exclusion explains.
     pub overlaps_outside: u64,
-    /// Of those: the older holder tried to read or write after the newer had, and was refused.
+    /// Explained overlaps in which the store refused the older holder after the newer one's access.
     pub overlaps_refused: u64,
-    /// Of those: it was not refused. None.
+    /// Explained overlaps in which the store accepted the older holder instead. Must be zero.
     pub overlaps_accepted: u64,
-    /// Writes to the fenced store that it took.
+    /// Writes that the fenced store accepted.
     pub writes: u64,
-    /// Reads and writes under an old fence that it refused.
-    pub refused_old: u64,
+    /// Reads and writes that the fenced store refused for a stale fence.
+    pub refused_stale: u64,
     /// Updates that the store without a fence lost.
     pub lost_updates: u64,
     /// Transactions in `PostgreSQL` that checked their fence and committed.
     pub checked: u64,
-    /// Those that the check refused.
+    /// Transactions in `PostgreSQL` that `fencelock.check` refused.
     pub checked_refused: u64,
-    /// How often a recovery was judged, of one lock each.
+    /// The number of recoveries that were measured, one per lock and quiet period.
     pub recoveries: u64,
-    /// The slowest, measured against its own bound.
+    /// The slowest recovery, with its bound.
     pub worst_recovery: Option<Recovery>,
-    /// For how many grants somebody who came later was waiting, too.
-    pub orders: u64,
-    /// For how many leases that were not renewed the end was judged.
-    pub ends: u64,
-    /// The latest that such an end was told, in ns after the deadline.
-    pub worst_telling: u64,
-    /// The driver that grew most.
+    /// The number of grants that tested FIFO order, because a later request was also waiting.
+    pub order_checks: u64,
+    /// The number of unrenewed leases whose expiry was checked.
+    pub expiry_checks: u64,
+    /// The longest delay between such a lease's deadline and the report of its loss, in ns.
+    pub worst_loss_delay: u64,
+    /// The driver whose memory grew most.
     pub growth: Option<Growth>,
     /// How many drivers were started.
     pub drivers: u64,
-    /// How often, and in ns for how long, the machine stood still.
+    /// The number of stalls of the machine, and their total duration in ns.
     pub stalls: (u64, u64),
 }
 
@@ -117,7 +118,7 @@ impl Verdict {
         self.timing_violation(text);
     }
 
-    /// Records that something took too long. Of many violations, the first say enough.
+    /// Records that something took too long. Only the first 100 violations are kept.
     fn timing_violation(&mut self, text: String) {
         if self.violations.len() < 100 {
             self.violations.push(text);
@@ -126,52 +127,52 @@ impl Verdict {
 
     fn count(&mut self, events: &[Event]) {
         for event in events {
-            match &event.what {
-                What::Ask { .. } => self.asks += 1,
-                What::Grant { .. } => self.grants += 1,
-                What::Refused { kind, .. } => {
+            match &event.kind {
+                EventKind::Request { .. } => self.requests += 1,
+                EventKind::Grant { .. } => self.grants += 1,
+                EventKind::Refused { kind, .. } => {
                     *self.refused.entry(kind.clone()).or_default() += 1;
                 }
-                What::Held { .. } | What::Unheld { .. } => self.looks += 1,
-                What::Lost { reason, .. } => {
+                EventKind::Held { .. } | EventKind::NotHeld { .. } => self.held_checks += 1,
+                EventKind::Lost { reason, .. } => {
                     *self.losses.entry(reason.clone()).or_default() += 1;
                 }
-                What::Started { .. } => self.drivers += 1,
-                What::Stall { took } => {
+                EventKind::Started { .. } => self.drivers += 1,
+                EventKind::Stall { took } => {
                     self.stalls.0 += 1;
                     self.stalls.1 += took;
                 }
-                What::Hung { worker, op } => {
+                EventKind::Hung { worker, op } => {
                     let at = event.at;
-                    self.violation(format!("I8: {op} of {worker} had no answer at {at}"));
+                    self.violation(format!("I8: {op} of {worker} had no response at {at}"));
                 }
-                What::Broken { what } => self.safety_violation(format!("I8: {what}")),
+                EventKind::Broken { what } => self.safety_violation(format!("I8: {what}")),
                 _ => {}
             }
             self.operations += u64::from(matches!(
-                event.what,
-                What::Ask { .. }
-                    | What::Held { .. }
-                    | What::Unheld { .. }
-                    | What::End { .. }
-                    | What::Read { .. }
-                    | What::Write { .. }
+                event.kind,
+                EventKind::Request { .. }
+                    | EventKind::Held { .. }
+                    | EventKind::NotHeld { .. }
+                    | EventKind::End { .. }
+                    | EventKind::Read { .. }
+                    | EventKind::Write { .. }
             ));
         }
     }
 }
 
-/// Judges a run.
+/// Checks all invariants on a run's events.
 pub fn check(mut events: Vec<Event>, bounds: &Bounds) -> Verdict {
-    // Drivers tell a moment later what happened; equal times stay in the log's order.
+    // Events are logged slightly after they happen. The sort is stable, for equal times.
     events.sort_by_key(|event| event.at);
     let mut verdict = Verdict::default();
     verdict.count(&events);
-    let faults = Faults::of(&events);
-    for fault in faults.done() {
+    let faults = Faults::from_events(&events);
+    for fault in faults.effective() {
         *verdict.faults.entry(fault.kind.name()).or_default() += 1;
     }
-    let claims = Claims::of(&events, &mut verdict);
+    let claims = Claims::from_events(&events, &mut verdict);
     stores::check(&events, &mut verdict);
     records::check(&events, &mut verdict);
     exclusion::check(&claims, &faults, &events, &mut verdict);
@@ -179,6 +180,6 @@ pub fn check(mut events: Vec<Event>, bounds: &Bounds) -> Verdict {
     recovery::check(&events, &faults, bounds, &mut verdict);
     order::check(&claims, &faults, bounds, &mut verdict);
     loss::check(&claims, &faults, bounds, &mut verdict);
-    left::check(&events, &mut verdict);
+    leaks::check(&events, &mut verdict);
     verdict
 }

@@ -1,27 +1,27 @@
-//! I4: after faults are over the next grant comes within a bound.
+//! I4: after a fault ends, the next grant comes within a bound.
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::faults::{Faults, Quiet};
+use super::faults::{Faults, QuietPeriod};
 use super::{Bounds, Verdict};
-use crate::event::{Event, What};
+use crate::event::{Event, EventKind};
 
-/// A recovery: the first grant after faults, since somebody waited.
+/// The wait for a lock's first grant in a quiet period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// How long somebody waited in all, in ns.
+    /// The total time during which some client was waiting, in ns.
     pub took: u64,
-    /// How long it might have taken, in ns.
+    /// The longest allowed wait, in ns.
     pub bound: u64,
-    /// The kind of the fault that was over last.
+    /// The kind of the fault that ended last.
     pub after: &'static str,
     /// The lock.
     pub lock: String,
-    /// When it began, in ns on the boot clock.
+    /// When the wait began, in ns on the boot clock.
     pub at: u64,
 }
 
-/// Of one lock: who waited, from when until when, and when it was had.
+/// The start and end of each wait for one lock, and the times of its grants.
 #[derive(Default)]
 struct Traffic {
     waits: Vec<(u64, u64)>,
@@ -32,24 +32,24 @@ fn traffic(events: &[Event]) -> BTreeMap<&str, Traffic> {
     let mut by_lock = BTreeMap::<&str, Traffic>::new();
     let mut waiting = HashMap::<&str, (&str, u64, bool)>::new();
     for event in events {
-        match &event.what {
-            What::Ask { worker, lock, waits } => {
+        match &event.kind {
+            EventKind::Request { worker, lock, waits } => {
                 waiting.insert(worker, (lock, event.at, *waits));
             }
-            What::Refused { worker, .. } | What::Grant { worker, .. } => {
+            EventKind::Refused { worker, .. } | EventKind::Grant { worker, .. } => {
                 let Some((lock, since, waits)) = waiting.remove(worker.as_str()) else { continue };
                 let traffic = by_lock.entry(lock).or_default();
                 if waits {
                     traffic.waits.push((since, event.at));
                 }
-                if let What::Grant { .. } = event.what {
+                if let EventKind::Grant { .. } = event.kind {
                     traffic.grants.push(event.at);
                 }
             }
             _ => {}
         }
     }
-    // Whoever waits when the log ends has waited until then.
+    // Waits that are still open at the end of the log count until then.
     let end = events.last().map_or(0, |event| event.at);
     for (lock, since, waits) in waiting.into_values() {
         if waits {
@@ -62,10 +62,10 @@ fn traffic(events: &[Event]) -> BTreeMap<&str, Traffic> {
 pub(super) fn check(events: &[Event], faults: &Faults, bounds: &Bounds, verdict: &mut Verdict) {
     let usual = bounds.lease + bounds.heartbeat + bounds.slack;
     for (lock, traffic) in traffic(events) {
-        for quiet in faults.quiet() {
+        for quiet in faults.quiet_periods() {
             let after = faults.before(quiet.begin);
-            let Some((since, took, had)) = recovery(&traffic, quiet) else { continue };
-            let bound = faults.patience(quiet.begin, usual).max(since + usual) - since;
+            let Some((since, took, was_granted)) = recovery(&traffic, quiet) else { continue };
+            let bound = faults.recovery_deadline(quiet.begin, usual).max(since + usual) - since;
             let recovery = Recovery {
                 took,
                 bound,
@@ -74,10 +74,12 @@ pub(super) fn check(events: &[Event], faults: &Faults, bounds: &Bounds, verdict:
                 at: since,
             };
             if recovery.took > recovery.bound {
-                verdict.timing_violation(format!("I4: nobody had the lock in time: {recovery:?}"));
+                verdict.timing_violation(format!(
+                    "I4: the lock was not granted again in time: {recovery:?}"
+                ));
             }
-            if !had {
-                // The next fault came before the time was over, or nobody asked for longer.
+            if !was_granted {
+                // No grant to measure: the next fault came first, or the waiters gave up.
                 continue;
             }
             verdict.recoveries += 1;
@@ -88,17 +90,16 @@ pub(super) fn check(events: &[Event], faults: &Faults, bounds: &Bounds, verdict:
     }
 }
 
-/// Of a quiet time: since when somebody waited, for how long in all until somebody had the lock, and
-/// whether anybody had.
-fn recovery(traffic: &Traffic, quiet: Quiet) -> Option<(u64, u64, bool)> {
-    let Quiet { begin, end } = quiet;
+/// For one quiet period, returns when the first wait began, the total waiting time until the first
+/// grant, and whether there was a grant.
+fn recovery(traffic: &Traffic, quiet: QuietPeriod) -> Option<(u64, u64, bool)> {
+    let QuietPeriod { begin, end } = quiet;
     let mut waits = traffic.waits.clone();
     waits.retain(|&(since, until)| since < end && until > begin);
     waits.sort_unstable();
     let since = waits.first()?.0.max(begin);
     let grant = traffic.grants.iter().copied().filter(|&at| at >= since && at < end).min();
-    // While nobody asks nobody gets it, and that is no fault: only the time counts in which
-    // somebody waits.
+    // Only time with a waiter counts, as no grant is due without one.
     let (mut took, mut counted) = (0, since);
     for &(since, until) in &waits {
         let until = until.min(grant.unwrap_or(end));

@@ -12,17 +12,22 @@ impl Moment {
         Self(boot_nanos())
     }
 
-    /// The same moment for Tokio's timers. They stand still while the machine sleeps, which does no
-    /// harm: they only wake the engine, and it looks at this clock again.
-    pub(crate) fn for_timer(self) -> tokio::time::Instant {
+    /// Converts this moment for Tokio's timers. Those pause during system suspend, which is harmless:
+    /// they only wake the engine, which then reads the boot clock again.
+    pub(crate) fn to_tokio_instant(self) -> tokio::time::Instant {
         let ahead = self.since(Self::now()).min(Duration::from_secs(24 * 3600));
         tokio::time::Instant::now() + ahead
     }
 }
 
+/// The time since 1970.
+pub(crate) fn unix_time() -> Duration {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
-// On macOS CLOCK_MONOTONIC runs on in sleep; CLOCK_UPTIME_RAW, which std uses, does not.
+// On macOS, CLOCK_MONOTONIC counts time in suspend; CLOCK_UPTIME_RAW, which std uses, does not.
 #[cfg(not(any(target_os = "linux", target_os = "android", windows)))]
 const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
@@ -34,9 +39,9 @@ fn boot_nanos() -> u64 {
     seconds * 1_000_000_000 + nanos
 }
 
-/// The performance counter runs on in standby and hibernation, and is the same in all processes.
+/// Reads the performance counter, which counts standby and hibernation and is system-wide.
 #[cfg(windows)]
-#[expect(unsafe_code, reason = "`Instant` does not tell its number")]
+#[expect(unsafe_code, reason = "`Instant` does not expose its raw value")]
 fn boot_nanos() -> u64 {
     use windows_sys::Win32::System::Performance::{
         QueryPerformanceCounter, QueryPerformanceFrequency,
@@ -51,7 +56,7 @@ fn boot_nanos() -> u64 {
     ticks / per_second * 1_000_000_000 + ticks % per_second * 1_000_000_000 / per_second
 }
 
-/// Lets a test put the machine to sleep, as its own thread sees it.
+/// Lets a test simulate a system suspend, for its own thread only.
 #[cfg(test)]
 pub(crate) mod testing {
     use std::cell::Cell;
@@ -66,7 +71,7 @@ pub(crate) mod testing {
         SKEW.get()
     }
 
-    /// The clock jumps ahead, as it does when a machine wakes from sleep.
+    /// Advances the clock by `time`, as if the machine had been suspended for that long.
     pub(crate) fn sleep(time: Duration) {
         SKEW.set(SKEW.get() + u64::try_from(time.as_nanos()).unwrap());
     }

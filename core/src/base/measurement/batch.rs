@@ -1,19 +1,19 @@
-//! Measurements that wait until a binding takes them. The engine never enters an interpreter, and a binding may not
-//! come for long, so the memory is bounded whatever is measured.
+//! Buffers measurements until a binding collects them. The engine never calls into an interpreter,
+//! and a binding may collect rarely, so the buffer's size is bounded.
 
 use std::sync::Arc;
 
 use super::{Instrument, Key, Kind, Measurement, Subject, as_value};
 use crate::base::error::LossReason;
 
-/// So many groups are told apart. A program that gives each lock a group of its own would flood its metrics' server.
-const MOST_GROUPS: usize = 100;
-/// The group of all further ones.
-const OTHER: &str = "other";
-/// So many values of one histogram are kept until they are taken. Each costs the binding a call of its library.
-const MOST_VALUES: usize = 2000;
+/// The maximum number of distinct groups. A group for each lock would flood the metrics server.
+const MAX_GROUPS: usize = 100;
+/// The group that replaces all groups beyond the maximum.
+const OVERFLOW_GROUP: &str = "other";
+/// The most values buffered per histogram. Each costs the binding a call to its metrics library.
+const MAX_VALUES: usize = 2000;
 
-/// What was measured of one instrument with the same attributes.
+/// The measurements of one instrument that have the same attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Series {
     pub(super) key: Key,
@@ -21,12 +21,12 @@ pub struct Series {
 }
 
 impl Series {
-    /// What was measured.
+    /// The instrument that was measured.
     pub fn instrument(&self) -> Instrument {
         self.key.instrument
     }
 
-    /// The names and values of its attributes.
+    /// The names and values of the series' attributes.
     pub fn attributes(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.key.attributes()
     }
@@ -39,29 +39,29 @@ impl Series {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct SeriesBuffer {
     key: Key,
     values: Vec<i64>,
-    /// How many values of a histogram there were.
+    /// How many values were recorded, including those that sampling dropped.
     seen: u64,
 }
 
-/// The measurements since the last take, and the groups that are told apart.
+/// The measurements since the last take, and the distinct groups seen so far.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Both are sorted. They are short, and trees would add 20 KB to the WebAssembly module.
-    kept: Vec<Kept>,
+    /// Sorted, as is `groups`. Both are short, and B-trees would add 20 KB to the WebAssembly module.
+    kept: Vec<SeriesBuffer>,
     groups: Vec<(&'static str, Option<Arc<str>>)>,
-    /// Whether there were more groups than that.
-    is_crowded: bool,
-    /// The state of the generator that chooses among the values of a histogram.
+    /// Whether the maximum number of groups was exceeded.
+    has_overflowed: bool,
+    /// The state of the random generator that samples histogram values.
     random: u64,
 }
 
 impl Batch {
     /// A batch without measurements.
     pub const fn new() -> Self {
-        Self { kept: Vec::new(), groups: Vec::new(), is_crowded: false, random: 0 }
+        Self { kept: Vec::new(), groups: Vec::new(), has_overflowed: false, random: 0 }
     }
 
     /// Moves measurements of surplus groups to the group `other`, and adds a count of 0 losses for each new group.
@@ -69,48 +69,49 @@ impl Batch {
     ///
     /// Returns a warning, once, if there are too many groups.
     pub fn admit(&mut self, measurements: &mut Vec<Measurement>) -> Option<&'static str> {
-        let (was_crowded, mut zeros) = (self.is_crowded, Vec::new());
+        let (had_overflowed, mut zeros) = (self.has_overflowed, Vec::new());
         for Measurement { key, .. } in measurements.iter_mut() {
             let Subject::Group(group) = &mut key.subject else { continue };
             if self.groups.binary_search(&(key.backend, group.clone())).is_ok() {
                 continue;
             }
-            if group.is_some() && self.groups.len() >= MOST_GROUPS {
-                self.is_crowded = true;
-                *group = Some(OTHER.into());
+            if group.is_some() && self.groups.len() >= MAX_GROUPS {
+                self.has_overflowed = true;
+                *group = Some(OVERFLOW_GROUP.into());
             }
             let new = (key.backend, group.clone());
             if let Err(place) = self.groups.binary_search(&new) {
                 self.groups.insert(place, new);
-                zeros.extend(no_losses(key));
+                zeros.extend(zero_loss_counts(key));
             }
         }
         if !zeros.is_empty() {
             zeros.append(measurements);
             *measurements = zeros;
         }
-        (self.is_crowded && !was_crowded).then_some(
+        (self.has_overflowed && !had_overflowed).then_some(
             "locks have more than 100 groups, and further ones are measured as \"other\"; give one \
              group to all locks of a kind, without an id",
         )
     }
 
-    /// Keeps a measurement that was [admitted](Self::admit).
+    /// Records a measurement that was [admitted](Self::admit).
     pub fn add(&mut self, measurement: Measurement) {
         let (kind, value) = (measurement.instrument().kind(), measurement.billionths);
         let found = self.kept.binary_search_by(|kept| kept.key.cmp(&measurement.key));
         let place = found.unwrap_or_else(|place| {
-            self.kept.insert(place, Kept { key: measurement.key, values: Vec::new(), seen: 0 });
+            self.kept
+                .insert(place, SeriesBuffer { key: measurement.key, values: Vec::new(), seen: 0 });
             place
         });
         let kept = &mut self.kept[place];
         kept.seen += 1;
-        let has_room = kept.values.len() < MOST_VALUES;
+        let has_room = kept.values.len() < MAX_VALUES;
         match kept.values.first_mut() {
             Some(sum) if kind != Kind::Histogram => *sum = sum.saturating_add(value),
             _ if has_room => kept.values.push(value),
             _ => {
-                // Every value has the same chance to be among those that are kept.
+                // Reservoir sampling: every value has the same chance of being kept.
                 self.random = self.random.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(1);
                 let place = usize::try_from((self.random >> 16) % kept.seen).ok();
                 if let Some(old) = place.and_then(|place| kept.values.get_mut(place)) {
@@ -120,11 +121,12 @@ impl Batch {
         }
     }
 
-    /// What was measured since the last take, and every level.
+    /// Drains the measurements since the last take. Levels are returned too, but not reset.
     pub fn take(&mut self) -> Vec<Series> {
         let mut all = Vec::with_capacity(self.kept.len());
-        for Kept { key, values, .. } in &self.kept {
-            // Another thread may have reported the end of a lease before its beginning.
+        for SeriesBuffer { key, values, .. } in &self.kept {
+            // A level can be negative for a moment, if a thread reports a lease's end before
+            // another has reported its start. Report 0 then.
             let billionths = values.iter().map(|&value| value.max(0)).collect();
             all.push(Series { key: key.clone(), billionths });
         }
@@ -136,8 +138,8 @@ impl Batch {
         self.kept.retain(|kept| kept.key.instrument.kind() == Kind::Level);
     }
 
-    /// What a listener that begins now has to hear first: every level, and 0 losses for every group.
-    pub(crate) fn beginning(&self) -> Vec<Measurement> {
+    /// The initial measurements for a new listener: every level, and 0 losses for every group.
+    pub(crate) fn initial_measurements(&self) -> Vec<Measurement> {
         let mut all = Vec::new();
         for kept in self.kept.iter().filter(|kept| kept.key.instrument.kind() == Kind::Level) {
             all.push(Measurement { key: kept.key.clone(), billionths: kept.values.iter().sum() });
@@ -145,23 +147,24 @@ impl Batch {
         for (backend, group) in &self.groups {
             let subject = Subject::Group(group.clone());
             let key = Key { instrument: Instrument::Losses, backend, subject, result: None };
-            all.extend(no_losses(&key));
+            all.extend(zero_loss_counts(&key));
         }
         all
     }
 
-    /// Forgets all but the levels, and begins as a new listener does.
+    /// Discards everything but the levels, and adds the zero counts that a new listener starts with.
     pub fn begin_anew(&mut self) {
         self.keep_only_levels();
-        let beginning = self.beginning().into_iter();
+        let beginning = self.initial_measurements().into_iter();
         for zero in beginning.filter(|first| first.instrument() == Instrument::Losses) {
             self.add(zero);
         }
     }
 }
 
-/// A count of 0 for each reason, in the group of this key. A forked child measures nothing of its parent's leases.
-fn no_losses(of: &Key) -> impl Iterator<Item = Measurement> {
+/// A loss count of 0 for each reason, in this key's group. `Forked` is left out, as a forked child
+/// does not measure its parent's leases.
+fn zero_loss_counts(of: &Key) -> impl Iterator<Item = Measurement> {
     let reasons = LossReason::ALL.into_iter().filter(|reason| *reason != LossReason::Forked);
     reasons.map(|reason| {
         let key = Key { instrument: Instrument::Losses, result: Some(reason.name()), ..of.clone() };
@@ -207,7 +210,7 @@ mod tests {
         }
         let kept = values(&batch.take(), Instrument::HoldDuration);
         let late = kept.iter().filter(|&&seconds| seconds >= 90_000.0).count();
-        assert_eq!(kept.len(), MOST_VALUES);
+        assert_eq!(kept.len(), MAX_VALUES);
         assert!((150..250).contains(&late), "a tenth of them is expected: {late}");
     }
 
@@ -224,8 +227,8 @@ mod tests {
             }
         }
         let taken = batch.take();
-        assert_eq!(values(&taken, Instrument::ActiveLeases), [0.0; MOST_GROUPS + 1]);
-        assert_eq!(values(&taken, Instrument::Losses), [0.0; (MOST_GROUPS + 1) * 6]);
+        assert_eq!(values(&taken, Instrument::ActiveLeases), [0.0; MAX_GROUPS + 1]);
+        assert_eq!(values(&taken, Instrument::Losses), [0.0; (MAX_GROUPS + 1) * 6]);
         assert_eq!(warnings, 1);
     }
 

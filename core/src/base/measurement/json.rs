@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use super::{Instrument, ONE, Series};
 use crate::base::json::{Object, list};
 
+/// Encodes all instruments:
 /// `[{"name":"…","kind":"counter","unit":"s","description":"…","buckets":[0.1]}]`
 pub fn instruments_as_json() -> String {
     list(Instrument::ALL.iter().map(|instrument| {
@@ -19,7 +20,7 @@ pub fn instruments_as_json() -> String {
     }))
 }
 
-/// `[{"name":"…","attributes":{"fencelock.group":"orders"},"values":[0.25]}]`
+/// Encodes series: `[{"name":"…","attributes":{"fencelock.group":"orders"},"values":[0.25]}]`
 pub fn series_as_json(all: &[Series]) -> String {
     list(all.iter().map(|series| {
         let attributes =
@@ -32,7 +33,7 @@ pub fn series_as_json(all: &[Series]) -> String {
     }))
 }
 
-/// No value of a series is below 0.
+/// Formats a value as a decimal number. The value must not be negative, and none in a series is.
 fn number(billionths: i64) -> String {
     let mut text = (billionths / ONE).to_string();
     if billionths % ONE != 0 {

@@ -8,17 +8,18 @@ use std::sync::Arc;
 pub use self::batch::{Batch, Series};
 pub use self::json::{instruments_as_json, series_as_json};
 
-/// The group of a lock that names none.
+/// The measurement group of a lock whose options set no `group`.
 pub(crate) const DEFAULT_GROUP: &str = "default";
-/// Values are kept as whole billionths. The WebAssembly module then needs no code that prints fractions.
+/// The value 1 in fixed point. Values are stored as billionths, so that the WebAssembly module needs
+/// no code to format floats.
 pub(crate) const ONE: i64 = 1_000_000_000;
 
-const GROUP: &str = "fencelock.group";
-const OUTCOME: &str = "fencelock.outcome";
-const OPERATION: &str = "fencelock.operation";
+const GROUP_ATTRIBUTE: &str = "fencelock.group";
+const OUTCOME_ATTRIBUTE: &str = "fencelock.outcome";
+const OPERATION_ATTRIBUTE: &str = "fencelock.operation";
 
 /// The upper bounds of the buckets for times, in µs.
-const TIMES: &[u32] = &[
+const DURATION_BUCKETS: &[u32] = &[
     100,
     250,
     500,
@@ -40,8 +41,9 @@ const TIMES: &[u32] = &[
     300_000_000,
     1_800_000_000,
 ];
-/// The same for a share of the TTL, in millionths. A healthy renewal finds two thirds left.
-const SHARES: &[u32] = &[100_000, 200_000, 300_000, 400_000, 500_000, 600_000, 700_000];
+/// The upper bounds of the buckets for a fraction of the TTL, in millionths. A healthy renewal finds
+/// two thirds left.
+const FRACTION_BUCKETS: &[u32] = &[100_000, 200_000, 300_000, 400_000, 500_000, 600_000, 700_000];
 
 /// How the measurements of an instrument add up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,15 +73,15 @@ impl Kind {
 pub enum Instrument {
     /// Acquires that have ended, by outcome.
     Acquires,
-    /// The time of an acquire, with its wait.
+    /// The duration of an acquire, including its wait.
     AcquireDuration,
-    /// The time in the queue, of acquires that had to wait.
+    /// The time spent in the queue by acquires that had to wait.
     WaitDuration,
-    /// Callers that wait now.
+    /// Callers that are currently waiting.
     ActiveWaiters,
     /// The time for which a lease was held.
     HoldDuration,
-    /// Leases that are held now.
+    /// Leases that are currently held.
     ActiveLeases,
     /// Leases that were lost, by reason.
     Losses,
@@ -87,11 +89,11 @@ pub enum Instrument {
     Renewals,
     /// The share of the TTL that was left when a renewal was granted.
     RenewalMargin,
-    /// Connections for leases and waiters that were opened again.
+    /// Reconnects of the connections that serve leases and waiters.
     Reconnects,
     /// Round trips to the server, by operation and outcome.
     Requests,
-    /// The time of a round trip that was answered.
+    /// The duration of a round trip that got a response.
     RequestDuration,
 }
 
@@ -112,7 +114,7 @@ impl Instrument {
         Self::RequestDuration,
     ];
 
-    /// Its name by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
+    /// The name by OpenTelemetry's conventions, such as `fencelock.wait.duration`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Acquires => "fencelock.acquires",
@@ -130,7 +132,7 @@ impl Instrument {
         }
     }
 
-    /// How its measurements add up.
+    /// How the instrument's measurements are aggregated.
     pub const fn kind(self) -> Kind {
         match self {
             Self::Acquires | Self::Losses | Self::Renewals | Self::Reconnects | Self::Requests => {
@@ -141,7 +143,7 @@ impl Instrument {
         }
     }
 
-    /// Its unit as OpenTelemetry writes it: `s`, `1` for a share, or what is counted, in braces.
+    /// The unit in OpenTelemetry's notation: `s`, `1` for a fraction, or what is counted, in braces.
     pub const fn unit(self) -> &'static str {
         match self {
             Self::Acquires => "{acquire}",
@@ -155,7 +157,7 @@ impl Instrument {
         }
     }
 
-    /// One sentence for people.
+    /// A human-readable description in one sentence.
     pub const fn description(self) -> &'static str {
         match self {
             Self::Acquires => "Acquires that have ended.",
@@ -180,8 +182,8 @@ impl Instrument {
 
     const fn bounds(self) -> &'static [u32] {
         match (self, self.kind()) {
-            (Self::RenewalMargin, _) => SHARES,
-            (_, Kind::Histogram) => TIMES,
+            (Self::RenewalMargin, _) => FRACTION_BUCKETS,
+            (_, Kind::Histogram) => DURATION_BUCKETS,
             _ => &[],
         }
     }
@@ -201,7 +203,7 @@ pub(crate) struct Key {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Subject {
     Client,
-    /// The locks of a group; `None` for those that name none.
+    /// The locks of one measurement group; `None` for locks without a `group` option.
     Group(Option<Arc<str>>),
     /// Requests of one kind.
     Operation(&'static str),
@@ -211,10 +213,16 @@ impl Key {
     fn attributes(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let subject = match &self.subject {
             Subject::Client => None,
-            Subject::Group(group) => Some((GROUP, group.as_deref().unwrap_or(DEFAULT_GROUP))),
-            Subject::Operation(operation) => Some((OPERATION, *operation)),
+            Subject::Group(group) => {
+                Some((GROUP_ATTRIBUTE, group.as_deref().unwrap_or(DEFAULT_GROUP)))
+            }
+            Subject::Operation(operation) => Some((OPERATION_ATTRIBUTE, *operation)),
         };
-        let name = if self.instrument == Instrument::Losses { "fencelock.reason" } else { OUTCOME };
+        let name = if self.instrument == Instrument::Losses {
+            "fencelock.reason"
+        } else {
+            OUTCOME_ATTRIBUTE
+        };
         let result = self.result.map(|result| (name, result));
         [Some(("fencelock.backend", self.backend)), subject, result].into_iter().flatten()
     }
@@ -228,7 +236,7 @@ pub struct Measurement {
 }
 
 impl Measurement {
-    /// What was measured.
+    /// The instrument that was measured.
     pub fn instrument(&self) -> Instrument {
         self.key.instrument
     }
@@ -238,7 +246,7 @@ impl Measurement {
         as_value(self.billionths)
     }
 
-    /// The names and values of its attributes. An instrument always has the same names.
+    /// The names and values of the measurement's attributes. An instrument always has the same names.
     pub fn attributes(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.key.attributes()
     }

@@ -1,21 +1,27 @@
-//! Options of TLS. Key material is never shown. `backend/net/tls` makes the TLS configuration of
-//! them.
+//! TLS options, from which `driver/net/tls` builds the TLS configuration. Key material is never
+//! printed.
 
 pub(crate) mod handshake;
+pub(crate) mod pem_error;
+#[cfg_attr(
+    not(any(feature = "postgres", target_family = "wasm")),
+    expect(dead_code, reason = "only PostgreSQL uses all of it")
+)]
+pub(crate) mod policy;
 
 use std::fmt;
 use std::path::PathBuf;
 
 use crate::base::error::{Error, Result};
 
-/// The most bytes of certificates or a key, as text or as file. A bundle of all public CAs has 250 KB.
-pub(crate) const LONGEST_PEM: usize = 4 << 20;
+/// The maximum size of PEM input, as text or file, in bytes. A bundle of all public CAs has 250 KB.
+pub(crate) const MAX_PEM_BYTES: usize = 4 << 20;
 
-/// Refuses certificates or a key of more than [`LONGEST_PEM`] bytes.
+/// Refuses certificates or a key of more than [`MAX_PEM_BYTES`] bytes.
 pub(crate) fn check_pem_size(option: &str, content: &[u8]) -> Result<()> {
-    if content.len() > LONGEST_PEM {
+    if content.len() > MAX_PEM_BYTES {
         return Err(Error::invalid(
-            format!("{option} is larger than {} MB", LONGEST_PEM >> 20),
+            format!("{option} is larger than {} MB", MAX_PEM_BYTES >> 20),
             "give only the certificates or the key, in PEM",
         ));
     }
@@ -123,7 +129,7 @@ impl TlsOptions {
         Ok(())
     }
 
-    /// These options together with those of the URL. If both have an option, they must agree.
+    /// Merges these options with those of the URL. If both set an option, they must agree.
     pub(crate) fn merge(self, url: Self) -> Result<Self> {
         fn one<T: PartialEq>(name: &str, option: Option<T>, url: Option<T>) -> Result<Option<T>> {
             match (&option, &url) {

@@ -4,7 +4,7 @@ use super::{Token, client_id_from};
 use crate::base::error::{Error, ErrorKind, Result};
 
 impl Token {
-    /// A token that nobody has had before.
+    /// Generates a unique token.
     ///
     /// The bits come from the operating system each time: a generator in this process would repeat
     /// itself in a forked child.
@@ -18,7 +18,7 @@ pub(crate) fn client_id() -> Result<String> {
     random_bits().map(client_id_from)
 }
 
-fn random_bits() -> Result<u128> {
+pub(crate) fn random_bits() -> Result<u128> {
     let mut bits = [0; 16];
     getrandom::fill(&mut bits).map_err(|error| {
         Error::new(

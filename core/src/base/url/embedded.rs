@@ -1,28 +1,42 @@
-//! URLs of the embedded store: `file:PATH` and `memory:`.
+//! URLs of the stores without a server: `file:PATH` and `memory:`.
 
 use std::fmt;
 use std::path::PathBuf;
 
-use super::parameters::folded;
+use super::parameters::normalize_name;
 use super::{decode, text};
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::tls::TlsOptions;
 
 /// Where an embedded store is kept.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Location {
-    /// In this file; `None` for the user's default file.
+    /// The locks are kept in this file; `None` for the user's default file.
     File(Option<PathBuf>),
-    /// In the memory of this process, under this name.
+    /// The locks are kept in this process's memory, in the store with this name.
     Memory(String),
 }
 
-/// An embedded store, as a URL says it.
+/// A parsed `file:` or `memory:` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EmbeddedUrl {
     pub(crate) location: Location,
     /// Whether the file's group may use the store (`mode=group`).
     pub(crate) group: bool,
     pub(crate) prefix: Option<String>,
+}
+
+impl EmbeddedUrl {
+    /// Refuses TLS options, which could have no effect.
+    pub(crate) fn check_tls(tls: &TlsOptions) -> Result<()> {
+        if *tls == TlsOptions::default() {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "TLS options are given, but this store has no server",
+            "leave the options out, or give a rediss:// URL",
+        ))
+    }
 }
 
 impl fmt::Display for EmbeddedUrl {
@@ -35,21 +49,21 @@ impl fmt::Display for EmbeddedUrl {
     }
 }
 
-const FORM: &str = "write file:PATH[?prefix=…&mode=group], file: for your own default store, or \
+const SYNTAX_ADVICE: &str = "write file:PATH[?prefix=…&mode=group], file: for your own default store, or \
     memory:[NAME][?prefix=…]; in a path, write % ? # as %25 %3F %23";
 
-/// Reads a URL; `None` if it is of another kind.
+/// Parses a `file:` or `memory:` URL; `None` for another scheme.
 pub(super) fn parse(url: &str) -> Result<Option<EmbeddedUrl>> {
     let Some((scheme, rest)) = url.split_once(':') else {
         return Ok(None);
     };
     let file = match scheme.to_ascii_lowercase().as_str() {
-        "file" => true,
+        "file" if cfg!(not(target_family = "wasm")) => true,
         "memory" => false,
         _ => return Ok(None),
     };
     if rest.contains('#') {
-        return Err(Error::invalid("the URL has a # part", FORM));
+        return Err(Error::invalid("the URL has a # part", SYNTAX_ADVICE));
     }
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     if file {
@@ -57,7 +71,7 @@ pub(super) fn parse(url: &str) -> Result<Option<EmbeddedUrl>> {
     }
     let place = decode(place)?;
     if place.contains(char::is_control) {
-        return Err(Error::invalid("the URL has a control character", FORM));
+        return Err(Error::invalid("the URL has a control character", SYNTAX_ADVICE));
     }
     let location =
         if file { file_location(place, cfg!(windows))? } else { memory_location(&place)? };
@@ -66,8 +80,8 @@ pub(super) fn parse(url: &str) -> Result<Option<EmbeddedUrl>> {
     Ok(Some(parsed))
 }
 
-/// Refuses a path that would lead to another file than its author meant: locks there would exclude
-/// nobody. The path is as it was written, before `%20` and the like are decoded.
+/// Rejects a path that probably names a different file than intended, where locks would exclude no
+/// other client. Takes the path before percent-decoding.
 fn check_path(path: &str) -> Result<()> {
     let name = path.rsplit(std::path::is_separator).next().unwrap_or(path);
     if path.starts_with(' ') || path.ends_with(' ') || name.starts_with(' ') {
@@ -108,7 +122,7 @@ fn file_location(path: String, on_windows: bool) -> Result<Location> {
         None => path,
     };
     let path = if on_windows { windows_path(&path)? } else { path };
-    // The system takes several slashes for one.
+    // The operating system treats repeated leading slashes as one.
     let path = match path.trim_start_matches('/') {
         rest if rest.len() == path.len() => path,
         rest => format!("/{rest}"),
@@ -128,7 +142,7 @@ fn file_location(path: String, on_windows: bool) -> Result<Location> {
     Ok(Location::File((!path.is_empty()).then(|| path.into())))
 }
 
-/// A path of Windows with `/` for each `\`, and without the `/` that a URL has before a drive.
+/// Normalizes a Windows path: replaces `\` by `/`, and removes a URL's `/` before the drive letter.
 fn windows_path(path: &str) -> Result<String> {
     let path = path.replace('\\', "/");
     if path.starts_with("//") {
@@ -154,14 +168,14 @@ fn windows_path(path: &str) -> Result<String> {
 }
 
 fn memory_location(name: &str) -> Result<Location> {
-    // People write memory:// after the example of redis://.
+    // Accept memory://, which users write by analogy with redis://.
     let name = name.strip_prefix("//").unwrap_or(name);
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if name.len() > 128 || !name.bytes().all(plain) {
         return Err(Error::invalid(
             "the URL's name for a store in memory has characters other than letters, digits and - \
              _ .",
-            FORM,
+            SYNTAX_ADVICE,
         ));
     }
     Ok(Location::Memory(name.to_owned()))
@@ -172,7 +186,7 @@ fn read_query(query: &str, parsed: &mut EmbeddedUrl) -> Result<()> {
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let place = match name {
-            _ if folded(name) == "prefix" => &mut parsed.prefix,
+            _ if normalize_name(name) == "prefix" => &mut parsed.prefix,
             "mode" if matches!(parsed.location, Location::File(_)) => &mut mode,
             _ => {
                 return Err(Error::invalid(
@@ -192,7 +206,9 @@ fn read_query(query: &str, parsed: &mut EmbeddedUrl) -> Result<()> {
     parsed.group = match mode.as_deref() {
         None | Some("private") => false,
         Some("group") => true,
-        Some(_) => return Err(Error::invalid("the URL's mode is not private or group", FORM)),
+        Some(_) => {
+            return Err(Error::invalid("the URL's mode is not private or group", SYNTAX_ADVICE));
+        }
     };
     if parsed.group && parsed.location == Location::File(None) {
         return Err(Error::invalid(
@@ -212,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_name_a_store_is_taken() {
+    fn all_store_url_forms_are_accepted() {
         let file = |path: &str| Location::File(Some(path.into()));
         assert_eq!(location("file:/a/b.db"), file("/a/b.db"));
         assert_eq!(location("file:///a/b.db"), file("/a/b.db"));
@@ -250,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused() {
+    fn invalid_store_urls_are_rejected() {
         for url in [
             "file://host/path",
             "file:~/locks.db",

@@ -1,12 +1,12 @@
-//! Reads URLs. We don't leave that to the `redis` crate: this reader takes redis-py's and
-//! redis-rs's ways to say user, password and database, and refuses what it does not know. Two
-//! clients that silently used different databases would not exclude each other.
+//! Parses URLs. Unlike the `redis` crate's parser, this one accepts the syntax of both redis-py and
+//! redis-rs for user, password and database, and rejects anything unknown: two clients that
+//! silently used different databases would not exclude each other.
 
-#[cfg(not(target_family = "wasm"))]
+#[cfg(any(feature = "memory", not(target_family = "wasm")))]
 mod embedded;
 mod parameters;
 mod password_file;
-#[cfg(not(target_family = "wasm"))]
+#[cfg(any(feature = "postgres", not(target_family = "wasm")))]
 #[cfg_attr(
     not(feature = "postgres"),
     expect(dead_code, reason = "only its client uses most of it")
@@ -15,7 +15,7 @@ mod postgres;
 mod query;
 mod redis;
 mod text;
-#[cfg(not(target_family = "wasm"))]
+#[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
 mod zookeeper;
 
 use std::env::VarError;
@@ -24,15 +24,15 @@ use std::fmt;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
-#[cfg(not(target_family = "wasm"))]
+#[cfg(any(feature = "memory", not(target_family = "wasm")))]
 pub(crate) use self::embedded::{EmbeddedUrl, Location};
-pub(crate) use self::password_file::{password_in, read_password};
-#[cfg(not(target_family = "wasm"))]
+pub(crate) use self::password_file::parse_password_file;
+#[cfg(any(feature = "postgres", not(target_family = "wasm")))]
 pub(crate) use self::postgres::PostgresUrl;
-#[cfg(all(feature = "postgres", not(target_family = "wasm")))]
+#[cfg(feature = "postgres")]
 pub(crate) use self::postgres::{Binding, CertMode, Environment, SslMode};
 pub(crate) use self::redis::{Address, Login, RedisUrl};
-#[cfg(not(target_family = "wasm"))]
+#[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
 pub(crate) use self::zookeeper::{Access, Layout, ZooKeeperUrl};
 
 /// The environment variable that names the server if no URL is given.
@@ -55,10 +55,10 @@ pub(crate) fn resolve(
     variable: impl FnOnce() -> std::result::Result<String, VarError>,
 ) -> Result<String> {
     if let Some(url) = argument {
-        return text::bare(url).map(str::to_owned);
+        return text::strip_and_check(url).map(str::to_owned);
     }
     match variable() {
-        Ok(url) if !text::is_empty(&url) => text::bare(&url).map(str::to_owned),
+        Ok(url) if !text::is_empty(&url) => text::strip_and_check(&url).map(str::to_owned),
         Err(VarError::NotUnicode(_)) => Err(Error::invalid(
             "FENCELOCK_URL is not valid UTF-8",
             "set it again; write other bytes as % and two hex digits",
@@ -70,7 +70,7 @@ pub(crate) fn resolve(
     }
 }
 
-/// A text that is never shown.
+/// A string that `Debug` redacts.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secret(String);
 
@@ -86,15 +86,15 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What a URL names.
+/// A parsed URL, by backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Url {
     Redis(RedisUrl),
-    #[cfg(not(target_family = "wasm"))]
+    #[cfg(any(feature = "memory", not(target_family = "wasm")))]
     Embedded(EmbeddedUrl),
-    #[cfg(not(target_family = "wasm"))]
+    #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
     ZooKeeper(ZooKeeperUrl),
-    #[cfg(not(target_family = "wasm"))]
+    #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
     Postgres(Box<PostgresUrl>),
 }
 
@@ -102,11 +102,11 @@ impl Url {
     pub(crate) fn prefix(&self) -> Option<&str> {
         match self {
             Self::Redis(url) => url.prefix.as_deref(),
-            #[cfg(not(target_family = "wasm"))]
+            #[cfg(any(feature = "memory", not(target_family = "wasm")))]
             Self::Embedded(url) => url.prefix.as_deref(),
-            #[cfg(not(target_family = "wasm"))]
+            #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
             Self::ZooKeeper(url) => url.prefix.as_deref(),
-            #[cfg(not(target_family = "wasm"))]
+            #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
             Self::Postgres(url) => url.prefix.as_deref(),
         }
     }
@@ -123,7 +123,8 @@ impl Url {
             (url, option) => option.or(url.map(str::to_owned)),
         };
         if prefix.as_deref().is_some_and(|prefix| prefix.ends_with(['\n', '\r'])) {
-            // We keep the line break: clients that have it, too, share these locks.
+            // Warn, but don't strip the line break: other clients may already use that exact
+            // prefix, and would no longer share locks with this one.
             tracing::warn!(
                 "the prefix ends in a line break; clients without the line break don't exclude \
                  this one"
@@ -132,31 +133,35 @@ impl Url {
         Ok(prefix)
     }
 
-    /// How many replicas must have a lock, unless its options say it.
+    /// How many replicas must have a lock, unless the lock's options override this.
     pub(crate) fn min_replicas(&self) -> u32 {
         match self {
             Self::Redis(url) => url.min_replicas,
-            #[cfg(not(target_family = "wasm"))]
-            Self::Embedded(_) | Self::ZooKeeper(_) | Self::Postgres(_) => 0,
+            #[cfg(any(feature = "memory", not(target_family = "wasm")))]
+            Self::Embedded(_) => 0,
+            #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
+            Self::ZooKeeper(_) => 0,
+            #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
+            Self::Postgres(_) => 0,
         }
     }
 }
 
 /// The advice for a URL whose user or password can't be read.
-const ESCAPES: &str = "in user and password write / ? # @ : % as %2F %3F %23 %40 %3A %25";
+const ESCAPE_ADVICE: &str = "in user and password write / ? # @ : % as %2F %3F %23 %40 %3A %25";
 
-const FORM: &str = "write redis://user:password@host:6379/0, with / ? # @ : % in user and password \
+const SYNTAX_ADVICE: &str = "write redis://user:password@host:6379/0, with / ? # @ : % in user and password \
     as %2F %3F %23 %40 %3A %25";
 
 /// The most hosts that a URL may name. More are a mistake, as a few Sentinels or a few servers of a
 /// cluster are enough.
-const MOST_HOSTS: usize = 100;
+const MAX_HOSTS: usize = 100;
 
 /// A name or an address, and a port.
 pub(crate) type Host = (String, u16);
 
-/// Writes hosts as a URL has them.
-fn show_hosts(f: &mut fmt::Formatter<'_>, hosts: &[Host]) -> fmt::Result {
+/// Writes hosts in URL syntax.
+fn write_hosts(f: &mut fmt::Formatter<'_>, hosts: &[Host]) -> fmt::Result {
     for (number, (host, port)) in hosts.iter().enumerate() {
         let comma = if number == 0 { "" } else { "," };
         let host = if host.contains(':') { &format!("[{host}]") } else { host };
@@ -165,21 +170,21 @@ fn show_hosts(f: &mut fmt::Formatter<'_>, hosts: &[Host]) -> fmt::Result {
     Ok(())
 }
 
-/// Reads a URL. Its errors never repeat the URL, which may hold a password.
+/// Parses a URL. Errors never quote the URL, which may contain a password.
 pub(crate) fn parse(text: &str) -> Result<Url> {
-    let url = text::bare(text)?;
+    let url = text::strip_and_check(text)?;
     query::check(url)?;
-    #[cfg(not(target_family = "wasm"))]
-    {
-        if let Some(embedded) = embedded::parse(url)? {
-            return Ok(Url::Embedded(embedded));
-        }
-        if let Some(ensemble) = zookeeper::parse(url)? {
-            return Ok(Url::ZooKeeper(ensemble));
-        }
-        if let Some(database) = postgres::parse(url)? {
-            return Ok(Url::Postgres(Box::new(database)));
-        }
+    #[cfg(any(feature = "memory", not(target_family = "wasm")))]
+    if let Some(embedded) = embedded::parse(url)? {
+        return Ok(Url::Embedded(embedded));
+    }
+    #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
+    if let Some(ensemble) = zookeeper::parse(url)? {
+        return Ok(Url::ZooKeeper(ensemble));
+    }
+    #[cfg(any(feature = "postgres", not(target_family = "wasm")))]
+    if let Some(database) = postgres::parse(url)? {
+        return Ok(Url::Postgres(Box::new(database)));
     }
     #[cfg(target_family = "wasm")]
     for (scheme, what) in [
@@ -191,25 +196,25 @@ pub(crate) fn parse(text: &str) -> Result<Url> {
         ("jdbc:aws-wrapper:postgresql", "PostgreSQL"),
     ] {
         if url.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme)) {
-            return Err(without_engine(what));
+            return Err(unsupported_in_wasm(what));
         }
     }
     redis::parse(url).map(Url::Redis)
 }
 
-/// The error of a URL for locks that the client without I/O does not have. Each host adds how its
-/// language gets the native library.
-pub(crate) fn without_engine(what: &str) -> Error {
+/// The error for a backend that the WebAssembly module lacks. Each host appends how to get the
+/// native library in its language.
+pub(crate) fn unsupported_in_wasm(what: &str) -> Error {
     Error::new(
         ErrorKind::Unsupported,
         format!("fencelock's WebAssembly module has no locks on {what}"),
-        "use a Redis or Valkey, or fencelock's native library",
+        "use another backend, or fencelock's native library",
     )
 }
 
-/// Reads hosts with commas between them. A host that is named twice counts once.
-fn parse_hosts(text: &str, usual_port: u16, form: &'static str) -> Result<Vec<Host>> {
-    check_count(text.split(',').count())?;
+/// Parses a comma-separated list of hosts, and removes duplicates.
+fn parse_hosts(text: &str, default_port: u16, form: &'static str) -> Result<Vec<Host>> {
+    check_host_count(text.split(',').count())?;
     if text.contains(',') && text.split(',').any(str::is_empty) {
         return Err(Error::invalid(
             "the URL has a comma without a host beside it",
@@ -218,7 +223,7 @@ fn parse_hosts(text: &str, usual_port: u16, form: &'static str) -> Result<Vec<Ho
     }
     let mut hosts = Vec::new();
     for host in text.split(',') {
-        let host = parse_host(host, usual_port, form)?;
+        let host = parse_host(host, default_port, form)?;
         if !hosts.contains(&host) {
             hosts.push(host);
         }
@@ -226,8 +231,8 @@ fn parse_hosts(text: &str, usual_port: u16, form: &'static str) -> Result<Vec<Ho
     Ok(hosts)
 }
 
-fn check_count(hosts: usize) -> Result<()> {
-    if hosts > MOST_HOSTS {
+fn check_host_count(hosts: usize) -> Result<()> {
+    if hosts > MAX_HOSTS {
         return Err(Error::invalid(
             format!("the URL names {hosts} hosts"),
             "name up to 100 hosts: a few are enough, as each server knows the others",
@@ -236,7 +241,7 @@ fn check_count(hosts: usize) -> Result<()> {
     Ok(())
 }
 
-fn parse_host(text: &str, usual_port: u16, form: &'static str) -> Result<Host> {
+fn parse_host(text: &str, default_port: u16, form: &'static str) -> Result<Host> {
     let bad_port = || Error::invalid("the URL's port is not a number from 1 to 65535", form);
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, port) = rest
@@ -266,7 +271,7 @@ fn parse_host(text: &str, usual_port: u16, form: &'static str) -> Result<Host> {
                 "write the host itself: not every file that sets variables replaces them",
             ));
         }
-        // Upper and lower case are the same in host names.
+        // Host names are case-insensitive.
         (decode(host)?.to_ascii_lowercase(), port)
     };
     if host.contains(char::is_whitespace) {
@@ -282,13 +287,13 @@ fn parse_host(text: &str, usual_port: u16, form: &'static str) -> Result<Host> {
         ));
     }
     let port = match port {
-        None | Some("") => usual_port,
+        None | Some("") => default_port,
         Some(digits) => digits.parse().ok().filter(|&port| port != 0).ok_or_else(bad_port)?,
     };
     Ok((host, port))
 }
 
-/// Stores a parameter that is about TLS; false if it is about something else.
+/// Stores a TLS parameter. Returns false if `name` is not one.
 fn set_tls(tls: &mut TlsOptions, name: &str, value: &str) -> Result<bool> {
     match name {
         "tls_ca" => tls.ca = Some(Pem::file(value)),
@@ -334,6 +339,7 @@ fn decode(text: &str) -> Result<String> {
         bytes.push(u8::from_str_radix(hex, 16).map_err(|_| bad())?);
         rest = &tail[2..];
     }
-    String::from_utf8(bytes)
-        .map_err(|_| Error::invalid("the URL has % escapes that are not valid UTF-8", ESCAPES))
+    String::from_utf8(bytes).map_err(|_| {
+        Error::invalid("the URL has % escapes that are not valid UTF-8", ESCAPE_ADVICE)
+    })
 }

@@ -1,10 +1,10 @@
-//! Understands the parameters that other clients know, as one URL is often shared with them.
-//! `docs/reference.md` has the same table for people.
+//! Recognizes the URL parameters of other Redis clients, as one URL is often shared with them.
+//! `docs/reference.md` documents the same table.
 
 use crate::base::error::{Error, Result};
 
 /// Our own parameters, by the names that errors and the docs use.
-const OURS: &[&str] = &[
+const OWN_PARAMETERS: &[&str] = &[
     "addr",
     "announced",
     "danger_accept_invalid_certs",
@@ -46,10 +46,10 @@ const ALIASES: &[(&str, &str)] = &[
     ("sentineluser", "sentinel_username"),
 ];
 
-/// Parameters that say how a client talks and waits, and do not change which clients exclude each
-/// other.
-const IDLE: &[&str] = &[
-    // redis-py
+/// Parameters that only tune another client's connections and timeouts. They are ignored, as they
+/// don't change which clients exclude each other.
+const IGNORED: &[&str] = &[
+    // Parameters of redis-py.
     "decoderesponses",
     "encoding",
     "encodingerrors",
@@ -64,7 +64,7 @@ const IDLE: &[&str] = &[
     "socketkeepalive",
     "socketreadsize",
     "sockettimeout",
-    // ioredis and node-redis
+    // Parameters of ioredis and node-redis.
     "autoresendunfulfilledcommands",
     "autoresubscribe",
     "commandtimeout",
@@ -79,7 +79,7 @@ const IDLE: &[&str] = &[
     "maxretriesperrequest",
     "nodelay",
     "showfriendlyerrorstack",
-    // go-redis
+    // Parameters of go-redis.
     "clientname",
     "connmaxidletime",
     "connmaxlifetime",
@@ -108,7 +108,7 @@ const IDLE: &[&str] = &[
     "routerandomly",
     "writebuffersize",
     "writetimeout",
-    // Lettuce, and clients of Ruby
+    // Parameters of Lettuce and of Ruby's clients.
     "libraryname",
     "libraryversion",
     "reconnectattempts",
@@ -116,24 +116,24 @@ const IDLE: &[&str] = &[
     "networktimeout",
 ];
 
-/// Parameters about the server's certificate, each with the values that have it checked, as we do,
-/// and with those that turn the check off.
-const CHECKS: &[(&str, &[&str], &[&str])] = &[
-    // A client takes "optional" as "required" (Python's `ssl`).
+/// Parameters that control certificate verification: the name, the values that turn verification on
+/// (our default), and the values that turn it off.
+const VERIFICATION_PARAMETERS: &[(&str, &[&str], &[&str])] = &[
+    // Python's `ssl` treats "optional" as "required" on the client side, so we do too.
     (
         "sslcertreqs",
         &["required", "cert_required", "2", "optional", "cert_optional", "1"],
         &["none", "cert_none", "0"],
     ),
-    ("sslcheckhostname", YES, NO),
+    ("sslcheckhostname", TRUE_VALUES, FALSE_VALUES),
     ("verifypeer", &["full", "true"], &["ca", "none", "false"]),
-    ("rejectunauthorized", YES, NO),
-    ("skipverify", NO, YES),
-    ("insecureskipverify", NO, YES),
-    ("tlsinsecureskipverify", NO, YES),
+    ("rejectunauthorized", TRUE_VALUES, FALSE_VALUES),
+    ("skipverify", FALSE_VALUES, TRUE_VALUES),
+    ("insecureskipverify", FALSE_VALUES, TRUE_VALUES),
+    ("tlsinsecureskipverify", FALSE_VALUES, TRUE_VALUES),
 ];
-const YES: &[&str] = &["true", "1", "yes", "t", "y"];
-const NO: &[&str] = &["false", "0", "no", "f", "n"];
+const TRUE_VALUES: &[&str] = &["true", "1", "yes", "t", "y"];
+const FALSE_VALUES: &[&str] = &["false", "0", "no", "f", "n"];
 
 /// Parameters that we must not ignore, and what to write instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -155,39 +155,41 @@ const REFUSED: &[(&str, &str)] = &[
 /// What a parameter means to us.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Parameter {
-    /// The parameter is one of ours, which has this name.
+    /// The parameter is fencelock's own, or an alias of one. The value is its canonical name.
     Ours(&'static str),
     /// The parameter does not matter for locks.
-    Idle,
-    /// The parameter has the server's certificate checked.
+    Ignored,
+    /// The parameter turns certificate verification on.
     Checked,
-    /// The parameter has any certificate accepted.
+    /// The parameter turns certificate verification off.
     Unchecked,
     /// The parameter asks for TLS.
     Encrypted,
 }
 
 /// A name in lower case, without `_` and `-`: clients write `socket_timeout` or `socketTimeout`.
-pub(super) fn folded(name: &str) -> String {
+pub(super) fn normalize_name(name: &str) -> String {
     name.chars()
         .filter(|letter| !matches!(letter, '_' | '-'))
         .collect::<String>()
         .to_ascii_lowercase()
 }
 
-/// Finds out what a parameter means; `None` for one that nobody knows.
+/// Classifies a parameter; `None` if it is unknown.
 pub(super) fn read(name: &str, value: &str) -> Result<Option<Parameter>> {
-    let name = folded(name);
-    if let Some(ours) = OURS.iter().find(|ours| folded(ours) == name) {
+    let name = normalize_name(name);
+    if let Some(ours) = OWN_PARAMETERS.iter().find(|ours| normalize_name(ours) == name) {
         return Ok(Some(Parameter::Ours(ours)));
     }
     if let Some((_, ours)) = ALIASES.iter().find(|(alias, _)| *alias == name) {
         return Ok(Some(Parameter::Ours(ours)));
     }
-    // Lettuce writes 10s, for an answer. A bare number may be meant for the wait for a lock.
-    let is_lettuces = name == "timeout" && value.ends_with(|last: char| last.is_ascii_alphabetic());
-    if IDLE.contains(&&*name) || is_lettuces {
-        return Ok(Some(Parameter::Idle));
+    // Lettuce writes its response timeout with a unit (10s). A bare number may be meant as an acquire
+    // timeout, and is rejected below.
+    let is_lettuce_timeout =
+        name == "timeout" && value.ends_with(|last: char| last.is_ascii_alphabetic());
+    if IGNORED.contains(&&*name) || is_lettuce_timeout {
+        return Ok(Some(Parameter::Ignored));
     }
     if let Some((known, advice)) = REFUSED.iter().find(|(known, _)| *known == name) {
         return Err(Error::invalid(
@@ -198,9 +200,15 @@ pub(super) fn read(name: &str, value: &str) -> Result<Option<Parameter>> {
     let value = value.to_ascii_lowercase();
     let is_one_of = |values: &[&str]| values.contains(&&*value);
     if name == "ssl" || name == "tls" {
-        return Ok(Some(if is_one_of(NO) { Parameter::Idle } else { Parameter::Encrypted }));
+        return Ok(Some(if is_one_of(FALSE_VALUES) {
+            Parameter::Ignored
+        } else {
+            Parameter::Encrypted
+        }));
     }
-    let Some((known, checked, unchecked)) = CHECKS.iter().find(|(known, ..)| *known == name) else {
+    let Some((known, checked, unchecked)) =
+        VERIFICATION_PARAMETERS.iter().find(|(known, ..)| *known == name)
+    else {
         return Ok(None);
     };
     if is_one_of(checked) {
@@ -227,22 +235,22 @@ mod tests {
     }
 
     #[test]
-    fn each_name_is_known_once_and_as_it_is_compared() {
-        let others = ALIASES.iter().map(|(name, _)| *name).chain(IDLE.iter().copied());
-        let others = others.chain(CHECKS.iter().map(|(name, ..)| *name));
+    fn parameter_names_are_unique_and_normalized() {
+        let others = ALIASES.iter().map(|(name, _)| *name).chain(IGNORED.iter().copied());
+        let others = others.chain(VERIFICATION_PARAMETERS.iter().map(|(name, ..)| *name));
         let others: Vec<_> = others.chain(REFUSED.iter().map(|(name, _)| *name)).collect();
-        let mut all: Vec<_> = OURS.iter().map(|name| folded(name)).collect();
-        all.extend(others.iter().map(|name| folded(name)));
-        assert!(others.iter().all(|name| folded(name) == **name));
+        let mut all: Vec<_> = OWN_PARAMETERS.iter().map(|name| normalize_name(name)).collect();
+        all.extend(others.iter().map(|name| normalize_name(name)));
+        assert!(others.iter().all(|name| normalize_name(name) == **name));
         let count = all.len();
         all.sort_unstable();
         all.dedup();
         assert_eq!(all.len(), count);
-        assert!(ALIASES.iter().all(|(_, ours)| OURS.contains(ours)));
+        assert!(ALIASES.iter().all(|(_, ours)| OWN_PARAMETERS.contains(ours)));
     }
 
     #[test]
-    fn what_decides_who_excludes_whom_is_understood_in_every_spelling() {
+    fn aliases_map_to_our_parameters() {
         for name in ["db", "DB", "database", "virtual_host"] {
             assert_eq!(ours(name), "db");
         }
@@ -252,14 +260,14 @@ mod tests {
         for name in
             ["socket_timeout", "socketTimeout", "decode_responses", "dial_timeout", "family"]
         {
-            assert_eq!(read(name, "x").unwrap(), Some(Parameter::Idle), "{name}");
+            assert_eq!(read(name, "x").unwrap(), Some(Parameter::Ignored), "{name}");
         }
         assert_eq!(read("canary", "x").unwrap(), None);
         assert!(read("namespace", "a").unwrap_err().to_string().contains("prefix="));
     }
 
     #[test]
-    fn who_wants_no_certificate_checked_is_told_from_who_does() {
+    fn verification_parameters_are_classified_by_value() {
         for (name, value, means) in [
             ("ssl_cert_reqs", "required", Parameter::Checked),
             ("ssl_cert_reqs", "CERT_REQUIRED", Parameter::Checked),

@@ -1,8 +1,6 @@
-//! Reads a password from a file, as secrets are mounted.
+//! Reads a password from a file, such as a mounted secret.
 
 use std::fmt::Display;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use crate::base::error::{Error, ErrorKind, Result};
@@ -11,23 +9,13 @@ use crate::base::error::{Error, ErrorKind, Result};
 const MAX_BYTES: u64 = 64 * 1024;
 
 /// The password in a file, without the byte order mark and the line break that editors and shells
-/// add.
+/// add. The caller has read at least the first 65,537 bytes.
 ///
 /// # Errors
 ///
-/// `Unavailable` if there is none: an administrator may be just replacing the file.
-pub(crate) fn read_password(path: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes));
-    password_in(path, read.map(|_| bytes))
-}
-
-/// The password in a file whose content the caller has read, at least its first 65,537 bytes.
-///
-/// # Errors
-///
-/// As [`read_password`].
-pub(crate) fn password_in(
+/// `Unavailable` if the file has no valid password. This is retryable, as an administrator may be
+/// replacing the file.
+pub(crate) fn parse_password_file(
     path: &Path,
     read: std::result::Result<Vec<u8>, impl Display>,
 ) -> Result<String> {
@@ -67,6 +55,10 @@ pub(crate) fn password_in(
 mod tests {
     use super::*;
 
+    fn read_password(path: &Path) -> Result<String> {
+        parse_password_file(path, (crate::process::platform::NATIVE.read)(path, 65_537))
+    }
+
     fn read(bytes: &[u8]) -> Result<String> {
         static NUMBER: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -79,14 +71,14 @@ mod tests {
     }
 
     #[test]
-    fn what_an_editor_adds_is_no_part_of_the_password() {
+    fn byte_order_mark_and_line_breaks_are_stripped() {
         for bytes in ["p w", "p w\n", "p w\r\n", "\u{feff}p w", "\u{feff}p w\r\n\n"] {
             assert_eq!(read(bytes.as_bytes()).unwrap(), "p w", "{bytes:?}");
         }
     }
 
     #[test]
-    fn what_is_no_password_is_refused_without_being_shown() {
+    fn invalid_files_are_rejected_without_showing_their_content() {
         let secret = b"canary\ncanary".as_slice();
         let utf_16 = b"\xff\xfec\0a\0n\0".as_slice();
         let long = vec![b'c'; 65_537];

@@ -1,28 +1,29 @@
-//! Refuses parameters that can be read in two ways, by the same rules on every backend.
+//! Rejects ambiguous query strings, by the same rules on every backend.
 //!
-//! A parameter behind a wrong separator becomes part of the value before it. If that value is
-//! ignored, the prefix or the database is dropped in silence, and two clients hold one lock.
+//! A parameter after a wrong separator becomes part of the previous value. If that value is ignored,
+//! the prefix or the database is silently dropped, and two clients can hold one lock.
 
-use super::parameters::folded;
+use super::parameters::normalize_name;
 use super::text::has_variable;
 use crate::base::error::{Error, Result};
 
 const SEPARATORS: &str = "write ? before the first parameter, and & before each other one; in a \
     value or a password, write ? ; = as %3F %3B %3D";
 
-/// Checks a URL as it was written, before `%3F` and the like are decoded. No error repeats a part of
-/// the URL, as any part may be half a password.
+/// Checks a URL before percent-decoding. Errors quote no part of the URL, as any part may belong to
+/// a password.
 pub(super) fn check(url: &str) -> Result<()> {
     let (place, query) = url.split_once('?').unwrap_or((url, ""));
     if query.contains('?') {
         return Err(Error::invalid("the URL has a second ?", SEPARATORS));
     }
-    // A file's path would take these in, and name another store. A user or password may have any text.
+    // In a file URL, these would become part of the path and name another store. User and password may
+    // contain any text, and are skipped.
     let place = place.rsplit('@').next().unwrap_or(place).to_ascii_lowercase();
     if ["&prefix=", ";prefix=", "&mode=", ";mode="].iter().any(|start| place.contains(start))
         || place.contains('#') && !query.is_empty()
     {
-        return Err(misplaced());
+        return Err(wrong_separator_error());
     }
     let is_jdbc = url.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("jdbc:"));
     let mut has_prefix = false;
@@ -33,8 +34,8 @@ pub(super) fn check(url: &str) -> Result<()> {
                 "remove it (a space at the start or end of a value is written as %20)",
             ));
         }
-        if hides_parameter(name, value) {
-            return Err(misplaced());
+        if has_embedded_parameter(name, value) {
+            return Err(wrong_separator_error());
         }
         if is_prefix(name) {
             check_prefix(value, is_jdbc)?;
@@ -58,18 +59,18 @@ fn split(pair: &str) -> (&str, &str) {
 }
 
 fn is_prefix(name: &str) -> bool {
-    matches!(&*folded(name), "prefix" | "keyprefix")
+    matches!(&*normalize_name(name), "prefix" | "keyprefix")
 }
 
 /// Whether a value has `prefix=` in it, or `;name=`. A password may have the latter: if it has
 /// swallowed a parameter, the login fails.
-fn hides_parameter(name: &str, value: &str) -> bool {
+fn has_embedded_parameter(name: &str, value: &str) -> bool {
     let follows_semicolon = value.split_once(';').is_some_and(|(_, rest)| rest.contains('='));
     value.to_ascii_lowercase().contains("prefix=")
-        || follows_semicolon && !folded(name).contains("pass")
+        || follows_semicolon && !normalize_name(name).contains("pass")
 }
 
-fn misplaced() -> Error {
+fn wrong_separator_error() -> Error {
     Error::invalid("the URL has a parameter behind a wrong separator", SEPARATORS)
 }
 

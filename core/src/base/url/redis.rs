@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use super::parameters::{self, Parameter};
 use super::query::has_stray_space;
 use super::{
-    ESCAPES, FORM, Host, Secret, check_count, decode, parse_host, parse_hosts, set_tls, show_hosts,
+    ESCAPE_ADVICE, Host, SYNTAX_ADVICE, Secret, check_host_count, decode, parse_host, parse_hosts,
+    set_tls, write_hosts,
 };
 use crate::base::error::{Error, Result};
 use crate::base::tls::TlsOptions;
 
 /// The most addresses in `announced`. No cluster has more servers.
-const MOST_ANNOUNCED: usize = 1000;
+const MAX_ANNOUNCED: usize = 1000;
 
 /// Where a Redis listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,20 +27,20 @@ pub(crate) enum Address {
     Unix(PathBuf),
 }
 
-/// What the URL of a Redis says.
+/// A parsed Redis URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RedisUrl {
     pub(crate) address: Address,
     pub(crate) db: u32,
     pub(crate) login: Login,
-    /// What the URL says of Sentinels. If it is `None`, the hosts themselves say what they are.
+    /// The URL's Sentinel settings. If `None`, the client detects whether the hosts are Sentinels.
     pub(crate) sentinel: Option<SentinelUrl>,
-    /// Whether the URL says that a cluster answers.
+    /// Whether the scheme declares a cluster.
     pub(crate) cluster: bool,
     /// The addresses that servers announce, each with the one by which we reach it.
     pub(crate) announced: Vec<(Host, Host)>,
     pub(crate) prefix: Option<String>,
-    /// How many replicas must have a lock, unless its options say it.
+    /// How many replicas must have a lock, unless the lock's options override this.
     pub(crate) min_replicas: u32,
     /// Whether to speak only RESP2 (`protocol=2`).
     pub(crate) resp2: bool,
@@ -52,10 +53,10 @@ impl RedisUrl {
     /// The TLS options of the URL and the client together, and the host that the certificate must
     /// be for; `None` without TLS.
     pub(crate) fn tls_options(&self, given: &TlsOptions) -> Result<Option<(TlsOptions, &str)>> {
-        let asked = given.clone().merge(self.tls.clone())?;
+        let merged = given.clone().merge(self.tls.clone())?;
         let host = match &self.address {
             Address::Tcp { hosts, tls: true } => hosts.first().map_or("", |(host, _)| host),
-            _ if asked == TlsOptions::default() => return Ok(None),
+            _ if merged == TlsOptions::default() => return Ok(None),
             _ => {
                 return Err(Error::invalid(
                     format!("TLS options are given, but {self} does not use TLS"),
@@ -63,7 +64,7 @@ impl RedisUrl {
                 ));
             }
         };
-        if self.is_unchecked && asked.danger_accept_invalid_certs != Some(true) {
+        if self.is_unchecked && merged.danger_accept_invalid_certs != Some(true) {
             return Err(Error::invalid(
                 "the URL turns the check of the server's certificate off (such as \
                  ssl_cert_reqs=none)",
@@ -71,13 +72,13 @@ impl RedisUrl {
                  danger_accept_invalid_certs",
             ));
         }
-        if asked.danger_accept_invalid_certs == Some(true) {
+        if merged.danger_accept_invalid_certs == Some(true) {
             tracing::warn!(
                 "danger_accept_invalid_certs is set: any server that answers for {self} is trusted, \
                  and can read the password"
             );
         }
-        Ok(Some((asked, host)))
+        Ok(Some((merged, host)))
     }
 }
 
@@ -90,7 +91,7 @@ pub(crate) struct Login {
     pub(crate) password_file: Option<PathBuf>,
 }
 
-/// What a URL says of Sentinels.
+/// The Sentinel settings of a URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentinelUrl {
     /// The Sentinels' name for the primary and its replicas.
@@ -99,7 +100,7 @@ pub(crate) struct SentinelUrl {
     pub(crate) login: Login,
 }
 
-/// Shows the URL to people, without the password.
+/// Formats the URL for messages, without the password.
 impl fmt::Display for RedisUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.address {
@@ -111,7 +112,7 @@ impl fmt::Display for RedisUrl {
                     None => "",
                 };
                 write!(f, "{scheme}{kind}://")?;
-                show_hosts(f, hosts)?;
+                write_hosts(f, hosts)?;
                 write!(f, "/{}", self.db)?;
                 match self.sentinel.as_ref().and_then(|sentinel| sentinel.group.as_ref()) {
                     Some(group) => write!(f, "?master={group}"),
@@ -123,7 +124,7 @@ impl fmt::Display for RedisUrl {
     }
 }
 
-/// What the scheme of a URL says of the address.
+/// A parsed URL scheme.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Scheme {
     tls: bool,
@@ -132,7 +133,7 @@ struct Scheme {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// A server, Sentinels or a cluster: the hosts say which.
+    /// A single server, Sentinels or a cluster, detected on connecting.
     Any,
     Sentinel,
     Cluster,
@@ -175,7 +176,7 @@ fn unknown_scheme() -> Error {
     )
 }
 
-/// Reads a URL. Its errors never repeat the URL, which may hold a password.
+/// Parses a Redis URL. Errors never quote the URL, which may contain a password.
 pub(super) fn parse(url: &str) -> Result<RedisUrl> {
     let (scheme, rest) = url.split_once("://").ok_or_else(unknown_scheme)?;
     let scheme = parse_scheme(scheme)?;
@@ -188,22 +189,23 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
     // Lettuce names the Sentinels' group after the #.
     let (rest, fragment) = match rest.split_once('#') {
         Some((rest, group)) if scheme.kind == Kind::Sentinel => (rest, Some(decode(group)?)),
-        Some((_, part)) => return Err(unknown_part(part, scheme)),
+        Some((_, part)) => return Err(unknown_scheme_part_error(part, scheme)),
         None => (rest, None),
     };
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     if path.contains('@') || query.contains('@') {
-        // Checked before any part is repeated in an error: the part may be half a password.
-        return Err(Error::invalid("the URL has an @ after its / or ?", ESCAPES));
+        // Check this first: later errors quote parts of the URL, which could then be parts of a
+        // password.
+        return Err(Error::invalid("the URL has an @ after its / or ?", ESCAPE_ADVICE));
     }
-    // The last @: an unescaped one in a password is refused below, not taken for the host.
+    // Split at the last @, so that an unescaped @ in a password is rejected below.
     let (user_info, hosts) = match authority.rsplit_once('@') {
         Some((user_info, hosts)) => (Some(user_info), hosts),
         None => (None, authority),
     };
     let mut parsed = RedisUrl {
-        address: parse_address(scheme, hosts, path, usual_port(scheme.kind, query))?,
+        address: parse_address(scheme, hosts, path, default_port(scheme.kind, query))?,
         db: 0,
         login: user_info.map(parse_login).transpose()?.unwrap_or_default(),
         sentinel: None,
@@ -220,13 +222,13 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
         kind => parse_path(path, kind == Kind::Sentinel)?,
     };
     let groups = [fragment, path_group].into_iter().flatten().collect();
-    let mut said = Said { db: path_db, groups };
-    parse_query(query, scheme, &mut parsed, &mut said)?;
-    parsed.db = said.db.unwrap_or(0);
+    let mut values = UrlValues { db: path_db, groups };
+    parse_query(query, scheme, &mut parsed, &mut values)?;
+    parsed.db = values.db.unwrap_or(0);
     if scheme.kind == Kind::Sentinel {
         parsed.sentinel.get_or_insert_default();
     }
-    if let Some(group) = said.group()? {
+    if let Some(group) = values.group()? {
         parsed.sentinel.get_or_insert_default().group = Some(group);
     }
     check(&parsed)?;
@@ -250,7 +252,7 @@ fn parse_path(path: &str, may_have_group: bool) -> Result<(Option<String>, Optio
     }
 }
 
-fn unknown_part(part: &str, scheme: Scheme) -> Error {
+fn unknown_scheme_part_error(part: &str, scheme: Scheme) -> Error {
     if part == "insecure" && scheme.tls {
         return Error::invalid(
             "the URL ends in #insecure",
@@ -258,7 +260,7 @@ fn unknown_part(part: &str, scheme: Scheme) -> Error {
              ?danger_accept_invalid_certs=true",
         );
     }
-    Error::invalid("the URL has a # part", ESCAPES)
+    Error::invalid("the URL has a # part", ESCAPE_ADVICE)
 }
 
 fn check(parsed: &RedisUrl) -> Result<()> {
@@ -289,7 +291,7 @@ fn check(parsed: &RedisUrl) -> Result<()> {
 
 fn parse_login(user_info: &str) -> Result<Login> {
     if user_info.contains('@') {
-        return Err(Error::invalid("the URL's user or password has an unescaped @", ESCAPES));
+        return Err(Error::invalid("the URL's user or password has an unescaped @", ESCAPE_ADVICE));
     }
     let (user, password) = match user_info.split_once(':') {
         Some((user, password)) => (user, Some(password)),
@@ -307,16 +309,17 @@ fn parse_login(user_info: &str) -> Result<Login> {
 }
 
 /// The port of a host that is named without one.
-fn usual_port(kind: Kind, query: &str) -> u16 {
-    let is_of_sentinel = |name: &str| name.starts_with("master") || name.starts_with("sentinel");
-    if kind == Kind::Sentinel || query.split('&').any(is_of_sentinel) { 26379 } else { 6379 }
+fn default_port(kind: Kind, query: &str) -> u16 {
+    let is_sentinel_parameter =
+        |name: &str| name.starts_with("master") || name.starts_with("sentinel");
+    if kind == Kind::Sentinel || query.split('&').any(is_sentinel_parameter) { 26379 } else { 6379 }
 }
 
-fn parse_address(scheme: Scheme, hosts: &str, path: &str, usual_port: u16) -> Result<Address> {
+fn parse_address(scheme: Scheme, hosts: &str, path: &str, default_port: u16) -> Result<Address> {
     if scheme.kind == Kind::Unix {
         return parse_socket(hosts, path);
     }
-    Ok(Address::Tcp { hosts: parse_hosts(hosts, usual_port, FORM)?, tls: scheme.tls })
+    Ok(Address::Tcp { hosts: parse_hosts(hosts, default_port, SYNTAX_ADVICE)?, tls: scheme.tls })
 }
 
 fn parse_socket(host: &str, path: &str) -> Result<Address> {
@@ -346,12 +349,12 @@ fn parse_db(digits: &str) -> Result<u32> {
 }
 
 /// Values that a URL may give in several places.
-struct Said {
+struct UrlValues {
     db: Option<u32>,
     groups: Vec<String>,
 }
 
-impl Said {
+impl UrlValues {
     fn db(&mut self, db: u32) -> Result<()> {
         match self.db.replace(db) {
             Some(other) if other != db => Err(Error::invalid(
@@ -376,20 +379,25 @@ impl Said {
 }
 
 /// Reads the part after `?`.
-fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Said) -> Result<()> {
+fn parse_query(
+    query: &str,
+    scheme: Scheme,
+    parsed: &mut RedisUrl,
+    values: &mut UrlValues,
+) -> Result<()> {
     let mut seen: Vec<&str> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (written, value) = (value, decode(value)?);
         let name = match parameters::read(given, &value)? {
             Some(Parameter::Ours(name)) => name,
-            Some(Parameter::Idle) if hides_db(given, written) => {
+            Some(Parameter::Ignored) if has_trailing_db_number(given, written) => {
                 return Err(Error::invalid(
                     "the URL has its database behind a parameter",
                     "write it before the ?, or as &db=0",
                 ));
             }
-            Some(Parameter::Idle) => continue,
+            Some(Parameter::Ignored) => continue,
             Some(about_tls) => {
                 if !scheme.tls {
                     return Err(Error::invalid(
@@ -402,7 +410,7 @@ fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Sa
             }
             None => return Err(unknown_parameter(given, &seen)),
         };
-        // Each `addr` names another host, and `Said` checks whether the groups agree.
+        // Each `addr` names another host, and `UrlValues` checks whether the groups agree.
         if seen.contains(&name) && !matches!(name, "addr" | "master") {
             return Err(Error::invalid(
                 format!("the URL has the {name} twice"),
@@ -422,7 +430,7 @@ fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Sa
                     "give it a value, or leave it out",
                 ));
             }
-            "db" => said.db(parse_db(&value)?)?,
+            "db" => values.db(parse_db(&value)?)?,
             "min_replicas" => {
                 parsed.min_replicas = value.parse().map_err(|_| {
                     Error::invalid(
@@ -438,7 +446,7 @@ fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Sa
                     return Err(Error::invalid("the URL's protocol is not 2 or 3", "write 2 or 3"));
                 }
             },
-            "master" => said.groups.push(value),
+            "master" => values.groups.push(value),
             "addr" => add_hosts(parsed, &value)?,
             "announced" => parsed.announced = parse_announced(&value)?,
             _ if set_login(parsed, name, &value)? => {}
@@ -449,15 +457,16 @@ fn parse_query(query: &str, scheme: Scheme, parsed: &mut RedisUrl, said: &mut Sa
     Ok(())
 }
 
-/// Whether an ignored value ends in a database, as `"$REDIS_URL/2"` makes it. A client's name may end
-/// like that.
-fn hides_db(name: &str, value: &str) -> bool {
+/// Whether an ignored value ends in a database number, as happens when `"$REDIS_URL/2"` appends to a
+/// URL with a query. Client names are exempt, as they may end that way.
+fn has_trailing_db_number(name: &str, value: &str) -> bool {
     value.rsplit_once('/').is_some_and(|(_, db)| parse_db(db).is_ok())
-        && !parameters::folded(name).contains("name")
+        && !parameters::normalize_name(name).contains("name")
 }
 
 fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
-    // After an unescaped &, the rest of a password looks like a parameter.
+    // Don't quote the name after a password parameter: if the password has an unescaped &, this
+    // "parameter" is the rest of it.
     let which = if seen.iter().any(|name| name.contains("pass")) {
         "the URL has an unknown parameter (an & in a password is written as %26)".into()
     } else {
@@ -478,32 +487,38 @@ fn add_hosts(parsed: &mut RedisUrl, text: &str) -> Result<()> {
             "leave one of them out",
         ));
     };
-    let usual_port = hosts.first().map_or(6379, |(_, port)| *port);
-    for host in parse_hosts(text, usual_port, FORM)? {
+    let default_port = hosts.first().map_or(6379, |(_, port)| *port);
+    for host in parse_hosts(text, default_port, SYNTAX_ADVICE)? {
         if !hosts.contains(&host) {
             hosts.push(host);
         }
     }
-    check_count(hosts.len())
+    check_host_count(hosts.len())
 }
 
 /// Reads the value of `announced`: `10.0.0.5:6379=localhost:7001,10.0.0.6:6379=localhost:7002`.
 fn parse_announced(text: &str) -> Result<Vec<(Host, Host)>> {
-    const FORM: &str = "write announced=10.0.0.5:6379=localhost:7001, and more after commas: first \
+    const SYNTAX_ADVICE: &str = "write announced=10.0.0.5:6379=localhost:7001, and more after commas: first \
         the address that the server announces, then the one to use";
     let pair = |pair: &str| {
         let (announced, reached) = pair.split_once('=').ok_or_else(|| {
-            Error::invalid("the URL's parameter announced has no = between two addresses", FORM)
+            Error::invalid(
+                "the URL's parameter announced has no = between two addresses",
+                SYNTAX_ADVICE,
+            )
         })?;
-        Ok((parse_host(announced, 6379, FORM)?, parse_host(reached, 6379, FORM)?))
+        Ok((parse_host(announced, 6379, SYNTAX_ADVICE)?, parse_host(reached, 6379, SYNTAX_ADVICE)?))
     };
-    if text.split(',').count() > MOST_ANNOUNCED {
-        return Err(Error::invalid("the URL has more than 1,000 announced addresses", FORM));
+    if text.split(',').count() > MAX_ANNOUNCED {
+        return Err(Error::invalid(
+            "the URL has more than 1,000 announced addresses",
+            SYNTAX_ADVICE,
+        ));
     }
     text.split(',').map(pair).collect()
 }
 
-/// Stores a parameter about user or password; false if it is about something else.
+/// Stores a user or password parameter. Returns false if `name` is not one.
 fn set_login(parsed: &mut RedisUrl, name: &str, value: &str) -> Result<bool> {
     let (login, which) = match name.strip_prefix("sentinel_") {
         Some(which) if matches!(which, "username" | "password" | "password_file") => {
@@ -512,13 +527,13 @@ fn set_login(parsed: &mut RedisUrl, name: &str, value: &str) -> Result<bool> {
         _ => (&mut parsed.login, name),
     };
     let secret = || Secret(value.to_owned());
-    let said_before = match which {
+    let is_duplicate = match which {
         "username" => login.username.replace(secret()).is_some(),
         "password" => login.password.replace(secret()).is_some(),
         "password_file" => login.password_file.replace(value.into()).is_some(),
         _ => return Ok(false),
     };
-    if said_before {
+    if is_duplicate {
         return Err(Error::invalid(
             format!("the URL has the {name} twice"),
             "give user and password either before the @ or as parameters",

@@ -11,7 +11,7 @@ fn ok(url: &str) -> RedisUrl {
 }
 
 #[test]
-fn both_libraries_ways_are_taken() {
+fn redis_py_and_redis_rs_forms_are_accepted() {
     let plain = ok("redis://localhost");
     assert_eq!((plain.address, plain.db), (tcp("localhost", 6379, false), 0));
     assert_eq!(ok("redis://h:7000/3").db, 3);
@@ -64,7 +64,7 @@ fn several_spellings_are_one_url() {
 }
 
 #[test]
-fn a_url_that_another_client_has_may_speak_of_certificates() {
+fn tls_parameters_of_other_clients_are_accepted() {
     let certain =
         "rediss://h?ssl_cert_reqs=required&ssl_ca_certs=/a&ssl_certfile=/c&ssl_keyfile=/k";
     assert_eq!(ok(certain), ok("rediss://h?tls_ca=/a&tls_cert=/c&tls_key=/k"));
@@ -72,7 +72,7 @@ fn a_url_that_another_client_has_may_speak_of_certificates() {
 }
 
 #[test]
-fn more_hosts_than_anybody_has_are_refused() {
+fn more_than_100_hosts_are_rejected() {
     let named = |count: usize| {
         let hosts: Vec<_> = (0..count).map(|number| format!("h{number}")).collect();
         parse(&format!("redis://{}", hosts.join(",")))
@@ -84,7 +84,7 @@ fn more_hosts_than_anybody_has_are_refused() {
 }
 
 #[test]
-fn tls_and_its_options_are_taken() {
+fn tls_schemes_and_options_are_parsed() {
     let url = ok("rediss://u:p@h/1");
     assert_eq!((url.address, url.tls), (tcp("h", 6379, true), TlsOptions::default()));
     assert_eq!(ok("valkeys://h:7000").address, tcp("h", 7000, true));
@@ -102,7 +102,7 @@ fn tls_and_its_options_are_taken() {
 }
 
 #[test]
-fn unix_sockets_are_taken_as_both_libraries_write_them() {
+fn unix_socket_urls_of_redis_py_and_redis_rs_are_accepted() {
     for url in [
         "redis+unix:///run/a%20b.sock?db=2&user=u&pass=p%40",
         "unix://u:p%40@/run/a%20b.sock?db=2",
@@ -117,7 +117,7 @@ fn unix_sockets_are_taken_as_both_libraries_write_them() {
 }
 
 #[test]
-fn what_is_wrong_or_unknown_is_refused() {
+fn invalid_urls_are_rejected() {
     for url in [
         "",
         "localhost:6379",
@@ -203,7 +203,7 @@ fn sentinels_are_named_as_other_clients_do() {
 }
 
 #[test]
-fn celerys_way_to_name_sentinels_is_told_what_to_write() {
+fn celerys_sentinel_url_is_rejected_with_advice() {
     let error = parse("sentinel://:canary@a:26379;sentinel://:canary@b:26379").unwrap_err();
     let error = error.to_string();
     assert!(error.contains("redis+sentinel://") && !error.contains("canary"), "{error}");
@@ -211,7 +211,7 @@ fn celerys_way_to_name_sentinels_is_told_what_to_write() {
 }
 
 #[test]
-fn sentinels_have_a_login_of_their_own_and_addresses_a_map() {
+fn sentinel_login_and_announced_addresses_are_parsed() {
     let url = ok("redis://u:p@a:1?sentinel_username=v&sentinel_password=q\
                   &announced=10.0.0.5:6379=localhost:7001,10.0.0.6=b");
     let own = url.sentinel.unwrap().login;
@@ -227,7 +227,7 @@ fn sentinels_have_a_login_of_their_own_and_addresses_a_map() {
 }
 
 #[test]
-fn hosts_are_sentinels_where_the_url_speaks_of_those() {
+fn sentinel_parameters_change_the_default_port() {
     for (url, port) in [
         ("redis://h", 6379),
         ("redis://h?master=m", 26379),
@@ -240,7 +240,7 @@ fn hosts_are_sentinels_where_the_url_speaks_of_those() {
 }
 
 #[test]
-fn a_url_may_say_that_a_cluster_answers() {
+fn cluster_schemes_are_parsed() {
     for url in ["redis-cluster://h:7000,i:7001", "valkey+cluster://h:7000,i:7001/0"] {
         let url = ok(url);
         assert!(url.cluster);

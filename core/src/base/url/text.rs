@@ -1,4 +1,4 @@
-//! Removes what variables, files and secrets put around a URL.
+//! Strips the whitespace and quotes that variables, files and secrets add around a URL.
 
 use crate::base::error::{Error, Result};
 
@@ -7,16 +7,16 @@ const MAX_BYTES: usize = 64 * 1024;
 /// The quotes that people and programs put around a value.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
 
-/// The URL itself: without spaces, line breaks, a byte order mark and quotes around it. With any of
-/// them left on, the end of a path would be another file, and its locks would exclude nobody.
-pub(super) fn bare(text: &str) -> Result<&str> {
+/// Strips whitespace, a byte order mark and quotes from around a URL. If they stayed, a path would
+/// name a different file, whose locks would exclude no other client.
+pub(super) fn strip_and_check(text: &str) -> Result<&str> {
     if text.len() > MAX_BYTES {
         return Err(Error::invalid(
             format!("the URL has {} bytes", text.len()),
             "give a URL of at most 65,536 bytes",
         ));
     }
-    let url = stripped(text);
+    let url = strip_wrapping(text);
     if url.is_empty() {
         return Err(Error::invalid(
             "the URL is empty",
@@ -31,7 +31,7 @@ pub(super) fn bare(text: &str) -> Result<&str> {
     }
     let (_, query) = url.split_once('?').unwrap_or((url, ""));
     let mut values = query.split('&').filter_map(|pair| pair.split_once('='));
-    if values.any(|(_, value)| unquoted(value).is_some()) {
+    if values.any(|(_, value)| unquote(value).is_some()) {
         return Err(Error::invalid(
             "a parameter of the URL is in quotes",
             "remove the quotes, as they would belong to the value",
@@ -51,18 +51,18 @@ pub(super) fn bare(text: &str) -> Result<&str> {
 
 /// Whether a variable is as good as unset: empty, or only blanks and quotes.
 pub(super) fn is_empty(text: &str) -> bool {
-    text.len() <= MAX_BYTES && stripped(text).is_empty()
+    text.len() <= MAX_BYTES && strip_wrapping(text).is_empty()
 }
 
-fn stripped(text: &str) -> &str {
+fn strip_wrapping(text: &str) -> &str {
     let mut url = text.trim_matches(is_blank);
-    while let Some(inner) = unquoted(url) {
+    while let Some(inner) = unquote(url) {
         url = inner.trim_matches(is_blank);
     }
     url
 }
 
-fn unquoted(url: &str) -> Option<&str> {
+fn unquote(url: &str) -> Option<&str> {
     QUOTES.iter().find_map(|&(open, close)| url.strip_prefix(open)?.strip_suffix(close))
 }
 
@@ -70,8 +70,8 @@ fn is_quote(letter: char) -> bool {
     QUOTES.iter().any(|&(open, close)| letter == open || letter == close)
 }
 
-/// Whether a letter is invisible: white space, control characters, marks of byte order and
-/// direction.
+/// Whether a character is invisible: whitespace, a control character, or a byte order or direction
+/// mark.
 fn is_blank(letter: char) -> bool {
     letter.is_whitespace()
         || letter.is_control()
@@ -96,7 +96,7 @@ mod tests {
     use crate::base::error::ErrorKind;
 
     #[test]
-    fn what_stands_around_a_url_is_taken_off() {
+    fn surrounding_whitespace_and_quotes_are_stripped() {
         for text in [
             "redis://h/0",
             " redis://h/0",
@@ -110,13 +110,13 @@ mod tests {
             "“redis://h/0”",
             "redis://h/0\u{a0}\u{200b}\0",
         ] {
-            assert_eq!(bare(text).unwrap(), "redis://h/0", "{text:?}");
+            assert_eq!(strip_and_check(text).unwrap(), "redis://h/0", "{text:?}");
         }
-        assert_eq!(bare("file:/a b.db").unwrap(), "file:/a b.db");
+        assert_eq!(strip_and_check("file:/a b.db").unwrap(), "file:/a b.db");
     }
 
     #[test]
-    fn what_can_be_read_in_two_ways_is_refused() {
+    fn ambiguous_or_empty_urls_are_rejected() {
         let half = ["\"redis://h/0", "redis://h/0'", "'redis://h/0\""];
         let within = [
             "file:/a?prefix='b:'&mode=group",
@@ -127,14 +127,18 @@ mod tests {
         ];
         let empty = ["", " ", "\"\"", "'\r\n'"];
         for text in half.iter().chain(&within).chain(&empty) {
-            assert_eq!(bare(text).unwrap_err().kind(), ErrorKind::InvalidArgument, "{text:?}");
+            assert_eq!(
+                strip_and_check(text).unwrap_err().kind(),
+                ErrorKind::InvalidArgument,
+                "{text:?}"
+            );
         }
         let long = format!("redis://{}", "h".repeat(MAX_BYTES));
-        assert!(bare(&long).unwrap_err().to_string().len() < 200);
+        assert!(strip_and_check(&long).unwrap_err().to_string().len() < 200);
     }
 
     #[test]
-    fn variables_are_told_from_dollars() {
+    fn a_literal_dollar_is_not_a_variable() {
         assert!(["$HOME/a", "/a/${B}", "$(pwd)/a", "a$_b"].iter().all(|part| has_variable(part)));
         assert!(["a$", "$1", "a$/b", "$$"].iter().all(|part| !has_variable(part)));
     }

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::parameters::folded;
+use super::parameters::normalize_name;
 use super::query::has_stray_space;
-use super::{ESCAPES, Host, Secret, decode, parse_hosts, set_tls, show_hosts};
+use super::{ESCAPE_ADVICE, Host, Secret, decode, parse_hosts, set_tls, write_hosts};
 use crate::base::error::{Error, Result};
 use crate::base::tls::TlsOptions;
 
@@ -12,8 +12,8 @@ use crate::base::tls::TlsOptions;
 /// queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// The names of Curator's `InterProcessMutex`. It takes readers and owners of slots for
-    /// exclusive claims.
+    /// The names of Curator's `InterProcessMutex`, which treats readers and slot holders as exclusive
+    /// claims.
     #[default]
     Curator,
     /// The names of Curator's `InterProcessReadWriteLock`.
@@ -31,7 +31,7 @@ pub(crate) enum Access {
     Creator,
 }
 
-/// An ensemble, as a URL says it.
+/// A parsed `ZooKeeper` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ZooKeeperUrl {
     pub(crate) hosts: Vec<Host>,
@@ -48,18 +48,18 @@ pub(crate) struct ZooKeeperUrl {
     pub(crate) tls: TlsOptions,
 }
 
-/// Shows the URL to people, without the password.
+/// Formats the URL for messages, without the password.
 impl fmt::Display for ZooKeeperUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.encrypted { "zookeeper+tls://" } else { "zookeeper://" })?;
-        show_hosts(f, &self.hosts)?;
+        write_hosts(f, &self.hosts)?;
         f.write_str(&self.chroot)
     }
 }
 
-const FORM: &str = "write zookeeper://user:password@host1:2181,host2:2181/path";
+const SYNTAX_ADVICE: &str = "write zookeeper://user:password@host1:2181,host2:2181/path";
 
-/// Reads a URL; `None` if it is of another kind.
+/// Parses a `ZooKeeper` URL; `None` for another scheme.
 pub(super) fn parse(url: &str) -> Result<Option<ZooKeeperUrl>> {
     let Some((scheme, rest)) = url.split_once("://") else { return Ok(None) };
     let encrypted = match scheme.to_ascii_lowercase().as_str() {
@@ -68,13 +68,14 @@ pub(super) fn parse(url: &str) -> Result<Option<ZooKeeperUrl>> {
         _ => return Ok(None),
     };
     if has_stray_space(rest) || rest.contains('#') {
-        return Err(Error::invalid("the URL has a space or a # in it", ESCAPES));
+        return Err(Error::invalid("the URL has a space or a # in it", ESCAPE_ADVICE));
     }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     if path.contains('@') || query.contains('@') {
-        // Checked before any part is repeated in an error: the part may be half a password.
-        return Err(Error::invalid("the URL has an @ after its / or ?", ESCAPES));
+        // Check this first: later errors quote parts of the URL, which could then be parts of a
+        // password.
+        return Err(Error::invalid("the URL has an @ after its / or ?", ESCAPE_ADVICE));
     }
     let (login, hosts) = match authority.rsplit_once('@') {
         Some((login, hosts)) => (Some(read_login(login)?), hosts),
@@ -86,9 +87,9 @@ pub(super) fn parse(url: &str) -> Result<Option<ZooKeeperUrl>> {
             "write the path once, after the last host (a comma in the path is written as %2C)",
         ));
     }
-    let usual_port = if encrypted { 2281 } else { 2181 };
+    let default_port = if encrypted { 2281 } else { 2181 };
     let mut parsed = ZooKeeperUrl {
-        hosts: parse_hosts(hosts, usual_port, FORM)?,
+        hosts: parse_hosts(hosts, default_port, SYNTAX_ADVICE)?,
         chroot: read_chroot(path)?,
         access: if login.is_some() { Access::Creator } else { Access::Open },
         login,
@@ -103,7 +104,7 @@ pub(super) fn parse(url: &str) -> Result<Option<ZooKeeperUrl>> {
 
 fn read_login(text: &str) -> Result<Secret> {
     if text.contains('@') {
-        return Err(Error::invalid("the URL's user or password has an unescaped @", ESCAPES));
+        return Err(Error::invalid("the URL's user or password has an unescaped @", ESCAPE_ADVICE));
     }
     let (user, password) = text.split_once(':').unwrap_or_default();
     let (user, password) = (decode(user)?, decode(password)?);
@@ -146,7 +147,7 @@ fn read_query(query: &str, parsed: &mut ZooKeeperUrl) -> Result<()> {
         seen.push(name);
         let value = decode(value)?;
         match (name, value.as_str()) {
-            _ if folded(name) == "prefix" => parsed.prefix = Some(value),
+            _ if normalize_name(name) == "prefix" => parsed.prefix = Some(value),
             ("layout", "curator") => parsed.layout = Layout::Curator,
             ("layout", "curator-rw") => parsed.layout = Layout::CuratorReadWrite,
             ("layout", "kazoo") => parsed.layout = Layout::Kazoo,
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ensemble_is_read_with_all_that_may_be_said_of_it() {
+    fn all_parts_of_an_ensemble_url_are_parsed() {
         let url = read("zookeeper://me:p%40ss@h1:1,h2,[::1]:3/app/locks/?layout=kazoo&prefix=a%3A");
         let host = |name: &str, port| (name.to_owned(), port);
         assert_eq!(url.hosts, [host("h1", 1), host("h2", 2181), host("::1", 3)]);
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_without_repeating_a_password() {
+    fn invalid_urls_are_rejected_without_showing_the_password() {
         for url in [
             "zookeeper://",
             "zookeeper://h,",

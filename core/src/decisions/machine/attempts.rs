@@ -1,85 +1,90 @@
-//! Taking a lock: the first attempt, and what follows from its answer.
+//! Sends the first attempt at a lock, and handles its response.
 
 use std::sync::Arc;
 
-use super::{Answered, Ask, Lock, Machine, Order, Purpose, why};
-use crate::backend::{Answer, Claim};
+use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
-use crate::decisions::attempt::{Decision, Patience};
+use crate::decisions::attempt::{Decision, WaitLimit};
+use crate::protocol::{Answer, Claim};
 
-/// A caller that wants a lock.
+/// The party on whose behalf a lock is acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Caller {
-    /// A call of the host's.
+    /// An acquire call from the host.
     Call(u32),
-    /// The same, which notes that a job is done: it takes the lock that says so.
-    Mark(u32),
-    /// The client itself, for a lock that lingers: its number there.
+    /// A `mark_done` call from the host, which acquires the job's done marker.
+    DoneMarker(u32),
+    /// The client itself, acquiring the outer lease of the lingering lock with this id.
     Outer(u32),
 }
 
-/// How a caller's first attempt hears of its grant.
+/// How the grant message for a caller's first attempt reaches the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Hearing {
-    /// Whether messages about grants arrive: only then it may join the queue.
-    pub(crate) arrives: bool,
-    /// As [`Claim::heard_by`].
-    pub(crate) by: u32,
-    /// Whether the holder would be notified of a loss. A lazy client is not before its first renewal.
+pub(crate) struct GrantChannel {
+    /// Whether the client is subscribed to grant messages. Only then may the attempt join the
+    /// queue.
+    pub(crate) is_subscribed: bool,
+    /// The listener that receives the message; see [`Claim::listener`].
+    pub(crate) listener: u32,
+    /// Whether the server would notify the holder of a loss. False for a lazy client until its
+    /// first renewal.
     pub(crate) reports_losses: bool,
 }
 
-impl Hearing {
-    /// The hearing of a further attempt for the same call, which the engine makes.
-    pub(super) fn of_engine(self) -> Self {
+impl GrantChannel {
+    /// The channel for a further attempt of the same call, which the engine sends.
+    pub(super) fn for_engine(self) -> Self {
         Self { reports_losses: self.reports_losses, ..Self::default() }
     }
 }
 
-impl Default for Hearing {
+impl Default for GrantChannel {
     fn default() -> Self {
-        Self { arrives: true, by: 0, reports_losses: true }
+        Self { is_subscribed: true, listener: 0, reports_losses: true }
     }
 }
 
-/// One wish for a lock, from its first attempt on.
+/// The acquire of one lock, from its first request until it is granted or fails.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Attempt {
     pub(super) lock: Arc<Lock>,
-    patience: Patience,
+    wait_limit: WaitLimit,
     since: Moment,
     claim: Arc<Claim>,
-    /// Its number among the waiters. A caller that may wait is one of them from the start: the message about the grant may come
-    /// before the answer.
+    /// The id in the wait table. A caller that may queue enters the table at the start, since the
+    /// grant message may arrive before the response.
     waiter: Option<u64>,
-    /// The request that is under way; `None` once the wait loop looks after it, or while it is held back.
-    request: Option<u64>,
-    /// The listener that it has named.
+    /// The request in flight; `None` once the wait loop has taken over, or while the attempt is
+    /// held back.
+    request_id: Option<u64>,
+    /// The listener that the request named for its grant message.
     listener: u32,
-    /// As [`Hearing::reports_losses`].
+    /// As [`GrantChannel::reports_losses`].
     reports_losses: bool,
-    /// Whether that is the second one with this token. The first may still be on its way, too.
-    repeated: bool,
-    /// Of a single attempt: the leases of its lock whose release was unconfirmed when it began.
-    behind: Vec<u32>,
+    /// Whether the request is a retry with the same token. The first request may still be in
+    /// flight.
+    is_retry: bool,
+    /// For a single attempt, this client's leases on the lock whose release was unconfirmed at the
+    /// start.
+    unconfirmed_releases: Vec<u32>,
 }
 
 impl Machine {
-    /// Begins to take a lock for a caller that has wanted it since then.
-    pub(super) fn begin(
+    /// Starts to acquire a lock with a new token. The wait limit counts from `since`.
+    pub(super) fn begin_attempt(
         &mut self,
         caller: Caller,
         lock: &Arc<Lock>,
-        patience: Patience,
+        wait_limit: WaitLimit,
         since: Moment,
-        hearing: Hearing,
+        grant_channel: GrantChannel,
     ) {
         let claim = self.next_token(caller).map(|token| lock.claim(token));
-        self.begin_claim(caller, lock, claim, patience, since, hearing);
+        self.begin_claim(caller, lock, claim, wait_limit, since, grant_channel);
     }
 
     /// A token for a new attempt. Fails once the client is closed.
@@ -87,178 +92,201 @@ impl Machine {
         self.check_open_for(caller).and_then(|()| self.tokens.next())
     }
 
-    /// As [`begin`](Self::begin), with this claim.
+    /// As [`begin_attempt`](Self::begin_attempt), with this claim.
     pub(super) fn begin_claim(
         &mut self,
         caller: Caller,
         lock: &Arc<Lock>,
         claim: Result<Claim>,
-        patience: Patience,
+        wait_limit: WaitLimit,
         since: Moment,
-        hearing: Hearing,
+        grant_channel: GrantChannel,
     ) {
         let claim = match claim {
-            Ok(claim) => Arc::new(Claim { heard_by: hearing.by, ..claim }),
-            Err(error) => return self.ended(caller, Err(error.at(&lock.name))),
+            Ok(claim) => Arc::new(Claim { listener: grant_channel.listener, ..claim }),
+            Err(error) => return self.handle_lock_outcome(caller, Err(error.at(&lock.name))),
         };
-        let waiter = patience
-            .queues(hearing.arrives)
-            .then(|| self.waits.table.enter(&claim, caller, patience.until(since), self.now));
-        let behind =
-            if patience.waits() { Vec::new() } else { self.unconfirmed.of(&lock.name).to_vec() };
+        let waiter = wait_limit
+            .queues(grant_channel.is_subscribed)
+            .then(|| self.add_waiter(&claim, caller, wait_limit.until(since)));
+        let unconfirmed_releases = if wait_limit.waits() {
+            Vec::new()
+        } else {
+            self.unconfirmed.leases_of(&lock.name).to_vec()
+        };
         let attempt = Attempt {
             lock: lock.clone(),
-            patience,
+            wait_limit,
             since,
             claim,
             waiter,
-            request: None,
-            listener: hearing.by,
-            reports_losses: hearing.reports_losses,
-            repeated: false,
-            behind,
+            request_id: None,
+            listener: grant_channel.listener,
+            reports_losses: grant_channel.reports_losses,
+            is_retry: false,
+            unconfirmed_releases,
         };
-        self.attempt(caller, attempt);
+        self.send_attempt(caller, attempt);
     }
 
-    /// A call's own attempt has named this listener.
+    /// Records the listener that a call's own attempt actually named.
     pub(crate) fn set_listener(&mut self, call: u32, listener: u32) {
         if let Some(attempt) = self.attempts.get_mut(&Caller::Call(call)) {
             attempt.listener = listener;
         }
     }
 
-    fn attempt(&mut self, caller: Caller, mut attempt: Attempt) {
+    fn send_attempt(&mut self, caller: Caller, mut attempt: Attempt) {
         let deadline = self.attempt_deadline(&attempt);
         let claim = attempt.claim.clone();
-        let ask = Ask::Attempt { claim: claim.clone(), queue: attempt.waiter.is_some() };
-        attempt.request = Some(self.ask(Purpose::Attempt { caller, claim }, ask, deadline));
+        let request = Request::Attempt { claim: claim.clone(), queue: attempt.waiter.is_some() };
+        attempt.request_id =
+            Some(self.send_request(ReplyTo::Attempt { caller, claim }, request, deadline));
         self.attempts.insert(caller, attempt);
     }
 
     fn attempt_deadline(&self, attempt: &Attempt) -> Moment {
-        let answer = self.answer_time(attempt.claim.ttl());
-        attempt.patience.deadline(attempt.since, self.now, answer)
+        let timeout = self.timeout_for(attempt.claim.ttl());
+        attempt.wait_limit.deadline(attempt.since, self.now, timeout)
     }
 
-    /// An attempt was answered, or there is no answer.
-    pub(super) fn attempted(
+    /// Handles the response to an attempt, or the failure of its request.
+    pub(super) fn handle_attempt_response(
         &mut self,
         caller: Caller,
         claim: &Arc<Claim>,
-        answer: Result<Answered>,
+        response: Result<Response>,
     ) {
-        // Otherwise a message has ended it, or the caller has given up.
-        let is_asked =
-            |attempt: &Attempt| attempt.request.is_some() && attempt.claim.token == claim.token;
-        if !self.attempts.get(&caller).is_some_and(is_asked) {
+        // Ignore a stale response: a grant message has ended the attempt, or the caller has given
+        // up.
+        let is_current =
+            |attempt: &Attempt| attempt.request_id.is_some() && attempt.claim.token == claim.token;
+        if !self.attempts.get(&caller).is_some_and(is_current) {
             return;
         }
         let Some(mut attempt) = self.attempts.remove(&caller) else { return };
-        attempt.request = None;
-        let answer: Result<Answer> = match answer {
-            Ok(Answered::Attempt(answer)) => Ok(answer),
-            answer => Err(why(answer)),
+        attempt.request_id = None;
+        let response: Result<Answer> = match response {
+            Ok(Response::Attempt(response)) => Ok(response),
+            response => Err(why(response)),
         };
-        match attempt.patience.decide(answer, attempt.repeated) {
-            Decision::Granted { grant, valid_until, straggler } => {
-                let straggler = self.end_claimed_offer(caller, claim.token) || straggler;
-                let lease = self.keep(&attempt.lock, claim.clone(), grant, valid_until, straggler);
+        match attempt.wait_limit.decide(response, attempt.is_retry) {
+            Decision::Granted { grant, valid_until, maybe_in_flight } => {
+                let maybe_in_flight =
+                    self.end_claimed_offer(caller, claim.token) || maybe_in_flight;
+                let lease = self.create_lease(
+                    &attempt.lock,
+                    claim.clone(),
+                    grant,
+                    valid_until,
+                    maybe_in_flight,
+                );
                 if !attempt.reports_losses {
                     self.confirm_soon(&claim.token);
                 }
-                // The lease is known before the token is forgotten here: a late message about the grant must find it.
+                // The lease exists before the token leaves the wait table, so a late grant message
+                // finds it.
                 if let Some(waiter) = attempt.waiter {
                     self.waits.table.end_with_lease(waiter, || ());
                 }
-                self.ended(caller, Ok(Some(lease)));
+                self.handle_lock_outcome(caller, Ok(Some(lease)));
             }
             Decision::Busy { withdraw } => {
                 if withdraw {
                     self.withdraw(claim.clone(), true, self.now);
                 }
                 let deadline = self.attempt_deadline(&attempt);
-                if attempt.behind.is_empty() || deadline <= self.now {
-                    return self.ended(caller, Ok(None));
+                if attempt.unconfirmed_releases.is_empty() || deadline <= self.now {
+                    return self.handle_lock_outcome(caller, Ok(None));
                 }
-                let behind = std::mem::take(&mut attempt.behind);
+                let unconfirmed_releases = std::mem::take(&mut attempt.unconfirmed_releases);
                 self.attempts.insert(caller, attempt);
-                self.hold_back(caller, &claim.name, behind, deadline);
+                self.hold_back(caller, &claim.name, unconfirmed_releases, deadline);
             }
-            Decision::Wait(answer) => self.go_on_waiting(caller, attempt, &answer),
-            Decision::Again(_) if self.now < self.attempt_deadline(&attempt) => {
-                attempt.repeated = true;
-                self.attempt(caller, attempt);
+            Decision::Wait(response) => self.start_waiting(caller, attempt, &response),
+            Decision::Retry(_) if self.now < self.attempt_deadline(&attempt) => {
+                attempt.is_retry = true;
+                self.send_attempt(caller, attempt);
             }
-            Decision::Again(error) => self.attempt_failed(caller, attempt, error, true),
+            Decision::Retry(error) => {
+                let timeout = self.timeout_for(claim.ttl());
+                let Some(time) = attempt.wait_limit.time_lost(attempt.since, self.now, timeout)
+                else {
+                    return self.fail_attempt(caller, attempt, error, true);
+                };
+                (attempt.wait_limit, attempt.since) = (WaitLimit::Once(time), self.now);
+                attempt.is_retry = true;
+                self.send_attempt(caller, attempt);
+            }
             Decision::Failed { error, withdraw } => {
-                self.attempt_failed(caller, attempt, error, withdraw);
+                self.fail_attempt(caller, attempt, error, withdraw);
             }
         }
     }
 
-    /// Makes a single attempt again that was held back. Its answer is the last.
-    pub(super) fn try_again(&mut self, caller: Caller) {
+    /// Retries a single attempt that was held back. The retry is never held back again.
+    pub(super) fn retry_attempt(&mut self, caller: Caller) {
         self.stop_holding_back(caller);
-        let Some(Attempt { lock, claim, patience, since, reports_losses, .. }) =
+        let Some(Attempt { lock, claim, wait_limit, since, reports_losses, .. }) =
             self.attempts.remove(&caller)
         else {
             return;
         };
         let claim = self.next_token(caller).map(|token| claim.with_token(token, claim.ticket));
-        let hearing = Hearing { reports_losses, ..Hearing::default() };
-        self.begin_claim(caller, &lock, claim, patience, since, hearing);
+        let grant_channel = GrantChannel { reports_losses, ..GrantChannel::default() };
+        self.begin_claim(caller, &lock, claim, wait_limit, since, grant_channel);
         if let Some(attempt) = self.attempts.get_mut(&caller) {
-            attempt.behind.clear();
+            attempt.unconfirmed_releases.clear();
         }
     }
 
-    /// The wait loop looks after it from here on.
-    fn go_on_waiting(&mut self, caller: Caller, mut attempt: Attempt, answer: &Result<Answer>) {
-        self.note_answer(caller, answer);
-        self.replace_if_queued(caller, answer);
-        let (until, listener) = (attempt.patience.until(attempt.since), attempt.listener);
-        let table = &mut self.waits.table;
-        let waiter = *attempt
-            .waiter
-            .get_or_insert_with(|| table.enter(&attempt.claim, caller, until, self.now));
+    /// Hands an attempt that was not granted to the wait loop.
+    fn start_waiting(&mut self, caller: Caller, mut attempt: Attempt, response: &Result<Answer>) {
+        self.note_queued(caller, response);
+        self.replace_if_queued(caller, response);
+        let (until, listener) = (attempt.wait_limit.until(attempt.since), attempt.listener);
+        let waiter =
+            *attempt.waiter.get_or_insert_with(|| self.add_waiter(&attempt.claim, caller, until));
         self.attempts.insert(caller, attempt);
+        let table = &mut self.waits.table;
         table.set_listener(waiter, listener);
-        let effects = table.hand_to_engine(waiter, answer, self.now, || self.tokens.next());
-        self.carry_out(effects);
+        let effects = table.hand_to_engine(waiter, response, self.now, || self.tokens.next());
+        self.apply_wait_effects(effects);
     }
 
-    fn attempt_failed(&mut self, caller: Caller, attempt: Attempt, error: Error, withdraw: bool) {
+    fn fail_attempt(&mut self, caller: Caller, attempt: Attempt, error: Error, withdraw: bool) {
         let effect = attempt.waiter.and_then(|waiter| self.waits.table.give_up(waiter));
-        self.carry_out(effect);
+        self.apply_wait_effects(effect);
         let error = error.at(&attempt.lock.name);
-        // A mark that the server has taken after all says the truth, and the next attempt may have found it.
-        if withdraw && !matches!(caller, Caller::Mark(_)) {
-            // An error that won't pass is the server's answer, so that request is not on its way.
-            let straggling = attempt.repeated || error.is_retryable();
-            self.withdraw(attempt.claim, straggling, self.now);
+        // Never withdraw a done marker: it is true if the server stored it, and others may have
+        // seen it.
+        if withdraw && !matches!(caller, Caller::DoneMarker(_)) {
+            // A refusal or a permanent error is a response, so that request is no longer in flight.
+            let maybe_in_flight = attempt.is_retry || error.is_retryable() && !error.is_refusal();
+            self.withdraw(attempt.claim, maybe_in_flight, self.now);
         }
-        self.ended(caller, Err(error));
+        self.handle_lock_outcome(caller, Err(error));
     }
 
-    /// A wish is over, as a message or the wait loop says.
+    /// Removes the attempt of a caller whose wait was ended by a grant message or by the wait loop.
     pub(super) fn end_wait(&mut self, caller: Caller) -> Option<Attempt> {
         let attempt = self.attempts.remove(&caller)?;
-        if let Some(request) = attempt.request {
-            self.orders.push_back(Order::Forget(request));
+        if let Some(request_id) = attempt.request_id {
+            self.actions.push_back(Action::IgnoreResponse(request_id));
         }
         Some(attempt)
     }
 
-    /// A call's own attempt is over without an answer, because nobody wants it any more: its connection has undone it.
+    /// Handles a call's own attempt that was dropped before its response. Its connection has
+    /// already sent the cancel.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn drop_attempt(&mut self, call: u32, now: Moment) {
         self.now = now;
         let caller = Caller::Call(call);
         if let Some(attempt) = self.attempts.get_mut(&caller) {
-            attempt.request = None;
-            if attempt.repeated {
-                // The first request may come after that.
+            attempt.request_id = None;
+            if attempt.is_retry {
+                // The first request may reach the server after that cancel.
                 let claim = attempt.claim.clone();
                 self.withdraw(claim, true, now);
             }
@@ -266,26 +294,26 @@ impl Machine {
         self.give_up(call, now);
     }
 
-    /// Nobody wants it any more; whether somebody did.
+    /// Cancels a caller's attempt and its wait. Returns false if there was none.
     pub(super) fn give_up_attempt(&mut self, caller: Caller) -> bool {
         let Some(attempt) = self.attempts.remove(&caller) else { return false };
-        let Attempt { claim, waiter, request, repeated, .. } = attempt;
+        let Attempt { claim, waiter, request_id, is_retry, .. } = attempt;
         self.stop_holding_back(caller);
         if planted_bug::is_active(PlantedBug::CancelElsewhere)
-            && let Some(request) = request
+            && let Some(request_id) = request_id
         {
-            self.orders.push_back(Order::Forget(request));
+            self.actions.push_back(Action::IgnoreResponse(request_id));
             self.withdraw(claim, false, self.now);
-        } else if let Some(request) = request {
-            let purpose = Purpose::Undo { claim: claim.clone() };
-            self.orders.push_back(Order::GiveUp { request, purpose });
-            if repeated {
-                // The first request may come after that.
+        } else if let Some(request_id) = request_id {
+            let reply_to = ReplyTo::Cancel { claim: claim.clone() };
+            self.actions.push_back(Action::Cancel { request_id, reply_to });
+            if is_retry {
+                // The first request may reach the server after the cancel.
                 self.withdraw(claim, true, self.now);
             }
         }
         let effect = waiter.and_then(|waiter| self.waits.table.give_up(waiter));
-        self.carry_out(effect);
+        self.apply_wait_effects(effect);
         true
     }
 }

@@ -1,26 +1,27 @@
-//! Closing a client: its waits end, its leases may go on for a time of grace, and what is left is released.
+//! Closes a client: ends its waits, lets leases continue for a grace period, then releases the
+//! rest.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Machine, Order};
+use super::{Action, Machine};
 use crate::base::clock::Moment;
-use crate::base::error::LossReason;
-use crate::base::remark::Remark;
+use crate::base::error::{Error, LossReason};
+use crate::base::log_record::LogRecord;
 
-/// How long closing waits for the server, after the time of grace.
-const CLOSE_TIME: Duration = Duration::from_secs(1);
-/// So many leases that are left get a warning of their own.
-const NAMED: usize = 5;
+/// How long closing waits for the server after the grace period.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many unreleased leases get a separate warning.
+const MAX_NAMED: usize = 5;
 
-/// The warnings about the leases of these locks, which may be thousands.
-fn not_released<'a>(mut locks: impl Iterator<Item = &'a Arc<str>>) -> Vec<Remark> {
+/// Builds the warnings about unreleased locks. There may be thousands, so most are only counted.
+fn unreleased_warnings<'a>(mut locks: impl Iterator<Item = &'a Arc<str>>) -> Vec<LogRecord> {
     let text = "a lease could not be released at close, and ends at its TTL";
     let mut warnings: Vec<_> =
-        locks.by_ref().take(NAMED).map(|lock| Remark::warning(text).of(lock)).collect();
+        locks.by_ref().take(MAX_NAMED).map(|lock| LogRecord::warning(text).of(lock)).collect();
     let more = locks.count();
     if more > 0 {
-        warnings.push(Remark::warning(format!("further leases not released at close: {more}")));
+        warnings.push(LogRecord::warning(format!("further leases not released at close: {more}")));
     }
     warnings
 }
@@ -28,95 +29,98 @@ fn not_released<'a>(mut locks: impl Iterator<Item = &'a Arc<str>>) -> Vec<Remark
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Closing {
-    stage: Stage,
-    /// The calls that wait for the end.
+    stage: CloseStage,
+    /// The `close` calls that wait for the client to be closed.
     calls: Vec<u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
-enum Stage {
+enum CloseStage {
     /// Holders may release their leases themselves.
     Grace {
         until: Moment,
     },
-    /// The server is to hear of the rest.
-    GivingBack {
+    /// The remaining leases are being released, and the remaining claims withdrawn.
+    Releasing {
         until: Moment,
     },
     /// The host closes the connections.
-    Shutting,
+    Disconnecting,
     Closed,
 }
 
 impl Closing {
-    pub(super) fn lets_leases_go_on(&self) -> bool {
-        matches!(self.stage, Stage::Grace { .. })
+    pub(super) fn is_in_grace_period(&self) -> bool {
+        matches!(self.stage, CloseStage::Grace { .. })
     }
 
-    pub(super) fn next(&self) -> Moment {
+    pub(super) fn next_deadline(&self) -> Moment {
         match self.stage {
-            Stage::Grace { until } | Stage::GivingBack { until } => until,
-            Stage::Shutting | Stage::Closed => Moment::NEVER,
+            CloseStage::Grace { until } | CloseStage::Releasing { until } => until,
+            CloseStage::Disconnecting | CloseStage::Closed => Moment::NEVER,
         }
     }
 }
 
 impl Machine {
-    /// Begins nothing new from here on, ends every wait with `Closed`, and lets leases go on for this time of grace.
-    /// What is held then is released, and the connections are closed, in at most 1 s. To be called again shortens the
-    /// grace.
+    /// Rejects new calls, ends every wait with `Closed`, and lets leases continue for `grace`. Then
+    /// it releases the remaining leases and closes the connections, within 1 s. A further call can
+    /// shorten the grace period.
     pub(crate) fn close(&mut self, call: u32, grace: Duration, now: Moment) {
         self.now = now;
         let until = now + grace;
         if let Some(closing) = &mut self.closing {
             closing.calls.push(call);
-            if let Stage::Grace { until: before } = &mut closing.stage {
+            if let CloseStage::Grace { until: before } = &mut closing.stage {
                 *before = until.min(*before);
             }
         } else {
-            self.closing = Some(Closing { stage: Stage::Grace { until }, calls: vec![call] });
+            self.closing = Some(Closing { stage: CloseStage::Grace { until }, calls: vec![call] });
             self.end_waits();
         }
     }
 
-    /// Every connection is closed.
-    pub(crate) fn has_shut(&mut self) {
+    /// Handles the host's report that every connection is closed.
+    pub(crate) fn handle_shutdown(&mut self) {
         if let Some(closing) = &mut self.closing {
-            closing.stage = Stage::Closed;
+            closing.stage = CloseStage::Closed;
         }
     }
 
     fn end_waits(&mut self) {
         self.close_lingering();
-        self.end_wishes();
+        self.fail_acquires();
         let effects = self.waits.table.close();
-        self.carry_out(effects);
+        self.apply_wait_effects(effects);
     }
 
-    /// Takes the next step if it is time; false if it is not, or there is none.
-    pub(super) fn go_on_closing(&mut self, is_awaited: bool) -> bool {
+    /// Advances to the next stage of closing. Returns false if no step is due.
+    pub(super) fn advance_closing(&mut self, has_requests_in_flight: bool) -> bool {
         let now = self.now;
-        let is_awaited = is_awaited || !self.orders.is_empty();
+        let has_requests_in_flight = has_requests_in_flight || !self.actions.is_empty();
         let Some(closing) = &mut self.closing else { return false };
         match closing.stage {
-            Stage::Grace { until } if now >= until || !self.leases.any_held() => {
-                closing.stage = Stage::GivingBack { until: now + CLOSE_TIME };
+            CloseStage::Grace { until } if now >= until || !self.leases.any_held() => {
+                closing.stage = CloseStage::Releasing { until: now + CLOSE_TIMEOUT };
                 for lease in self.leases.held() {
-                    self.lose(lease, LossReason::Closed);
+                    self.mark_lost(lease, LossReason::Closed);
                     self.release_unawaited(lease);
                 }
             }
-            Stage::GivingBack { until }
-                if now >= until || !(self.chores.is_busy() || is_awaited) =>
+            CloseStage::Releasing { until }
+                if now >= until || !(self.background_jobs.is_busy() || has_requests_in_flight) =>
             {
-                closing.stage = Stage::Shutting;
-                self.remarks.extend(not_released(self.chores.unreleased()));
+                closing.stage = CloseStage::Disconnecting;
+                self.log_records.extend(unreleased_warnings(self.background_jobs.unreleased()));
+                for lease in self.background_jobs.unreleased_leases() {
+                    self.end_release_wait(lease, Err(Error::closed()));
+                }
                 // The process may end before the next summary is due.
-                self.warnings.sum_up(Moment::NEVER, &mut self.remarks);
-                self.orders.push_back(Order::Shut { until });
+                self.warnings.log_summaries(Moment::NEVER, &mut self.log_records);
+                self.actions.push_back(Action::Shutdown { until });
             }
-            Stage::Closed if !closing.calls.is_empty() => {
+            CloseStage::Closed if !closing.calls.is_empty() => {
                 for call in std::mem::take(&mut closing.calls) {
                     self.done(call);
                 }
@@ -132,11 +136,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_of_leases_that_are_left_make_a_few_warnings() {
+    fn many_unreleased_leases_cause_only_a_few_warnings() {
         let locks: Vec<Arc<str>> = (0..1000).map(|number| number.to_string().into()).collect();
-        let warnings = not_released(locks.iter());
-        assert_eq!(warnings.len(), NAMED + 1);
-        assert!(format!("{:?}", warnings[NAMED]).contains("at close: 995"));
-        assert_eq!(not_released(locks[..NAMED].iter()).len(), NAMED);
+        let warnings = unreleased_warnings(locks.iter());
+        assert_eq!(warnings.len(), MAX_NAMED + 1);
+        assert!(format!("{:?}", warnings[MAX_NAMED]).contains("at close: 995"));
+        assert_eq!(unreleased_warnings(locks[..MAX_NAMED].iter()).len(), MAX_NAMED);
     }
 }

@@ -1,4 +1,4 @@
-//! Leases: kept, renewed, lost, released.
+//! The machine's leases, and the host's calls on them: check, renew, release and abandon.
 
 mod keeping;
 mod resumption;
@@ -7,26 +7,29 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::resumption::Origin;
-use super::meter::{Aside, Holding, Meter};
+use self::resumption::ResumeState;
+use super::meter::{HoldTimes, Meter, Unhashed};
 use super::numbered::Numbered;
-use super::{Answered, Ask, Event, Lock, Machine, Purpose, Servers, earliest};
-use crate::backend::{Claim, Granted, Released};
+use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::log_record::LogRecord;
 #[cfg(not(target_family = "wasm"))]
 use crate::base::options::MAX_TTL;
 use crate::base::planted_bug::{self, PlantedBug};
-use crate::base::remark::Remark;
 use crate::base::token::Token;
-use crate::decisions::lease_schedule::{LeaseSchedule, LeaseTimes, RenewalOutcome, answer_time};
-use crate::decisions::lease_state::{LeaseEvent, LeaseState, Phase};
-use crate::decisions::marks;
+use crate::decisions::done_markers;
+use crate::decisions::lease_schedule::{
+    LeaseSchedule, LeaseTimes, RenewalOutcome, renewal_timeout,
+};
+use crate::decisions::lease_state::{LeaseEvent, LeasePhase, LeaseState};
 use crate::decisions::release::ReleaseOutcome;
-use crate::decisions::replica_tries::enough;
+use crate::decisions::replica_tries::check_replicas;
+use crate::decisions::urgency::Urgency;
+use crate::protocol::{Claim, Granted, Released};
 
-/// So many leases are remembered that were ended before we had heard of their grant.
-const ENDED: usize = 64;
+/// How many leases are remembered that the server ended before the client learned of their grant.
+const MAX_EARLY_ENDS: usize = 64;
 
 /// One holding of a lock.
 #[derive(Clone, Debug)]
@@ -37,143 +40,145 @@ struct Lease {
     claim: Arc<Claim>,
     grant: Granted,
     state: LeaseState,
-    /// How long it lasts without a renewal.
+    /// How long the lease lasts without a renewal.
     lasts: Duration,
     renews: bool,
-    /// Whether it is the end of its TTL, and not of `max_hold`, that ends it in any case.
-    lapses: bool,
-    /// Whether a request with its token may still be on its way.
-    straggler: bool,
-    /// Those who want it to be renewed now.
-    renewing: Vec<Renewing>,
-    /// The call that has it released, and until when that waits for the answer.
-    releasing: Option<(u32, Moment)>,
-    /// Whether the host has its number.
-    is_known: bool,
-    /// How many replicas had it when it was acquired.
+    /// Whether `state.ends_at` comes from the TTL rather than from `max_hold`.
+    ends_by_ttl: bool,
+    /// Whether a request with the lease's token may still reach the server.
+    maybe_in_flight: bool,
+    /// The calls that wait for a manual renewal.
+    renew_calls: Vec<RenewCall>,
+    /// The call that waits for the release, and its deadline.
+    release_call: Option<(u32, Moment)>,
+    /// Whether the host still has a handle to the lease.
+    has_handle: bool,
+    /// How many replicas had the lease when it was acquired.
     replicas: u32,
     job: Job,
-    /// Those of the locks that were taken together with its own, until somebody asks for them.
+    /// The leases that were acquired together with this one, until the host takes them.
     others: VecDeque<u32>,
-    /// Set if its lock lingers, and the client's own lease lasts longer than this call's.
-    part: Option<Part>,
-    /// Whether it only reserves a lock with a fixed expiry, until its caller claims that.
+    /// Set if the lock lingers, so that this lease is backed by the client's outer lease.
+    sublease: Option<SubLease>,
+    /// Whether the lease only reserves a lock with a fixed expiry, until the caller claims it.
     is_offer: bool,
-    /// The place that its caller had in the queue; 0 for none.
+    /// The place that the caller had in the queue; 0 for none.
     ticket: u64,
-    /// Set while its acquire can be resumed.
-    origin: Option<Origin>,
-    holding: Aside<Holding>,
+    /// Set while the lease's acquire can be resumed.
+    resume_state: Option<ResumeState>,
+    holding: Unhashed<HoldTimes>,
 }
 
-/// A call that wants a lease to be renewed.
+/// A call that waits for a manual renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Renewing {
+struct RenewCall {
     call: u32,
-    /// The lease that it has: of a lock that lingers, a part of the one that is renewed.
+    /// The caller's lease. For a lingering lock, the lease that is renewed is its outer lease.
     lease: u32,
-    /// Until when it waits.
+    /// The call's deadline.
     until: Moment,
-    /// Whether a request for it is under way.
-    is_asked: bool,
+    /// Whether a renewal was sent for this call.
+    is_sent: bool,
 }
 
-/// What a call has of a lock that lingers.
+/// Links a caller's lease on a lingering lock (a sub-lease) to the client's outer lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Part {
-    /// The client's lease.
-    pub(super) of: u32,
-    /// The number of the lock among those that linger.
+pub(super) struct SubLease {
+    /// The id of the outer lease.
+    pub(super) outer: u32,
+    /// The id of the lingering lock.
     pub(super) lock: u32,
-    /// The number of the holder there.
+    /// The holder's id in the lock's linger table.
     pub(super) holder: u64,
 }
 
-/// What stays the same of a lease.
+/// The properties of a lease that never change.
 #[cfg(not(target_family = "wasm"))]
 #[derive(Debug)]
-pub(crate) struct Facts {
-    /// What the server knows the lease by, or the client's own of which it is a part.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(crate) struct LeaseInfo {
+    /// The lease's claim, or the outer lease's claim if the lock lingers.
     pub(crate) claim: Arc<Claim>,
-    /// How many replicas had it when it was acquired, if its lock asks for any.
+    /// How many replicas had the lease when it was acquired; 0 without `min_replicas`.
     pub(crate) replicas: u32,
-    /// How long its caller was in the queue.
+    /// How long the caller waited in the queue.
     pub(crate) waited: Duration,
-    /// Whether the job was done before that was to run under it.
+    /// Whether the lease's `once` job was already done.
     pub(crate) is_done: bool,
-    /// Whether its lock lingers, so that its release needs no request.
-    pub(crate) is_part: bool,
-    /// Whether the end of its scope waits for the server's answer.
+    /// Whether the lock lingers, so that the release needs no request.
+    pub(crate) is_sublease: bool,
+    /// Whether the end of the lease's scope waits for the server's response.
     pub(crate) confirms: bool,
+    /// Whether a release waits for its retries during an outage.
+    pub(crate) awaits_retries: bool,
 }
 
-/// What a lease says of a job that runs once.
+/// The status of the `once` job that runs under a lease.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 enum Job {
-    /// It is not of such a job.
+    /// The lease has no such job.
     None,
-    /// It is to be done under this lease of this lock, and remembered from its start on.
+    /// The job runs under this lease. Its `keep` time counts from `begun`.
     ToDo { lock: Arc<Lock>, begun: Moment, is_marked: bool },
-    /// It was done before, and there is nothing left to do.
+    /// The job was already done when the lease was acquired.
     Done,
 }
 
 impl Job {
-    /// Whether the job is recorded as done. No host runs it again, so its release succeeds even
-    /// if the lease is lost.
+    /// Whether the job is recorded as done.
     fn is_recorded(&self) -> bool {
         matches!(self, Self::Done | Self::ToDo { is_marked: true, .. })
     }
 }
 
-/// The leases of one client, by their numbers.
+/// The leases of one client, by id.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Leases {
     all: Numbered<u32, Lease>,
-    last: u32,
+    last_id: u32,
     schedule: LeaseSchedule<u32>,
-    /// When something is due in the schedule.
+    /// When the schedule's next entry is due.
     due: Moment,
-    ended: VecDeque<(Token, LossReason)>,
-    /// Calls that fail if they are not answered by then ([`limited`]).
-    limits: BTreeSet<(Moment, u64)>,
+    early_ends: VecDeque<(Token, LossReason)>,
+    /// The deadlines of calls on leases. Each key packs a call and a lease; see [`deadline_key`].
+    deadlines: BTreeSet<(Moment, u64)>,
 }
 
 impl Default for Leases {
     fn default() -> Self {
         Self {
             all: Numbered::default(),
-            last: 0,
+            last_id: 0,
             schedule: LeaseSchedule::default(),
             due: Moment::NEVER,
-            ended: VecDeque::new(),
-            limits: BTreeSet::new(),
+            early_ends: VecDeque::new(),
+            deadlines: BTreeSet::new(),
         }
     }
 }
 
 impl Leases {
-    /// A number that no lease has.
-    fn next_number(&mut self) -> u32 {
+    /// Returns an unused lease id, which is never 0.
+    fn next_id(&mut self) -> u32 {
         loop {
-            self.last = self.last.wrapping_add(1);
-            if self.last != 0 && !self.all.contains_key(&self.last) {
-                return self.last;
+            self.last_id = self.last_id.wrapping_add(1);
+            if self.last_id != 0 && !self.all.contains_key(&self.last_id) {
+                return self.last_id;
             }
         }
     }
 
-    pub(super) fn next(&self) -> Moment {
-        self.due.min(earliest(&self.limits))
+    pub(super) fn next_deadline(&self) -> Moment {
+        self.due.min(earliest(&self.deadlines))
     }
 
     pub(super) fn grant(&self, lease: u32) -> Option<Granted> {
         self.all.get(&lease).map(|lease| lease.grant)
     }
 
-    pub(super) fn is_there(&self, lease: u32) -> bool {
+    pub(super) fn contains(&self, lease: u32) -> bool {
         self.all.contains_key(&lease)
     }
 
@@ -181,20 +186,20 @@ impl Leases {
         self.all.get(&lease).map(|lease| lease.claim.name.clone())
     }
 
-    /// Its lock, its times, and whether it is held.
-    pub(super) fn holding(&mut self, lease: u32) -> Option<(&Lock, &mut Holding, bool)> {
+    /// Returns a lease's lock, its measured times, and whether it is held.
+    pub(super) fn holding(&mut self, lease: u32) -> Option<(&Lock, &mut HoldTimes, bool)> {
         let Lease { lock, holding, state, .. } = self.all.get_mut(&lease)?;
-        Some((lock, &mut holding.0, state.phase == Phase::Held))
+        Some((lock, &mut holding.0, state.phase == LeasePhase::Held))
     }
 
-    /// So many replicas had it.
+    /// Records how many replicas had a lease.
     pub(super) fn note_replicas(&mut self, lease: u32, count: u32) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.replicas = count;
         }
     }
 
-    /// Notes whether the job was done before that is to run under it.
+    /// Records whether a lease's `once` job was already done.
     pub(super) fn set_job(&mut self, lease: u32, is_done: bool, lock: &Arc<Lock>, begun: Moment) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.job = if is_done {
@@ -205,27 +210,28 @@ impl Leases {
         }
     }
 
-    /// Notes that the server has the mark of this lease's job.
+    /// Records that the server has stored the done marker for a lease's job.
     pub(super) fn note_marked(&mut self, lease: u32) {
         if let Some(Lease { job: Job::ToDo { is_marked, .. }, .. }) = self.all.get_mut(&lease) {
             *is_marked = true;
         }
     }
 
-    /// The lock that says from now on that the job was done which ran under this lease.
-    pub(super) fn mark(&self, lease: u32, now: Moment) -> Result<Lock> {
+    /// Returns the done marker to acquire now for the job that ran under this lease.
+    pub(super) fn done_marker(&self, lease: u32, now: Moment) -> Result<Lock> {
         let Some(Lease { job: Job::ToDo { lock, begun, .. }, .. }) = self.all.get(&lease) else {
-            return Err(marks::no_job());
+            return Err(done_markers::no_job_error());
         };
         let keep = lock.options.once.unwrap_or_default();
-        Ok(lock.mark(marks::rest(keep, now.since(*begun))))
+        Ok(lock.done_marker(done_markers::marker_ttl(keep, now.since(*begun))))
     }
 
-    /// Gives the lease of a lock those of the others that were taken with it, in this order.
+    /// Attaches the leases of a multi-lock acquire to the first lock's lease, and returns that
+    /// lease. `taken` is in acquisition order.
     pub(super) fn join(&mut self, lock: &Lock, taken: &[u32]) -> Option<u32> {
         let mut leases = vec![0; taken.len()];
         for (at, &lease) in taken.iter().enumerate() {
-            leases[lock.number_after(at)] = lease;
+            leases[lock.index_after(at)] = lease;
         }
         let mut leases = VecDeque::from(leases);
         let first = leases.pop_front()?;
@@ -233,27 +239,29 @@ impl Leases {
         Some(first)
     }
 
-    /// The state of a lease. A part of the client's own lease lasts no longer than that.
+    /// The state of a lease. A sub-lease expires with its outer lease.
     fn state(&self, lease: &Lease) -> LeaseState {
-        let until = match lease.part {
-            Some(part) => {
-                self.all.get(&part.of).map_or(Moment::PAST, |outer| outer.state.valid_until())
-            }
+        let until = match lease.sublease {
+            Some(sublease) => self
+                .all
+                .get(&sublease.outer)
+                .map_or(Moment::PAST, |outer| outer.state.valid_until()),
             None => lease.state.until,
         };
         LeaseState { until, ..lease.state }
     }
 
-    /// How long the client's lease is good for another call, unless that is over.
-    pub(super) fn relied_until(&self, lease: u32) -> Moment {
+    /// Until when an outer lease has enough time left to serve another caller; `PAST` if it has
+    /// ended.
+    pub(super) fn usable_until(&self, lease: u32) -> Moment {
         match self.all.get(&lease).filter(|lease| lease.is_held()) {
             Some(lease) => lease.state.valid_until() - lease.lasts / 4,
             None => Moment::PAST,
         }
     }
 
-    /// Whether this token belongs to a lease: a late message about its grant is no reason to cancel it.
-    pub(super) fn has(&self, token: &Token) -> bool {
+    /// Whether this token belongs to a lease. A late grant message for it must not cause a cancel.
+    pub(super) fn has_token(&self, token: &Token) -> bool {
         self.schedule.contains(token)
     }
 
@@ -266,15 +274,15 @@ impl Leases {
         self.all.values().any(Lease::is_held)
     }
 
-    /// A call gets a lock that lingers: its part of the client's lease.
-    pub(super) fn keep_part(
+    /// Creates the sub-lease of a call that gets a lingering lock.
+    pub(super) fn create_sublease(
         &mut self,
         lock: &Arc<Lock>,
-        part: Part,
+        sublease: SubLease,
         fence: u64,
         now: Moment,
     ) -> Option<u32> {
-        let outer = self.all.get(&part.of)?;
+        let outer = self.all.get(&sublease.outer)?;
         let ends_at = lock.options.max_hold.map_or(Moment::NEVER, |time| now + time);
         let lease = Lease {
             lock: lock.clone(),
@@ -283,37 +291,38 @@ impl Leases {
             state: LeaseState::new(Moment::NEVER, ends_at),
             lasts: outer.lasts,
             renews: lock.options.renew,
-            lapses: false,
-            straggler: false,
-            renewing: Vec::new(),
-            releasing: None,
-            is_known: true,
+            ends_by_ttl: false,
+            maybe_in_flight: false,
+            renew_calls: Vec::new(),
+            release_call: None,
+            has_handle: true,
             replicas: 0,
             job: Job::None,
             others: VecDeque::new(),
-            part: Some(part),
+            sublease: Some(sublease),
             is_offer: false,
             ticket: 0,
-            origin: None,
-            holding: Holding::since(now),
+            resume_state: None,
+            holding: HoldTimes::since(now),
         };
-        let number = self.next_number();
-        self.all.insert(number, lease);
-        Some(number)
+        let id = self.next_id();
+        self.all.insert(id, lease);
+        Some(id)
     }
 
-    /// Those that are held at the server.
+    /// The leases that are held on the server, which excludes sub-leases.
     pub(super) fn held(&self) -> Vec<u32> {
-        let held = self.all.iter().filter(|(_, lease)| lease.is_held() && lease.part.is_none());
-        held.map(|(&number, _)| number).collect()
+        let held = self.all.iter().filter(|(_, lease)| lease.is_held() && lease.sublease.is_none());
+        held.map(|(&id, _)| id).collect()
     }
 
-    /// What the server knows of a lease, or of the one that it is a part of.
+    /// The model checker's view of a lease. A sub-lease shows its outer lease's token and expiry.
     #[cfg(feature = "model")]
     pub(super) fn observed(&self, lease: u32) -> Option<super::Held> {
         let lease = self.all.get(&lease)?;
         let until = self.state(lease).valid_until();
-        Some(super::Held { token: lease.claim.token, until, slot: lease.grant.slot })
+        let (token, slot) = (lease.claim.token, lease.grant.slot);
+        Some(super::Held { token, until, slot, is_offer: lease.is_offer })
     }
 
     /// Whether a lease with this token is held or being released.
@@ -327,32 +336,36 @@ impl Leases {
         self.all.is_empty()
     }
 
-    /// The claim of a lease, and when that lapses at the server.
-    pub(super) fn to_release(&self, lease: u32) -> Option<(Arc<Claim>, Moment)> {
+    pub(super) fn renews(&self, lease: u32) -> bool {
+        self.all.get(&lease).is_some_and(|lease| lease.renews)
+    }
+
+    /// Returns a lease's claim, and when the lease expires on the server.
+    pub(super) fn claim_and_expiry(&self, lease: u32) -> Option<(Arc<Claim>, Moment)> {
         self.all.get(&lease).map(|lease| (lease.claim.clone(), lease.state.until))
     }
 
-    /// This call about a lease fails if it is not answered by then.
-    fn limit(&mut self, call: u32, lease: u32, until: Moment) {
+    /// Makes a call on a lease fail at `until`, unless it has ended before.
+    fn set_deadline(&mut self, call: u32, lease: u32, until: Moment) {
         if until != Moment::NEVER {
-            self.limits.insert((until, limited(call, lease)));
+            self.deadlines.insert((until, deadline_key(call, lease)));
         }
     }
 
-    /// It was answered in time.
-    fn end_limit(&mut self, call: u32, lease: u32, until: Moment) {
+    /// Removes the deadline of a call that has ended.
+    fn clear_deadline(&mut self, call: u32, lease: u32, until: Moment) {
         if until != Moment::NEVER {
-            self.limits.remove(&(until, limited(call, lease)));
+            self.deadlines.remove(&(until, deadline_key(call, lease)));
         }
     }
 }
 
 impl Lease {
     fn is_held(&self) -> bool {
-        self.state.phase == Phase::Held
+        self.state.phase == LeasePhase::Held
     }
 
-    /// Ends the holding by this event; false if it has ended before.
+    /// Ends a held lease with this event, and measures it. Returns false if it had already ended.
     fn end(&mut self, event: LeaseEvent, meter: &mut Meter, now: Moment) -> bool {
         let has_ended = self.state.step(event);
         if has_ended && self.holding.0.is_counted {
@@ -361,18 +374,19 @@ impl Lease {
         has_ended
     }
 
-    /// Adds to a line of the log which lease it is about, and how long that was held.
-    fn describe(&self, remark: Remark, now: Moment) -> Remark {
-        remark.of(&self.claim.name).held(self.grant.fence, now.since(self.holding.0.since))
+    /// Adds the lock's name, the fence and the hold time to a log record.
+    fn describe(&self, log_record: LogRecord, now: Moment) -> LogRecord {
+        log_record.of(&self.claim.name).held(self.grant.fence, now.since(self.holding.0.since))
     }
 
-    /// The reason of a loss, if it is this by the clock.
-    fn why_over(&self, reason: LossReason) -> LossReason {
-        if self.lapses && reason == LossReason::MaxHold { LossReason::Expired } else { reason }
+    /// Reports `MaxHold` as `Expired` if it was really the TTL that ended the lease.
+    fn loss_reason(&self, reason: LossReason) -> LossReason {
+        if self.ends_by_ttl && reason == LossReason::MaxHold { LossReason::Expired } else { reason }
     }
 
-    /// The claim by which it is renewed, or confirmed: one that is not renewed gets no more time than it has.
-    fn to_confirm(&self, now: Moment) -> Arc<Claim> {
+    /// The claim to send in a scheduled renewal. A lease without renewal requests only its
+    /// remaining time.
+    fn renewal_claim(&self, now: Moment) -> Arc<Claim> {
         if self.renews {
             return self.claim.clone();
         }
@@ -382,24 +396,24 @@ impl Lease {
     }
 }
 
-/// A call and the lease that it is about, in one number.
-fn limited(call: u32, lease: u32) -> u64 {
+/// Packs the ids of a call and its lease into one key.
+fn deadline_key(call: u32, lease: u32) -> u64 {
     u64::from(call) << 32 | u64::from(lease)
 }
 
-/// The error of a call on a lease that was released before, whose number is nobody's.
+/// The error of a call on a lease that was already released.
 pub(crate) fn released(name: &str) -> Error {
     Error::not_held("the lease was released before").at(name)
 }
 
-/// What can be asked of a lease, and is answered at once.
+/// Queries about a lease, which need no request.
 impl Machine {
     /// Whether the lock is held at this moment.
     pub(super) fn is_held(&mut self, lease: u32, now: Moment) -> bool {
         self.check(lease, now).is_ok()
     }
 
-    /// How long the lease lasts unless it is renewed; zero once it is not held.
+    /// How long the lease lasts without a renewal; zero if it is not held.
     pub(crate) fn remaining(&mut self, lease: u32, now: Moment) -> Duration {
         if !self.is_held(lease, now) {
             return Duration::ZERO;
@@ -408,144 +422,158 @@ impl Machine {
         lease.map_or(Duration::ZERO, |lease| self.leases.state(lease).valid_until().since(now))
     }
 
-    /// With which it was acquired.
+    /// The fence and slot with which the lease was acquired.
     pub(crate) fn grant(&self, lease: u32) -> Option<Granted> {
         self.leases.grant(lease)
     }
 
-    /// What the server knows it by.
+    /// The token of the lease's claim.
     pub(crate) fn token(&self, lease: u32) -> Option<Token> {
         self.leases.all.get(&lease).map(|lease| lease.claim.token)
     }
 
-    /// The token that the server stores for it, as text.
+    /// The token that the server stores for the lease, as text.
     pub(crate) fn owner_token(&self, lease: u32) -> Option<String> {
         self.leases.all.get(&lease).map(|lease| lease.claim.owner_token())
     }
 
-    /// What stays the same of a lease, for its holder.
+    /// The properties of a lease that never change, for the holder's handle.
     #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn facts(&self, lease: u32) -> Option<Facts> {
-        self.leases.all.get(&lease).map(|lease| Facts {
+    pub(crate) fn lease_info(&self, lease: u32) -> Option<LeaseInfo> {
+        self.leases.all.get(&lease).map(|lease| LeaseInfo {
             claim: lease.claim.clone(),
             replicas: lease.replicas,
             waited: lease.holding.0.waited,
             is_done: matches!(lease.job, Job::Done),
-            is_part: lease.part.is_some(),
+            is_sublease: lease.sublease.is_some(),
             confirms: lease.lock.options.confirm_release,
+            awaits_retries: lease.lock.options.outage.is_some_and(|outage| !outage.is_zero()),
         })
     }
 
-    /// How many replicas had it when it was acquired, if its lock asks for any.
+    /// How many replicas had the lease when it was acquired; 0 without `min_replicas`.
     pub(crate) fn replicas(&self, lease: u32) -> u32 {
         self.leases.all.get(&lease).map_or(0, |lease| lease.replicas)
     }
 
-    /// How long its caller was in the queue.
+    /// How long the lease's caller waited in the queue.
     pub(crate) fn time_waited(&self, lease: u32) -> Duration {
         self.leases.all.get(&lease).map_or(Duration::ZERO, |lease| lease.holding.0.waited)
     }
 
-    /// Whether the job was done before that was to run under it. If so, it is only to be released.
+    /// Whether the lease's `once` job was already done. If so, the caller only releases the lease.
     pub(crate) fn is_done(&self, lease: u32) -> bool {
         self.leases.all.get(&lease).is_some_and(|lease| matches!(lease.job, Job::Done))
     }
 
-    /// The lease of the next lock that was taken together with this one's, in the order in which they were given.
-    pub(crate) fn next(&mut self, lease: u32) -> Option<u32> {
+    /// Takes the next lease that was acquired together with this one, in the order the locks were
+    /// given.
+    pub(crate) fn take_other(&mut self, lease: u32) -> Option<u32> {
         self.leases.all.get_mut(&lease)?.others.pop_front()
     }
 
-    /// Fails if the lease is not held any more: `Lost` or `NotHeld`.
+    /// Checks that the lease is still held.
     ///
     /// # Errors
     ///
-    /// Those.
+    /// `Lost` with the reason, or `NotHeld` after a release.
     pub(crate) fn check(&mut self, lease: u32, now: Moment) -> Result<()> {
         self.now = self.now.max(now);
         let Some(found) = self.leases.all.get(&lease) else {
             return Err(Error::not_held("the lease was released before"));
         };
-        // A lost lease never comes back, so the first look notes it.
+        // A loss is final, so the first check that finds the lease expired records it.
         match self.leases.state(found).overdue(now) {
             None if found.is_held() => return Ok(()),
             None => {}
-            Some(reason) => self.lose(lease, found.why_over(reason)),
+            Some(reason) => self.mark_lost(lease, found.loss_reason(reason)),
         }
         let Some(found) = self.leases.all.get(&lease) else {
             return Err(Error::not_held("the lease was released before"));
         };
         match found.state.phase {
-            Phase::Held => Ok(()),
-            Phase::Lost(reason) => Err(Error::lost(reason).at(&found.claim.name)),
+            LeasePhase::Held => Ok(()),
+            LeasePhase::Lost(reason) => Err(Error::lost(reason).at(&found.claim.name)),
             _ => Err(Error::not_held("the lease was released").at(&found.claim.name)),
         }
     }
 
-    /// By when somebody has to [wake](Self::wake) the client, or a lease that is renewed may be lost, or a waiter's
-    /// place: then a third of its time is left. [`Moment::NEVER`] if there is neither.
-    pub(crate) fn danger(&self) -> Moment {
-        let is_renewed = |lease: &&Lease| lease.is_held() && lease.renews && lease.part.is_none();
+    /// How soon the renewed leases and the waiters need the client to run. It may be too soon.
+    pub(crate) fn urgency(&self) -> Urgency {
+        self.urgency.0
+    }
+
+    /// Includes a new lease or waiter in [`urgency`](Self::urgency).
+    pub(super) fn add_urgency(&mut self, urgency: Urgency) {
+        self.urgency.0 = self.urgency.0.and(urgency);
+    }
+
+    /// Makes [`urgency`](Self::urgency) exact, by a scan of all leases and waiters.
+    pub(crate) fn refresh_urgency(&mut self) {
+        let is_renewed =
+            |lease: &&Lease| lease.is_held() && lease.renews && lease.sublease.is_none();
         let renewed = self.leases.all.values().filter(is_renewed);
-        let leases = renewed.map(|lease| lease.state.until - lease.lasts / 3);
-        leases.fold(self.waits.table.danger(), Moment::min)
+        let leases = renewed.map(|lease| Urgency::of_lease(lease.state.until, lease.lasts));
+        self.urgency.0 = leases.fold(self.waits.table.urgency(), Urgency::and);
     }
 }
 
-/// What the host wants of a lease.
+/// The host's calls that renew or end a lease.
 impl Machine {
-    /// Gives the lock back. [`Event::Done`] follows, and the lease's number is nobody's then; or [`Event::Failed`]: after
-    /// `limit` at the latest, while the release goes on.
+    /// Releases a lease. The call ends with [`Event::Done`], which invalidates the lease's id, or
+    /// with [`Event::Failed`]. After `limit` the call fails, and the release continues in the
+    /// background.
     pub(crate) fn release(&mut self, lease: u32, call: u32, limit: Option<Duration>, now: Moment) {
         let held = self.check(lease, now);
         self.now = now;
-        if self.release_part(lease) {
+        if self.release_sublease(lease) {
             match held {
                 Ok(()) => self.done(call),
                 Err(error) => self.fail(call, error),
             }
         } else if let Err(error) = held {
-            if error.loss().is_some()
-                && self.leases.all.get(&lease).is_some_and(|found| found.job.is_recorded())
-            {
-                self.release_unwanted(lease);
+            let is_recorded = self.leases.all.get(&lease).is_some_and(|one| one.job.is_recorded());
+            let Err(error) = ReleaseOutcome::result_after_end(error, is_recorded) else {
+                self.release_and_forget(lease);
                 return self.done(call);
-            }
+            };
             self.fail(call, error);
             let was_lost =
                 self.leases.all.get(&lease).is_some_and(|lease| lease.state.phase.loss().is_some());
             if was_lost {
-                // The server may still have it.
+                // The server may still have the lease.
                 self.release_unawaited(lease);
             }
         } else if let Some(found) = self.leases.all.get_mut(&lease) {
-            // Before anything is sent: a renewal that crosses the release is no loss.
+            // Change the phase before sending, so that a renewal that crosses the release is no
+            // loss.
             found.end(LeaseEvent::ReleaseBegun, &mut self.meter.0, self.now);
             let until = limit.map_or(Moment::NEVER, |limit| now + limit);
-            found.releasing = Some((call, until));
+            found.release_call = Some((call, until));
             let claim = found.claim.clone();
             if planted_bug::is_active(PlantedBug::ForgottenEarly) {
                 self.leases.schedule.remove(&claim.token);
             }
             self.leases.schedule.stop_renewing(&claim.token);
-            let deadline = self.answer_deadline(claim.ttl());
-            self.leases.limit(call, lease, until);
-            self.ask(Purpose::Release { lease }, Ask::Release { claim }, deadline);
+            let deadline = self.deadline_for(claim.ttl());
+            self.leases.set_deadline(call, lease, until);
+            self.send_request(ReplyTo::Release { lease }, Request::Release { claim }, deadline);
         }
     }
 
-    /// Gives a lock that lingers back to the client, without a request: its lease's number is nobody's then. False if
-    /// nothing was done, as it does not linger or is lost.
+    /// Returns a lingering lock to the client without a request, and invalidates the lease's id.
+    /// Returns false, and does nothing, if the lock does not linger or the lease is lost.
     pub(crate) fn hand_on(&mut self, lease: u32, now: Moment) -> bool {
         let held = self.check(lease, now);
         self.now = now;
-        held.is_ok() && self.release_part(lease)
+        held.is_ok() && self.release_sublease(lease)
     }
 
-    /// Ends a lease's scope without a wait for the server, if its lock lingers or needs no confirmation: its number is
-    /// nobody's then. False if nothing was done: the host has to [`release`](Self::release) it.
+    /// Ends a lease without waiting for the server, if its lock lingers or has `confirm_release`
+    /// off. Otherwise returns false, and the host must call [`release`](Self::release).
     pub(crate) fn leave(&mut self, lease: u32, now: Moment) -> bool {
-        let at_once = |lease: &Lease| lease.part.is_some() || !lease.lock.options.confirm_release;
+        let at_once =
+            |lease: &Lease| lease.sublease.is_some() || !lease.lock.options.confirm_release;
         let leaves = self.is_held(lease, now) && self.leases.all.get(&lease).is_some_and(at_once);
         if leaves {
             self.drop_lease(lease, now);
@@ -553,31 +581,34 @@ impl Machine {
         leaves
     }
 
-    /// Ends a part of the client's lease; false if it is none.
-    fn release_part(&mut self, lease: u32) -> bool {
+    /// Ends a sub-lease. Returns false if the lease is not a sub-lease.
+    fn release_sublease(&mut self, lease: u32) -> bool {
         let Some(found) = self.leases.all.get_mut(&lease) else { return false };
-        let Some(part) = found.part else { return false };
+        let Some(sublease) = found.sublease else { return false };
         if found.end(LeaseEvent::ReleaseBegun, &mut self.meter.0, self.now) {
             found.state.step(LeaseEvent::Released);
-            found.is_known = false;
+            found.has_handle = false;
         }
-        // Also what is lost by the clock: the client may not have noticed.
-        self.change(part.lock, |table, now, effects| table.released(part.holder, now, effects));
-        self.tidy(lease);
+        // This also applies to an expired sub-lease, which the table may still count as the holder.
+        self.update_lingering(sublease.lock, |table, now, effects| {
+            table.handle_release(sublease.holder, now, effects);
+        });
+        self.remove_if_unused(lease);
         true
     }
 
-    /// Renews a lease now, for its full TTL: [`Event::Done`] or [`Event::Failed`].
+    /// Renews a lease now, for its full TTL. The call ends with [`Event::Done`] or
+    /// [`Event::Failed`].
     pub(crate) fn renew(&mut self, lease: u32, call: u32, now: Moment) {
         let held = self.check(lease, now);
         self.now = now;
-        let part = self.leases.all.get(&lease).and_then(|lease| lease.part);
-        let renewed = part.map_or(lease, |part| part.of);
+        let sublease = self.leases.all.get(&lease).and_then(|lease| lease.sublease);
+        let renewed = sublease.map_or(lease, |sublease| sublease.outer);
         match (held, self.leases.all.get_mut(&renewed)) {
             (Ok(()), Some(found)) => {
                 let until = now + self.response_timeout.min(found.claim.ttl());
-                found.renewing.push(Renewing { call, lease, until, is_asked: false });
-                self.leases.limit(call, renewed, until);
+                found.renew_calls.push(RenewCall { call, lease, until, is_sent: false });
+                self.leases.set_deadline(call, renewed, until);
                 self.begin_renewal(renewed);
             }
             (held, _) => {
@@ -587,13 +618,15 @@ impl Machine {
         }
     }
 
-    /// Nobody has this lease any more. If it was not released it is left to lapse: somebody may rely on it.
+    /// Drops the host's handle to a lease. A held lease is left to expire, as the program may rely
+    /// on it.
     pub(crate) fn discard(&mut self, lease: u32, now: Moment) {
         self.now = now;
         self.let_lapse(lease, None, None);
     }
 
-    /// Ends a held lease, and leaves its lock taken for so long: [`Event::Done`] or [`Event::Failed`].
+    /// Ends a held lease, and leaves its lock taken for `keep`. The call ends with [`Event::Done`]
+    /// or [`Event::Failed`].
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn let_lapse_for(&mut self, lease: u32, call: u32, keep: Duration, now: Moment) {
         // Zero sends no renewal, which would undo a shorter expiry that the owner token has set.
@@ -604,63 +637,72 @@ impl Machine {
         }
     }
 
-    /// Ends a lease, and leaves its lock taken until that lapses, or for so long. A call may wait for that.
+    /// Ends a lease, and leaves its lock taken until it expires, or for `keep`. `call` waits for
+    /// the response, if set.
     pub(super) fn let_lapse(&mut self, lease: u32, call: Option<u32>, keep: Option<Duration>) {
         let Some(found) = self.leases.all.get_mut(&lease) else { return };
-        found.is_known = false;
+        found.has_handle = false;
         if found.end(LeaseEvent::LeftToLapse, &mut self.meter.0, self.now) {
-            let (claim, part) = (found.claim.clone(), found.part);
+            let (claim, sublease) = (found.claim.clone(), found.sublease);
             if found.lock.options.renew && !found.lock.options.is_outer && call.is_none() {
                 let text = "a lease was discarded without release, so the lock stays taken until \
                             the lease ends";
-                self.remarks.push_back(found.describe(Remark::warning(text), self.now));
+                self.log_records.push_back(found.describe(LogRecord::warning(text), self.now));
             }
-            if let Some(part) = part {
-                self.let_outer_lapse(part, call, keep);
+            if let Some(sublease) = sublease {
+                self.let_outer_lapse(sublease, call, keep);
             } else {
                 self.leases.schedule.stop_renewing(&claim.token);
-                // Its token is never withdrawn: the lock may be kept for longer than we know.
-                let deadline = self.answer_deadline(claim.ttl());
-                self.ask(Purpose::LetLapse { call }, Ask::LetLapse { claim, keep }, deadline);
+                // The token is never withdrawn, since the lock may be kept beyond the known expiry.
+                let deadline = self.deadline_for(claim.ttl());
+                self.send_request(
+                    ReplyTo::LetLapse { call },
+                    Request::LetLapse { claim, keep },
+                    deadline,
+                );
                 self.leave_to_server(lease);
             }
         }
-        self.tidy(lease);
+        self.remove_if_unused(lease);
     }
 
-    /// The server knows that a lock is to stay taken, or not.
-    pub(super) fn left(&mut self, call: Option<u32>, answer: Result<Answered>) {
-        match (call, answer) {
+    /// Handles the response to a request that leaves a lock taken.
+    pub(super) fn handle_lapse_response(&mut self, call: Option<u32>, response: Result<Response>) {
+        match (call, response) {
             (Some(call), Ok(_)) => self.done(call),
             (Some(call), Err(error)) => self.fail(call, error),
             (None, Ok(_)) => {}
-            (None, Err(error)) => self.remark(Remark::detail(format!(
+            (None, Err(error)) => self.log_record(LogRecord::detail(format!(
                 "the lock of a discarded lease may become free when this process ends: {error}"
             ))),
         }
     }
 
-    /// Its holder does not want it any more, and waits for nothing.
+    /// Releases a lease that its holder has dropped, without waiting for the response.
     pub(crate) fn drop_lease(&mut self, lease: u32, now: Moment) {
         self.now = now;
         let found = self.leases.all.get(&lease);
-        if let Some(found) = found.filter(|found| found.is_held() && found.part.is_none()) {
+        if found.is_some_and(Lease::is_unsafe_to_undo) {
+            return self.let_lapse(lease, None, None);
+        }
+        if let Some(found) = found.filter(|found| found.is_held() && found.sublease.is_none()) {
             self.unconfirmed.add(&found.claim.name, lease);
         }
-        self.release_unwanted(lease);
+        self.release_and_forget(lease);
     }
 
-    /// Gives back a lease for which nobody waits.
-    pub(super) fn release_unwanted(&mut self, lease: u32) {
-        if self.release_part(lease) {
+    /// Drops the handle to a lease, and releases the lease in the background if it is held.
+    pub(super) fn release_and_forget(&mut self, lease: u32) {
+        let Some(found) = self.leases.all.get_mut(&lease) else { return };
+        found.has_handle = false;
+        if found.sublease.is_some() {
+            self.release_sublease(lease);
             return;
         }
-        let Some(found) = self.leases.all.get_mut(&lease) else { return };
-        found.is_known = false;
         if found.end(LeaseEvent::ReleaseBegun, &mut self.meter.0, self.now) {
             self.leases.schedule.stop_renewing(&found.claim.token);
             self.release_unawaited(lease);
         }
-        self.tidy(lease);
+        self.remove_if_unused(lease);
     }
 }

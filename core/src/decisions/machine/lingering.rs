@@ -1,77 +1,80 @@
-//! Locks that linger: the client has one, and hands it on among its own calls, without a request each time, until
-//! somebody else wants it. `linger_table.rs` decides, and this module carries out what it says.
+//! Lingering locks: the client keeps a lock, and hands it from call to call without a request,
+//! until another client waits. `linger_table.rs` makes the decisions, and this module applies them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Caller;
-use super::leases::Part;
+use super::leases::SubLease;
 use super::numbered::{Names, Numbered};
-use super::wishes::{ONCE, Stage};
-use super::{Answered, Ask, Event, Lock, Machine, Purpose, Servers, earliest, why};
+use super::pending_acquires::PendingAcquire;
+use super::pending_acquires::{AcquireStage, ONCE};
+use super::{Event, Lock, Machine, ReplyTo, Request, Response, Servers, earliest, why};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
-use crate::base::remark::Remark;
-use crate::decisions::attempt::Patience;
-use crate::decisions::linger_table::{Entered, LingerEffect, LingerTable, Wish};
+use crate::base::log_record::LogRecord;
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::linger_table::{EnterOutcome, LingerEffect, LingerRequest, LingerTable};
 use crate::decisions::waiter::timed_out;
 
-/// Where calls have the lock for less than this, the next one does not sleep until it gets it: to be woken would take as
+/// If a lock changes hands faster than this, the next caller spins, since a wake-up would take as
 /// long.
-const BRISK: Duration = Duration::from_micros(50);
+const SPIN_THRESHOLD: Duration = Duration::from_micros(50);
 
-/// One lock, as the client's calls share it.
+/// A lingering lock, which the client's calls share.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
-struct Shared {
+struct LingeringLock {
     name: Arc<str>,
-    /// Of the client's lease, and of its calls'.
+    /// The TTL of the outer lease. Only calls with this TTL share the lock.
     ttl: Duration,
     table: LingerTable<u32>,
-    /// The client's lease, which those of its calls are parts of.
+    /// The client's own lease on the server, which backs the calls' sub-leases.
     outer: Option<u32>,
-    /// The lease of the call that has the lock now, or had it last.
+    /// The sub-lease of the current or the last holder.
     holder: Option<u32>,
-    /// The client's lease that is being released: until then the server would call the lock taken.
-    being_released: Option<u32>,
-    /// Set if the server is to be asked for the lock; true for one attempt.
-    to_ask: Option<bool>,
-    /// When the table plans next.
+    /// The outer lease whose release is in flight. Until it ends, the server reports the lock as
+    /// taken.
+    releasing_outer: Option<u32>,
+    /// Set if the outer lease must be requested; true for a single attempt.
+    outer_to_request: Option<bool>,
+    /// When [`LingerTable::plan`] must next run for this lock.
     due: Moment,
-    /// When a call got it last.
-    handed_on: Moment,
-    /// Whether that was within [`BRISK`] of the one before it: the next will soon follow, too.
-    is_brisk: bool,
+    /// When the lock was last handed to a call.
+    last_handover: Moment,
+    /// Whether the last two handovers were within [`SPIN_THRESHOLD`], so that the next one is
+    /// expected soon.
+    is_fast: bool,
 }
 
-/// The locks that linger in one client, by numbers.
+/// The lingering locks of one client, by id.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Lingering {
-    all: Numbered<u32, Shared>,
+    all: Numbered<u32, LingeringLock>,
     names: Names,
-    last: u32,
-    /// When each is due that has something to do.
+    last_id: u32,
+    /// The ids of the locks, by the time at which their tables plan next.
     due: BTreeSet<(Moment, u64)>,
-    /// Those for which the server is to be asked, maybe.
-    to_ask: VecDeque<u32>,
-    /// Whether the servers let a client hand a lock on.
-    is_possible: bool,
-    /// Whether the log has said once that calls with different TTLs share no lock.
-    told_of_ttl: bool,
+    /// The locks whose outer lease may have to be requested.
+    outer_to_request: VecDeque<u32>,
+    /// Whether the backend supports lingering.
+    is_supported: bool,
+    /// Whether the warning about calls with different TTLs has been logged.
+    has_warned_of_ttl: bool,
 }
 
 impl Lingering {
-    pub(super) fn new(is_possible: bool) -> Self {
+    pub(super) fn new(is_supported: bool) -> Self {
         Self {
             all: Numbered::default(),
             names: Names::default(),
-            last: 0,
+            last_id: 0,
             due: BTreeSet::new(),
-            to_ask: VecDeque::new(),
-            is_possible,
-            told_of_ttl: false,
+            outer_to_request: VecDeque::new(),
+            is_supported,
+            has_warned_of_ttl: false,
         }
     }
 
@@ -80,215 +83,239 @@ impl Lingering {
         self.all.is_empty()
     }
 
-    /// Whether the server may have to be asked for one.
+    /// Whether an outer lease may have to be requested.
     #[cfg(not(target_family = "wasm"))]
-    pub(super) fn wants_to_ask(&self) -> bool {
-        !self.to_ask.is_empty()
+    pub(super) fn has_pending_requests(&self) -> bool {
+        !self.outer_to_request.is_empty()
     }
 
-    /// When something is due.
-    pub(super) fn next(&self) -> Moment {
+    /// Returns the earliest time at which a lingering lock needs an update.
+    pub(super) fn next_deadline(&self) -> Moment {
         earliest(&self.due)
     }
 
-    /// Has a lock's table plan then, or earlier if it does already.
-    fn plan_at(&mut self, number: u32, at: Moment) {
-        let Some(lock) = self.all.get_mut(&number) else { return };
+    /// Schedules a lock's table to plan at `at`, unless it is already due earlier.
+    fn schedule_update(&mut self, lock_id: u32, at: Moment) {
+        let Some(lock) = self.all.get_mut(&lock_id) else { return };
         if at < lock.due {
-            self.due.remove(&(lock.due, number.into()));
+            self.due.remove(&(lock.due, lock_id.into()));
             lock.due = at;
-            self.due.insert((at, number.into()));
+            self.due.insert((at, lock_id.into()));
         }
     }
 
-    /// One whose table is to plan now.
-    fn next_due(&mut self, now: Moment) -> Option<u32> {
-        if self.next() > now {
+    /// Removes and returns the id of a lingering lock whose update is due.
+    fn pop_due(&mut self, now: Moment) -> Option<u32> {
+        if self.next_deadline() > now {
             return None;
         }
-        let number = self.due.pop_first().and_then(|(_, number)| u32::try_from(number).ok())?;
-        self.all.get_mut(&number)?.due = Moment::NEVER;
-        Some(number)
+        let lock_id = self.due.pop_first().and_then(|(_, lock_id)| u32::try_from(lock_id).ok())?;
+        self.all.get_mut(&lock_id)?.due = Moment::NEVER;
+        Some(lock_id)
     }
 
-    /// One for which the server is to be asked now, and whether that is one attempt.
-    fn next_to_ask(&mut self) -> Option<(u32, bool)> {
-        while let Some(number) = self.to_ask.pop_front() {
-            let Some(lock) = self.all.get_mut(&number) else { continue };
-            // Waiters in the queue get the lock at its release; others are asked for after that.
-            if lock.to_ask.is_some_and(|once| !once || lock.being_released.is_none()) {
-                return lock.to_ask.take().map(|once| (number, once));
+    /// Takes the id of a lock whose outer lease must be requested now, and whether by a single
+    /// attempt.
+    fn next_outer_request(&mut self) -> Option<(u32, bool)> {
+        while let Some(lock_id) = self.outer_to_request.pop_front() {
+            let Some(lock) = self.all.get_mut(&lock_id) else { continue };
+            // A waiting acquire may be sent while the client's last lease is being released, as it
+            // joins the queue. A single attempt would fail, so it is sent afterwards.
+            if lock.outer_to_request.is_some_and(|once| !once || lock.releasing_outer.is_none()) {
+                return lock.outer_to_request.take().map(|once| (lock_id, once));
             }
         }
         None
     }
 
-    /// The caller that gets a lock first once the client has it.
-    pub(super) fn first_caller(&self, number: u32) -> Option<Caller> {
-        self.all.get(&number)?.table.first().copied().map(Caller::Call)
+    /// Returns the caller that will get this lock first, once the client has acquired it.
+    pub(super) fn first_caller(&self, lock_id: u32) -> Option<Caller> {
+        self.all.get(&lock_id)?.table.first().copied().map(Caller::Call)
     }
 
     /// Whether a call for this lock may have to share it.
-    pub(super) fn is_wanted(&self, lock: &Lock) -> bool {
+    pub(super) fn may_apply_to(&self, lock: &Lock) -> bool {
         lock.options.linger.is_some() || !self.all.is_empty()
     }
 
-    /// The lock as the client's calls share it. A call that does not set `linger` shares it if others do: it would
-    /// otherwise wait for its own client. But no call gets a lease that outlives its holder for longer than the call's
-    /// TTL.
-    fn find(&mut self, lock: &Lock, remarks: &mut VecDeque<Remark>) -> Option<u32> {
-        if !self.is_wanted(lock) || !self.is_possible || !lock.may_linger() {
+    /// Finds or creates the lingering lock for a call. A call without `linger` shares an existing
+    /// one, or it would wait for its own client. The TTLs must match, so that a crashed holder
+    /// never blocks the lock for longer than its own TTL.
+    fn find(&mut self, lock: &Lock, log_records: &mut VecDeque<LogRecord>) -> Option<u32> {
+        if !self.may_apply_to(lock) || !self.is_supported || !lock.may_linger() {
             return None;
         }
-        if let Some(number) = self.names.get(&lock.name) {
-            if self.all.get(&number).is_some_and(|shared| shared.ttl == lock.options.ttl) {
-                return Some(number);
+        if let Some(lock_id) = self.names.get(&lock.name) {
+            if self.all.get(&lock_id).is_some_and(|entry| entry.ttl == lock.options.ttl) {
+                return Some(lock_id);
             }
-            if !std::mem::replace(&mut self.told_of_ttl, true) {
+            if !std::mem::replace(&mut self.has_warned_of_ttl, true) {
                 let text = "callers of this client use a lock with linger and different TTLs, so \
                             they queue like other clients; use one ttl";
-                remarks.push_back(Remark::warning(text).of(&lock.name));
+                log_records.push_back(LogRecord::warning(text).of(&lock.name));
             }
             return None;
         }
-        let shared = Shared {
+        let entry = LingeringLock {
             name: lock.name.clone(),
             ttl: lock.options.ttl,
             table: LingerTable::new(lock.options.linger?),
             outer: None,
             holder: None,
-            being_released: None,
-            to_ask: None,
+            releasing_outer: None,
+            outer_to_request: None,
             due: Moment::NEVER,
-            handed_on: Moment::PAST,
-            is_brisk: false,
+            last_handover: Moment::PAST,
+            is_fast: false,
         };
-        self.last += 1;
-        self.all.insert(self.last, shared);
-        self.names.insert(lock.name.clone(), self.last);
-        Some(self.last)
+        self.last_id += 1;
+        self.all.insert(self.last_id, entry);
+        self.names.insert(lock.name.clone(), self.last_id);
+        Some(self.last_id)
     }
 
-    fn forget(&mut self, number: u32) {
-        if let Some(lock) = self.all.remove(&number) {
+    fn forget(&mut self, lock_id: u32) {
+        if let Some(lock) = self.all.remove(&lock_id) {
             self.names.remove(&lock.name);
-            self.due.remove(&(lock.due, number.into()));
+            self.due.remove(&(lock.due, lock_id.into()));
         }
     }
 }
 
-/// What calls want of them.
+/// Calls on lingering locks.
 impl Machine {
-    /// Takes a lock that lingers here and that nobody uses, without a request: its lease.
+    /// Takes a lingering lock that no call is using, without a request. Returns the lease's id.
     pub(crate) fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<u32> {
         self.now = now;
-        self.check_open().ok()?;
-        let number = self.lingering.find(lock, &mut self.remarks)?;
-        let wish = Wish { once: true, until: Moment::NEVER, max_hold: lock.options.max_hold };
+        self.check_open().ok().filter(|()| lock.count() == 1)?;
+        let lock_id = self.lingering.find(lock, &mut self.log_records)?;
+        let acquire =
+            LingerRequest { once: true, until: Moment::NEVER, max_hold: lock.options.max_hold };
         let mut effects = Vec::new();
-        let shared = self.shared_for(number, lock)?;
-        let taken = shared.table.take(wish, now, &mut effects);
-        let lease = taken.and_then(|(id, fence)| self.part(number, lock, id, fence));
-        self.carry_out_lingering(number, effects);
+        let entry = self.refresh_entry_for_lock(lock_id, lock)?;
+        let taken = entry.table.take(acquire, now, &mut effects);
+        let lease = taken.and_then(|(id, fence)| self.hand_to_call(lock_id, lock, id, fence));
+        self.apply_linger_effects(lock_id, effects);
         match lease {
             Some(lease) => self.note_acquired(lease, now, None),
-            // It is forgotten if it was not here.
-            None => self.lingering.plan_at(number, now),
+            // Schedule an update, which removes the entry again if it was created only for this
+            // call.
+            None => self.lingering.schedule_update(lock_id, now),
         }
         lease
     }
 
-    /// Begins to take a lock that lingers; false if it does not.
-    pub(super) fn enter(&mut self, call: u32, lock: &Arc<Lock>, patience: Patience) -> bool {
+    /// Starts to acquire a lingering lock. Returns false if the lock does not linger.
+    pub(super) fn acquire_lingering(
+        &mut self,
+        call: u32,
+        lock: &Arc<Lock>,
+        wait_limit: WaitLimit,
+        since: Moment,
+    ) -> bool {
         let (now, options) = (self.now, &lock.options);
-        let Some(number) = self.lingering.find(lock, &mut self.remarks) else { return false };
-        let until = match patience {
-            Patience::Once(within) => now + within.min(self.answer_time(options.ttl)),
-            patience => patience.until(now),
+        let Some(lock_id) = self.lingering.find(lock, &mut self.log_records) else { return false };
+        if let Some(acquire) = self.pending_acquires.get_mut(&Caller::Call(call)) {
+            // The client acquires a lingering lock on behalf of its callers, so this call needs no
+            // phases of its own.
+            acquire.phases = None;
+        }
+        let until = match wait_limit {
+            WaitLimit::Once(within) => now + within.min(self.timeout_for(options.ttl)),
+            wait_limit => wait_limit.until(since),
         };
-        let wish = Wish { once: !patience.waits(), until, max_hold: options.max_hold };
+        let acquire =
+            LingerRequest { once: !wait_limit.waits(), until, max_hold: options.max_hold };
         let mut effects = Vec::new();
-        let Some(shared) = self.shared_for(number, lock) else { return false };
-        let entered = shared.table.enter(|| call, wish, now, &mut effects);
-        let (holder, is_first) = (shared.holder, shared.table.first() == Some(&call));
+        let Some(entry) = self.refresh_entry_for_lock(lock_id, lock) else { return false };
+        let entered = entry.table.enter(|| call, acquire, now, &mut effects);
+        let (holder, is_first) = (entry.holder, entry.table.first() == Some(&call));
         let caller = Caller::Call(call);
         match entered {
-            Entered::Lease { id, fence } => {
-                let lease = self.part(number, lock, id, fence);
-                self.ended(caller, lease.map(Some).ok_or_else(Error::closed));
+            EnterOutcome::Lease { id, fence } => {
+                let lease = self.hand_to_call(lock_id, lock, id, fence);
+                self.handle_lock_outcome(caller, lease.map(Some).ok_or_else(Error::closed));
             }
-            Entered::Busy => self.ended(caller, Ok(None)),
-            Entered::Waits(id) => {
-                if let Some(wish) = self.wishes.get_mut(&caller) {
-                    wish.stage = Stage::Lingers(number, id);
+            EnterOutcome::Busy => self.handle_lock_outcome(caller, Ok(None)),
+            EnterOutcome::Waits(id) => {
+                if let Some(acquire) = self.pending_acquires.get_mut(&caller) {
+                    acquire.stage = AcquireStage::WaitingLocally(lock_id, id);
                 }
-                // Otherwise it waits only for the server's answer so far.
-                if !is_first || holder.is_some_and(|holder| self.leases.is_there(holder)) {
+                // Count this as waiting only behind another caller or a local holder. The first
+                // caller of an unused lock just awaits the server's response.
+                if !is_first || holder.is_some_and(|holder| self.leases.contains(holder)) {
                     self.note_wait(caller);
                 }
-                self.foretell(number, Some(call));
+                self.notify_next_caller(lock_id, Some(call));
             }
         }
-        self.carry_out_lingering(number, effects);
+        self.apply_linger_effects(lock_id, effects);
         true
     }
 
-    /// A lock's state, after a look how long the client still has it, and how long this call lets it stay.
-    fn shared_for(&mut self, number: u32, lock: &Lock) -> Option<&mut Shared> {
+    /// As [`refresh_entry`](Self::refresh_entry), and also applies this call's `linger` setting.
+    fn refresh_entry_for_lock(&mut self, lock_id: u32, lock: &Lock) -> Option<&mut LingeringLock> {
         let now = self.now;
-        let shared = self.current(number)?;
+        let entry = self.refresh_entry(lock_id)?;
         if let Some(linger) = lock.options.linger {
-            shared.table.stay(linger, now);
+            entry.table.set_linger(linger, now);
         }
-        Some(shared)
+        Some(entry)
     }
 
-    /// The same for nobody. Nobody is to get what is over, or nearly so because the server does not answer.
-    fn current(&mut self, number: u32) -> Option<&mut Shared> {
-        let shared = self.lingering.all.get_mut(&number)?;
-        if let Some(outer) = shared.outer {
-            shared.table.rely_until(self.leases.relied_until(outer));
+    /// Returns a lock's state, updated with its outer lease's expiry. No call may get a lease that
+    /// has expired, or is about to because the server does not respond.
+    fn refresh_entry(&mut self, lock_id: u32) -> Option<&mut LingeringLock> {
+        let entry = self.lingering.all.get_mut(&lock_id)?;
+        if let Some(outer) = entry.outer {
+            entry.table.set_usable_until(self.leases.usable_until(outer));
         }
-        Some(shared)
+        Some(entry)
     }
 
-    /// Makes the lease of a call that gets the lock now.
-    fn part(&mut self, number: u32, lock: &Arc<Lock>, holder: u64, fence: u64) -> Option<u32> {
-        let shared = self.lingering.all.get_mut(&number)?;
-        let part = Part { of: shared.outer?, lock: number, holder };
-        shared.is_brisk = self.now.since(shared.handed_on) < BRISK;
-        shared.handed_on = self.now;
-        let lease = self.leases.keep_part(lock, part, fence, self.now);
-        shared.holder = lease;
+    /// Gives a call its own lease, which rests on the lease that the client has at the server.
+    fn hand_to_call(
+        &mut self,
+        lock_id: u32,
+        lock: &Arc<Lock>,
+        holder: u64,
+        fence: u64,
+    ) -> Option<u32> {
+        let entry = self.lingering.all.get_mut(&lock_id)?;
+        let sublease = SubLease { outer: entry.outer?, lock: lock_id, holder };
+        entry.is_fast = self.now.since(entry.last_handover) < SPIN_THRESHOLD;
+        entry.last_handover = self.now;
+        let lease = self.leases.create_sublease(lock, sublease, fence, self.now);
+        entry.holder = lease;
         lease
     }
 
-    /// Notifies the next caller that it will have the lock soon, if the callers before it were quick. A caller that has just
-    /// `entered` is notified only if it is the next.
-    fn foretell(&mut self, number: u32, entered: Option<u32>) {
-        let shared = self.lingering.all.get(&number).filter(|shared| shared.is_brisk);
-        let next = shared.and_then(|shared| shared.table.first().copied());
+    /// Notifies the next caller that it will get the lock soon, if the previous holders were quick.
+    /// A caller that has just `entered` is notified only if it is next.
+    fn notify_next_caller(&mut self, lock_id: u32, entered: Option<u32>) {
+        let entry = self.lingering.all.get(&lock_id).filter(|entry| entry.is_fast);
+        let next = entry.and_then(|entry| entry.table.first().copied());
         if let Some(call) = next.filter(|call| entered.is_none_or(|entered| entered == *call)) {
             self.events.push_back(Event::Soon { call });
         }
     }
 
-    /// A call has given up its wait.
-    pub(super) fn give_up_lingering(&mut self, number: u32, waiter: u64) {
-        self.change(number, |table, _, effects| table.give_up(waiter, effects));
+    /// Removes a call that has given up waiting for a lingering lock.
+    pub(super) fn give_up_lingering(&mut self, lock_id: u32, waiter: u64) {
+        self.update_lingering(lock_id, |table, _, effects| table.give_up(waiter, effects));
     }
 
-    /// A call leaves the lock taken until it lapses: the client's lease, if it is this call's.
+    /// Leaves the outer lease to expire, if this sub-lease is the current holder.
     pub(super) fn let_outer_lapse(
         &mut self,
-        part: Part,
+        sublease: SubLease,
         call: Option<u32>,
         keep: Option<Duration>,
     ) {
-        let shared = self.lingering.all.get_mut(&part.lock);
-        let held = shared.filter(|shared| shared.table.is_held_by(part.holder));
-        if let Some(outer) = held.and_then(|shared| shared.outer.take()) {
-            self.change(part.lock, LingerTable::ended);
+        let entry = self.lingering.all.get_mut(&sublease.lock);
+        let held = entry.filter(|entry| entry.table.is_held_by(sublease.holder));
+        if let Some(outer) = held.and_then(|entry| entry.outer.take()) {
+            self.update_lingering(sublease.lock, LingerTable::handle_lease_ended);
             self.let_lapse(outer, call, keep);
         } else if let Some(call) = call {
             self.fail(call, Error::lost(LossReason::Expired));
@@ -296,222 +323,232 @@ impl Machine {
     }
 }
 
-/// What becomes of them.
+/// Effects, responses and timers of lingering locks.
 impl Machine {
-    /// Tells the table something, and carries out what it says.
-    pub(super) fn change(
+    /// Updates a lock's table, and applies the resulting effects.
+    pub(super) fn update_lingering(
         &mut self,
-        number: u32,
+        lock_id: u32,
         change: impl FnOnce(&mut LingerTable<u32>, Moment, &mut Vec<LingerEffect<u32>>),
     ) {
         let (now, mut effects) = (self.now, Vec::new());
-        if let Some(shared) = self.current(number) {
-            change(&mut shared.table, now, &mut effects);
-            self.carry_out_lingering(number, effects);
+        if let Some(entry) = self.refresh_entry(lock_id) {
+            change(&mut entry.table, now, &mut effects);
+            self.apply_linger_effects(lock_id, effects);
         }
     }
 
-    fn carry_out_lingering(&mut self, number: u32, effects: Vec<LingerEffect<u32>>) {
+    fn apply_linger_effects(&mut self, lock_id: u32, effects: Vec<LingerEffect<u32>>) {
         for effect in effects {
-            let Some(shared) = self.lingering.all.get_mut(&number) else { return };
+            let Some(entry) = self.lingering.all.get_mut(&lock_id) else { return };
             match effect {
                 LingerEffect::Lease { caller, id, fence } => {
                     let caller = Caller::Call(caller);
-                    let Some(lock) = self.wishes.get(&caller).map(|wish| wish.lock.clone()) else {
+                    let Some(lock) =
+                        self.pending_acquires.get(&caller).map(PendingAcquire::current_lock)
+                    else {
                         continue;
                     };
-                    let lease = self.part(number, &lock, id, fence);
-                    self.ended(caller, lease.map(Some).ok_or_else(Error::closed));
-                    self.foretell(number, None);
+                    let lease = self.hand_to_call(lock_id, &lock, id, fence);
+                    self.handle_lock_outcome(caller, lease.map(Some).ok_or_else(Error::closed));
+                    self.notify_next_caller(lock_id, None);
                 }
                 LingerEffect::Fail(caller, Some(error)) => {
-                    self.ended(Caller::Call(caller), Err(error));
+                    self.handle_lock_outcome(Caller::Call(caller), Err(error));
                 }
-                LingerEffect::Fail(caller, None) => self.ended(Caller::Call(caller), Ok(None)),
+                LingerEffect::Fail(caller, None) => {
+                    self.handle_lock_outcome(Caller::Call(caller), Ok(None));
+                }
                 LingerEffect::TimedOut(caller) => {
                     let caller = Caller::Call(caller);
-                    let Some(wish) = self.wishes.get(&caller) else { continue };
-                    let error = if wish.patience.waits() {
-                        timed_out(self.now.since(wish.since))
+                    let Some(acquire) = self.pending_acquires.get(&caller) else { continue };
+                    let error = if acquire.wait_limit.waits() {
+                        timed_out(self.now.since(acquire.since))
                     } else {
                         Error::unavailable("the server did not answer in time")
                     };
-                    self.ended(caller, Err(error));
+                    self.handle_lock_outcome(caller, Err(error));
                 }
-                LingerEffect::Ask { once } => {
-                    shared.to_ask = Some(once);
-                    self.lingering.to_ask.push_back(number);
+                LingerEffect::Acquire { once } => {
+                    entry.outer_to_request = Some(once);
+                    self.lingering.outer_to_request.push_back(lock_id);
                 }
-                LingerEffect::StopAsking => {
-                    shared.to_ask = None;
-                    self.give_up_attempt(Caller::Outer(number));
+                LingerEffect::CancelAcquire => {
+                    entry.outer_to_request = None;
+                    self.give_up_attempt(Caller::Outer(lock_id));
                 }
-                LingerEffect::AskTurn => {
-                    let Some(lease) = shared.outer else { continue };
-                    let Some((claim, _)) = self.leases.to_release(lease) else { continue };
-                    let deadline = self.answer_deadline(claim.ttl());
-                    let purpose = Purpose::Turn { lock: number, lease, sent: self.now };
-                    self.ask(purpose, Ask::Turn { claim }, deadline);
+                LingerEffect::RefreshFences => {
+                    let Some(lease) = entry.outer else { continue };
+                    let Some((claim, _)) = self.leases.claim_and_expiry(lease) else { continue };
+                    let deadline = self.deadline_for(claim.ttl());
+                    let reply_to = ReplyTo::FenceRefresh { lock: lock_id, lease, sent: self.now };
+                    self.send_request(reply_to, Request::FenceRefresh { claim }, deadline);
                 }
-                LingerEffect::Overdue => {
-                    if let Some(holder) = shared.holder.take() {
-                        self.lose(holder, LossReason::MaxHold);
+                LingerEffect::MaxHoldReached => {
+                    if let Some(holder) = entry.holder.take() {
+                        self.mark_lost(holder, LossReason::MaxHold);
                     }
                 }
                 LingerEffect::Release => {
-                    if let Some(outer) = shared.outer.take() {
-                        shared.being_released = Some(outer);
-                        self.release_unwanted(outer);
-                        if !self.leases.is_there(outer) {
-                            // It was lost.
-                            self.outer_released_now(number);
+                    if let Some(outer) = entry.outer.take() {
+                        entry.releasing_outer = Some(outer);
+                        self.release_and_forget(outer);
+                        if !self.leases.contains(outer) {
+                            // The outer lease was already lost, so no release is in flight.
+                            self.finish_outer_release(lock_id);
                         }
                     }
                 }
-                LingerEffect::Wake => self.lingering.plan_at(number, self.now),
+                LingerEffect::Wake => self.lingering.schedule_update(lock_id, self.now),
             }
         }
     }
 
-    /// Does what is due with them; false if nothing is.
-    pub(super) fn look_after_lingering(&mut self) -> bool {
-        if let Some((number, once)) = self.lingering.next_to_ask() {
-            self.ask_for_outer(number, once);
+    /// Performs one step that is due for a lingering lock. Returns false if there is none.
+    pub(super) fn run_due_lingering(&mut self) -> bool {
+        if let Some((lock_id, once)) = self.lingering.next_outer_request() {
+            self.request_outer(lock_id, once);
             return true;
         }
-        let Some(number) = self.lingering.next_due(self.now) else { return false };
+        let Some(lock_id) = self.lingering.pop_due(self.now) else { return false };
         let mut next = None;
-        self.change(number, |table, now, effects| next = table.plan(now, effects));
-        let Some(lock) = self.lingering.all.get(&number) else { return true };
+        self.update_lingering(lock_id, |table, now, effects| next = table.plan(now, effects));
+        let Some(lock) = self.lingering.all.get(&lock_id) else { return true };
         match next {
-            Some(next) => self.lingering.plan_at(number, next),
-            None if lock.being_released.is_none() && lock.table.is_idle() => {
-                self.lingering.forget(number);
+            Some(next) => self.lingering.schedule_update(lock_id, next),
+            None if lock.releasing_outer.is_none() && lock.table.is_idle() => {
+                self.lingering.forget(lock_id);
             }
             None => {}
         }
         true
     }
 
-    /// Asks the server for the lock, as its first caller described it.
-    fn ask_for_outer(&mut self, number: u32, once: bool) {
-        let first = self.lingering.all.get(&number).and_then(|lock| lock.table.first().copied());
-        let first = first.and_then(|first| self.wishes.get(&Caller::Call(first)));
-        let Some(wish) = first else { return };
-        let (lock, hearing) = (Arc::new(wish.lock.outer()), wish.hearing.of_engine());
-        let patience = if once { ONCE } else { Patience::Forever };
-        self.begin(Caller::Outer(number), &lock, patience, self.now, hearing);
+    /// Requests the outer lease, with the options of the first waiting caller.
+    fn request_outer(&mut self, lock_id: u32, once: bool) {
+        let first = self.lingering.all.get(&lock_id).and_then(|lock| lock.table.first().copied());
+        let first = first.and_then(|first| self.pending_acquires.get(&Caller::Call(first)));
+        let Some(acquire) = first else { return };
+        let (lock, grant_channel) =
+            (Arc::new(acquire.current_lock().outer()), acquire.grant_channel.for_engine());
+        let wait_limit = if once { ONCE } else { WaitLimit::Forever };
+        self.begin_attempt(Caller::Outer(lock_id), &lock, wait_limit, self.now, grant_channel);
     }
 
-    /// The server has granted the lock to the client, or not.
-    pub(super) fn asked_for_outer(&mut self, number: u32, outcome: Result<Option<u32>>) {
-        let Some(shared) = self.lingering.all.get_mut(&number) else {
+    /// Handles the outcome of acquiring an outer lease.
+    pub(super) fn handle_outer_outcome(&mut self, lock_id: u32, outcome: Result<Option<u32>>) {
+        let Some(entry) = self.lingering.all.get_mut(&lock_id) else {
             if let Ok(Some(lease)) = outcome {
-                self.release_unwanted(lease);
+                self.release_and_forget(lease);
             }
             return;
         };
         match outcome {
             Ok(Some(lease)) => {
-                shared.outer = Some(lease);
+                entry.outer = Some(lease);
                 let fence = self.leases.grant(lease).map_or(0, |grant| grant.fence);
-                let until = self.leases.relied_until(lease);
-                self.change(number, |table, now, effects| {
-                    table.granted(fence, until, now, effects);
+                let until = self.leases.usable_until(lease);
+                self.update_lingering(lock_id, |table, now, effects| {
+                    table.handle_grant(fence, until, now, effects);
                 });
             }
             Ok(None) => {
-                self.change(number, |table, now, effects| table.refused(None, now, effects));
+                self.update_lingering(lock_id, |table, now, effects| {
+                    table.handle_refusal(None, now, effects);
+                });
             }
             Err(error) => {
-                self.change(number, |table, now, effects| {
-                    table.refused(Some(&error), now, effects);
+                self.update_lingering(lock_id, |table, now, effects| {
+                    table.handle_refusal(Some(&error), now, effects);
                 });
             }
         }
     }
 
-    /// The client has lost a lock, and with it the call that has it.
-    pub(super) fn outer_lost(&mut self, lease: u32, name: &str, reason: LossReason) {
-        let Some(number) = self.lingering.names.get(name) else { return };
-        let Some(shared) = self.lingering.all.get_mut(&number) else { return };
-        if shared.outer != Some(lease) {
+    /// Handles the loss of an outer lease, which also ends the current holder's sub-lease.
+    pub(super) fn handle_outer_lost(&mut self, lease: u32, name: &str, reason: LossReason) {
+        let Some(lock_id) = self.lingering.names.get(name) else { return };
+        let Some(entry) = self.lingering.all.get_mut(&lock_id) else { return };
+        if entry.outer != Some(lease) {
             return;
         }
-        shared.outer = None;
-        let holder = shared.holder.take();
-        self.change(number, LingerTable::ended);
+        entry.outer = None;
+        let holder = entry.holder.take();
+        self.update_lingering(lock_id, LingerTable::handle_lease_ended);
         if let Some(holder) = holder {
-            self.lose(holder, reason);
+            self.mark_lost(holder, reason);
         }
-        // The server may still have it.
+        // The server may still have the lease.
         self.release_unawaited(lease);
     }
 
-    /// A lease was released: if it was the client's own, the server may be asked for the lock again.
-    pub(super) fn outer_released(&mut self, lease: u32, name: &str) {
-        let Some(number) = self.lingering.names.get(name) else { return };
+    /// Handles a finished release. If it was of an outer lease, the lock may be requested again.
+    pub(super) fn handle_release_finished(&mut self, lease: u32, name: &str) {
+        let Some(lock_id) = self.lingering.names.get(name) else { return };
         if self
             .lingering
             .all
-            .get(&number)
-            .is_some_and(|shared| shared.being_released == Some(lease))
+            .get(&lock_id)
+            .is_some_and(|entry| entry.releasing_outer == Some(lease))
         {
-            self.outer_released_now(number);
+            self.finish_outer_release(lock_id);
         }
     }
 
-    fn outer_released_now(&mut self, number: u32) {
-        if let Some(shared) = self.lingering.all.get_mut(&number) {
-            shared.being_released = None;
-            self.lingering.to_ask.push_back(number);
-            self.lingering.plan_at(number, self.now);
+    fn finish_outer_release(&mut self, lock_id: u32) {
+        if let Some(entry) = self.lingering.all.get_mut(&lock_id) {
+            entry.releasing_outer = None;
+            self.lingering.outer_to_request.push_back(lock_id);
+            self.lingering.schedule_update(lock_id, self.now);
         }
     }
 
-    /// The server has said whether somebody else waits, and its time.
-    pub(super) fn told_turn(
+    /// Handles the response to a fence refresh: the server's clock, and whether another client
+    /// waits.
+    pub(super) fn handle_fence_refresh(
         &mut self,
-        number: u32,
+        lock_id: u32,
         lease: u32,
         sent: Moment,
-        answer: Result<Answered>,
+        response: Result<Response>,
         servers: &dyn Servers,
     ) {
-        if self.lingering.all.get(&number).is_none_or(|shared| shared.outer != Some(lease)) {
+        if self.lingering.all.get(&lock_id).is_none_or(|entry| entry.outer != Some(lease)) {
             return;
         }
-        let turn = match answer {
-            Ok(Answered::Turn(Some(turn))) => Some(turn),
-            Ok(Answered::Turn(None)) => {
-                let reason = self.why_refused(lease, servers);
-                return self.lose(lease, reason);
+        let refresh = match response {
+            Ok(Response::FenceRefresh(Some(refresh))) => Some(refresh),
+            Ok(Response::FenceRefresh(None)) => {
+                let reason = self.loss_reason_of(lease, servers);
+                return self.mark_lost(lease, reason);
             }
-            answer => {
-                let error = why(answer);
+            response => {
+                let error = why(response);
                 if error.kind() != ErrorKind::Closed {
-                    self.remark(Remark::detail(format!(
+                    self.log_record(LogRecord::detail(format!(
                         "the client can't keep the lock for its callers, and releases it: {error}"
                     )));
                 }
                 None
             }
         };
-        self.change(number, |table, now, effects| table.told(turn, sent, now, effects));
+        self.update_lingering(lock_id, |table, now, effects| {
+            table.handle_fence_refresh(refresh, sent, now, effects);
+        });
     }
 
-    /// The connection to the server of some locks broke.
-    pub(super) fn doubt_lingering(&mut self, meant: impl Fn(&str) -> bool) {
-        let meant = self.lingering.all.iter().filter(|(_, lock)| meant(&lock.name));
-        for number in meant.map(|(&number, _)| number).collect::<Vec<_>>() {
-            self.change(number, LingerTable::doubt);
+    /// Suspends handovers of the matching locks, because the connection to their server broke.
+    pub(super) fn suspect_lingering(&mut self, is_affected: impl Fn(&str) -> bool) {
+        let affected = self.lingering.all.iter().filter(|(_, lock)| is_affected(&lock.name));
+        for lock_id in affected.map(|(&lock_id, _)| lock_id).collect::<Vec<_>>() {
+            self.update_lingering(lock_id, LingerTable::suspend);
         }
     }
 
-    /// Ends every wait for them, and gives those back that no call holds.
+    /// Fails every wait for a lingering lock, and releases the locks that no call holds.
     pub(super) fn close_lingering(&mut self) {
-        for number in self.lingering.all.keys().copied().collect::<Vec<_>>() {
-            self.change(number, LingerTable::close);
+        for lock_id in self.lingering.all.keys().copied().collect::<Vec<_>>() {
+            self.update_lingering(lock_id, LingerTable::close);
         }
     }
 }

@@ -1,71 +1,74 @@
-//! Measures what the machine does, while somebody listens. No decision depends on anything here.
+//! Measures what the machine does, while measuring is on. No decision depends on this module.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Caller;
-use super::wishes::Wish;
-use super::{Answered, Ask, Lock, Machine, Purpose};
-use crate::backend::{Answer, Change};
+use super::pending_acquires::PendingAcquire;
+use super::{Lock, Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::measurement::{Instrument, Key, Measurement, ONE, Subject};
+use crate::protocol::{Answer, Change};
 
 /// A value that no decision depends on. The model checker does not tell states apart by it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Aside<T>(pub(super) T);
+pub(super) struct Unhashed<T>(pub(super) T);
 
-impl<T> PartialEq for Aside<T> {
+impl<T> PartialEq for Unhashed<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl<T> Eq for Aside<T> {}
+impl<T> Eq for Unhashed<T> {}
 
-impl<T> std::hash::Hash for Aside<T> {
+impl<T> std::hash::Hash for Unhashed<T> {
     fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
 }
 
-/// What a call is of an acquire. A thread that can block only for a moment may need two calls for one.
+/// Which part of an acquire a call is. A thread that may block only briefly can need two calls for
+/// one acquire, which must be measured once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Counted {
+pub(crate) enum AcquirePart {
     Whole,
-    /// The whole, unless it is interrupted: another call follows then.
+    /// The whole acquire, unless it is interrupted, in which case a second call follows.
     First,
-    /// That other call, of an acquire that began then.
-    Rest(Moment),
+    /// The second call of an acquire that began at this moment.
+    Second(Moment),
 }
 
 /// The wait of a caller that has others ahead of it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
     since: Moment,
-    /// Whether it counts among the active waiters.
+    /// Whether the caller was counted among the active waiters.
     is_counted: bool,
 }
 
-/// The times of a lease.
+/// The measured times of a lease.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Holding {
+pub(super) struct HoldTimes {
     pub(super) since: Moment,
-    /// How long its caller was in the queue.
+    /// How long the caller waited in the queue.
     pub(super) waited: Duration,
-    /// Whether it was counted among the active leases. Its end is then counted, too, even if nobody listens any more.
+    /// Whether the lease was counted as active. If so, its end is counted even if measuring is off
+    /// by then.
     pub(super) is_counted: bool,
 }
 
-impl Holding {
-    pub(super) fn since(since: Moment) -> Aside<Self> {
-        Aside(Self { since, waited: Duration::ZERO, is_counted: false })
+impl HoldTimes {
+    pub(super) fn since(since: Moment) -> Unhashed<Self> {
+        Unhashed(Self { since, waited: Duration::ZERO, is_counted: false })
     }
 }
 
 /// A request that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Timed {
+pub(crate) struct RequestTimer {
     operation: &'static &'static str,
-    /// [`Moment::NEVER`] if the answer may lie unread for a while, so that its time says nothing about the server.
+    /// When the request was sent; [`Moment::NEVER`] if the response may stay unread for a while, so
+    /// that its latency is meaningless.
     sent: Moment,
 }
 
@@ -83,7 +86,7 @@ fn billionths(time: Duration) -> i64 {
 
 impl Meter {
     #[cold]
-    fn note(
+    fn record(
         &mut self,
         instrument: Instrument,
         subject: Subject,
@@ -95,17 +98,17 @@ impl Meter {
     }
 
     #[cold]
-    fn note_of(
+    fn record_for_lock(
         &mut self,
         lock: &Lock,
         instrument: Instrument,
         result: Option<&'static str>,
         billionths: i64,
     ) {
-        self.note(instrument, Subject::Group(lock.options.group.clone()), result, billionths);
+        self.record(instrument, Subject::Group(lock.options.group.clone()), result, billionths);
     }
 
-    /// An acquire has ended. Returns how long it has waited.
+    /// Records the end of an acquire. Returns how long it waited in the queue.
     #[cold]
     fn acquire_ended(
         &mut self,
@@ -116,70 +119,80 @@ impl Meter {
     ) -> Duration {
         let waited = wait.map(|wait| now.since(wait.since));
         if wait.is_some_and(|wait| wait.is_counted) {
-            self.note_of(lock, Instrument::ActiveWaiters, None, -ONE);
+            self.record_for_lock(lock, Instrument::ActiveWaiters, None, -ONE);
         }
         if self.is_on {
             let outcome = Some(outcome);
-            self.note_of(lock, Instrument::Acquires, outcome, ONE);
-            self.note_of(lock, Instrument::AcquireDuration, outcome, billionths(now.since(since)));
+            self.record_for_lock(lock, Instrument::Acquires, outcome, ONE);
+            self.record_for_lock(
+                lock,
+                Instrument::AcquireDuration,
+                outcome,
+                billionths(now.since(since)),
+            );
             if let Some(waited) = waited {
-                self.note_of(lock, Instrument::WaitDuration, outcome, billionths(waited));
+                self.record_for_lock(lock, Instrument::WaitDuration, outcome, billionths(waited));
             }
         }
         waited.unwrap_or_default()
     }
 
-    /// A lease that was counted is not held any more.
+    /// Records the end of a lease that was counted as active.
     #[cold]
     pub(super) fn holding_ended(&mut self, lock: &Lock, held: Duration) {
-        self.note_of(lock, Instrument::ActiveLeases, None, -ONE);
-        self.note_of(lock, Instrument::HoldDuration, None, billionths(held));
+        self.record_for_lock(lock, Instrument::ActiveLeases, None, -ONE);
+        self.record_for_lock(lock, Instrument::HoldDuration, None, billionths(held));
     }
 
-    /// A caller's lease was lost.
+    /// Records the loss of a caller's lease.
     pub(super) fn lost(&mut self, lock: &Lock, reason: LossReason) {
         if self.is_on {
-            self.note_of(lock, Instrument::Losses, Some(reason.name()), ONE);
+            self.record_for_lock(lock, Instrument::Losses, Some(reason.name()), ONE);
         }
     }
 
-    /// A renewal was answered when a lease that `lasts` so long had this time `left`.
+    /// Records the response to a renewal. The lease's TTL is `lasts`, of which `left` remained.
     pub(super) fn renewal(
         &mut self,
         lock: &Lock,
-        answer: &Result<Option<Moment>>,
+        response: &Result<Option<Moment>>,
         (left, lasts): (Duration, Duration),
     ) {
         if !self.is_on {
             return;
         }
-        let outcome = match answer {
+        let outcome = match response {
             Ok(Some(_)) => "renewed",
             Ok(None) => "refused",
             Err(_) => "failed",
         };
-        self.note_of(lock, Instrument::Renewals, Some(outcome), ONE);
-        if let Ok(Some(_)) = answer {
+        self.record_for_lock(lock, Instrument::Renewals, Some(outcome), ONE);
+        if let Ok(Some(_)) = response {
             let millionths = billionths(left) / (billionths(lasts) / 1_000_000).max(1);
-            self.note_of(lock, Instrument::RenewalMargin, None, (millionths * 1000).min(ONE));
+            self.record_for_lock(
+                lock,
+                Instrument::RenewalMargin,
+                None,
+                (millionths * 1000).min(ONE),
+            );
         }
     }
 
     pub(super) fn reconnected(&mut self) {
         if self.is_on {
-            self.note(Instrument::Reconnects, Subject::Client, None, ONE);
+            self.record(Instrument::Reconnects, Subject::Client, None, ONE);
         }
     }
 }
 
-/// What the host does.
+/// The host's calls for measuring.
 impl Machine {
-    /// Names the kind of its servers, for the attribute `fencelock.backend`.
+    /// Sets the value of the attribute `fencelock.backend`.
     pub(crate) fn set_backend(&mut self, backend: &'static str) {
         self.meter.0.backend = backend;
     }
 
-    /// Says whether somebody listens.
+    /// Turns measuring on or off.
     pub(crate) fn set_measuring(&mut self, is_on: bool) {
         self.meter.0.is_on = is_on;
     }
@@ -188,65 +201,77 @@ impl Machine {
         !self.meter.0.measurements.is_empty()
     }
 
-    /// What was measured since the last call.
+    /// Takes the measurements since the last call.
     pub(crate) fn take_measurements(&mut self) -> Vec<Measurement> {
         std::mem::take(&mut self.meter.0.measurements)
     }
 
-    /// The host sends a request now. What comes back is for [`request_ended`](Self::request_ended).
-    pub(crate) fn request_begun(&self, purpose: &Purpose, ask: &Ask) -> Option<Timed> {
+    /// Starts to measure a request that the host sends now. Pass the result to
+    /// [`request_ended`](Self::request_ended).
+    pub(crate) fn request_begun(
+        &self,
+        reply_to: &ReplyTo,
+        request: &Request,
+    ) -> Option<RequestTimer> {
         if !self.meter.0.is_on {
             return None;
         }
-        let operation = match ask {
-            Ask::Attempt { .. } => &"acquire",
-            Ask::Poll { .. } => &"poll",
-            Ask::Withdraw { .. } => &"withdraw",
-            Ask::Release { .. } => &"release",
-            Ask::Expire(request) if request.change == Change::Release => &"release",
-            Ask::Extend { .. } | Ask::Expire(_) => &"renew",
-            Ask::Replicate { .. } => &"replicate",
-            Ask::Turn { .. } => &"turn",
-            Ask::Inspect { .. } => &"inspect",
-            Ask::ForceRelease { .. } | Ask::ReleaseHolder { .. } => &"force_release",
-            // Most servers never hear of it.
-            Ask::LetLapse { .. } => return None,
+        let operation = match request {
+            Request::Attempt { .. } => &"acquire",
+            Request::Poll { .. } => &"poll",
+            Request::Withdraw { .. } => &"withdraw",
+            Request::Release { .. } | Request::RetryRelease { .. } => &"release",
+            Request::Expire(request) if request.change == Change::Release => &"release",
+            Request::Extend { .. } | Request::Expire(_) => &"renew",
+            Request::Replicate { .. } => &"replicate",
+            Request::FenceRefresh { .. } => &"turn",
+            Request::Inspect { .. } => &"inspect",
+            Request::ForceRelease { .. } | Request::ReleaseHolder { .. } => &"force_release",
+            // On most backends, the other requests never reach a server.
+            _ => return None,
         };
-        let is_unawaited = matches!((purpose, ask), (Purpose::Chore(_), Ask::Release { .. }));
-        Some(Timed { operation, sent: if is_unawaited { Moment::NEVER } else { self.now } })
+        let is_unawaited =
+            matches!((reply_to, request), (ReplyTo::BackgroundJob(_), Request::Release { .. }));
+        Some(RequestTimer { operation, sent: if is_unawaited { Moment::NEVER } else { self.now } })
     }
 
-    /// A request was answered, or has failed.
+    /// Records the response to a request, or its failure.
     #[cold]
-    pub(crate) fn request_ended(&mut self, timed: Timed, answer: &Result<Answered>, now: Moment) {
-        // Renewals are answered for each lease, also if the whole request has failed.
-        let error = match answer {
+    pub(crate) fn request_ended(
+        &mut self,
+        timed: RequestTimer,
+        response: &Result<Response>,
+        now: Moment,
+    ) {
+        // A renewal's response has a result for each lease, even if the whole request failed.
+        let error = match response {
             Err(error) => Some(error),
-            Ok(Answered::Extended(each)) => common_error(each),
-            Ok(Answered::Replicated(each)) => common_error(each),
+            Ok(Response::Extended(each)) => common_error(each),
+            Ok(Response::Replicated(each)) => common_error(each),
             Ok(_) => None,
         };
         let (meter, subject) = (&mut self.meter.0, Subject::Operation(timed.operation));
         let outcome = error.map_or("answered", |error| error.kind().name());
-        meter.note(Instrument::Requests, subject.clone(), Some(outcome), ONE);
+        meter.record(Instrument::Requests, subject.clone(), Some(outcome), ONE);
         if error.is_none() && timed.sent != Moment::NEVER {
             let took = billionths(now.since(timed.sent));
-            meter.note(Instrument::RequestDuration, subject, None, took);
+            meter.record(Instrument::RequestDuration, subject, None, took);
         }
     }
 }
 
 /// The first error, if all are errors.
 fn common_error<C, T>(each: &[(C, Result<T>)]) -> Option<&Error> {
-    let (_, first) = each.first().filter(|_| each.iter().all(|(_, answer)| answer.is_err()))?;
+    let (_, first) = each.first().filter(|_| each.iter().all(|(_, response)| response.is_err()))?;
     first.as_ref().err()
 }
 
-/// What the rest of the machine reports. Each lock of a wish is an acquire of its own.
+/// Hooks for the rest of the machine. Each lock of a multi-lock acquire is measured separately.
 impl Machine {
-    /// A caller's wait begins when the server says that others are ahead. A server that is away is no queue.
-    pub(super) fn note_answer(&mut self, caller: Caller, answer: &Result<Answer>) {
-        if let Ok(Answer::Busy { .. } | Answer::Queued { .. }) = answer {
+    /// Starts a caller's wait time if the response shows others ahead of it. An outage is not a
+    /// wait.
+    pub(super) fn note_queued(&mut self, caller: Caller, response: &Result<Answer>) {
+        if let Ok(Answer::Busy { .. } | Answer::Queued { .. }) = response {
             let caller = match caller {
                 Caller::Outer(lock) => self.lingering.first_caller(lock),
                 caller => Some(caller),
@@ -257,29 +282,40 @@ impl Machine {
         }
     }
 
-    /// A caller has to wait for the lock that it takes now.
+    /// Records that a caller has to wait for its current lock.
     pub(super) fn note_wait(&mut self, caller: Caller) {
-        let Some(wish) = self.wishes.get_mut(&caller) else { return };
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
         // A replacement joins the queue even as a single attempt.
-        let queues = wish.patience.waits() || wish.lock.options.replaces.is_some();
-        if wish.wait.0.is_none() && queues {
+        let queues = acquire.wait_limit.waits() || acquire.lock.options.replaces.is_some();
+        if acquire.wait.0.is_none() && queues {
             let is_counted = self.meter.0.is_on;
-            wish.wait.0 = Some(Wait { since: self.now, is_counted });
+            acquire.wait.0 = Some(Wait { since: self.now, is_counted });
             if is_counted {
-                self.meter.0.note_of(&wish.present(), Instrument::ActiveWaiters, None, ONE);
+                self.meter.0.record_for_lock(
+                    &acquire.current_lock(),
+                    Instrument::ActiveWaiters,
+                    None,
+                    ONE,
+                );
             }
         }
     }
 
-    /// A caller is offered the lock. It is no active waiter any more, as it may never resume.
+    /// Records that a caller was offered the lock. It stops being an active waiter, as it may never
+    /// resume.
     pub(super) fn note_offer(&mut self, caller: Caller) {
-        let Some(wish) = self.wishes.get_mut(&caller) else { return };
-        if wish.wait.0.as_mut().is_some_and(|wait| std::mem::take(&mut wait.is_counted)) {
-            self.meter.0.note_of(&wish.present(), Instrument::ActiveWaiters, None, -ONE);
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        if acquire.wait.0.as_mut().is_some_and(|wait| std::mem::take(&mut wait.is_counted)) {
+            self.meter.0.record_for_lock(
+                &acquire.current_lock(),
+                Instrument::ActiveWaiters,
+                None,
+                -ONE,
+            );
         }
     }
 
-    /// A caller that began at `since` has a lock.
+    /// Records that a caller that began at `since` has acquired a lock.
     #[inline]
     pub(super) fn note_acquired(&mut self, lease: u32, since: Moment, wait: Option<Wait>) {
         if self.meter.0.is_on || wait.is_some() {
@@ -294,21 +330,21 @@ impl Machine {
         holding.waited = meter.acquire_ended(lock, "acquired", (since, wait), now);
         holding.is_counted = meter.is_on && is_held;
         if holding.is_counted {
-            meter.note_of(lock, Instrument::ActiveLeases, None, ONE);
+            meter.record_for_lock(lock, Instrument::ActiveLeases, None, ONE);
         }
     }
 
-    /// A caller does not get the lock that it takes now: somebody else has it, or there is an error.
-    pub(super) fn note_not_acquired(&mut self, wish: &Wish, error: Option<ErrorKind>) {
-        if !self.meter.0.is_on && wish.wait.0.is_none() {
+    /// Records that a caller did not get its current lock. Without an `error`, the lock was taken.
+    pub(super) fn note_not_acquired(&mut self, acquire: &PendingAcquire, error: Option<ErrorKind>) {
+        if !self.meter.0.is_on && acquire.wait.0.is_none() {
             return;
         }
         let outcome = match error {
-            Some(ErrorKind::AcquireTimeout) if !wish.patience.waits() => "busy",
+            Some(ErrorKind::AcquireTimeout) if !acquire.wait_limit.waits() => "busy",
             Some(kind) => kind.name(),
             None => "busy",
         };
-        let lock: Arc<Lock> = wish.present();
-        self.meter.0.acquire_ended(&lock, outcome, (wish.began(), wish.wait.0), self.now);
+        let lock: Arc<Lock> = acquire.current_lock();
+        self.meter.0.acquire_ended(&lock, outcome, (acquire.began(), acquire.wait.0), self.now);
     }
 }

@@ -1,91 +1,98 @@
-//! What a client decides about its locks: one state machine, without threads, sockets and a clock.
+//! The state machine that makes all of a client's decisions about locks. It has no threads, sockets
+//! or clock.
 //!
-//! Whoever has the connections, the *host*, makes no decisions about locks. It says what its users want, what was
-//! answered and what time it is. The machine says what is to be asked ([`Order`]), how calls have ended ([`Event`]) and
-//! what is to be logged ([`Remark`]).
+//! The *host* owns the connections, and makes no decisions about locks. It feeds the machine with
+//! its users' calls, with responses and signals (`handle_*`), and with the time. The machine
+//! returns requests to send ([`Action`]), the outcomes of calls ([`Event`]) and [`LogRecord`]s
+//! (`poll_*`).
 //!
-//! After each call the host lets the machine [tend](Machine::tend) to what is due, takes all of these, and looks when to
-//! [wake](Machine::wake) it. `portable` is the host for the client without I/O.
+//! After each input, the host calls [`Machine::run_due`], drains the three queues, and sets its
+//! timer to [`Machine::poll_timeout`]. The two hosts are `session` (native) and `portable` (without
+//! I/O).
+//!
+//! Calls, leases and requests are identified by numeric ids. The host chooses the ids of calls.
 
-mod asks;
+mod actions;
 mod attempts;
-mod chores;
+mod background_jobs;
 mod closing;
 mod leases;
 mod lingering;
 mod lock;
 mod meter;
-pub(crate) mod numbered;
 #[cfg(feature = "model")]
 mod observed;
+mod pending_acquires;
 mod phases;
 mod token_calls;
 mod tokens;
 mod unconfirmed;
 mod waits;
 mod warnings;
-mod wishes;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-pub(crate) use self::asks::{Answered, Ask, Order, Purpose, Servers, how_released, why};
-pub(crate) use self::attempts::{Caller, Hearing};
+pub(crate) use self::actions::{Action, ReplyTo, Request, Response, Servers, release_outcome, why};
+pub(crate) use self::attempts::{Caller, GrantChannel};
 #[cfg(not(target_family = "wasm"))]
-pub(crate) use self::leases::Facts;
+pub(crate) use self::leases::LeaseInfo;
 pub(crate) use self::leases::released;
 pub use self::lock::Lock;
 #[cfg(not(target_family = "wasm"))]
-pub(crate) use self::meter::Counted;
-pub(crate) use self::meter::Timed;
+pub(crate) use self::meter::AcquirePart;
+pub(crate) use self::meter::RequestTimer;
 #[cfg(feature = "model")]
 pub use self::observed::Held;
+pub(crate) use self::pending_acquires::{AcquireParams, ONCE};
 pub(crate) use self::token_calls::TokenRequest;
 pub(crate) use self::tokens::Tokens;
-pub(crate) use self::wishes::{ONCE, Terms};
 
 use self::attempts::Attempt;
-use self::chores::Chores;
+use self::background_jobs::BackgroundJobs;
 use self::closing::Closing;
 use self::leases::Leases;
 use self::lingering::Lingering;
-use self::meter::{Aside, Meter};
+use self::meter::{Meter, Unhashed};
 use self::numbered::Numbered;
+use self::pending_acquires::PendingAcquire;
 use self::token_calls::TokenCall;
 use self::unconfirmed::Unconfirmed;
 use self::waits::Waits;
 use self::warnings::Warnings;
-use self::wishes::Wish;
-use crate::backend::{Granted, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
+use crate::base::log_record::LogRecord;
+pub(crate) use crate::base::numbered;
 use crate::base::planted_bug::{self, PlantedBug};
-use crate::base::remark::Remark;
-use crate::decisions::attempt::Patience;
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::urgency::Urgency;
+use crate::protocol::{Granted, Signal};
 
-/// What the host has to tell its users.
+/// An outcome that the host must report to its users.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(crate) enum Event {
     /// A call has ended with a lease.
     Acquired { call: u32, lease: u32, grant: Granted },
-    /// A call has ended well.
+    /// A call that returns no value has succeeded.
     Done { call: u32 },
-    /// A call by token has ended. The lock is held for `valid` from the start of the call, or without
-    /// end for `Duration::MAX`. `None` if the token did not hold the lock.
+    /// A call by token has ended. The lock is held for `valid` from the start of the call, or
+    /// without end for `Duration::MAX`. `None` if the token did not hold the lock.
     Held { call: u32, valid: Option<Duration> },
-    /// Somebody else has the lock, and the call does not wait.
+    /// The lock is taken, and the call does not wait.
     Busy { call: u32 },
     /// A call has failed.
     Failed { call: u32, error: Error },
-    /// A lease is lost that was not released.
+    /// A held lease was lost.
     Lost { lease: u32, reason: LossReason },
-    /// A call will have its lease within some µs: to look for that is faster than to be woken.
+    /// A call will get its lease within microseconds, so spinning is faster than sleeping.
     Soon { call: u32 },
 }
 
-/// When the first of these is due. As a rule there is none, and to see that is cheaper than to look for it.
+/// The earliest due time in the set. The set is usually empty, and `is_empty` is cheaper than
+/// `first`.
 fn earliest(due: &BTreeSet<(Moment, u64)>) -> Moment {
     if due.is_empty() {
         return Moment::NEVER;
@@ -93,17 +100,17 @@ fn earliest(due: &BTreeSet<(Moment, u64)>) -> Moment {
     due.first().map_or(Moment::NEVER, |(at, _)| *at)
 }
 
-/// What one client decides.
+/// The locking state of one client.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(crate) struct Machine {
-    /// How long the server may take to answer.
+    /// How long the server may take to respond.
     response_timeout: Duration,
     expiries: ExpirySupport,
     tokens: Tokens,
-    /// What time it is, as the host last said.
+    /// The time that the host last reported.
     now: Moment,
-    wishes: Numbered<Caller, Wish>,
+    pending_acquires: Numbered<Caller, PendingAcquire>,
     attempts: Numbered<Caller, Attempt>,
     token_calls: Numbered<u32, TokenCall>,
     waits: Waits,
@@ -111,18 +118,19 @@ pub(crate) struct Machine {
     unconfirmed: Unconfirmed,
     lingering: Lingering,
     warnings: Warnings,
-    meter: Aside<Meter>,
-    chores: Chores,
+    meter: Unhashed<Meter>,
+    /// Covers each renewed lease and each waiter, and those that have ended since the last refresh.
+    urgency: Unhashed<Urgency>,
+    background_jobs: BackgroundJobs,
     closing: Option<Closing>,
-    /// The number of the last request.
-    asked: u64,
-    orders: VecDeque<Order>,
+    last_request_id: u64,
+    actions: VecDeque<Action>,
     events: VecDeque<Event>,
-    remarks: VecDeque<Remark>,
+    log_records: VecDeque<LogRecord>,
 }
 
 impl Machine {
-    /// `lets_linger`: its servers let a client hand a lock on among its calls.
+    /// Creates a machine. `lets_linger` is true if the backend supports lingering locks.
     pub(crate) fn new(
         response_timeout: Duration,
         lets_linger: bool,
@@ -135,7 +143,7 @@ impl Machine {
             expiries,
             tokens,
             now,
-            wishes: Numbered::default(),
+            pending_acquires: Numbered::default(),
             attempts: Numbered::default(),
             token_calls: Numbered::default(),
             waits: Waits::default(),
@@ -143,133 +151,150 @@ impl Machine {
             unconfirmed: Unconfirmed::default(),
             lingering: Lingering::new(lets_linger),
             warnings: Warnings::default(),
-            meter: Aside::default(),
-            chores: Chores::default(),
+            meter: Unhashed::default(),
+            urgency: Unhashed(Urgency::NONE),
+            background_jobs: BackgroundJobs::default(),
             closing: None,
-            asked: 0,
-            orders: VecDeque::new(),
+            last_request_id: 0,
+            actions: VecDeque::new(),
             events: VecDeque::new(),
-            remarks: VecDeque::new(),
+            log_records: VecDeque::new(),
         }
     }
 
-    /// Takes new tokens from there.
+    /// Replaces the source of new tokens.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn set_tokens(&mut self, tokens: Tokens) {
         self.tokens = tokens;
     }
 
-    /// What the host has to do next.
-    pub(crate) fn next_order(&mut self) -> Option<Order> {
-        self.orders.pop_front()
+    /// Takes the next action that the host must perform.
+    pub(crate) fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
     }
 
-    /// What the host has to tell next.
-    pub(crate) fn next_event(&mut self) -> Option<Event> {
+    /// Takes the next event that the host must report.
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// What is to be logged next.
-    pub(crate) fn next_remark(&mut self) -> Option<Remark> {
-        self.remarks.pop_front()
+    /// Takes the next record that the host must log.
+    pub(crate) fn poll_log_record(&mut self) -> Option<LogRecord> {
+        self.log_records.pop_front()
     }
 
-    /// The time has come that was asked for; to be woken earlier does no harm.
-    pub(crate) fn wake(&mut self, now: Moment) {
+    /// Handles the timeout that [`poll_timeout`](Self::poll_timeout) gave. An early call is
+    /// harmless.
+    pub(crate) fn handle_timeout(&mut self, now: Moment) {
         self.now = now;
         self.wake_waits();
-        self.warnings.sum_up(now, &mut self.remarks);
+        self.warnings.log_summaries(now, &mut self.log_records);
     }
 
-    /// When to call [`wake`](Self::wake); [`Moment::NEVER`] if there is nothing to wait for.
-    pub(crate) fn wake_at(&self) -> Moment {
-        let closing = self.closing.as_ref().map_or(Moment::NEVER, Closing::next);
-        let waits = self.waits.next().min(self.lingering.next());
-        let background = self.chores.next().min(self.warnings.next());
-        self.leases.next().min(waits).min(background).min(closing)
+    /// When to call [`handle_timeout`](Self::handle_timeout); [`Moment::NEVER`] if there is nothing
+    /// to wait for.
+    pub(crate) fn poll_timeout(&self) -> Moment {
+        let closing = self.closing.as_ref().map_or(Moment::NEVER, Closing::next_deadline);
+        let waits = self.waits.next_deadline().min(self.lingering.next_deadline());
+        let background = self.background_jobs.next_deadline().min(self.warnings.next_deadline());
+        self.leases.next_deadline().min(waits).min(background).min(closing)
     }
 
-    /// Whether it has something to do for nobody who waits for that.
+    /// Whether the machine has work that no caller waits for, so that the host must keep it alive.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn is_busy(&self) -> bool {
-        !self.chores.is_empty() || !self.lingering.is_empty()
+        !self.background_jobs.is_empty() || !self.lingering.is_empty()
     }
 
-    /// Whether it has nothing to do or to say until this moment, which is still to come.
+    /// Whether `moment` is in the future, and the machine has no work and no output until then.
     #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn rests_until(&self, moment: Moment) -> bool {
-        let is_silent = self.orders.is_empty() && self.events.is_empty() && self.remarks.is_empty();
+    pub(crate) fn is_idle_until(&self, moment: Moment) -> bool {
+        let is_silent =
+            self.actions.is_empty() && self.events.is_empty() && self.log_records.is_empty();
         let is_working =
-            self.is_closing() || self.waits.is_woken() || self.lingering.wants_to_ask();
+            self.is_closing() || self.waits.is_woken() || self.lingering.has_pending_requests();
         is_silent
             && !is_working
             && !self.has_measurements()
             && self.now < moment
-            && moment <= self.wake_at()
+            && moment <= self.poll_timeout()
     }
 
-    /// Does what is due, until nothing is. `is_awaited`: some order was not answered yet.
-    pub(crate) fn tend(&mut self, is_awaited: bool) {
+    /// Runs all work that is due.
+    pub(crate) fn run_due(&mut self, has_requests_in_flight: bool) {
         loop {
-            if let Some(wait_loop) = self.waits.woken() {
-                self.plan(wait_loop);
-            } else if self.leases.next() <= self.now {
-                self.look_after_leases();
-            } else if let Some(chore) = self.chores.due(self.now) {
-                self.do_chore(chore);
-            } else if !self.look_after_lingering() && !self.go_on_closing(is_awaited) {
+            if let Some(wait_loop) = self.waits.pop_woken() {
+                self.run_wait_loop(wait_loop);
+            } else if self.leases.next_deadline() <= self.now {
+                self.run_due_leases();
+            } else if let Some(job) = self.background_jobs.pop_due(self.now) {
+                self.run_job(job);
+            } else if !self.run_due_lingering() && !self.advance_closing(has_requests_in_flight) {
                 return;
             }
         }
     }
 
-    /// What was asked for this was answered.
-    pub(crate) fn answered(
+    /// Handles the response to a request, or its failure. `reply_to` comes from the request's
+    /// [`Action`].
+    pub(crate) fn handle_response(
         &mut self,
-        purpose: Purpose,
-        answer: Result<Answered>,
+        reply_to: ReplyTo,
+        response: Result<Response>,
         servers: &dyn Servers,
         now: Moment,
     ) {
         self.now = now;
-        match purpose {
-            Purpose::Attempt { caller, claim } => self.attempted(caller, &claim, answer),
-            Purpose::Undo { claim } => {
-                if answer.is_err() {
+        match reply_to {
+            ReplyTo::Attempt { caller, claim } => {
+                self.handle_attempt_response(caller, &claim, response);
+            }
+            ReplyTo::Cancel { claim } => {
+                // The attempt's own response may have come before the cancel.
+                if !matches!(
+                    response,
+                    Ok(Response::Done | Response::Attempt(crate::protocol::Answer::Busy { .. }))
+                ) {
                     self.withdraw(claim, true, self.now);
                 }
             }
-            Purpose::Wait { name, task } => self.waited(&name, task, answer),
-            Purpose::Replicate { caller, lease } => self.replicated(caller, lease, answer),
-            Purpose::Mark { caller, lease } => self.looked(caller, lease, answer),
-            Purpose::Turn { lock, lease, sent } => {
-                self.told_turn(lock, lease, sent, answer, servers);
+            ReplyTo::Wait { name, task } => self.handle_wait_response(&name, task, response),
+            ReplyTo::Replicate { caller, lease } => {
+                self.handle_replicate_response(caller, lease, response);
             }
-            Purpose::Renew { wanted } => self.renewed(wanted, answer, servers),
-            Purpose::LetLapse { call } => self.left(call, answer),
-            Purpose::Release { lease } => self.released(lease, how_released(answer), servers),
-            Purpose::Replace { caller } => self.handle_replacement(caller, answer),
-            Purpose::Token { call } => self.handle_token_response(call, answer),
-            Purpose::Chore(chore) => self.chore_answered(chore, answer, servers),
+            ReplyTo::DoneMarker { caller, lease } => {
+                self.handle_marker_response(caller, lease, response);
+            }
+            ReplyTo::FenceRefresh { lock, lease, sent } => {
+                self.handle_fence_refresh(lock, lease, sent, response, servers);
+            }
+            ReplyTo::Renew { wanted } => self.handle_renew_response(wanted, response, servers),
+            ReplyTo::LetLapse { call } => self.handle_lapse_response(call, response),
+            ReplyTo::Release { lease } => {
+                self.handle_release_response(lease, release_outcome(response), servers);
+            }
+            ReplyTo::Replace { caller } => self.handle_replacement(caller, response),
+            ReplyTo::Token { call } => self.handle_token_response(call, response),
+            ReplyTo::BackgroundJob(job) => self.handle_job_response(job, response, servers),
         }
     }
 
-    /// The servers have said something by themselves.
-    pub(crate) fn signalled(&mut self, signal: Signal, servers: &dyn Servers, now: Moment) {
+    /// Handles a signal, which is a notification from a server or a connection.
+    pub(crate) fn handle_signal(&mut self, signal: Signal, servers: &dyn Servers, now: Moment) {
         self.now = now;
         match signal {
-            Signal::Granted { name, token, grant } => self.granted(&name, token, grant),
-            Signal::Look(scope) => self.poll_now(|lock| servers.is_in(lock, &scope)),
+            Signal::Granted { name, token, grant } => self.handle_grant(&name, token, grant),
+            Signal::Poll(scope) => self.poll_now(|lock| servers.is_in(lock, &scope)),
             Signal::Suspect(scope) => {
-                let meant = |lock: &str| servers.is_in(lock, &scope);
-                self.poll_now(meant);
+                let is_affected = |lock: &str| servers.is_in(lock, &scope);
+                self.poll_now(is_affected);
                 if !planted_bug::is_active(PlantedBug::NotConfirmed) {
-                    self.confirm_leases(meant);
+                    self.confirm_leases(is_affected);
                 }
-                self.doubt_lingering(meant);
+                self.suspect_lingering(is_affected);
             }
-            Signal::Ended { token, reason } => self.lease_ended(token, reason),
-            Signal::ListenerLost(listener) => self.listener_lost(listener),
+            Signal::Ended { token, reason } => self.handle_lease_ended(token, reason),
+            Signal::ListenerLost(listener) => self.handle_listener_lost(listener),
             Signal::Reconnected => self.meter.0.reconnected(),
         }
     }
@@ -283,18 +308,20 @@ impl Machine {
         if self.is_closing() { Err(Error::closed()) } else { Ok(()) }
     }
 
-    /// The same for this caller: while leases may go on, their jobs may be noted as done.
+    /// As [`check_open`](Self::check_open), but a job can still be marked as done during the grace
+    /// period.
     fn check_open_for(&self, caller: Caller) -> Result<()> {
         match caller {
-            Caller::Mark(_) => self.check_open_for_holders(),
+            Caller::DoneMarker(_) => self.check_open_or_in_grace_period(),
             _ => self.check_open(),
         }
     }
 
-    /// As [`check_open`](Self::check_open), but passes during the grace, in which holders finish their work.
-    fn check_open_for_holders(&self) -> Result<()> {
-        let may_go_on = self.closing.as_ref().is_some_and(Closing::lets_leases_go_on);
-        if may_go_on { Ok(()) } else { self.check_open() }
+    /// As [`check_open`](Self::check_open), but succeeds during the grace period, while holders
+    /// finish.
+    fn check_open_or_in_grace_period(&self) -> Result<()> {
+        let is_in_grace_period = self.closing.as_ref().is_some_and(Closing::is_in_grace_period);
+        if is_in_grace_period { Ok(()) } else { self.check_open() }
     }
 
     fn fail(&mut self, call: u32, error: Error) {
@@ -305,25 +332,30 @@ impl Machine {
         self.events.push_back(Event::Done { call });
     }
 
-    /// Has something asked; the number of the request comes back.
-    fn ask(&mut self, purpose: Purpose, ask: Ask, deadline: Moment) -> u64 {
-        // Those between are free for what the host asks by itself.
-        self.asked += 2;
-        self.orders.push_back(Order::Ask { request: self.asked, purpose, ask, deadline });
-        self.asked
+    /// Queues a request for the host to send, and returns its id.
+    fn send_request(&mut self, reply_to: ReplyTo, request: Request, deadline: Moment) -> u64 {
+        // The odd ids are left for the host's own requests.
+        self.last_request_id += 2;
+        self.actions.push_back(Action::Request {
+            request_id: self.last_request_id,
+            reply_to,
+            request,
+            deadline,
+        });
+        self.last_request_id
     }
 
-    /// How long an answer is waited for that is about a lease of this TTL.
-    fn answer_time(&self, ttl: Duration) -> Duration {
+    /// The response timeout for a request about a lease with this TTL.
+    fn timeout_for(&self, ttl: Duration) -> Duration {
         self.response_timeout.min(ttl)
     }
 
-    /// Until when that is.
-    fn answer_deadline(&self, ttl: Duration) -> Moment {
-        self.now + self.answer_time(ttl)
+    /// The deadline for a request that is sent now about a lease with this TTL.
+    fn deadline_for(&self, ttl: Duration) -> Moment {
+        self.now + self.timeout_for(ttl)
     }
 
-    fn remark(&mut self, remark: Remark) {
-        self.remarks.push_back(remark);
+    fn log_record(&mut self, log_record: LogRecord) {
+        self.log_records.push_back(log_record);
     }
 }

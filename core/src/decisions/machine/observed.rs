@@ -1,50 +1,53 @@
-//! The machine as the model checker looks at it.
+//! Read-only views of the machine, for the model checker.
 
 use super::Machine;
 use crate::base::clock::Moment;
 use crate::base::token::Token;
 
-/// A lease that its client believes to have.
+/// A lease that its client believes it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Whose it is.
+    /// The token of the lease's claim.
     pub token: Token,
-    /// Until when it is valid.
+    /// When the lease ends.
     pub until: Moment,
-    /// Its slot, 0 where the lock has none.
+    /// The lease's slot; 0 for a lock without slots.
     pub slot: u16,
+    /// Whether the lease only reserves a lock with a fixed expiry.
+    pub is_offer: bool,
 }
 
 impl Machine {
-    /// The leases that it believes to have: also those that are over, until it notices.
+    /// The leases that the machine believes it holds, including expired ones that it has not
+    /// noticed.
     pub(crate) fn held_leases(&self) -> impl Iterator<Item = Held> {
         self.leases.held().into_iter().filter_map(|lease| self.lease(lease))
     }
 
-    /// What the server knows of this lease, or of the one that it is a part of.
+    /// Returns a lease's view. A sub-lease shows its outer lease's token and expiry.
     pub(crate) fn lease(&self, lease: u32) -> Option<Held> {
         self.leases.observed(lease)
     }
 
-    /// Whether it will use this token, or withdraw it.
+    /// Whether the machine will still use or withdraw this token.
     pub(crate) fn knows(&self, token: &Token) -> bool {
         self.leases.uses(token)
             || self.waits.table.waiters().any(|(_, waiter)| waiter.claim.token == *token)
             || self.waits.table.was_replaced(token)
-            || self.chores.claims().any(|claim| claim.token == *token)
+            || self.background_jobs.claims().any(|claim| claim.token == *token)
     }
 
-    /// Whether it will look for everybody who waits, by the time at which that is due.
+    /// Whether every waiter's next request is scheduled in time.
     pub(crate) fn looks_in_time(&self, now: Moment) -> bool {
-        self.waits.look_in_time(now)
+        self.waits.is_scheduled_in_time(now)
     }
 
-    /// Whether it has nothing to do: no lease, no wait, nothing in the background.
+    /// Whether the machine has no leases, no waits and no background requests.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.attempts.is_empty()
-            && self.wishes.is_empty()
+            && self.pending_acquires.is_empty()
             && self.token_calls.is_empty()
-            && self.chores.claims().next().is_none()
+            && self.background_jobs.claims().next().is_none()
             && self.leases.is_empty()
     }
 }

@@ -1,19 +1,23 @@
-//! Calls about a lock that only its token names: its holder has abandoned the lease, maybe in
-//! another process.
+//! Calls by token, which act on a lock through its owner token alone. The holder has abandoned the
+//! lease, possibly in another process.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::chores::Chore;
-use super::{Answered, Ask, Event, Machine, Purpose, why};
-use crate::backend::{Change, Claim, ExpiryRequest, Fixed, Inspection, Mode, Released};
+use super::background_jobs::BackgroundJob;
+use super::{Event, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::expiry::{Expiry, ExpirySupport, MAX_EXPIRY_MS, TokenAction, needs_redis};
 use crate::base::options::{DEFAULT_TTL, check_ttl, whole_ms};
 use crate::base::token::Token;
-use crate::decisions::release::Repetition;
-use crate::decisions::replica_tries::enough;
+use crate::decisions::release::Backoff;
+use crate::decisions::replica_tries::check_replicas;
+use crate::protocol::{Change, Claim, ExpiryRequest, Fixed, Inspection, Limit, Mode, Released};
+
+/// How long a release is retried after its caller got an error. The lock's expiry is not known
+/// here, and there may be none.
+const BACKGROUND_RELEASE: Duration = Duration::from_secs(3600);
 
 /// The arguments of a call by token.
 #[derive(Clone, Copy)]
@@ -49,17 +53,19 @@ pub(super) struct TokenCall {
     since: Moment,
     /// When retries end.
     until: Moment,
-    /// The request that is under way, or to be retried.
-    ask: Ask,
-    repetition: Repetition,
-    /// How long the lease lasted when it was inspected. The call began before that.
+    /// Whether the call has failed for its caller. Only a release continues then.
+    is_in_background: bool,
+    /// The request that is in flight, or will be retried.
+    request: Request,
+    backoff: Backoff,
+    /// The lease's remaining time at its inspection, which happened after `since`.
     inspected: Duration,
 }
 
 /// What follows a response.
 enum Next {
-    Ask(Ask),
-    /// The call ends: the lock is held until then, or the token does not hold it.
+    Request(Request),
+    /// The call ends with the lock's expiry, or with `None` if the token does not hold the lock.
     End(Option<Moment>),
 }
 
@@ -74,16 +80,17 @@ fn claim(name: &Arc<str>, token: Token, ttl: Duration) -> Claim {
     Claim::new(name.clone(), token, whole_ms(ttl), "".into())
 }
 
-fn renewal(claim: Claim, wanted: u32) -> Ask {
+fn renewal(claim: Claim, wanted: u32) -> Request {
     let claims = vec![Arc::new(claim)];
-    if wanted == 0 { Ask::Extend { claims } } else { Ask::Replicate { claims, wanted } }
+    if wanted == 0 { Request::Extend { claims } } else { Request::Replicate { claims, wanted } }
 }
 
 /// Checks the action's time, and returns the action in its simplest form.
-fn checked(action: TokenAction) -> Result<TokenAction> {
+fn normalize_action(action: TokenAction) -> Result<TokenAction> {
     match action {
         TokenAction::Set(Expiry::After(Duration::ZERO)) => return Ok(TokenAction::Release),
         TokenAction::Set(expiry) => expiry.check()?,
+        TokenAction::Replace(time) => Expiry::After(time).check()?,
         TokenAction::AtLeast(ttl) => check_ttl(ttl)?,
         TokenAction::Add(ms) if ms.unsigned_abs() > MAX_EXPIRY_MS => {
             let advice = "give less than 2^53 ms";
@@ -94,8 +101,8 @@ fn checked(action: TokenAction) -> Result<TokenAction> {
     Ok(action)
 }
 
-/// How long the lease with this token lasts at least. PostgreSQL has other ids: there the holder
-/// that ends first counts.
+/// A lower bound for the remaining time of the lease with this token. PostgreSQL's holder ids are
+/// not hashes of the token, so there the holder that ends first is used.
 fn remaining(seen: &Inspection, token: Token) -> Option<Duration> {
     let hash = sha1_smol::Sha1::from(token.as_bytes()).digest().to_string();
     match seen.holders.iter().find(|holder| hash.starts_with(&holder.id)) {
@@ -105,20 +112,20 @@ fn remaining(seen: &Inspection, token: Token) -> Option<Duration> {
 }
 
 impl TokenCall {
-    /// Whether the request may be sent again although the server may have carried it out. Somebody
-    /// else may hold the lock with a chosen token by then.
-    fn is_idempotent(&self) -> bool {
-        match &self.ask {
-            Ask::Expire(request) => request.change.is_idempotent(),
-            Ask::ReleaseHolder { .. } => false,
+    /// Whether the request may be retried although the server may have executed it.
+    fn may_be_retried(&self) -> bool {
+        match &self.request {
+            Request::Expire(request) => request.may_be_retried(),
+            Request::ReleaseHolder { .. } => false,
             _ => true,
         }
     }
 
-    /// The renewal that stands for the action, where the lock is a lease that lasts `left`.
-    fn renewal_after(&self, token: Token, left: Duration) -> Result<Ask> {
+    /// Translates the action into a renewal, for a lock that is a lease with `left` remaining.
+    fn renewal_after(&self, token: Token, left: Duration) -> Result<Request> {
         let (ttl, wanted) = match self.action {
             TokenAction::Set(expiry) => (expiry.as_lease()?, self.min_replicas),
+            TokenAction::Replace(time) => (Expiry::After(time).as_lease()?, self.min_replicas),
             TokenAction::Add(ms) => {
                 let more = u64::try_from(ms).map_err(|_| needs_redis("a shorter expiry"))?;
                 (Expiry::After(left + Duration::from_millis(more)).as_lease()?, self.min_replicas)
@@ -131,7 +138,9 @@ impl TokenCall {
 
     fn after_renewal(&self, until: Option<Moment>) -> Result<Next> {
         match self.action {
-            TokenAction::Set(Expiry::After(time)) if until.is_some() && self.inspected > time => {
+            TokenAction::Set(Expiry::After(time)) | TokenAction::Replace(time)
+                if until.is_some() && self.inspected > time =>
+            {
                 Err(needs_redis("a shorter expiry"))
             }
             _ => {
@@ -141,33 +150,43 @@ impl TokenCall {
         }
     }
 
-    fn handle_response(&mut self, answer: Answered) -> Result<Next> {
-        match (answer, &self.ask, self.lease) {
-            (Answered::Released(released), ..) => {
-                let was_held = released != Released::NotHeld || self.repetition.maybe_done();
+    fn handle_response(&mut self, response: Response) -> Result<Next> {
+        match (response, &self.request, self.lease) {
+            (Response::Released(released), ..) => {
+                let was_held = released != Released::NotHeld || self.backoff.maybe_done();
                 Ok(Next::End(was_held.then_some(self.since)))
             }
-            (Answered::Expiry(Some(until)), Ask::Expire(request), _)
+            (Response::Expiry(Some(until)), Request::Expire(request), _)
                 if self.min_replicas > 0 && request.change.sets_expiry() && until > self.since =>
             {
                 // The request names the lock's value alone, so the claim's own token plays no part.
                 let mut claim = claim(&self.name, Token::from_bits(0), DEFAULT_TTL);
                 claim.fixed = Some(Arc::new(Fixed::new(request.value.clone(), Expiry::Never)));
-                Ok(Next::Ask(renewal(claim, self.min_replicas)))
+                Ok(Next::Request(renewal(claim, self.min_replicas)))
             }
-            (Answered::Expiry(until), ..) => Ok(Next::End(until)),
-            (Answered::Seen(seen), _, Some(token)) => {
+            (Response::Limit(limit), Request::Expire(request), _) => {
+                let Some(limit) = limit else { return Ok(Next::End(None)) };
+                // No request so far can have changed the lock.
+                self.backoff = Backoff::default();
+                let limited = ExpiryRequest { limit: Limit::Fence(limit), ..(**request).clone() };
+                Ok(Next::Request(Request::Expire(Arc::new(limited))))
+            }
+            (Response::Expiry(None), ..) if self.action == TokenAction::Release => {
+                Ok(Next::End(self.backoff.maybe_done().then_some(self.since)))
+            }
+            (Response::Expiry(until), ..) => Ok(Next::End(until)),
+            (Response::Inspection(seen), _, Some(token)) => {
                 let Some(left) = remaining(&seen, token) else { return Ok(Next::End(None)) };
                 self.inspected = left;
-                self.renewal_after(token, left).map(Next::Ask)
+                self.renewal_after(token, left).map(Next::Request)
             }
-            (Answered::Extended(mut each), ..) if each.len() == 1 => {
+            (Response::Extended(mut each), ..) if each.len() == 1 => {
                 self.after_renewal(each.remove(0).1?)
             }
-            (Answered::Replicated(mut each), ..) if each.len() == 1 => {
-                self.after_renewal(enough(each.remove(0).1?, self.min_replicas)?)
+            (Response::Replicated(mut each), ..) if each.len() == 1 => {
+                self.after_renewal(check_replicas(each.remove(0).1?, self.min_replicas)?)
             }
-            (answer, ..) => Err(why(Ok(answer))),
+            (response, ..) => Err(why(Ok(response))),
         }
     }
 }
@@ -185,7 +204,7 @@ impl Machine {
         now: Moment,
     ) -> Result<()> {
         self.now = now;
-        self.check_open_for_holders()?;
+        self.check_open_or_in_grace_period()?;
         if self.expiries == ExpirySupport::Session {
             return Err(Error::new(
                 ErrorKind::Unsupported,
@@ -193,21 +212,21 @@ impl Machine {
                 "release it where it was acquired, or use Redis, PostgreSQL or a file",
             ));
         }
-        let (name, action) = (Arc::from(request.name), checked(request.action)?);
+        let (name, action) = (Arc::from(request.name), normalize_action(request.action)?);
         let lease = Token::parse(request.token);
-        let Some(ask) = self.first_request(&name, request.token, lease, action)? else {
+        let Some(first) = self.first_request(&name, request.token, lease, action)? else {
             self.events.push_back(Event::Held { call, valid: None });
             return Ok(());
         };
-        let ask = match ask {
-            Ask::Extend { claims } if request.min_replicas > 0 => {
-                Ask::Replicate { claims, wanted: request.min_replicas }
+        let first = match first {
+            Request::Extend { claims } if request.min_replicas > 0 => {
+                Request::Replicate { claims, wanted: request.min_replicas }
             }
-            ask => ask,
+            other => other,
         };
-        if let Ask::Release { claim } = &ask {
+        if let Request::Release { claim } = &first {
             // This client may have the lease, held or abandoned.
-            self.lease_ended(claim.token, LossReason::Refused);
+            self.handle_lease_ended(claim.token, LossReason::Refused);
         }
         let pending = TokenCall {
             name,
@@ -216,8 +235,9 @@ impl Machine {
             min_replicas: request.min_replicas,
             since: now,
             until: now + request.outage.unwrap_or(self.response_timeout),
-            ask,
-            repetition: Repetition::default(),
+            is_in_background: false,
+            request: first,
+            backoff: Backoff::default(),
             inspected: Duration::ZERO,
         };
         self.token_calls.insert(call, pending);
@@ -225,59 +245,89 @@ impl Machine {
         Ok(())
     }
 
-    /// `None` if no lock of this backend can have the token.
+    /// Builds the call's first request; `None` if no lock of this backend can have the token.
     fn first_request(
         &self,
         name: &Arc<str>,
         token: &[u8],
         lease: Option<Token>,
         action: TokenAction,
-    ) -> Result<Option<Ask>> {
+    ) -> Result<Option<Request>> {
         let is_stored = self.expiries == ExpirySupport::Stored
             && lease.is_none_or(|token| token.mode() == Mode::Exclusive);
         let change = match (action, lease) {
             (TokenAction::ReleaseHolder, _) => {
                 let holder = String::from_utf8_lossy(token).into();
-                return Ok(Some(Ask::ReleaseHolder { name: name.clone(), holder }));
+                return Ok(Some(Request::ReleaseHolder { name: name.clone(), holder }));
             }
             (TokenAction::AtLeast(ttl), lease) => {
                 return Ok(Some(renewal(claim(name, lease.ok_or_else(foreign_token)?, ttl), 0)));
             }
             (TokenAction::Release, Some(token)) => {
-                return Ok(Some(Ask::Release { claim: Arc::new(claim(name, token, DEFAULT_TTL)) }));
+                return Ok(Some(Request::Release {
+                    claim: Arc::new(claim(name, token, DEFAULT_TTL)),
+                }));
             }
-            _ if !is_stored => return Ok(lease.map(|_| Ask::Inspect { name: name.clone() })),
+            _ if !is_stored => return Ok(lease.map(|_| Request::Inspect { name: name.clone() })),
             (TokenAction::Check, _) => Change::Check,
             (TokenAction::Release, None) => Change::Release,
-            (TokenAction::Set(expiry), _) => Change::Set { expiry, number: self.asked },
-            (TokenAction::Add(ms), _) => Change::Add(ms),
+            (TokenAction::Set(expiry), _) => Change::Set { expiry, number: self.last_request_id },
+            (TokenAction::Replace(time), _) => {
+                Change::Replace { ms: whole_ms(time), number: self.last_request_id }
+            }
+            // The server keeps no receipt for the number 0.
+            (TokenAction::Add(ms), _) => Change::Add { ms, number: self.last_request_id + 1 },
         };
-        let request = ExpiryRequest { name: name.clone(), value: token.into(), change };
-        Ok(Some(Ask::Expire(Arc::new(request))))
+        // Unlike a lease's token, a chosen one can be the next holder's, too.
+        let needs_limit = lease.is_none() && change != Change::Check;
+        let limit = if needs_limit { Limit::Read { age_ms: 0 } } else { Limit::None };
+        let request = ExpiryRequest { name: name.clone(), value: token.into(), change, limit };
+        Ok(Some(Request::Expire(Arc::new(request))))
     }
 
     pub(super) fn send_token_request(&mut self, call: u32) {
         let Some(pending) = self.token_calls.get(&call) else { return };
         let last = pending.until.max(pending.since + self.response_timeout);
         let deadline = last.min(self.now + self.response_timeout);
-        self.ask(Purpose::Token { call }, pending.ask.clone(), deadline);
+        let mut request = pending.request.clone();
+        if let Request::Expire(request) = &mut request
+            && pending.is_in_background
+            && request.reads_limit()
+        {
+            // The caller has moved on, and may have acquired the lock again with the same token.
+            let age_ms = whole_ms(self.now.since(pending.since));
+            Arc::make_mut(request).limit = Limit::Read { age_ms };
+        }
+        self.send_request(ReplyTo::Token { call }, request, deadline);
     }
 
-    pub(super) fn handle_token_response(&mut self, call: u32, answer: Result<Answered>) {
+    pub(super) fn handle_token_response(&mut self, call: u32, response: Result<Response>) {
         let Some(pending) = self.token_calls.get_mut(&call) else { return };
-        let next = answer.and_then(|answer| pending.handle_response(answer));
-        // A missing permission is no outage, so the caller gets that error at once.
+        let next = response.and_then(|response| pending.handle_response(response));
+        // A missing permission is no outage, so the caller gets that error at once. An expired
+        // login is replaced, and its error is retryable.
         let may_retry = next.as_ref().is_err_and(|error| {
-            error.kind() != ErrorKind::Denied && (pending.is_idempotent() || !error.is_ambiguous())
+            (error.kind() != ErrorKind::Denied || error.is_retryable())
+                && (pending.may_be_retried() || !error.is_ambiguous())
         });
-        let retry_at = pending.repetition.again(&next).map(|pause| self.now + pause);
+        let retry_at = pending.backoff.next_retry(&next).map(|pause| self.now + pause);
         let event = match (next, retry_at) {
             (Err(_), Some(at)) if may_retry && at < pending.until => {
-                self.chores.add(Chore::RetryTokenCall(call), at);
+                self.background_jobs.add(BackgroundJob::RetryTokenCall(call), at);
                 return;
             }
-            (Ok(Next::Ask(ask)), _) => {
-                pending.ask = ask;
+            (Err(error), Some(at))
+                if may_retry
+                    && pending.action == TokenAction::Release
+                    && !pending.is_in_background =>
+            {
+                (pending.is_in_background, pending.until) = (true, at + BACKGROUND_RELEASE);
+                self.events.push_back(Event::Failed { call, error: error.at(&pending.name) });
+                self.background_jobs.add(BackgroundJob::RetryTokenCall(call), at);
+                return;
+            }
+            (Ok(Next::Request(request)), _) => {
+                pending.request = request;
                 return self.send_token_request(call);
             }
             (Ok(Next::End(until)), _) => {
@@ -289,7 +339,9 @@ impl Machine {
             }
             (Err(error), _) => Event::Failed { call, error: error.at(&pending.name) },
         };
+        if !pending.is_in_background {
+            self.events.push_back(event);
+        }
         self.token_calls.remove(&call);
-        self.events.push_back(event);
     }
 }

@@ -1,17 +1,18 @@
-//! Where the owner tokens come from.
+//! The source of owner tokens.
 
 use crate::base::error::Result;
 use crate::base::token::Token;
 
-/// Where new tokens come from.
+/// A generator of owner tokens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Tokens {
-    /// The operating system. The host may have drawn the next one already.
+    /// The operating system's random numbers. The host may have generated the next token in
+    /// advance.
     #[cfg(not(target_family = "wasm"))]
     System(Option<Token>),
-    /// A host's function that gives 128 bits.
+    /// A host function that returns 128 random bits.
     Random(fn() -> u128),
-    /// The model checker has no use for chance: a state that is the same is to look the same.
+    /// A counter, for the model checker, which needs equivalent states to compare equal.
     #[cfg(feature = "model")]
     Counted(u64),
 }
@@ -34,7 +35,7 @@ impl Tokens {
         }
     }
 
-    /// Draws a token before the machine is locked: that is a system call, and nobody else is to wait for it.
+    /// Generates a token in advance, so that its system call runs outside the machine's mutex.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn draw() -> Self {
         Self::System(Token::generate().ok())

@@ -1,7 +1,8 @@
-//! Releases that their holders don't wait for, from the end of the scope to the server's answer.
+//! Tracks releases that their holders don't wait for, until the server responds.
 //!
-//! A later attempt may overtake such a release on another connection. A waiter then gets the lock at the release. But a
-//! single attempt would find the lock taken by its own client, so it is made once more behind the release.
+//! A later attempt may overtake such a release on another connection. A waiter then gets the lock
+//! at the release. But a single attempt would find the lock taken by its own client, so it is held
+//! back, and retried after the release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,32 +10,33 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 
 use super::attempts::Caller;
-use super::chores::Chore;
+use super::background_jobs::BackgroundJob;
 use super::{Machine, Servers};
 use crate::base::clock::Moment;
 use crate::base::planted_bug::{self, PlantedBug};
 
-/// An attempt waits this long at most for the answer to a release, which a blocked event loop may never read.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// How long an attempt waits at most for a release's response, which a blocked event loop may never
+/// read.
+const MAX_HOLD_BACK: Duration = Duration::from_secs(1);
 
 /// The releases of one client that the server has not confirmed yet.
 #[derive(Debug, Default)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq))]
 pub(super) struct Unconfirmed {
-    /// Their leases, by the names of their locks.
+    /// The leases being released, by lock name.
     leases: FxHashMap<Arc<str>, Vec<u32>>,
-    /// The attempts that wait for them.
+    /// The attempts that wait for one of these releases.
     held_back: Vec<HeldBack>,
 }
 
-/// A single attempt that has found its lock taken, maybe by one of these leases.
+/// A single attempt that found its lock taken, possibly by one of `leases`.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct HeldBack {
     caller: Caller,
     leases: Vec<u32>,
-    /// The chore that ends the wait if no answer comes.
-    limit: u32,
+    /// The background job that retries the attempt if no response arrives.
+    timeout_job: u32,
 }
 
 impl Unconfirmed {
@@ -42,15 +44,15 @@ impl Unconfirmed {
         self.leases.entry(lock.clone()).or_default().push(lease);
     }
 
-    /// The leases of this lock whose release an attempt may overtake.
-    pub(super) fn of(&self, lock: &str) -> &[u32] {
+    /// Returns this lock's leases with an unconfirmed release, which a new attempt could overtake.
+    pub(super) fn leases_of(&self, lock: &str) -> &[u32] {
         if self.leases.is_empty() || planted_bug::is_active(PlantedBug::ReleaseOvertaken) {
             return &[];
         }
         self.leases.get(lock).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether it was there.
+    /// Removes a release. Returns whether it was present.
     fn remove(&mut self, lock: &str, lease: u32) -> bool {
         let Some(leases) = self.leases.get_mut(lock) else { return false };
         let Some(at) = leases.iter().position(|known| *known == lease) else { return false };
@@ -63,7 +65,8 @@ impl Unconfirmed {
 }
 
 impl Machine {
-    /// Has a single attempt made again once the releases of these leases are confirmed, and in time for its deadline.
+    /// Retries a single attempt once the releases of these leases are confirmed, or in time for its
+    /// deadline.
     pub(super) fn hold_back(
         &mut self,
         caller: Caller,
@@ -71,25 +74,26 @@ impl Machine {
         mut leases: Vec<u32>,
         deadline: Moment,
     ) {
-        leases.retain(|lease| self.unconfirmed.of(lock).contains(lease));
+        leases.retain(|lease| self.unconfirmed.leases_of(lock).contains(lease));
         if leases.is_empty() {
-            return self.try_again(caller);
+            return self.retry_attempt(caller);
         }
-        let until = self.now + LONGEST_WAIT.min(deadline.since(self.now) / 2);
-        let limit = self.chores.add(Chore::TryAgain(caller), until);
-        self.unconfirmed.held_back.push(HeldBack { caller, leases, limit });
+        let until = self.now + MAX_HOLD_BACK.min(deadline.since(self.now) / 2);
+        let timeout_job = self.background_jobs.add(BackgroundJob::RetryAttempt(caller), until);
+        self.unconfirmed.held_back.push(HeldBack { caller, leases, timeout_job });
     }
 
-    /// An attempt waits for no release any more.
+    /// Stops an attempt from waiting for releases.
     pub(super) fn stop_holding_back(&mut self, caller: Caller) {
         let held_back = &mut self.unconfirmed.held_back;
         if let Some(at) = held_back.iter().position(|one| one.caller == caller) {
-            self.chores.remove(held_back.remove(at).limit);
+            self.background_jobs.remove(held_back.remove(at).timeout_job);
         }
     }
 
-    /// The server has heard of a release, or its lease is over anyway.
-    pub(super) fn confirmed(&mut self, lease: u32, lock: &str) {
+    /// Retries the attempts that waited for a release, once it is confirmed or its lease has
+    /// expired.
+    pub(super) fn handle_release_confirmed(&mut self, lease: u32, lock: &str) {
         if self.unconfirmed.leases.is_empty() || !self.unconfirmed.remove(lock, lease) {
             return;
         }
@@ -99,15 +103,16 @@ impl Machine {
             free.extend(one.leases.is_empty().then_some(one.caller));
         }
         for caller in free {
-            self.try_again(caller);
+            self.retry_attempt(caller);
         }
     }
 
-    /// The server did not have a lease when its release came. If its holder has left, only the log can say so.
+    /// Logs the loss of a lease that its release found missing, if the holder did not wait for the
+    /// result.
     pub(super) fn warn_of_unconfirmed(&mut self, lease: u32, servers: &dyn Servers) {
         let Some(lock) = self.leases.name(lease) else { return };
-        if self.unconfirmed.of(&lock).contains(&lease) {
-            let reason = self.why_refused(lease, servers);
+        if self.unconfirmed.leases_of(&lock).contains(&lease) {
+            let reason = self.loss_reason_of(lease, servers);
             self.report_loss(lease, reason);
         }
     }

@@ -1,32 +1,33 @@
-//! Waits for locks: the table of waiters decides, and this module carries out what it says.
+//! Runs the wait loops. `wait_table.rs` makes the decisions, and this module applies them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::attempts::Caller;
-use super::chores::Chore;
+use super::background_jobs::BackgroundJob;
 use super::numbered::{Names, Numbered};
-use super::{Answered, Ask, Machine, Purpose, earliest, why};
-use crate::backend::Granted;
+use super::{Machine, ReplyTo, Request, Response, earliest, why};
 use crate::base::clock::Moment;
 use crate::base::error::Result;
+use crate::base::log_record::LogRecord;
 use crate::base::planted_bug::{self, PlantedBug};
-use crate::base::remark::Remark;
 use crate::base::token::Token;
-use crate::decisions::wait_table::{Effect, Table, Task};
+use crate::decisions::urgency::Urgency;
+use crate::decisions::wait_table::{WaitEffect, WaitTable, WaitTask};
 #[cfg(feature = "model")]
-use crate::decisions::waiter::Stage;
+use crate::decisions::waiter::WaitStage;
 use crate::decisions::waiter::{ENDLESS, LONG_WAIT, Waiter};
+use crate::protocol::{Claim, Granted};
 
 /// The waiters of one client, and a wait loop for each lock that is waited for.
 #[derive(Debug, Default)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Waits {
-    pub(super) table: Table<Caller>,
+    pub(super) table: WaitTable<Caller>,
     loops: Numbered<u32, WaitLoop>,
     names: Names,
-    last: u32,
-    /// Those that plan anew.
+    last_id: u32,
+    /// The ids of the wait loops to run at once, to decide their next request.
     woken: VecDeque<u32>,
     due: BTreeSet<(Moment, u64)>,
 }
@@ -35,17 +36,17 @@ pub(super) struct Waits {
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 struct WaitLoop {
     name: Arc<str>,
-    /// Whether it has a request under way.
+    /// Whether the loop has a request in flight.
     is_busy: bool,
     next: Moment,
 }
 
 impl Waits {
-    pub(super) fn woken(&mut self) -> Option<u32> {
+    pub(super) fn pop_woken(&mut self) -> Option<u32> {
         self.woken.pop_front()
     }
 
-    /// Whether a wait loop is to plan now.
+    /// Whether any wait loop must plan now.
     #[cfg(not(target_family = "wasm"))]
     pub(super) fn is_woken(&self) -> bool {
         !self.woken.is_empty()
@@ -55,170 +56,214 @@ impl Waits {
         self.woken.extend(self.names.get(name));
     }
 
-    /// Whether each waiter's wait loop asks for it now, or looks by the time at which it has to.
+    /// Whether each waiter's loop has a request in flight, or wakes in time for the waiter's next
+    /// request.
     #[cfg(feature = "model")]
-    pub(super) fn look_in_time(&self, now: Moment) -> bool {
+    pub(super) fn is_scheduled_in_time(&self, now: Moment) -> bool {
         self.table.waiters().filter(|(_, waiter)| waiter.in_loop).all(|(_, waiter)| {
             let wait_loop = self.names.get(&waiter.claim.name).and_then(|at| self.loops.get(&at));
             let look = match waiter.stage {
-                Stage::Queued { look_at, .. } => look_at,
-                Stage::Join { at } => at,
-                Stage::Attempting => Moment::PAST,
+                WaitStage::Queued { poll_at, .. } => poll_at,
+                WaitStage::Join { at } => at,
+                WaitStage::Attempting => Moment::PAST,
             };
             wait_loop.is_some_and(|one| one.is_busy || one.next <= look.max(now))
         })
     }
 
-    /// When a wait loop is due.
-    pub(super) fn next(&self) -> Moment {
+    /// When the next wait loop is due.
+    pub(super) fn next_deadline(&self) -> Moment {
         earliest(&self.due)
     }
 }
 
 impl Machine {
-    /// Has the wait loops plan that are due.
+    /// Adds a waiter to the table, and returns its id.
+    pub(super) fn add_waiter(&mut self, claim: &Arc<Claim>, caller: Caller, until: Moment) -> u64 {
+        self.add_urgency(Urgency::of_waiter(self.now, claim.ttl(), self.now, until));
+        self.waits.table.enter(claim, caller, until, self.now)
+    }
+
+    /// Wakes the wait loops that are due.
     pub(super) fn wake_waits(&mut self) {
-        while self.waits.next() <= self.now {
-            let Some((_, number)) = self.waits.due.pop_first() else { return };
-            self.waits.woken.extend(u32::try_from(number).ok());
+        while self.waits.next_deadline() <= self.now {
+            let Some((_, id)) = self.waits.due.pop_first() else { return };
+            self.waits.woken.extend(u32::try_from(id).ok());
         }
     }
 
-    /// A message reports that a claim was granted.
-    pub(super) fn granted(&mut self, name: &str, token: Token, grant: Granted) {
-        let is_kept = self.leases.has(&token);
-        let effect = self.waits.table.granted(name, token, grant, self.now, |_| is_kept);
-        self.carry_out(effect);
+    /// Handles a message that reports a claim as granted.
+    pub(super) fn handle_grant(&mut self, name: &str, token: Token, grant: Granted) {
+        let is_kept = self.leases.has_token(&token);
+        let effect = self.waits.table.handle_grant(name, token, grant, self.now, |_| is_kept);
+        self.apply_wait_effects(effect);
     }
 
-    /// Messages may have been missed: the waiters ask.
-    pub(super) fn poll_now(&mut self, meant: impl Fn(&str) -> bool) {
-        let effects = self.waits.table.poll_now(self.now, meant);
-        self.carry_out(effects);
+    /// Makes the waiters of the matching locks poll now, because messages may have been missed.
+    pub(super) fn poll_now(&mut self, is_affected: impl Fn(&str) -> bool) {
+        let effects = self.waits.table.poll_now(self.now, is_affected);
+        self.apply_wait_effects(effects);
     }
 
-    /// Nobody hears of the grants any more that this listener would have heard of.
-    pub(super) fn listener_lost(&mut self, listener: u32) {
+    /// Moves the waiters that relied on a lost listener to the engine's connection.
+    pub(super) fn handle_listener_lost(&mut self, listener: u32) {
         let tokens = &mut self.tokens;
-        let effects = self.waits.table.listener_lost(listener, self.now, || tokens.next());
-        self.carry_out(effects);
+        let effects = self.waits.table.handle_listener_lost(listener, self.now, || tokens.next());
+        self.apply_wait_effects(effects);
     }
 
-    pub(super) fn carry_out(&mut self, effects: impl IntoIterator<Item = Effect<Caller>>) {
+    pub(super) fn apply_wait_effects(
+        &mut self,
+        effects: impl IntoIterator<Item = WaitEffect<Caller>>,
+    ) {
         for effect in effects {
             match effect {
-                Effect::Lease { waiter, grant, valid_until, straggler } => {
+                WaitEffect::Lease { waiter, grant, valid_until, maybe_in_flight } => {
                     let Some(attempt) = self.end_wait(waiter.caller) else { continue };
                     let (ticket, claim) = (waiter.ticket(), waiter.claim);
-                    let lease = self.keep(&attempt.lock, claim, grant, valid_until, straggler);
+                    let lease = self.create_lease(
+                        &attempt.lock,
+                        claim,
+                        grant,
+                        valid_until,
+                        maybe_in_flight,
+                    );
                     self.leases.set_ticket(lease, ticket);
-                    self.ended(waiter.caller, Ok(Some(lease)));
+                    self.handle_lock_outcome(waiter.caller, Ok(Some(lease)));
                 }
-                Effect::Fail { waiter, error } => {
+                WaitEffect::Fail { waiter, error } => {
                     if self.end_wait(waiter.caller).is_some() {
-                        self.ended(waiter.caller, Err(error));
+                        self.handle_lock_outcome(waiter.caller, Err(error));
                     }
                 }
-                Effect::Expire(waiter) => self.say_goodbye(waiter),
-                Effect::Withdraw { claim, straggling } => {
-                    self.withdraw(claim, straggling, self.now);
+                WaitEffect::Expire(waiter) => self.cancel_on_timeout(waiter),
+                WaitEffect::Withdraw { claim, maybe_in_flight } => {
+                    self.withdraw(claim, maybe_in_flight, self.now);
                 }
-                Effect::StartLoop(name) => {
+                WaitEffect::StartLoop(name) => {
                     let waits = &mut self.waits;
-                    waits.last = waits.last.wrapping_add(1);
-                    waits.names.insert(name.clone(), waits.last);
+                    waits.last_id = waits.last_id.wrapping_add(1);
+                    waits.names.insert(name.clone(), waits.last_id);
                     let wait_loop = WaitLoop { name, is_busy: false, next: Moment::NEVER };
-                    waits.loops.insert(waits.last, wait_loop);
-                    waits.woken.push_back(waits.last);
+                    waits.loops.insert(waits.last_id, wait_loop);
+                    waits.woken.push_back(waits.last_id);
                 }
-                Effect::WakeLoop(_) if planted_bug::is_active(PlantedBug::NotWoken) => {}
-                Effect::WakeLoop(name) => self.waits.wake(&name),
-                Effect::WarnOfLongWait { name, endless: true } => {
+                WaitEffect::WakeLoop(_) if planted_bug::is_active(PlantedBug::NotWoken) => {}
+                WaitEffect::WakeLoop(name) => self.waits.wake(&name),
+                WaitEffect::WarnOfLongWait { name, endless: true } => {
                     let text = format!("this process has waited 10 s for a lock, and {ENDLESS}");
-                    self.remark(Remark::warning(text).of(&name).waited(LONG_WAIT));
+                    self.log_record(LogRecord::warning(text).of(&name).waited(LONG_WAIT));
                 }
-                Effect::WarnOfLongWait { name, .. } => {
+                WaitEffect::WarnOfLongWait { name, .. } => {
                     if self.leases.holds(&name) {
                         let text = "this process has waited 10 s for a lock that it holds itself";
-                        self.remark(Remark::warning(text).of(&name).waited(LONG_WAIT));
+                        self.log_record(LogRecord::warning(text).of(&name).waited(LONG_WAIT));
                     }
                 }
             }
         }
     }
 
-    /// Does what the wait loop of a lock has to do now.
-    pub(super) fn plan(&mut self, number: u32) {
-        let Some(wait_loop) = self.waits.loops.get_mut(&number) else { return };
+    /// Runs one step of a lock's wait loop, which may send a join or a poll.
+    pub(super) fn run_wait_loop(&mut self, id: u32) {
+        let Some(wait_loop) = self.waits.loops.get_mut(&id) else { return };
         let name = wait_loop.name.clone();
-        self.waits.due.remove(&(wait_loop.next, number.into()));
+        self.waits.due.remove(&(wait_loop.next, id.into()));
         wait_loop.next = Moment::NEVER;
         let Some(plan) = self.waits.table.plan(&name, self.now, !wait_loop.is_busy) else {
-            self.waits.loops.remove(&number);
+            self.waits.loops.remove(&id);
             self.waits.names.remove(&name);
             return;
         };
         wait_loop.is_busy |= plan.task.is_some();
         wait_loop.next = plan.next;
         if plan.next != Moment::NEVER {
-            self.waits.due.insert((plan.next, number.into()));
+            self.waits.due.insert((plan.next, id.into()));
         }
-        self.carry_out(plan.effects);
+        self.apply_wait_effects(plan.effects);
         let Some(task) = plan.task else { return };
-        let ask = match &task {
-            Task::Join { claim, .. } => Ask::Attempt { claim: claim.clone(), queue: true },
-            Task::Poll { claims, .. } => Ask::Poll { claims: claims.clone() },
+        let request = match &task {
+            WaitTask::Join { claim, .. } => Request::Attempt { claim: claim.clone(), queue: true },
+            WaitTask::Poll { claims, .. } => Request::Poll { claims: claims.clone() },
         };
-        let deadline = self.answer_deadline(task.ttl());
-        self.ask(Purpose::Wait { name, task }, ask, deadline);
+        let deadline = self.deadline_for(task.ttl());
+        self.send_request(ReplyTo::Wait { name, task }, request, deadline);
     }
 
-    /// A wait loop's request was answered.
-    pub(super) fn waited(&mut self, name: &str, task: Task, answer: Result<Answered>) {
-        let answers = match answer {
-            Ok(Answered::Attempt(answer)) => Ok(vec![answer]),
-            Ok(Answered::Poll(answers)) => Ok(answers),
-            answer => Err(why(answer)),
+    /// Handles the response to a wait loop's request.
+    pub(super) fn handle_wait_response(
+        &mut self,
+        name: &str,
+        task: WaitTask,
+        response: Result<Response>,
+    ) {
+        let responses = match response {
+            Ok(Response::Attempt(response)) => Ok(vec![response]),
+            Ok(Response::Poll(responses)) => Ok(responses),
+            response => Err(why(response)),
         };
-        let answers = task.answered(answers);
-        for (waiter, _, answer) in &answers {
+        let responses = task.split_response(responses);
+        for (waiter, _, response) in &responses {
             if let Some(&caller) = self.waits.table.caller(*waiter) {
-                self.note_answer(caller, answer);
-                self.replace_if_queued(caller, answer);
+                self.note_queued(caller, response);
+                self.replace_if_queued(caller, response);
             }
         }
         let tokens = &mut self.tokens;
-        let effects = self.waits.table.apply(answers, self.now, || tokens.next());
-        if let Some(number) = self.waits.names.get(name)
-            && let Some(wait_loop) = self.waits.loops.get_mut(&number)
+        let effects = self.waits.table.handle_responses(responses, self.now, || tokens.next());
+        if let Some(id) = self.waits.names.get(name)
+            && let Some(wait_loop) = self.waits.loops.get_mut(&id)
         {
             wait_loop.is_busy = false;
-            self.waits.woken.push_back(number);
+            self.waits.woken.push_back(id);
         }
-        self.carry_out(effects);
+        self.apply_wait_effects(effects);
     }
 
-    /// A caller has waited long enough: its claim is cancelled first.
-    fn say_goodbye(&mut self, waiter: Waiter<Caller>) {
-        let (deadline, claim) = (waiter.withdrawal_deadline(self.now), waiter.claim.clone());
-        let chore = self.chores.add(Chore::Goodbye(Box::new(waiter)), Moment::NEVER);
-        match deadline {
+    /// Cancels the claim of a waiter that timed out. The caller is notified after the response.
+    fn cancel_on_timeout(&mut self, waiter: Waiter<Caller>) {
+        let has_releases = self.release_earlier_locks(waiter.caller);
+        let job = BackgroundJob::CancelOnTimeout(Box::new(waiter));
+        if has_releases {
+            // Jobs run in order, so the releases reach the server ahead of the cancel.
+            self.background_jobs.add(job, self.now);
+        } else {
+            let job = self.background_jobs.add(job, Moment::NEVER);
+            self.send_timeout_cancel(job);
+        }
+    }
+
+    /// Sends the request of a [`BackgroundJob::CancelOnTimeout`].
+    pub(super) fn send_timeout_cancel(&mut self, job: u32) {
+        let Some(BackgroundJob::CancelOnTimeout(waiter)) = self.background_jobs.get(job) else {
+            return;
+        };
+        let claim = waiter.claim.clone();
+        match waiter.withdrawal_deadline(self.now) {
             Some(deadline) => {
-                self.ask(Purpose::Chore(chore), Ask::Withdraw { claim }, deadline);
+                self.send_request(
+                    ReplyTo::BackgroundJob(job),
+                    Request::Withdraw { claim },
+                    deadline,
+                );
             }
-            None => self.said_goodbye(chore, true),
+            None => self.handle_cancel_response(job, true),
         }
     }
 
-    /// The server has heard that a waiter leaves, or does not answer.
-    pub(super) fn said_goodbye(&mut self, chore: u32, heard: bool) {
-        let Some(Chore::Goodbye(mut waiter)) = self.chores.remove(chore) else { return };
-        let (error, withdrawal) = waiter.expired(heard, self.now);
+    /// Fails a timed-out acquire once its cancel has ended. `is_confirmed` is true if the server
+    /// confirmed it.
+    pub(super) fn handle_cancel_response(&mut self, job: u32, is_confirmed: bool) {
+        let Some(BackgroundJob::CancelOnTimeout(mut waiter)) = self.background_jobs.remove(job)
+        else {
+            return;
+        };
+        let (error, withdrawal) = waiter.expired(is_confirmed, self.now);
         if let Some(withdrawal) = withdrawal {
-            self.carry_out_withdrawal(waiter.claim.clone(), withdrawal);
+            self.schedule_withdrawal(waiter.claim.clone(), withdrawal);
         }
         if self.end_wait(waiter.caller).is_some() {
-            self.ended(waiter.caller, Err(error));
+            self.handle_lock_outcome(waiter.caller, Err(error));
         }
     }
 }

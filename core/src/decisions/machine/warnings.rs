@@ -1,5 +1,5 @@
-//! Warnings about leases. An outage can bring thousands at once, so only the first is logged at once, and the others
-//! are summed up.
+//! Warnings about leases. An outage can cause thousands, so only the first is logged at once, and
+//! the others are summarized.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use crate::base::clock::Moment;
 use crate::base::error::LossReason;
-use crate::base::remark::Remark;
-use crate::decisions::warnings::{PAUSE, Summary};
+use crate::base::log_record::LogRecord;
+use crate::decisions::warnings::{SUMMARY_INTERVAL, Summary};
 
-/// The warnings of one client.
+/// Rate-limits a client's warnings about lost leases and failed renewals.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 pub(super) struct Warnings {
@@ -25,46 +25,46 @@ impl Default for Warnings {
     }
 }
 
-fn is_first((summary, due): &mut (Summary, Moment), lock: &Arc<str>, now: Moment) -> bool {
-    let is_first = summary.is_first(lock);
+fn should_log_now((summary, due): &mut (Summary, Moment), lock: &Arc<str>, now: Moment) -> bool {
+    let is_first = summary.should_log_now(lock);
     if is_first {
-        *due = now + PAUSE;
+        *due = now + SUMMARY_INTERVAL;
     }
     is_first
 }
 
 impl Warnings {
-    /// What to say now of a lease that is lost.
+    /// Returns the warning about a lost lease, or `None` if it goes into the next summary.
     pub(super) fn lost(
         &mut self,
         lock: &Arc<str>,
         reason: LossReason,
         now: Moment,
-    ) -> Option<Remark> {
-        is_first(&mut self.lost, lock, now)
-            .then(|| Remark::warning("lease lost").of(lock).because(reason))
+    ) -> Option<LogRecord> {
+        should_log_now(&mut self.lost, lock, now)
+            .then(|| LogRecord::warning("lease lost").of(lock).because(reason))
     }
 
-    /// The same of one that was not renewed.
+    /// Returns the warning about a failed renewal, or `None` if it goes into the next summary.
     pub(super) fn not_renewed(
         &mut self,
         lock: &Arc<str>,
         why: &dyn Display,
         now: Moment,
-    ) -> Option<Remark> {
-        is_first(&mut self.not_renewed, lock, now).then(|| {
+    ) -> Option<LogRecord> {
+        should_log_now(&mut self.not_renewed, lock, now).then(|| {
             let text = format!("a lease was not renewed, and the renewal is tried again: {why}");
-            Remark::warning(text).of(lock)
+            LogRecord::warning(text).of(lock)
         })
     }
 
     /// When a summary is due.
-    pub(super) fn next(&self) -> Moment {
+    pub(super) fn next_deadline(&self) -> Moment {
         self.lost.1.min(self.not_renewed.1)
     }
 
-    /// Says those that are.
-    pub(super) fn sum_up(&mut self, now: Moment, remarks: &mut VecDeque<Remark>) {
+    /// Logs the summaries that are due.
+    pub(super) fn log_summaries(&mut self, now: Moment, log_records: &mut VecDeque<LogRecord>) {
         let all = [(&mut self.lost, "leases lost"), (&mut self.not_renewed, "leases not renewed")];
         for ((summary, due), what) in all {
             if *due > now {
@@ -72,8 +72,8 @@ impl Warnings {
             }
             *due = Moment::NEVER;
             if let Some(line) = summary.next_line(what) {
-                remarks.push_back(Remark::warning(line));
-                *due = now + PAUSE;
+                log_records.push_back(LogRecord::warning(line));
+                *due = now + SUMMARY_INTERVAL;
             }
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use windows_sys::Win32::Networking::WinSock::{POLLRDNORM, POLLWRNORM, WSAPOLLFD, WSAPoll};
 
-/// The number by which the system knows a socket: a file descriptor, or a `SOCKET` on Windows.
+/// The operating system's id of a socket: a file descriptor, or a `SOCKET` on Windows.
 pub type RawFd = std::os::windows::io::RawSocket;
 
 pub(crate) trait AsRawFd {
@@ -39,7 +39,7 @@ pub(crate) fn pipe() -> io::Result<(PipeReader, PipeWriter)> {
     let writer = TcpStream::connect(listener.local_addr()?)?;
     let ours = writer.local_addr()?;
     let reader = loop {
-        // Another program may have connected first.
+        // Check who the peer is, as another program may have connected to the listener first.
         let (reader, peer) = listener.accept()?;
         if peer == ours {
             break reader;
@@ -51,8 +51,8 @@ pub(crate) fn pipe() -> io::Result<(PipeReader, PipeWriter)> {
     Ok((reader, writer))
 }
 
-/// Waits until one of the sockets can be read or has ended, for the time `within` at most. Returns
-/// which of them can.
+/// Waits until one of the sockets is readable or closed, for at most `within`. Returns which of them
+/// are.
 pub(crate) fn wait_readable<const N: usize>(
     sockets: [BorrowedFd<'_>; N],
     within: Option<Duration>,
@@ -60,7 +60,7 @@ pub(crate) fn wait_readable<const N: usize>(
     wait_for(POLLRDNORM, sockets, within)
 }
 
-/// As [`wait_readable`], for room to write.
+/// Like [`wait_readable`], but waits for writability.
 pub(crate) fn wait_writable<const N: usize>(
     sockets: [BorrowedFd<'_>; N],
     within: Option<Duration>,

@@ -2,15 +2,15 @@
 //! and everything in it is its own.
 
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Unix")]
-pub(crate) fn post_sentinel() -> std::io::Result<()> {
+pub(crate) fn open_sentinel() -> std::io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn is_stripped() -> bool {
+pub(crate) fn are_descriptors_closed() -> bool {
     false
 }
 
-pub(crate) fn notice_stripping() {}
+pub(crate) fn detect_closed_descriptors() {}
 
 /// The generation of this process, which never changes on Windows.
 pub fn generation() -> u64 {
@@ -29,12 +29,12 @@ impl Inherited {
     }
 }
 
-/// A value that belongs to this process, as each does.
+/// A value that belongs to this process. Without forks, that is every value.
 #[derive(Clone, Debug)]
-pub(crate) struct Native<T>(T);
+pub(crate) struct ProcessLocal<T>(T);
 
 #[expect(clippy::unnecessary_wraps, reason = "a forked child has none on Unix")]
-impl<T> Native<T> {
+impl<T> ProcessLocal<T> {
     pub(crate) fn new(value: T) -> Self {
         Self(value)
     }

@@ -1,6 +1,6 @@
-//! Tells an event loop which of its sockets are ready. Windows has no descriptor that stands for
-//! several, as epoll's does. So a task of the engine watches each socket, notes what it is ready
-//! for, and rings the loop's bell. The loop then reads and writes, as it does on Unix.
+//! Reports which sockets of an event loop are ready. Windows has no descriptor that stands for
+//! several, as epoll's does. So an engine task watches each socket, records its readiness, and
+//! notifies the loop. The loop then reads and writes, as it does on Unix.
 
 use std::io::{self, Read, Write};
 use std::ops::Deref;
@@ -19,16 +19,16 @@ use crate::base::sync::Mutex;
 
 /// Whether a loop may read a socket without asking the poller first. A socket's task waits until
 /// its event is taken.
-pub(super) const MAY_READ_UNASKED: bool = false;
+pub(super) const MAY_READ_WITHOUT_POLL: bool = false;
 
-/// What has happened to the sockets. They are watched again when this is dropped.
+/// The readiness events of one poll. Their sockets are watched again when this is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct ReadyEvents {
     events: Vec<(Token, Ready)>,
     paused: Vec<oneshot::Sender<()>>,
 }
 
-impl Deref for Taken {
+impl Deref for ReadyEvents {
     type Target = [(Token, Ready)];
 
     fn deref(&self) -> &Self::Target {
@@ -36,21 +36,21 @@ impl Deref for Taken {
     }
 }
 
-/// How a loop is told to take a turn.
+/// The channel that notifies a loop to take a turn.
 #[derive(Debug)]
-enum Bell {
+enum Notifier {
     Task(Notify),
     Sockets(PipeReader, PipeWriter),
 }
 
-/// What the loop has not taken yet. The bell has rung if there is anything.
+/// The events that the loop has not taken yet. If there are any, the loop has been notified.
 #[derive(Debug)]
-struct News {
-    untaken: Mutex<Taken>,
-    bell: Bell,
+struct PendingEvents {
+    untaken: Mutex<ReadyEvents>,
+    notifier: Notifier,
 }
 
-impl News {
+impl PendingEvents {
     fn add(&self, event: (Token, Ready), paused: Option<oneshot::Sender<()>>) {
         let mut untaken = self.untaken.lock();
         let is_first = untaken.is_empty();
@@ -59,17 +59,17 @@ impl News {
         }
         untaken.paused.extend(paused);
         drop(untaken);
-        match &self.bell {
+        match &self.notifier {
             _ if !is_first => {}
-            Bell::Task(task) => task.notify_one(),
-            // A socket that is full is readable anyway.
-            Bell::Sockets(_, writer) => drop((&*writer).write(&[1])),
+            Notifier::Task(task) => task.notify_one(),
+            // Ignore a failed write: if the socket is full, the reader already has a notification.
+            Notifier::Sockets(_, writer) => drop((&*writer).write(&[1])),
         }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Waker(Arc<News>);
+pub(super) struct Waker(Arc<PendingEvents>);
 
 impl Waker {
     #[expect(clippy::unnecessary_wraps, reason = "it can fail on Unix")]
@@ -81,37 +81,37 @@ impl Waker {
 
 #[derive(Debug)]
 pub(super) struct Poller {
-    news: Arc<News>,
+    pending: Arc<PendingEvents>,
     tasks: FxHashMap<RawFd, AbortOnDrop<()>>,
 }
 
 impl Poller {
     /// A poller and its waker, for the loop of a Tokio runtime or for another one.
-    pub(super) fn new(of_runtime: bool) -> io::Result<(Self, Waker)> {
-        let bell = if of_runtime {
-            Bell::Task(Notify::new())
+    pub(super) fn new(for_current_runtime: bool) -> io::Result<(Self, Waker)> {
+        let notifier = if for_current_runtime {
+            Notifier::Task(Notify::new())
         } else {
-            pipe().map(|(reader, writer)| Bell::Sockets(reader, writer))?
+            pipe().map(|(reader, writer)| Notifier::Sockets(reader, writer))?
         };
-        let news = Arc::new(News { untaken: Mutex::default(), bell });
-        Ok((Self { news: news.clone(), tasks: FxHashMap::default() }, Waker(news)))
+        let pending = Arc::new(PendingEvents { untaken: Mutex::default(), notifier });
+        Ok((Self { pending: pending.clone(), tasks: FxHashMap::default() }, Waker(pending)))
     }
 
     /// The socket that is readable when something has happened. A runtime's loop has none.
     pub(super) fn descriptor(&self) -> RawFd {
-        match &self.news.bell {
-            Bell::Task(_) => RawFd::MAX,
-            Bell::Sockets(reader, _) => reader.as_raw_fd(),
+        match &self.pending.notifier {
+            Notifier::Task(_) => RawFd::MAX,
+            Notifier::Sockets(reader, _) => reader.as_raw_fd(),
         }
     }
 
-    /// What has happened since the last call.
-    pub(super) fn take(&mut self) -> Taken {
-        // The bell is silenced first, so that it rings again for what is added from here on.
-        if let Bell::Sockets(reader, _) = &self.news.bell {
+    /// Takes the readiness events since the last call, without blocking.
+    pub(super) fn take(&mut self) -> ReadyEvents {
+        // Drain the notification first, so that an event added from here on notifies again.
+        if let Notifier::Sockets(reader, _) = &self.pending.notifier {
             drop((&*reader).read(&mut [0; 64]));
         }
-        std::mem::take(&mut self.news.untaken.lock())
+        std::mem::take(&mut self.pending.untaken.lock())
     }
 
     pub(super) fn watch(&mut self, fd: RawFd, token: Token) -> io::Result<()> {
@@ -126,7 +126,7 @@ impl Poller {
         // SAFETY: a connection keeps its socket open until it has called `forget`.
         let socket = unsafe { BorrowedFd::borrow_raw(fd) }.try_clone_to_owned()?;
         let engine = engine::handle().map_err(io::Error::other)?;
-        let task = engine.spawn(keep_watch(socket.into(), interest, token, self.news.clone()));
+        let task = engine.spawn(watch_socket(socket.into(), interest, token, self.pending.clone()));
         self.tasks.insert(fd, AbortOnDrop(task));
         Ok(())
     }
@@ -136,12 +136,12 @@ impl Poller {
     }
 }
 
-/// If this fails, the deadline of a request shows it.
-async fn keep_watch(
+/// Reports a socket's readiness to its loop. If this fails, the affected requests time out.
+async fn watch_socket(
     socket: std::net::TcpStream,
     interest: Interest,
     token: Token,
-    news: Arc<News>,
+    pending: Arc<PendingEvents>,
 ) {
     let Ok(socket) = TcpStream::from_std(socket) else { return };
     while let Ok(ready) = socket.ready(interest).await {
@@ -151,7 +151,7 @@ async fn keep_watch(
             ended: ready.is_read_closed(),
         };
         let (paused, handled) = oneshot::channel();
-        news.add((token, ready), Some(paused));
+        pending.add((token, ready), Some(paused));
         let _ = handled.await;
         // Tokio asks the system again only after a read or write that would block. If
         // something is left to read, the system says so at once.
@@ -159,18 +159,18 @@ async fn keep_watch(
     }
 }
 
-/// The watch of a Tokio runtime over its loop.
-pub(super) struct Watched(Arc<News>);
+/// A loop's registration with its Tokio runtime.
+pub(super) struct Watched(Arc<PendingEvents>);
 
 impl Watched {
     pub(super) fn new(event_loop: &EventLoop) -> io::Result<Self> {
-        let news = event_loop.shared.waker.get().map(|waker| Self(waker.0.clone()));
-        news.ok_or_else(|| io::ErrorKind::NotConnected.into())
+        let pending = event_loop.shared.waker.get().map(|waker| Self(waker.0.clone()));
+        pending.ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
-    /// Waits until the loop has something to do. False if it is not a runtime's.
-    pub(super) async fn has_news(&self) -> bool {
-        let Bell::Task(task) = &self.0.bell else { return false };
+    /// Waits until the loop has work. Returns false if the loop does not belong to a runtime.
+    pub(super) async fn wait_for_events(&self) -> bool {
+        let Notifier::Task(task) = &self.0.notifier else { return false };
         task.notified().await;
         true
     }

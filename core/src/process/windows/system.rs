@@ -1,4 +1,4 @@
-//! What the engine asks of Windows: its user, and the end of the process.
+//! The Windows system calls that the engine needs: users, and exit handlers.
 
 #![expect(unsafe_code, reason = "modules, users and atexit have no safe interface")]
 
@@ -22,17 +22,17 @@ pub(crate) fn block_signals() {}
 
 /// Keeps `FreeLibrary` from unloading the library that this is part of, as its threads run.
 pub(super) fn stay_loaded() {
-    static INSIDE: u16 = 0;
+    static ADDRESS_IN_LIBRARY: u16 = 0;
     let flags = GET_MODULE_HANDLE_EX_FLAG_FROM_ADDRESS | GET_MODULE_HANDLE_EX_FLAG_PIN;
     let mut module = ptr::null_mut();
     // SAFETY: with these flags the second argument is any address in the module, and is not read.
-    unsafe { GetModuleHandleExW(flags, &raw const INSIDE, &raw mut module) };
+    unsafe { GetModuleHandleExW(flags, &raw const ADDRESS_IN_LIBRARY, &raw mut module) };
 }
 
-/// Has the end of the process call a function, once or several times. False if it won't.
+/// Registers an exit handler, which may be called several times. Returns false on failure.
 ///
 /// The `atexit` of a DLL has a list of its own, which runs when the other threads are dead. So the
-/// handler also joins the lists of the shared C runtimes, one of which is the program's as a rule.
+/// handler also joins the lists of the shared C runtimes, one of which is usually the program's.
 pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
     type AtExit = unsafe extern "C" fn(extern "C" fn()) -> c_int;
     stay_loaded();
@@ -54,21 +54,21 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
     unsafe { libc::atexit(handler) == 0 }
 }
 
-/// Whether the end of the process has stopped all other threads already. They may have held any
+/// Whether process exit has already stopped all other threads. They may have held any
 /// mutex, and sockets may not work any more.
 pub(super) fn is_last_thread() -> bool {
     // SAFETY: the names are C strings. Each process has ntdll, and the function has this type.
     unsafe {
         let module = GetModuleHandleA(c"ntdll.dll".as_ptr().cast());
         GetProcAddress(module, c"RtlDllShutdownInProgress".as_ptr().cast()).is_some_and(|found| {
-            type Ask = unsafe extern "system" fn() -> u8;
-            std::mem::transmute::<unsafe extern "system" fn() -> isize, Ask>(found)() != 0
+            type IsShuttingDown = unsafe extern "system" fn() -> u8;
+            std::mem::transmute::<unsafe extern "system" fn() -> isize, IsShuttingDown>(found)()
+                != 0
         })
     }
 }
 
 /// The name of the user that this process runs as.
-#[cfg(feature = "postgres")]
 pub(crate) fn user() -> Option<String> {
     use windows_sys::Win32::System::WindowsProgramming::GetUserNameW;
     let (mut name, mut length) = ([0; 257], 257);

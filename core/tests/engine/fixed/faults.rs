@@ -1,4 +1,4 @@
-//! Locks with a fixed expiry on a Redis that is slow, away, full, replicated or restrictive.
+//! Locks with a fixed expiry on a Redis that is slow, down, full, replicated or restricted by ACLs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -9,18 +9,18 @@ use fencelock::TokenAction::{Add, Check, Release, Set};
 use fencelock::{ErrorDetail, ErrorKind, Expiry, LockSettings};
 use fencelock_testserver::TestCluster;
 
-use super::{HOUR, MINUTE, chosen, endless, finish, fixed, minutes_left, queue, set, take};
+use super::{HOUR, MINUTE, endless, finish, fixed, minutes_left, queue, set, take, with_token};
 use crate::common::{Stage, eventually};
 use crate::either::{Client, Kind, on_both_clients};
-use crate::proxy::{self, Fate};
+use crate::proxy::{self, Action};
 
 /// Sends every kind of request that is about a fixed expiry.
-fn whole_life(client: &Client) {
+fn run_lifecycle(client: &Client) {
     let token = take(client, "a", &endless());
     for action in [set(HOUR), Add(60_000), Check, Set(Expiry::Never)] {
         assert!(client.act("a", &token, action).unwrap().is_some());
     }
-    let waiter = queue(client, "a", &chosen("job", fixed(HOUR)), 1);
+    let waiter = queue(client, "a", &with_token("job", fixed(HOUR)), 1);
     client.act("a", &token, Release).unwrap().unwrap();
     finish(waiter).abandon();
     assert_eq!(minutes_left(client, "a"), 60);
@@ -33,31 +33,31 @@ fn the_documented_permissions_suffice(kind: Kind) {
     crate::acl::grant(&stage, "app", &crate::acl::rules(&stage));
     let url = format!("redis://app:secret@127.0.0.1:{}", stage.server.port());
     let client = kind.connect(&url).unwrap();
-    whole_life(&client);
-    stage.ask::<()>("ACL SETUSER app resetkeys ~other");
+    run_lifecycle(&client);
+    stage.query::<()>("ACL SETUSER app resetkeys ~other");
     let error = client.try_acquire("a", &fixed(HOUR)).err().unwrap();
     assert_eq!(error.detail(), Some(ErrorDetail::NoPermission), "{error}");
     let refused = kind.connect(&url.replace("secret", "wrong")).err().unwrap();
     assert_eq!((refused.kind(), refused.detail()), (ErrorKind::Denied, None));
 }
 
-on_both_clients!(it_works_in_a_cluster);
-fn it_works_in_a_cluster(kind: Kind) {
+on_both_clients!(a_fixed_expiry_works_in_a_cluster);
+fn a_fixed_expiry_works_in_a_cluster(kind: Kind) {
     let cluster = TestCluster::start(3, 0);
-    whole_life(&kind.connect(&cluster.url()).unwrap());
+    run_lifecycle(&kind.connect(&cluster.url()).unwrap());
 }
 
 on_both_clients!(replicas_have_the_true_expiry);
 fn replicas_have_the_true_expiry(kind: Kind) {
     let (primary, replica) = (Stage::new(), Stage::new());
-    replica.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
-    eventually("the replica is in step", || primary.ask::<u32>("WAIT 1 100") == 1);
+    replica.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.server.port()));
+    eventually("the replica is in step", || primary.query::<u32>("WAIT 1 100") == 1);
     let client = kind.connect(&format!("{}?min_replicas=1", primary.url())).unwrap();
-    whole_life(&client);
+    run_lifecycle(&client);
     let token = take(&client, "a", &endless());
-    assert_eq!(replica.ask::<i64>("PTTL a"), -1);
+    assert_eq!(replica.query::<i64>("PTTL a"), -1);
     client.act("a", &token, set(HOUR)).unwrap();
-    assert!(replica.ask::<i64>("TTL a") > 3500);
+    assert!(replica.query::<i64>("TTL a") > 3500);
     replica.server.pause();
     let error = client.try_acquire("b", &endless()).err().unwrap();
     assert!(error.to_string().contains("only 0 of 1 replicas"), "{error}");
@@ -65,28 +65,28 @@ fn replicas_have_the_true_expiry(kind: Kind) {
     replica.server.resume();
 }
 
-on_both_clients!(a_full_server_takes_claims_and_changes);
-fn a_full_server_takes_claims_and_changes(kind: Kind) {
+on_both_clients!(a_server_without_memory_accepts_claims_and_expiry_changes);
+fn a_server_without_memory_accepts_claims_and_expiry_changes(kind: Kind) {
     let stage = Stage::new();
     let client = kind.connect(&stage.url()).unwrap();
-    whole_life(&client);
+    run_lifecycle(&client);
     let token = take(&client, "a", &fixed(MINUTE));
     let waiter = queue(&client, "a", &fixed(HOUR), 1);
-    stage.ask::<()>("CONFIG SET maxmemory 1");
+    stage.query::<()>("CONFIG SET maxmemory 1");
     assert!(client.act("a", &token, Set(Expiry::Never)).unwrap().is_some());
     client.act("a", &token, Release).unwrap();
     finish(waiter).abandon();
     assert_eq!(minutes_left(&client, "a"), 60);
 }
 
-on_both_clients!(a_short_timeout_does_not_hurry_the_server);
-fn a_short_timeout_does_not_hurry_the_server(kind: Kind) {
+on_both_clients!(a_short_acquire_timeout_still_waits_for_the_servers_reply);
+fn a_short_acquire_timeout_still_waits_for_the_servers_reply(kind: Kind) {
     let stage = Stage::new();
     let client = kind.connect(&stage.url()).unwrap();
     let renewed = LockSettings { outage: Some(Duration::ZERO), ..LockSettings::default() };
     for (name, settings) in [("a", fixed(HOUR)), ("b", renewed)] {
         let acquire = || {
-            stage.ask::<()>("CLIENT PAUSE 400");
+            stage.query::<()>("CLIENT PAUSE 400");
             client.acquire_within(name, &settings, Some(Duration::from_millis(1)))
         };
         let _lease = acquire().unwrap();
@@ -103,9 +103,9 @@ fn calls_outlast_an_outage(kind: Kind) {
     let port = proxy::start(vec![stage.server.port()], move |words| {
         if words[0].starts_with(b"EVAL") && down.load(Ordering::Relaxed) {
             *refused.lock().unwrap() += 1;
-            return Fate::Refuse("BUSY Redis is busy running a script");
+            return Action::Refuse("BUSY Redis is busy running a script");
         }
-        Fate::Pass(0)
+        Action::Pass(0)
     });
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     let outlasts = |call: &(dyn Fn() + Sync)| {
@@ -117,7 +117,7 @@ fn calls_outlast_an_outage(kind: Kind) {
             is_down.store(false, Ordering::Relaxed);
         });
     };
-    let patient = LockSettings { outage: Some(MINUTE), ..chosen("job", fixed(HOUR)) };
+    let patient = LockSettings { outage: Some(MINUTE), ..with_token("job", fixed(HOUR)) };
     outlasts(&|| drop(take(&client, "a", &patient)));
     outlasts(&|| assert!(client.act("a", "job", set(2 * HOUR)).unwrap().is_some()));
     assert_eq!(minutes_left(&client, "a"), 120);
@@ -132,10 +132,10 @@ fn late_copies_of_requests_change_nothing(kind: Kind) {
         if words[0].starts_with(b"EVAL") && words.contains(&b"job".to_vec()) {
             log.lock().unwrap().push(words.clone());
         }
-        Fate::Pass(0)
+        Action::Pass(0)
     });
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
-    take(&client, "a", &chosen("job", fixed(MINUTE)));
+    take(&client, "a", &with_token("job", fixed(MINUTE)));
     client.act("a", "job", set(2 * MINUTE)).unwrap();
     let earlier = sent.lock().unwrap().clone();
     client.act("a", "job", set(HOUR)).unwrap();
@@ -151,14 +151,14 @@ fn late_copies_of_requests_change_nothing(kind: Kind) {
 fn a_cancelled_attempt_leaves_no_lock_without_an_expiry() {
     let stage = Stage::new();
     let client = fencelock::blocking::Client::connect(&stage.url()).unwrap();
-    let lock = client.lock("a").settings(&chosen("job", endless()));
+    let lock = client.lock("a").settings(&endless());
     let fence = lock.acquire().unwrap().fence();
     eventually("a dropped lease is released", || stage.is_clean("a"));
     stage.server.pause();
     let error = lock.acquire_with(None, Some(&mut || true)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Cancelled);
     stage.server.resume();
-    let was_taken = || !stage.ask::<String>("GET {a}:fl:f").starts_with(&fence.to_string());
+    let was_taken = || !stage.query::<String>("GET {a}:fl:f").starts_with(&fence.to_string());
     eventually("the attempt is carried out and undone", || was_taken() && stage.is_clean("a"));
 }
 
@@ -167,18 +167,77 @@ fn a_late_cancel_of_the_attempt_leaves_the_lock_alone(kind: Kind) {
     let stage = Stage::new();
     let client = kind.connect(&stage.url()).unwrap();
     let first = take(&client, "a", &fixed(HOUR));
-    // This wait ends with a cancel, so the server knows that script from here on.
+    // This wait ends with a cancel, which loads the cancel script.
     assert!(client.acquire_within("a", &fixed(HOUR), Some(Duration::from_millis(300))).is_err());
     let waiter = queue(&client, "a", &fixed(HOUR), 1);
-    let [attempt]: [String; 1] = stage.ask("ZRANGE {a}:fl:q 0 -1");
+    let [attempt]: [String; 1] = stage.query("ZRANGE {a}:fl:q 0 -1");
     let channel = format!("fl:c:{}", stage.listeners()[0]);
     client.act("a", &first, Release).unwrap();
     let token = finish(waiter).abandon();
-    // A client cancels a grant for which nobody waits, as after a message that came twice.
-    let before = stage.calls();
+    // A client cancels a grant that has no waiter, such as a duplicate message.
+    let before = stage.script_calls();
     let mut publish = redis::cmd("PUBLISH");
     publish.arg(channel).arg(format!("G {attempt} 1 10000 a"));
     publish.exec(&mut stage.server.connection()).unwrap();
-    eventually("the cancel is sent", || stage.calls() > before);
+    eventually("the cancel is sent", || stage.script_calls() > before);
     assert!(client.act("a", &token, Check).unwrap().is_some(), "[broken promise] it was freed");
+}
+
+/// Imitates redis-py releasing the lock `a` by its token, and acquiring it again with the same token.
+fn take_with_the_same_token(server: &mut redis::Connection, settings: &LockSettings) {
+    let mut commands = redis::pipe();
+    commands.del("a").cmd("SET").arg(&["a", "job", "NX"]);
+    if let Some(Expiry::After(time)) = settings.expiry {
+        commands.arg("EX").arg(time.as_secs());
+    }
+    commands.exec(server).unwrap();
+}
+
+on_both_clients!(a_retry_leaves_a_later_lock_with_the_same_token_alone);
+fn a_retry_leaves_a_later_lock_with_the_same_token_alone(kind: Kind) {
+    for settings in [fixed(HOUR), endless()].map(|settings| with_token("job", settings)) {
+        let stage = Stage::new();
+        let (server, theirs) = (Mutex::new(Some(stage.server.connection())), settings.clone());
+        let port = proxy::start(vec![stage.server.port()], move |words| {
+            let is_acquire = words[0] == b"EVAL" && words.contains(&b"job".to_vec());
+            let Some(mut server) = server.lock().unwrap().take_if(|_| is_acquire) else {
+                return Action::Pass(0);
+            };
+            redis::Cmd::new().arg(&*words).exec(&mut server).unwrap();
+            take_with_the_same_token(&mut server, &theirs);
+            Action::Refuse("upstream failure")
+        });
+        let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+        let lease = client.try_acquire("a", &settings).unwrap();
+        assert!(lease.is_none(), "[broken promise] two holders");
+        // Closing waits for the reply to the cancel.
+        client.close();
+        assert!(stage.query::<bool>("EXISTS a"), "[broken promise] the lock was freed");
+    }
+}
+
+#[test]
+fn an_unaccepted_grant_is_undone_unless_another_holder_has_replaced_it() {
+    for (settings, is_replaced) in [(fixed(HOUR), false), (fixed(HOUR), true), (endless(), true)] {
+        let (stage, settings) = (Stage::new(), with_token("job", settings));
+        let client = Kind::Native.connect(&stage.url()).unwrap();
+        let unseen = client.begin(&["a"], &settings, None).unwrap().grant().unwrap().unwrap();
+        if is_replaced {
+            take_with_the_same_token(&mut stage.server.connection(), &settings);
+        }
+        drop(unseen);
+        client.close();
+        assert_eq!(stage.query::<bool>("EXISTS a"), is_replaced, "[broken promise] {settings:?}");
+    }
+}
+
+on_both_clients!(a_lease_with_a_chosen_token_is_released);
+fn a_lease_with_a_chosen_token_is_released(kind: Kind) {
+    let stage = Stage::new();
+    let client = kind.connect(&stage.url()).unwrap();
+    // Some of these requests cross a millisecond of the server's clock.
+    for settings in [fixed(HOUR), endless()].iter().cycle().take(400) {
+        let lease = client.try_acquire("a", &with_token("job", settings.clone())).unwrap();
+        lease.unwrap().release().unwrap();
+    }
 }

@@ -1,12 +1,12 @@
-//! Where a lease stands for a fixed expiry: what works there, and what is refused by name.
+//! Backends that emulate a fixed expiry with a lease: what works, and which options they refuse.
 
 use fencelock::TokenAction::{Add, Check, Release, Set};
 use fencelock::{ErrorDetail, ErrorKind, Expiry, LockSettings, Result};
 use fencelock_testserver::{TestEnsemble, TestPostgres, create_dir};
 
 use super::{
-    HOUR, MINUTE, SECOND, chosen, endless, finish, fixed, minutes, minutes_left, queue,
-    replaces_only_the_named_holder, set, take,
+    HOUR, MINUTE, SECOND, assert_replaces_only_the_named_holder, endless, finish, fixed, minutes,
+    minutes_left, queue, set, take, with_token,
 };
 use crate::common::Stage;
 use crate::either::{Client, Kind, on_both_clients};
@@ -17,15 +17,15 @@ fn assert_refused<T>(result: Result<T>, feature: &str) {
     assert!(error.to_string().contains(feature), "{error}");
 }
 
-fn refuses_what_needs_redis(client: &Client, slots: Option<u32>) {
+fn assert_refuses_redis_only_options(client: &Client, slots: Option<u32>) {
     let acquire = |settings| client.try_acquire("refused", &LockSettings { slots, ..settings });
     assert_refused(acquire(endless()), "without an expiry");
     assert_refused(acquire(fixed(25 * HOUR)), "above 24 h");
-    assert_refused(acquire(chosen("job", fixed(HOUR))), "chosen token");
+    assert_refused(acquire(with_token("job", fixed(HOUR))), "chosen token");
 }
 
-fn keeps_a_fixed_expiry_as_a_lease(client: &Client, slots: Option<u32>) {
-    refuses_what_needs_redis(client, slots);
+fn assert_fixed_expiry_is_a_lease(client: &Client, slots: Option<u32>) {
+    assert_refuses_redis_only_options(client, slots);
     let settings = LockSettings { slots, ..fixed(10 * MINUTE) };
     let first = take(client, "a", &settings);
     assert_eq!(minutes_left(client, "a"), 10);
@@ -50,11 +50,11 @@ fn keeps_a_fixed_expiry_as_a_lease(client: &Client, slots: Option<u32>) {
     assert!(client.act("a", &token, Release).unwrap().is_some());
 }
 
-fn works_at(url: &str) {
+fn assert_fixed_expiry_works(url: &str) {
     let client = Kind::Native.connect(url).unwrap();
-    keeps_a_fixed_expiry_as_a_lease(&client, None);
-    keeps_a_fixed_expiry_as_a_lease(&client, Some(1));
-    replaces_only_the_named_holder(&client);
+    assert_fixed_expiry_is_a_lease(&client, None);
+    assert_fixed_expiry_is_a_lease(&client, Some(1));
+    assert_replaces_only_the_named_holder(&client);
     take(&client, "outlasts", &fixed(HOUR));
     client.close();
     assert_eq!(minutes_left(&Kind::Native.connect(url).unwrap(), "outlasts"), 60);
@@ -63,7 +63,7 @@ fn works_at(url: &str) {
 #[test]
 fn on_postgres() {
     let server = TestPostgres::start_with(&[]);
-    works_at(&server.url());
+    assert_fixed_expiry_works(&server.url());
     let (client, mut session) =
         (Kind::Native.connect(&server.url()).unwrap(), server.session("postgres"));
     let lease = client.acquire("checked", &fixed(HOUR)).unwrap();
@@ -76,21 +76,21 @@ fn on_postgres() {
 #[test]
 fn in_a_file() {
     let folder = create_dir();
-    works_at(&format!("file:{}/locks.db", folder.display()));
+    assert_fixed_expiry_works(&format!("file:{}/locks.db", folder.display()));
     std::fs::remove_dir_all(folder).unwrap();
 }
 
 on_both_clients!(with_slots_on_redis);
 fn with_slots_on_redis(kind: Kind) {
     let stage = Stage::new();
-    keeps_a_fixed_expiry_as_a_lease(&kind.connect(&stage.url()).unwrap(), Some(1));
+    assert_fixed_expiry_is_a_lease(&kind.connect(&stage.url()).unwrap(), Some(1));
 }
 
 #[test]
-fn on_zookeeper_it_is_a_lease_without_renewal() {
+fn on_zookeeper_a_fixed_expiry_is_a_lease_without_renewal() {
     let ensemble = TestEnsemble::start(1, 2000);
     let client = Kind::Native.connect(&ensemble.url()).unwrap();
-    refuses_what_needs_redis(&client, None);
+    assert_refuses_redis_only_options(&client, None);
     let first = client.acquire("a", &fixed(HOUR)).unwrap();
     let waiter = queue(&client, "a", &fixed(HOUR), 1);
     first.release().unwrap();

@@ -1,4 +1,4 @@
-//! `fencelock.check` in a writer's own transaction: what it lets through, and whom it keeps out.
+//! `fencelock.check` in a writer's transaction: which writes pass, and which acquires it blocks.
 
 use std::sync::Barrier;
 use std::thread;
@@ -13,7 +13,7 @@ use super::{LIMIT, Stage, await_waiters, eventually};
 const TTL: Duration = Duration::from_secs(300);
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
-/// The SQLSTATE of statements that have to fail.
+/// Runs SQL that must fail, and returns its SQLSTATE.
 #[track_caller]
 pub(super) fn refusal(session: &mut Session, sql: &str) -> String {
     session.query(sql).map(|rows| (sql, rows)).unwrap_err().code
@@ -23,8 +23,8 @@ pub(super) fn check(lease: &Lease) -> String {
     format!("SELECT fencelock.check('{}', {})", lease.name(), lease.fence())
 }
 
-/// A database with one number in it.
-fn shop() -> Stage {
+/// Starts a database whose table `stock` holds one counter.
+fn stock_database() -> Stage {
     let stage = Stage::new();
     stage.session().run("CREATE TABLE stock AS SELECT 0 AS count");
     stage
@@ -43,21 +43,21 @@ fn is_refused(lock: &Lock) -> bool {
     lock.try_acquire().unwrap().is_none()
 }
 
-/// A transaction that has its snapshot.
+/// Begins a transaction, and takes its snapshot.
 fn begin(stage: &Stage, level: &str) -> Session {
     let mut session = stage.session();
     session.run(&format!("BEGIN ISOLATION LEVEL {level}; SELECT FROM stock"));
     session
 }
 
-/// A transaction that has written and checked.
+/// Returns an open transaction that has updated the counter and called `check`.
 fn writer(stage: &Stage, lease: &Lease) -> Session {
     let mut session = stage.session();
     session.run(&format!("BEGIN; UPDATE stock SET count = count + 1; {}", check(lease)));
     session
 }
 
-/// Has a lease end on the server as if its holder had stood still for its TTL.
+/// Expires a lease on the server, as if its holder had stalled for its TTL.
 fn lapse(stage: &Stage, lease: &Lease) {
     lease.abandon();
     for table in ["lock", "sharer"] {
@@ -70,7 +70,7 @@ fn lapse(stage: &Stage, lease: &Lease) {
 
 #[test]
 fn a_late_writer_can_only_roll_back() {
-    let stage = shop();
+    let stage = stock_database();
     let late = lock(&stage).acquire().unwrap();
     let mut session = begin(&stage, "READ COMMITTED");
     session.run("UPDATE stock SET count = 1");
@@ -83,8 +83,8 @@ fn a_late_writer_can_only_roll_back() {
 }
 
 #[test]
-fn what_was_never_granted_or_is_released_is_refused() {
-    let stage = shop();
+fn check_refuses_a_fence_that_was_never_granted_or_is_released() {
+    let stage = stock_database();
     let lease = lock(&stage).acquire().unwrap();
     let (mut session, fence) = (stage.session(), lease.fence());
     let wrong = [format!("'b', {fence}"), format!("'a', {fence} + 1"), format!("NULL, {fence}")];
@@ -98,7 +98,7 @@ fn what_was_never_granted_or_is_released_is_refused() {
 
 #[test]
 fn a_lapsed_lease_passes_if_nobody_has_had_the_lock_and_keeps_others_out() {
-    let stage = shop();
+    let stage = stock_database();
     let lease = lock(&stage).acquire().unwrap();
     lapse(&stage, &lease);
     let mut session = writer(&stage, &lease);
@@ -109,10 +109,10 @@ fn a_lapsed_lease_passes_if_nobody_has_had_the_lock_and_keeps_others_out() {
     assert_eq!(count(&stage), 1);
 }
 
-/// The first in line would ask by itself only after a third of its TTL, or of 30 s.
+/// The short timeout proves a notification: the first waiter would poll only after about 10 s.
 #[test]
 fn after_a_release_before_the_commit_the_next_holder_reads_what_was_written() {
-    let stage = shop();
+    let stage = stock_database();
     for (round, shared) in [(1, false), (2, true)] {
         let lease = lock(&stage).shared(shared).acquire().unwrap();
         let mut session = writer(&stage, &lease);
@@ -134,7 +134,7 @@ fn after_a_release_before_the_commit_the_next_holder_reads_what_was_written() {
 
 #[test]
 fn a_forced_release_lets_nobody_in_before_the_commit() {
-    let stage = shop();
+    let stage = stock_database();
     for shared in [false, true] {
         let lease = lock(&stage).shared(shared).acquire().unwrap();
         let mut session = writer(&stage, &lease);
@@ -150,7 +150,7 @@ fn a_forced_release_lets_nobody_in_before_the_commit() {
 
 #[test]
 fn renewals_and_waiters_neither_refuse_a_writer_nor_wait_for_it() {
-    let stage = shop();
+    let stage = stock_database();
     let (holder, other) = (lock(&stage), lock(&stage));
     for level in LEVELS {
         let lease = holder.acquire().unwrap();
@@ -169,7 +169,7 @@ fn renewals_and_waiters_neither_refuse_a_writer_nor_wait_for_it() {
 
 #[test]
 fn a_snapshot_does_not_hide_that_another_has_had_the_lock() {
-    let stage = shop();
+    let stage = stock_database();
     let next = lock(&stage);
     for (level, shared) in LEVELS.into_iter().flat_map(|level| [(level, false), (level, true)]) {
         let late = lock(&stage).shared(shared).acquire().unwrap();
@@ -185,7 +185,7 @@ fn a_snapshot_does_not_hide_that_another_has_had_the_lock() {
 
 #[test]
 fn a_snapshot_from_before_the_grant_is_refused() {
-    let stage = shop();
+    let stage = stock_database();
     let holder = lock(&stage);
     holder.acquire().unwrap().release().unwrap();
     let mut session = begin(&stage, "REPEATABLE READ");
@@ -194,8 +194,8 @@ fn a_snapshot_from_before_the_grant_is_refused() {
 }
 
 #[test]
-fn a_savepoint_takes_the_check_with_it_only_if_it_is_rolled_back() {
-    let stage = shop();
+fn only_a_rollback_to_a_savepoint_undoes_a_check() {
+    let stage = stock_database();
     let holder = lock(&stage);
     for (end, keeps_out) in [("ROLLBACK TO", false), ("RELEASE", true)] {
         let lease = holder.acquire().unwrap();
@@ -207,8 +207,8 @@ fn a_savepoint_takes_the_check_with_it_only_if_it_is_rolled_back() {
 }
 
 #[test]
-fn without_a_transaction_it_guards_its_own_statement() {
-    let stage = shop();
+fn without_a_transaction_check_guards_its_own_statement() {
+    let stage = stock_database();
     let lease = lock(&stage).acquire().unwrap();
     let update = format!("UPDATE stock SET count = count + 1 WHERE ({}) > 0", check(&lease));
     stage.session().run(&update);
@@ -219,7 +219,7 @@ fn without_a_transaction_it_guards_its_own_statement() {
 
 #[test]
 fn a_readers_transaction_keeps_writers_out_but_no_readers() {
-    let stage = shop();
+    let stage = stock_database();
     let lease = lock(&stage).shared(true).acquire().unwrap();
     let mut session = writer(&stage, &lease);
     lapse(&stage, &lease);
@@ -231,10 +231,10 @@ fn a_readers_transaction_keeps_writers_out_but_no_readers() {
     assert_eq!(refusal(&mut session, &check(&lease)), "FL001");
 }
 
-/// A reader repeats its acquire if the answer is lost. Its lapsed row must not be in the way.
+/// A reader retries its acquire if the reply is lost. Its expired row must not cause an error.
 #[test]
-fn a_reader_that_asks_again_after_its_lease_gets_no_second_one() {
-    let stage = shop();
+fn a_readers_retry_after_its_lease_expired_gets_no_second_lease() {
+    let stage = stock_database();
     let _other = lock(&stage).shared(true).acquire().unwrap();
     let (mut session, token) = (stage.session(), "fl1-aaaaaaaaaaaaaaaaaaaaaa:r");
     let acquire = format!("SELECT fencelock.acquire('a', '{token}', 20000, '', 0, NULL, false)");
@@ -245,7 +245,7 @@ fn a_reader_that_asks_again_after_its_lease_gets_no_second_one() {
 
 #[test]
 fn a_transaction_keeps_its_slot() {
-    let stage = shop();
+    let stage = stock_database();
     let slots = lock(&stage).slots(2);
     let (_first, second) = (slots.acquire().unwrap(), slots.acquire().unwrap());
     let mut session = writer(&stage, &second);
@@ -258,14 +258,14 @@ fn a_transaction_keeps_its_slot() {
 }
 
 #[test]
-fn a_writer_that_stands_still_is_ended_by_the_server() {
-    let stage = shop();
+fn the_server_ends_a_stalled_writer() {
+    let stage = stock_database();
     let lease = lock(&stage).acquire().unwrap();
     let (mut session, limit) = (writer(&stage, &lease), "idle_in_transaction_session_timeout");
     assert_eq!(session.text(&format!("SHOW {limit}")), "1min");
     assert_eq!(session.text(&format!("COMMIT; SHOW {limit}")), "0");
 
-    // A limit of the session's own stays.
+    // `check` keeps a timeout that the session has set itself.
     let write = format!("BEGIN; UPDATE stock SET count = 2; {}", check(&lease));
     session.run(&format!("SET {limit} = 100; {write}"));
     lease.release().unwrap();
@@ -303,7 +303,7 @@ fn a_row_that_is_locked_by_hand_costs_only_its_own_lease() {
     let client = stage.client();
     let take = |name: String| client.lock(name).ttl(Duration::from_secs(4)).acquire().unwrap();
     let others: Vec<_> = (0..20).map(|number| take(format!("{number}"))).collect();
-    // It is the last to be granted, so the others outlive it only if they are renewed.
+    // This lease is granted last, so the others outlive it only if they are renewed.
     let stuck = take("10 stuck".to_owned());
     let mut session = stage.session();
     session.run("BEGIN; SELECT FROM fencelock.lock WHERE name = '10 stuck' FOR UPDATE");
@@ -313,7 +313,7 @@ fn a_row_that_is_locked_by_hand_costs_only_its_own_lease() {
 
 #[test]
 fn a_role_that_may_only_check_can_neither_read_nor_release_a_lock() {
-    let stage = shop();
+    let stage = stock_database();
     let lease = lock(&stage).acquire().unwrap();
     let mut session = stage.session();
     session.run(

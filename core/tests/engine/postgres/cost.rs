@@ -170,7 +170,7 @@ fn a_full_queue_of_notifications_breaks_no_call() {
     first.release().unwrap();
     let second = waiter.join().unwrap();
 
-    // The release behind a writer's transaction has a message of its own.
+    // A release during a writer's transaction sends a different notification.
     session.run(&format!("BEGIN; SELECT fencelock.check('a', {})", second.fence()));
     let lock = holder.lock("a");
     let waiter = thread::spawn(move || lock.acquire_timeout(LIMIT).unwrap());

@@ -21,9 +21,9 @@ fn guarded(stage: &Stage, arguments: &str) -> (Client, Session) {
     (client, session)
 }
 
-/// The statements succeed, and the commit is refused and leaves the table as it was.
+/// Asserts that the statements succeed, but the commit is refused and leaves the table unchanged.
 #[track_caller]
-fn cannot_commit(session: &mut Session, statements: &str) {
+fn assert_commit_is_refused(session: &mut Session, statements: &str) {
     let table = "SELECT * FROM invoice ORDER BY id";
     let before = session.rows(table);
     session.run(&format!("BEGIN; {statements}"));
@@ -39,8 +39,8 @@ fn no_write_commits_without_check() {
     let other = client.lock("orders").acquire().unwrap();
     for write in [UPDATE, "INSERT INTO invoice VALUES (19, 0)", "DELETE FROM invoice WHERE id = 18"]
     {
-        cannot_commit(&mut session, write);
-        cannot_commit(&mut session, &format!("{write}; {}", check(&other)));
+        assert_commit_is_refused(&mut session, write);
+        assert_commit_is_refused(&mut session, &format!("{write}; {}", check(&other)));
         assert_eq!(refusal(&mut session, write), "FL003");
         session.run(&format!("BEGIN; {write}; {}; COMMIT", check(&lease)));
     }
@@ -58,20 +58,23 @@ fn a_check_counts_only_while_it_keeps_others_out() {
     let lease = client.lock("invoices").acquire().unwrap();
     let check = check(&lease);
     session.run(&format!("BEGIN; {check}; COMMIT"));
-    cannot_commit(&mut session, UPDATE);
-    cannot_commit(&mut session, &format!("{UPDATE}; SAVEPOINT s; {check}; ROLLBACK TO s"));
+    assert_commit_is_refused(&mut session, UPDATE);
+    assert_commit_is_refused(
+        &mut session,
+        &format!("{UPDATE}; SAVEPOINT s; {check}; ROLLBACK TO s"),
+    );
     session.run(&format!("BEGIN; {UPDATE}; SAVEPOINT s; {check}; RELEASE s; COMMIT"));
 
     lease.release().unwrap();
     let swallowed = "EXCEPTION WHEN SQLSTATE 'FL001' THEN NULL";
-    cannot_commit(
+    assert_commit_is_refused(
         &mut session,
         &format!("{UPDATE}; DO $$ BEGIN PERFORM ({check}); {swallowed}; END $$"),
     );
 }
 
 #[test]
-fn each_row_wants_its_own_lock() {
+fn each_row_requires_its_own_lock() {
     let stage = Stage::new();
     let (client, mut session) = guarded(&stage, "'invoice-', 'id'");
     let leases = ["invoice-17", "invoice-19"].map(|name| client.lock(name).acquire().unwrap());
@@ -83,13 +86,13 @@ fn each_row_wants_its_own_lock() {
         "INSERT INTO invoice VALUES (19, 0)",
         "INSERT INTO invoice VALUES (NULL, 0)",
     ] {
-        cannot_commit(&mut session, &format!("{write}; {of_17}"));
+        assert_commit_is_refused(&mut session, &format!("{write}; {of_17}"));
     }
 
     // A row that changes its name needs the old lock and the new one.
     let rename = "UPDATE invoice SET id = 19 WHERE id = 17";
-    cannot_commit(&mut session, &format!("{rename}; {of_17}"));
-    cannot_commit(&mut session, &format!("{rename}; {of_19}"));
+    assert_commit_is_refused(&mut session, &format!("{rename}; {of_17}"));
+    assert_commit_is_refused(&mut session, &format!("{rename}; {of_19}"));
     session.run(&format!("BEGIN; {rename}; {of_17}; {of_19}; COMMIT"));
     session.run(&format!("BEGIN; DELETE FROM invoice WHERE id = 19; {of_19}; COMMIT"));
     assert_eq!(session.number("SELECT id FROM invoice"), 18);
@@ -101,7 +104,7 @@ fn a_name_is_not_taken_for_a_list_of_names() {
     let (client, mut session) = guarded(&stage, r#"'a,"b\}'"#);
     let leases = ["a", r#"a,"b\}"#].map(|name| client.lock(name).acquire().unwrap());
     let [part, whole] = leases.each_ref().map(check);
-    cannot_commit(&mut session, &format!("{UPDATE}; {part}"));
+    assert_commit_is_refused(&mut session, &format!("{UPDATE}; {part}"));
     session.run(&format!("BEGIN; {UPDATE}; {whole}; {part}; COMMIT"));
 }
 
@@ -109,7 +112,7 @@ fn a_name_is_not_taken_for_a_list_of_names() {
 fn a_guard_that_names_no_lock_lets_nothing_through() {
     let stage = Stage::new();
     let (_, mut session) = guarded(&stage, "");
-    cannot_commit(&mut session, UPDATE);
+    assert_commit_is_refused(&mut session, UPDATE);
 }
 
 #[test]

@@ -43,10 +43,10 @@ struct Fixture {
 impl Fixture {
     /// A server without TLS. The role `app` has the password `canary`.
     fn plain() -> Self {
-        Self::around(TestPostgres::start(), fencelock_testserver::create_dir())
+        Self::with_server(TestPostgres::start(), fencelock_testserver::create_dir())
     }
 
-    /// A server that shows `server.crt`, which `root.crt` has signed for `localhost`.
+    /// Starts a server that presents `server.crt`, which `root.crt` has signed for `localhost`.
     fn with_tls() -> Self {
         let home = fencelock_testserver::create_dir();
         fs::write(home.join("ca.ext"), CA).unwrap();
@@ -61,10 +61,10 @@ impl Fixture {
             openssl(&home, line);
         }
         let shown = Issued { cert: home.join("server.crt"), key: home.join("server.key") };
-        Self::around(TestPostgres::start_tls(&shown), home)
+        Self::with_server(TestPostgres::start_tls(&shown), home)
     }
 
-    fn around(server: TestPostgres, home: PathBuf) -> Self {
+    fn with_server(server: TestPostgres, home: PathBuf) -> Self {
         server.session("postgres").run("CREATE ROLE app SUPERUSER LOGIN PASSWORD 'canary'");
         server.set_hba(&["host all app 127.0.0.1/32 scram-sha-256"]);
         let folder = std::env::var_os("FENCELOCK_POSTGRES_BIN").unwrap_or_default();
@@ -86,7 +86,7 @@ impl Fixture {
         fs::set_permissions(self.home.join(name), fs::Permissions::from_mode(0o600)).unwrap();
     }
 
-    /// The contents of files, one after the other.
+    /// Returns the concatenated contents of files, whose names are separated by spaces.
     fn read(&self, names: &str) -> String {
         names.split(' ').map(|name| fs::read_to_string(self.home.join(name)).unwrap()).collect()
     }
@@ -97,21 +97,21 @@ impl Fixture {
         self.server.reload();
     }
 
-    /// Gives these files, joined, to a setting of the server.
+    /// Concatenates these files into one, and sets a server setting to its path.
     fn set_file(&self, setting: &str, names: &str) {
         let path = self.server.socket_dir().join(names.replace(' ', "+"));
         fs::write(&path, self.read(names)).unwrap();
         self.set(setting, path.to_str().unwrap());
     }
 
-    /// Both clients reach this verdict. `variables` has the form `A=1 B=2`.
-    fn both(&mut self, query: &str, variables: &str, verdict: Verdict) {
-        self.since(0, &self.url(query), variables, verdict);
+    /// Expects this verdict from both fencelock and `psql`. `variables` has the form `A=1 B=2`.
+    fn expect_both(&mut self, query: &str, variables: &str, verdict: Verdict) {
+        self.expect_both_since(0, &self.url(query), variables, verdict);
     }
 
-    /// As [`both`](Self::both), for a whole URL, and settings that libpq has since a version.
-    fn since(&mut self, version: u32, url: &str, variables: &str, verdict: Verdict) {
-        self.ours(url, variables, verdict);
+    /// Like `expect_both`, but takes a whole URL, and runs `psql` only if it has at least `version`.
+    fn expect_both_since(&mut self, version: u32, url: &str, variables: &str, verdict: Verdict) {
+        self.expect_fencelock(url, variables, verdict);
         if self.psql_version >= version {
             let (connects, output) = self.run(&self.psql, &["-Xwc", "", url], url, variables);
             if connects == matches!(verdict, Refuses(_)) {
@@ -120,8 +120,8 @@ impl Fixture {
         }
     }
 
-    /// Only fencelock is asked.
-    fn ours(&mut self, url: &str, variables: &str, verdict: Verdict) {
+    /// Expects this verdict from fencelock, without running `psql`.
+    fn expect_fencelock(&mut self, url: &str, variables: &str, verdict: Verdict) {
         let arguments = ["postgres::libpq::client", "--exact", "--ignored", "--nocapture"];
         let (_, output) = self.run(&std::env::current_exe().unwrap(), &arguments, url, variables);
         let is_right = match verdict {

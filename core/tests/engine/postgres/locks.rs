@@ -1,4 +1,4 @@
-//! Locks on a server that works.
+//! Locks on a healthy PostgreSQL server.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ const CONNECTIONS: &str =
     "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'fencelock'";
 
 #[test]
-fn a_waiter_is_called_long_before_it_would_ask() {
+fn a_waiter_is_notified_long_before_it_would_poll() {
     let stage = Stage::new();
     let (first, second) = (stage.client(), stage.client());
     let ttl = Duration::from_secs(30);
@@ -25,7 +25,7 @@ fn a_waiter_is_called_long_before_it_would_ask() {
     let (fence, released) = (held.fence(), Instant::now());
     held.release().unwrap();
     assert!(waiter.join().unwrap() > fence);
-    // Its heartbeat comes after 9 s.
+    // Without a notification, the waiter would poll only after 9 s.
     assert_within(released.elapsed(), Duration::from_secs(5));
 }
 
@@ -83,7 +83,7 @@ fn a_list_has_the_locks_of_every_page() {
 }
 
 #[test]
-fn options_that_it_lacks_are_refused_by_name() {
+fn unsupported_options_are_refused_by_name() {
     let stage = Stage::new();
     let lock = stage.client().lock("a");
     let lingering = lock.clone().linger(Duration::from_millis(10));
@@ -119,7 +119,7 @@ fn old_locks_are_deleted_and_their_fences_still_grow() {
         + (SELECT count(*) FROM fencelock.client)";
     assert_eq!(session.number(others), 0);
     assert_eq!(session.number("SELECT floor FROM fencelock.tidying"), 1200);
-    // So it looks when the clock was set back since.
+    // Imitate a clock that was set back since the deletion.
     let floor = session
         .number("UPDATE fencelock.tidying SET floor = fencelock.clock() + 1e12 RETURNING floor");
     assert!(client.lock("old1").acquire().unwrap().fence() > floor.unsigned_abs());
@@ -130,7 +130,7 @@ fn calls_go_on_while_old_locks_are_deleted() {
     let stage = Stage::new();
     let (client, mut session) = (stage.client(), stage.session());
     let held = client.lock("held").acquire().unwrap();
-    // The deletion stands still for as long as this session has the advisory lock.
+    // The trigger blocks the deletion while this session holds the advisory lock.
     session.run(
         "SELECT pg_advisory_lock(1);
          CREATE FUNCTION stand_still() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$
@@ -170,12 +170,12 @@ fn old_locks_are_deleted_by_a_client_that_closes_at_once_or_has_one_connection()
     }
 }
 
-/// The rows and index entries that the server has read in the schema, for so many of each kind of call.
+/// Makes `count` calls of each kind, and returns how many rows and index entries the server read.
 fn reads_for(count: u32) -> i64 {
     let stage = Stage::new();
     drop(stage.client().lock("a").acquire().unwrap());
     let mut session = stage.session();
-    // Statistics that call the tables empty tempt the planner to read them whole.
+    // Statistics of empty tables make the planner prefer sequential scans.
     session.run("VACUUM ANALYZE");
     let token = |kind: char| format!("'fl1-{kind}' || lpad(i::text, 21, '0')");
     let (reader, waiter, holder) = (format!("{} || ':r'", token('r')), token('w'), token('h'));
@@ -205,7 +205,7 @@ fn ten_times_the_locks_readers_and_waiters_are_ten_times_the_work() {
 
 #[test]
 #[ignore = "it waits for more than a minute: make test-all runs it"]
-fn an_idle_client_gives_its_connection_back_and_a_holder_keeps_its_own() {
+fn an_idle_client_closes_its_connection_and_a_holder_keeps_its_own() {
     let stage = Stage::new();
     let (holder, idle, mut session) = (stage.client(), stage.client(), stage.session());
     let held = holder.lock("a").ttl(Duration::from_secs(3600)).acquire().unwrap();
@@ -233,7 +233,7 @@ fn a_wait_that_ends_without_a_holder_names_the_transaction_or_the_pause() {
         error.kind() == ErrorKind::AcquireTimeout && error.to_string().contains("transaction"),
         "{error}"
     );
-    // This is all that a crash leaves to be seen.
+    // An empty `boot` table is how the schema detects a crash.
     session.run("COMMIT; DELETE FROM fencelock.boot");
     let error = wait();
     assert!(
@@ -247,7 +247,7 @@ fn a_clock_that_was_set_back_brings_no_long_pause() {
     let stage = Stage::new();
     let lock = stage.client().lock("a").ttl(Duration::from_millis(500));
     lock.acquire().unwrap().release().unwrap();
-    // So it looks when a pause has ended, and the clock is set back by 25 s.
+    // Imitate a clock that was set back by 25 s after a pause had ended.
     stage.session().run("UPDATE fencelock.boot SET opens = fencelock.clock() + 25e6");
     drop(lock.acquire_timeout(Duration::from_secs(10)).unwrap());
 }

@@ -13,12 +13,12 @@ const PASSWORD: &str = "canary:ü@/";
 const ESCAPED: &str = "canary%3A%C3%BC%40%2F";
 
 impl Stage {
-    /// The address for a role, with a password if there is a colon.
+    /// Returns the URL for `login`, which is `role` or `role:password`.
     pub(super) fn url_for(&self, login: &str) -> String {
         format!("postgres://{login}@127.0.0.1:{}/postgres", self.server.port())
     }
 
-    /// Makes a role that is named after the way in which it has to log in.
+    /// Creates one role for each authentication method, named after the method.
     fn with_roles(server: TestPostgres) -> Self {
         let stage = Self { server };
         for (role, stored) in
@@ -37,7 +37,7 @@ impl Stage {
         stage
     }
 
-    /// Takes a lock, and says whether its connection is encrypted.
+    /// Acquires a lock through `url`, and returns whether the connection is encrypted.
     fn lock_by(&self, url: &str) -> Result<bool, Error> {
         let client = Client::connect(url)?;
         let _held = client.lock("a").acquire()?;
@@ -55,7 +55,7 @@ impl Stage {
 }
 
 #[test]
-fn every_kind_of_password_lets_in_and_a_wrong_one_is_not_shown() {
+fn every_password_method_works_and_a_wrong_password_is_not_shown() {
     let stage = Stage::with_roles(TestPostgres::start());
     for role in ["scram", "md5", "clear"] {
         assert!(!stage.lock_by(&stage.url_for(&format!("{role}:{ESCAPED}"))).unwrap());

@@ -1,4 +1,4 @@
-//! Locks in PostgreSQL: what the scenarios, which all backends share, do not show.
+//! Behaviour specific to PostgreSQL, which the scenarios for all backends don't cover.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod check;
@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 use fencelock::blocking::Client;
 use fencelock_testserver::{Session, TestPostgres};
 
-/// Whatever is to happen has happened by then, even on a slow machine.
+/// The timeout for anything that a test waits for, generous enough for a slow machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A server of a test's own.
+/// A PostgreSQL server for one test.
 struct Stage {
     server: TestPostgres,
 }
@@ -50,7 +50,7 @@ impl Stage {
     }
 }
 
-/// Waits for a state that nothing announces.
+/// Polls until the condition holds. Panics after `LIMIT`.
 fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
@@ -59,7 +59,7 @@ fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until a lock has so many waiters.
+/// Waits until a lock has `count` waiters.
 fn await_waiters(client: &Client, lock: &str, count: u64) {
     eventually("waiters in the queue", || client.inspect(lock).unwrap().waiters == count);
 }

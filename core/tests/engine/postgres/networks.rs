@@ -13,13 +13,13 @@ use fencelock_testserver::TestBouncer;
 
 use super::{LIMIT, Stage, await_waiters, eventually};
 
-/// Stands between clients and a server. It numbers its connections from 0 on.
+/// A TCP relay that injects faults. It numbers its connections from 0.
 #[derive(Default)]
 struct Network {
     opened: AtomicUsize,
     /// Connections with a smaller number pass nothing on, and stay open.
     silent_below: AtomicUsize,
-    /// So many answers are still lost with their connections.
+    /// How many more replies to drop. Each drop also closes its connection.
     losses: AtomicUsize,
 }
 
@@ -56,7 +56,7 @@ impl Network {
         let mut bytes = [0; 8192];
         while let Ok(count @ 1..) = from.read(&mut bytes) {
             if number < self.silent_below.load(SeqCst) {
-                // The other side never hears of this connection again.
+                // Leak the sockets, so that neither side sees the connection close.
                 return std::mem::forget((from, to));
             }
             let loses =
@@ -175,7 +175,7 @@ fn an_acquire_and_a_release_whose_answers_are_lost_are_repeated() {
 }
 
 #[test]
-fn a_holder_is_told_of_a_forced_release_after_its_session_was_ended() {
+fn a_holder_is_notified_of_a_forced_release_after_its_session_was_ended() {
     let stage = Stage::new();
     let (client, mut session) = (stage.client(), stage.session());
     let held = client.lock("a").ttl(Duration::from_secs(3600)).acquire().unwrap();

@@ -24,7 +24,7 @@ const SESSION_STATE: &str = "SELECT name || '=' || setting FROM pg_settings WHER
     UNION ALL SELECT 'has prepared ' || statement FROM pg_prepared_statements
     UNION ALL SELECT 'has an advisory lock' FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()";
 
-/// The application, which remembers how its sessions were before fencelock came.
+/// An application that shares the pool, with the state that its sessions had before fencelock connected.
 struct Application<'a> {
     bouncer: &'a TestBouncer,
     initial: Vec<Option<String>>,
@@ -64,8 +64,8 @@ fn waiting_clients(bouncer: &TestBouncer) -> usize {
     clients.iter().filter(|row| row.contains(&Some("waiting".to_owned()))).count()
 }
 
-/// Lets callers of separate clients queue one after the other, and asserts that they are served so.
-fn are_served_in_order(url: &str) {
+/// Queues callers of separate clients one by one, and asserts that they get the lock in that order.
+fn assert_served_in_order(url: &str) {
     let (first, order) = (Client::connect(url).unwrap(), Mutex::new(Vec::new()));
     let held = first.lock("a").acquire().unwrap();
     thread::scope(|scope| {
@@ -96,7 +96,7 @@ fn every_mode_installs_the_schema_serves_waiters_and_leaves_the_session_unchange
         let bouncer =
             TestBouncer::start_with(&stage.server, mode, &["default_pool_size=1", setting]);
         let application = Application::new(&bouncer);
-        are_served_in_order(&bouncer.url());
+        assert_served_in_order(&bouncer.url());
         assert!(!is_notified(&Client::connect(&bouncer.url()).unwrap()));
         application.assert_unchanged(&mut bouncer.session("postgres"));
     }
@@ -108,7 +108,7 @@ fn in_session_mode_without_a_reset_the_next_user_finds_the_session_unchanged() {
     let settings = ["default_pool_size=5", "server_reset_query="];
     let bouncer = TestBouncer::start_with(&stage.server, "session", &settings);
     let application = Application::new(&bouncer);
-    are_served_in_order(&bouncer.url());
+    assert_served_in_order(&bouncer.url());
     application.assert_pool_unchanged(5);
 }
 
@@ -148,12 +148,12 @@ fn the_application_keeps_the_encoding_of_its_database() {
 }
 
 #[test]
-fn a_pooler_that_tells_the_real_process_id_is_not_taken_for_the_server() {
+fn a_pooler_that_reports_the_real_process_id_is_not_mistaken_for_the_server() {
     let stage = Stage::with(&DEFAULTS);
     let bouncer = TestBouncer::start_with(&stage.server, "transaction", &["default_pool_size=1"]);
     let application = Application::new(&bouncer);
     let mut session = bouncer.session("postgres");
-    // The session is older than the client's login takes.
+    // Make the session older than the client's login, which would otherwise look like its start.
     session.run("SELECT pg_sleep(0.3)");
     let (process, port) = (session.pid(), bouncer.port());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -290,7 +290,7 @@ fn the_callers_of_a_client_share_their_turns_in_a_crowded_pool() {
                 }
             });
         }
-        // One turn for each of them would take longer than the response timeout.
+        // Queuing for the pool once per caller would take longer than the response timeout.
         let callers: Vec<_> = (0..40)
             .map(|number| client.lock(format!("n{number}")))
             .map(|lock| scope.spawn(move || lock.try_acquire()?.unwrap().release()))

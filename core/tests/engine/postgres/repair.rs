@@ -58,7 +58,7 @@ fn no_held_lock_is_granted_again_whichever_table_is_lost() {
     let connect = || Client::connect(&stage.url_for("worker")).unwrap();
     let (holder, rival, hour) = (connect(), connect(), Duration::from_secs(3600));
     for table in ["lock", "sharer", "waiter", "client", "boot", "used", "tidying", "lock, sharer"] {
-        // No renewal is due during the test, so only the repair can have these claimed back.
+        // No renewal is due during the test, so only the repair can make the holder reclaim these.
         let alone = holder.lock("a").ttl(hour).acquire().unwrap();
         let slot = holder.lock("b").slots(2).ttl(hour).acquire().unwrap();
         session.run(&format!("SET search_path = fencelock; DROP TABLE {table} CASCADE"));
@@ -133,7 +133,7 @@ fn the_schema_belongs_to_the_role_that_let_the_first_client_create_it() {
 }
 
 #[test]
-fn the_text_has_nothing_that_a_tool_takes_for_a_placeholder() {
+fn the_schema_sql_has_nothing_that_looks_like_a_placeholder() {
     let sql = postgres_schema();
     for sign in ["%", "?", "${", "\\"] {
         assert!(!sql.contains(sign), "{sign}");

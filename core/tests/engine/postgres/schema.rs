@@ -21,7 +21,7 @@ impl Stage {
 }
 
 #[test]
-fn clients_that_start_at_once_install_it_once_whatever_the_roles_settings() {
+fn concurrent_clients_install_the_schema_once_whatever_the_roles_settings() {
     let stage = Stage::new();
     stage.session().run(
         "CREATE ROLE app LOGIN; GRANT CREATE ON DATABASE postgres TO app;
@@ -41,7 +41,7 @@ fn clients_that_start_at_once_install_it_once_whatever_the_roles_settings() {
 }
 
 #[test]
-fn a_role_without_permissions_is_told_what_to_run() {
+fn the_error_for_missing_permissions_says_what_to_run() {
     let stage = Stage::new();
     let mut owner = stage.session();
     owner.run("CREATE ROLE app LOGIN");
@@ -102,7 +102,7 @@ fn a_client_goes_on_when_a_test_suite_has_emptied_or_dropped_the_schema() {
 }
 
 #[test]
-fn it_installs_in_a_database_of_any_encoding() {
+fn the_schema_installs_in_a_database_of_any_encoding() {
     let stage = Stage::new();
     stage.session().run("CREATE DATABASE old ENCODING 'EUC_JP' LOCALE 'C' TEMPLATE template0");
     let client = Client::connect(&stage.server.url_of("old")).unwrap();

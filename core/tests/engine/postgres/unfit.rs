@@ -1,4 +1,4 @@
-//! Servers that can't serve locks, or not now: each is named within the caller's limit.
+//! Servers that can't serve locks, now or ever: the error names the cause within the caller's timeout.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use fencelock_testserver::report::assert_within;
 
 use super::{LIMIT, Stage, eventually};
 
-fn assert_says(error: &Error, kind: ErrorKind, words: &str) {
+fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
     assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
 }
 
@@ -20,8 +20,8 @@ fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
 }
 
-/// A server that answers the first packets of a connection by these, and then says nothing.
-fn pretend(answers: Vec<Vec<u8>>) -> (String, thread::JoinHandle<TcpStream>) {
+/// Starts a fake server that sends one of `answers` for each packet, and then stays silent.
+fn start_fake_server(answers: Vec<Vec<u8>>) -> (String, thread::JoinHandle<TcpStream>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://app:canary@{}/d?sslmode=disable", listener.local_addr().unwrap());
     let server = thread::spawn(move || {
@@ -36,12 +36,12 @@ fn pretend(answers: Vec<Vec<u8>>) -> (String, thread::JoinHandle<TcpStream>) {
 }
 
 fn refusal_of(answers: Vec<Vec<u8>>) -> Error {
-    let (url, _server) = pretend(answers);
+    let (url, _server) = start_fake_server(answers);
     Client::connect(&url).unwrap_err()
 }
 
 #[test]
-fn other_databases_are_refused_by_name_even_if_they_refuse_our_question() {
+fn other_databases_are_refused_by_name_even_if_the_first_query_fails() {
     let ready = message(b'Z', b"I");
     let logged_in = [message(b'R', &[0; 4]), ready.clone()].concat();
     let unknown = [message(b'E', b"C42883\0Munknown function\0\0"), ready.clone()].concat();
@@ -53,12 +53,12 @@ fn other_databases_are_refused_by_name_even_if_they_refuse_our_question() {
         let row =
             [message(b'D', &[&[0, 1], &length[..], version.as_bytes()].concat()), ready.clone()]
                 .concat();
-        assert_says(
+        assert_error(
             &refusal_of(vec![logged_in.clone(), row.clone()]),
             ErrorKind::Unsupported,
             name,
         );
-        assert_says(
+        assert_error(
             &refusal_of(vec![logged_in.clone(), unknown.clone(), row]),
             ErrorKind::Unsupported,
             name,
@@ -67,17 +67,17 @@ fn other_databases_are_refused_by_name_even_if_they_refuse_our_question() {
 }
 
 #[test]
-fn a_server_that_starts_or_is_none_is_named() {
+fn errors_explain_a_starting_silent_or_unsupported_server() {
     let starting = message(b'E', b"C57P03\0Mthe database system is starting up\0\0");
-    assert_says(&refusal_of(vec![starting]), ErrorKind::Unavailable, "starting up");
+    assert_error(&refusal_of(vec![starting]), ErrorKind::Unavailable, "starting up");
     let redis = b"-ERR unknown command\r\n".to_vec();
-    assert_says(&refusal_of(vec![redis]), ErrorKind::Backend, "does not answer like a PostgreSQL");
+    assert_error(&refusal_of(vec![redis]), ErrorKind::Backend, "does not answer like a PostgreSQL");
     let kerberos = message(b'R', &[0, 0, 0, 7]);
-    assert_says(&refusal_of(vec![kerberos]), ErrorKind::Unsupported, "Kerberos");
-    let (url, _server) = pretend(Vec::new());
+    assert_error(&refusal_of(vec![kerberos]), ErrorKind::Unsupported, "Kerberos");
+    let (url, _server) = start_fake_server(Vec::new());
     let (options, begun) =
         (ClientOptions::new().connect_timeout(Duration::from_millis(200)), Instant::now());
-    assert_says(
+    assert_error(
         &Client::connect_with(&url, options).unwrap_err(),
         ErrorKind::Unavailable,
         "in time",
@@ -86,17 +86,21 @@ fn a_server_that_starts_or_is_none_is_named() {
 }
 
 #[test]
-fn a_server_that_lets_in_without_proving_the_password_is_not_believed() {
+fn a_server_that_skips_the_scram_proof_is_rejected() {
     let offer = message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0");
     let logged_in = [message(b'R', &[0; 4]), message(b'Z', b"I")].concat();
-    assert_says(&refusal_of(vec![offer, logged_in]), ErrorKind::Denied, "has not proved");
+    assert_error(&refusal_of(vec![offer, logged_in]), ErrorKind::Denied, "has not proved");
 }
 
 #[test]
 fn the_primary_is_found_behind_a_silent_host_and_a_replica() {
     let stage = Stage::new();
     let replica = stage.server.replica();
-    assert_says(&Client::connect(&replica.url()).unwrap_err(), ErrorKind::Unavailable, "read-only");
+    assert_error(
+        &Client::connect(&replica.url()).unwrap_err(),
+        ErrorKind::Unavailable,
+        "read-only",
+    );
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let hosts = [silent.local_addr().unwrap().port(), replica.port(), stage.server.port()];
     let hosts = hosts.map(|port| format!("127.0.0.1:{port}")).join(",");
@@ -106,11 +110,11 @@ fn the_primary_is_found_behind_a_silent_host_and_a_replica() {
 }
 
 #[test]
-fn a_full_server_says_what_it_lacks_and_a_waiter_outlasts_it() {
+fn errors_name_an_exhausted_resource_and_a_waiter_outlasts_the_shortage() {
     let stage = Stage::new();
     let (client, mut session) = (stage.client(), stage.session());
     session.run("CREATE ROLE app LOGIN CONNECTION LIMIT 0");
-    assert_says(
+    assert_error(
         &Client::connect(&stage.url_for("app")).unwrap_err(),
         ErrorKind::Unavailable,
         "max_connections",
@@ -122,7 +126,7 @@ fn a_full_server_says_what_it_lacks_and_a_waiter_outlasts_it() {
              RETURN NEW; END $$;
          CREATE TRIGGER is_full BEFORE INSERT ON fencelock.lock FOR EACH ROW EXECUTE FUNCTION is_full()",
     );
-    assert_says(&client.lock("a").try_acquire().unwrap_err(), ErrorKind::Unavailable, "disk");
+    assert_error(&client.lock("a").try_acquire().unwrap_err(), ErrorKind::Unavailable, "disk");
     client.lock("a").acquire_timeout(LIMIT).unwrap().release().unwrap();
 }
 
@@ -138,7 +142,7 @@ fn a_short_statement_timeout_behind_a_pooler_does_not_stop_locks() {
     // A row that stays locked is named as the cause.
     session.run("BEGIN; SELECT FROM fencelock.lock FOR UPDATE");
     let error = client.lock("a").acquire_timeout(Duration::from_secs(2)).unwrap_err();
-    assert_says(&error, ErrorKind::Unavailable, "end the transaction");
+    assert_error(&error, ErrorKind::Unavailable, "end the transaction");
     session.run("ROLLBACK");
     drop(held);
 }
@@ -152,7 +156,7 @@ fn a_locked_table_is_named_and_costs_no_further_connection() {
     session.run("BEGIN; LOCK fencelock.lock");
     for client in clients {
         let error = client.lock("a").acquire_timeout(Duration::from_secs(1)).unwrap_err();
-        assert_says(&error, ErrorKind::Unavailable, "locked a row or table");
+        assert_error(&error, ErrorKind::Unavailable, "locked a row or table");
     }
 }
 

@@ -8,10 +8,10 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fencelock::portable::{Client, Event, Moment, Outside, Place};
+use fencelock::portable::{Address, Client, Event, HostFunctions, Moment};
 use fencelock::{ClientOptions, Result};
 
-/// A call that takes longer has no timer.
+/// A call that takes longer than this is assumed to hang.
 const LONGEST_CALL: Duration = Duration::from_secs(60);
 
 pub(super) struct Host {
@@ -28,13 +28,13 @@ struct State {
 
 impl Host {
     pub(super) fn new(url: &str, options: ClientOptions) -> Result<Arc<Self>> {
-        let outside = Outside {
-            random: || {
+        let outside = HostFunctions::for_redis(
+            || {
                 let half = || u128::from(RandomState::new().hash_one(()));
                 half() << 64 | half()
             },
-            read: |path, _| std::fs::read(path).map_err(|error| error.to_string()),
-        };
+            |path, _| std::fs::read(path).map_err(|error| error.to_string()),
+        );
         let client = Client::new(url, options, outside, Moment::from_nanos(1))?;
         let state = State { client, sockets: HashMap::new(), calls: HashMap::new(), last_call: 0 };
         let host = Arc::new(Self { began: Instant::now(), state: Mutex::new(state) });
@@ -84,6 +84,7 @@ impl Host {
                 | Event::Failed { call, .. }
                 | Event::Told { call, .. } => drop(calls.remove(&call).unwrap().send(event)),
                 Event::Lost { .. } => {}
+                Event::StartTls { .. } => panic!("this host has no TLS"),
             }
         }
         let writes: Vec<_> = client.to_write().map(|(to, bytes)| (to, bytes.to_vec())).collect();
@@ -96,8 +97,8 @@ impl Host {
     }
 
     /// This host has no TLS, so a handshake never ends, as at a server's plain port.
-    fn connect(self: &Arc<Self>, connection: u32, place: Place, is_private: bool) {
-        let (host, Place::Host(address)) = (Arc::downgrade(self), place) else {
+    fn connect(self: &Arc<Self>, connection: u32, place: Address, is_private: bool) {
+        let (host, Address::Host(address)) = (Arc::downgrade(self), place) else {
             panic!("the tests use no Unix socket")
         };
         std::thread::spawn(move || {

@@ -13,17 +13,17 @@ mod relay;
 
 use std::cell::RefCell;
 use std::net::TcpListener;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fencelock::{ClientOptions, ErrorKind};
+use fencelock::{ClientOptions, ErrorKind, Pem};
 use fencelock_testserver::{TestCluster, TestServer};
 
 use self::clients::{Client, Kind};
 use self::relay::Relay;
-use crate::common::{Stage, eventually};
-use crate::proxy::{self, Fate};
+use crate::common::{Stage, closed_address, eventually};
+use crate::proxy::{self, Action};
 
 /// Longer than any test waits, so that no lock becomes free by itself.
 const TTL: Duration = Duration::from_secs(60);
@@ -46,6 +46,7 @@ for_each_client!(
     acquire_that_fails_half_way_is_withdrawn,
     denied_release_is_retried_until_it_is_allowed,
     proxy_error_after_a_grant_is_withdrawn,
+    release_is_retried_after_any_error,
     release_and_try_acquire_outlive_one_proxy_error,
     expired_login_is_replaced,
     replica_is_named_as_the_cause,
@@ -55,6 +56,7 @@ for_each_client!(
     leases_outlive_another_server_of_a_cluster_without_new_connections,
     refused_connection_is_not_ambiguous,
     tls_to_a_plain_port_is_named,
+    pem_of_the_wrong_kind_is_named,
 );
 
 fn is_script(words: &[Vec<u8>], lock: &str) -> bool {
@@ -62,7 +64,7 @@ fn is_script(words: &[Vec<u8>], lock: &str) -> bool {
 }
 
 fn connect_as_app(kind: Kind, stage: &Stage) -> Client {
-    stage.ask::<()>("ACL SETUSER app on >secret ~* &* +@all");
+    stage.query::<()>("ACL SETUSER app on >secret ~* &* +@all");
     kind.connect(&format!("redis://app:secret@127.0.0.1:{}", stage.server.port())).unwrap()
 }
 
@@ -72,13 +74,13 @@ fn client_recovers_from_a_server_that_refuses_its_self_test(kind: Kind) {
     let client = kind.connect(&stage.url()).unwrap();
     let lease = client.acquire("held", TTL).unwrap();
     primary.pause();
-    stage.ask::<()>("CONFIG SET replica-serve-stale-data no");
-    stage.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    stage.ask::<u64>("CLIENT KILL TYPE pubsub");
+    stage.query::<()>("CONFIG SET replica-serve-stale-data no");
+    stage.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    stage.query::<u64>("CLIENT KILL TYPE pubsub");
     eventually("the client has reconnected", || {
-        stage.ask::<String>("INFO errorstats").contains("MASTERDOWN")
+        stage.query::<String>("INFO errorstats").contains("MASTERDOWN")
     });
-    stage.ask::<()>("REPLICAOF NO ONE");
+    stage.query::<()>("REPLICAOF NO ONE");
     client.acquire("free", TTL).unwrap().release().unwrap();
     lease.release().unwrap();
 }
@@ -86,7 +88,7 @@ fn client_recovers_from_a_server_that_refuses_its_self_test(kind: Kind) {
 fn acquire_that_fails_half_way_is_withdrawn(kind: Kind) {
     let stage = Stage::new();
     let client = connect_as_app(kind, &stage);
-    stage.ask::<()>("ACL SETUSER app -exists");
+    stage.query::<()>("ACL SETUSER app -exists");
     let errors = [client.acquire("a", TTL).err(), client.try_acquire("b", TTL).err()];
     for error in errors.map(Option::unwrap) {
         assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
@@ -99,52 +101,98 @@ fn denied_release_is_retried_until_it_is_allowed(kind: Kind) {
     let client = connect_as_app(kind, &stage);
     for denied in ["-exists", "-@scripting"] {
         let lease = client.acquire("a", TTL).unwrap();
-        stage.ask::<()>(&format!("ACL SETUSER app {denied}"));
+        stage.query::<()>(&format!("ACL SETUSER app {denied}"));
         assert_eq!(lease.release().unwrap_err().kind(), ErrorKind::Denied);
         for _ in 0..2 {
-            stage.ask::<()>("ACL LOG RESET");
+            stage.query::<()>("ACL LOG RESET");
             eventually("the release is retried", || {
-                !stage.ask::<Vec<redis::Value>>("ACL LOG").is_empty()
+                !stage.query::<Vec<redis::Value>>("ACL LOG").is_empty()
             });
         }
-        stage.ask::<()>("ACL SETUSER app +@all");
+        stage.query::<()>("ACL SETUSER app +@all");
         eventually("the lock is free", || stage.is_clean("a"));
     }
 }
 
+/// Errors with which a proxy may answer a request that it has passed on.
+const PROXY_ERRORS: [&str; 12] = [
+    "upstream failure",
+    "TRYAGAIN backend lost",
+    "CLUSTERDOWN no backend",
+    "LOADING the dataset",
+    "MASTERDOWN no link",
+    "BUSY running a script",
+    "READONLY replica",
+    "OOM no memory",
+    "NOREPLICAS too few",
+    "NOPERM not allowed",
+    "NOAUTH no login",
+    "ERR max number of clients reached",
+];
+
+/// Yields `PROXY_ERRORS`, and then redirects to a closed port.
+fn proxy_errors() -> impl Iterator<Item = &'static str> {
+    let redirect = |kind| &*format!("{kind} 15495 {}", closed_address()).leak();
+    PROXY_ERRORS.into_iter().chain(["MOVED", "ASK"].into_iter().map(redirect))
+}
+
+/// Starts a proxy that runs the scripts for the lock `a`, and answers with `error` if `fails` says so.
+fn fail_after_running(
+    stage: &Stage,
+    error: &'static str,
+    fails: impl Fn(&[Vec<u8>]) -> bool + Send + Sync + 'static,
+) -> String {
+    let upstream = Mutex::new(stage.server.connection());
+    let port = proxy::start(vec![stage.server.port()], move |words| {
+        if !is_script(words, "a") || !fails(words) {
+            return Action::Pass(0);
+        }
+        let reply = redis::Cmd::new().arg(&*words).exec(&mut *upstream.lock().unwrap());
+        // The only error is NOSCRIPT.
+        if reply.is_ok() { Action::Refuse(error) } else { Action::Pass(0) }
+    });
+    format!("redis://127.0.0.1:{port}")
+}
+
 fn proxy_error_after_a_grant_is_withdrawn(kind: Kind) {
-    for said in ["upstream failure", "TRYAGAIN backend lost", "CLUSTERDOWN no backend"] {
-        grant_is_withdrawn_after(said, kind);
+    let stage = Stage::new();
+    for message in proxy_errors() {
+        // An acquire has four keys, and a cancel six.
+        let url = fail_after_running(&stage, message, |words| words[2] == b"4");
+        let client = kind.connect(&url).unwrap();
+        let error = client.try_acquire("a", TTL).err().unwrap();
+        assert!(error.is_ambiguous(), "{message}: {error}");
+        let has_own_words = message.starts_with("NOAUTH") || message.starts_with("ERR max");
+        assert!(has_own_words || error.to_string().contains(message), "{error}");
+        eventually(message, || stage.is_clean("a"));
     }
 }
 
-fn grant_is_withdrawn_after(said: &'static str, kind: Kind) {
+fn release_is_retried_after_any_error(kind: Kind) {
     let stage = Stage::new();
-    let (failures, upstream) = (AtomicU32::new(0), Mutex::new(stage.server.connection()));
-    let port = proxy::start(vec![stage.server.port()], move |words| {
-        if !is_script(words, "a") || failures.fetch_add(1, Ordering::Relaxed) >= 2 {
-            return Fate::Pass(0);
-        }
-        let mut command = redis::Cmd::new();
-        command.arg(&*words).exec(&mut *upstream.lock().unwrap()).unwrap();
-        Fate::Refuse(said)
-    });
-    let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
-    let error = client.try_acquire("a", TTL).err().unwrap();
-    assert!(error.to_string().contains(said), "{error}");
-    eventually("the lock is free", || stage.is_clean("a"));
-    assert!(error.is_ambiguous());
+    for message in proxy_errors() {
+        let fails = Arc::new(AtomicBool::new(false));
+        let armed = fails.clone();
+        let url =
+            fail_after_running(&stage, message, move |_| armed.swap(false, Ordering::Relaxed));
+        let client = kind.connect(&url).unwrap();
+        client.acquire("a", TTL).unwrap().release().unwrap();
+        let lease = client.acquire("a", TTL).unwrap();
+        fails.store(true, Ordering::Relaxed);
+        lease.release().unwrap_or_else(|error| panic!("{message}: {error}"));
+        assert!(!fails.load(Ordering::Relaxed) && stage.is_clean("a"), "{message}");
+    }
 }
 
 fn release_and_try_acquire_outlive_one_proxy_error(kind: Kind) {
     let (stage, scripts) = (Stage::new(), AtomicU32::new(0));
     let port = proxy::start(vec![stage.server.port()], move |words| {
-        // The first acquire, and the first release. Only the text keeps NOSCRIPT from being counted.
+        // Refuse the first acquire and the first release. `EVALSHA` isn't counted, as it may get NOSCRIPT.
         let has_text = words[0] == b"EVAL" && is_script(words, "a");
         if has_text && scripts.fetch_add(1, Ordering::Relaxed) % 2 == 0 {
-            Fate::Refuse("ERR Script attempted to access a non local key in a cluster node")
+            Action::Refuse("ERR Script attempted to access a non local key in a cluster node")
         } else {
-            Fate::Pass(0)
+            Action::Pass(0)
         }
     });
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
@@ -165,9 +213,9 @@ fn expired_login_is_replaced(kind: Kind) {
             *words = vec![b"PING".to_vec()];
         }
         if PASSWORD.with_borrow(|password| std::fs::read(&valid).is_ok_and(|is| is == *password)) {
-            Fate::Pass(0)
+            Action::Pass(0)
         } else {
-            Fate::Refuse("NOAUTH Authentication required.")
+            Action::Refuse("NOAUTH Authentication required.")
         }
     });
     let url = format!("redis://127.0.0.1:{port}?password_file={}", file.display());
@@ -184,9 +232,9 @@ fn expired_login_is_replaced(kind: Kind) {
 
 fn replica_is_named_as_the_cause(kind: Kind) {
     let (stage, primary) = (Stage::new(), TestServer::start());
-    stage.ask::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    // It answers one request after the other, so others are outstanding at the first refusal.
-    let port = proxy::start(vec![stage.server.port()], |_| Fate::Pass(0));
+    stage.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    // The proxy handles one request at a time, so others are outstanding at the first refusal.
+    let port = proxy::start(vec![stage.server.port()], |_| Action::Pass(0));
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
     std::thread::scope(|scope| {
         for number in 0..16 {
@@ -248,15 +296,16 @@ fn waiter_keeps_its_place(kind: Kind, query: &str) {
             assert!(early.join().unwrap() < late.join().unwrap(), "has waited: {has_waited}");
         });
         eventually("the replaced connections are closed", || {
-            let counts: Vec<String> = stage.ask("PUBSUB CHANNELS fl:c:t:*");
-            let count = |channel| stage.ask::<(String, u64)>(&format!("PUBSUB NUMSUB {channel}")).1;
+            let counts: Vec<String> = stage.query("PUBSUB CHANNELS fl:c:t:*");
+            let count =
+                |channel| stage.query::<(String, u64)>(&format!("PUBSUB NUMSUB {channel}")).1;
             counts.iter().all(|channel| count(channel) <= 1)
         });
     }
 }
 
-/// Locks that this server of the cluster does not have.
-fn locks_beside(cluster: &TestCluster, server: &TestServer) -> Vec<String> {
+/// Returns lock names whose slots are on other servers than `server`.
+fn locks_on_other_servers(cluster: &TestCluster, server: &TestServer) -> Vec<String> {
     let names = (0..12).map(|number| format!("job-{number}"));
     names.filter(|name| cluster.owner_of(cluster.slot_of(name)).port() != server.port()).collect()
 }
@@ -264,7 +313,7 @@ fn locks_beside(cluster: &TestCluster, server: &TestServer) -> Vec<String> {
 fn connect_needs_no_particular_server_of_a_cluster(kind: Kind) {
     let cluster = TestCluster::start(3, 0);
     let (silent, other) = (cluster.owner_of(0), cluster.another_than(0));
-    let name = locks_beside(&cluster, silent).remove(0);
+    let name = locks_on_other_servers(&cluster, silent).remove(0);
     silent.pause();
     let client = kind.connect(&other.url()).unwrap();
     client.acquire(&name, TTL).unwrap().release().unwrap();
@@ -279,7 +328,7 @@ fn leases_outlive_another_server_of_a_cluster_without_new_connections(kind: Kind
     let announced: Vec<_> = ports.iter().zip(&relays).map(mapped).collect();
     let url = format!("{}?announced={}", relays[1].url(), announced.join(","));
     let client = kind.connect(&url).unwrap();
-    let healthy = locks_beside(&cluster, &cluster.servers()[0]);
+    let healthy = locks_on_other_servers(&cluster, &cluster.servers()[0]);
     let names = (0..12).map(|number| format!("job-{number}"));
     let leases: Vec<_> = names.map(|name| (client.acquire(&name, SHORT).unwrap(), name)).collect();
     let stay_held = |time, all| {
@@ -301,8 +350,7 @@ fn leases_outlive_another_server_of_a_cluster_without_new_connections(kind: Kind
 }
 
 fn refused_connection_is_not_ambiguous(kind: Kind) {
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let hosts = format!("{},{}", free(), free());
+    let hosts = format!("{},{}", closed_address(), closed_address());
     let options = || ClientOptions::new().connect_timeout(Duration::from_millis(500));
     for scheme in ["redis", "redis+sentinel", "redis+cluster"] {
         let error = kind.connect_with(&format!("{scheme}://{hosts}"), options()).err().unwrap();
@@ -318,6 +366,22 @@ fn tls_to_a_plain_port_is_named(kind: Kind) {
     assert!(error.to_string().contains("TLS port"), "{error}");
 }
 
+fn pem_of_the_wrong_kind_is_named(kind: Kind) {
+    let pem = |label| Pem::text(format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n"));
+    let (cert, key) = (|| pem("CERTIFICATE"), || pem("PRIVATE KEY"));
+    let unchecked = || ClientOptions::new().danger_accept_invalid_certs(true);
+    for (options, what) in [
+        (ClientOptions::new().tls_ca(key()), "tls_ca: the text has no certificate"),
+        (unchecked().tls_cert(key()).tls_key(key()), "tls_cert: the text has no certificate"),
+        (unchecked().tls_cert(cert()).tls_key(cert()), "tls_key: the text has no private key"),
+    ] {
+        let url = format!("rediss://{}", closed_address());
+        let error = kind.connect_with(&url, options).err().unwrap();
+        assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
+        assert!(error.to_string().contains(what), "{error}");
+    }
+}
+
 /// A process that exits writes its releases, and reads no answer.
 #[test]
 fn portable_client_needs_no_answer_to_release_at_its_close() {
@@ -325,9 +389,9 @@ fn portable_client_needs_no_answer_to_release_at_its_close() {
     let client = Kind::Portable.connect(&stage.url()).unwrap();
     client.acquire("a", TTL).unwrap().release().unwrap();
     let _lease = client.acquire("a", TTL).unwrap();
-    stage.ask::<()>("SCRIPT FLUSH");
+    stage.query::<()>("SCRIPT FLUSH");
     let Client::Portable(host) = &client else { unreachable!() };
     host.call(|client, call, now| client.close(call, Duration::ZERO, now)).unwrap();
     assert!(stage.is_clean("a"));
-    assert!(!stage.ask::<String>("INFO errorstats").contains("NOSCRIPT"));
+    assert!(!stage.query::<String>("INFO errorstats").contains("NOSCRIPT"));
 }

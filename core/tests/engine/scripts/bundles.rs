@@ -3,13 +3,13 @@
 use redis::{Cmd, Value};
 
 use super::lua::{self, Script};
-use super::stage::{Listener, Stage, TTL, wish};
+use super::stage::{Listener, Stage, TTL, request};
 
 /// Prepares a state of the lock. The listener keeps its waiter alive.
 type State = fn(&Stage) -> Option<Listener>;
 
 fn held_by(stage: &Stage, name: &str) -> Option<Listener> {
-    stage.acquire(&wish(name)).fence();
+    stage.acquire(&request(name)).fence();
     None
 }
 
@@ -17,10 +17,10 @@ const STATES: [State; 7] = [
     |_| None,
     |stage| held_by(stage, "a"),
     |stage| held_by(stage, "b"),
-    |stage| held_by(stage, "a").or(Some(stage.queued(&wish("c")))),
-    |stage| held_by(stage, "b").or(Some(stage.queued(&wish("c")))),
+    |stage| held_by(stage, "a").or(Some(stage.queued(&request("c")))),
+    |stage| held_by(stage, "b").or(Some(stage.queued(&request("c")))),
     |stage| {
-        let waiter = held_by(stage, "b").or(Some(stage.queued(&wish("c"))));
+        let waiter = held_by(stage, "b").or(Some(stage.queued(&request("c"))));
         stage.send::<()>("DEL L");
         waiter
     },
@@ -45,17 +45,22 @@ fn without_times(text: &str) -> String {
     parts.map(|part| if part.len() > 4 { "TIME" } else { part }).collect()
 }
 
-fn is_the_same(alone: &'static Script, bundle: &'static Script, keys: &[usize], terms: &[&str]) {
-    let token = wish("a").token;
+fn assert_same_outcome(
+    alone: &'static Script,
+    bundle: &'static Script,
+    keys: &[usize],
+    arguments: &[&str],
+) {
+    let token = request("a").token;
     let command = |stage: &Stage, script: &Script, keys: &[usize]| {
         let keys: Vec<_> = keys.iter().map(|&at| stage.keys()[at].clone()).collect();
         let mut command = redis::cmd("EVAL");
-        command.arg(&script.plain.source).arg(keys.len()).arg(keys).arg(&token).arg(terms);
+        command.arg(&script.plain.source).arg(keys.len()).arg(keys).arg(&token).arg(arguments);
         command
     };
     for (number, state) in STATES.into_iter().enumerate() {
         let (answer, stored) = outcome(state, |stage| command(stage, alone, &[0, 1, 2, 3]));
-        // A bundle has a lock asked for alone if its token does not hold it.
+        // Where `release` returns 0, a bundle returns nil, and the client sends that request on its own.
         let answer = if answer == format!("{:?}", Value::Int(0)) { "nil" } else { &answer };
         let bundled = outcome(state, |stage| command(stage, bundle, keys));
         assert_eq!(bundled, (format!("array([{answer}])"), stored), "state {number}");
@@ -65,8 +70,8 @@ fn is_the_same(alone: &'static Script, bundle: &'static Script, keys: &[usize], 
 #[test]
 fn a_bundle_acquires_as_acquire_does() {
     let ttl = TTL.to_string();
-    is_the_same(lua::acquire(), lua::acquire_bundle(), &[0, 2, 1], &[&ttl]);
-    is_the_same(
+    assert_same_outcome(lua::acquire(), lua::acquire_bundle(), &[0, 2, 1], &[&ttl]);
+    assert_same_outcome(
         lua::acquire(),
         lua::acquire_bundle(),
         &[0, 2, 1],
@@ -76,5 +81,5 @@ fn a_bundle_acquires_as_acquire_does() {
 
 #[test]
 fn a_bundle_releases_as_release_does() {
-    is_the_same(lua::release(), lua::release_bundle(), &[0, 2], &[]);
+    assert_same_outcome(lua::release(), lua::release_bundle(), &[0, 2], &[]);
 }

@@ -1,9 +1,9 @@
-//! As they are sent, the scripts end their answers with a mark of the request.
+//! In the form that clients send, each script ends its reply with an id of the request.
 
 use redis::Value;
 
 use super::lua::{self, Script};
-use super::stage::{Stage, impatient, wish};
+use super::stage::{Stage, non_waiting, request};
 
 /// Calls a script on the lock as a client does.
 fn call(stage: &Stage, script: &Script, keys: usize, args: &[&str]) -> Value {
@@ -24,7 +24,7 @@ fn text(text: &str) -> Value {
 #[test]
 fn an_answer_ends_with_the_owners_token_or_with_the_requests_number() {
     let stage = Stage::new();
-    let (owner, other) = (impatient("a").token, wish("b").token);
+    let (owner, other) = (non_waiting("a").token, request("b").token);
     let Value::BulkString(held) = call(&stage, lua::acquire(), 4, &[&owner, "10000"]) else {
         panic!("not held")
     };
@@ -33,7 +33,7 @@ fn an_answer_ends_with_the_owners_token_or_with_the_requests_number() {
         panic!("not busy")
     };
     assert_eq!((&busy[0], busy.last()), (&text("busy"), Some(&text(&other))));
-    // 1 is left out.
+    // A result of 1 is omitted, so the reply is only the request's id.
     assert_eq!(call(&stage, lua::extend(), 2, &[&owner, "10000", "77"]), text("77"));
     assert_eq!(call(&stage, lua::extend(), 2, &[&other, "10000", "78"]), text("078"));
     assert_eq!(call(&stage, lua::release(), 4, &[&other]), text(&format!("0{other}")));

@@ -1,9 +1,9 @@
-//! What is done by the lock's key alone, while its slot moves from one server of a cluster to another.
+//! Scripts that need only the lock's main key, for use while its cluster slot migrates.
 
 use redis::Cmd;
 
 use super::lua;
-use super::stage::{Stage, State, Wish, impatient, polling, wish};
+use super::stage::{Request, Stage, State, non_waiting, polling, request};
 
 fn call(stage: &Stage, mut cmd: Cmd, args: &[&str]) -> i64 {
     for arg in args {
@@ -13,22 +13,22 @@ fn call(stage: &Stage, mut cmd: Cmd, args: &[&str]) -> i64 {
 }
 
 #[test]
-fn who_joined_with_another_channel_joins_again() {
+fn a_waiter_whose_channel_has_changed_joins_again() {
     let stage = Stage::new();
-    stage.acquire(&impatient("a"));
+    stage.acquire(&non_waiting("a"));
     stage.acquire(&polling("b"));
     assert_eq!(stage.poll(&polling("b")).states, [State::Queued(0)]);
-    let moved = Wish { client: "b{1}".to_owned(), ..polling("b") };
+    let moved = Request { client: "b{1}".to_owned(), ..polling("b") };
     assert_eq!(stage.poll(&moved).states, [State::Gone]);
     stage.acquire(&moved);
     assert_eq!(stage.poll(&moved).states, [State::Queued(0)]);
 }
 
 #[test]
-fn a_lease_is_extended_and_given_back_by_its_key_alone() {
+fn a_lease_is_extended_and_released_by_its_key_alone() {
     let stage = Stage::new();
-    stage.acquire(&impatient("a"));
-    let (own, other) = (wish("a").token, wish("b").token);
+    stage.acquire(&non_waiting("a"));
+    let (own, other) = (request("a").token, request("b").token);
     let extend =
         |token: &str, ttl| call(&stage, stage.command(lua::extend_key(), 1), &[token, ttl]);
     assert_eq!(extend(&own, "60000"), 1);

@@ -1,4 +1,4 @@
-//! A private server with the scripts, one lock on it, and what a client would see of it.
+//! A Redis server with one lock, and helpers that call the scripts and parse their replies.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -12,9 +12,9 @@ pub(crate) const TTL: i64 = 10_000;
 pub(crate) const WINDOW: i64 = 10_000;
 pub(crate) const DAY: i64 = 86_400_000;
 
-/// One wish to hold the lock, as an acquire states it.
+/// The arguments of the acquire script.
 #[derive(Clone)]
-pub(crate) struct Wish {
+pub(crate) struct Request {
     pub(crate) token: String,
     pub(crate) ttl: i64,
     pub(crate) wait: bool,
@@ -25,9 +25,9 @@ pub(crate) struct Wish {
     pub(crate) label: Vec<u8>,
 }
 
-/// A wish to wait, of the client and with the token that are named after it.
-pub(crate) fn wish(name: &str) -> Wish {
-    Wish {
+/// Returns an acquire that waits for a notification. Its client id and token derive from `name`.
+pub(crate) fn request(name: &str) -> Request {
+    Request {
         token: format!("fl1-{name:-<22}"),
         ttl: TTL,
         wait: true,
@@ -39,24 +39,24 @@ pub(crate) fn wish(name: &str) -> Wish {
     }
 }
 
-/// A wish that is not pushed to: it lives without a listener.
-pub(crate) fn polling(name: &str) -> Wish {
-    Wish { mode: '-', ..wish(name) }
+/// Returns an acquire that waits by polling, and so needs no subscriber.
+pub(crate) fn polling(name: &str) -> Request {
+    Request { mode: '-', ..request(name) }
 }
 
-pub(crate) fn impatient(name: &str) -> Wish {
-    Wish { wait: false, ..wish(name) }
+pub(crate) fn non_waiting(name: &str) -> Request {
+    Request { wait: false, ..request(name) }
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Taken {
+pub(crate) enum AcquireReply {
     Held { fence: i64 },
     Busy { remaining: i64, foreign: i64 },
     Queued { rank: i64, remaining: i64, foreign: i64, ticket: i64 },
     Full,
 }
 
-impl Taken {
+impl AcquireReply {
     pub(crate) fn fence(&self) -> i64 {
         match self {
             Self::Held { fence } => *fence,
@@ -81,7 +81,7 @@ pub(crate) enum State {
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Polled {
+pub(crate) struct PollReply {
     pub(crate) remaining: i64,
     pub(crate) foreign: i64,
     pub(crate) states: Vec<State>,
@@ -119,7 +119,7 @@ impl Stage {
         self.connection.borrow_mut().req_command(cmd)?.extract_error()
     }
 
-    /// A command as words; the words `L`, `F`, `Q` and `W` stand for the keys.
+    /// Runs a command, given as space-separated words. `L`, `F`, `Q` and `W` stand for the lock's keys.
     pub(crate) fn send<T: FromRedisValue>(&self, words: &str) -> T {
         let keys = self.keys();
         let mut cmd = Cmd::new();
@@ -132,7 +132,7 @@ impl Stage {
         redis::from_redis_value(self.call(&cmd).unwrap()).unwrap()
     }
 
-    /// Sets the record of the last grant, spaces and all.
+    /// Sets the record of the last grant, which `send` can't do as it contains spaces.
     pub(crate) fn set_record(&self, record: &str) {
         self.call(redis::cmd("SET").arg(&self.keys()[1]).arg(record)).unwrap();
     }
@@ -163,14 +163,14 @@ impl Stage {
         cmd
     }
 
-    pub(crate) fn acquire_command(&self, wish: &Wish) -> Cmd {
+    pub(crate) fn acquire_command(&self, request: &Request) -> Cmd {
         let mut cmd = self.command(lua::acquire(), 4);
-        let Wish { client, mode, window, ticket, .. } = wish;
+        let Request { client, mode, window, ticket, .. } = request;
         let place = format!("{client} {mode} {window} {ticket}");
-        let place = if wish.wait { &*place } else { "" };
-        cmd.arg(&wish.token).arg(wish.ttl);
-        // As the client does, which leaves out what is empty at the end.
-        match (place, &wish.label[..]) {
+        let place = if request.wait { &*place } else { "" };
+        cmd.arg(&request.token).arg(request.ttl);
+        // Like the client, omit empty trailing arguments.
+        match (place, &request.label[..]) {
             ("", b"") => &mut cmd,
             (place, b"") => cmd.arg(place),
             (place, label) => cmd.arg(place).arg(label),
@@ -178,18 +178,18 @@ impl Stage {
         cmd
     }
 
-    pub(crate) fn poll_command(&self, client: &str, window: i64, wishes: &[&Wish]) -> Cmd {
+    pub(crate) fn poll_command(&self, client: &str, window: i64, requests: &[&Request]) -> Cmd {
         let mut cmd = self.command(lua::poll(), 6);
         cmd.arg(client).arg(window);
-        for wish in wishes {
-            cmd.arg(&wish.token).arg(wish.ttl);
+        for request in requests {
+            cmd.arg(&request.token).arg(request.ttl);
         }
         cmd
     }
 
-    pub(crate) fn release_command(&self, wish: &Wish) -> Cmd {
+    pub(crate) fn release_command(&self, request: &Request) -> Cmd {
         let mut cmd = self.command(lua::release(), 4);
-        cmd.arg(&wish.token);
+        cmd.arg(&request.token);
         cmd
     }
 
@@ -197,15 +197,15 @@ impl Stage {
         self.command(lua::force_release(), 6)
     }
 
-    pub(crate) fn cancel_command(&self, wish: &Wish) -> Cmd {
+    pub(crate) fn cancel_command(&self, request: &Request) -> Cmd {
         let mut cmd = self.command(lua::cancel(), 6);
-        cmd.arg(&wish.token);
+        cmd.arg(&request.token);
         cmd
     }
 
-    pub(crate) fn extend_command(&self, wish: &Wish, ttl: i64) -> Cmd {
+    pub(crate) fn extend_command(&self, request: &Request, ttl: i64) -> Cmd {
         let mut cmd = self.command(lua::extend(), 2);
-        cmd.arg(&wish.token).arg(ttl);
+        cmd.arg(&request.token).arg(ttl);
         cmd
     }
 
@@ -213,29 +213,31 @@ impl Stage {
         self.command(lua::inspect(), 6)
     }
 
-    pub(crate) fn acquire(&self, wish: &Wish) -> Taken {
-        read_taken(self.call(&self.acquire_command(wish)).unwrap())
+    pub(crate) fn acquire(&self, request: &Request) -> AcquireReply {
+        parse_acquire_reply(self.call(&self.acquire_command(request)).unwrap())
     }
 
     /// An acquire that must fail.
-    pub(crate) fn refused(&self, wish: &Wish) -> RedisError {
-        self.call(&self.acquire_command(wish)).unwrap_err()
+    pub(crate) fn refused(&self, request: &Request) -> RedisError {
+        self.call(&self.acquire_command(request)).unwrap_err()
     }
 
-    pub(crate) fn poll(&self, wish: &Wish) -> Polled {
-        read_polled(self.call(&self.poll_command(&wish.client, wish.window, &[wish])).unwrap())
+    pub(crate) fn poll(&self, request: &Request) -> PollReply {
+        parse_poll_reply(
+            self.call(&self.poll_command(&request.client, request.window, &[request])).unwrap(),
+        )
     }
 
-    pub(crate) fn release(&self, wish: &Wish) -> i64 {
-        redis::from_redis_value(self.call(&self.release_command(wish)).unwrap()).unwrap()
+    pub(crate) fn release(&self, request: &Request) -> i64 {
+        redis::from_redis_value(self.call(&self.release_command(request)).unwrap()).unwrap()
     }
 
-    pub(crate) fn cancel(&self, wish: &Wish) -> i64 {
-        redis::from_redis_value(self.call(&self.cancel_command(wish)).unwrap()).unwrap()
+    pub(crate) fn cancel(&self, request: &Request) -> i64 {
+        redis::from_redis_value(self.call(&self.cancel_command(request)).unwrap()).unwrap()
     }
 
-    pub(crate) fn extend(&self, wish: &Wish, ttl: i64) -> i64 {
-        redis::from_redis_value(self.call(&self.extend_command(wish, ttl)).unwrap()).unwrap()
+    pub(crate) fn extend(&self, request: &Request, ttl: i64) -> i64 {
+        redis::from_redis_value(self.call(&self.extend_command(request, ttl)).unwrap()).unwrap()
     }
 
     /// The queue's tokens in their order.
@@ -263,7 +265,7 @@ impl Stage {
         self.call(&cmd).unwrap();
     }
 
-    /// Puts `count` waiters of one client that has no listener behind the queue.
+    /// Queues `count` waiters of one client, which has no subscriber.
     pub(crate) fn fill_queue(&self, client: &str, mode: char, count: i64) {
         let fill = "for i = 1, ARGV[3] do \
             redis.call('ZADD', KEYS[1], i, 'fill-' .. i) \
@@ -275,7 +277,7 @@ impl Stage {
         self.set_client(client, self.now_ms() + WINDOW, count);
     }
 
-    /// How often commands were called since the counters were reset, `pubsub|numsub` as well.
+    /// Returns how often a command, or a subcommand such as `pubsub|numsub`, ran since `CONFIG RESETSTAT`.
     pub(crate) fn calls(&self, command: &str) -> i64 {
         let stats: String = self.send("INFO commandstats");
         let name = format!("cmdstat_{command}:calls=");
@@ -287,10 +289,10 @@ impl Stage {
         Listener::on(self, "SUBSCRIBE", &format!("fl:c:{client}"))
     }
 
-    /// Queues a wish whose client listens.
-    pub(crate) fn queued(&self, wish: &Wish) -> Listener {
-        let listener = self.listen(&wish.client);
-        self.acquire(wish).place();
+    /// Subscribes for the request's client, queues the request, and returns the subscriber.
+    pub(crate) fn queued(&self, request: &Request) -> Listener {
+        let listener = self.listen(&request.client);
+        self.acquire(request).place();
         listener
     }
 
@@ -308,7 +310,7 @@ impl Stage {
         connection
     }
 
-    /// Leaves the server without memory: it refuses what may take more.
+    /// Lowers `maxmemory`, so that the server refuses commands that may allocate.
     pub(crate) fn out_of_memory(&self) {
         let _: () = self.send("CONFIG SET maxmemory-policy noeviction");
         let _: () = self.send("CONFIG SET maxmemory 1");
@@ -316,9 +318,9 @@ impl Stage {
     }
 }
 
-pub(crate) fn read_taken(value: Value) -> Taken {
+pub(crate) fn parse_acquire_reply(value: Value) -> AcquireReply {
     if let Value::BulkString(_) = value {
-        return Taken::Held { fence: read_fence(&value) };
+        return AcquireReply::Held { fence: read_fence(&value) };
     }
     let parts: Vec<Value> = redis::from_redis_value(value).unwrap();
     let int = |at: usize| match parts[at] {
@@ -327,17 +329,20 @@ pub(crate) fn read_taken(value: Value) -> Taken {
     };
     match (&parts[0], parts.len()) {
         (Value::BulkString(word), 3) if word == b"busy" => {
-            Taken::Busy { remaining: int(1), foreign: int(2) }
+            AcquireReply::Busy { remaining: int(1), foreign: int(2) }
         }
-        (Value::BulkString(word), 5) if word == b"queued" => {
-            Taken::Queued { rank: int(1), remaining: int(2), foreign: int(3), ticket: int(4) }
-        }
-        (Value::BulkString(word), 1) if word == b"full" => Taken::Full,
+        (Value::BulkString(word), 5) if word == b"queued" => AcquireReply::Queued {
+            rank: int(1),
+            remaining: int(2),
+            foreign: int(3),
+            ticket: int(4),
+        },
+        (Value::BulkString(word), 1) if word == b"full" => AcquireReply::Full,
         _ => panic!("unknown reply {parts:?}"),
     }
 }
 
-pub(crate) fn read_polled(value: Value) -> Polled {
+pub(crate) fn parse_poll_reply(value: Value) -> PollReply {
     let mut parts: Vec<Value> = redis::from_redis_value(value).unwrap();
     let states = parts.split_off(2).into_iter().map(|state| {
         let state: Vec<Value> = redis::from_redis_value(state).unwrap();
@@ -354,13 +359,13 @@ pub(crate) fn read_polled(value: Value) -> Polled {
     });
     match parts[..] {
         [Value::Int(remaining), Value::Int(foreign)] => {
-            Polled { remaining, foreign, states: states.collect() }
+            PollReply { remaining, foreign, states: states.collect() }
         }
         _ => panic!("unknown reply {parts:?}"),
     }
 }
 
-/// Fences travel as decimal strings, nothing else.
+/// Parses a fence, which the scripts always send as a decimal string.
 fn read_fence(value: &Value) -> i64 {
     match value {
         Value::BulkString(digits) => std::str::from_utf8(digits).unwrap().parse().unwrap(),
@@ -395,8 +400,8 @@ impl Listener {
         parts.into_iter().next_back().unwrap()
     }
 
-    pub(crate) fn heard_nothing(&mut self) {
-        // Messages keep their order: whatever was sent before would come before this.
+    pub(crate) fn assert_no_message(&mut self) {
+        // Messages arrive in order, so any earlier message would precede this marker.
         let mut mark = redis::cmd(self.publish);
         mark.arg(&self.channel).arg("mark").exec(&mut self.publisher).unwrap();
         assert_eq!(String::from_utf8(self.next()).unwrap(), "mark");

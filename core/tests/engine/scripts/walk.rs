@@ -1,11 +1,13 @@
-//! The walk: who gets the lock that is given up, and who is passed over.
+//! The walk through the queue: which waiter gets a released lock, and which waiters are skipped.
 
-use super::stage::{Listener, Stage, State, Taken, WINDOW, Wish, impatient, polling, wish};
+use super::stage::{
+    AcquireReply, Listener, Request, Stage, State, WINDOW, non_waiting, polling, request,
+};
 
 /// A lock that "a" holds.
 fn held() -> Stage {
     let stage = Stage::new();
-    stage.acquire(&impatient("a")).fence();
+    stage.acquire(&non_waiting("a")).fence();
     stage
 }
 
@@ -15,13 +17,13 @@ fn the_lock_is_handed_on_in_order_by_one_message() {
     let names = ["d", "b", "c"];
     let label = b"host 7".to_vec();
     let mut listeners =
-        names.map(|name| stage.queued(&Wish { label: label.clone(), ..wish(name) }));
-    let mut holder = wish("a");
+        names.map(|name| stage.queued(&Request { label: label.clone(), ..request(name) }));
+    let mut holder = request("a");
     let _: () = stage.send("CONFIG RESETSTAT");
     for (i, name) in names.into_iter().enumerate() {
         let (last, _) = stage.last_grant();
         assert_eq!(stage.release(&holder), 2);
-        holder = wish(name);
+        holder = request(name);
         let (fence, record) = stage.last_grant();
         assert!(fence > last);
         assert_eq!(record, format!("{fence} 10000 {} host 7", holder.token));
@@ -33,30 +35,30 @@ fn the_lock_is_handed_on_in_order_by_one_message() {
         assert_eq!(stage.client(name), None);
     }
     assert_eq!(stage.calls("publish"), 3);
-    listeners.iter_mut().for_each(Listener::heard_nothing);
+    listeners.iter_mut().for_each(Listener::assert_no_message);
     assert_eq!(stage.release(&holder), 1);
     assert_eq!(stage.send::<i64>("EXISTS L Q W"), 0);
 }
 
 #[test]
-fn a_lock_released_by_force_is_handed_on_and_its_holder_told() {
+fn a_forced_release_passes_the_lock_on_and_notifies_the_holder() {
     let stage = held();
     let force = || -> i64 {
         redis::from_redis_value(stage.call(&stage.force_release_command()).unwrap()).unwrap()
     };
-    let mut told = Listener::on(&stage, "SUBSCRIBE", "fl:c:forced");
-    let mut b = stage.queued(&wish("b"));
+    let mut forced = Listener::on(&stage, "SUBSCRIBE", "fl:c:forced");
+    let mut b = stage.queued(&request("b"));
     assert_eq!(force(), 2);
-    assert_eq!(told.next(), format!("E {}", wish("a").token).into_bytes());
+    assert_eq!(forced.next(), format!("E {}", request("a").token).into_bytes());
     assert!(b.next().starts_with(b"G "));
-    assert_eq!(stage.holder(), Some(wish("b").token));
+    assert_eq!(stage.holder(), Some(request("b").token));
     assert_eq!(force(), 1);
-    assert_eq!(told.next(), format!("E {}", wish("b").token).into_bytes());
+    assert_eq!(forced.next(), format!("E {}", request("b").token).into_bytes());
     assert_eq!(force(), 0);
     let _: () = stage.send("SET L foreign");
     assert_eq!(force(), 1);
-    // What another library wrote is not told to everybody.
-    told.heard_nothing();
+    // Another library's token is not published.
+    forced.assert_no_message();
     let _: () = stage.send("SET L {\"user\":18}");
     let refused = stage.call(&stage.force_release_command()).unwrap_err().to_string();
     assert!(refused.contains("WRONGTYPE"), "data is left alone: {refused}");
@@ -66,112 +68,112 @@ fn a_lock_released_by_force_is_handed_on_and_its_holder_told() {
 
 #[test]
 fn nobody_barges_past_a_living_waiter() {
-    for newcomer in [impatient("c"), polling("c")] {
+    for newcomer in [non_waiting("c"), polling("c")] {
         let stage = held();
-        let mut b = stage.queued(&wish("b"));
+        let mut b = stage.queued(&request("b"));
         let _: () = stage.send("DEL L");
         let taken = stage.acquire(&newcomer);
         let remaining = match taken {
-            Taken::Busy { remaining, foreign: 0 }
-            | Taken::Queued { rank: 0, remaining, foreign: 0, .. } => remaining,
+            AcquireReply::Busy { remaining, foreign: 0 }
+            | AcquireReply::Queued { rank: 0, remaining, foreign: 0, .. } => remaining,
             other => panic!("{other:?}"),
         };
         assert!((9000..=10_000).contains(&remaining));
-        assert_eq!(stage.holder(), Some(wish("b").token));
+        assert_eq!(stage.holder(), Some(request("b").token));
         assert!(b.next().starts_with(b"G "));
     }
 }
 
 #[test]
-fn the_dead_bar_nobody() {
+fn dead_waiters_do_not_block_an_acquire() {
     let stage = held();
-    stage.acquire(&wish("deaf"));
+    stage.acquire(&request("deaf"));
     let _: () = stage.send("DEL L");
-    assert!(matches!(stage.acquire(&impatient("c")), Taken::Held { .. }));
+    assert!(matches!(stage.acquire(&non_waiting("c")), AcquireReply::Held { .. }));
     assert_eq!(stage.send::<i64>("EXISTS Q W"), 0);
 }
 
-/// Who is dead, by what was done to the waiter "b", whose client listens.
-fn passed_over(kill: impl FnOnce(&Stage)) -> bool {
+/// Whether a release skips the subscribed waiter "b" after `kill` has changed its entries.
+fn is_skipped(kill: impl FnOnce(&Stage)) -> bool {
     let stage = held();
-    let mut b = stage.queued(&wish("b"));
-    let mut c = stage.queued(&wish("c"));
+    let mut b = stage.queued(&request("b"));
+    let mut c = stage.queued(&request("c"));
     kill(&stage);
-    assert_eq!(stage.release(&wish("a")), 2);
-    if stage.holder() == Some(wish("b").token) {
+    assert_eq!(stage.release(&request("a")), 2);
+    if stage.holder() == Some(request("b").token) {
         assert!(b.next().starts_with(b"G "));
         return false;
     }
-    assert_eq!(stage.holder(), Some(wish("c").token));
+    assert_eq!(stage.holder(), Some(request("c").token));
     assert!(c.next().starts_with(b"G "));
-    b.heard_nothing();
+    b.assert_no_message();
     assert_eq!(stage.send::<i64>("EXISTS Q W"), 0);
     true
 }
 
 #[test]
 fn a_waiter_whose_clients_deadline_has_passed_is_dead() {
-    assert!(!passed_over(|_| {}));
-    assert!(!passed_over(|stage| stage.set_client("b", stage.now_ms() + 500, 1)));
-    assert!(passed_over(|stage| stage.set_client("b", stage.now_ms() - 1, 1)));
-    assert!(passed_over(|stage| stage.send("HDEL W @b")));
-    assert!(passed_over(|stage| stage.send("HSET W @b garbage")));
+    assert!(!is_skipped(|_| {}));
+    assert!(!is_skipped(|stage| stage.set_client("b", stage.now_ms() + 500, 1)));
+    assert!(is_skipped(|stage| stage.set_client("b", stage.now_ms() - 1, 1)));
+    assert!(is_skipped(|stage| stage.send("HDEL W @b")));
+    assert!(is_skipped(|stage| stage.send("HSET W @b garbage")));
 }
 
 #[test]
 fn a_waiter_without_meta_is_dead() {
-    let token = wish("b").token;
-    assert!(passed_over(|stage| stage.send(&format!("HDEL W {token} @b"))));
-    assert!(passed_over(|stage| {
+    let token = request("b").token;
+    assert!(is_skipped(|stage| stage.send(&format!("HDEL W {token} @b"))));
+    assert!(is_skipped(|stage| {
         let _: i64 = stage.send("HDEL W @b");
         let _: i64 = stage.send(&format!("HSET W {token} garbage"));
     }));
 }
 
 #[test]
-fn a_waiter_that_nobody_listens_for_is_dead() {
+fn a_waiter_without_a_subscriber_is_dead() {
     let stage = held();
-    stage.acquire(&wish("b"));
-    assert_eq!(stage.release(&wish("a")), 1);
+    stage.acquire(&request("b"));
+    assert_eq!(stage.release(&request("a")), 1);
     assert_eq!(stage.send::<i64>("EXISTS L Q W"), 0);
-    assert_eq!(stage.poll(&wish("b")).states, [State::Gone]);
+    assert_eq!(stage.poll(&request("b")).states, [State::Gone]);
 }
 
 #[test]
-fn a_listener_by_pattern_does_not_revive_the_dead() {
+fn a_pattern_subscriber_does_not_keep_dead_waiters_alive() {
     let stage = held();
     let _everything = Listener::on(&stage, "PSUBSCRIBE", "*");
-    stage.acquire(&wish("b"));
-    let mut c = stage.queued(&wish("c"));
-    assert_eq!(stage.release(&wish("a")), 2);
-    assert_eq!(stage.holder(), Some(wish("c").token));
+    stage.acquire(&request("b"));
+    let mut c = stage.queued(&request("c"));
+    assert_eq!(stage.release(&request("a")), 2);
+    assert_eq!(stage.holder(), Some(request("c").token));
     assert!(c.next().starts_with(b"G "));
 }
 
 #[test]
-fn a_client_is_asked_about_once_in_a_walk() {
+fn a_walk_checks_each_clients_subscription_once() {
     let stage = held();
     stage.fill_queue("deaf", 'P', 150);
     let _: () = stage.send("CONFIG RESETSTAT");
-    assert_eq!(stage.release(&wish("a")), 1);
+    assert_eq!(stage.release(&request("a")), 1);
     // Once by the release's quick look at the head, once by the walk past all of them.
     assert_eq!(stage.calls("pubsub") + stage.calls("pubsub|numsub"), 2);
     assert_eq!(stage.send::<i64>("EXISTS Q W"), 0);
 }
 
 #[test]
-fn the_walk_passes_a_thousand_dead() {
+fn the_walk_skips_a_thousand_dead_waiters() {
     let stage = held();
     stage.fill_queue("deaf", 'P', 1000);
     let listener = stage.listen("b");
-    // By a ticket of its own, as joining would already drop some of them.
-    let _: i64 = stage.send(&format!("ZADD Q 5000 {}", wish("b").token));
+    // Add the waiter directly, as an acquire would already drop some of the dead waiters.
+    let _: i64 = stage.send(&format!("ZADD Q 5000 {}", request("b").token));
     let mut meta = redis::cmd("HSET");
-    meta.arg(&stage.keys()[3]).arg(wish("b").token).arg("b 10000 P ");
+    meta.arg(&stage.keys()[3]).arg(request("b").token).arg("b 10000 P ");
     stage.call(&meta).unwrap();
     stage.set_client("b", stage.now_ms() + WINDOW, 1);
-    assert_eq!(stage.release(&wish("a")), 2);
-    assert_eq!(stage.holder(), Some(wish("b").token));
+    assert_eq!(stage.release(&request("a")), 2);
+    assert_eq!(stage.holder(), Some(request("b").token));
     assert_eq!(stage.send::<i64>("EXISTS Q W"), 0);
     drop(listener);
 }
@@ -180,43 +182,46 @@ fn the_walk_passes_a_thousand_dead() {
 fn nobody_barges_where_the_walk_ends_early() {
     let stage = held();
     stage.fill_queue("deaf", 'P', 2500);
-    assert_eq!(stage.release(&wish("a")), 1);
+    assert_eq!(stage.release(&request("a")), 1);
     assert_eq!((stage.holder(), stage.queue().len()), (None, 1500));
     assert_eq!(stage.client("deaf").unwrap().1, 1500);
-    let busy = Taken::Busy { remaining: -2, foreign: 0 };
-    assert_eq!(stage.acquire(&impatient("c")), busy);
+    let busy = AcquireReply::Busy { remaining: -2, foreign: 0 };
+    assert_eq!(stage.acquire(&non_waiting("c")), busy);
     assert_eq!((stage.holder(), stage.queue().len()), (None, 500));
-    assert!(matches!(stage.acquire(&impatient("c")), Taken::Held { .. }));
+    assert!(matches!(stage.acquire(&non_waiting("c")), AcquireReply::Held { .. }));
 }
 
 #[test]
-fn a_head_that_fetches_the_lock_itself_is_waited_for() {
+fn a_free_lock_is_reserved_for_a_polling_head() {
     let stage = held();
     stage.acquire(&polling("b"));
-    let mut c = stage.queued(&wish("c"));
-    assert_eq!(stage.release(&wish("a")), 1);
+    let mut c = stage.queued(&request("c"));
+    assert_eq!(stage.release(&request("a")), 1);
     assert_eq!(stage.holder(), None);
     let free = stage.acquire(&polling("d"));
-    assert!(matches!(free, Taken::Queued { rank: 2, remaining: -2, foreign: 0, .. }), "{free:?}");
-    assert_eq!(stage.acquire(&impatient("e")), Taken::Busy { remaining: -2, foreign: 0 });
-    let polled = stage.poll(&wish("c"));
+    assert!(
+        matches!(free, AcquireReply::Queued { rank: 2, remaining: -2, foreign: 0, .. }),
+        "{free:?}"
+    );
+    assert_eq!(stage.acquire(&non_waiting("e")), AcquireReply::Busy { remaining: -2, foreign: 0 });
+    let polled = stage.poll(&request("c"));
     assert_eq!((polled.remaining, &polled.states[..]), (-2, &[State::Queued(1)][..]));
     assert!(matches!(stage.poll(&polling("b")).states[..], [State::Held(_)]));
-    assert_eq!(stage.release(&wish("b")), 2);
-    assert!(c.next().starts_with(format!("G {} ", wish("c").token).as_bytes()));
+    assert_eq!(stage.release(&request("b")), 2);
+    assert!(c.next().starts_with(format!("G {} ", request("c").token).as_bytes()));
 }
 
 #[test]
-fn a_head_that_fetches_the_lock_itself_can_die() {
+fn a_polling_head_is_skipped_after_its_deadline() {
     let stage = held();
-    // So does one whose mode a later version may know.
-    stage.acquire(&Wish { mode: 'X', ..wish("b") });
-    let mut c = stage.queued(&wish("c"));
-    assert_eq!(stage.release(&wish("a")), 1);
-    c.heard_nothing();
+    // A mode that only a later version knows is treated as polling.
+    stage.acquire(&Request { mode: 'X', ..request("b") });
+    let mut c = stage.queued(&request("c"));
+    assert_eq!(stage.release(&request("a")), 1);
+    c.assert_no_message();
     stage.set_client("b", stage.now_ms() - 1, 1);
-    stage.poll(&wish("c"));
-    assert_eq!(stage.holder(), Some(wish("c").token));
+    stage.poll(&request("c"));
+    assert_eq!(stage.holder(), Some(request("c").token));
 }
 
 #[test]
@@ -225,10 +230,10 @@ fn deadlines_from_before_a_step_back_of_the_clock_are_cut() {
     stage.acquire(&polling("b"));
     stage.set_client("b", stage.now_ms() + 59_000, 1);
     let (deadline, _) = stage.client("b").unwrap();
-    assert_eq!(stage.release(&wish("a")), 1);
+    assert_eq!(stage.release(&request("a")), 1);
     assert_eq!(stage.client("b").unwrap().0, deadline);
     stage.set_client("b", stage.now_ms() + 3_600_000, 1);
-    assert_eq!(stage.acquire(&impatient("c")), Taken::Busy { remaining: -2, foreign: 0 });
+    assert_eq!(stage.acquire(&non_waiting("c")), AcquireReply::Busy { remaining: -2, foreign: 0 });
     let (deadline, count) = stage.client("b").unwrap();
     let now = stage.now_ms();
     assert!((now + 29_000..=now + 30_000).contains(&deadline));
@@ -236,35 +241,35 @@ fn deadlines_from_before_a_step_back_of_the_clock_are_cut() {
 }
 
 #[test]
-fn a_hand_on_cuts_deadlines_from_before_a_step_back_of_the_clock() {
+fn a_hand_off_cuts_deadlines_from_before_a_step_back_of_the_clock() {
     let stage = held();
-    let _b = stage.queued(&wish("b"));
+    let _b = stage.queued(&request("b"));
     stage.set_client("b", stage.now_ms() + 3_600_000, 2);
-    assert_eq!(stage.release(&wish("a")), 2);
+    assert_eq!(stage.release(&request("a")), 2);
     let (deadline, count) = stage.client("b").unwrap();
     assert!(deadline <= stage.now_ms() + 30_000);
     assert_eq!(count, 1);
 }
 
 #[test]
-fn a_waiter_in_a_cluster_is_told_by_a_channel_of_its_server() {
+fn a_waiter_in_a_cluster_is_notified_on_a_shard_channel() {
     let stage = Stage::new();
     let info: String = stage.send("INFO server");
     if info.contains("redis_version:6.") {
         return;
     }
-    stage.acquire(&impatient("a"));
-    // Both ways to hand on: the quick one to a live head, and the walk behind a dead one.
+    stage.acquire(&non_waiting("a"));
+    // Cover both code paths: the fast one for a live head, and the walk past a dead one.
     for (holder, before) in [("a", None), ("b", Some("deaf"))] {
         if let Some(dead) = before {
-            stage.acquire(&Wish { mode: 'S', ..wish(dead) });
+            stage.acquire(&Request { mode: 'S', ..request(dead) });
         }
         let next = if holder == "a" { "b" } else { "c" };
         let mut listener = Listener::on(&stage, "SSUBSCRIBE", &format!("fl:c:{next}"));
-        stage.acquire(&Wish { mode: 'S', ..wish(next) });
-        assert_eq!(stage.release(&wish(holder)), 2);
+        stage.acquire(&Request { mode: 'S', ..request(next) });
+        assert_eq!(stage.release(&request(holder)), 2);
         let (fence, _) = stage.last_grant();
-        let message = format!("G {} {fence} 10000 lock", wish(next).token);
+        let message = format!("G {} {fence} 10000 lock", request(next).token);
         assert_eq!(String::from_utf8(listener.next()).unwrap(), message);
     }
 }

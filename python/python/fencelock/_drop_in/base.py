@@ -1,31 +1,32 @@
-"""The common part of the synchronous lock and that of asyncio: everything except waiting."""
+"""The parts of the synchronous and asynchronous drop-ins that never wait."""
 
 from __future__ import annotations
 
 import itertools
 import math
 import sys
+import threading
 from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
 
-from fencelock import _servers
+from fencelock import _exit, _servers
+from fencelock._base import ClientBase, LeaseBase, LockBase
 from fencelock._drop_in import holdings
 from fencelock._drop_in.holdings import Holding
-from fencelock._options import flag, shown
-from fencelock._redis_clients import is_fake, is_mock, library_of, own_method
-from fencelock._shared import ClientBase, LeaseBase, LockBase
+from fencelock._options import check_bool, short_repr
+from fencelock._redis_clients import find_replaced_method, is_fake, is_mock, library_of
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 LockT = TypeVar("LockT", bound=LockBase[Any])
 
 RENEWED_TTL: Final = 30.0
-"""The TTL of a renewed lock, in seconds. Programs for redis-py expect no loss, so it is long."""
+"""The TTL of a renewed lock in seconds. It is long, as redis-py programs don't expect a loss."""
 
-# The engine's numbers of the actions on a token.
-CHECK, RELEASE, SET, ADD = range(4)
+# The engine's codes for the actions of `token_action`.
+CHECK, RELEASE, SET, ADD, REPLACE = 0, 1, 2, 3, 6
 
 _TOKEN_PREFIX: Final = b"fl1-"
-"""How the engine's random tokens begin."""
+"""The prefix of the owner tokens that the engine generates."""
 
 _SCRIPTS: Final = ("release", "extend", "reacquire")
 
@@ -37,22 +38,31 @@ _ERRORS: Final = {
     "not_held": "LockNotOwnedError",
     "would_deadlock": "LockError",
 }
-"""The libraries' errors by the kinds of ours. The other kinds become a `ResponseError`."""
+"""The library's exception for each of our error kinds. Other kinds become a `ResponseError`."""
 
-_REPLACED: Final = ("acquire", "do_release", "do_extend", "do_reacquire")
-"""The library's methods that ours may not call."""
+_REPLACED_METHODS: Final = ("acquire", "do_release", "do_extend", "do_reacquire")
+"""The methods that the drop-in replaces, usually without calling `super()`."""
 
 _fake_fences: Final = itertools.count(1)
-"""The fencing tokens on fakeredis. They are not kept there, as tests may compare its keys."""
+"""Fencing tokens for locks on fakeredis. They aren't stored there, as tests may compare its keys.
+"""
 
 
-class Base(Generic[ClientT]):
-    """Stands before the library's `Lock` in the bases of a class."""
+def is_cut_off_by_exit(error: FencelockError) -> bool:
+    """Whether the interpreter's exit has ended a daemon thread's call.
+
+    Such a call never returns, as in the library: the error would only print a traceback.
+    """
+    return error.kind == "closed" and _exit.has_shut_down and threading.current_thread().daemon
+
+
+class DropInBase(Generic[ClientT]):
+    """A mixin that precedes the `Lock` of the library (redis-py or valkey-py) in the MRO."""
 
     _library: ClassVar[str]
     _lock_module: ClassVar[str]
-    """The module of the library's `Lock`, after the library's name."""
-    _kind: type[ClientT]
+    """The module of the library's `Lock`, relative to the library's package."""
+    _client_class: type[ClientT]
 
     name: Any
     timeout: Any
@@ -67,23 +77,36 @@ class Base(Generic[ClientT]):
         renew: bool = False,
         **options: Any,  # noqa: ANN401
     ) -> None:
-        """Takes the arguments of the library's `Lock`, `client` and `renew`. Nothing is sent."""
-        self._has_own_client = client is not None
-        self._renews = flag(renew, "renew")
+        """Takes the arguments of the library's `Lock`, plus `client` and `renew`. Does no I/O."""
+        self._has_explicit_client = client is not None
+        self._renews = check_bool(renew, "renew")
         super().__init__(*args, **options)
-        self._theirs = getattr(self, self._library)
-        self._refuse_hidden_overrides()
-        if client is not None and not isinstance(client, self._kind):
-            raise self._refusal(
-                f"client is of type {type(client).__name__}; give a {self._kind._title}"
+        self._library_client = getattr(self, self._library)
+        self._reject_hidden_overrides()
+        if client is not None and not isinstance(client, self._client_class):
+            raise self._invalid_argument(
+                f"client is of type {type(client).__name__}; give a "
+                f"{self._client_class._display_name}"
             )
-        if client is None and (library := library_of(self._theirs)) != self._library:
+        if client is None and (library := library_of(self._library_client)) != self._library:
             advice = f"use fencelock.{library}" if library else f"give one of {self._library}-py"
-            raise self._refusal(f"the client is a {type(self._theirs).__name__}; {advice}")
+            raise self._invalid_argument(
+                f"the client is a {type(self._library_client).__name__}; {advice}"
+            )
         # The engine can't reach fakeredis, so the library's own lock takes the key there.
-        self._is_fake = client is None and is_fake(self._theirs)
+        self._is_fake = client is None and is_fake(self._library_client)
         if not self._is_fake:
-            self._client = client or self._shared_client()
+            self._last_client = client or self._shared_client()
+            self._login = None if client else _servers.login_of(self._library_client)
+
+    @property
+    def _client(self) -> ClientT:
+        """The given client, or the shared one for the login that the library's pool has now."""
+        if not self._has_explicit_client:
+            login = _servers.login_of(self._library_client)
+            if login != self._login:
+                self._last_client, self._login = self._shared_client(), login
+        return self._last_client
 
     def register_scripts(self) -> None:
         """Registers the library's scripts.
@@ -91,23 +114,28 @@ class Base(Generic[ClientT]):
         Raises:
             InvalidArgumentError: The library's client is a mock, and `client` is not given.
         """
-        # The class keeps its first scripts. Those of a mock would release nothing in later tests.
+        # The class caches the first scripts it registers. A mock's would break later tests.
         if not is_mock(getattr(self, self._library)):
             for action in _SCRIPTS:
-                self._register(action)
+                self._register_script(action)
             super().register_scripts()  # type: ignore[misc]
-        elif not self._has_own_client:
-            raise self._refusal(
+        elif not self._has_explicit_client:
+            raise self._invalid_argument(
                 "the client is a mock, which names no server; use fakeredis, mock the lock, or "
                 'give the lock client=fencelock.connect("memory:")'
             )
 
-    def _register(self, action: str) -> None:
-        """Registers a script in the class that has its text, so that no class hides another's."""
+    def _register_script(self, action: str) -> None:
+        """Caches a custom Lua script on this subclass, and a standard one on the library's `Lock`.
+
+        Otherwise a class could inherit the wrong script.
+        """
         text = getattr(self, f"LUA_{action.upper()}_SCRIPT")
-        is_own = text != self._original_script(action)
-        home = type(self) if is_own else self._library_class()
-        if getattr(home, f"lua_{action}") is None or (is_own and not self._has_own_script(action)):
+        is_custom = text != self._original_script(action)
+        home = type(self) if is_custom else self._library_class()
+        if getattr(home, f"lua_{action}") is None or (
+            is_custom and not self._has_custom_script(action)
+        ):
             setattr(home, f"lua_{action}", getattr(self, self._library).register_script(text))
 
     def _library_class(self) -> object:
@@ -116,23 +144,25 @@ class Base(Generic[ClientT]):
     def _original_script(self, action: str) -> object:
         return getattr(self._library_class(), f"LUA_{action.upper()}_SCRIPT")
 
-    def _refuse_hidden_overrides(self) -> None:
-        """Refuses a subclass whose methods would have no effect."""
+    def _reject_hidden_overrides(self) -> None:
+        """Rejects a class whose overrides follow this mixin in the MRO, and would never run."""
         kinds = type(self).__mro__
-        for kind in kinds[kinds.index(Base) :]:
+        for kind in kinds[kinds.index(DropInBase) :]:
             if kind.__module__.partition(".")[0] == self._library:
                 return
-            for member in vars(kind).keys() & _REPLACED:
-                raise self._refusal(
+            for member in vars(kind).keys() & _REPLACED_METHODS:
+                raise self._invalid_argument(
                     f"{kind.__name__}.{member} would have no effect, as fencelock's comes first; "
                     f"make {kind.__name__} the first base"
                 )
 
     def _shared_client(self) -> ClientT:
         try:
-            return _servers.shared(self._kind, _servers.of_client(self._theirs))
+            return _servers.shared_client(
+                self._client_class, _servers.server_of(self._library_client)
+            )
         except InvalidArgumentError as error:
-            raise self._refusal(
+            raise self._invalid_argument(
                 f"{error}. For a client of fencelock, write lock_class=functools.partial(Lock, "
                 "client=client), or Django's FENCELOCK_CLIENT"
             ) from None
@@ -145,56 +175,60 @@ class Base(Generic[ClientT]):
             LockError: This process has not acquired the lock, or has released it.
         """
         token = getattr(self.local, "token", None)
-        holding = None if token is None else self._holding(self._encoded(token))
+        holding = None if token is None else self._find_holding(self._to_bytes(token))
         if holding is None:
             advice = "read its fence between acquire() and release(), where it was acquired"
-            raise self._error("LockError", f"lock {self.name!r}: {advice}")
+            raise self._library_error("LockError", f"lock {self.name!r}: {advice}")
         return holding.fence
 
-    def _holding(self, token: bytes) -> Holding | None:
-        """Returns the acquire of a token. Only its own object knows that of a chosen token."""
+    def _find_holding(self, token: bytes) -> Holding | None:
+        """Looks up a token. A token that the program chose is known only to its own lock object."""
         own: Holding | None = getattr(self.local, "holding", None)
         return own if own is not None and own.token == token else holdings.find(token)
 
-    def _refusal(self, text: str) -> InvalidArgumentError:
-        """Makes an error that is no `LockError`, as programs take those for a busy lock."""
+    def _invalid_argument(self, text: str) -> InvalidArgumentError:
+        """Builds an argument error. A `LockError` would be mistaken for a busy lock."""
         name = self.name if isinstance(self.name, str) else None
-        return InvalidArgumentError(f"lock {shown(self.name)}: {text}", lock=name)
+        return InvalidArgumentError(f"lock {short_repr(self.name)}: {text}", lock=name)
 
-    def _error(self, kind: str, text: str) -> Exception:
+    def _library_error(self, kind: str, text: str) -> Exception:
         error: Exception = getattr(sys.modules[f"{self._library}.exceptions"], kind)(text)
         if kind.startswith("Lock"):
             vars(error)["lock_name"] = self.name
         return error
 
-    def _translated(self, error: FencelockError) -> Exception:
-        """Makes the library's error of ours. A wrong argument stays what it is."""
+    def _translate_error(self, error: FencelockError) -> Exception:
+        """Converts our error to the library's, unless it is about the call's arguments."""
         if error.kind in ("invalid_argument", "unsupported"):
             return type(error)(str(error), lock=error.lock)
         if error.detail == "no_permission":
-            return self._error("NoPermissionError", str(error))
-        return self._error(_ERRORS.get(error.kind, "ResponseError"), str(error))
+            return self._library_error("NoPermissionError", str(error))
+        return self._library_error(_ERRORS.get(error.kind, "ResponseError"), str(error))
 
-    def _not_owned(self, action: str) -> Exception:
+    def _not_owned_error(self, action: str) -> Exception:
         text = f"lock {self.name!r}: can't {action} it, as it has expired or was released"
-        return self._error("LockNotOwnedError", text)
+        return self._library_error("LockNotOwnedError", text)
 
-    def _encoded(self, value: object) -> bytes:
+    def _to_bytes(self, value: object) -> bytes:
         """Returns the bytes that the library would send for a name or a token."""
         if isinstance(value, bytes):
             return value
         if isinstance(value, str) and value.isascii():
             return value.encode()
-        theirs = self._theirs
-        encoder = (theirs if hasattr(theirs, "get_encoder") else theirs.connection_pool).get_encoder
+        library_client = self._library_client
+        encoder = (
+            library_client
+            if hasattr(library_client, "get_encoder")
+            else library_client.connection_pool
+        ).get_encoder
         return bytes(encoder().encode(value))
 
     def _key(self) -> str:
         """Returns the name whose UTF-8 is the key that the library would use."""
         try:
-            return self._encoded(self.name).decode()
+            return self._to_bytes(self.name).decode()
         except UnicodeError:
-            raise self._refusal("the name is not UTF-8; use a name that is") from None
+            raise self._invalid_argument("the name is not UTF-8; use a name that is") from None
 
     def _seconds(self, time: Any, what: str) -> float:  # noqa: ANN401
         try:
@@ -202,18 +236,18 @@ class Base(Generic[ClientT]):
         except (TypeError, OverflowError):
             number = math.nan
         if math.isnan(number):
-            raise self._refusal(f"{what} is {shown(time)}; give a number of seconds")
+            raise self._invalid_argument(f"{what} is {short_repr(time)}; give a number of seconds")
         return number
 
-    def _timeout(self) -> float:
+    def _expiry_seconds(self) -> float:
         """Returns the lock's timeout in seconds; 0 if it has none."""
         time = self._seconds(self.timeout or 0, "timeout")
         if time < 0:
-            raise self._refusal(f"timeout is {time:g}; give a positive time, or None")
+            raise self._invalid_argument(f"timeout is {time:g}; give a positive time, or None")
         return time
 
-    def _limit(self, blocking: bool | None, blocking_timeout: object) -> float | None:
-        """Returns the longest wait of an acquire in seconds; None: no limit."""
+    def _wait_timeout(self, blocking: bool | None, blocking_timeout: object) -> float | None:
+        """Returns the timeout of an acquire in seconds; None for no timeout."""
         if not (self.blocking if blocking is None else blocking):
             return 0
         given = self.blocking_timeout if blocking_timeout is None else blocking_timeout
@@ -221,121 +255,143 @@ class Base(Generic[ClientT]):
         return None if limit == math.inf else max(limit, 0)
 
     def _check_acquire(self, token: object) -> None:
-        """Refuses what an acquire can't honour. Tests on fakeredis get the same errors."""
-        # A wrapper copies `__module__`, but has the globals of its own module.
+        """Rejects what an acquire can't honour. Tests on fakeredis get the same errors."""
+        # `functools.wraps` copies `__module__`, so `__globals__` shows where the method is defined.
         home = getattr(getattr(self, "do_acquire", None), "__globals__", {}).get("__name__", "")
         if home.partition(".")[0] != self._library:
-            raise self._refusal(
+            raise self._invalid_argument(
                 "do_acquire is overridden or patched, but a waiter in the queue makes no attempts; "
                 "override or patch acquire instead"
             )
         self._key()
-        if not self._timeout() and self._renews and token is not None:
-            raise self._refusal("a renewed lock needs a random token; give a timeout, or no token")
-        if token is not None and self._encoded(token).startswith(_TOKEN_PREFIX):
-            raise self._refusal("tokens that begin with fl1- are fencelock's own; choose another")
+        if not self._expiry_seconds() and self._renews and token is not None:
+            raise self._invalid_argument(
+                "a renewed lock needs a random token; give a timeout, or no token"
+            )
+        if token is not None and self._to_bytes(token).startswith(_TOKEN_PREFIX):
+            raise self._invalid_argument(
+                "tokens that begin with fl1- are fencelock's own; choose another"
+            )
         if self._is_fake:
             return
-        if not self._has_own_client:
-            if method := own_method(self._theirs, "set", "execute_command"):
-                raise self._refusal(
+        if not self._has_explicit_client:
+            if method := find_replaced_method(self._library_client, "set", "execute_command"):
+                raise self._invalid_argument(
                     f"the Redis client has its own {method}, which may change the key; write "
                     "lock_class=functools.partial(Lock, client=client), with a client of fencelock "
                     "that has the same prefix"
                 )
         elif not self._client._store[0].startswith(("redis", "valkey")):
-            for action in filter(self._has_own_script, _SCRIPTS):
-                raise self._refusal(f"lua_{action} can't run, as the lock is not on Redis")
+            for action in filter(self._has_custom_script, _SCRIPTS):
+                raise self._invalid_argument(f"lua_{action} can't run, as the lock is not on Redis")
 
-    def _configured(self, lock: LockT, token: object) -> LockT:
-        """Gives a new, renewed lock of the client this lock's expiry and token."""
-        timeout, chosen = self._timeout(), None if token is None else self._encoded(token)
+    def _apply_expiry_and_token(self, lock: LockT, token: object) -> LockT:
+        """Applies this drop-in's expiry and token to a newly created fencelock lock."""
+        timeout, chosen = self._expiry_seconds(), None if token is None else self._to_bytes(token)
         if timeout or not self._renews:
             try:
                 lock._native = lock._native.for_drop_in(timeout or math.inf, chosen, None, None)
             except UnsupportedError:
-                # Only Redis has locks without an expiry. Elsewhere renewal comes closest.
+                # Only Redis has locks without an expiry. On other servers, a renewed lock is the
+                # closest.
                 if timeout or chosen is not None:
                     raise
             else:
                 lock._renew = False
                 return lock
-        # An outage of 0 keeps a short `blocking_timeout` from cutting off the first response.
+        # The 0 is `outage`: with it, a short `blocking_timeout` doesn't cut off the first response.
         lock._native = lock._native.for_drop_in(None, None, 0, None)
         return lock
 
-    def _keep(self, lease: LeaseBase, token: object) -> Literal[True]:
-        """Ends an acquire. Unless the lease is needed, only the token counts from here on."""
+    def _record_acquire(self, lease: LeaseBase, token: object) -> Literal[True]:
+        """Records an acquire. The lease is kept only if the token alone can't manage the lock."""
         native = lease._native
         # A token can't release a lock on ZooKeeper.
         is_needed = lease._lock._renew or self._client._store[0].startswith("zookeeper")
-        stored = native.owner_token().encode() if token is None else self._encoded(token)
+        stored = native.owner_token().encode() if token is None else self._to_bytes(token)
         holding = Holding(stored, native.fence, lease if is_needed else None)
         if token is None:
-            holdings.remember(holding)
+            holdings.register(holding)
         self.local.holding, self.local.token = holding, stored
         if is_needed:
-            native.handed_over = True
+            native.has_reached_caller = True
         else:
             native.abandon()
         return True
 
-    def _keep_fake(self, is_held: bool) -> bool:
+    def _record_fake_acquire(self, is_held: bool) -> bool:
         if is_held:
-            self.local.holding = Holding(self._encoded(self.local.token), next(_fake_fences))
+            self.local.holding = Holding(self._to_bytes(self.local.token), next(_fake_fences))
         return is_held
 
-    def _has_own_script(self, action: str) -> bool:
+    def _has_custom_script(self, action: str) -> bool:
         """Whether the program has replaced one of the library's scripts, in an object or class."""
         script = getattr(self, f"lua_{action}")
         text = getattr(script, "script", None)
         return script is not None and text != self._original_script(action)
 
-    def _is_released_by_library(self) -> bool:
-        """Whether the library's script releases. Waiters then notice it by polling."""
-        if self._is_fake or self._has_own_script("release"):
+    def _runs_script(self, action: str) -> bool:
+        """Whether to run `lua_<action>` instead of the engine. Waiters then have to poll."""
+        if self._is_fake or self._has_custom_script(action):
             return True
-        return not self._has_own_client and bool(own_method(self._theirs, "evalsha"))
+        return not self._has_explicit_client and bool(
+            find_replaced_method(self._library_client, "evalsha")
+        )
 
-    def _is_changed_by_library(self, action: str) -> bool:
-        """Whether the library's script changes the expiry, as in the installed version.
+    def _reacquires_by_script(self, timeout: float) -> bool:
+        """Whether `do_reacquire` runs the library's script instead of the engine."""
+        # With a timeout of 0, the script of redis-py before 8.2 would delete the key.
+        return self._is_fake or bool(timeout and self._runs_script("reacquire"))
 
-        Only a `client` of fencelock needs the engine, as it may have another server or prefix.
+    def _lease_fence(self) -> int | None:
+        """Returns the fencing token of `local.token` if this process keeps its lease.
+
+        ZooKeeper has no operations by token, so `owned` looks for this among the holders instead.
         """
-        return not self._has_own_client or self._has_own_script(action)
+        holding = self._find_holding(self._to_bytes(self.local.token))
+        return None if holding is None or holding.native is None else holding.fence
+
+    def _action_arguments(self, token: object, action: int, time: float) -> tuple[object, ...]:
+        """Returns the arguments of the engine's `token_action`."""
+        return self._key(), self._to_bytes(token), action, time, None
 
     def _may_be_lease(self) -> bool:
-        """Whether the token may be that of a lease, such as one of an earlier release's drop-in.
+        """Whether the token may belong to a lease, such as one from an earlier release's drop-in.
 
-        The server cuts a lease to its TTL, also after the library has extended it. So the engine
-        first adds 0 s, which turns a lease into a lock with a fixed expiry.
+        The server caps a lease at its TTL, even after a script has extended it. So the caller first
+        has the engine add 0 s, which turns a lease into a lock with a fixed expiry.
         """
-        token = self._encoded(self.local.token)
-        return not self._is_fake and token.startswith(_TOKEN_PREFIX) and not self._holding(token)
+        token = self._to_bytes(self.local.token)
+        return (
+            not self._is_fake and token.startswith(_TOKEN_PREFIX) and not self._find_holding(token)
+        )
 
-    def _refuse_renewed(self) -> None:
+    def _reject_if_renewed(self) -> None:
         """Refuses to extend a renewed lock, as the library does for a key without an expiry."""
-        holding = self._holding(self._encoded(self.local.token))
+        holding = self._find_holding(self._to_bytes(self.local.token))
         if holding is not None and holding.is_renewed:
-            raise self._no_expiry()
+            raise self._no_expiry_error()
 
-    def _no_expiry(self) -> Exception:
+    def _no_expiry_error(self) -> Exception:
         text = f"lock {self.name!r}: can't extend it, as it has no timeout"
-        return self._error("LockNotOwnedError", text)
+        return self._library_error("LockNotOwnedError", text)
 
-    def _extension(self, left: float | None, given: object, replaces: bool) -> tuple[int, float]:
-        """Returns the engine's action for `extend`, on a lock that lasts `left` seconds."""
-        if left is None:
-            raise self._not_owned("extend")
-        if left == math.inf:
-            raise self._no_expiry()
+    def _expiry_action(self, action: int, given: object) -> tuple[int, float]:
+        """Returns the engine's action and time for an extension.
+
+        As in redis-py 8.2, a new TTL of 0 or less does not end the lock. It only checks the token.
+        """
         time = int(self._seconds(given, "additional_time") * 1000) / 1000
-        # As in redis-py 8.2, a time that would end the lock changes nothing.
-        if (time if replaces else left + time) <= 0:
-            return CHECK, 0
-        return SET if replaces else ADD, time
+        return (action, time) if action == ADD or time > 0 else (CHECK, 0)
 
-    def _confirmed(self, left: float | None, action: str) -> Literal[True]:
+    def _check_extended(self, left: float | None) -> Literal[True]:
+        """Raises unless an extension left the token with a lock that has an expiry."""
+        if left == math.inf:
+            raise self._no_expiry_error()
+        return self._check_owned(left, "extend")
+
+    def _check_owned(self, left: float | None, action: str) -> Literal[True]:
+        """Raises `LockNotOwnedError` if an action found that the token holds no lock."""
         if left is None:
-            raise self._not_owned(action)
+            raise self._not_owned_error(action)
         return True

@@ -9,9 +9,9 @@
     >>> asyncio.run(main())
     True True
 
-A task can be cancelled at any moment, and leaves nothing behind. A lost lease cancels the body of
-its `async with`, which then raises `LockLostError`, as `asyncio.timeout` does with `TimeoutError`.
-Several event loops can use one client, also at the same time.
+Every call is cancel-safe: a cancelled task leaves no queue entry and no lock behind. A lost lease
+cancels the body of its `async with`, which then raises `LockLostError`, as `asyncio.timeout` does
+with `TimeoutError`. Several event loops can use one client, also at the same time.
 
 The exceptions are those of `fencelock`.
 """
@@ -25,10 +25,10 @@ from fencelock.aio.recipes import Election, Leases, Locks
 
 __all__ = ["Client", "Election", "Lease", "Leases", "Lock", "Locks", "connect"]
 
-if not TYPE_CHECKING:  # A checker knows what is missing.
+if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
 
     def __getattr__(name: str) -> NoReturn:
-        """Says where to find a missing name.
+        """Raises an error that says where to find the missing name.
 
         Raises:
             AttributeError: Always.

@@ -1,4 +1,4 @@
-"""Calls that can be awaited, or entered by `async with`."""
+"""The return type of calls that work with both `await` and `async with`."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVa
 from fencelock import _hints
 
 
-class Scope(Protocol):
-    """An asynchronous context manager that returns itself."""
+class AsyncContext(Protocol):
+    """An asynchronous context manager whose `__aenter__` returns itself."""
 
     async def __aenter__(self) -> Self:
-        """Begins the scope."""
+        """Enters the context."""
 
     async def __aexit__(
         self,
@@ -22,30 +22,30 @@ class Scope(Protocol):
         traceback: TracebackType | None,
         /,
     ) -> None:
-        """Ends the scope."""
+        """Exits the context."""
 
 
-ScopeT = TypeVar("ScopeT", bound=Scope)
+ContextT = TypeVar("ContextT", bound=AsyncContext)
 
 
-class Entering(Coroutine[Any, Any, ScopeT], Generic[ScopeT]):
-    """A call whose result `await` returns, and `async with` enters.
+class Entering(Coroutine[Any, Any, ContextT], Generic[ContextT]):
+    """Wraps a coroutine: `await` returns its result, and `async with` enters that result.
 
     It is a coroutine, so `asyncio.create_task` and similar functions take it.
     """
 
     __slots__ = ("_coroutine", "_result")
 
-    def __init__(self, coroutine: Coroutine[Any, Any, ScopeT]) -> None:
-        """Made by fencelock's functions."""
+    def __init__(self, coroutine: Coroutine[Any, Any, ContextT]) -> None:
+        """Wraps `coroutine` without starting it."""
         self._coroutine = coroutine
-        self._result: ScopeT | None = None
+        self._result: ContextT | None = None
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __enter__ = _hints.is_asynchronous("a call of fencelock.aio")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __enter__ = _hints.async_only("a call of fencelock.aio")
 
         def __getattr__(self, name: str) -> NoReturn:
-            """Says that `await` is missing.
+            """Raises an error that points out the missing `await`.
 
             Raises:
                 AttributeError: Always.
@@ -61,23 +61,23 @@ class Entering(Coroutine[Any, Any, ScopeT], Generic[ScopeT]):
         called = getattr(self._coroutine, "__qualname__", "a call")
         return f"<{called}, to be awaited>"
 
-    def __await__(self) -> Generator[Any, Any, ScopeT]:
+    def __await__(self) -> Generator[Any, Any, ContextT]:
         """Waits for the result."""
         return self._coroutine.__await__()
 
-    def send(self, value: Any) -> Any:  # noqa: ANN401 -- as Coroutine has it
+    def send(self, value: Any) -> Any:  # noqa: ANN401 -- as in Coroutine
         """Resumes the coroutine."""
         return self._coroutine.send(value)
 
-    def throw(self, *raised: Any) -> Any:  # noqa: ANN401 -- as Coroutine has it
+    def throw(self, *raised: Any) -> Any:  # noqa: ANN401 -- as in Coroutine
         """Resumes the coroutine with an exception."""
         return self._coroutine.throw(*raised)
 
     def close(self) -> None:
-        """Ends the coroutine."""
+        """Closes the coroutine."""
         self._coroutine.close()
 
-    async def __aenter__(self) -> ScopeT:
+    async def __aenter__(self) -> ContextT:
         """Waits for the result, and enters it."""
         self._result = await self._coroutine
         return await self._result.__aenter__()
@@ -88,6 +88,6 @@ class Entering(Coroutine[Any, Any, ScopeT], Generic[ScopeT]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Leaves the result's scope."""
+        """Exits the context manager that the coroutine returned."""
         if self._result is not None:
             await self._result.__aexit__(exc_type, exc, traceback)

@@ -1,7 +1,8 @@
-"""The delivery of outcomes to an event loop: that of asyncio, or trio as `_trio` presents it.
+"""Runs engine operations on an asyncio event loop, or on trio through the adapter in `_trio`.
 
-Only the loop's reader refers to the port, so both end with the loop. Leases that were granted but
-not delivered are then released.
+Results arrive on a *port*, a queue with a descriptor that the loop watches. Only the loop's reader
+refers to the port, so both are dropped with the loop. Leases that were granted but not delivered
+are then released.
 """
 
 from __future__ import annotations
@@ -9,46 +10,48 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, ParamSpec, TypeAlias, cast
 from weakref import ref
 
 from fencelock import _events, _forks, _native
-from fencelock._outcomes import Awaited, Begin, Outcomes
+from fencelock._completions import BeginOperation, CompletionQueue, Receiver
 from fencelock._scopes import trio_task
 from fencelock.aio import _proactor
-from fencelock.errors import FencelockError, UnsupportedError
+from fencelock.errors import UnsupportedError
 
 P = ParamSpec("P")
 Future: TypeAlias = "asyncio.Future[Any]"
-Waiting: TypeAlias = dict[int, Awaited]
+Receivers: TypeAlias = dict[int, Receiver]
 
 
-class Unswerving(asyncio.Future[Any]):
-    """A future that can't be cancelled. Its task notices a cancel once the outcome has arrived.
+class UncancellableFuture(asyncio.Future[Any]):
+    """A future that can't be cancelled. Its task sees a cancellation after the result arrives.
 
-    The engine limits how long that takes.
+    The engine limits how long the operation takes.
     """
 
-    number: int | None = None
-    """The number of its operation."""
-    refused = False
-    """Whether it has refused a cancel."""
-    successor: Unswerving | None = None
-    """The future that gets the outcome instead, after a cancel by anyio."""
+    operation_id: int | None = None
+    """The id of the operation that this future waits for."""
+    ignored_cancel = False
+    """Whether `cancel` was called and returned False."""
+    successor: UncancellableFuture | None = None
+    """The future that receives the result instead, after a cancellation by anyio."""
 
     def cancel(self, msg: object = None) -> bool:
-        """Refuses, so that the task remembers the cancel.
+        """Returns False, so that the task keeps the cancellation pending.
 
-        anyio would repeat its cancel in each turn of the loop. So the task wakes up for that one,
-        and waits again behind anyio's shield.
+        anyio would repeat a refused cancellation in every iteration of the loop. So anyio's
+        cancellation is accepted, and the task then waits for `successor` in a shielded scope.
         """
         by_anyio = "cancel scope" in str(msg) and "anyio" in sys.modules
-        port = _find(self.get_loop())
-        if not by_anyio or port is None or self.number is None or self.done():
-            self.refused = True
+        port = _find_port(self.get_loop())
+        if not by_anyio or port is None or self.operation_id is None or self.done():
+            self.ignored_cancel = True
             return False
-        port.waiting[self.number] = self.successor = Unswerving(loop=self.get_loop())
+        port.receivers[self.operation_id] = self.successor = UncancellableFuture(
+            loop=self.get_loop()
+        )
         return super().cancel(msg)
 
 
@@ -83,15 +86,17 @@ def current_task() -> object:
         return task
 
 
-class Port(Outcomes[Awaited]):
-    """One event loop's queue."""
+class Port(CompletionQueue[Receiver]):
+    """The completion queue of one event loop."""
 
-    __slots__ = ("loop", "unswerving")
+    __slots__ = ("loop", "uncancellable_future")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__()
         self.loop = ref(loop)
-        self.unswerving: type[Unswerving] = getattr(loop, "unswerving", Unswerving)
+        self.uncancellable_future: type[UncancellableFuture] = getattr(
+            loop, "uncancellable_future", UncancellableFuture
+        )
         try:
             loop.add_reader(self.native.fileno(), self.deliver)
         except NotImplementedError:
@@ -102,30 +107,30 @@ class Port(Outcomes[Awaited]):
                 "asyncio's SelectorEventLoop or uvloop"
             ) from None
 
-    def expect(self, number: int, future: Future) -> None:
-        """Sends the operation with this number, and delivers its outcome to this future."""
-        self.waiting[number] = future
+    def register(self, operation_id: int, future: Future) -> None:
+        """Routes the result of an operation to `future`, and schedules sending its request."""
+        self.receivers[operation_id] = future
         if self.native.take_unsent():
-            # The request is sent with those of other tasks in this iteration of the loop.
+            # Batch the request with those of other tasks in this iteration of the loop.
             future.get_loop().call_soon(self.native.flush)
 
 
-class _Watch:
-    """A receiver of an outcome that calls a function."""
+class _LossCallback:
+    """Calls a function in the event loop when a lease is lost."""
 
-    __slots__ = ("_context", "_loop", "_operation", "_told")
+    __slots__ = ("_callback", "_context", "_loop", "_operation")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, told: Callable[[str], object]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, callback: Callable[[str], object]) -> None:
         self._loop = ref(loop)
         self._context = contextvars.copy_context()
-        self._told = told
+        self._callback = callback
         self._operation: _native.Operation | None = None
 
     def begin(self, port: Port, lease: _native.Lease) -> None:
-        number = next(port.numbers)
-        port.waiting[number] = self
-        # The operation is kept until its outcome arrives, as dropping it would cancel it.
-        self._operation = lease.begin_watch(port.native, number)
+        operation_id = next(port.operation_ids)
+        port.receivers[operation_id] = self
+        # Keep the operation until its result arrives, as dropping it would cancel it.
+        self._operation = lease.begin_watch(port.native, operation_id)
 
     def done(self) -> bool:
         return False
@@ -133,28 +138,28 @@ class _Watch:
     def set_result(self, reason: str | None) -> None:
         loop = self._loop()
         if reason is not None and loop is not None:
-            loop.call_soon(self._told, reason, context=self._context)
+            loop.call_soon(self._callback, reason, context=self._context)
 
     def set_exception(self, failure: BaseException) -> None:
         """Never called, as a watch can't fail."""
 
 
-def watch(lease: _native.Lease, told: Callable[[str], object]) -> None:
-    """Calls a function in the running loop with the reason, if the lease is lost.
+def call_on_loss(lease: _native.Lease, callback: Callable[[str], object]) -> None:
+    """Calls `callback(reason)` in the running loop if the lease is lost.
 
-    The outcome arrives at every end of a lease, so a watch needs no cancelling.
+    The watch completes however the lease ends, so it never has to be cancelled.
     """
     loop = running_loop()
-    _Watch(loop, told).begin(here(loop), lease)
+    _LossCallback(loop, callback).begin(get_port(loop), lease)
 
 
-def _give_up(number: int, operation: object, future: Future) -> None:
+def _cancel_operation(operation_id: int, operation: object, future: Future) -> None:
     """Cancels an operation. A lease that has already arrived is released."""
     if isinstance(operation, _native.Operation):
         operation.cancel()
-    port = _find(future.get_loop())
+    port = _find_port(future.get_loop())
     if port is not None:
-        port.waiting.pop(number, None)
+        port.receivers.pop(operation_id, None)
     if not future.done():
         # A closed loop can't cancel a future.
         if not future.get_loop().is_closed():
@@ -165,100 +170,120 @@ def _give_up(number: int, operation: object, future: Future) -> None:
             outcome.give_back()
 
 
-async def outcome(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> Any:  # noqa: ANN401
-    """Runs an operation. If it is cancelled, it leaves nothing behind."""
+def run_operation(
+    begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs
+) -> Coroutine[Any, Any, Any]:
+    """Runs an operation and returns its result. Cancelling leaves no waiter or lease behind."""
+    return run_observed(None, begin, *args, **kwargs)
+
+
+async def run_observed(
+    on_future: Callable[[Future], object] | None,
+    begin: BeginOperation[P],
+    *args: P.args,
+    **kwargs: P.kwargs,
+) -> Any:  # noqa: ANN401
+    """Like `run_operation`, but passes each awaited future to `on_future`, which may fail it."""
     loop = running_loop()
-    port, future = here(loop), loop.create_future()
-    number = next(port.numbers)
-    operation = begin(port.native, number, *args, **kwargs)
-    port.expect(number, future)
-    # The port must end with its loop, but this frame may live longer.
+    port, future = get_port(loop), loop.create_future()
+    operation_id = next(port.operation_ids)
+    operation = begin(port.native, operation_id, *args, **kwargs)
+    port.register(operation_id, future)
+    # Drop this frame's reference, as the port must be freed with its loop.
     del port
     while True:
         try:
+            if on_future is not None:
+                on_future(future)
             result = await future
-        except FencelockError:
-            raise
         except BaseException:
-            _give_up(number, operation, future)
+            _cancel_operation(operation_id, operation, future)
             raise
-        # The task may run long after the grant. The engine decides whether the wait goes on.
+        # The task may resume long after the grant, so the engine decides whether the lease is still
+        # usable or the acquire must continue.
         if not isinstance(result, _native.Lease) or result.accept():
             return result
-        port, future = here(loop), loop.create_future()
-        number = next(port.numbers)
-        operation = result.begin_resume(port.native, number)
-        port.expect(number, future)
+        port, future = get_port(loop), loop.create_future()
+        operation_id = next(port.operation_ids)
+        operation = result.begin_resume(port.native, operation_id)
+        port.register(operation_id, future)
         del port
 
 
-async def unswerving(begin: Begin[P], *args: P.args, **kwargs: P.kwargs) -> None:
-    """Runs an operation to its end, even if the task is cancelled.
+async def run_uncancellable(begin: BeginOperation[P], *args: P.args, **kwargs: P.kwargs) -> None:
+    """Runs an operation to completion, even if the task is cancelled.
 
     A cancelled scope of trio or anyio takes effect at the task's next wait.
 
     Raises:
-        asyncio.CancelledError: The task was cancelled meanwhile. The operation is still done.
+        asyncio.CancelledError: The task was cancelled meanwhile. The operation still completed.
     """
     loop = running_loop()
-    port = here(loop)
-    future = port.unswerving(loop=loop)
-    future.number = number = next(port.numbers)
-    begin(port.native, number, *args, **kwargs)
-    port.expect(number, future)
+    port = get_port(loop)
+    future = port.uncancellable_future(loop=loop)
+    future.operation_id = operation_id = next(port.operation_ids)
+    begin(port.native, operation_id, *args, **kwargs)
+    port.register(operation_id, future)
     del port
     try:
         await future
     except asyncio.CancelledError as cancelled:
         if future.successor is None:
-            _note_failure(cancelled, future)
+            _add_failure_note(cancelled, future)
             raise
     else:
         return
-    await _behind_shield(future, future.successor)
+    await _wait_shielded(future, future.successor)
 
 
-async def _behind_shield(first: Unswerving, successor: Unswerving) -> None:
-    """Waits for an outcome in a scope that anyio has cancelled."""
+async def _wait_shielded(original: UncancellableFuture, successor: UncancellableFuture) -> None:
+    """Waits for the result of an operation inside a scope that anyio has cancelled."""
     with sys.modules["anyio"].CancelScope(shield=True):
         try:
             try:
                 await successor
             finally:
-                # asyncio has merged another cancel with that of anyio, and won't repeat it.
-                if first.refused:
+                # asyncio merged another cancellation with anyio's, and won't deliver it again.
+                if original.ignored_cancel:
                     raise asyncio.CancelledError from None
         except asyncio.CancelledError as cancelled:
-            _note_failure(cancelled, successor)
+            _add_failure_note(cancelled, successor)
             raise
 
 
-def _note_failure(cancelled: asyncio.CancelledError, future: Future) -> None:
+def _add_failure_note(cancelled: asyncio.CancelledError, future: Future) -> None:
     failure = future.exception() if future.done() else None
     if failure is not None:
         cancelled.add_note(f"fencelock: {failure}")
 
 
-def leave_at_once(lease: _native.Lease) -> bool:
-    """Ends a lease's scope without a wait, on the running loop's connection; false if it can't."""
-    return lease.leave_at_once(here(running_loop()).native)
+def release_without_waiting(lease: _native.Lease) -> bool:
+    """Releases on the running loop's connection without waiting; False if a wait is needed."""
+    return lease.leave_at_once(get_port(running_loop()).native)
 
 
 _ports: dict[int, ref[Port]] = {}
-"""The ports by their loops' `id`. A new loop may have the `id` of an earlier one."""
+"""The ports by the `id` of their loops. An `id` can be reused, so lookups check the loop too."""
 
 
-def _find(loop: asyncio.AbstractEventLoop) -> Port | None:
-    known = _ports.get(id(loop))
-    port = None if known is None else known()
+def _find_port(loop: asyncio.AbstractEventLoop) -> Port | None:
+    port_ref = _ports.get(id(loop))
+    port = None if port_ref is None else port_ref()
     return port if port is not None and port.loop() is loop else None
 
 
-def here(loop: asyncio.AbstractEventLoop) -> Port:
+def count_operations(loop: asyncio.AbstractEventLoop) -> int:
+    """Returns how many engine operations a loop is waiting for. Any thread may call this."""
+    port = _find_port(loop)
+    receivers = {} if port is None else port.receivers.copy()
+    return sum(not isinstance(receiver, _LossCallback) for receiver in receivers.values())
+
+
+def get_port(loop: asyncio.AbstractEventLoop) -> Port:
     """Returns the running loop's port. The first call opens it."""
     if _forks.generation != _native.fork_generation():
-        _forks.notice()
-    port = _find(loop)
+        _forks.check_for_fork()
+    port = _find_port(loop)
     if port is None:
         _events.start()
         port = Port(loop)

@@ -1,4 +1,4 @@
-"""trio, behind the few parts of asyncio that `_port` and `_body` use.
+"""Adapts trio to the few parts of asyncio's API that `_port` and `_cancel_on_loss` use.
 
 Only a program that runs in trio imports this module.
 """
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from fencelock.aio._body import Body
+from fencelock.aio._cancel_on_loss import CancelOnLoss
 from fencelock.aio._port import running_loop
 
 if TYPE_CHECKING:
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 
 class Future:
-    """An outcome that one task awaits."""
+    """A minimal `asyncio.Future` for trio, which one task awaits."""
 
-    __slots__ = ("_arrived", "_cancelled", "_failure", "_loop", "_result")
+    __slots__ = ("_cancelled", "_completed", "_failure", "_loop", "_result")
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
-        self._arrived = trio.Event()
+        self._completed = trio.Event()
         self._cancelled = False
         self._failure: BaseException | None = None
         self._result: object = None
@@ -35,7 +35,7 @@ class Future:
         return self._loop
 
     def done(self) -> bool:
-        return self._arrived.is_set()
+        return self._completed.is_set()
 
     def cancelled(self) -> bool:
         return self._cancelled
@@ -48,32 +48,32 @@ class Future:
 
     def set_result(self, result: object) -> None:
         self._result = result
-        self._arrived.set()
+        self._completed.set()
 
     def set_exception(self, failure: BaseException) -> None:
         self._failure = failure
-        self._arrived.set()
+        self._completed.set()
 
     def cancel(self) -> None:
         self._cancelled = True
-        self._arrived.set()
+        self._completed.set()
 
     def __await__(self) -> Generator[Any, Any, object]:
-        yield from self._arrived.wait().__await__()
+        yield from self._completed.wait().__await__()
         if self._failure is not None:
             raise self._failure
         return self._result
 
 
-class Unswerving(Future):
-    """An outcome that is awaited in a cancelled scope, too. The engine limits the wait."""
+class UncancellableFuture(Future):
+    """A future whose wait is shielded from cancellation. The engine limits how long it takes."""
 
-    __slots__ = ("number",)
+    __slots__ = ("operation_id",)
 
     def __await__(self) -> Generator[Any, Any, object]:
         loop = self._loop
         if loop.is_closed():
-            # trio closes forgotten generators last, when no outcome is delivered any more.
+            # trio closes abandoned generators last, when results are no longer delivered.
             return None
         loop.shielded.add(self)
         try:
@@ -85,16 +85,16 @@ class Unswerving(Future):
 
 
 class Loop:
-    """One call of `trio.run`."""
+    """A minimal asyncio event loop that stands for one call of `trio.run`."""
 
     __slots__ = ("__weakref__", "_closed", "_token", "shielded")
 
-    unswerving = Unswerving
+    uncancellable_future = UncancellableFuture
 
     def __init__(self) -> None:
         self._token = trio.lowlevel.current_trio_token()
         self._closed = False
-        self.shielded: set[Unswerving] = set()
+        self.shielded: set[UncancellableFuture] = set()
 
     def is_closed(self) -> bool:
         return self._closed
@@ -107,6 +107,8 @@ class Loop:
     ) -> None:
         with contextlib.suppress(trio.RunFinishedError):
             self._token.run_sync_soon((context or Context()).run, call, *args)
+
+    call_soon_threadsafe = call_soon
 
     def add_reader(self, descriptor: int, call: Callable[[], object]) -> None:
         """Calls a function whenever the descriptor is readable, until the main task has ended."""
@@ -122,7 +124,7 @@ class Loop:
                 call()
         finally:
             self._closed = True
-            # The engine finishes these releases by itself.
+            # Wake the tasks that wait for a release. The engine completes those releases by itself.
             for future in self.shielded:
                 future.set_result(None)
 
@@ -132,20 +134,20 @@ _loop: trio.lowlevel.RunVar[Loop | None] = trio.lowlevel.RunVar("fencelock", def
 
 def loop() -> Loop:
     """Returns the loop of the running `trio.run`."""
-    known = _loop.get()
-    if known is None:
-        known = Loop()
-        _loop.set(known)
-    return known
+    current = _loop.get()
+    if current is None:
+        current = Loop()
+        _loop.set(current)
+    return current
 
 
-class ScopedBody(Body):
-    """The body of an `async with` in trio, which cancels scopes and not tasks."""
+class TrioCancelOnLoss(CancelOnLoss):
+    """The variant of `CancelOnLoss` for trio, which cancels scopes instead of tasks."""
 
     __slots__ = ("_scope",)
 
     def __init__(self, lease: _native.Lease | None) -> None:
-        """Begins the body in the running task. If a lease is given, its loss cancels the body."""
+        """If `lease` is given, opens a cancel scope that the loss of the lease cancels."""
         super().__init__(None, None)
         self._scope: trio.CancelScope | None = None
         if lease is not None:
@@ -153,17 +155,17 @@ class ScopedBody(Body):
             self._scope = trio.CancelScope()
             self._scope.__enter__()
 
-    def lost(self, _reason: str) -> None:
-        """Ends the body, unless it has ended."""
+    def cancel_block(self, _reason: str) -> None:
+        """Cancels the block, unless it has already ended."""
         if self._scope is not None:
             self._scope.cancel()
 
     def end(self, exc: BaseException | None) -> bool:
-        """Ends the body. Returns whether only the loss cancelled it.
+        """Closes the cancel scope. Returns whether the loss, and nothing else, cancelled the block.
 
         Raises:
             BaseExceptionGroup: The other exceptions of a nursery that the loss cancelled.
-            RuntimeError: Another task began the body, or an inner scope is still open.
+            RuntimeError: Another task entered the block, or an inner scope is still open.
         """
         super().end(exc)
         scope, self._scope = self._scope, None

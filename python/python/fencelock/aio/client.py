@@ -1,4 +1,4 @@
-"""A client for asyncio: the connection to the server of one URL."""
+"""The asynchronous `Client`, and `connect`, which creates it."""
 
 from __future__ import annotations
 
@@ -7,23 +7,23 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
 
 from fencelock import _hints, _native, _servers
+from fencelock._base import ClientBase
 from fencelock._options import (
     DEFAULT_GROUP,
     Duration,
     Pem,
-    flag,
-    seconds,
-    text,
+    check_bool,
+    check_str,
     tls_parts,
+    to_seconds,
 )
 from fencelock._redis_clients import RedisClient
-from fencelock._shared import ClientBase
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import outcome, unswerving
+from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock, OnLoss
 from fencelock.aio.recipes import Election, Job, Locks, run_once
-from fencelock.client import Inspection, inspection
+from fencelock.client import Inspection, to_inspection
 from fencelock.recipes import once_lock
 
 
@@ -75,44 +75,18 @@ def connect(
     danger_accept_invalid_certs: bool | None = None,
     lazy: bool = False,
 ) -> Entering[Client] | Client:
-    """Connects to a server. Await the call, or enter it by `async with`.
+    """Connects to a server. Await the call, or use it in `async with`.
 
-    Args:
-        url: A URL such as `redis://user:password@host:6379/0`, `rediss://...` for TLS,
-            `redis+unix:///path?db=0`, `postgres://user@host/database` or
-            `zookeeper://h1,h2,h3/path`. Without a server, use `file:PATH` (all processes of this
-            machine), `file:` (the user's own file) or `memory:` (this process). Default: the
-            environment variable `FENCELOCK_URL`. Or a client, a pool or a cluster of redis-py or
-            valkey-py: its address, database, login and TLS options are used, but not its
-            connections. TLS options of this call win.
-        prefix: A text before every lock's name in the key. Clients with different prefixes don't
-            exclude each other. Default none.
-        connect_timeout: How many seconds connecting may take. Default 5.
-        response_timeout: How many seconds an answer may take. Default 5.
-        tls_ca: The CA certificates to trust instead of the system's: a file's path, or PEM as
-            bytes. TLS options need a `rediss://`, `postgres://` or `zookeeper+tls://` URL, and are
-            refused with others. The URL can also have each of them, under the same name and with
-            file paths.
-        tls_cert: The client certificate with its chain. It needs `tls_key`.
-        tls_key: The certificate's private key, not encrypted.
-        tls_server_name: The name that the server's certificate must be for. Default: the URL's
-            host.
-        tls_min_version: The oldest version of TLS to speak, "1.2" or "1.3". Default "1.2".
-        danger_accept_invalid_certs: Whether to accept any certificate. Anybody on the way can then
-            read the password and grant locks, so only use it to try things out. Default False.
-        lazy: Whether to connect at the first use of a lock. Use it for a client that is made at
-            import, without a server or an event loop. The call then returns the client without
-            `await`. URL and options are checked at once. Default False.
+    The arguments are those of `fencelock.connect`. With `lazy=True`, the call returns the client
+    without `await`, and needs neither a server nor an event loop. Use that at import time.
 
     Returns:
         A client for any number of locks, tasks and event loops. Close it at the end, or use
         `async with`.
 
     Raises:
-        InvalidArgumentError: The URL is missing, or the URL or an option can't be used.
-        UnavailableError: The server can't be reached, or its certificate is not accepted.
-        DeniedError: The server refuses the password, the user or the client certificate.
         UnsupportedError: The event loop can't watch descriptors.
+        FencelockError: The same errors as `fencelock.connect`.
 
     Examples:
         >>> import asyncio
@@ -129,28 +103,43 @@ def connect(
     client = Client._open(
         server.url, prefix, connect_timeout, response_timeout, server.tls, lazy=True
     )
-    return client if flag(lazy, "lazy") else Entering(_connected(client))
+    return client if check_bool(lazy, "lazy") else Entering(_connect(client))
 
 
-async def _connected(client: Client) -> Client:
-    await outcome(client._native.begin_connect)
+async def _connect(client: Client) -> Client:
+    await run_operation(client._native.begin_connect)
     return client
 
 
-# Python shows this name when it warns that nobody awaited the call.
-_connected.__qualname__ = "fencelock.aio.connect"
+# Python shows this name in its "coroutine was never awaited" warning.
+_connect.__qualname__ = "fencelock.aio.connect"
 
 
 class Client(ClientBase):
-    """The connection to one server, and the source of locks. `connect` makes it.
+    """A connection to one lock server, from which locks are created. `connect` returns it.
 
-    Any event loop and thread may use a client. After a `fork`, the child's copy connects again at
-    its first use, and leases stay with the parent. An `async with` closes the client at its end.
+    This is `fencelock.Client` for asyncio, trio and anyio. Create one client for each server, and
+    share it: any task, event loop and thread may use it. Leases are renewed outside the event
+    loop, so a blocked loop does not lose them.
+
+    `close` releases every lease. The end of an `async with` block calls it, and the interpreter's
+    exit closes a client that is still open. After a `fork`, the child's copy reconnects at its
+    first use, and the leases stay with the parent. A client can't be pickled or copied.
+
+    Examples:
+        >>> import asyncio
+        >>> import fencelock.aio
+        >>> async def main() -> None:
+        ...     async with fencelock.aio.connect() as client:  # the URL from FENCELOCK_URL
+        ...         async with client.lock("orders", label="worker-1"):
+        ...             print((await client.inspect("orders")).holder.label)
+        >>> asyncio.run(main())
+        worker-1
     """
 
     __slots__ = ()
 
-    _title = "fencelock.aio.Client"
+    _display_name = "fencelock.aio.Client"
 
     def lock(
         self,
@@ -170,7 +159,7 @@ class Client(ClientBase):
         on_loss: OnLoss = "cancel",
         **refused: Never,
     ) -> Lock:
-        """Describes a lock. Nothing is sent.
+        """Creates a lock object, without acquiring it or contacting the server.
 
         Args:
             name: 1 to 512 bytes in UTF-8.
@@ -180,31 +169,34 @@ class Client(ClientBase):
                 Without renewal, the lease ends after its TTL. Default True.
             max_hold: The longest time that a lease is held, in seconds. Then the lease is lost, and
                 the lock is free. Default: no limit.
-            label: A text about the holder that `inspect` shows, at most 128 bytes.
-            group: The kind of lock under which it is measured, such as "orders": 1 to 64 bytes,
-                without an id. A process tells 100 groups apart. Default "default".
-            min_replicas: How many replicas of a Redis must have the lock before it is granted.
-                With fewer, the lock is released, and `UnavailableError` says how many had it.
-                Renewals need as many replicas. Default 0.
+            label: A description of the holder that `inspect` shows, at most 128 bytes.
+            group: The group under which the lock's metrics are reported, such as "orders": 1 to 64
+                bytes, with no ids in it. A process distinguishes up to 100 groups. Default
+                "default".
+            min_replicas: How many Redis replicas must have the lock before it is granted. With
+                fewer, the lock is released, and `UnavailableError` says how many had it. Renewals
+                need as many replicas. Default 0.
             shared: Whether others may hold the lock too if they also set `shared`: a read-write
                 lock. Without `shared`, one writer holds it alone. Default False.
-            slots: How many may hold the lock at a time, 1 to 1024: a semaphore. `lease.slot` is a
-                holder's slot. By default, one client holds the lock alone.
+            slots: How many holders may have the lock at a time, 1 to 1024: a semaphore.
+                `lease.slot` is a holder's slot. By default, one client holds the lock alone.
             linger: How many seconds this client may keep the lock for its own tasks while another
                 client waits: 0.001 to 1, such as 0.02. The next task gets the lock in
                 microseconds. By default, each release goes to the server.
-            confirm_release: Whether the end of an `async with` waits for the server's answer.
-                Without that wait, a section takes one round trip instead of two. A loss that only
-                the answer shows is then logged, not raised. `release()` always waits. Default True.
+            confirm_release: Whether the end of an `async with` waits for the server's response.
+                Without that wait, a critical section takes one round trip instead of two. A loss
+                that only the response shows is then logged, not raised. `release()` always waits.
+                Default True.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             on_loss: With `"cancel"`, a lost lease cancels the body of its `async with`. With
-                `"event"` the body goes on, and has to check the lease. Default `"cancel"`.
-            refused: Other arguments of redis-py's `lock`. The error says what to write instead.
+                `"event"` the block continues, and has to check the lease. Default `"cancel"`.
+            refused: Unsupported arguments of redis-py's `lock`. The error says what to write
+                instead.
 
         Raises:
             InvalidArgumentError: The name or an option can't be used.
         """
-        _hints.refuse("lock()", name, refused, _hints.CLIENT_LOCK)
+        _hints.reject_keywords("lock()", name, refused, _hints.CLIENT_LOCK)
         return Lock(
             self,
             name,
@@ -223,7 +215,7 @@ class Client(ClientBase):
         )
 
     def lock_all(self, locks: Iterable[Lock]) -> Locks:
-        """Describes several locks that are held together: all of them, or none.
+        """Combines several locks into one object that acquires all of them, or none.
 
         `async with client.lock_all([a, b]) as (x, y):` gives a lease for each. Callers can't
         deadlock, in whatever order they name the locks.
@@ -245,18 +237,9 @@ class Client(ClientBase):
         ttl: Duration = _native.DEFAULT_TTL,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
-        """Describes an election. One candidate at a time leads: the holder of this lock.
+        """Creates a leader election, in which the holder of the lock `name` is the leader.
 
-        Args:
-            name: The name of the lock that the leader holds.
-            label: A text about this candidate that `leader()` shows, such as its host.
-            group: The kind of lock under which it is measured, as in `lock`.
-            ttl: How many seconds pass before a dead leader is replaced. Default 10.
-            on_lost: A function that is called with the lease when the lead is lost, before another
-                candidate leads.
-
-        Raises:
-            InvalidArgumentError: The name or an option can't be used.
+        The arguments and errors are those of `fencelock.Client.election`.
         """
         return Election(self, self.lock(name, label=label, group=group, ttl=ttl, on_lost=on_lost))
 
@@ -272,31 +255,11 @@ class Client(ClientBase):
         ttl: Duration = _native.DEFAULT_TTL,
         keep: Duration | None = None,
     ) -> bool:
-        """Runs a job on one host of many, once for each tick.
+        """Runs a job on one host of many, once for each tick. Returns whether it ran here.
 
-        All hosts may call it, at any time. One host runs the job, and the others wait until the job
-        is done. If that host dies, or the job raises, the next host runs it.
-
-        Args:
-            name: The job's name.
-            tick: A text that is the same on all hosts, such as the planned time of the run.
-            job: A function, async if it waits. If it has a parameter, it gets the lease, for its
-                fencing token. A lost lease cancels the job.
-            timeout: How many seconds to wait for the host that runs the job. Default: until the job
-                is done.
-            label: A text about the running host that `inspect` shows.
-            group: The kind of lock under which it is measured, as in `lock`.
-            ttl: How many seconds a dead host keeps the others from the job. Default 10.
-            keep: How many seconds a finished job is remembered, counted from its start. Default 7
-                days.
-
-        Returns:
-            Whether the job ran here.
-
-        Raises:
-            AcquireTimeoutError: The timeout was over, and another host still ran the job.
-            LockLostError: The lease was lost while the job ran. Another host may run it again.
-            FencelockError: As `Lock.acquire`.
+        The arguments and errors are those of `fencelock.Client.once`, except that `job` may be a
+        coroutine function. A lost lease cancels the job. If the call is cancelled before the job is
+        recorded as done, the next host runs it.
 
         Examples:
             >>> import asyncio
@@ -315,23 +278,25 @@ class Client(ClientBase):
         return await run_once(lock, job, timeout)
 
     async def inspect(self, name: str) -> Inspection:
-        """Shows the holders of a lock and the number of waiters. The lock stays as it is.
+        """Returns the holders of a lock and the number of waiters. It does not change the lock.
 
         Raises:
             InvalidArgumentError: The name can't be used.
             UnavailableError: The server can't be reached.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
-        return inspection(name, await outcome(self._native.begin_inspect, text(name, "the name")))
+        return to_inspection(
+            name, await run_operation(self._native.begin_inspect, check_str(name, "the name"))
+        )
 
     async def force_release(self, name: str) -> bool:
         """Takes a lock away from its holder, and hands it to the first waiter.
 
         Use it when a holder hangs, and in tests of a lost lease. The holder loses its lease at
-        once, with the reason `refused`, but its work goes on. Only a check of the fencing token
-        rejects its late writes.
+        once, with the reason `refused`, but its code keeps running. Only a check of the fencing
+        token rejects its late writes.
 
         Returns:
             Whether the lock was held, also by a client of another library.
@@ -343,9 +308,11 @@ class Client(ClientBase):
                 holder loses it, too.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
-        forced: bool = await outcome(self._native.begin_force_release, text(name, "the name"))
+        forced: bool = await run_operation(
+            self._native.begin_force_release, check_str(name, "the name")
+        )
         return forced
 
     async def close(self, grace: Duration = 0) -> None:
@@ -356,10 +323,10 @@ class Client(ClientBase):
         call can only shorten the grace.
 
         Args:
-            grace: How many seconds running work may go on. No new lock is acquired, and leases are
-                renewed until their holders release them. Default 0. Inside an `async with` that
-                holds a lock of this client, the call returns at once. The interpreter then waits
-                at its exit.
+            grace: How many seconds running work may continue. No new lock is acquired, and leases
+                are renewed until their holders release them. Default 0. Inside an `async with` that
+                holds a lock of this client, the call returns at once. The interpreter then waits at
+                its exit.
 
         Raises:
             InvalidArgumentError: The grace is not a duration of 0 or more.
@@ -371,19 +338,20 @@ class Client(ClientBase):
             ...     await client.close(grace=20)  # returns at once: nothing is held
             >>> asyncio.run(main())
         """
-        limit = seconds(grace, "grace")
+        limit = to_seconds(grace, "grace")
         if limit and self._is_used_by_caller():
             self._begin_close(limit)
             return
-        # A cancelled task must notice its cancelling within 1 s, and a grace may last longer.
-        await (outcome if limit else unswerving)(self._native.begin_close, limit)
+        # Without a grace period, closing takes at most 1 s, so it can defer a cancellation. With
+        # one it may take longer, so the wait must be cancellable.
+        await (run_operation if limit else run_uncancellable)(self._native.begin_close, limit)
 
     async def aclose(self) -> None:
         """Closes the client as `close` does, under asyncio's usual name."""
         await self.close()
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __enter__ = _hints.is_asynchronous("fencelock.aio.Client")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __enter__ = _hints.async_only("fencelock.aio.Client")
 
     def __await__(self) -> Generator[Any, Any, Client]:
         """Returns the client itself, so `await connect(...)` also works with `lazy=True`."""

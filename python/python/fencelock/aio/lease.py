@@ -1,4 +1,4 @@
-"""A lease in asyncio: a lock that is held."""
+"""The asynchronous `Lease`."""
 
 from __future__ import annotations
 
@@ -7,31 +7,42 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
 
-from fencelock import _events, _hints, _options
-from fencelock._scopes import begin_scope, end_scope, here
-from fencelock._shared import LeaseBase
-from fencelock.aio._body import Body
-from fencelock.aio._port import current_task, leave_at_once, outcome, unswerving, watch
+from fencelock import _hints, _options
+from fencelock._base import LeaseBase
+from fencelock._scopes import begin_scope, current_caller, end_scope
+from fencelock.aio._cancel_on_loss import CancelOnLoss
+from fencelock.aio._port import (
+    call_on_loss,
+    current_task,
+    release_without_waiting,
+    run_operation,
+    run_uncancellable,
+)
 from fencelock.errors import FencelockError, LockLostError, LossReason, NotHeldError
-from fencelock.lease import note_loss
+from fencelock.lease import log_unconfirmed_release, note_loss
 
 if TYPE_CHECKING:
     from fencelock import _native
     from fencelock.aio.lock import Lock
 
 RELEASE_LIMIT: Final = 1.0
-"""How many seconds the end of an `async with` waits for the server."""
+"""How many seconds the end of an `async with` waits for the server to confirm the release."""
 
 
 class Lease(LeaseBase):
-    """A lock that is held, from its grant until it is released or lost.
+    """One hold of a lock, from its grant until it is released or lost.
 
-    A lease is renewed in the background. While `is_held()` is true and the backend's assumptions
-    hold, no other client holds the lock. A process can be paused between that check and its write.
-    Where correctness matters, pass `fence` to the resource, and have it reject smaller tokens.
+    By default, a lease is renewed in the background. It is lost if it can't be renewed in time, if
+    the server no longer has it, or for another `LossReason`. A lost lease never comes back.
+    `check`, `is_held` and `on_lost` report a loss without a round trip.
+
+    While `is_held()` is true and the backend's assumptions hold, no other client holds the lock.
+    But a process can be paused between that check and its write. Where correctness matters, pass
+    `fence` to the resource, and have the resource reject tokens below the largest that it has seen.
 
     Any task may call the methods, in any event loop. An `async with` releases the lease at its end.
-    If the lease is lost, the body of the `async with` is cancelled.
+    If the lease is lost, the block is cancelled and raises `LockLostError`, unless the lock has
+    `on_loss="event"`.
 
     A lease that is garbage-collected while held is *not* released. Its renewal stops, a
     `ResourceWarning` and the log name the lock, and the lease expires at its deadline.
@@ -46,20 +57,33 @@ class Lease(LeaseBase):
         ...         print(lease)
         >>> asyncio.run(main())
         <fencelock.aio.Lease 'orders' fence=... released>
+
+        A loss cancels the block:
+
+        >>> async def lose() -> None:
+        ...     async with fencelock.aio.connect() as client:
+        ...         try:
+        ...             async with client.lock("orders"):
+        ...                 await client.force_release("orders")
+        ...                 await asyncio.sleep(60)
+        ...         except fencelock.LockLostError as error:
+        ...             print(error.reason)
+        >>> asyncio.run(lose())
+        refused
     """
 
-    __slots__ = ("_bodies", "_cancels")
+    __slots__ = ("_cancellers", "_cancels_on_loss")
 
-    _title = "fencelock.aio.Lease"
+    _display_name = "fencelock.aio.Lease"
 
     def __init__(self, native: _native.Lease, lock: Lock) -> None:
-        """Made by `Lock.acquire` only."""
+        """Not for direct use: call `Lock.acquire`."""
         LeaseBase.__init__(self, native, lock)
-        self._cancels = lock._on_loss == "cancel"
-        self._bodies: list[Body] = []
+        self._cancels_on_loss = lock._on_loss == "cancel"
+        self._cancellers: list[CancelOnLoss] = []
 
     async def renew(self) -> None:
-        """Renews the lease now, for its full TTL. Background renewal goes on as before.
+        """Renews the lease now, for its full TTL. Background renewal is not affected.
 
         Raises:
             LockLostError: The server refused the renewal, or the lease had ended.
@@ -67,24 +91,24 @@ class Lease(LeaseBase):
             UnavailableError: The server could not be reached. The lease is still held until its
                 deadline.
         """
-        await outcome(self._native.begin_renew)
+        await run_operation(self._native.begin_renew)
 
     async def release(self) -> None:
         """Releases the lock. The first waiter gets it at once.
 
-        If the call is cancelled, the release goes on in the background.
+        If the call is cancelled, the release continues in the background.
 
         Raises:
             LockLostError: The lease was lost before.
             NotHeldError: The lease was released before.
-            UnavailableError: The server did not confirm the release. It is repeated in the
+            UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
         try:
             if self._lock._linger is None or not self._native.hand_on():
-                await outcome(self._native.begin_release, None)
+                await run_operation(self._native.begin_release, None)
         except LockLostError:
-            self._await_callbacks()
+            self._keep_until_notified()
             raise
 
     async def wait_lost(self) -> LossReason | None:
@@ -93,41 +117,41 @@ class Lease(LeaseBase):
         Returns:
             The reason of the loss, or None after a release.
         """
-        reason = await outcome(self._native.begin_watch)
+        reason = await run_operation(self._native.begin_watch)
         return None if reason is None else LossReason(reason)
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` once when the lease is lost.
 
         The callback runs in the current event loop, so it should be quick. If the lease is already
-        lost, the callback runs soon. After a release, or once no variable has the lease, it never
-        runs. An exception of the callback is logged.
+        lost, the callback runs soon. After a release, or once the lease is garbage-collected, it
+        never runs. An exception of the callback is logged.
 
         Raises:
             InvalidArgumentError: The callback can't be called, or is a coroutine function.
         """
-        callback = _options.on_lost(callback)
-        number, known = self._keep(callback), ref(self)
+        callback = _options.check_on_lost(callback)
+        callback_id, lease_ref = self._add_callback(callback), ref(self)
 
-        def told(_reason: str) -> None:
-            lease = known()
+        def run_callback(_reason: str) -> None:
+            lease = lease_ref()
             if lease is not None:
-                lease._lost(number)
+                lease._run_callback(callback_id)
 
-        watch(self._native, told)
+        call_on_loss(self._native, run_callback)
 
-    def _begin_body(self, task: Any) -> None:  # noqa: ANN401 -- of asyncio or of trio
-        """Begins the body of an `async with`, in the running task."""
-        watched = self._native if self._cancels else None
+    def _cancel_block_on_loss(self, task: Any) -> None:  # noqa: ANN401 -- an asyncio or trio task
+        """Makes a loss cancel the task's `async with` block, if `on_loss` is "cancel"."""
+        watched = self._native if self._cancels_on_loss else None
         if task is None or hasattr(task, "get_loop"):
-            self._bodies.append(Body(task, watched))
+            self._cancellers.append(CancelOnLoss(task, watched))
         else:
-            from fencelock.aio._trio import ScopedBody
+            from fencelock.aio._trio import TrioCancelOnLoss
 
-            self._bodies.append(ScopedBody(watched))
+            self._cancellers.append(TrioCancelOnLoss(watched))
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __enter__ = _hints.is_asynchronous("fencelock.aio.Lease")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __enter__ = _hints.async_only("fencelock.aio.Lease")
 
     async def __aenter__(self) -> Lease:
         """Returns the lease itself, if it is held.
@@ -138,8 +162,8 @@ class Lease(LeaseBase):
         """
         self._native.check()
         task = current_task()
-        begin_scope(self, here(task))
-        self._begin_body(task)
+        begin_scope(self, current_caller(task))
+        self._cancel_block_on_loss(task)
         return self
 
     async def __aexit__(
@@ -148,38 +172,36 @@ class Lease(LeaseBase):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the lease, unless the body has. Waits up to 1 s for the server's answer.
+        """Releases the lease, unless the block already did. Waits up to 1 s for the server.
 
-        If the task is cancelled meanwhile, it notices after this wait. A lock with
-        `confirm_release` off does not wait.
+        A cancellation during this wait takes effect after it. A lock with `confirm_release=False`
+        does not wait.
 
         Raises:
-            LockLostError: The lease was lost, and nothing else ended the body.
+            LockLostError: The lease was lost, and the block raised no other exception.
         """
         try:
-            by_loss = self._bodies.pop().end(exc)
+            cancelled_by_loss = self._cancellers.pop().end(exc)
         except BaseException as other:
-            # A scope of trio has replaced the body's exception, and the lease must still end.
-            self._bodies.append(Body(None, None))
+            # Closing trio's cancel scope raised a new exception. Release the lease anyway.
+            self._cancellers.append(CancelOnLoss(None, None))
             await self.__aexit__(type(other), other, other.__traceback__)
             raise
         end_scope(self)
-        if not self._lock._confirm_release and leave_at_once(self._native):
+        if not self._lock._confirm_release and release_without_waiting(self._native):
             return
         try:
             if self._lock._linger is None or not self._native.hand_on():
-                await unswerving(self._native.begin_release, RELEASE_LIMIT)
+                await run_uncancellable(self._native.begin_release, RELEASE_LIMIT)
         except NotHeldError:
-            # The body has released the lease.
+            # The block already released the lease.
             return
         except LockLostError as loss:
-            self._await_callbacks()
-            if by_loss:
+            self._keep_until_notified()
+            if cancelled_by_loss:
                 raise loss from exc
             if exc is None:
                 raise
             note_loss(exc, loss)
         except FencelockError as error:
-            _events.logger.warning(
-                "a release was not confirmed: %s", error, extra=_events.about(error.lock)
-            )
+            log_unconfirmed_release(error)

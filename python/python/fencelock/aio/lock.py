@@ -1,4 +1,4 @@
-"""A lock for asyncio: its name and options."""
+"""The asynchronous `Lock`."""
 
 from __future__ import annotations
 
@@ -9,13 +9,22 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, ParamSpec, TypeAlias, TypeVar, get_args
 
-from fencelock import _hints
+from fencelock import _ending, _hints
+from fencelock._base import ClientBase, LockBase, OnLost
 from fencelock._no_gil import NO_GIL
-from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, time_to_wait
-from fencelock._scopes import Origin, Place, begin_scope, here, innermost, refuse_inner, statement
-from fencelock._shared import ClientBase, LockBase, OnLost
+from fencelock._options import DEFAULT_GROUP, Duration, optional_seconds, timeout_seconds
+from fencelock._scopes import (
+    CallerId,
+    FrameInfo,
+    begin_scope,
+    check_not_nested,
+    current_caller,
+    find_with_frame,
+    innermost_scope,
+)
+from fencelock.aio import _unbounded
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import current_task, outcome
+from fencelock.aio._port import current_task, run_operation
 from fencelock.aio.lease import Lease
 from fencelock.errors import InvalidArgumentError, WouldDeadlockError
 
@@ -29,10 +38,19 @@ OnLoss: TypeAlias = Literal["cancel", "event"]
 
 
 class Lock(LockBase[Lease]):
-    """A lock's name and options. `Client.lock` makes it.
+    """A named lock and its options, created by `Client.lock`.
 
-    Any task may use a lock, as often as needed. Each acquire returns its own `Lease`. Locks are not
-    reentrant.
+    The object itself holds nothing: each acquire returns its own `Lease`. So one object may be
+    reused, and shared between tasks. All locks with the same server, prefix and name exclude each
+    other, in any process. Waiters are served in the order of their arrival.
+
+    - `async with lock as lease:` waits for the lock, and releases it at the end of the block.
+    - `@lock` does the same around each call of a coroutine function.
+    - `acquire` waits with an optional timeout, and `try_acquire` does not wait.
+
+    All of these are cancel-safe: a cancelled acquire leaves the queue, and releases a lock that
+    was granted at the same moment. Locks are not reentrant: a wait inside an `async with` that
+    holds the same lock raises `WouldDeadlockError`.
 
     Examples:
         >>> import asyncio
@@ -55,7 +73,7 @@ class Lock(LockBase[Lease]):
 
     __slots__ = ("_on_loss",)
 
-    _title = "fencelock.aio.Lock"
+    _display_name = "fencelock.aio.Lock"
 
     def __init__(
         self,
@@ -75,7 +93,7 @@ class Lock(LockBase[Lease]):
         on_lost: OnLost[Lease] | None,
         on_loss: OnLoss,
     ) -> None:
-        """Made by `Client.lock` only."""
+        """Not for direct use: call `Client.lock`."""
         if on_loss not in get_args(OnLoss):
             raise InvalidArgumentError(
                 f'lock {name!r}: on_loss is {on_loss!r}; give "cancel" or "event"', lock=name
@@ -109,97 +127,106 @@ class Lock(LockBase[Lease]):
     ) -> Entering[Lease]:
         """Acquires the lock, and waits in the queue if it is taken.
 
-        Await the call, or enter it by `async with`. A cancelled call leaves the queue. A lock that
+        Await the call, or use it in `async with`. A cancelled call leaves the queue. A lock that
         was granted at the same moment is released.
 
         Args:
             timeout: The longest wait in seconds, also through outages; 0 makes one attempt. By
                 default, only an outage of the server ends the wait, after 30 s.
-            refused: Other arguments of redis-py's `acquire`. The error says what to write instead.
+            refused: Unsupported arguments of redis-py's `acquire`. The error says what to write
+                instead.
 
         Returns:
             The lease. Keep it: a discarded lease is not renewed, and expires.
 
         Raises:
-            AcquireTimeoutError: The time was over, and another client still held the lock.
+            AcquireTimeoutError: The wait timed out while another client still held the lock.
             WouldDeadlockError: This task is inside an `async with` that holds this lock, also
                 through another object, and no other caller can end it. The error is also an
-                `AcquireTimeoutError`.
-            UnavailableError: The server could not be reached until the timeout was over, or for
-                30 s without one. To go on waiting, call again.
+                `AcquireTimeoutError`. Or the main thread has ended, and no thread can release the
+                lease of this process that blocks a wait without a timeout.
+            UnavailableError: The server could not be reached before the timeout, or for 30 s
+                without one. To keep waiting, call again.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
             InvalidArgumentError: The timeout is not a duration of 0 or more.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
         if refused:
-            _hints.refuse("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
-        return Entering(self._acquire(None if timeout is None else time_to_wait(timeout), None))
+            _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
+        return Entering(self._acquire(None if timeout is None else timeout_seconds(timeout), None))
 
-    # An `async with` saves a coroutine by it. `_spans` replaces it, so that `_acquire` sees all.
-    _take_at_once = LockBase[Lease]._take_lingering
+    # The fast path of `async with`, which avoids creating a coroutine. `_spans` disables it, so
+    # that every acquire passes through `_acquire`.
+    _take_fast = LockBase[Lease]._take_lingering
 
-    async def _acquire(self, limit: float | None, place: Place | None) -> Lease:
-        """As `acquire`. If a place is given, the caller's scope begins there."""
-        if self._linger is not None and (lease := self._take_lingering(place)) is not None:
+    async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
+        if self._linger is not None and (lease := self._take_lingering(caller_id)) is not None:
             return lease
-        if limit != 0 and innermost() is not None:
+        if limit != 0 and innermost_scope() is not None:
             try:
-                # `asyncio.timeout` and `wait_for` are limits that we don't see.
-                refuse_inner(self._key, limited=True)
+                # Report the error as a timeout too, as an enclosing `asyncio.timeout` or `wait_for`
+                # can't be detected here.
+                check_not_nested(self._key, has_timeout=True)
             except WouldDeadlockError:
-                # One more may hold the lock, unless a waiter needs it alone.
-                if self._has_room_for_others():
-                    native = await outcome(self._native.begin_try_acquire, None)
+                # A shared lock or a semaphore may admit this caller again, so try without waiting.
+                if self._allows_many_holders():
+                    native = await run_operation(self._native.begin_try_acquire, None)
                     if native is not None:
-                        return self._held(native, place)
+                        return self._wrap_lease(native, caller_id)
                 raise
-        return self._held(await outcome(self._native.begin_acquire, limit), place)
+        if limit is None and _ending.is_secondary_thread():
+            return self._wrap_lease(await _unbounded.acquire(self), caller_id)
+        return self._wrap_lease(await run_operation(self._native.begin_acquire, limit), caller_id)
 
     async def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
 
         Args:
-            within: How many seconds the server may take to answer. The default, and the most, is
+            within: How many seconds the server may take to respond. The default, and the most, is
                 the client's `response_timeout`.
 
         Returns:
             The lease, or None if another client holds the lock or waits for it.
 
         Raises:
-            UnavailableError: The server can't be reached, or did not answer within this time.
+            UnavailableError: The server can't be reached, or did not respond within this time.
+            InvalidArgumentError: `within` is not a duration.
             DeniedError: The server refused the password or a command.
             ClosedError: The client was closed.
-            BackendError: The server answered with an error.
+            BackendError: The server responded with an error.
         """
-        native = await outcome(self._native.begin_try_acquire, optional_seconds(within, "within"))
-        return None if native is None else self._held(native, None)
+        native = await run_operation(
+            self._native.begin_try_acquire, optional_seconds(within, "within")
+        )
+        return None if native is None else self._wrap_lease(native, None)
 
-    def _held(self, native: _native.Lease, place: Place | None) -> Lease:
+    def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)
-        if place is not None:
-            begin_scope(lease, place)
+        if caller_id is not None:
+            begin_scope(lease, caller_id)
         if self._on_lost is not None:
             lease.on_lost(self._on_lost)
-        # From here on the lease is the caller's. Before, dropping it releases it.
-        native.handed_over = True
+        # The caller owns the lease from here on. Until now, dropping the lease would release it.
+        native.has_reached_caller = True
         return lease
 
-    if not TYPE_CHECKING:  # A checker knows what is missing.
-        __enter__ = _hints.is_asynchronous("fencelock.aio.Lock")
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+        __enter__ = _hints.async_only("fencelock.aio.Lock")
 
     async def __aenter__(self) -> Lease:
         """Acquires the lock, and waits as `acquire()` without a timeout does.
 
         Raises:
-            FencelockError: As `acquire`.
+            FencelockError: The same errors as `acquire`.
         """
-        # The frame is looked up now, as a coroutine that has ended does not know its caller.
-        frame, task = statement(sys._getframe().f_back), current_task()
-        place = here(task)
-        lease = self._take_at_once(place) or await self._acquire(None, place)
-        lease._begin_body(task)
-        self._entries.inside.append((frame, lease, Origin(frame) if NO_GIL else None))
+        # Look the frame up now, as a finished coroutine no longer refers to its caller.
+        frame, task = find_with_frame(sys._getframe().f_back), current_task()
+        caller_id = current_caller(task)
+        lease = self._take_fast(caller_id) or await self._acquire(None, caller_id)
+        lease._cancel_block_on_loss(task)
+        self._entries.inside.append((frame, lease, FrameInfo(frame) if NO_GIL else None))
         return lease
 
     def __aexit__(
@@ -208,13 +235,13 @@ class Lock(LockBase[Lease]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> Coroutine[Any, Any, None]:
-        """Releases the lease of this `async with`, in whatever task it ends.
+        """Releases the lease of this `async with`, even if it ends in another task.
 
         Raises:
-            LockLostError: The lease was lost, and nothing else ended the body.
+            LockLostError: The lease was lost, and the block raised no other exception.
         """
-        entry = self._entries.entry()
-        self._entries.end(entry)
+        entry = self._entries.find_exiting()
+        self._entries.remove(entry)
         return entry[1].__aexit__(exc_type, exc, traceback)
 
     def __call__(
@@ -225,7 +252,7 @@ class Lock(LockBase[Lease]):
         Raises:
             TypeError: The function is not asynchronous, or a generator.
         """
-        call = getattr(function, "__call__", None)  # noqa: B004 -- an object with one
+        call = getattr(function, "__call__", None)  # noqa: B004 -- inspects callable objects
         if not (inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(call)):
             raise TypeError(
                 f"{function!r} is not a coroutine function; decorate an `async def`, or acquire "
@@ -240,5 +267,5 @@ class Lock(LockBase[Lease]):
         return locked
 
 
-# Python shows this name when it warns that nobody awaited the call.
+# Python shows this name in its "coroutine was never awaited" warning.
 Lock._acquire.__qualname__ = Lock.acquire.__qualname__

@@ -1,4 +1,4 @@
-"""Uses of locks in asyncio: several at once, an election, and a job that runs once."""
+"""Asynchronous recipes: several locks at once, leader election, and a job that runs once."""
 
 from __future__ import annotations
 
@@ -10,13 +10,20 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from fencelock._no_gil import NO_GIL
-from fencelock._options import Duration, callback, time_to_wait
-from fencelock._scopes import Entries, Origin, Place, begin_scope, here, statement
+from fencelock._options import Duration, check_callback, timeout_seconds
+from fencelock._scopes import (
+    CallerId,
+    Entries,
+    FrameInfo,
+    begin_scope,
+    current_caller,
+    find_with_frame,
+)
 from fencelock.aio._entering import Entering
-from fencelock.aio._port import current_task, outcome
+from fencelock.aio._port import current_task, run_operation
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock
-from fencelock.recipes import LocksBase, arguments
+from fencelock.recipes import LocksBase, job_arguments
 
 if TYPE_CHECKING:
     from fencelock.aio.client import Client
@@ -55,13 +62,13 @@ class Leases(tuple[Lease, ...]):
             LockLostError: A lease was lost.
             NotHeldError: A lease was released.
         """
-        # No body begins before all are checked, as only `__aexit__` ends a scope of trio.
+        # Check all leases before entering any, as only `__aexit__` can close a trio cancel scope.
         for lease in self:
             lease.check()
         task = current_task()
         for lease in self:
-            begin_scope(lease, here(task))
-            lease._begin_body(task)
+            begin_scope(lease, current_caller(task))
+            lease._cancel_block_on_loss(task)
         return self
 
     async def __aexit__(
@@ -70,10 +77,10 @@ class Leases(tuple[Lease, ...]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the leases, unless the body has.
+        """Releases the leases, unless the block already did.
 
         Raises:
-            LockLostError: A lease was lost, and nothing else ended the body.
+            LockLostError: A lease was lost, and the block raised no other exception.
         """
         stack = AsyncExitStack()
         for lease in self:
@@ -82,7 +89,7 @@ class Leases(tuple[Lease, ...]):
 
 
 class Locks(LocksBase[Lock]):
-    """Several locks that are held together: all or none. `Client.lock_all` makes it.
+    """Several locks that are acquired together: all or none. Created by `Client.lock_all`.
 
     Examples:
         >>> import asyncio
@@ -99,12 +106,12 @@ class Locks(LocksBase[Lock]):
     __slots__ = ("_entries",)
 
     def __init__(self, locks: Iterable[Lock]) -> None:
-        """Made by `Client.lock_all` only."""
+        """Not for direct use: call `Client.lock_all`."""
         super().__init__(Lock, locks)
         self._entries: Entries[Leases] = Entries(self._first.name)
 
     def acquire(self, timeout: Duration | None = None) -> Entering[Leases]:
-        """Acquires all locks. Await the call, or enter it by `async with`.
+        """Acquires all locks. Await the call, or use it in `async with`.
 
         Args:
             timeout: The longest wait for all locks together, in seconds; 0 makes one attempt.
@@ -114,15 +121,15 @@ class Locks(LocksBase[Lock]):
             The leases, in the order of the locks.
 
         Raises:
-            FencelockError: As `Lock.acquire`. The error names the lock that was taken, and no lock
-                is held.
+            FencelockError: The same errors as `Lock.acquire`. The error names the lock that was
+                taken, and no lock is held.
         """
-        return Entering(self._acquire(time_to_wait(timeout), None))
+        return Entering(self._acquire(timeout_seconds(timeout), None))
 
-    async def _acquire(self, limit: float | None, place: Place | None) -> Leases:
+    async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Leases:
         if limit != 0:
-            self._refuse_inner(limited=True)
-        return self._with_others(await self._first._acquire(limit, place), place)
+            self._check_not_nested(has_timeout=True)
+        return Leases(self._all_leases(await self._first._acquire(limit, caller_id), caller_id))
 
     async def try_acquire(self) -> Leases | None:
         """Acquires all locks if they are free at this moment.
@@ -131,30 +138,22 @@ class Locks(LocksBase[Lock]):
             The leases, or None if another client holds one of the locks or waits for it.
 
         Raises:
-            FencelockError: As `Lock.try_acquire`.
+            FencelockError: The same errors as `Lock.try_acquire`.
         """
         first = await self._first.try_acquire()
-        return None if first is None else self._with_others(first, None)
-
-    def _with_others(self, first: Lease, place: Place | None) -> Leases:
-        leases = [first]
-        for lock in self._locks[1:]:
-            native = first._native.take_other()
-            if native is not None:
-                leases.append(lock._held(native, place))
-        return Leases(leases)
+        return None if first is None else Leases(self._all_leases(first, None))
 
     async def __aenter__(self) -> Leases:
         """Acquires all locks, and waits as `acquire()` without a timeout does.
 
         Raises:
-            FencelockError: As `acquire`.
+            FencelockError: The same errors as `acquire`.
         """
-        frame, task = statement(sys._getframe().f_back), current_task()
-        leases = await self._acquire(None, here(task))
+        frame, task = find_with_frame(sys._getframe().f_back), current_task()
+        leases = await self._acquire(None, current_caller(task))
         for lease in leases:
-            lease._begin_body(task)
-        self._entries.inside.append((frame, leases, Origin(frame) if NO_GIL else None))
+            lease._cancel_block_on_loss(task)
+        self._entries.inside.append((frame, leases, FrameInfo(frame) if NO_GIL else None))
         return leases
 
     async def __aexit__(
@@ -166,15 +165,15 @@ class Locks(LocksBase[Lock]):
         """Releases the leases of this `async with`.
 
         Raises:
-            LockLostError: A lease was lost, and nothing else ended the body.
+            LockLostError: A lease was lost, and the block raised no other exception.
         """
-        entry = self._entries.entry()
-        self._entries.end(entry)
+        entry = self._entries.find_exiting()
+        self._entries.remove(entry)
         await entry[1].__aexit__(exc_type, exc, traceback)
 
 
 class Election:
-    """An election. The holder of its lock leads. `Client.election` makes it.
+    """A leader election, in which the holder of a lock leads. Created by `Client.election`.
 
     Examples:
         >>> import asyncio
@@ -192,12 +191,12 @@ class Election:
     __slots__ = ("_client", "_lock")
 
     def __init__(self, client: Client, lock: Lock) -> None:
-        """Made by `Client.election` only."""
+        """Not for direct use: call `Client.election`."""
         self._client = client
         self._lock = lock
 
     def campaign(self, timeout: Duration | None = None) -> Entering[Lease]:
-        """Waits until this candidate leads. Await the call, or enter it by `async with`.
+        """Waits until this candidate leads. Await the call, or use it in `async with`.
 
         The candidate leads for as long as it holds the lease. It is notified of a loss before
         another one leads: `Lease.on_lost`, `Lease.check`.
@@ -206,7 +205,7 @@ class Election:
             timeout: The longest wait in seconds. Default: no limit.
 
         Raises:
-            FencelockError: As `Lock.acquire`.
+            FencelockError: The same errors as `Lock.acquire`.
         """
         return self._lock.acquire(timeout)
 
@@ -214,24 +213,24 @@ class Election:
         """Returns the current leader; None if there is none.
 
         Raises:
-            FencelockError: As `Client.inspect`.
+            FencelockError: The same errors as `Client.inspect`.
         """
         holders = (await self._client.inspect(self._lock.name)).holders
         return holders[0] if holders else None
 
 
 Job = Callable[[], object] | Callable[[Lease], object]
-"""A function, async or not, that is called with the lease, if it needs an argument."""
+"""The job of `Client.once`: a plain or async function that takes the lease, or no argument."""
 
 
 async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
-    """Runs a job, unless it was done. Returns whether the job ran here."""
-    callback(job, "the job", may_be="a coroutine function")
+    """Runs a job under its lock, unless it is already done. Returns whether the job ran here."""
+    check_callback(job, "the job", allow="a coroutine function")
     async with lock.acquire(timeout) as lease:
         if lease._native.is_done:
             return False
-        answer = job(*arguments(job, lease))
-        if inspect.isawaitable(answer):
-            await answer
-        await outcome(lease._native.begin_mark_done)
+        result = job(*job_arguments(job, lease))
+        if inspect.isawaitable(result):
+            await result
+        await run_operation(lease._native.begin_mark_done)
     return True

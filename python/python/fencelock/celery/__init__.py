@@ -18,7 +18,7 @@ from celery.exceptions import Retry
 from kombu.utils import json
 
 from fencelock import _events, _native, _servers
-from fencelock._options import Duration, seconds, time_to_wait
+from fencelock._options import Duration, timeout_seconds, to_seconds
 from fencelock._redis_clients import NO_TLS
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError, LockLostError, NotHeldError, UnavailableError
@@ -30,7 +30,9 @@ __all__ = ["LockedTask"]
 WhenLocked: TypeAlias = Literal["skip", "retry", "wait"]
 
 _leases: ContextVar[tuple[tuple[LockedTask, Lease], ...]] = ContextVar("fencelock", default=())
-"""The caller's running tasks, the innermost first. All threads of a worker share a task object."""
+"""The running tasks and their leases, innermost first. A task object can't store its lease, as all
+threads of a worker share it.
+"""
 
 
 class LockedTask(celery.Task):  # type: ignore[misc]
@@ -40,7 +42,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     A lost lease does not change the task's result: call `self.lease.check()`, or use its fence.
 
     Attributes:
-        unique_on: The names of the arguments that tell locks apart; `[]` for one lock. Default:
+        unique_on: The names of the arguments that identify the lock; `[]` for one lock. Default:
             all arguments.
         lock_name: A name with arguments, such as `"customer-{customer}"`, which other tasks and
             programs can share. Default: the task's name, and a hash of the arguments.
@@ -62,7 +64,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     lock_ttl: Duration = _native.DEFAULT_TTL
     lock_client: Client | None = None
 
-    _refused_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")
+    _rejected_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         """Checks the options. Celery calls this once for each task.
@@ -72,30 +74,30 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         """
         super().__init__(*args, **kwargs)
         self._parameters = inspect.signature(self.run)
-        seconds(self.lock_countdown, "lock_countdown")
-        seconds(self.lock_ttl, "lock_ttl")
-        time_to_wait(self.lock_timeout)
+        to_seconds(self.lock_countdown, "lock_countdown")
+        to_seconds(self.lock_ttl, "lock_ttl")
+        timeout_seconds(self.lock_timeout)
         if self.when_locked not in ("skip", "retry", "wait"):
-            self._refuse(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
+            self._reject(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
         if self.lock_client is not None and not isinstance(self.lock_client, Client):
-            self._refuse("give as lock_client what fencelock.connect(lazy=True) returns")
-        if unknown := set(self._chosen() or ()) - self._parameters.parameters.keys():
-            self._refuse(f"it has no parameter {min(unknown)!r}; correct unique_on")
-        for option in self._refused_options:
+            self._reject("give as lock_client what fencelock.connect(lazy=True) returns")
+        if unknown := set(self._key_arguments() or ()) - self._parameters.parameters.keys():
+            self._reject(f"it has no parameter {min(unknown)!r}; correct unique_on")
+        for option in self._rejected_options:
             if getattr(self, option, None) is not None:
-                self._refuse(f"{option} is about queued tasks; use unique_on and when_locked")
+                self._reject(f"{option} is about queued tasks; use unique_on and when_locked")
 
-    def _refuse(self, why: str) -> NoReturn:
+    def _reject(self, why: str) -> NoReturn:
         raise InvalidArgumentError(f"task {self.name}: {why}")
 
-    def _chosen(self) -> Sequence[str] | None:
-        """Returns the names of the arguments that tell locks apart; None for all."""
+    def _key_arguments(self) -> Sequence[str] | None:
+        """Returns the names of the arguments that identify the lock; None for all."""
         return [self.unique_on] if isinstance(self.unique_on, str) else self.unique_on
 
     def _default_client(self) -> Client:
         if not os.environ.get(_native.URL_VARIABLE):
-            self._refuse("it has no server; set lock_client or FENCELOCK_URL, in tests to memory:")
-        return _servers.shared(Client, _servers.resolve(None, NO_TLS))
+            self._reject("it has no server; set lock_client or FENCELOCK_URL, in tests to memory:")
+        return _servers.shared_client(Client, _servers.resolve(None, NO_TLS))
 
     @property
     def lease(self) -> Lease:
@@ -112,17 +114,17 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         )
 
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
-        """Describes the lock of a call. A subclass can return another one, such as a semaphore.
+        """Returns the lock for a call. A subclass can return another one, such as a semaphore.
 
         Raises:
             InvalidArgumentError: The arguments give no name, or no server is set.
         """
-        name = self._name_of(args, kwargs)
+        name = self._lock_name_for(args, kwargs)
         client = self.lock_client or self._default_client()
         label = str(self.request.id or "").encode()[:128].decode(errors="ignore")
         return client.lock(name, ttl=self.lock_ttl, label=label)
 
-    def _name_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+    def _lock_name_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         bound = self._parameters.bind(*args, **kwargs)
         bound.apply_defaults()
         arguments = bound.arguments
@@ -130,39 +132,40 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             try:
                 return self.lock_name.format_map(arguments)
             except KeyError as error:
-                self._refuse(f"it has no parameter {error}; correct lock_name")
+                self._reject(f"it has no parameter {error}; correct lock_name")
             except (AttributeError, IndexError, TypeError, ValueError) as error:
-                self._refuse(f"its arguments don't fit lock_name ({error}); correct that")
-        chosen = self._chosen()
-        if chosen is not None:
-            arguments = {name: arguments[name] for name in chosen}
+                self._reject(f"its arguments don't fit lock_name ({error}); correct that")
+        names = self._key_arguments()
+        if names is not None:
+            arguments = {name: arguments[name] for name in names}
         if not arguments:
             return str(self.name)
         try:
             text = json.dumps(arguments, sort_keys=True)  # type: ignore[no-untyped-call]
         except (TypeError, ValueError) as error:
-            text = self._text_without_json(args, kwargs, error)
+            text = self._fallback_key(args, kwargs, error)
         # Arguments can be long or secret, and a name appears in logs.
         return f"{self.name}:{hashlib.sha256(text.encode()).hexdigest()[:32]}"
 
-    def _text_without_json(
+    def _fallback_key(
         self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception
     ) -> str:
-        """Returns the text that stands for arguments which are no JSON."""
-        self._refuse(f"its arguments give no lock name ({error}); set unique_on or lock_name")
+        """Returns the text to hash for arguments that can't be serialized as JSON."""
+        self._reject(f"its arguments give no lock name ({error}); set unique_on or lock_name")
 
     def _takes_lock(self) -> bool:
         return True
 
     def _is_nested(self) -> bool:
-        """Whether the task calls itself. It then still sees the worker's request."""
+        """Whether the task is called from inside itself. `self.request` is then the outer one."""
         return any(task is self for task, _ in _leases.get())
 
     def __call__(self, *args: object, **kwargs: object) -> object:
         """Runs the task under its lock.
 
         Raises:
-            FencelockError: As `Lock.acquire`. With `when_locked="retry"`, an outage is retried.
+            FencelockError: The same errors as `Lock.acquire`. With `when_locked="retry"`, an outage
+                is retried.
         """
         if not self._takes_lock():
             return super().__call__(*args, **kwargs)
@@ -175,7 +178,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
                 result = super().__call__(*args, **kwargs)
                 finished = True
         except LockLostError:
-            # The work is done, and a failure could make somebody repeat it. The log has the loss.
+            # Don't fail a finished task, as it might then be run again. The loss is already logged.
             if not finished:
                 raise
         finally:
@@ -191,34 +194,36 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             lease = lock.try_acquire()
         except UnavailableError as error:
             if self.when_locked == "retry":
-                self._queue_again(error)
+                self._requeue(error)
             raise
         if lease is not None:
             return lease
         if self.when_locked == "retry" or (has_queue and not self._is_duplicate(lock)):
-            self._queue_again(None)
+            self._requeue(None)
         _events.logger.info(
-            "task %s is skipped, as its lock is taken", self.name, extra=_events.about(lock.name)
+            "task %s is skipped, as its lock is taken",
+            self.name,
+            extra=_events.log_extra(lock.name),
         )
         return None
 
     def _is_duplicate(self, lock: Lock) -> bool:
         """Whether another task holds the lock.
 
-        A retry can arrive before its first run has released the lock. A task that is delivered
-        again finds the lease of its killed worker. To skip these would lose their work.
+        A retry can arrive before its first run has released the lock, and a redelivered task finds
+        the lease of its killed worker. Skipping either would lose its work.
         """
         assert isinstance(lock._client, Client)
         holders = lock._client.inspect(lock.name).holders
         return any(not lock.label or holder.label != lock.label for holder in holders)
 
-    def _queue_again(self, error: Exception | None) -> NoReturn:
-        """Does what `retry` does, and leaves `request.retries` to the task's own failures."""
-        countdown = seconds(self.lock_countdown, "lock_countdown")
-        again = self.signature_from_request(countdown=countdown, retries=self.request.retries)
-        again.apply_async()
-        raise Retry(exc=error, when=countdown, sig=again)
+    def _requeue(self, error: Exception | None) -> NoReturn:
+        """Requeues the task like `retry`, but without increasing `request.retries`."""
+        countdown = to_seconds(self.lock_countdown, "lock_countdown")
+        signature = self.signature_from_request(countdown=countdown, retries=self.request.retries)
+        signature.apply_async()
+        raise Retry(exc=error, when=countdown, sig=signature)
 
 
 class _NotRunningError(NotHeldError, AttributeError):
-    """It is an `AttributeError`, too, as mocks and debuggers read all attributes of a task."""
+    """Also an `AttributeError`, as mocks and debuggers read every attribute of a task."""

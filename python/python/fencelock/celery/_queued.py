@@ -1,4 +1,4 @@
-"""The common part of tasks whose duplicates another library keeps out of the queue."""
+"""The base of the celery-once and celery-singleton tasks, which deduplicate queued tasks."""
 
 from __future__ import annotations
 
@@ -13,23 +13,25 @@ from fencelock.errors import InvalidArgumentError
 
 
 class QueuedTask(LockedTask):
-    """A task that has the other library's key from its `delay()` on, and a lease while it runs.
+    """A task that holds the other library's key from `delay()` on, and a lease while it runs.
 
-    That key has no holder that could renew it, so it is not a lease, and stays with the library.
+    No process could renew that key while the task is queued, so it is not a lease, and the other
+    library keeps managing it.
     """
 
     when_locked: WhenLocked = "wait"
-    _refused_options = ()
+    _rejected_options = ()
     _has_warned = False
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         if self.when_locked == "retry":
-            self._refuse('a retry would count as a duplicate; set when_locked to "wait" or "skip"')
+            self._reject('a retry would count as a duplicate; set when_locked to "wait" or "skip"')
 
     def _takes_lock(self) -> bool:
         # The libraries take no lock in a direct call. Eager tasks are mostly tests, in which the
-        # library's backend may be a mock or a file, so they lock only on a server that is named.
+        # library's backend may be a mock or a file, so they lock only on an explicitly configured
+        # server.
         if self.request.called_directly or self._is_nested():
             return False
         if self.lock_client is not None or os.environ.get(_native.URL_VARIABLE):
@@ -37,7 +39,7 @@ class QueuedTask(LockedTask):
         return not self.request.is_eager and self._has_usable_backend()
 
     def _has_usable_backend(self) -> bool:
-        """Whether the library's backend can keep a lease. Otherwise its own key protects alone."""
+        """Whether the library's backend can store a lease. If not, only its own key is used."""
         try:
             self._default_client()
         except InvalidArgumentError as error:
@@ -47,21 +49,21 @@ class QueuedTask(LockedTask):
             return False
         return True
 
-    def _text_without_json(
+    def _fallback_key(
         self, args: Sequence[object], kwargs: Mapping[str, object], error: Exception
     ) -> str:
         return self._library_key(args, kwargs)
 
     def _library_key(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
-        """Returns the library's key of a call."""
+        """Returns the key that the other library uses for a call."""
         raise NotImplementedError
 
     def _is_duplicate(self, lock: object) -> bool:
-        # The library would refuse to queue the task again.
+        # Never requeue the task, as the other library would reject that as a duplicate.
         return True
 
     def _library_backend(self) -> object:
-        """Returns the library's backend."""
+        """Returns the backend object of celery-once or celery-singleton."""
         raise NotImplementedError
 
     def _default_client(self) -> Client:
@@ -69,6 +71,6 @@ class QueuedTask(LockedTask):
             return super()._default_client()
         redis = getattr(self._library_backend(), "redis", None)
         if redis is None:
-            self._refuse("its backend is not Redis; set FENCELOCK_URL or lock_client")
-        server = Server("memory:fakeredis") if is_fake(redis) else _servers.of_client(redis)
-        return _servers.shared(Client, server)
+            self._reject("its backend is not Redis; set FENCELOCK_URL or lock_client")
+        server = Server("memory:fakeredis") if is_fake(redis) else _servers.server_of(redis)
+        return _servers.shared_client(Client, server)

@@ -22,7 +22,7 @@ class QueueOnce(celery_once.QueueOnce, QueuedTask):  # type: ignore[misc]
     A direct call takes no lock. An eager task takes it only with `lock_client` or `FENCELOCK_URL`.
     """
 
-    def _chosen(self) -> Sequence[str] | None:
+    def _key_arguments(self) -> Sequence[str] | None:
         keys: Sequence[str] | None = self.once.get("keys")
         return keys
 

@@ -21,9 +21,9 @@ class Singleton(celery_singleton.Singleton, QueuedTask):  # type: ignore[misc]
     A direct call takes no lock. An eager task takes it only with `lock_client` or `FENCELOCK_URL`.
     """
 
-    def _chosen(self) -> Sequence[str] | None:
+    def _key_arguments(self) -> Sequence[str] | None:
         # For the library, an empty list means all arguments.
-        return super()._chosen() or None
+        return super()._key_arguments() or None
 
     def _library_key(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         return str(self.generate_lock(self.name, args, kwargs))

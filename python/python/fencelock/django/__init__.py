@@ -1,4 +1,4 @@
-"""Django's `cache.lock(...)` on fencelock, by one setting.
+"""Runs Django's `cache.lock(...)` on fencelock, by changing one setting.
 
 - django-redis: `"CLIENT_CLASS": "fencelock.django.redis.DefaultClient"`
 - django-valkey: `"CLIENT_CLASS": "fencelock.django.valkey.DefaultClient"`

@@ -1,13 +1,14 @@
-"""Makes our lock of the one that a cache has described, so server and key stay the cache's."""
+"""Converts a cache's own lock to a drop-in, so that the server and the key stay the cache's."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
-from fencelock._drop_in.base import Base
+from fencelock._drop_in.base import DropInBase
 
-LockT = TypeVar("LockT", bound=Base[Any])
+LockT = TypeVar("LockT", bound=DropInBase[Any])
 
 _OPTIONS: Final = (
     "timeout",
@@ -19,15 +20,20 @@ _OPTIONS: Final = (
 )
 
 
-def keywords(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the lock's keywords that a cache's settings give."""
+def drop_in_options(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the drop-in's keyword arguments from a cache's settings."""
     return {
         "client": settings.get("FENCELOCK_CLIENT"),
         "renew": settings.get("FENCELOCK_RENEW", False),
     }
 
 
-def replaced(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
-    """Returns a lock of this class with the same client, name and options."""
+def to_drop_in(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
+    """Returns a lock of class `kind` with the client, name and options of `lock`.
+
+    A lock of a custom class is returned unchanged, as its methods must still run.
+    """
+    if type(lock) is not sys.modules[kind._library + kind._lock_module].Lock:
+        return cast("LockT", lock)
     options = {name: getattr(lock, name) for name in _OPTIONS if hasattr(lock, name)}
-    return kind(getattr(lock, kind._library), lock.name, **keywords(settings), **options)
+    return kind(getattr(lock, kind._library), lock.name, **drop_in_options(settings), **options)

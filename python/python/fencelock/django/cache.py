@@ -6,7 +6,7 @@ from typing import Any
 
 from django.core.cache.backends import redis
 
-from fencelock.django._locks import keywords
+from fencelock.django._locks import drop_in_options
 from fencelock.redis import Lock
 
 __all__ = ["RedisCache"]
@@ -18,17 +18,17 @@ class RedisCache(redis.RedisCache):
     def __init__(self, server: str | list[str], params: dict[str, Any]) -> None:
         """Takes the cache's `LOCATION` and settings. Django calls it."""
         super().__init__(server, params)
-        self._fencelock = keywords(params)
+        self._lock_options = drop_in_options(params)
 
     def lock(self, key: str, version: int | None = None, *args: Any, **options: Any) -> Lock:
-        """Describes a lock on the cache's first server. Nothing is sent.
+        """Creates a lock object for the cache's first server, without contacting it.
 
         Args:
             key: The lock's name. It gets the cache's prefix and version, as any other key.
             version: The key's version. Default: the cache's `VERSION`.
             args: The arguments of redis-py's `Lock` after the name, such as `timeout`.
-            options: The same by name.
+            options: The keyword arguments of redis-py's `Lock`.
         """
         key = self.make_and_validate_key(key, version=version)
-        theirs = self._cache.get_client(key, write=True)
-        return Lock(theirs, key, *args, **(self._fencelock | options))
+        library_client = self._cache.get_client(key, write=True)
+        return Lock(library_client, key, *args, **(self._lock_options | options))

@@ -6,21 +6,21 @@ from typing import Any
 
 from django_redis import client
 
-from fencelock.django._locks import replaced
+from fencelock.django._locks import to_drop_in
 from fencelock.redis import Lock
 
 __all__ = ["DefaultClient", "HerdClient", "LockMixin", "SentinelClient", "ShardClient"]
 
 
 class LockMixin:
-    """The first base of a `CLIENT_CLASS` of your own."""
+    """Adds fencelock's locks to a custom `CLIENT_CLASS`. List it as the first base."""
 
     _params: dict[str, Any]
 
     def lock(self, *args: Any, **options: Any) -> Lock:
-        """Describes a lock, with the arguments of django-redis. Nothing is sent."""
-        theirs: Any = super()
-        return replaced(theirs.lock(*args, **options), Lock, self._params)
+        """Creates a lock object from django-redis's arguments, without contacting the server."""
+        parent: Any = super()
+        return to_drop_in(parent.lock(*args, **options), Lock, self._params)
 
 
 class DefaultClient(LockMixin, client.DefaultClient):

@@ -6,10 +6,8 @@ from typing import Any
 
 from django_valkey import client
 from django_valkey.async_cache.client import default
-from valkey.asyncio.lock import Lock as TheirAsyncLock
-from valkey.lock import Lock as TheirLock
 
-from fencelock.django._locks import replaced
+from fencelock.django._locks import to_drop_in
 from fencelock.valkey import Lock
 from fencelock.valkey.asyncio import Lock as AsyncLock
 
@@ -17,29 +15,27 @@ __all__ = ["AsyncDefaultClient", "AsyncLockMixin", "DefaultClient", "LockMixin",
 
 
 class LockMixin:
-    """The first base of any other synchronous `CLIENT_CLASS`."""
+    """Adds fencelock's locks to a custom synchronous `CLIENT_CLASS`. List it as the first base."""
 
     _params: dict[str, Any]
 
     def get_lock(self, *args: Any, **options: Any) -> Any:
-        """Describes a lock, with the arguments of django-valkey. A `lock_class` stays as it is."""
-        theirs: Any = super()
-        lock = theirs.get_lock(*args, **options)
-        return replaced(lock, Lock, self._params) if type(lock) is TheirLock else lock
+        """Creates a lock object from django-valkey's arguments. A custom `lock_class` is kept."""
+        parent: Any = super()
+        return to_drop_in(parent.get_lock(*args, **options), Lock, self._params)
 
     lock = get_lock
 
 
 class AsyncLockMixin:
-    """The first base of any other asynchronous `CLIENT_CLASS`."""
+    """Adds fencelock's locks to a custom asynchronous `CLIENT_CLASS`. List it as the first base."""
 
     _params: dict[str, Any]
 
     async def get_lock(self, *args: Any, **options: Any) -> Any:
-        """Describes a lock, with the arguments of django-valkey. A `lock_class` stays as it is."""
-        theirs: Any = super()
-        lock = await theirs.get_lock(*args, **options)
-        return replaced(lock, AsyncLock, self._params) if type(lock) is TheirAsyncLock else lock
+        """Creates a lock object from django-valkey's arguments. A custom `lock_class` is kept."""
+        parent: Any = super()
+        return to_drop_in(await parent.get_lock(*args, **options), AsyncLock, self._params)
 
     lock = aget_lock = get_lock
 

@@ -1,23 +1,24 @@
 """The interface of the package filelock, with a fair queue and fencing tokens.
 
-A holder has two locks: a lease in a `file:` store, and then the system's lock on the lock file,
-which filelock takes, too. So both packages exclude each other, as do users of different stores.
-Waiters of one store are served in turn, without polling.
+A holder takes two locks: a lease in a `file:` store, and then the operating system's lock on the
+lock file, which filelock takes, too. So both packages exclude each other, as do users of different
+stores. Waiters of one store are served in order, without polling.
 
-The store is the user's own, unless `FENCELOCK_URL` is a `file:` or `memory:` URL. If it can't
-be used, as without a home, a holder has only the system's lock, and no fencing token.
+The store is the user's default one, unless `FENCELOCK_URL` is a `file:` or `memory:` URL. If it
+can't be used, such as without a home directory, a holder has only the operating system's lock, and
+no fencing token.
 """
 
 from typing import TYPE_CHECKING
 
 from fencelock.filelock._base import BaseFileLock
-from fencelock.filelock._blocking import AcquireReturnProxy, FileLock
+from fencelock.filelock._sync import AcquireReturnProxy, FileLock
 from fencelock.filelock._waits import Timeout
 
 __all__ = ["AcquireReturnProxy", "AsyncFileLock", "BaseFileLock", "FileLock", "Timeout"]
 
 if TYPE_CHECKING:
-    from fencelock.filelock._awaiting import AsyncFileLock
+    from fencelock.filelock._async import AsyncFileLock
 else:
 
     def __getattr__(name: str) -> object:
@@ -26,6 +27,6 @@ else:
             raise AttributeError(
                 f"module 'fencelock.filelock' has no attribute {name!r}; import it from filelock"
             )
-        from fencelock.filelock._awaiting import AsyncFileLock
+        from fencelock.filelock._async import AsyncFileLock
 
         return AsyncFileLock

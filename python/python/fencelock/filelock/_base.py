@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from weakref import WeakValueDictionary, finalize
 
 from fencelock import _forks
-from fencelock._scopes import here
-from fencelock._shared import ClientBase, LeaseBase
+from fencelock._base import ClientBase, LeaseBase
+from fencelock._scopes import CallerId, current_caller
 from fencelock.errors import (
     FencelockError,
     InvalidArgumentError,
@@ -25,37 +25,40 @@ from fencelock.errors import (
 )
 from fencelock.filelock import _holds, _system
 from fencelock.filelock._holds import Hold
-from fencelock.filelock._waits import Wait, flag, interval, number
+from fencelock.filelock._waits import Deadline, check_blocking, to_interval, to_seconds
 
 UNSET: Final = -1
 """The mode that leaves a new file's permissions to the umask."""
 
 _singletons: WeakValueDictionary[tuple[type, str], BaseFileLock] = WeakValueDictionary()
-_making = threading.RLock()
+_singleton_mutex = threading.RLock()
+"""Guards the creation of singletons."""
 
 
 @_forks.after_fork
-def _forget() -> None:
-    global _making
-    _making = threading.RLock()
+def _after_fork() -> None:
+    global _singleton_mutex
+    _singleton_mutex = threading.RLock()
 
 
-class _Singletons(ABCMeta):
-    """Returns one object for each path, if `is_singleton` is given."""
+class _SingletonMeta(ABCMeta):
+    """A metaclass that returns one object for each path if `is_singleton` is set."""
 
-    if not TYPE_CHECKING:  # A checker reads the arguments from `__init__`.
+    if not TYPE_CHECKING:  # Type checkers should take the signature from `__init__`.
 
         def __call__(cls, *args: Any, **options: Any) -> Any:  # noqa: ANN401
             if not options.get("is_singleton"):
                 return super().__call__(*args, **options)
             given = _arguments(cls, args, options)
             key = cls, _holds.resolve(os.fspath(args[0] if args else options["lock_file"]))
-            with _making:
+            with _singleton_mutex:
                 lock = _singletons.get(key)
                 if lock is None or not lock._is_for(key[1]):
                     lock = super().__call__(*args, **options)
-                    lock._made_with, _singletons[key] = given, lock
-            if differing := [name for name in given if given[name] != lock._made_with.get(name)]:
+                    lock._init_arguments, _singletons[key] = given, lock
+            if differing := [
+                name for name in given if given[name] != lock._init_arguments.get(name)
+            ]:
                 raise InvalidArgumentError(
                     f"the singleton of {key[1]!r} exists with other values of "
                     f"{', '.join(differing)}; give the same arguments"
@@ -74,7 +77,7 @@ def _arguments(kind: type, args: tuple[object, ...], options: dict[str, object])
         elif parameter.kind is parameter.VAR_POSITIONAL:
             given[name] = given[name][1:] if "lock_file" not in given else given[name]
     given.pop("lock_file", None)
-    if "timeout" in given and not 0 <= number(given["timeout"], "timeout") < math.inf:
+    if "timeout" in given and not 0 <= to_seconds(given["timeout"], "timeout") < math.inf:
         given["timeout"] = -1
     return given
 
@@ -87,18 +90,18 @@ class State:
         self.blocking = blocking
         self.poll_interval = poll_interval
         self.hold: Hold | None = None
-        self.releasing = 0
-        """The process in which a release is under way; 0 for none."""
-        # One caller at a time acquires, and the others then share its hold. A forked child makes
-        # its own mutex, as it may have inherited a locked one.
-        self.gates: dict[int, Any] = {}
+        self.releasing_pid = 0
+        """The id of the process in which a release is in progress; 0 for none."""
+        # The mutex that lets one caller at a time acquire; the others then share its hold. Keyed by
+        # process id, as a forked child may have inherited a locked mutex.
+        self.mutexes: dict[int, Any] = {}
 
 
 class _ThreadState(State, threading.local):
-    """The state of the calling thread."""
+    """A `State` with separate values for each thread."""
 
 
-class BaseFileLock(metaclass=_Singletons):
+class BaseFileLock(metaclass=_SingletonMeta):
     """A reentrant lock on a file, as in filelock. It is released when it is garbage-collected.
 
     Args:
@@ -108,22 +111,23 @@ class BaseFileLock(metaclass=_Singletons):
         thread_local: Whether each thread acquires for itself. Otherwise threads share the hold.
         blocking: False makes one attempt.
         is_singleton: Whether all such calls for one path return the same object.
-        poll_interval: The seconds between looks at a holder outside the store. Default 0.05.
-        lifetime: Without effect, with a warning, as in filelock's `FileLock`.
+        poll_interval: The seconds between attempts while a holder outside the store has the file.
+            Default 0.05.
+        lifetime: Ignored with a warning, as in filelock's `FileLock`.
         context_error_policy: Only `"chain"`.
         close_error_policy: Only `"default"` or `"suppress"`.
-        fallback_to_soft: Without effect: a file system without locks raises an `OSError`.
-        preserve_lock_file: Without effect: the file is always kept.
+        fallback_to_soft: Ignored: a file system without locks raises an `OSError`.
+        preserve_lock_file: Ignored: the file is always kept.
         on_acquired: A function that is called with the descriptor of the locked file.
-        client: The client whose store has the queue and the fencing tokens. Its errors are raised,
-            while a default store that can't be used leaves the system's lock alone.
+        client: The client whose store provides the queue and the fencing tokens. Its errors are
+            raised. In contrast, if the default store fails, only the file is locked.
 
     Raises:
         TypeError: An argument has a wrong type.
         ValueError: An argument can't be used.
     """
 
-    _client_kind: ClassVar[type[ClientBase]]
+    _client_class: ClassVar[type[ClientBase]]
 
     def __init__(
         self,
@@ -143,21 +147,22 @@ class BaseFileLock(metaclass=_Singletons):
         on_acquired: Callable[[int], object] | None = None,
         client: ClientBase | None = None,
     ) -> None:
-        """Describes the lock. No file is opened."""
+        """Creates the lock object, without opening the file."""
         self._holds: set[Hold] = set()
-        # Unlike `__del__`, this runs when no other thread can get the singleton any more.
+        # Unlike `__del__`, a finalizer runs only when no other thread can get the singleton any
+        # more.
         finalize(self, _holds.free, self._holds, of_live_threads=True).atexit = False
         if context_error_policy != "chain":
             raise InvalidArgumentError("context_error_policy must be 'chain'; leave it out")
         if close_error_policy not in ("default", "suppress"):
             raise InvalidArgumentError("close_error_policy must be 'default' or 'suppress'")
-        if client is not None and not isinstance(client, self._client_kind):
-            raise InvalidArgumentError(f"client must be a {self._client_kind._title}")
+        if client is not None and not isinstance(client, self._client_class):
+            raise InvalidArgumentError(f"client must be a {self._client_class._display_name}")
         self._lock_file = os.fspath(lock_file)
-        self._mode = _checked_mode(mode)
+        self._mode = _check_mode(mode)
         self._client = client
         self._state = (_ThreadState if thread_local else State)(
-            number(timeout, "timeout"), flag(blocking), interval(poll_interval)
+            to_seconds(timeout, "timeout"), check_blocking(blocking), to_interval(poll_interval)
         )
         self.is_singleton = is_singleton
         self.lifetime = lifetime
@@ -188,12 +193,14 @@ class BaseFileLock(metaclass=_Singletons):
 
     @property
     def timeout(self) -> float:
-        """The default of the longest wait, in seconds; negative: no limit."""
+        """The default timeout of `acquire` in seconds; negative for no limit."""
         return self._state.timeout
 
     @timeout.setter
     def timeout(self, value: float | str) -> None:
-        self._state.timeout = number(float(value) if isinstance(value, str) else value, "timeout")
+        self._state.timeout = to_seconds(
+            float(value) if isinstance(value, str) else value, "timeout"
+        )
 
     @property
     def blocking(self) -> bool:
@@ -202,26 +209,26 @@ class BaseFileLock(metaclass=_Singletons):
 
     @blocking.setter
     def blocking(self, value: bool) -> None:
-        self._state.blocking = flag(value)
+        self._state.blocking = check_blocking(value)
 
     @property
     def poll_interval(self) -> float:
-        """The seconds between looks at a holder outside the store."""
+        """The seconds between attempts while a holder outside the store has the file."""
         return self._state.poll_interval
 
     @poll_interval.setter
     def poll_interval(self, value: float) -> None:
-        self._state.poll_interval = interval(value)
+        self._state.poll_interval = to_interval(value)
 
     @property
     def lifetime(self) -> float | None:
-        """Always None: the lock ends with its process, and not by its age."""
+        """Always None: the lock ends with its process, and never expires."""
         return None
 
     @lifetime.setter
     def lifetime(self, value: float | None) -> None:
         if value is not None:
-            interval(value, "lifetime")
+            to_interval(value, "lifetime")
             warnings.warn("lifetime is ignored, as the lock ends with its process", stacklevel=2)
 
     @property
@@ -254,42 +261,46 @@ class BaseFileLock(metaclass=_Singletons):
         return hold.lease.fence
 
     def _is_for(self, path: str) -> bool:
-        """Whether this is the lock of a path. A relative one changes with the directory."""
+        """Whether this object locks `path`. A relative `lock_file` moves with `chdir`."""
         held = any(hold.path == path for hold in self._holds.copy())
         return held or _holds.resolve(self._lock_file) == path
 
-    def _gate(self, kind: Callable[[], object]) -> Any:  # noqa: ANN401 -- a mutex of this kind
-        return self._state.gates.setdefault(os.getpid(), kind())
+    def _get_mutex(self, kind: Callable[[], object]) -> Any:  # noqa: ANN401 -- a mutex of this kind
+        return self._state.mutexes.setdefault(os.getpid(), kind())
 
-    def _wait(
+    def _make_deadline(
         self,
         timeout: float | None,
         poll_interval: float | None,
         blocking: bool | None,
         cancel_check: Callable[[], bool] | None,
-    ) -> Wait:
-        limit = self.timeout if timeout is None else number(timeout, "timeout")
-        pause = self.poll_interval if poll_interval is None else interval(poll_interval)
-        waits = self.blocking if blocking is None else flag(blocking)
-        return Wait(self._lock_file, limit if waits else 0, pause, cancel_check)
+    ) -> Deadline:
+        limit = self.timeout if timeout is None else to_seconds(timeout, "timeout")
+        pause = self.poll_interval if poll_interval is None else to_interval(poll_interval)
+        waits = self.blocking if blocking is None else check_blocking(blocking)
+        return Deadline(self._lock_file, limit if waits else 0, pause, cancel_check)
 
-    def _enter_again(self) -> bool:
-        """Counts one more acquire, if the lock is held."""
+    def _try_reenter(self) -> bool:
+        """Increments the count of a reentrant acquire. Returns False if the lock is not held."""
         hold = self._state.hold
         if hold is None or not hold.count:
             return False
         hold.count += 1
         return True
 
-    def _path(self, wait: Wait) -> str:
-        """Returns the path to lock, and makes its folder.
+    def _prepare_path(self, deadline: Deadline) -> str:
+        """Returns the resolved path to lock, and creates its directory.
 
         Raises:
             WouldDeadlockError: The caller would wait for itself, without a limit.
         """
         path = _holds.resolve(self._lock_file)
         hold = _holds.held.get(path)
-        if hold is not None and wait.is_endless() and hold.place == here():
+        if (
+            hold is not None
+            and deadline.is_unbounded()
+            and self._is_blocked_by_caller(hold.caller_id)
+        ):
             raise WouldDeadlockError(
                 f"Deadlock: this thread or task holds {self._lock_file!r} by another object; "
                 "use one object, or is_singleton=True",
@@ -300,33 +311,45 @@ class BaseFileLock(metaclass=_Singletons):
             os.makedirs(folder, exist_ok=True)
         return path
 
-    def _do_without_store(self, error: FencelockError) -> None:
-        """Raises the store's error, unless the system's lock alone may serve."""
+    def _is_blocked_by_caller(self, caller_id: CallerId) -> bool:
+        """Whether the holder `caller_id` can't run while the current caller waits."""
+        return caller_id == current_caller()
+
+    def _store_lock(self, name: str) -> Any:  # noqa: ANN401 -- a `Lock` of `_client_class`
+        """Returns the lock of this name in the given client's store, or in the default store."""
+        client: Any = self._client or _holds.default_client(self._client_class)
+        lock = client.lock(name)
+        return _holds.without_retries(lock) if self._client is None else lock
+
+    def _handle_store_error(self, error: FencelockError) -> None:
+        """Logs a failure of the default store, which is optional. Raises any other error."""
         if self._client is not None or isinstance(error, WouldDeadlockError):
             raise error
-        _holds.log_failure(error)
+        # The default store's client is closed only when the program ends, which is no failure.
+        if error.kind != "closed":
+            _holds.log_failure(error)
 
-    def _try_file(self, path: str, lease: LeaseBase | None) -> bool:
+    def _try_lock_file(self, path: str, lease: LeaseBase | None) -> bool:
         """Locks the file, under a lease if there is one. Returns whether the lock is now held."""
         descriptor = _system.try_lock(path, self._mode)
         if descriptor is None:
             return False
         if lease is not None and not lease.is_held():
-            # A later lease may have had the file meanwhile, and fencing tokens must not fall.
+            # A later holder may have had the file meanwhile, and fencing tokens must not decrease.
             _system.unlock(descriptor)
             return False
-        hold = self._state.hold = Hold(path, lease, descriptor, here())
+        hold = self._state.hold = Hold(path, lease, descriptor, current_caller())
         self._holds.add(hold)
         if self.on_acquired is not None:
             try:
                 self.on_acquired(descriptor)
             except BaseException:
-                self._leave(force=True)
+                self._decrement(force=True)
                 raise
         return True
 
-    def _leave(self, force: bool) -> LeaseBase | None:
-        """Counts a release. The last one unlocks the file, and returns the lease to release."""
+    def _decrement(self, force: bool) -> LeaseBase | None:
+        """Decrements the count. At zero, unlocks the file and returns the lease to release."""
         if force and self.is_thread_local():
             _holds.free(self._holds, of_live_threads=False)
         hold = self._state.hold
@@ -342,24 +365,24 @@ class BaseFileLock(metaclass=_Singletons):
 
 
 class _NotLockedError(NotHeldError, AttributeError):
-    """It is an `AttributeError`, too, as mocks and debuggers read all attributes of a lock."""
+    """Also an `AttributeError`, as mocks and debuggers read every attribute of a lock."""
 
 
 class _NoStoreError(UnsupportedError, AttributeError):
-    """It is an `AttributeError` for the same reason."""
+    """Also an `AttributeError`, as mocks and debuggers read every attribute of a lock."""
 
 
-def count_as_filelocks(kind: type) -> None:
-    """Lets `isinstance` take a class for filelock's of the same name, and so for its bases."""
+def register_with_filelock(kind: type) -> None:
+    """Registers `kind` as a virtual subclass of filelock's class of that name, for `isinstance`."""
     with contextlib.suppress(ImportError):
         import filelock
 
-        theirs = getattr(filelock, kind.__name__, None)
-        if isinstance(theirs, ABCMeta):
-            theirs.register(kind)
+        original = getattr(filelock, kind.__name__, None)
+        if isinstance(original, ABCMeta):
+            original.register(kind)
 
 
-def _checked_mode(mode: int) -> int | None:
+def _check_mode(mode: int) -> int | None:
     if isinstance(mode, bool) or not isinstance(mode, int):
         raise TypeError(f"mode must be an int, not {type(mode).__name__}")
     if mode == UNSET:

@@ -1,4 +1,4 @@
-"""A lock file that this process holds: by the system's lock, and by a lease if it has a store."""
+"""The lock files that this process holds, and the store that provides their leases."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import threading
 from typing import Any, TypeVar
 
 from fencelock import _events, _native, _servers
+from fencelock._base import ClientBase, LeaseBase, LockBase
 from fencelock._redis_clients import Server
-from fencelock._scopes import Place
-from fencelock._shared import ClientBase, LeaseBase, LockBase
+from fencelock._scopes import CallerId
 from fencelock.errors import FencelockError
 from fencelock.filelock import _system
 
@@ -22,60 +22,62 @@ LockT = TypeVar("LockT", bound=LockBase[Any])
 held: dict[str, Hold] = {}
 """The holds of this process, by their paths."""
 
-_logged: set[str] = set()
-"""The URLs of the stores whose failure the log has."""
+_logged_urls: set[str] = set()
+"""The URLs of the stores whose failure has been logged."""
 
 
 def _store_url() -> str:
-    """A server is not used, as a path belongs to one machine."""
+    """Returns the default store's URL. It is never a server, as a path is local to one machine."""
     url = os.environ.get(_native.URL_VARIABLE, "")
     return url if url.startswith(("file:", "memory:")) else "file:"
 
 
 def default_client(kind: type[ClientT]) -> ClientT:
-    """Returns the client of the store."""
-    return _servers.shared(kind, Server(_store_url()))
+    """Returns the shared client of the default store."""
+    return _servers.shared_client(kind, Server(_store_url()))
 
 
 def without_retries(lock: LockT) -> LockT:
-    """Makes a new lock fail at once if its store can't be used."""
+    """Changes a newly created lock to fail at once if its store can't be used."""
     lock._native = lock._native.for_drop_in(None, None, 0, None)
     return lock
 
 
 def log_failure(error: FencelockError) -> None:
     """Logs once that the store can't be used. It is a warning only if the user chose the store."""
-    if (url := _store_url()) not in _logged:
-        _logged.add(url)
+    if (url := _store_url()) not in _logged_urls:
+        _logged_urls.add(url)
         _events.logger.log(
             logging.INFO if url == "file:" else logging.WARNING,
             "FileLock uses the system's lock alone, without a queue and fencing tokens: %s",
             error,
-            extra=_events.about(error.lock),
+            extra=_events.log_extra(error.lock),
         )
 
 
 def resolve(lock_file: str) -> str:
-    """Returns one path for all spellings. A link at its end stays, and is refused later."""
+    """Returns the canonical path. A final symlink is not followed, and opening it fails later."""
     folder, name = os.path.split(lock_file)
     return os.path.normcase(os.path.join(os.path.realpath(folder), name)) if name else lock_file
 
 
 def lock_name(path: str) -> str:
-    """Returns the name of a path's lock: the path itself, if a name can hold it."""
+    """Returns the lock name for a path: the path itself if it fits, otherwise its hash."""
     raw = os.fsencode(path)
     fits = len(raw) <= 400 and path.isprintable()
     return f"filelock:{path if fits else hashlib.sha256(raw).hexdigest()}"
 
 
 class Hold:
-    """The system's lock keeps others out, also after a long pause has ended the lease."""
+    """A locked file and its lease. The file lock excludes others even after the lease expires."""
 
-    def __init__(self, path: str, lease: LeaseBase | None, descriptor: int, place: Place) -> None:
+    def __init__(
+        self, path: str, lease: LeaseBase | None, descriptor: int, caller_id: CallerId
+    ) -> None:
         self.path = path
         self.lease = lease
         self.descriptor = descriptor
-        self.place = place
+        self.caller_id = caller_id
         self.thread = threading.current_thread()
         self.count = 1
         held[path] = self
@@ -88,17 +90,18 @@ class Hold:
         try:
             _system.unlock(self.descriptor)
         except BaseException:
-            # After Ctrl-C, the caller does not get to release the lease.
+            # After Ctrl-C, the caller won't reach its release of the lease.
             if self.lease is not None:
                 self.lease._native.give_back()
             raise
 
 
 def free(holds: set[Hold], *, of_live_threads: bool) -> None:
-    """Frees holds that their threads can't release any more."""
+    """Frees the holds of ended threads, or all holds with `of_live_threads`."""
     for hold in holds.copy():
         if of_live_threads or not hold.thread.is_alive():
-            # Only one caller can remove a hold. A lost lease has done no harm.
+            # If several threads free a hold at once, `remove` succeeds for one and raises
+            # `KeyError` for the rest. A lost lease is harmless.
             with contextlib.suppress(KeyError, FencelockError):
                 holds.remove(hold)
                 if hold.count:
@@ -107,8 +110,8 @@ def free(holds: set[Hold], *, of_live_threads: bool) -> None:
                         hold.lease._native.release()
 
 
-def _forget() -> None:
-    """Closes a child's copies, which would keep the files locked after the parent's death."""
+def _after_fork() -> None:
+    """Closes the inherited descriptors, which would keep the files locked after the parent dies."""
     for hold in held.values():
         hold.count = 0
         with contextlib.suppress(OSError):
@@ -117,4 +120,4 @@ def _forget() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget)
+    os.register_at_fork(after_in_child=_after_fork)

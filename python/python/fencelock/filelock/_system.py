@@ -1,4 +1,4 @@
-"""The system's lock on a file, as filelock takes it: `flock`, or the first byte on Windows."""
+"""The operating system's file lock, as filelock takes it: `flock`, or byte 0 on Windows."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import sys
 if sys.platform == "win32":
     import msvcrt
 
-    _FLAGS = os.O_RDWR
+    _OPEN_FLAGS = os.O_RDWR
 
     def _lock(descriptor: int) -> None:
         msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
@@ -21,8 +21,8 @@ if sys.platform == "win32":
 else:
     import fcntl
 
-    # In a shared folder, another user could plant a link to a file of ours.
-    _FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK
+    # In a shared directory, another user could plant a symlink to one of this user's files.
+    _OPEN_FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK
 
     def _lock(descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -44,7 +44,7 @@ def try_lock(path: str, mode: int | None) -> int | None:
     try:
         with contextlib.suppress(BlockingIOError, PermissionError):
             _lock(descriptor)
-            # Some holders delete the file. The lock on a deleted file excludes nobody.
+            # Some holders delete the file, and a lock on a deleted file excludes no other process.
             locked = os.fstat(descriptor).st_nlink > 0
     finally:
         if not locked:
@@ -53,20 +53,22 @@ def try_lock(path: str, mode: int | None) -> int | None:
 
 
 def _open(path: str, mode: int | None) -> int | None:
-    """Opens or creates the file; None if another process is in the way at this moment."""
+    """Opens or creates the file. Returns None if another process interferes; the caller retries."""
     try:
-        return os.open(path, _FLAGS)
+        return os.open(path, _OPEN_FLAGS)
     except BlockingIOError:
         return None
     except FileNotFoundError:
         pass
     try:
-        descriptor = os.open(path, _FLAGS | os.O_CREAT | os.O_EXCL, 0o666 if mode is None else mode)
+        descriptor = os.open(
+            path, _OPEN_FLAGS | os.O_CREAT | os.O_EXCL, 0o666 if mode is None else mode
+        )
     except FileExistsError:
         return None
     try:
         if mode is not None and sys.platform != "win32":
-            # The umask has removed bits. Some file systems refuse modes.
+            # Restore the bits that the umask removed. Some file systems reject `fchmod`.
             with contextlib.suppress(PermissionError):
                 os.fchmod(descriptor, mode)
     except BaseException:
@@ -77,7 +79,7 @@ def _open(path: str, mode: int | None) -> int | None:
 
 def unlock(descriptor: int) -> None:
     """Unlocks and closes the file. It is not deleted, as a waiter may have opened it."""
-    # Each of the two calls frees the lock, so a failure of one does no harm.
+    # Either call frees the lock, so it is harmless if one fails.
     with contextlib.suppress(OSError):
         try:
             _unlock(descriptor)

@@ -1,4 +1,4 @@
-"""The limits of one acquire, and the error at their end."""
+"""The timeout of a `FileLock` acquire: its validation, its deadline and its error."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ class Timeout(TimeoutError):
 
 
 if not TYPE_CHECKING:
-    # Programs that catch filelock's own class must catch ours.
+    # Use filelock's own class if it is installed, so that existing `except` clauses still match.
     with contextlib.suppress(ImportError):
         from filelock import Timeout
 
 
-def number(value: object, what: str) -> float:
-    """Returns a time in seconds, and refuses other values with filelock's kinds of errors."""
+def to_seconds(value: object, what: str) -> float:
+    """Converts a number of seconds to float. Raises the same exception types as filelock."""
     if isinstance(value, bool) or not isinstance(value, (Real, Decimal)):
         raise TypeError(f"{what} must be a number of seconds, not {type(value).__name__}")
     try:
@@ -39,23 +39,23 @@ def number(value: object, what: str) -> float:
         raise ValueError(f"{what} is too large; give a number of seconds") from None
 
 
-def interval(value: object, what: str = "poll_interval") -> float:
-    """Returns a finite time of 0 or more."""
-    seconds = number(value, what)
+def to_interval(value: object, what: str = "poll_interval") -> float:
+    """Like `to_seconds`, but also requires a finite value of 0 or more."""
+    seconds = to_seconds(value, what)
     if not 0 <= seconds < math.inf:
         raise ValueError(f"{what} must be finite and non-negative, not {value!r}")
     return seconds
 
 
-def flag(value: object) -> bool:
-    """Returns the value of `blocking`."""
+def check_blocking(value: object) -> bool:
+    """Validates the argument `blocking`."""
     if not isinstance(value, bool):
         raise TypeError(f"blocking must be a bool, not {type(value).__name__}")
     return value
 
 
-class Wait:
-    """One acquire. Its time limit counts for the queue and for the system's lock together."""
+class Deadline:
+    """The deadline of one acquire, which covers both the queue and the file lock."""
 
     def __init__(
         self,
@@ -67,29 +67,29 @@ class Wait:
         if math.isnan(timeout):
             raise ValueError("timeout must be a number of seconds, not nan")
         self._lock_file = lock_file
-        self._end = math.inf if timeout < 0 else time.monotonic() + timeout
+        self._expires_at = math.inf if timeout < 0 else time.monotonic() + timeout
         self._poll_interval = min(poll_interval, threading.TIMEOUT_MAX)
         self._cancel_check = cancel_check
 
-    def is_endless(self) -> bool:
+    def is_unbounded(self) -> bool:
         """Whether the wait has no time limit."""
-        return self._end == math.inf
+        return self._expires_at == math.inf
 
-    def pause(self) -> float:
-        """Returns the seconds before the next look at something that can't notify us."""
-        return max(0, min(self._poll_interval, self._end - time.monotonic()))
+    def poll_delay(self) -> float:
+        """Returns how many seconds to sleep before polling again."""
+        return max(0, min(self._poll_interval, self._expires_at - time.monotonic()))
 
-    def in_queue(self) -> float | None:
-        """Returns the longest stay in the queue, in seconds; None: no limit."""
+    def queue_timeout(self) -> float | None:
+        """Returns the timeout of the next wait in the queue, in seconds; None for no limit."""
         if self._cancel_check is not None:
-            return self.pause()
-        return None if self.is_endless() else max(0, self._end - time.monotonic())
+            return self.poll_delay()
+        return None if self.is_unbounded() else max(0, self._expires_at - time.monotonic())
 
     def check(self) -> None:
-        """Ends the wait if its time is over, or if the caller has cancelled it.
+        """Raises if the deadline has passed or `cancel_check` returns True.
 
         Raises:
-            Timeout: The wait is over.
+            Timeout: The wait must end.
         """
-        if time.monotonic() >= self._end or (self._cancel_check and self._cancel_check()):
+        if time.monotonic() >= self._expires_at or (self._cancel_check and self._cancel_check()):
             raise Timeout(self._lock_file) from None

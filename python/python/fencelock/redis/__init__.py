@@ -1,14 +1,14 @@
 """redis-py's lock on fencelock: `r.lock(name, lock_class=fencelock.redis.Lock)`."""
 
-from redis.lock import Lock as _Theirs
+from redis.lock import Lock as _LibraryLock
 
-from fencelock._drop_in.blocking import Blocking
+from fencelock._drop_in.synchronous import SyncDropIn
 from fencelock.redis import asyncio as asyncio
 
 __all__ = ["Lock"]
 
 
-class Lock(Blocking, _Theirs):
+class Lock(SyncDropIn, _LibraryLock):
     """redis-py's `Lock` with a fair queue and a fencing token, `fence`.
 
     Arguments, methods and errors are those of redis-py. The key is the same, so the two locks

@@ -1,14 +1,14 @@
 """redis-py's lock for asyncio: `r.lock(name, lock_class=fencelock.redis.asyncio.Lock)`."""
 
-from redis.asyncio.lock import Lock as _Theirs
+from redis.asyncio.lock import Lock as _LibraryLock
 
-from fencelock._drop_in.awaiting import Awaiting
+from fencelock._drop_in.asynchronous import AsyncDropIn
 
 __all__ = ["Lock"]
 
 
-class Lock(Awaiting, _Theirs):
-    """As `fencelock.redis.Lock`, with `await`. `client` takes a `fencelock.aio.Client`.
+class Lock(AsyncDropIn, _LibraryLock):
+    """Like `fencelock.redis.Lock`, with `await`. `client` takes a `fencelock.aio.Client`.
 
     As in redis-py, a lost lock does not cancel the body of its `async with`.
     """

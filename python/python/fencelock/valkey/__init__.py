@@ -1,14 +1,14 @@
 """valkey-py's lock on fencelock: `r.lock(name, lock_class=fencelock.valkey.Lock)`."""
 
-from valkey.lock import Lock as _Theirs
+from valkey.lock import Lock as _LibraryLock
 
-from fencelock._drop_in.blocking import Blocking
+from fencelock._drop_in.synchronous import SyncDropIn
 from fencelock.valkey import asyncio as asyncio
 
 __all__ = ["Lock"]
 
 
-class Lock(Blocking, _Theirs):
+class Lock(SyncDropIn, _LibraryLock):
     """valkey-py's `Lock` with a fair queue and a fencing token, `fence`.
 
     Arguments, methods and errors are those of valkey-py. The key is the same, so the two locks

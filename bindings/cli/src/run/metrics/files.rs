@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-/// Locks a folder until the result is dropped, unless that takes longer than `patience`.
-pub(super) fn take_turn(folder: &Path, patience: Duration) -> Option<File> {
+/// Locks a folder until the result is dropped. After `timeout`, it continues without the lock.
+pub(super) fn lock_folder(folder: &Path, timeout: Duration) -> Option<File> {
     let (folder, begun) = (File::open(folder).ok()?, Instant::now());
-    while is_locked(&folder) && begun.elapsed() < patience {
+    while is_locked(&folder) && begun.elapsed() < timeout {
         thread::sleep(Duration::from_millis(2));
     }
     Some(folder)
@@ -33,12 +33,12 @@ pub(super) fn lock(file: &File) -> io::Result<()> {
     Ok(flock(file, FlockOperation::LockExclusive)?)
 }
 
-/// Whether the process that has locked this file lives.
+/// Whether the process that locked this file is still running.
 pub(super) fn is_alive(file: &File, _path: &Path) -> bool {
     is_locked(file)
 }
 
-/// Whether another process has locked the file. Otherwise this one has now.
+/// Whether another process has locked the file. If not, this call takes the lock.
 fn is_locked(file: &File) -> bool {
     flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
 }

@@ -1,5 +1,5 @@
-//! The files of `--metrics`. Beside `job.prom`, each run that lives has a hidden file, which it
-//! keeps locked. The kernel frees that when the run is killed, also in another container.
+//! The files of `--metrics`. Beside `job.prom`, each active run keeps a hidden file locked. The
+//! kernel releases that lock when the run is killed, which is visible from other containers, too.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -10,10 +10,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::files;
 
-/// A run waits so long for its turn. A process that stands still in its turn must not stop the job.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// No more of a file is read, in bytes; ours are far shorter.
-const LONGEST: u64 = 64 * 1024;
+/// How long a run waits for the folder's lock. A stalled process that holds it must not block the
+/// job.
+const FOLDER_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of bytes read from a file; our files are far shorter.
+const MAX_FILE_LEN: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -25,7 +26,7 @@ pub(super) enum Phase {
 pub(super) struct Folder {
     path: PathBuf,
     file: PathBuf,
-    /// How the names of the job's hidden files begin.
+    /// The common prefix of the names of the job's hidden files.
     prefix: OsString,
 }
 
@@ -49,37 +50,38 @@ impl Folder {
         &self.file
     }
 
-    /// The job's name. It comes from the file's, as two files must not have the same series.
+    /// Returns the job's name. It is the file's stem, as two files must not contain the same
+    /// series.
     pub(super) fn job(&self) -> String {
         self.file.file_stem().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// Keeps other runs from the folder's files until the result is dropped, as far as possible.
-    pub(super) fn take_turn(&self) -> Option<File> {
-        files::take_turn(&self.path, PATIENCE)
+    /// Locks the folder against other runs until the result is dropped, on a best-effort basis.
+    pub(super) fn lock_folder(&self) -> Option<File> {
+        files::lock_folder(&self.path, FOLDER_LOCK_TIMEOUT)
     }
 
     /// Creates a hidden file that the collector's user can read, whatever the umask is.
-    fn create(&self, ending: &str) -> io::Result<(PathBuf, File)> {
+    fn create(&self, extension: &str) -> io::Result<(PathBuf, File)> {
         // Processes in two containers may have the same id.
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut name = self.prefix.clone();
-        name.push(format!("{}-{}.{ending}", process::id(), time.subsec_nanos()));
+        name.push(format!("{}-{}.{extension}", process::id(), time.subsec_nanos()));
         let path = self.path.join(name);
         let file = files::create(&path)?;
         Ok((path, file))
     }
 
-    /// Shows other runs that this one waits since `now`.
-    pub(super) fn enter(&self, now: f64) -> io::Result<Presence> {
+    /// Creates this run's hidden file, which shows other runs that it has been waiting since `now`.
+    pub(super) fn enter(&self, now: f64) -> io::Result<RunFile> {
         let (path, file) = self.create("run")?;
-        let presence = Presence { path, file };
-        files::lock(&presence.file)?;
-        presence.note(Phase::Waiting, now).map(|()| presence)
+        let run_file = RunFile { path, file };
+        files::lock(&run_file.file)?;
+        run_file.note(Phase::Waiting, now).map(|()| run_file)
     }
 
-    /// The runs that live, each with its phase and that phase's start, and the number of runs that
-    /// were killed since the last call.
+    /// Returns the active runs, each with its phase and that phase's start time, and the number of
+    /// runs that were killed since the last call.
     pub(super) fn runs(&self) -> io::Result<(Vec<(Phase, f64)>, usize)> {
         let (mut alive, mut killed) = (Vec::new(), 0);
         for entry in fs::read_dir(&self.path)? {
@@ -90,7 +92,7 @@ impl Folder {
                 && entry.file_type().is_ok_and(|kind| kind.is_file());
             let Some(Ok(file)) = is_run.then(|| File::open(entry.path())) else { continue };
             if files::is_alive(&file, &entry.path()) {
-                alive.extend(Presence::read(file));
+                alive.extend(RunFile::read(file));
             } else if fs::remove_file(entry.path()).is_ok() {
                 killed += 1;
             }
@@ -106,7 +108,7 @@ impl Folder {
         }
     }
 
-    /// Replaces the job's file in one step, so that the collector never reads half of it.
+    /// Replaces the job's file atomically, so that the collector never reads a partial file.
     pub(super) fn replace(&self, text: &str) -> io::Result<()> {
         let (path, mut file) = self.create("new")?;
         let written =
@@ -117,20 +119,20 @@ impl Folder {
 
 fn text_of(file: File) -> io::Result<String> {
     let mut bytes = Vec::new();
-    file.take(LONGEST).read_to_end(&mut bytes)?;
+    file.take(MAX_FILE_LEN).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// The hidden file of this run. It is removed when this is dropped.
-pub(super) struct Presence {
+pub(super) struct RunFile {
     path: PathBuf,
     file: File,
 }
 
-impl Presence {
+impl RunFile {
     pub(super) fn note(&self, phase: Phase, since: f64) -> io::Result<()> {
         let phase = if phase == Phase::Running { "running" } else { "waiting" };
-        // Each note is as long as the one before, and so replaces it.
+        // The line has a fixed length, so it overwrites the previous one completely.
         files::overwrite(&self.file, format!("{phase} {since:20.3}\n").as_bytes())
     }
 
@@ -142,7 +144,7 @@ impl Presence {
     }
 }
 
-impl Drop for Presence {
+impl Drop for RunFile {
     fn drop(&mut self) {
         // The file may be gone with its folder.
         let _ = fs::remove_file(&self.path);

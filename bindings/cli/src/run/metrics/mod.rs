@@ -1,7 +1,7 @@
 //! `--metrics`: a job's runs as a file for the textfile collector of `node_exporter`.
 //!
-//! Several runs may share the file, as cron starts one while another still runs. So each changes
-//! only what it knows, and keeps the rest.
+//! Several runs may share the file, as cron can start one while another is still running. So each
+//! run updates only its own values, and preserves the rest.
 
 #[cfg_attr(windows, path = "../windows/files.rs")]
 mod files;
@@ -14,25 +14,25 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-use self::folder::{Folder, Phase, Presence};
+use self::folder::{Folder, Phase, RunFile};
 use self::record::Record;
-use super::ending::{Ending, Way};
+use super::ending::{EndReason, Ending};
 use super::system::KILLED;
-use crate::exit::{Failure, NOT_WRITTEN};
-use crate::output::say;
+use crate::exit::{Failure, WRITE_FAILED};
+use crate::output::print_notice;
 
 /// One run's view of the file.
 pub(super) struct Metrics {
     folder: Folder,
     /// `None` once the run has ended.
-    presence: Option<Presence>,
+    run_file: Option<RunFile>,
     lock: String,
     begun: Instant,
     /// When the command was started.
     started: Option<Instant>,
 }
 
-/// Reads the value of `--metrics`.
+/// Returns the parser for the value of `--metrics`.
 pub(super) fn file_name() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| {
         let is_read = path.extension().is_some_and(|ending| ending == "prom");
@@ -46,54 +46,54 @@ fn now() -> f64 {
     (now.as_secs_f64() * 1000.0).floor() / 1000.0
 }
 
-fn cannot(path: &Path, error: &io::Error) -> String {
+fn write_error(path: &Path, error: &io::Error) -> String {
     format!("can't write the metrics to {}: {error}", path.display())
 }
 
 impl Metrics {
-    /// Notes that the run waits. An error here keeps the job from starting.
+    /// Records that the run is waiting. An error here prevents the job from starting.
     pub(super) fn begin(path: &Path, lock: &str) -> Result<Self, Failure> {
         let begin = || {
             let folder = Folder::of(path)?;
-            let _turn = folder.take_turn();
-            let presence = Some(folder.enter(now())?);
+            let _folder_lock = folder.lock_folder();
+            let run_file = Some(folder.enter(now())?);
             let (lock, begun) = (lock.to_owned(), Instant::now());
-            let metrics = Self { folder, presence, lock, begun, started: None };
+            let metrics = Self { folder, run_file, lock, begun, started: None };
             metrics.update(|_| {}).map(|()| metrics)
         };
-        begin().map_err(|error| Failure::new(NOT_WRITTEN, cannot(path, &error)))
+        begin().map_err(|error| Failure::new(WRITE_FAILED, write_error(path, &error)))
     }
 
-    /// Notes that the command runs.
-    pub(super) fn running(&mut self, fence: u64) {
+    /// Records that the command is running.
+    pub(super) fn record_start(&mut self, fence: u64) {
         self.started = Some(Instant::now());
-        let _turn = self.folder.take_turn();
-        let noted = self.presence.as_ref().map_or(Ok(()), |run| run.note(Phase::Running, now()));
-        // The end of the run tries again, and reports a failure.
-        let _ = noted.and_then(|()| self.update(|record| record.granted(fence)));
+        let _folder_lock = self.folder.lock_folder();
+        let noted = self.run_file.as_ref().map_or(Ok(()), |run| run.note(Phase::Running, now()));
+        // `end` writes the file again, and reports any error.
+        let _ = noted.and_then(|()| self.update(|record| record.record_grant(fence)));
     }
 
-    /// Notes how the run has ended. A failure is reported, and changes nothing else.
+    /// Records how the run ended. A write error is printed, but doesn't change the exit code.
     pub(super) fn end(mut self, ending: Ending) {
         let ended = Instant::now();
-        let _turn = self.folder.take_turn();
-        self.presence = None;
+        let _folder_lock = self.folder.lock_folder();
+        self.run_file = None;
         let written = self.update(|record| {
-            record.ended(ending.way, ending.code, now());
+            record.record_end(ending.reason, ending.code, now());
             let wait = self.started.unwrap_or(ended) - self.begun;
-            record.took(wait, self.started.map(|started| ended - started));
+            record.record_times(wait, self.started.map(|started| ended - started));
         });
         if let Err(error) = written {
-            say(&cannot(self.folder.file(), &error));
+            print_notice(&write_error(self.folder.file(), &error));
         }
     }
 
-    /// Reads, changes and writes the file. The caller has the folder's turn.
+    /// Reads, changes and writes the file. The caller must hold the folder's lock.
     fn update(&self, change: impl FnOnce(&mut Record)) -> io::Result<()> {
         let mut record = Record::read(&self.folder.read()?, &self.lock, now())?;
         let (alive, killed) = self.folder.runs()?;
         for _ in 0..killed {
-            record.ended(Way::Killed, KILLED, now());
+            record.record_end(EndReason::Killed, KILLED, now());
         }
         change(&mut record);
         self.folder.replace(&record.text(&self.folder.job(), &self.lock, &alive))

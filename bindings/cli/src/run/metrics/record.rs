@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::folder::Phase;
 use crate::exposition::{Labels, Metric, Page, number};
-use crate::run::ending::Way;
+use crate::run::ending::EndReason;
 
 const INFO: Metric = Metric("fencelock_run_info", "The lock of the job.");
 const WAITING: Metric = Metric("fencelock_run_waiting", "Runs that wait for the lock.");
@@ -31,14 +31,15 @@ const SUCCESS: Metric =
 const LOCK_LABEL: &str = "fencelock_lock";
 const OUTCOME_LABEL: &str = "fencelock_outcome";
 
-/// Values by the metric's name and the outcome's, which is empty for most.
+/// Sample values, keyed by metric name and outcome label. The label is empty for most metrics.
 #[derive(Debug)]
 pub(super) struct Record(BTreeMap<(&'static str, &'static str), f64>);
 
 impl Record {
     const PLAIN: [Metric; 7] = [CODE, WAIT, HOLD, FENCE, FIRST, LAST, SUCCESS];
 
-    /// Fails for the file of another program or lock, which must not be overwritten.
+    /// Parses the file. Fails if it belongs to another program or lock, and must not be
+    /// overwritten.
     pub(super) fn read(text: &str, lock: &str, now: f64) -> io::Result<Self> {
         // A power cut may leave a file of zeros, which must not stop the job.
         let is_blank = text.trim_matches(['\0', '\n']).is_empty();
@@ -59,31 +60,31 @@ impl Record {
         self.0.insert((metric.0, ""), value);
     }
 
-    pub(super) fn granted(&mut self, fence: u64) {
+    pub(super) fn record_grant(&mut self, fence: u64) {
         self.set(FENCE, number(fence));
     }
 
-    pub(super) fn ended(&mut self, way: Way, code: u32, now: f64) {
-        for (each, name) in Way::NAMES {
-            *self.0.entry((OUTCOMES.0, name)).or_default() += f64::from(each == way);
-            self.0.insert((OUTCOME.0, name), f64::from(each == way));
+    pub(super) fn record_end(&mut self, reason: EndReason, code: u32, now: f64) {
+        for (each, name) in EndReason::NAMES {
+            *self.0.entry((OUTCOMES.0, name)).or_default() += f64::from(each == reason);
+            self.0.insert((OUTCOME.0, name), f64::from(each == reason));
         }
         self.set(CODE, code.into());
         self.set(LAST, now);
-        if way == Way::Success {
+        if reason == EndReason::Success {
             self.set(SUCCESS, now);
         }
     }
 
-    /// A run without a command keeps the time of the last command.
-    pub(super) fn took(&mut self, wait: Duration, hold: Option<Duration>) {
+    /// Records the wait and hold times. A run that started no command keeps the previous hold time.
+    pub(super) fn record_times(&mut self, wait: Duration, hold: Option<Duration>) {
         self.set(WAIT, wait.as_secs_f64());
         if let Some(hold) = hold {
             self.set(HOLD, hold.as_secs_f64());
         }
     }
 
-    /// `alive` has the phase of each run that lives, and since when it is in it.
+    /// Renders the file. `alive` has the phase of each active run, and that phase's start time.
     pub(super) fn text(&self, job: &str, lock: &str, alive: &[(Phase, f64)]) -> String {
         let (mut page, labels) = (Page::default(), Labels::default().with("fencelock_job", job));
         let series = |value| (labels.clone(), value);
@@ -96,9 +97,10 @@ impl Record {
             page.add(since, times().reduce(f64::min).map(series));
         }
         for metric in [OUTCOMES, OUTCOME] {
-            // Each outcome begins with 0, so that `increase()` sees its first time.
+            // Each outcome starts at 0, so that `increase()` sees its first occurrence.
             let value = |name| self.0.get(&(metric.0, name)).copied().unwrap_or_default();
-            let all = Way::NAMES.map(|(_, name)| (labels.with(OUTCOME_LABEL, name), value(name)));
+            let all =
+                EndReason::NAMES.map(|(_, name)| (labels.with(OUTCOME_LABEL, name), value(name)));
             page.add(metric, all);
         }
         for metric in Self::PLAIN {
@@ -108,12 +110,12 @@ impl Record {
     }
 }
 
-/// Reads a line that `text` has written, if its value is to be kept.
+/// Parses a line that `text` wrote; `None` unless its value carries over to the next run.
 fn sample(line: &str) -> Option<((&'static str, &'static str), f64)> {
     let (name, rest) = line.split_once('{')?;
     let (labels, value) = rest.rsplit_once("} ")?;
     let metric = Record::PLAIN.iter().chain(&[OUTCOMES, OUTCOME]).find(|it| it.0 == name)?;
-    let mut outcomes = Way::NAMES.into_iter().map(|(_, name)| name);
+    let mut outcomes = EndReason::NAMES.into_iter().map(|(_, name)| name);
     let outcome = outcomes.find(|name| labels.ends_with(&format!(",{OUTCOME_LABEL}=\"{name}\"")));
     Some(((metric.0, outcome.unwrap_or_default()), value.parse().ok()?))
 }

@@ -1,5 +1,5 @@
-//! The command's parent, as `fencelock run` sees it: a process of its own (`parent.rs`) in a job
-//! object. Windows kills that job if this process is killed.
+//! The handle of `fencelock run` to the guard: a separate process (`parent.rs`) that is the
+//! command's parent, in a job object. Windows kills that job if this process is killed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -24,25 +24,25 @@ use crate::exit::{Failure, NOT_EXECUTABLE};
 use crate::signal::SIGTERM;
 
 /// How long the guard has to end by itself, before its job is closed.
-const END_TIME: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The guard reads lines: the handle to answer to, the command to run, and then for how many ms the
-/// command may go on.
+/// The connection to the guard. The guard reads lines: the handle for its responses, the command to
+/// run, and then repeatedly for how many ms the command may continue.
 pub(super) struct Guard {
-    // They are dropped in this order: the guard's input ends, then the guard, and then its job.
-    orders: PipeWriter,
-    _end: End,
+    // The drop order matters: close the guard's input, wait for its exit, and then close its job.
+    requests: PipeWriter,
+    _end: ExitWaiter,
     job: Job,
 }
 
-/// Waits for the guard's end when it is dropped. A guard that is killed at its start may be making
-/// a console. The console's host would stay half made, and keep our output open for good.
-struct End(Receiver<()>);
+/// Waits for the guard's exit when dropped. A guard that is killed during startup may be creating a
+/// console, whose half-initialised host process would keep our output open forever.
+struct ExitWaiter(Receiver<()>);
 
-impl Drop for End {
+impl Drop for ExitWaiter {
     fn drop(&mut self) {
-        // It ends with an error, as the sender is dropped.
-        let _ = self.0.recv_timeout(END_TIME);
+        // The guard's exit drops the sender, which ends this wait with an error.
+        let _ = self.0.recv_timeout(EXIT_TIMEOUT);
     }
 }
 
@@ -54,33 +54,33 @@ impl Guard {
     }
 
     fn try_start(events: Sender<Event>) -> io::Result<Self> {
-        let ((its_orders, orders), (answers, its_answers)) = (pipe()?, pipe()?);
-        set_inherited(&its_orders, true)?;
-        set_inherited(&its_answers, true)?;
+        let ((guard_requests, requests), (responses, guard_responses)) = (pipe()?, pipe()?);
+        set_inherited(&guard_requests, true)?;
+        set_inherited(&guard_responses, true)?;
         // Ctrl-Break needs a console, and Windows would show a window for a new one.
         let has_console = File::options().write(true).open("CONOUT$").is_ok();
         let mut child = Command::new(std::env::current_exe()?)
-            .args([GUARD, &its_orders.as_raw_handle().addr().to_string()])
+            .args([GUARD, &guard_requests.as_raw_handle().addr().to_string()])
             .creation_flags(
                 CREATE_NEW_PROCESS_GROUP | if has_console { 0 } else { CREATE_NO_WINDOW },
             )
             .spawn()?;
-        // It starts nothing before its orders, so the command is in the job from its beginning.
+        // The guard starts nothing before its first request, so the command is always in the job.
         let job = Job::of(&child)?;
         let (lives, end) = channel();
-        let guard = Self { orders, _end: End(end), job };
-        guard.tell(&its_answers.as_raw_handle().addr().to_string())?;
-        protocol::report(answers, events.clone())?;
+        let guard = Self { requests, _end: ExitWaiter(end), job };
+        guard.send_line(&guard_responses.as_raw_handle().addr().to_string())?;
+        protocol::spawn_reader(responses, events.clone())?;
         // The pipe outlives the guard if the host of its console has inherited it.
         thread::Builder::new().spawn(move || {
             let _ = child.wait();
             drop((child, lives));
-            events.send(Event::Alone)
+            events.send(Event::GuardExited)
         })?;
         Ok(guard)
     }
 
-    /// Has the guard start the command, which are the last words of our own command line.
+    /// Makes the guard start the command, which must be the last words of our own command line.
     pub(super) fn begin(
         &self,
         environment: &[String; VARIABLES.len()],
@@ -90,53 +90,53 @@ impl Guard {
         let written = program::as_written(command.get(1..).unwrap_or_default());
         let words = environment.iter().map(OsStr::new).chain([written.as_os_str()]);
         let words = words.chain(command.iter().map(OsString::as_os_str));
-        // A text of Windows need not be Unicode, so it goes as numbers.
+        // A Windows string need not be valid Unicode, so it is sent as UTF-16 code units.
         let words: Value = words.map(|word| word.encode_wide().collect::<Value>()).collect();
-        self.tell(&format!("run {words}")).map_err(|error| {
+        self.send_line(&format!("run {words}")).map_err(|error| {
             let what = format!("the process that guards the command was killed: {error}");
             Failure::new(NOT_EXECUTABLE, what)
         })
     }
 
-    /// No command leaves its job object, so no guard has to stay for one.
+    /// Does nothing: a command can't leave its job object, so the guard never has to outlive us.
     #[expect(clippy::unused_self, reason = "Unix needs it")]
     pub(super) fn detach(&self) {}
 
-    pub(super) fn may_go_on_for(&self, time: Duration) {
-        // An event reports the guard's end, here and below.
-        let _ = self.tell(&format!("go {}", time.as_millis()));
+    pub(super) fn set_time_limit(&self, time: Duration) {
+        // Write errors are ignored here and below, as the guard's exit is reported as an event.
+        let _ = self.send_line(&format!("go {}", time.as_millis()));
     }
 
-    /// Has it tell whether it has got a signal, and then [`Event::AllTold`].
-    pub(super) fn ask_for(&self, signal: i32) {
-        let _ = self.tell(&format!("heard {signal}"));
+    /// Makes the guard report any pending signal, followed by [`Event::SignalsReported`].
+    pub(super) fn query_signal(&self, signal: i32) {
+        let _ = self.send_line(&format!("heard {signal}"));
     }
 
     /// Sends Ctrl-Break to the command's family. No process can refuse it.
-    pub(super) fn ask_to_end(&self) -> bool {
-        self.pass_on(SIGTERM)
+    pub(super) fn terminate_family(&self) -> bool {
+        self.forward_signal(SIGTERM)
     }
 
-    /// Passes Ctrl-C or Ctrl-Break on. No program can send the other events.
-    pub(super) fn pass_on(&self, signal: i32) -> bool {
-        let _ = self.tell(&format!("send {signal}"));
+    /// Forwards Ctrl-C or Ctrl-Break. No program can send the other events.
+    pub(super) fn forward_signal(&self, signal: i32) -> bool {
+        let _ = self.send_line(&format!("send {signal}"));
         true
     }
 
-    /// This kills the guard, too, so [`Event::Alone`] follows.
+    /// Kills the whole job. That includes the guard, so [`Event::GuardExited`] follows.
     pub(super) fn kill_family(&self) {
         self.job.kill();
     }
 
-    /// The guard was killed. Returns when the command's family is gone, too.
-    pub(super) fn end_alone(&self) {
+    /// Kills the command's family after the guard was killed, and waits until it has exited.
+    pub(super) fn kill_orphans(&self) {
         self.job.kill();
         while self.job.processes().is_ok_and(|count| count > 0) {
             thread::sleep(Duration::from_millis(5));
         }
     }
 
-    fn tell(&self, what: &str) -> io::Result<()> {
-        (&self.orders).write_all(format!("{what}\n").as_bytes())
+    fn send_line(&self, what: &str) -> io::Result<()> {
+        (&self.requests).write_all(format!("{what}\n").as_bytes())
     }
 }

@@ -1,4 +1,4 @@
-//! A job object: processes, and all that they start.
+//! A job object: a set of processes and all their descendants.
 //!
 //! No process may break away. Cygwin and Git's bash start every program outside of a job that
 //! allows it.
@@ -23,7 +23,7 @@ use crate::run::system::KILLED;
 
 pub(in crate::run) struct Job(OwnedHandle);
 
-/// The error of a call that has returned this.
+/// Converts the `BOOL` result of a Win32 call into an `io::Result`.
 pub(in crate::run) fn check(result: BOOL) -> io::Result<()> {
     if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
@@ -34,8 +34,8 @@ fn size<T>(_: &T) -> u32 {
 }
 
 impl Job {
-    /// A new job with this child in it. Windows kills its processes when it is dropped, or when
-    /// this process ends in any way.
+    /// Creates a job that contains `child`. Windows kills the job's processes when the job is
+    /// dropped, or when this process exits in any way.
     pub(in crate::run) fn of(child: &Child) -> io::Result<Self> {
         let job = Self::new(child.as_raw_handle())?;
         let mut limits = JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default();
@@ -50,7 +50,7 @@ impl Job {
 
     /// A new job with this process in it.
     pub(in crate::run) fn of_this_process() -> io::Result<Self> {
-        // SAFETY: the call has no conditions.
+        // SAFETY: the call has no preconditions.
         Self::new(unsafe { GetCurrentProcess() })
     }
 
@@ -65,7 +65,7 @@ impl Job {
         Ok(job)
     }
 
-    /// How many of its processes live.
+    /// Returns the number of running processes in the job.
     pub(in crate::run) fn processes(&self) -> io::Result<u32> {
         let mut counts = JOBOBJECT_BASIC_ACCOUNTING_INFORMATION::default();
         let (class, size) = (JobObjectBasicAccountingInformation, size(&counts));
@@ -75,7 +75,7 @@ impl Job {
         Ok(counts.ActiveProcesses)
     }
 
-    /// Begins to kill all its processes.
+    /// Starts killing all processes of the job, without waiting for them.
     pub(in crate::run) fn kill(&self) {
         // SAFETY: the handle is open, and has all rights.
         unsafe { TerminateJobObject(self.0.as_raw_handle(), KILLED) };

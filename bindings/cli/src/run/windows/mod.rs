@@ -1,5 +1,5 @@
-//! `run` on Windows. `guard.rs`, `parent.rs` and `system.rs` stand in for the files of Unix, and
-//! use these.
+//! `run` on Windows. `guard.rs`, `parent.rs` and `system.rs` replace the Unix files of the same
+//! names, and use the modules below.
 
 pub(super) mod job;
 pub(super) mod program;

@@ -1,8 +1,8 @@
-//! The command's parent: a process that starts the command, tells what becomes of it, and kills it
-//! if `fencelock run` stands still for so long that the lock would be lost.
+//! The guard process: it starts the command as its child, and reports the command's exit. It kills
+//! the command if `fencelock run` stalls for so long that the lock would be lost.
 //!
-//! It also leads the command's process group. Ctrl-Break can only be sent to a group, and the
-//! leader of a new group is deaf to Ctrl-C until it says otherwise. No command would say so.
+//! The guard also leads the command's process group. Ctrl-Break can only be sent to a group, and
+//! the leader of a new group ignores Ctrl-C until it opts in, which ordinary commands don't do.
 
 #![expect(unsafe_code, reason = "the standard library knows no consoles or inherited handles")]
 
@@ -29,44 +29,48 @@ use super::windows::program;
 use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND};
 use crate::signal::{SIGHUP, SIGINT, SIGTERM};
 
-/// What the command has left behind is looked for so often.
-const OFTEN: Duration = Duration::from_millis(20);
-/// The family has so long to end when the console closes. Windows leaves 5 s in all, and the lock
-/// is still to be released.
-const CLOSING: Duration = Duration::from_secs(3);
-/// `fencelock run` passes on a signal that only this process has heard, within this time. Here such
-/// a signal was for the whole group, and may be our own.
-const ECHO: Duration = Duration::from_secs(1);
+/// The interval between checks for processes that the command left behind.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the family has to exit when the console closes. Windows allows 5 s in all, and the lock
+/// still has to be released.
+const CLOSE_GRACE: Duration = Duration::from_secs(3);
+/// Within this time, `fencelock run` forwards a signal that only the guard received. On Windows the
+/// whole group already got such a signal, possibly from the guard itself, so it is not sent again.
+const ECHO_WINDOW: Duration = Duration::from_secs(1);
 
 enum Event {
     /// A line from `fencelock run`.
-    Order(String),
+    Request(String),
     /// `fencelock run` has ended.
-    Left,
+    RunExited,
     Signal(i32),
-    /// The command itself has ended, with this code; its family may live on.
-    Ended(u32),
+    /// The command itself exited with this code; its descendants may still be running.
+    CommandExited(u32),
 }
 
-/// What the process does.
-pub(crate) fn guard(orders: i32) -> Result<u8, Failure> {
+/// The entry point of the guard process.
+pub(crate) fn guard(requests: i32) -> Result<u8, Failure> {
     let lost = |error: io::Error| Failure::new(NOT_EXECUTABLE, error.to_string());
     let (sender, events) = channel();
-    let (heard, read) = (sender.clone(), sender.clone());
-    signals::listen(&[], move |signal| drop(heard.send(Event::Signal(signal))))?;
-    // SAFETY: without a function, the call only lets this process and its children hear Ctrl-C.
+    let (received, read) = (sender.clone(), sender.clone());
+    signals::listen(&[], move |signal| drop(received.send(Event::Signal(signal))))?;
+    // SAFETY: without a handler, the call only enables Ctrl-C for this process and its children.
     unsafe { SetConsoleCtrlHandler(None, 0) };
-    let mut orders = BufReader::new(own(orders).map_err(lost)?).lines().map_while(Result::ok);
-    let Some(answers) = orders.next().and_then(|line| line.parse().ok()) else { return Ok(0) };
-    let answers = own(answers).map_err(lost)?;
+    let mut requests =
+        BufReader::new(take_ownership(requests).map_err(lost)?).lines().map_while(Result::ok);
+    let Some(responses) = requests.next().and_then(|line| line.parse().ok()) else { return Ok(0) };
+    let responses = take_ownership(responses).map_err(lost)?;
     let job = Job::of_this_process().map_err(lost)?;
     thread::spawn(move || {
-        orders.map(Event::Order).chain([Event::Left]).try_for_each(|event| read.send(event))
+        requests
+            .map(Event::Request)
+            .chain([Event::RunExited])
+            .try_for_each(|event| read.send(event))
     });
     let mut parent =
-        Parent { job, answers, sender, until: None, closes_at: None, heard: HashMap::new() };
-    parent.mind(&events);
-    // This process ends with the family, and `fencelock run` notices that.
+        Parent { job, responses, sender, until: None, closes_at: None, received: HashMap::new() };
+    parent.supervise(&events);
+    // Killing the job also ends this process, which `fencelock run` notices.
     parent.job.kill();
     Ok(0)
 }
@@ -78,51 +82,52 @@ pub(super) fn set_inherited(handle: &impl AsRawHandle, is_inherited: bool) -> io
     check(unsafe { SetHandleInformation(handle.as_raw_handle(), HANDLE_FLAG_INHERIT, flags) })
 }
 
-fn own(handle: i32) -> io::Result<File> {
+fn take_ownership(handle: i32) -> io::Result<File> {
     let handle = ptr::without_provenance_mut(handle.cast_unsigned() as usize);
-    // SAFETY: this process was started with it, and nobody else knows it.
+    // SAFETY: this process inherited the handle at its start, and nothing else owns it.
     let file = unsafe { File::from_raw_handle(handle) };
     set_inherited(&file, false).map(|()| file)
 }
 
 struct Parent {
-    /// It holds this process and the family, but not the host of a console that was made for us.
+    /// Contains this process and the family, but not the host of a console that was created for us.
     job: Job,
-    answers: File,
+    responses: File,
     sender: Sender<Event>,
-    /// The family is killed at the earlier one of these.
+    /// The family is killed at `until` or at `closes_at`, whichever comes first.
     until: Option<Instant>,
     closes_at: Option<Instant>,
-    /// When our group has got each signal last.
-    heard: HashMap<i32, Instant>,
+    /// When our group last received each signal.
+    received: HashMap<i32, Instant>,
 }
 
 impl Parent {
-    /// Returns when the family is to be killed, or `fencelock run` has ended.
-    fn mind(&mut self, events: &Receiver<Event>) {
-        let mut looks = false;
+    /// Supervises the command. Returns when the family must be killed, or `fencelock run` has
+    /// exited.
+    fn supervise(&mut self, events: &Receiver<Event>) {
+        let mut should_scan = false;
         loop {
-            if looks && self.job.processes().is_ok_and(|count| count <= 1) {
-                self.tell("gone");
-                looks = false;
+            if should_scan && self.job.processes().is_ok_and(|count| count <= 1) {
+                self.send_line("gone");
+                should_scan = false;
             }
             let end = self.until.into_iter().chain(self.closes_at).min();
             let left =
                 end.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()));
-            match events.recv_timeout(if looks { left.min(OFTEN) } else { left }) {
-                Ok(Event::Order(line)) => self.obey(&line),
-                Ok(Event::Signal(signal)) => self.hear(signal),
-                Ok(Event::Ended(code)) => {
-                    self.tell(&format!("ended {code}"));
-                    looks = true;
+            match events.recv_timeout(if should_scan { left.min(POLL_INTERVAL) } else { left }) {
+                Ok(Event::Request(line)) => self.handle_request(&line),
+                Ok(Event::Signal(signal)) => self.handle_signal(signal),
+                Ok(Event::CommandExited(code)) => {
+                    self.send_line(&format!("ended {code}"));
+                    should_scan = true;
                 }
                 Err(RecvTimeoutError::Timeout) if !left.is_zero() => {}
-                Ok(Event::Left) | Err(_) => return,
+                Ok(Event::RunExited) | Err(_) => return,
             }
         }
     }
 
-    fn obey(&mut self, line: &str) {
+    fn handle_request(&mut self, line: &str) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("run", words) => {
                 let words: Vec<Vec<u16>> = serde_json::from_str(words).unwrap_or_default();
@@ -132,39 +137,40 @@ impl Parent {
                 let time = Duration::from_millis(time.parse().unwrap_or(0));
                 self.until = Instant::now().checked_add(time);
             }
-            ("heard", signal) => self.tell(&format!("told {signal}")),
+            ("heard", signal) => self.send_line(&format!("told {signal}")),
             ("send", signal) => self.send(signal.parse().unwrap_or(0)),
             _ => {}
         }
     }
 
-    /// Sends Ctrl-C or Ctrl-Break to our group, unless that has just got it.
+    /// Sends Ctrl-C or Ctrl-Break to our group, unless the group has just received it.
     fn send(&self, signal: i32) {
         let event = match signal {
             SIGINT => CTRL_C_EVENT,
             SIGTERM => CTRL_BREAK_EVENT,
             _ => return,
         };
-        if self.heard.get(&signal).is_none_or(|at| at.elapsed() > ECHO) {
+        if self.received.get(&signal).is_none_or(|at| at.elapsed() > ECHO_WINDOW) {
             // SAFETY: the call takes only numbers. If it fails, the family is killed later.
             unsafe { GenerateConsoleCtrlEvent(event, process::id()) };
         }
     }
 
-    fn hear(&mut self, signal: i32) {
-        self.heard.insert(signal, Instant::now());
+    fn handle_signal(&mut self, signal: i32) {
+        self.received.insert(signal, Instant::now());
         if signal == SIGHUP {
-            self.closes_at.get_or_insert(Instant::now() + CLOSING);
+            self.closes_at.get_or_insert(Instant::now() + CLOSE_GRACE);
         }
-        self.tell(&format!("heard {signal}"));
+        self.send_line(&format!("heard {signal}"));
     }
 
-    /// The words are the variables' values, the arguments as they were written, and the command.
+    /// Starts the command. `words` has the variables' values, the raw arguments, and the command
+    /// line.
     fn start(&self, words: &[OsString]) {
         let Some((values, [written, name, arguments @ ..])) =
             words.split_at_checked(VARIABLES.len())
         else {
-            return self.tell(&format!("failed {NOT_EXECUTABLE} the command is incomplete"));
+            return self.send_line(&format!("failed {NOT_EXECUTABLE} the command is incomplete"));
         };
         let started = program::command(name, arguments, written)
             .and_then(|mut command| command.envs(VARIABLES.iter().zip(values)).spawn());
@@ -174,20 +180,20 @@ impl Parent {
                 thread::spawn(move || {
                     let code = child.wait().ok().and_then(|status| status.code());
                     drop(child);
-                    events.send(Event::Ended(code.map_or(KILLED, i32::cast_unsigned)))
+                    events.send(Event::CommandExited(code.map_or(KILLED, i32::cast_unsigned)))
                 });
             }
             Err(error) => {
                 let is_missing = error.kind() == ErrorKind::NotFound;
                 let code = if is_missing { NOT_FOUND } else { NOT_EXECUTABLE };
                 let why = format!("{}: {error}", name.display()).replace(['\r', '\n'], " ");
-                self.tell(&format!("failed {code} {why}"));
+                self.send_line(&format!("failed {code} {why}"));
             }
         }
     }
 
-    fn tell(&self, what: &str) {
-        // An event reports the reader's end.
-        let _ = (&self.answers).write_all(format!("{what}\n").as_bytes());
+    fn send_line(&self, what: &str) {
+        // If the write fails, `fencelock run` has exited, which is reported as an event.
+        let _ = (&self.responses).write_all(format!("{what}\n").as_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! Finds a command as `cmd` does, and gives it its arguments as they were written.
+//! Finds a command as `cmd` does, and passes it its arguments exactly as the user wrote them.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -10,16 +10,16 @@ use std::process::Command;
 
 use windows_sys::Win32::System::Environment::GetCommandLineW;
 
-/// What Windows can start, in the order of the usual `PATHEXT`.
-const ENDINGS: [&str; 4] = [".com", ".exe", ".bat", ".cmd"];
+/// The file extensions that Windows can execute, in the order of the usual `PATHEXT`.
+const EXTENSIONS: [&str; 4] = [".com", ".exe", ".bat", ".cmd"];
 
-/// The last of this program's `arguments` as one text, with their quotes.
+/// Returns the raw text of this program's trailing `arguments`, including their quotes.
 ///
 /// Each program splits its command line by rules of its own. `cmd /c` and `msiexec` would
 /// misunderstand one that was split and joined again.
 #[expect(unsafe_code, reason = "the standard library has the command line only in pieces")]
 pub(in crate::run) fn as_written(arguments: &[OsString]) -> OsString {
-    // SAFETY: the text ends with a zero, and stays for as long as the process.
+    // SAFETY: the command line is NUL-terminated, and lives as long as the process.
     let line = unsafe {
         let start = GetCommandLineW();
         std::slice::from_raw_parts(
@@ -27,11 +27,11 @@ pub(in crate::run) fn as_written(arguments: &[OsString]) -> OsString {
             (0..usize::MAX).take_while(|&at| *start.add(at) != 0).count(),
         )
     };
-    OsString::from_wide(behind(line, env::args_os().len().saturating_sub(arguments.len())))
+    OsString::from_wide(skip_words(line, env::args_os().len().saturating_sub(arguments.len())))
 }
 
-/// What follows the first `words` of a command line, by the rules of `env::args`.
-fn behind(mut line: &[u16], words: usize) -> &[u16] {
+/// Skips the first `words` of a command line, by the rules of `env::args`.
+fn skip_words(mut line: &[u16], words: usize) -> &[u16] {
     let is_blank = |letter: u16| letter == u16::from(b' ') || letter == u16::from(b'\t');
     for word in 0..words {
         let (mut is_quoted, mut is_escaped) = (false, false);
@@ -47,7 +47,7 @@ fn behind(mut line: &[u16], words: usize) -> &[u16] {
     line
 }
 
-/// The command of this name. `written` is the same as `arguments`: see [`as_written`].
+/// Builds the command for `name`. `written` is the raw text of `arguments`: see [`as_written`].
 pub(in crate::run) fn command(
     name: &OsStr,
     arguments: &[OsString],
@@ -55,10 +55,10 @@ pub(in crate::run) fn command(
 ) -> io::Result<Command> {
     let missing = || io::Error::new(ErrorKind::NotFound, "there is no such program");
     let program = std::path::absolute(find(Path::new(name)).ok_or_else(missing)?)?;
-    let ending = program.extension().unwrap_or_default();
+    let extension = program.extension().unwrap_or_default();
     let mut command = Command::new(&program);
-    if ending.eq_ignore_ascii_case("bat") || ending.eq_ignore_ascii_case("cmd") {
-        // The standard library quotes these for `cmd`, which would obey `&` and `%` in them.
+    if extension.eq_ignore_ascii_case("bat") || extension.eq_ignore_ascii_case("cmd") {
+        // The standard library quotes these for `cmd`, which would otherwise interpret `&` and `%`.
         command.args(arguments);
     } else if !written.is_empty() {
         command.raw_arg(written);
@@ -67,14 +67,14 @@ pub(in crate::run) fn command(
 }
 
 fn find(name: &Path) -> Option<PathBuf> {
-    let listed = env::var("PATHEXT").unwrap_or_else(|_| ENDINGS.join(";")).to_lowercase();
-    let endings = listed.split(';').filter(|ending| ENDINGS.contains(ending));
-    // A file without an ending is a script for Unix, as `npm` beside `npm.cmd` is.
-    let endings: Vec<_> = name.extension().map(|_| "").into_iter().chain(endings).collect();
+    let listed = env::var("PATHEXT").unwrap_or_else(|_| EXTENSIONS.join(";")).to_lowercase();
+    let extensions = listed.split(';').filter(|extension| EXTENSIONS.contains(extension));
+    // A file without an extension is a Unix script, like `npm` beside `npm.cmd`.
+    let extensions: Vec<_> = name.extension().map(|_| "").into_iter().chain(extensions).collect();
     folders(name).into_iter().find_map(|folder| {
-        let mut files = endings.iter().map(|ending| {
+        let mut files = extensions.iter().map(|extension| {
             let mut file = folder.join(name).into_os_string();
-            file.push(ending);
+            file.push(extension);
             PathBuf::from(file)
         });
         // The programs of Microsoft's store are links that can't be followed.
@@ -82,7 +82,7 @@ fn find(name: &Path) -> Option<PathBuf> {
     })
 }
 
-/// Where a name is looked for. The empty path is the current folder.
+/// Returns the folders to search for `name`. The empty path is the current folder.
 fn folders(name: &Path) -> Vec<PathBuf> {
     if name.file_name() != Some(name.as_os_str()) {
         return vec![PathBuf::new()];

@@ -1,4 +1,4 @@
-//! What `run` needs of Windows. `../system.rs` has the same names.
+//! The Windows-specific parts of `run`. `../system.rs` has the same names.
 
 use std::fs::File;
 
@@ -7,12 +7,12 @@ use windows_sys::Win32::System::SystemInformation::{ComputerNameDnsHostname, Get
 
 use crate::output::flush;
 
-/// Parts of the help, and of a message.
+/// Platform-specific fragments of the help text and of one message.
 pub(super) const CODES_OF_SIGNALS: &str = "0xC000013A after Ctrl-C";
 pub(super) const EXAMPLE: &str = "deploy.cmd";
-pub(super) const HOW_TO_LEAVE: &str = "a service or a scheduled task would not count";
+pub(super) const DETACH_HINT: &str = "a service or a scheduled task would not count";
 
-/// The code of a process that was killed. Windows has none of its own for that.
+/// The exit code of a killed process. Windows has no such code, so that of Ctrl-C is used.
 pub(super) const KILLED: u32 = STATUS_CONTROL_C_EXIT.cast_unsigned();
 
 /// The code of a process that an event of its console has ended.
@@ -20,7 +20,7 @@ pub(super) fn code_after(_signal: i32) -> u32 {
     STATUS_CONTROL_C_EXIT.cast_unsigned()
 }
 
-/// No code names an event, and a shell sees no more of an end than its code.
+/// Always `None`: exit codes don't identify console events, and a shell sees only the code.
 pub(super) fn signal_in(_code: u32) -> Option<i32> {
     None
 }
@@ -31,11 +31,11 @@ pub(super) fn is_signalled(code: u32) -> bool {
 }
 
 /// Whether the command has ended by itself, as far as its code shows.
-pub(super) fn is_own(code: u32) -> bool {
+pub(super) fn is_normal_exit(code: u32) -> bool {
     !is_signalled(code)
 }
 
-/// The code for `main` to return. That has 8 bits, so with a larger one the process ends here.
+/// Returns the code for `main`, which has 8 bits. With a larger code, the process exits here.
 pub(super) fn exit_with(code: u32) -> u8 {
     u8::try_from(code).unwrap_or_else(|_| {
         flush();
@@ -47,43 +47,43 @@ pub(super) fn exit_with(code: u32) -> u8 {
 #[expect(unsafe_code, reason = "the standard library does not know the host's name")]
 pub(super) fn host() -> String {
     let (mut name, mut length) = ([0_u16; 256], 256);
-    // SAFETY: `name` has room for `length` letters.
+    // SAFETY: `name` has room for `length` UTF-16 code units.
     let is_known =
         unsafe { GetComputerNameExW(ComputerNameDnsHostname, name.as_mut_ptr(), &raw mut length) };
     String::from_utf16_lossy(&name[..if is_known == 0 { 0 } else { length as usize }])
 }
 
 /// The command needs no files of a `file:` store, as Windows kills it with this process.
-pub(super) fn life() -> Vec<File> {
+pub(super) fn liveness_files() -> Vec<File> {
     Vec::new()
 }
 
-/// Whether the console can erase a line. This also turns that on.
+/// Whether the console supports the escape sequence that erases a line. This also enables it.
 pub(super) fn has_escapes() -> bool {
     ratatui::crossterm::ansi_support::supports_ansi()
 }
 
-/// A job ends the same way for a person and for a script, so nothing has to be found out.
-pub(super) fn is_job() -> bool {
+/// Always true: on Windows, a run exits the same way in a shell and in a script.
+pub(super) fn is_interactive_job() -> bool {
     true
 }
 
-/// No process leaves a job object, so all are of one session.
+/// Always 0: no process can leave a job object, so all count as one session.
 pub(super) fn session() -> i32 {
     0
 }
 
-/// Whether a process of another session still belongs to the command.
+/// Always true, so that no process is treated as a daemon that has left the command's family.
 pub(super) fn has_terminal() -> bool {
     true
 }
 
-/// The processes whose environment can be read.
+/// Always empty, as the environments of other processes are not read on Windows.
 pub(super) fn ancestors() -> impl Iterator<Item = i32> {
     std::iter::empty()
 }
 
-/// Orphans stay in their job object.
+/// Does nothing, as orphans stay in their job object.
 pub(super) fn adopt_orphans() {}
 
 /// A console has no foreground that could be lost.

@@ -1,4 +1,4 @@
-// Package pool has the one kind of pool that the drop-in for redsync can use.
+// Package pool provides the only redsync pool that the drop-in accepts.
 package pool
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/go-redsync/redsync/v4/redis"
 )
 
-// Pool is a fencelock client in the form of redsync's pool.
+// Pool adapts a fencelock client to redsync's pool interface.
 type Pool struct {
 	// Borrow returns the client for one call, and a function to call at its end.
 	Borrow func() (client *fencelock.Client, done func(), err error)
@@ -22,7 +22,7 @@ func Of(client *fencelock.Client, err error) *Pool {
 	return &Pool{Borrow: func() (*fencelock.Client, func(), error) { return client, func() {}, err }}
 }
 
-// Get serves the parts of a program that still use redsync itself.
+// Get returns a connection of the Original pool, for the parts of a program that still use redsync itself.
 func (p *Pool) Get(ctx context.Context) (redis.Conn, error) {
 	if p.Original == nil {
 		return nil, dropin.Invalid("redsync's own code needs connections, which the pool of a fencelock client lacks; " +

@@ -1,16 +1,16 @@
 # frozen_string_literal: true
 
-require_relative "turn"
+require_relative "lock_lifecycle"
 
 module Fencelock
   module ActiveJobLocks
-    # The methods that every job gets.
+    # The methods that are added to every job.
     module Job
       # The field of a serialized job that has its lock's name.
       # @api private
       NAME = "fencelock_lock"
 
-      # The methods that every class of jobs gets.
+      # The methods that are added to every job class.
       module ClassMethods
         OPTIONS = %i[lock_ttl runtime_lock_ttl on_conflict on_runtime_conflict on_redis_connection_error].freeze
         private_constant :OPTIONS
@@ -19,13 +19,13 @@ module Fencelock
         # `:until_and_while_executing` or `:until_expired`.
         #
         # - `lock_ttl`, `runtime_lock_ttl`: the longest time in seconds that a job has its lock in the queue, and while
-        #   it runs. A scheduled job's delay is added. Default and maximum: 24 h.
+        #   it runs. A scheduled job's delay is added. Default 24 h. More needs Redis.
         # - `on_conflict`, `on_runtime_conflict`: `:raise` (default), `:log`, or a proc that gets the duplicate.
         # - `on_redis_connection_error`: `:raise` (default), or a proc that gets the job, `resource:` and `error:`.
         def unique(strategy, options = {})
           options.assert_valid_keys(*OPTIONS)
-          options.values_at(:on_conflict, :on_runtime_conflict).each { ActiveJobLocks.checked(_1, :log, :raise) }
-          ActiveJobLocks.checked(options[:on_redis_connection_error], :raise)
+          options.values_at(:on_conflict, :on_runtime_conflict).each { ActiveJobLocks.check_action(_1, :log, :raise) }
+          ActiveJobLocks.check_action(options[:on_redis_connection_error], :raise)
           options.values_at(:lock_ttl, :runtime_lock_ttl).each { JobLock.ttl(_1) }
           unless JobLock::STRATEGIES.include?(strategy.to_s.to_sym)
             raise StrategyNotFound, "Strategy '#{strategy}' is not found; give one of #{JobLock::STRATEGIES.join(", ")}"
@@ -44,9 +44,9 @@ module Fencelock
         base.extend(ClassMethods)
         base.prepend(self)
         base.class_attribute(:lock_strategy_name, :lock_options, instance_writer: false)
-        base.before_enqueue { throw :abort if unique_job? && !unique_turn.admit }
-        base.around_enqueue { |_, enqueue| unique_job? ? unique_turn.enqueuing(&enqueue) : enqueue.call }
-        base.around_perform { |_, perform| unique_job? ? unique_turn.performing(&perform) : perform.call }
+        base.before_enqueue { throw :abort if unique_job? && !lock_lifecycle.admit }
+        base.around_enqueue { |_, enqueue| unique_job? ? lock_lifecycle.enqueuing(&enqueue) : enqueue.call }
+        base.around_perform { |_, perform| unique_job? ? lock_lifecycle.performing(&perform) : perform.call }
       end
 
       # The arguments that make two jobs equal. Override it to leave some out.
@@ -59,27 +59,27 @@ module Fencelock
       def runtime_lock_key = "#{ActiveJobLocks.lock_key(self.class.name, lock_key_arguments)}:runtime"
 
       # @api private
-      def serialize = @unique_turn&.name ? super.merge(NAME => @unique_turn.name) : super
+      def serialize = @lock_lifecycle&.name ? super.merge(NAME => @lock_lifecycle.name) : super
 
       # @api private
       def deserialize(data)
-        super.tap { @unique_turn = Turn.new(self, name: data[NAME], dequeued: true) if unique_job? }
+        super.tap { @lock_lifecycle = LockLifecycle.new(self, name: data[NAME], dequeued: true) if unique_job? }
       end
 
-      # The lock lasts through `retry_on` and `discard_on`, which run after the callbacks.
+      # Ends the lock here, not in a callback, so that it lasts through `retry_on` and `discard_on`.
       # @api private
       def perform_now
         failed = true
         super.tap { failed = false }
       ensure
-        @unique_turn&.finish(failed:)
+        @lock_lifecycle&.finish(failed:)
       end
 
       private
 
       def unique_job? = lock_strategy_name && ActiveJobLocks.enabled?
 
-      def unique_turn = @unique_turn ||= Turn.new(self)
+      def lock_lifecycle = @lock_lifecycle ||= LockLifecycle.new(self)
     end
   end
 end

@@ -1,25 +1,25 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Writes a text as a part of a URL.
+  # Percent-encodes a value for use in a URL.
   # @api private
   def self.escape(text) = text.to_s.b.gsub(/[^A-Za-z0-9._~-]/n) { |byte| format("%%%02X", byte.ord) }
 
   module RedisClients
-    # The server of another library's client, and the way to log in there.
+    # The server address and the login that were read from another library's client.
     # @api private
     class Address
-      # A URL takes no more hosts. The others are found through these.
-      MOST_HOSTS = 100
+      # The most hosts that a URL may have. The engine discovers the other nodes through these.
+      MAX_HOSTS = 100
 
       # The `ssl_params`; false or nil without TLS.
       attr_reader :tls
-      # The namespaces, in the order in which they stand before a key.
+      # The namespaces, in the order in which they prefix a key.
       attr_reader :namespaces
 
       # `login` is a user and a password.
       def initialize(login, database, tls)
-        @user, @password = checked(login)
+        @user, @password = parse_login(login)
         @tls = tls
         @parameters = {db: database.to_i}
         @namespaces = []
@@ -32,10 +32,10 @@ module Fencelock
         self
       end
 
-      # Says that the hosts are Sentinels, with these logins.
+      # Marks the hosts as Sentinels of the primary with this name, with these logins.
       def behind_sentinels(name, role, logins)
         RedisClients.refuse("uses only replicas", "give a client with role: :master") if role && role.to_s != "master"
-        logins = logins.filter_map { |login| checked(login) }.uniq
+        logins = logins.filter_map { |login| parse_login(login) }.uniq
         RedisClients.refuse("has different passwords for its Sentinels") if logins.size > 1
         user, password = logins.first
         @parameters.update(master: name, sentinel_username: user, sentinel_password: password)
@@ -51,13 +51,13 @@ module Fencelock
         "unix://#{login}#{File.expand_path(@path).split("/").map { Fencelock.escape(_1) }.join("/")}?#{query}"
       end
 
-      # The default would show the password.
+      # Hides the instance variables, as the default `inspect` would show the password.
       def inspect = "#<Fencelock::RedisClients::Address>"
 
       private
 
-      # Returns nil without a password, as the other library then doesn't log in.
-      def checked(login)
+      # Returns the user and the password; nil without a password, as the other library then doesn't log in.
+      def parse_login(login)
         if login.any? { |part| part.respond_to?(:call) }
           RedisClients.refuse("computes its login", "give a URL, with password_file for a password that changes")
         end
@@ -65,13 +65,13 @@ module Fencelock
         [(user unless ["", "default"].include?(user)), password] unless password.empty?
       end
 
-      # The order is fixed, so that equal clients have equal URLs.
+      # Returns the URL's host list. It is sorted, so that equal clients have equal URLs.
       def hosts
         written = @hosts.map do |host, port|
           host = host.to_s.delete("[]")
           "#{host.include?(":") ? "[#{host}]" : host}:#{port}"
         end
-        written.uniq.sort.first(MOST_HOSTS).join(",")
+        written.uniq.sort.first(MAX_HOSTS).join(",")
       end
     end
   end

@@ -2,21 +2,21 @@
 
 module Fencelock
   module RedisClients
-    # Makes client options of the `ssl_params` of another library's client.
+    # Converts the `ssl_params` of another library's client to fencelock's options.
     # @api private
     module Tls
-      # These decide whom the client trusts, in a form that can't be read.
+      # These parameters affect which servers are trusted, but can't be converted to PEM.
       OPAQUE = %i[ca_path cert_store verify_callback].freeze
       # OpenSSL's names and number for TLS 1.3.
-      NEWEST = %w[TLS1_3 TLSv1_3 772].freeze
+      TLS13_NAMES = %w[TLS1_3 TLSv1_3 772].freeze
 
       class << self
-        # Reads only what the `given` options leave open.
+        # Returns the TLS options for `params`. It skips the settings that the `given` options override.
         def options(params, given)
           params = params.transform_keys(&:to_sym).compact
           options = given[:danger_accept_invalid_certs] ? {} : trust(params, given)
           options.update(identity(params)) unless given.key?(:tls_cert)
-          options[:tls_min_version] = "1.3" if NEWEST.include?(params[:min_version].to_s)
+          options[:tls_min_version] = "1.3" if TLS13_NAMES.include?(params[:min_version].to_s)
           options
         rescue SystemCallError => e
           RedisClients.refuse("names a file for TLS that can't be read: #{e.message}", "correct its ssl_params")
@@ -41,7 +41,7 @@ module Fencelock
           {tls_cert: (chain.map { pem(_1) }.join("\n") if chain.any?), tls_key: params[:key]&.then { pem(_1) }}.compact
         end
 
-        # Takes an object of OpenSSL, a text in PEM, or a path.
+        # Returns PEM text for an OpenSSL object, PEM text or a path.
         def pem(value)
           return value.private_to_pem if value.respond_to?(:private_to_pem)
           return value.to_pem if value.respond_to?(:to_pem)

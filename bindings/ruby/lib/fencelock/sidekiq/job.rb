@@ -21,7 +21,7 @@ module Fencelock
       # Returns nil for a job without a lock.
       def self.of(item, job_class) = SidekiqLocks.enabled? ? new(item, job_class).then { _1 if _1.unique? } : nil
 
-      # ActiveJob's `retry_on` makes a new job of Sidekiq, so only its own id lasts.
+      # Returns the job's id. It prefers ActiveJob's, as `retry_on` creates a new Sidekiq job with a new jid.
       def self.id(item) = active_job(item)&.fetch("job_id") || item["jid"]
 
       def self.active_job(item)
@@ -58,7 +58,7 @@ module Fencelock
                     strategy:, ttl:, unavailable: library::CannotConnectError)
       end
 
-      # The base of the errors of Sidekiq's own client. A server that restarts also answers with errors for a while.
+      # Returns the base error class of Sidekiq's Redis client. A restarting server also sends error replies.
       def redis_error = ::Sidekiq::VERSION.to_i >= 7 ? ::RedisClient::Error : ::Redis::BaseError
 
       def strategy
@@ -123,7 +123,7 @@ module Fencelock
 
       def class_part = option("unique_across_workers") ? "" : "#{class_name}:"
 
-      # JSON makes the arguments what the worker gets, such as texts of symbols.
+      # Returns the arguments as the worker gets them: the JSON round trip turns symbols into strings, for example.
       def arguments = JSON.parse(JSON.generate(@active_job ? @active_job["arguments"] : @item["args"]))
 
       def digest

@@ -2,9 +2,9 @@
 
 module Fencelock
   module SidekiqLocks
-    # Sidekiq's middleware for unique jobs. To require "fencelock/sidekiq" adds both parts.
+    # Sidekiq's middleware for unique jobs. Requiring "fencelock/sidekiq" installs both the client and the server part.
     module Middleware
-      # What both sides do with a duplicate.
+      # The handling of duplicates that the client and the server middleware share.
       # @api private
       module Duplicates
         private
@@ -30,11 +30,11 @@ module Fencelock
       class Client
         include Duplicates
 
-        # Lets a duplicate into the schedule. It asks for the lock when it is due.
+        # The payload field that lets a duplicate be scheduled without a lock. It acquires the lock when it is due.
         POSTPONED = "fencelock_postponed"
-        # How many seconds lie between two attempts during a `lock_timeout`.
-        PAUSE = 0.1
-        private_constant :POSTPONED, :PAUSE
+        # The pause between two attempts during a `lock_timeout`, in seconds.
+        POLL_INTERVAL = 0.1
+        private_constant :POSTPONED, :POLL_INTERVAL
 
         # @api private
         def call(job_class, item, _queue, pool, &)
@@ -49,7 +49,7 @@ module Fencelock
             action = job.on_conflict(:client)
             return action == :reschedule ? reschedule(job, pool, POSTPONED => true) : drop(job, action)
           end
-          pass_on(job, lock, &)
+          continue_push(job, lock, &)
         end
 
         private
@@ -62,20 +62,20 @@ module Fencelock
               return replaced && lock.enqueue(job.delay, Pushes.seconds)
             end
 
-            # A waiter in the lock's queue would get the lock while a worker replaces its lease.
-            sleep PAUSE
+            # This polls, as a waiter in the lock's queue would get the lock while a worker replaces its lease.
+            sleep POLL_INTERVAL
           end
           true
         end
 
-        # The deletion frees the lock. A job that runs is not found.
+        # Deletes the queued job that has this lock, which frees the lock. A running job is not found.
         def delete_queued(job)
           places = [::Sidekiq::ScheduledSet.new, ::Sidekiq::RetrySet.new].map { |set| set.scan(job.name[-32..]) }
           places << ::Sidekiq::Queue.new(job.item["queue"])
           places.lazy.flat_map(&:lazy).find { |entry| entry.item[Job::NAME] == job.name }&.delete
         end
 
-        def pass_on(job, lock)
+        def continue_push(job, lock)
           job.item.update(Job::NAME => job.name, "lock_ttl" => job.ttl)
           passed = yield
         ensure
@@ -99,7 +99,7 @@ module Fencelock
           begin
             ran = lock.run("#{job.name}:run", fetched:, timeout: job.timeout, slots: job.slots, &)
             action = job.on_conflict(:server) unless ran
-            JobLock.outlasting(lock.id, *(job.redis_error if fetched)) do
+            JobLock.retrying(lock.id, *(job.redis_error if fetched)) do
               action == :reschedule ? reschedule(job, ::Sidekiq.redis_pool) : drop(job, action)
             end
             again = action == :reschedule
@@ -115,7 +115,7 @@ module Fencelock
         def after_unlock(instance)
           [instance, instance.class].find { |receiver| receiver.respond_to?(:after_unlock) }&.after_unlock
         rescue StandardError => e
-          # An error would have a finished job run again.
+          # Raising would make a finished job run again.
           ::Sidekiq.logger.warn("after_unlock of #{instance.class} failed: #{e.inspect}")
         end
       end

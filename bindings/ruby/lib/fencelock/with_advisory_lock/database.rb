@@ -2,16 +2,16 @@
 
 module Fencelock
   module AdvisoryLocks
-    # Makes a client of an entry in database.yml.
+    # Builds a client from an entry in database.yml.
     # @api private
     module Database
-      # These settings decide where and how libpq connects. The engine refuses those that it can't follow.
+      # The settings that decide where and how libpq connects. The engine rejects those that it doesn't support.
       PASSED = %i[
         host hostaddr port dbname user password passfile service options channel_binding
         sslmode sslrootcert sslcert sslkey sslpassword sslcrl ssl_min_protocol_version
       ].freeze
 
-      # Returns nil for another database than PostgreSQL.
+      # Returns the shared client for this configuration; nil if the database is not PostgreSQL.
       def self.client(config)
         return unless config.adapter.to_s.include?("postg")
 

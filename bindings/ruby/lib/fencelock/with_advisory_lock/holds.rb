@@ -8,14 +8,14 @@ module Fencelock
     # @api private
     class Hold
       # A longer name is replaced by its hash, which leaves room for a client's prefix.
-      LONGEST_NAME = 400
+      MAX_NAME_BYTES = 400
 
       class << self
         def all = Thread.current[:fencelock_advisory_holds] ||= {}
 
-        def lock_name(name) = name.bytesize > LONGEST_NAME ? Digest::SHA256.hexdigest(name) : name
+        def lock_name(name) = name.bytesize > MAX_NAME_BYTES ? Digest::SHA256.hexdigest(name) : name
 
-        # Yields the thread's hold of a lock, which it acquires if need be. Returns nil after the `timeout`.
+        # Yields the thread's hold of a lock, acquiring the lock if needed. Returns nil if the `timeout` expires.
         def use(client, name, shared, timeout)
           user = Object.new
           hold = all[[client, name]] || new(client, name, shared)
@@ -26,8 +26,8 @@ module Fencelock
           hold&.leave(user)
         end
 
-        # Programs expect ActiveRecord's error when the server is down.
-        def asking
+        # Converts UnavailableError to ActiveRecord's error, which callers expect when the database is down.
+        def translate_outage
           yield
         rescue UnavailableError => e
           raise ::ActiveRecord::ConnectionNotEstablished, e.message
@@ -44,13 +44,15 @@ module Fencelock
         @all = Hold.all
       end
 
-      # Returns whether the thread has the lock.
+      # Adds a user of the hold, and acquires the lock for the first one. Returns whether the thread has the lock.
       def enter(user, shared = @shared, timeout = nil)
         @users << user
         return reenter(shared) if @lease
 
         lock = @client.lock(Hold.lock_name(@name), shared:, group: "advisory locks")
-        Hold.asking { @lease = lock.acquire(timeout:) }
+        # The gem with_advisory_lock gets a free lock however short the timeout is.
+        lock = lock.with_full_first_attempt if timeout
+        Hold.translate_outage { @lease = lock.acquire(timeout:) }
         @all[[@client, @name]] = self
         true
       rescue AcquireTimeoutError
@@ -63,7 +65,7 @@ module Fencelock
         @all.delete([@client, @name])
         @lease&.release
       rescue Error => e
-        # The engine repeats a release without an answer, and logs a loss.
+        # Other errors are dropped, as the engine retries an unconfirmed release, and logs a loss.
         raise if report_loss && e.is_a?(LockLostError)
       end
 
@@ -80,12 +82,12 @@ module Fencelock
     end
     private_constant :Hold
 
-    # Keeps a hold until a transaction ends. ActiveRecord calls it as it calls a record of that transaction.
+    # Keeps a hold until a transaction ends. It registers as a record of the transaction, to get its callbacks.
     # @api private
     class TransactionHold
       def self.all = Thread.current[:fencelock_advisory_transactions] ||= []
 
-      # ActiveRecord calls no record if the connection breaks during a rollback.
+      # Ends the holds of closed transactions, as ActiveRecord runs no callbacks if the connection breaks in a rollback.
       module Sweep
         def within_new_transaction(...)
           super
@@ -111,7 +113,7 @@ module Fencelock
       alias committed! finish
       alias rolledback! finish
 
-      # The error of a lost lease rolls the transaction back.
+      # Raises if the lease was lost, which rolls the transaction back.
       def before_committed!(*) = @hold.lease.check
 
       def trigger_transactional_callbacks? = true

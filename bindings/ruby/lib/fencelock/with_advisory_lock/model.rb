@@ -2,11 +2,11 @@
 
 module Fencelock
   module AdvisoryLocks
-    # The methods that every model gets. Its records have the first three of {ClassMethods} too.
+    # The methods that are added to every model. Its records delegate three of them to {ClassMethods}.
     module Model
       # @api private
       def self.install(base)
-        # They come before those of the gem with_advisory_lock, which `super` then reaches.
+        # Prepending puts these methods before those of the gem with_advisory_lock, which `super` then reaches.
         base.singleton_class.prepend(ClassMethods)
         base.include(self)
         ::ActiveRecord::ConnectionAdapters::TransactionManager.prepend(TransactionHold::Sweep)
@@ -16,10 +16,10 @@ module Fencelock
       def with_advisory_lock!(...) = self.class.with_advisory_lock!(...)
       def advisory_lock_exists?(...) = self.class.advisory_lock_exists?(...)
 
-      # The methods that every model's class gets.
+      # The methods that are added to every model class.
       module ClassMethods
         # Runs the block under a lock, and returns its result; false if the lock was not acquired in time. A block with
-        # a parameter gets the {Lease}. A thread may take a lock that it holds again.
+        # a parameter gets the {Lease}. The lock is reentrant for its thread.
         #
         # - `timeout_seconds`, or a number in place of the options: the longest wait. Default: no limit.
         # - `shared`: whether others may hold the lock too if they also set `shared`. Default false.
@@ -55,7 +55,7 @@ module Fencelock
         # The name of the thread's outermost lock, with its prefix; nil if there is none.
         def current_advisory_lock = current_advisory_locks.first
 
-        # The names of the locks whose blocks the thread is in, from the outermost on.
+        # The names of the locks whose blocks this thread is running, the outermost first.
         def current_advisory_locks = Request.names.uniq
       end
     end
@@ -76,13 +76,13 @@ module Fencelock
         @deadline = @options[:timeout_seconds]&.then { |seconds| now + seconds.to_f }
       end
 
-      def held? = Hold.asking { @client.inspect_lock(Hold.lock_name(@name)).holders.any? }
+      def held? = Hold.translate_outage { @client.inspect_lock(Hold.lock_name(@name)).holders.any? }
 
       def run(block)
         connection = transaction_connection if @options[:transaction]
         outcome = Hold.use(@client, @name, @options[:shared] ? true : false, @deadline && (@deadline - now)) do |hold|
           TransactionHold.new(hold, connection) if connection
-          Result.new(true, named { call(block, hold.lease) })
+          Result.new(true, tracking_name { call(block, hold.lease) })
         end
         outcome || Result.new(false)
       end
@@ -96,7 +96,7 @@ module Fencelock
         raise ArgumentError, "transaction-level advisory locks require an active transaction"
       end
 
-      def named
+      def tracking_name
         Request.names.push(@name)
         yield
       ensure

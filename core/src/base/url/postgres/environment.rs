@@ -1,12 +1,11 @@
 //! What libpq reads beside the URL: variables, files in the user's home, and service files.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::table::LIBPQ;
 use crate::base::error::{Error, Result};
+use crate::base::platform::Platform;
 
 /// Where builds of libpq look for `pg_service.conf`, unless `PGSYSCONFDIR` is set.
 const SYSTEM_FOLDERS: [&str; 5] = [
@@ -17,28 +16,29 @@ const SYSTEM_FOLDERS: [&str; 5] = [
     "/etc",
 ];
 /// The longest service file that is read, in bytes.
-const MAX_BYTES: u64 = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
-/// A process's variables and home.
+/// A process's variables, home and files.
 pub(crate) struct Environment<'a> {
+    pub(crate) platform: &'a Platform,
     pub(super) variable: &'a dyn Fn(&str) -> Option<OsString>,
     /// The user's home, or libpq's own folder on Windows.
     pub(super) home: Option<PathBuf>,
 }
 
-impl Environment<'_> {
-    pub(crate) fn of_process() -> Self {
-        let home = if cfg!(windows) {
-            std::env::var_os("APPDATA").map(|data| Path::new(&data).join("postgresql"))
+impl<'a> Environment<'a> {
+    pub(crate) fn new(platform: &'a Platform) -> Self {
+        let home = if platform.is_windows {
+            (platform.variable)("APPDATA").map(|data| Path::new(&data).join("postgresql"))
         } else {
-            std::env::home_dir()
+            (platform.home)()
         };
-        Self { variable: &|name| std::env::var_os(name), home }
+        Self { platform, variable: &platform.variable, home }
     }
 
     /// The path of one of libpq's default files, which has another name on Windows.
     pub(crate) fn file(&self, unix: &str, windows: &str) -> Option<PathBuf> {
-        Some(self.home.as_ref()?.join(if cfg!(windows) { windows } else { unix }))
+        Some(self.home.as_ref()?.join(if self.platform.is_windows { windows } else { unix }))
     }
 
     /// A variable's value. An empty variable counts as unset.
@@ -51,13 +51,15 @@ impl Environment<'_> {
 
     /// The parameters of a service, from the first file that defines it.
     pub(super) fn service(&self, name: &str) -> Result<Vec<(&'static str, String)>> {
-        let own = self.file(".pg_service.conf", ".pg_service.conf").filter(|path| path.exists());
+        let own = self
+            .file(".pg_service.conf", ".pg_service.conf")
+            .filter(|path| self.platform.exists(path));
         let own = self.get("PGSERVICEFILE")?.map(PathBuf::from).or(own);
         let named = self.get("PGSYSCONFDIR")?;
         let folders = named.as_deref().map_or(SYSTEM_FOLDERS.to_vec(), |named| vec![named]);
         let shared = folders.iter().map(|folder| Path::new(folder).join("pg_service.conf"));
-        for path in own.into_iter().chain(shared.filter(|path| path.exists())) {
-            let found = read(&path).map_err(|error| format!("can't be read: {error}"));
+        for path in own.into_iter().chain(shared.filter(|path| self.platform.exists(path))) {
+            let found = self.read(&path).map_err(|error| format!("can't be read: {error}"));
             let found = found.and_then(|text| section(&text, name)).map_err(|why| {
                 Error::invalid(
                     format!("the service file {} {why}", path.display()),
@@ -73,18 +75,17 @@ impl Environment<'_> {
             "define it in ~/.pg_service.conf, or name its file as PGSERVICEFILE",
         ))
     }
-}
 
-fn read(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_BYTES {
-        return Err(io::ErrorKind::FileTooLarge.into());
+    fn read(&self, path: &Path) -> std::result::Result<String, String> {
+        let bytes = (self.platform.read)(path, MAX_BYTES + 1)?;
+        if bytes.len() > MAX_BYTES {
+            return Err("file too large".to_owned());
+        }
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The parameters below `[service]`. An error gives only a line's number, as it may hold a password.
+/// Parses the section `[service]`. An error gives only the line number, as a line may hold a password.
 fn section(
     text: &str,
     service: &str,

@@ -8,11 +8,11 @@ const NAMES: [&str; 7] = ["password", "md5", "scram-sha-256", "gss", "sspi", "oa
 
 /// A set of login methods. The default allows all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Methods {
+pub(crate) struct LoginMethods {
     forbidden: Vec<&'static str>,
 }
 
-impl Methods {
+impl LoginMethods {
     /// Reads the allowed methods (`md5,none`), or the forbidden ones (`!password,!md5`).
     pub(super) fn parse(text: &str) -> Result<Self> {
         let is_negated = text.starts_with('!');

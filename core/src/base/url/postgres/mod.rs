@@ -11,13 +11,13 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub(crate) use self::environment::Environment;
-use self::methods::Methods;
-use self::table::{LIBPQ, OTHERS, Rule};
-use super::{ESCAPES, Host, Secret, check_count, decode, parse_host, set_tls};
+use self::methods::LoginMethods;
+use self::table::{LIBPQ, NON_LIBPQ, Rule};
+use super::{ESCAPE_ADVICE, Host, Secret, check_host_count, decode, parse_host, set_tls};
 use crate::base::error::{Error, Result};
 use crate::base::tls::{TlsOptions, TlsVersion};
 
-/// How much of TLS is wanted (`sslmode`), from least to most.
+/// The required level of TLS (`sslmode`), from weakest to strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SslMode {
     Disable,
@@ -40,7 +40,7 @@ pub(crate) enum Binding {
     Require,
 }
 
-/// Whether the client shows a certificate (`sslcertmode`).
+/// Whether the client presents a certificate (`sslcertmode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CertMode {
     Disable,
@@ -50,7 +50,7 @@ pub(crate) enum CertMode {
     Require,
 }
 
-/// A database, as a URL says it. A service file and libpq's variables fill in what is missing.
+/// A parsed PostgreSQL URL. A service file and libpq's variables fill in what is missing.
 /// `table.rs` shows which parameter sets a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PostgresUrl {
@@ -59,7 +59,7 @@ pub(crate) struct PostgresUrl {
     /// The parameters of [`TRUST_FILES`] to which the URL gives an empty value.
     emptied: Vec<&'static str>,
     service: Option<String>,
-    /// A name that begins with `/` is the directory of a Unix socket. Port 0 is the usual one.
+    /// A name that begins with `/` is the directory of a Unix socket. Port 0 means the default port.
     pub(crate) hosts: Vec<Host>,
     /// Empty, or for each host the address to connect to in place of its name.
     pub(crate) addresses: Vec<Option<IpAddr>>,
@@ -73,7 +73,7 @@ pub(crate) struct PostgresUrl {
     pub(crate) passfile: Option<PathBuf>,
     pub(crate) options: Option<Secret>,
     pub(crate) application_name: Option<String>,
-    pub(crate) methods: Methods,
+    pub(crate) methods: LoginMethods,
     /// The user that the server behind a Unix socket has to run as.
     pub(crate) peer: Option<String>,
     pub(crate) binding: Binding,
@@ -82,7 +82,7 @@ pub(crate) struct PostgresUrl {
     has_trusting_factory: bool,
     /// Whether TLS begins without a request in plain text.
     pub(crate) is_direct: bool,
-    /// A file, or the word `system`.
+    /// `sslrootcert`: a file, or the word `system`.
     pub(crate) root_cert: Option<PathBuf>,
     pub(crate) crl: Option<PathBuf>,
     pub(crate) crl_dir: Option<PathBuf>,
@@ -97,7 +97,7 @@ pub(crate) struct PostgresUrl {
     pub(crate) prefix: Option<String>,
 }
 
-/// Shows the URL to people, without the password.
+/// Formats the URL for messages, without the password.
 impl fmt::Display for PostgresUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("postgres://")?;
@@ -108,7 +108,7 @@ impl fmt::Display for PostgresUrl {
             Some(_) => (name.replace('/', "%2F").replace(':', "%3A"), *port),
             None => (name.clone(), *port),
         };
-        super::show_hosts(f, &self.hosts.iter().map(escaped).collect::<Vec<_>>())?;
+        super::write_hosts(f, &self.hosts.iter().map(escaped).collect::<Vec<_>>())?;
         write!(f, "/{}", self.database.as_deref().unwrap_or_default())
     }
 }
@@ -116,14 +116,14 @@ impl fmt::Display for PostgresUrl {
 /// With an empty value for one of these, libpq reads its default file and not the variable's.
 const TRUST_FILES: [&str; 3] = ["sslrootcert", "sslcrl", "sslcrldir"];
 
-const FORM: &str = "write postgres://user:password@host:5432/database, with / ? # @ : % in user and \
+const SYNTAX_ADVICE: &str = "write postgres://user:password@host:5432/database, with / ? # @ : % in user and \
     password as %2F %3F %23 %40 %3A %25";
 
-/// Reads a URL; `None` if it is of another kind.
+/// Parses a PostgreSQL URL; `None` for another scheme.
 pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
     let Some((scheme, rest)) = url.split_once("://") else {
         if url.split(' ').any(|word| word.starts_with("dbname=") || word.starts_with("host=")) {
-            return Err(Error::invalid("libpq's key=value form is no URL", FORM));
+            return Err(Error::invalid("libpq's key=value form is no URL", SYNTAX_ADVICE));
         }
         return Ok(None);
     };
@@ -135,12 +135,12 @@ pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
         return Ok(None);
     }
     if rest.contains('#') {
-        return Err(Error::invalid("the URL has a # in it", ESCAPES));
+        return Err(Error::invalid("the URL has a # in it", ESCAPE_ADVICE));
     }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     if path.contains('@') {
-        return Err(Error::invalid("the URL has an @ after its /", ESCAPES));
+        return Err(Error::invalid("the URL has an @ after its /", ESCAPE_ADVICE));
     }
     let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
@@ -163,7 +163,7 @@ pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
     }
     parsed.in_url = values.keys().copied().collect();
     parsed.in_url.extend((!parsed.hosts.is_empty()).then_some("host"));
-    for (name, _, rule) in LIBPQ.iter().chain(OTHERS) {
+    for (name, _, rule) in LIBPQ.iter().chain(NON_LIBPQ) {
         if let Some(value) = values.get(name) {
             rule.apply(&mut parsed, value, &format!("the URL's {name}"))?;
         }
@@ -171,7 +171,7 @@ pub(super) fn parse(url: &str) -> Result<Option<PostgresUrl>> {
     Ok(Some(parsed))
 }
 
-/// Collects the parameters under the table's names. The last of two counts, as in libpq.
+/// Collects the parameters under their canonical names. As in libpq, the last duplicate wins.
 fn read_query(
     query: &str,
     is_jdbc: bool,
@@ -185,7 +185,7 @@ fn read_query(
             continue;
         }
         let Some(name) = table::find(name) else {
-            // With an @ after the ?, the name may be half a password.
+            // With an @ after the ?, the name may be part of a password.
             let what = if query.contains('@') { "a parameter" } else { &format!("{name:?}") };
             return Err(Error::invalid(
                 format!("fencelock does not know {what} of the URL"),
@@ -213,16 +213,16 @@ fn read_query(
     Ok(())
 }
 
-/// Reads hosts with commas between them; `escaped` if they stand before the URL's path.
+/// Parses comma-separated hosts. `escaped` is true for the URL's authority, which is percent-encoded.
 fn read_hosts(text: &str, escaped: bool) -> Result<Vec<Host>> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
-    check_count(text.split(',').count())?;
+    check_host_count(text.split(',').count())?;
     let read = |host: &str| {
         let is_socket = host.starts_with('/') || host.to_ascii_lowercase().starts_with("%2f");
         if !is_socket && !host.starts_with(':') {
-            return parse_host(host, 0, FORM);
+            return parse_host(host, 0, SYNTAX_ADVICE);
         }
         if !escaped {
             // The sockets of Cloud SQL have colons in their paths.
@@ -236,7 +236,7 @@ fn read_hosts(text: &str, escaped: bool) -> Result<Vec<Host>> {
 }
 
 fn read_port(text: &str) -> Result<u16> {
-    parse_host(&format!("host:{text}"), 0, FORM).map(|(_, port)| port)
+    parse_host(&format!("host:{text}"), 0, SYNTAX_ADVICE).map(|(_, port)| port)
 }
 
 impl PostgresUrl {
@@ -246,8 +246,8 @@ impl PostgresUrl {
     }
 
     /// Fills in what the URL leaves out: from its service, then from libpq's variables, and then
-    /// the usual ports. A host without a name stays for the caller to fill.
-    pub(crate) fn completed(mut self, environment: &Environment<'_>) -> Result<Self> {
+    /// the default ports. An empty host name is left for the caller to fill in.
+    pub(crate) fn with_defaults(mut self, environment: &Environment<'_>) -> Result<Self> {
         if self.service.is_none() {
             self.service = environment.get("PGSERVICE")?;
         }
@@ -263,10 +263,11 @@ impl PostgresUrl {
             if self.has(name) || is_replaced || matches!(rule, Rule::Harmless) {
                 continue;
             }
-            // In a service, the first of two counts.
+            // In a service file, the first duplicate wins.
             match service.iter().find(|(known, _)| *known == name) {
                 Some((_, value)) if value.is_empty() => {}
-                // The row of `sslmode` came first, and may have taken a weaker mode from a variable.
+                // `sslmode` was processed earlier, and may have got a weaker mode from the
+                // environment. The service's `requiressl` raises it.
                 Some(("requiressl", value)) if value.starts_with('1') && !self.has("sslmode") => {
                     self.ssl_mode = self.ssl_mode.max(Some(SslMode::Require));
                 }
@@ -306,7 +307,7 @@ impl PostgresUrl {
 
     fn complete_hosts(&mut self) -> Result<()> {
         if self.hosts.is_empty() {
-            check_count(self.addresses.len())?;
+            check_host_count(self.addresses.len())?;
             self.hosts = vec![(String::new(), 0); self.addresses.len().max(1)];
         }
         let (is_own, hosts) = (self.has("port"), self.hosts.len());

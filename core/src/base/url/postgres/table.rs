@@ -1,24 +1,24 @@
-//! Decides what each connection parameter does, be it from the URL, a service file or a variable.
+//! Defines the effect of each connection parameter, from the URL, a service file or a variable.
 //! `docs/postgres-connections.md` shows the same table.
 
 use std::net::IpAddr;
 
-use self::Rule::{Followed, Harmless, Refused};
-use super::methods::Methods;
+use self::Rule::{Applied, Harmless, Refused};
+use super::methods::LoginMethods;
 use super::{Binding, CertMode, PostgresUrl, SslMode, read_hosts, read_port};
 use crate::base::error::{Error, Result};
 use crate::base::tls::TlsVersion;
 use crate::base::url::Secret;
-use crate::base::url::parameters::folded;
+use crate::base::url::parameters::normalize_name;
 
 /// What a parameter does.
 #[derive(Clone, Copy)]
 pub(super) enum Rule {
     /// The function stores the value, which is never empty.
-    Followed(fn(&mut PostgresUrl, &str) -> Result<()>),
+    Applied(fn(&mut PostgresUrl, &str) -> Result<()>),
     /// The parameter changes neither which clients exclude each other, nor which server is trusted.
     Harmless,
-    /// The listed values ask for nothing that fencelock lacks. All others get the advice.
+    /// Only the listed values are supported. Any other value is rejected with the advice.
     Refused(&'static [&'static str], &'static str),
 }
 
@@ -31,7 +31,7 @@ macro_rules! stored {
         stored!($field, |text: &str| text.into())
     };
     ($field:ident, $convert:expr) => {
-        Followed(|url, text| {
+        Applied(|url, text| {
             url.$field = Some($convert(text));
             Ok(())
         })
@@ -41,7 +41,7 @@ macro_rules! stored {
 /// A rule that stores one of a few values in a field.
 macro_rules! chosen {
     ($field:ident, $advice:literal, $($text:literal => $value:expr),+) => {
-        Followed(|url, text| {
+        Applied(|url, text| {
             url.$field = match text {
                 $($text => $value,)+
                 _ => return Err(unsupported($advice)),
@@ -70,16 +70,16 @@ const NO_PLUGIN: &str = "give fencelock a URL without this plugin, or keep a pas
 /// All parameters of libpq 18. Rows are applied from the top, whatever order the user wrote.
 pub(super) const LIBPQ: &[Row] = &[
     ("service", "PGSERVICE", stored!(service)),
-    ("host", "PGHOST", Followed(set_hosts)),
-    ("hostaddr", "PGHOSTADDR", Followed(set_addresses)),
-    ("port", "PGPORT", Followed(set_ports)),
+    ("host", "PGHOST", Applied(set_hosts)),
+    ("hostaddr", "PGHOSTADDR", Applied(set_addresses)),
+    ("port", "PGPORT", Applied(set_ports)),
     ("dbname", "PGDATABASE", stored!(database)),
     ("user", "PGUSER", stored!(user)),
     ("password", "PGPASSWORD", stored!(password, |text: &str| Secret(text.into()))),
     ("passfile", "PGPASSFILE", stored!(passfile)),
     ("options", "PGOPTIONS", stored!(options, |text: &str| Secret(text.into()))),
     ("application_name", "PGAPPNAME", stored!(application_name)),
-    ("require_auth", "PGREQUIREAUTH", Followed(set_methods)),
+    ("require_auth", "PGREQUIREAUTH", Applied(set_methods)),
     ("requirepeer", "PGREQUIREPEER", stored!(peer)),
     (
         "channel_binding",
@@ -87,8 +87,8 @@ pub(super) const LIBPQ: &[Row] = &[
         chosen!(binding, "give disable, prefer or require",
             "disable" => Binding::Disable, "prefer" => Binding::Prefer, "require" => Binding::Require),
     ),
-    ("sslmode", "PGSSLMODE", Followed(set_ssl_mode)),
-    ("requiressl", "PGREQUIRESSL", Followed(require_ssl)),
+    ("sslmode", "PGSSLMODE", Applied(set_ssl_mode)),
+    ("requiressl", "PGREQUIRESSL", Applied(require_ssl)),
     (
         "sslnegotiation",
         "PGSSLNEGOTIATION",
@@ -106,8 +106,8 @@ pub(super) const LIBPQ: &[Row] = &[
             "disable" => CertMode::Disable, "allow" => CertMode::Allow, "require" => CertMode::Require),
     ),
     ("sslsni", "PGSSLSNI", stored!(sni, |text: &str| text.starts_with('1'))),
-    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Followed(set_min_version)),
-    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Followed(set_max_version)),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Applied(set_min_version)),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Applied(set_max_version)),
     ("gssencmode", "PGGSSENCMODE", Refused(&["disable", "allow", "prefer"], NO_GSS)),
     (
         "target_session_attrs",
@@ -138,9 +138,9 @@ pub(super) const LIBPQ: &[Row] = &[
     ("load_balance_hosts", "PGLOADBALANCEHOSTS", Harmless),
     ("sslcompression", "PGSSLCOMPRESSION", Harmless),
     ("sslkeylogfile", "", Harmless),
-    // An encrypted key is refused when it is read.
+    // `sslpassword` can be ignored, as an encrypted key is refused when it is read.
     ("sslpassword", "", Harmless),
-    // A server that asks for Kerberos or OAuth is refused at the login.
+    // These can be ignored, as the login fails if the server requests Kerberos or OAuth.
     ("krbsrvname", "PGKRBSRVNAME", Harmless),
     ("gsslib", "PGGSSLIB", Harmless),
     ("gssdelegation", "PGGSSDELEGATION", Harmless),
@@ -151,13 +151,13 @@ pub(super) const LIBPQ: &[Row] = &[
 ];
 
 /// Our own parameters and those of other drivers. Only a URL has them.
-pub(super) const OTHERS: &[Row] = &[
+pub(super) const NON_LIBPQ: &[Row] = &[
     ("prefix", "", stored!(prefix)),
     ("password_file", "", stored!(password_file)),
-    ("sslfactory", "", Followed(set_ssl_factory)),
-    ("ssl", "", Followed(set_ssl_mode_by_flag)),
-    ("sslaccept", "", Followed(set_ssl_accept)),
-    ("wrapperPlugins", "", Followed(check_plugins)),
+    ("sslfactory", "", Applied(set_ssl_factory)),
+    ("ssl", "", Applied(set_ssl_mode_by_flag)),
+    ("sslaccept", "", Applied(set_ssl_accept)),
+    ("wrapperPlugins", "", Applied(check_plugins)),
     ("targetServerType", "", Refused(PRIMARY, "leave it out, as locks are on the primary")),
     ("socketFactory", "", Refused(&[], NO_JAVA)),
     ("sslhostnameverifier", "", Refused(&[], NO_JAVA)),
@@ -166,10 +166,10 @@ pub(super) const OTHERS: &[Row] = &[
 
 /// The harmless parameters of other drivers, with spaces between them.
 pub(super) const IGNORED: &[&str] = &[
-    // Prisma, and the services that are used with it
+    // Parameters of Prisma, and of the services that are used with it.
     "connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool_timeout",
     "schema socket_timeout statement_cache_size supa uselibpqcompat workaround",
-    // JDBC, and two that are often copied from MySQL's URLs
+    // Parameters of JDBC, and two that are often copied from MySQL's URLs.
     "adaptiveFetch adaptiveFetchMaximum adaptiveFetchMinimum allowEncodingChanges",
     "assumeMinServerVersion autosave binaryTransfer binaryTransferDisable binaryTransferEnable",
     "cancelSignalTimeout charSet cleanupSavepoints currentSchema databaseMetadataCacheFields",
@@ -182,11 +182,11 @@ pub(super) const IGNORED: &[&str] = &[
     "readOnly readOnlyMode receiveBufferSize reWriteBatchedInserts sendBufferSize",
     "sslResponseTimeout sspiServiceClass stringtype tcpKeepAlive tcpNoDelay unknownLength",
     "useSpnego xmlFactoryFactory characterEncoding useUnicode",
-    // AWS's wrapper of JDBC
+    // Parameters of AWS's JDBC wrapper.
     "clusterId clusterInstanceHostPattern failoverMode failoverTimeoutMs failureDetectionCount",
     "failureDetectionEnabled failureDetectionInterval failureDetectionTime iamRegion",
     "readerHostSelectorStrategy wrapperDialect wrapperLoggerLevel wrapperLogUnclosedConnections",
-    // Django, SQLAlchemy, Rails, node-postgres and pgx
+    // Parameters of Django, SQLAlchemy, Rails, node-postgres and pgx.
     "advisory_locks atomic_requests checkout_timeout conn_health_checks conn_max_age",
     "default_query_exec_mode encoding idle_in_transaction_session_timeout lock_timeout max pool",
     "pool_health_check_period pool_max_conn_idle_time pool_max_conn_lifetime pool_max_conns",
@@ -197,25 +197,30 @@ pub(super) const IGNORED: &[&str] = &[
 
 /// The table's name for a parameter of a URL, where capitals, `_` and `-` make no difference.
 pub(super) fn find(name: &str) -> Option<&'static str> {
-    let name = folded(name);
+    let name = normalize_name(name);
     if name == "database" {
         return Some("dbname");
     }
     let ignored = IGNORED.iter().flat_map(|names| names.split(' '));
-    LIBPQ.iter().chain(OTHERS).map(|row| row.0).chain(ignored).find(|known| folded(known) == name)
+    LIBPQ
+        .iter()
+        .chain(NON_LIBPQ)
+        .map(|row| row.0)
+        .chain(ignored)
+        .find(|known| normalize_name(known) == name)
 }
 
 impl Rule {
     /// Applies a value. An error names `source`, and never the value, which may be secret.
     pub(super) fn apply(self, url: &mut PostgresUrl, value: &str, source: &str) -> Result<()> {
         let applied = match self {
-            Followed(store) => store(url, value),
+            Applied(store) => store(url, value),
             Refused(allowed, advice) if !allowed.contains(&value) => Err(unsupported(advice)),
             Refused(..) | Harmless => Ok(()),
         };
         applied.map_err(|error| {
             let what = format!("{source} is refused: {}", error.what());
-            error.retold(what)
+            error.with_message(what)
         })
     }
 }
@@ -242,7 +247,7 @@ fn set_ports(url: &mut PostgresUrl, text: &str) -> Result<()> {
 }
 
 fn set_methods(url: &mut PostgresUrl, text: &str) -> Result<()> {
-    url.methods = Methods::parse(text)?;
+    url.methods = LoginMethods::parse(text)?;
     Ok(())
 }
 
@@ -257,7 +262,7 @@ fn read_ssl_mode(text: &str) -> Result<SslMode> {
     })
 }
 
-/// Several parameters set the mode. The first stays, so the URL's `ssl` beats `PGSSLMODE`.
+/// Sets the mode unless another parameter has set it, so the URL's `ssl` overrides `PGSSLMODE`.
 fn set_ssl_mode(url: &mut PostgresUrl, text: &str) -> Result<()> {
     url.ssl_mode.get_or_insert(read_ssl_mode(text)?);
     Ok(())
@@ -317,8 +322,8 @@ fn set_max_version(url: &mut PostgresUrl, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Accepts the plugins of AWS's wrapper that only watch or route connections. For `iam`, which makes
-/// the password, a `password_file` has to stand in.
+/// Accepts the plugins of AWS's JDBC wrapper that only monitor or route connections. `iam` generates
+/// the password, so it is accepted only with a `password_file`.
 fn check_plugins(url: &mut PostgresUrl, text: &str) -> Result<()> {
     const HARMLESS: &str = "auroraConnectionTracker auroraStaleDns connectTime driverMetaData efm \
         efm2 executionTime failover failover2 initialConnection logQuery readWriteSplitting";

@@ -3,11 +3,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::table::IGNORED;
 use super::*;
 use crate::base::error::ErrorKind;
+use crate::process::platform::NATIVE;
 
 fn try_read(url: &str, variables: &[(&str, &str)]) -> Result<PostgresUrl> {
     let variable =
         |name: &str| variables.iter().find(|(known, _)| *known == name).map(|pair| pair.1.into());
-    parse(url)?.unwrap().completed(&Environment { variable: &variable, home: None })
+    parse(url)?.unwrap().with_defaults(&Environment {
+        platform: &NATIVE,
+        variable: &variable,
+        home: None,
+    })
 }
 
 fn read_with(url: &str, variables: &[(&str, &str)]) -> PostgresUrl {
@@ -101,7 +106,7 @@ fn the_parameters_of_hosted_services_are_understood() {
 }
 
 #[test]
-fn what_is_not_known_is_refused_without_repeating_a_password() {
+fn invalid_urls_are_rejected_without_showing_the_password() {
     for url in [
         "postgres://h:0/d",
         "host=h dbname=d password=secret",
@@ -143,7 +148,7 @@ fn jdbc_settings_are_followed_where_they_decide_trust() {
 
 /// What `PQconndefaults` of libpq 18 lists, and `requiressl`, each with a value other than its
 /// default.
-const OF_LIBPQ_18: &str = "service=shop user=u password=p passfile=f channel_binding=require \
+const LIBPQ_18_PARAMETERS: &str = "service=shop user=u password=p passfile=f channel_binding=require \
     connect_timeout=1 dbname=d host=h hostaddr=::1 port=1 client_encoding=LATIN1 options=o \
     application_name=a fallback_application_name=a keepalives=0 keepalives_idle=1 \
     keepalives_interval=1 keepalives_count=1 tcp_user_timeout=1 sslmode=require \
@@ -159,9 +164,9 @@ const OF_LIBPQ_18: &str = "service=shop user=u password=p passfile=f channel_bin
 fn each_parameter_of_libpq_does_the_same_from_every_source() {
     let effect = |url: PostgresUrl| PostgresUrl { in_url: Vec::new(), service: None, ..url };
     let unchanged = effect(read("postgres://"));
-    assert_eq!(OF_LIBPQ_18.split(' ').count(), LIBPQ.len());
+    assert_eq!(LIBPQ_18_PARAMETERS.split(' ').count(), LIBPQ.len());
     // The service is one of the sources here.
-    for pair in OF_LIBPQ_18.split(' ').skip(1) {
+    for pair in LIBPQ_18_PARAMETERS.split(' ').skip(1) {
         let (name, value) = pair.split_once('=').unwrap();
         let (_, variable, rule) = *LIBPQ.iter().find(|row| row.0 == name).unwrap();
         let mut results = vec![
@@ -174,7 +179,7 @@ fn each_parameter_of_libpq_does_the_same_from_every_source() {
         let first = results[0].1.clone().map(effect).ok();
         for (source, result) in results {
             match (rule, result.map(effect)) {
-                (Rule::Followed(_), Ok(url)) => {
+                (Rule::Applied(_), Ok(url)) => {
                     assert!(url != unchanged && Some(url) == first, "{source}");
                 }
                 (Rule::Harmless, Ok(url)) => assert_eq!(url, unchanged, "{source}"),
@@ -189,7 +194,7 @@ fn each_parameter_of_libpq_does_the_same_from_every_source() {
 fn the_order_of_parameters_makes_no_difference() {
     let is_taken = |pair: &&str| parse(&format!("postgres://?{pair}")).is_ok();
     let others = ["ssl=true", "sslaccept=strict", "tls_ca=ca", "password_file=f"];
-    let pairs: Vec<_> = OF_LIBPQ_18.split(' ').chain(others).filter(is_taken).collect();
+    let pairs: Vec<_> = LIBPQ_18_PARAMETERS.split(' ').chain(others).filter(is_taken).collect();
     let reversed: Vec<_> = pairs.iter().copied().rev().collect();
     let read = |pairs: &[&str]| parse(&format!("postgres://h:7?{}", pairs.join("&"))).unwrap();
     assert_eq!(read(&pairs), read(&reversed));
@@ -198,7 +203,7 @@ fn the_order_of_parameters_makes_no_difference() {
 #[test]
 fn each_name_is_in_the_table_once() {
     let ignored = IGNORED.iter().flat_map(|names| names.split(' '));
-    let names: Vec<_> = LIBPQ.iter().chain(OTHERS).map(|row| row.0).chain(ignored).collect();
+    let names: Vec<_> = LIBPQ.iter().chain(NON_LIBPQ).map(|row| row.0).chain(ignored).collect();
     let found: std::collections::BTreeSet<_> = names.iter().map(|name| table::find(name)).collect();
     assert_eq!(found.len(), names.len());
 }
@@ -215,13 +220,13 @@ fn the_docs_show_the_table() {
         let row = row.unwrap_or_else(|| panic!("{name} has no row"));
         assert!(variable.is_empty() || row[2].contains(&format!("`{variable}`")), "{variable}");
         let verdict = match rule {
-            Rule::Followed(_) => "followed",
+            Rule::Applied(_) => "followed",
             Rule::Harmless => "ignored",
             Rule::Refused(..) => "refused",
         };
         assert!(row[3].starts_with(verdict), "{name} is {verdict}");
     }
-    for (name, ..) in OTHERS {
+    for (name, ..) in NON_LIBPQ {
         assert!(page.contains(&format!("`{name}")), "{name}");
     }
 }
@@ -242,7 +247,7 @@ fn a_demand_for_tls_is_not_undone_by_a_setting_that_libpq_lacks() {
 }
 
 #[test]
-fn an_empty_file_of_trust_is_refused_beside_its_variable() {
+fn an_empty_trust_file_parameter_is_rejected_if_its_variable_is_set() {
     for name in TRUST_FILES {
         let (url, variable) =
             (format!("postgres://h/d?{name}="), format!("PG{}", name.to_uppercase()));

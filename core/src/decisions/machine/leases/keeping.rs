@@ -1,23 +1,23 @@
-//! How leases are kept: renewed, lost, confirmed, and forgotten once they are over.
+//! The life cycle of a lease after its grant: renewal, confirmation, loss, release and removal.
 
 use super::{
-    Answered, Arc, Ask, Claim, ENDED, Error, ErrorKind, Event, Granted, Holding, Job, Lease,
-    LeaseEvent, LeaseState, LeaseTimes, Leases, Lock, LossReason, Machine, Moment, Phase,
-    PlantedBug, Purpose, ReleaseOutcome, Released, RenewalOutcome, Renewing, Result, Servers,
-    Token, VecDeque, answer_time, enough, planted_bug,
+    Arc, Claim, Error, ErrorKind, Event, Granted, HoldTimes, Job, Lease, LeaseEvent, LeasePhase,
+    LeaseState, LeaseTimes, Leases, Lock, LossReason, MAX_EARLY_ENDS, Machine, Moment, PlantedBug,
+    ReleaseOutcome, Released, RenewCall, RenewalOutcome, ReplyTo, Request, Response, Result,
+    Servers, Token, VecDeque, check_replicas, planted_bug, renewal_timeout,
 };
-use crate::base::remark::Remark;
+use crate::base::log_record::LogRecord;
+use crate::decisions::urgency::Urgency;
 
-/// How leases are kept.
 impl Machine {
-    /// A lock was granted: its lease's number.
-    pub(in crate::decisions::machine) fn keep(
+    /// Creates the lease for a grant, and schedules its renewals. Returns the lease's id.
+    pub(in crate::decisions::machine) fn create_lease(
         &mut self,
         lock: &Arc<Lock>,
         claim: Arc<Claim>,
         mut grant: Granted,
         until: Moment,
-        straggler: bool,
+        maybe_in_flight: bool,
     ) -> u32 {
         if planted_bug::is_active(PlantedBug::FenceFromElsewhere) {
             grant.fence %= 1000;
@@ -25,18 +25,19 @@ impl Machine {
         let (since, leases) = (self.now, &mut self.leases);
         let options = &lock.options;
         let max_hold = options.max_hold.map_or(Moment::NEVER, |time| since + time);
-        // A session is kept alive in any case, so the TTL of a lease that is not renewed is up to us.
+        // A session is always kept alive, so the client enforces the TTL of a lease without
+        // renewal.
         let end = match grant.lasts {
             Some(_) if !options.renew => since + claim.ttl(),
             _ => Moment::NEVER,
         };
         let (ends_at, renews) = (max_hold.min(end), options.renew || grant.lasts.is_some());
-        let number = leases.next_number();
+        let id = leases.next_id();
         let (token, lasts) = (claim.token, grant.lasts.unwrap_or(claim.ttl()));
         let state = LeaseState::new(until, ends_at);
         let times = LeaseTimes { ttl: lasts, renew: renews, since, until, ends_at };
         let lock = lock.clone();
-        let is_known = !options.is_outer;
+        let has_handle = !options.is_outer;
         let ticket = claim.ticket;
         let lease = Lease {
             lock,
@@ -45,40 +46,43 @@ impl Machine {
             state,
             lasts,
             renews,
-            lapses: end < max_hold,
-            straggler,
-            renewing: Vec::new(),
-            releasing: None,
-            is_known,
+            ends_by_ttl: end < max_hold,
+            maybe_in_flight,
+            renew_calls: Vec::new(),
+            release_call: None,
+            has_handle,
             replicas: 0,
             job: Job::None,
             others: VecDeque::new(),
-            part: None,
+            sublease: None,
             is_offer: false,
             ticket,
-            origin: None,
-            holding: Holding::since(since),
+            resume_state: None,
+            holding: HoldTimes::since(since),
         };
-        leases.all.insert(number, lease);
-        if leases.schedule.add(token, number, times) {
+        leases.all.insert(id, lease);
+        if leases.schedule.add(token, id, times) {
             leases.due = since;
         }
-        let ended = leases.ended.iter().find(|(ended, _)| *ended == token);
+        let ended = leases.early_ends.iter().find(|(ended, _)| *ended == token);
         if let Some(&(_, reason)) = ended {
             leases.schedule.remove(&token);
-            self.lose(number, reason);
+            self.mark_lost(id, reason);
         }
-        number
+        if renews {
+            self.add_urgency(Urgency::of_lease(until, lasts));
+        }
+        id
     }
 
-    pub(in crate::decisions::machine) fn look_after_leases(&mut self) {
+    pub(in crate::decisions::machine) fn run_due_leases(&mut self) {
         let now = self.now;
-        while let Some(&(at, limited)) = self.leases.limits.first()
+        while let Some(&(at, deadline_key)) = self.leases.deadlines.first()
             && at <= now
         {
-            self.leases.limits.pop_first();
-            let halves = |number: u64| u32::try_from(number & u64::from(u32::MAX)).unwrap_or(0);
-            self.is_late(halves(limited >> 32), halves(limited));
+            self.leases.deadlines.pop_first();
+            let halves = |id: u64| u32::try_from(id & u64::from(u32::MAX)).unwrap_or(0);
+            self.fail_overdue_call(halves(deadline_key >> 32), halves(deadline_key));
         }
         if self.leases.due > now {
             return;
@@ -87,19 +91,20 @@ impl Machine {
         self.leases.due = due.next;
         let is_asleep = planted_bug::is_active(PlantedBug::KeeperAsleep);
         for lease in due.lapsed.into_iter().filter(|_| !is_asleep) {
-            self.lose(lease, LossReason::Expired);
+            self.mark_lost(lease, LossReason::Expired);
             let phase = self.leases.all.get(&lease).map(|lease| lease.state.phase);
-            if phase == Some(Phase::Lost(LossReason::MaxHold)) {
-                // Its holder knows of the loss, and may hang: others need not wait until it lapses.
+            if phase == Some(LeasePhase::Lost(LossReason::MaxHold)) {
+                // The holder may hang, so release the lock instead of letting others wait for its
+                // expiry.
                 self.release_unawaited(lease);
             }
         }
         let long_held = due.long_held.iter().filter_map(|lease| self.leases.all.get(lease));
         for lease in long_held.filter(|lease| !lease.lock.options.is_outer) {
             let text = "a lease has been renewed for 10 minutes; to limit that, set max_hold";
-            self.remarks.push_back(lease.describe(Remark::warning(text), now));
+            self.log_records.push_back(lease.describe(LogRecord::warning(text), now));
         }
-        // What waits for replicas keeps nothing else waiting.
+        // Batch by `min_replicas`, so that a wait for replicas delays no other renewal.
         let mut renewed: Vec<_> = due.renewals;
         while let Some(&first) = renewed.first() {
             let wanted = |lease: &u32| {
@@ -109,20 +114,20 @@ impl Machine {
             let (batch, rest) = renewed.into_iter().partition(|lease| wanted(lease) == count);
             let batch: Vec<u32> = batch;
             let claims = batch.iter().filter_map(|lease| self.leases.all.get(lease));
-            let claims = claims.map(|lease| lease.to_confirm(now)).collect();
-            self.extend(claims, count);
+            let claims = claims.map(|lease| lease.renewal_claim(now)).collect();
+            self.send_renewal(claims, count);
             renewed = rest;
         }
     }
 
-    /// A call about a lease has lasted long enough.
-    fn is_late(&mut self, call: u32, lease: u32) {
+    /// Fails a renew or release call whose deadline has passed.
+    fn fail_overdue_call(&mut self, call: u32, lease: u32) {
         let mut error = Error::unavailable("the server did not answer in time").maybe_done();
         if let Some(lease) = self.leases.all.get_mut(&lease) {
-            lease.renewing.retain(|waiting| waiting.call != call);
-            if lease.releasing.take_if(|(waiting, _)| *waiting == call).is_some() {
-                // Nobody is to do the work again.
-                error = error.wont_pass();
+            lease.renew_calls.retain(|waiting| waiting.call != call);
+            if lease.release_call.take_if(|(waiting, _)| *waiting == call).is_some() {
+                // The error must not be retryable, or the caller would repeat its work.
+                error = error.permanent();
             }
             error = error.at(&lease.claim.name);
         }
@@ -131,41 +136,48 @@ impl Machine {
 
     pub(super) fn begin_renewal(&mut self, lease: u32) {
         let found = self.leases.all.get_mut(&lease);
-        let Some(found) = found.filter(|found| !found.renewing.is_empty()) else { return };
+        let Some(found) = found.filter(|found| !found.renew_calls.is_empty()) else { return };
         let (claim, wanted) = (found.claim.clone(), found.lock.options.min_replicas);
-        // If one is under way, another follows.
+        // If a renewal is in flight, `end_renewals` starts another after it.
         if self.leases.schedule.begin_renewal(&claim.token, self.now) == Some(true) {
-            found.renewing.iter_mut().for_each(|waiting| waiting.is_asked = true);
-            self.extend(vec![claim], wanted);
+            found.renew_calls.iter_mut().for_each(|waiting| waiting.is_sent = true);
+            self.send_renewal(vec![claim], wanted);
         }
     }
 
-    /// Has leases renewed, which so many replicas are to know of.
-    fn extend(&mut self, claims: Vec<Arc<Claim>>, wanted: u32) {
-        let deadline = self.answer_deadline(answer_time(claims.iter().map(|claim| &**claim)));
-        let ask =
-            if wanted == 0 { Ask::Extend { claims } } else { Ask::Replicate { claims, wanted } };
-        self.ask(Purpose::Renew { wanted }, ask, deadline);
+    /// Sends a renewal for these claims, which must reach `wanted` replicas.
+    fn send_renewal(&mut self, claims: Vec<Arc<Claim>>, wanted: u32) {
+        let deadline = self.deadline_for(renewal_timeout(claims.iter().map(|claim| &**claim)));
+        let request = if wanted == 0 {
+            Request::Extend { claims }
+        } else {
+            Request::Replicate { claims, wanted }
+        };
+        self.send_request(ReplyTo::Renew { wanted }, request, deadline);
     }
 
-    /// Renewals were answered.
-    pub(in crate::decisions::machine) fn renewed(
+    /// Handles the response to a batch of renewals.
+    pub(in crate::decisions::machine) fn handle_renew_response(
         &mut self,
         wanted: u32,
-        answer: Result<Answered>,
+        response: Result<Response>,
         servers: &dyn Servers,
     ) {
-        match answer {
-            Ok(Answered::Extended(each)) => {
-                for (claim, answer) in each {
-                    self.extended(&claim, answer, servers);
+        match response {
+            Ok(Response::Extended(each)) => {
+                for (claim, response) in each {
+                    self.handle_renewal_result(&claim, response, servers);
                 }
             }
-            Ok(Answered::Replicated(each)) => {
-                // They last no longer than so many replicas know: another server could take over, and grant a lock
-                // while its holder, which still reaches this one, goes on.
-                for (claim, answer) in each {
-                    self.extended(&claim, answer.and_then(|done| enough(done, wanted)), servers);
+            Ok(Response::Replicated(each)) => {
+                // A renewal counts only if enough replicas have it. Otherwise a promoted replica
+                // could grant the lock while the holder, still connected to the old primary, works.
+                for (claim, response) in each {
+                    self.handle_renewal_result(
+                        &claim,
+                        response.and_then(|done| check_replicas(done, wanted)),
+                        servers,
+                    );
                 }
             }
             _ => {}
@@ -173,207 +185,231 @@ impl Machine {
         self.leases.due = self.now;
     }
 
-    fn extended(
+    fn handle_renewal_result(
         &mut self,
         claim: &Arc<Claim>,
-        answer: Result<Option<Moment>>,
+        response: Result<Option<Moment>>,
         servers: &dyn Servers,
     ) {
-        let (now, number) = (self.now, self.leases.schedule.get(&claim.token).copied());
-        let lease = number.and_then(|number| self.leases.all.get(&number));
-        // What was only confirmed gets no more time, however late the request was sent.
-        let most = match lease {
+        let (now, id) = (self.now, self.leases.schedule.get(&claim.token).copied());
+        let lease = id.and_then(|id| self.leases.all.get(&id));
+        // A lease that was only confirmed gains no time, however late the request was sent.
+        let max_until = match lease {
             Some(lease) if claim.ttl_ms < lease.claim.ttl_ms || claim.fixed.is_some() => {
                 lease.state.valid_until()
             }
             _ => Moment::NEVER,
         };
         if let Some(lease) = lease.filter(|lease| lease.is_held() && lease.renews) {
-            self.meter.0.renewal(&lease.lock, &answer, (lease.state.until.since(now), lease.lasts));
+            self.meter.0.renewal(
+                &lease.lock,
+                &response,
+                (lease.state.until.since(now), lease.lasts),
+            );
         }
-        let answer = answer.map(|until| until.map(|until| until.min(most)));
-        let outcome = self.leases.schedule.renewal_answered(&claim.token, answer, now);
-        let Some(number) = number else { return };
+        let response = response.map(|until| until.map(|until| until.min(max_until)));
+        let outcome = self.leases.schedule.handle_renewal_response(&claim.token, response, now);
+        let Some(id) = id else { return };
         let mut result = Ok(());
         match outcome {
             RenewalOutcome::Prolonged(until) => {
-                // A lease that somebody has found to be lost never comes back.
-                let over = self.leases.all.get_mut(&number).and_then(|lease| {
+                // A successful renewal does not revive a lease that is already lost.
+                let over = self.leases.all.get_mut(&id).and_then(|lease| {
                     lease.state.prolong(until);
-                    let overdue = || Some(lease.why_over(lease.state.overdue(now)?));
+                    let overdue = || Some(lease.loss_reason(lease.state.overdue(now)?));
                     lease.state.phase.loss().or_else(overdue)
                 });
                 if let Some(reason) = over {
                     self.leases.schedule.remove(&claim.token);
-                    self.lose(number, reason);
+                    self.mark_lost(id, reason);
                 }
             }
             RenewalOutcome::Refused => {
-                let reason = self.why_refused(number, servers);
-                self.lose(number, reason);
+                let reason = self.loss_reason_of(id, servers);
+                self.mark_lost(id, reason);
             }
             RenewalOutcome::Failed(error) => {
-                // After its client's end nothing is tried again.
+                // A closed client does not retry, so the warning would be wrong.
                 if error.kind() != ErrorKind::Closed {
                     let warning = self.warnings.not_renewed(&claim.name, &error, now);
-                    self.warn_of(number, warning);
+                    self.log_lease_warning(id, warning);
                 }
                 result = Err(error);
             }
         }
-        self.end_renewals(number, &result);
+        self.end_renewals(id, &result);
     }
 
-    /// Ends the calls that wanted this renewal; later ones get another.
-    fn end_renewals(&mut self, number: u32, result: &Result<()>) {
-        let Some(lease) = self.leases.all.get_mut(&number) else { return };
-        if lease.renewing.is_empty() {
+    /// Ends the calls that waited for this renewal, and starts another for calls that came later.
+    fn end_renewals(&mut self, id: u32, result: &Result<()>) {
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        if lease.renew_calls.is_empty() {
             return;
         }
-        let (asked, later): (Vec<_>, _) =
-            std::mem::take(&mut lease.renewing).into_iter().partition(|waiting| waiting.is_asked);
-        lease.renewing = later;
+        let (sent, later): (Vec<_>, _) =
+            std::mem::take(&mut lease.renew_calls).into_iter().partition(|waiting| waiting.is_sent);
+        lease.renew_calls = later;
         let name = lease.claim.name.clone();
-        for Renewing { call, lease, until, .. } in asked {
-            self.leases.end_limit(call, number, until);
-            // The server may have told of a loss before it answered.
+        for RenewCall { call, lease, until, .. } in sent {
+            self.leases.clear_deadline(call, id, until);
+            // The server may have signalled a loss before it responded.
             match self.check(lease, self.now).and_then(|()| result.clone()) {
                 Ok(()) => self.done(call),
                 Err(error) => self.fail(call, error.at(&name)),
             }
         }
-        self.begin_renewal(number);
+        self.begin_renewal(id);
     }
 
-    /// Has the server confirm leases, because it may have forgotten them.
-    pub(in crate::decisions::machine) fn confirm_leases(&mut self, meant: impl Fn(&str) -> bool) {
+    /// Confirms the leases of the matching locks with the server, which may have lost them.
+    pub(in crate::decisions::machine) fn confirm_leases(
+        &mut self,
+        is_affected: impl Fn(&str) -> bool,
+    ) {
         let Leases { schedule, all, .. } = &mut self.leases;
-        let meant = |lease: &u32| all.get(lease).is_some_and(|lease| meant(&lease.claim.name));
-        schedule.confirm(self.now, meant);
+        let is_affected =
+            |lease: &u32| all.get(lease).is_some_and(|lease| is_affected(&lease.claim.name));
+        schedule.confirm(self.now, is_affected);
         self.leases.due = self.now;
     }
 
-    /// Has the server confirm a new lease soon, because no connection listens for its loss yet. The
-    /// renewal opens one, and finds out about a loss before that.
+    /// Confirms a new lease soon, because no connection listens for its loss yet. The renewal opens
+    /// one, and detects any earlier loss.
     pub(in crate::decisions::machine) fn confirm_soon(&mut self, token: &Token) {
         if self.leases.schedule.confirm_soon(token, self.now) {
             self.leases.due = self.now;
         }
     }
 
-    /// The server says that a lease has ended.
-    pub(in crate::decisions::machine) fn lease_ended(&mut self, token: Token, reason: LossReason) {
+    /// Handles the server's report that a lease has ended. It may arrive before the grant.
+    pub(in crate::decisions::machine) fn handle_lease_ended(
+        &mut self,
+        token: Token,
+        reason: LossReason,
+    ) {
         if let Some(lease) = self.leases.schedule.remove(&token) {
-            return self.lose(lease, reason);
+            return self.mark_lost(lease, reason);
         }
-        self.leases.ended.truncate(ENDED - 1);
-        self.leases.ended.push_front((token, reason));
+        self.leases.early_ends.truncate(MAX_EARLY_ENDS - 1);
+        self.leases.early_ends.push_front((token, reason));
     }
 
-    /// Why the server does not have a lease.
-    pub(in crate::decisions::machine) fn why_refused(
+    /// The loss reason for a lease that the server no longer has.
+    pub(in crate::decisions::machine) fn loss_reason_of(
         &self,
         lease: u32,
         servers: &dyn Servers,
     ) -> LossReason {
         let Some(lease) = self.leases.all.get(&lease) else { return LossReason::Refused };
-        servers.why_refused(&lease.claim.name, lease.state.valid_until() - lease.lasts)
+        servers.loss_reason_of(&lease.claim.name, lease.state.valid_until() - lease.lasts)
     }
 
-    /// Marks a lease lost, if it is held, and has its holder told.
-    pub(in crate::decisions::machine) fn lose(&mut self, number: u32, reason: LossReason) {
-        let Some(lease) = self.leases.all.get(&number) else { return };
-        // Its own time may be over, too: then that is the reason.
-        let reason = lease.why_over(self.leases.state(lease).overdue(self.now).unwrap_or(reason));
-        let Some(lease) = self.leases.all.get_mut(&number) else { return };
+    /// Marks a held lease as lost, and notifies its holder.
+    pub(in crate::decisions::machine) fn mark_lost(&mut self, id: u32, reason: LossReason) {
+        let Some(lease) = self.leases.all.get(&id) else { return };
+        // If the lease has also passed its deadline, that reason takes precedence.
+        let reason =
+            lease.loss_reason(self.leases.state(lease).overdue(self.now).unwrap_or(reason));
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
         if lease.end(LeaseEvent::Lost(reason), &mut self.meter.0, self.now) && !lease.is_offer {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
-            let renewing = std::mem::take(&mut lease.renewing);
+            let renew_calls = std::mem::take(&mut lease.renew_calls);
             if is_outer {
-                self.remark(Remark::detail("the client lost a lock").of(&name).because(reason));
+                self.log_record(
+                    LogRecord::detail("the client lost a lock").of(&name).because(reason),
+                );
             } else if reason == LossReason::Closed {
-                self.count_loss(number, reason);
+                self.count_loss(id, reason);
                 // The holder closed the client itself, so this is no warning.
-                self.remark(Remark::detail("lease released by closing its client").of(&name));
+                self.log_record(
+                    LogRecord::detail("lease released by closing its client").of(&name),
+                );
             } else {
-                self.report_loss(number, reason);
+                self.report_loss(id, reason);
             }
-            for Renewing { call, until, .. } in renewing {
-                self.leases.end_limit(call, number, until);
+            for RenewCall { call, until, .. } in renew_calls {
+                self.leases.clear_deadline(call, id, until);
                 self.fail(call, Error::lost(reason).at(&name));
             }
             if is_outer {
-                self.outer_lost(number, &name, reason);
+                self.handle_outer_lost(id, &name, reason);
             } else {
-                self.events.push_back(Event::Lost { lease: number, reason });
+                self.events.push_back(Event::Lost { lease: id, reason });
             }
-            self.look_for_straggler(number);
+            self.withdraw_late_request(id);
         }
-        self.tidy(number);
+        self.remove_if_unused(id);
     }
 
-    fn count_loss(&mut self, number: u32, reason: LossReason) {
-        if let Some(lease) = self.leases.all.get(&number) {
+    fn count_loss(&mut self, id: u32, reason: LossReason) {
+        if let Some(lease) = self.leases.all.get(&id) {
             self.meter.0.lost(&lease.lock, reason);
         }
     }
 
     /// Counts and logs the loss of a caller's lease.
-    pub(in crate::decisions::machine) fn report_loss(&mut self, number: u32, reason: LossReason) {
-        let Some(name) = self.leases.name(number) else { return };
-        self.count_loss(number, reason);
+    pub(in crate::decisions::machine) fn report_loss(&mut self, id: u32, reason: LossReason) {
+        let Some(name) = self.leases.name(id) else { return };
+        self.count_loss(id, reason);
         let warning = self.warnings.lost(&name, reason, self.now);
-        self.warn_of(number, warning);
+        self.log_lease_warning(id, warning);
     }
 
-    fn warn_of(&mut self, number: u32, warning: Option<Remark>) {
-        if let (Some(lease), Some(warning)) = (self.leases.all.get(&number), warning) {
-            self.remarks.push_back(lease.describe(warning, self.now));
+    fn log_lease_warning(&mut self, id: u32, warning: Option<LogRecord>) {
+        if let (Some(lease), Some(warning)) = (self.leases.all.get(&id), warning) {
+            self.log_records.push_back(lease.describe(warning, self.now));
         }
     }
 
-    /// A request with the token of a lease that is over may still be on its way: it would take the lock for nobody.
-    pub(super) fn look_for_straggler(&mut self, number: u32) {
-        let Some(lease) = self.leases.all.get_mut(&number) else { return };
-        if std::mem::take(&mut lease.straggler) {
+    /// Withdraws the token of an ended lease if a request with it may still be in flight. That
+    /// request would take the lock with no caller to release it.
+    pub(super) fn withdraw_late_request(&mut self, id: u32) {
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        if std::mem::take(&mut lease.maybe_in_flight) {
             let claim = lease.claim.clone();
-            let at = lease.state.straggler_due(claim.ttl(), self.now);
+            let at = lease.state.withdrawal_due(claim.ttl(), self.now);
             self.withdraw(claim, true, at);
         }
     }
 
-    /// The answer to a holder's release.
-    pub(in crate::decisions::machine) fn released(
+    /// Handles the response to a release that the holder waits for.
+    pub(in crate::decisions::machine) fn handle_release_response(
         &mut self,
-        number: u32,
-        answer: Result<Released>,
+        id: u32,
+        response: Result<Released>,
         servers: &dyn Servers,
     ) {
-        let Some(lease) = self.leases.all.get_mut(&number) else { return };
-        let (name, waiting) = (lease.claim.name.clone(), lease.releasing.take());
-        let result = match ReleaseOutcome::of(answer, None) {
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let (name, waiting) = (lease.claim.name.clone(), lease.release_call.take());
+        let result = match ReleaseOutcome::from_response(response, lease.job.is_recorded()) {
             ReleaseOutcome::Done(result) => {
-                let is_forgiven = |error: &Error| error.loss().is_some() && lease.job.is_recorded();
-                let result =
-                    result.or_else(|error| if is_forgiven(&error) { Ok(()) } else { Err(error) });
-                lease.is_known &= result.is_err();
+                lease.has_handle &= result.is_err();
                 let result = result.map_err(|error| match error.loss() {
-                    Some(LossReason::Refused) => Error::lost(self.why_refused(number, servers)),
+                    Some(LossReason::Refused) => Error::lost(self.loss_reason_of(id, servers)),
                     _ => error,
                 });
                 if let Some(reason) = result.as_ref().err().and_then(Error::loss) {
-                    self.count_loss(number, reason);
+                    self.count_loss(id, reason);
                 }
-                self.was_released(number);
+                self.finish_release(id);
                 result
             }
             ReleaseOutcome::Unconfirmed(error) => {
-                self.release_unawaited(number);
+                let outage = lease.lock.options.outage.filter(|outage| !outage.is_zero());
+                if let (Some((call, Moment::NEVER)), Some(outage)) = (waiting, outage)
+                    && error.kind() == ErrorKind::Unavailable
+                {
+                    // The caller waits for the retries: see `end_release_wait`.
+                    lease.release_call = Some((call, self.now + outage));
+                    self.leases.set_deadline(call, id, self.now + outage);
+                    return self.release_unawaited(id);
+                }
+                self.release_unawaited(id);
                 Err(error)
             }
         };
         if let Some((call, until)) = waiting {
-            self.leases.end_limit(call, number, until);
+            self.leases.clear_deadline(call, id, until);
             match result {
                 Ok(()) => self.done(call),
                 Err(error) => self.fail(call, error.at(&name)),
@@ -381,29 +417,46 @@ impl Machine {
         }
     }
 
-    /// The server has heard of the release, or the lease is over anyway.
-    pub(in crate::decisions::machine) fn was_released(&mut self, number: u32) {
-        let Some(lease) = self.leases.all.get_mut(&number) else { return };
-        lease.state.step(LeaseEvent::Released);
-        let claim = lease.claim.clone();
-        self.leases.schedule.remove(&claim.token);
-        self.outer_released(number, &claim.name);
-        self.confirmed(number, &claim.name);
-        self.look_for_straggler(number);
-        self.tidy(number);
+    /// Ends the call, if there is one, that waits for the retries of this lease's release.
+    pub(in crate::decisions::machine) fn end_release_wait(&mut self, id: u32, result: Result<()>) {
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let Some((call, until)) = lease.release_call.take() else { return };
+        lease.has_handle &= result.is_err();
+        let result = result.map_err(|error| error.permanent().at(&lease.claim.name));
+        self.leases.clear_deadline(call, id, until);
+        match result {
+            Ok(()) => self.done(call),
+            Err(error) => self.fail(call, error),
+        }
     }
 
-    /// Forgets a lease that nobody asks about any more.
-    pub(super) fn tidy(&mut self, number: u32) {
-        let Some(lease) = self.leases.all.get(&number) else { return };
-        if !lease.is_known && !matches!(lease.state.phase, Phase::Held | Phase::Releasing) {
+    /// Finishes a release, because the server has confirmed it or the lease has expired.
+    pub(in crate::decisions::machine) fn finish_release(&mut self, id: u32) {
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        lease.state.step(LeaseEvent::Released);
+        let claim = lease.claim.clone();
+        self.end_release_wait(id, Ok(()));
+        self.leases.schedule.remove(&claim.token);
+        self.handle_release_finished(id, &claim.name);
+        self.handle_release_confirmed(id, &claim.name);
+        self.withdraw_late_request(id);
+        self.remove_if_unused(id);
+    }
+
+    /// Removes a lease that has ended, once the host has no handle to it.
+    pub(super) fn remove_if_unused(&mut self, id: u32) {
+        let Some(lease) = self.leases.all.get(&id) else { return };
+        if !lease.has_handle
+            && !matches!(lease.state.phase, LeasePhase::Held | LeasePhase::Releasing)
+        {
             if lease.is_offer {
-                // Not at its loss: a claim with its token may have been under way.
-                self.look_for_straggler(number);
+                // `mark_lost` skips this for an offer, as an attempt with its token may have been
+                // in flight.
+                self.withdraw_late_request(id);
             }
-            // Those that nobody has asked for end with it.
-            let others = self.leases.all.remove(&number).map(|lease| lease.others);
-            others.into_iter().flatten().for_each(|other| self.release_unwanted(other));
+            // Release the leases of the same acquire that the host never took.
+            let others = self.leases.all.remove(&id).map(|lease| lease.others);
+            others.into_iter().flatten().for_each(|other| self.release_and_forget(other));
         }
     }
 }

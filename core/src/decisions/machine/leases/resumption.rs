@@ -2,23 +2,39 @@
 //! blocked and a process stopped. So the caller accepts its lease when it runs again. If the lease
 //! is only an offer, or has ended meanwhile, the caller resumes the acquire instead.
 
-use super::{Error, Leases, Machine, Moment, PlantedBug, planted_bug};
-use crate::decisions::machine::attempts::{Caller, Hearing};
-use crate::decisions::machine::meter::{Aside, Wait};
-use crate::decisions::machine::phases::{Earlier, Phase, Phases};
-use crate::decisions::machine::wishes::{Terms, Wish};
-use crate::decisions::machine::{Granted, Patience, released};
+use super::{Error, Lease, Leases, Machine, Moment, PlantedBug, planted_bug};
+use crate::base::expiry::Expiry;
+use crate::decisions::machine::attempts::{Caller, GrantChannel};
+use crate::decisions::machine::meter::{Unhashed, Wait};
+use crate::decisions::machine::pending_acquires::{AcquireParams, PendingAcquire};
+use crate::decisions::machine::phases::{Phase, Phases, ResumedLock};
+use crate::decisions::machine::{Granted, WaitLimit, released};
 
-/// What is needed to resume an acquire. Its first lease has it.
+/// The state needed to resume an acquire. It is stored in the lease of the first lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::decisions::machine) struct Origin {
-    patience: Patience,
+pub(in crate::decisions::machine) struct ResumeState {
+    wait_limit: WaitLimit,
     since: Moment,
-    tries: bool,
+    is_try: bool,
     /// As [`Phases::is_last`].
     is_last: bool,
-    /// The wait that led to an offer. It is measured at the claim.
-    wait: Aside<Option<Wait>>,
+    /// Whether the last call of [`Machine::accept`] returned true. A binding calls it again after
+    /// it has waited for its interpreter's global lock.
+    is_accepted: bool,
+    /// The wait that ended in an offer. Its measurement is recorded when the offer is claimed.
+    wait: Unhashed<Option<Wait>>,
+}
+
+impl Lease {
+    /// Whether a release could free another holder's lock, for a caller that never held this one.
+    /// Without an expiry, the server can't tell two locks with one chosen token apart.
+    pub(super) fn is_unsafe_to_undo(&self) -> bool {
+        let options = &self.lock.options;
+        self.resume_state.as_ref().is_some_and(|resume_state| !resume_state.is_accepted)
+            && !self.is_offer
+            && options.token.is_some()
+            && options.expiry == Some(Expiry::Never)
+    }
 }
 
 impl Leases {
@@ -26,19 +42,18 @@ impl Leases {
     pub(in crate::decisions::machine) fn deliver(
         &mut self,
         lease: u32,
-        wish: &Wish,
+        acquire: &PendingAcquire,
     ) -> Option<Granted> {
         let lease = self.all.get_mut(&lease)?;
-        let Wish { patience, since, tries, .. } = *wish;
-        if patience.waits() || wish.lock.options.expiry.is_some() {
-            let is_last = wish.phases.as_ref().is_some_and(|phases| phases.is_last);
-            let wait = Aside(wish.wait.0.filter(|_| lease.is_offer));
-            lease.origin = Some(Origin { patience, since, tries, is_last, wait });
-        }
+        let PendingAcquire { wait_limit, since, is_try, .. } = *acquire;
+        let is_last = acquire.phases.as_ref().is_some_and(|phases| phases.is_last);
+        let wait = Unhashed(acquire.wait.0.filter(|_| lease.is_offer));
+        lease.resume_state =
+            Some(ResumeState { wait_limit, since, is_try, is_last, is_accepted: false, wait });
         Some(lease.grant)
     }
 
-    /// Notes the place that a lease's caller had in the queue.
+    /// Records the queue ticket of a lease's caller, so that a resumed acquire keeps its place.
     pub(in crate::decisions::machine) fn set_ticket(&mut self, lease: u32, ticket: u64) {
         if let Some(lease) = self.all.get_mut(&lease) {
             lease.ticket = ticket;
@@ -58,7 +73,7 @@ impl Leases {
     pub(in crate::decisions::machine) fn remove_offer(&mut self, lease: u32) -> bool {
         self.all.remove(&lease).is_some_and(|offer| {
             self.schedule.remove(&offer.claim.token);
-            offer.straggler
+            offer.maybe_in_flight
         })
     }
 }
@@ -67,8 +82,18 @@ impl Machine {
     /// Whether the acquire may return this lease to its caller, who runs now. If not, call
     /// [`resume`](Self::resume).
     pub(crate) fn accept(&mut self, lease: u32, now: Moment) -> bool {
+        let is_accepted = self.may_return(lease, now);
+        if let Some(resume_state) =
+            self.leases.all.get_mut(&lease).and_then(|found| found.resume_state.as_mut())
+        {
+            resume_state.is_accepted = is_accepted;
+        }
+        is_accepted
+    }
+
+    fn may_return(&mut self, lease: u32, now: Moment) -> bool {
         let Some(found) = self.leases.all.get(&lease) else { return true };
-        if found.origin.is_none() {
+        if found.resume_state.is_none() {
             return true;
         }
         if found.is_offer || planted_bug::is_active(PlantedBug::EndedLeaseAccepted) {
@@ -86,18 +111,26 @@ impl Machine {
     /// Notes that the lease's acquire has returned, and can't be resumed any more.
     pub(crate) fn end_acquire(&mut self, lease: u32) {
         if let Some(found) = self.leases.all.get_mut(&lease) {
-            found.origin = None;
+            found.resume_state = None;
         }
     }
 
     /// Continues the acquire whose lease was not accepted, as a new call that ends as an acquire
     /// does. The lease's number is void from here on.
-    pub(crate) fn resume(&mut self, lease: u32, call: u32, hearing: Hearing, now: Moment) {
+    pub(crate) fn resume(
+        &mut self,
+        lease: u32,
+        call: u32,
+        grant_channel: GrantChannel,
+        now: Moment,
+    ) {
         self.now = now;
         let Some(first) = self.leases.all.get_mut(&lease) else {
             return self.fail(call, released(""));
         };
-        let Some(Origin { patience, since, tries, is_last, wait }) = first.origin.take() else {
+        let Some(ResumeState { wait_limit, since, is_try, is_last, wait, .. }) =
+            first.resume_state.take()
+        else {
             let advice = "resume only a lease that accept has refused";
             let error = Error::invalid("the lease's acquire has returned", advice);
             let error = error.at(&first.claim.name);
@@ -105,48 +138,60 @@ impl Machine {
         };
         let (lock, is_offer) = (first.lock.clone(), first.is_offer);
         let leases: Vec<u32> = std::iter::once(lease).chain(first.others.drain(..)).collect();
-        let in_order = (0..leases.len()).filter_map(|taken| leases.get(lock.number_after(taken)));
-        let earlier = in_order.map(|&lease| self.take_back(lease)).collect();
+        let in_order = (0..leases.len()).filter_map(|taken| leases.get(lock.index_after(taken)));
+        let resumed = in_order.map(|&lease| self.take_back(lease)).collect();
 
-        let mut wish = Wish::new(lock, Terms { hearing, ..Terms::new(patience, tries, since) }, 0);
-        let has_time = wish.has_time(now);
-        let tries_first = wish.lock.options.tries_first() || !has_time;
+        let mut acquire = PendingAcquire::new(
+            lock,
+            AcquireParams { grant_channel, ..AcquireParams::new(wait_limit, is_try, since) },
+            0,
+        );
+        let has_time = acquire.has_time_left(now);
+        let tries_first = acquire.lock.options.tries_first() || !has_time;
         let phase = if tries_first { Phase::Try } else { Phase::Wait };
-        wish.phases = Some(Box::new(Phases::new(phase, earlier, !has_time && !is_offer)));
-        wish.wait = wait;
+        acquire.phases = Some(Box::new(Phases::new(phase, resumed, !has_time && !is_offer)));
+        acquire.wait = wait;
         if is_last && !is_offer {
-            self.tell(Caller::Call(call), &wish, Ok(None));
+            self.report_outcome(Caller::Call(call), &acquire, Ok(None));
         } else {
-            self.wish(Caller::Call(call), wish);
+            self.start_acquire(Caller::Call(call), acquire);
         }
     }
 
-    /// Takes a lease back from the host. An offer is kept for its claim, and any other is released.
-    fn take_back(&mut self, number: u32) -> Earlier {
-        let is_held = self.is_held(number, self.now);
-        let Some(lease) = self.leases.all.get_mut(&number) else { return Earlier::default() };
+    /// Takes a lease back from the host. A held offer is kept to be claimed; any other lease is
+    /// released.
+    fn take_back(&mut self, id: u32) -> ResumedLock {
+        let is_held = self.is_held(id, self.now);
+        let Some(lease) = self.leases.all.get_mut(&id) else { return ResumedLock::default() };
         let ticket = lease.ticket;
         if is_held && lease.is_offer {
-            return Earlier { offer: Some(number), ticket };
+            return ResumedLock { offer: Some(id), ticket };
         }
-        lease.is_known = false;
-        if !is_held && lease.part.is_none() {
-            // The server has a lease for a little longer than its client believes.
-            self.release_unawaited(number);
+        lease.has_handle = false;
+        if lease.sublease.is_none() {
+            // Track the release as unconfirmed, as the next attempt may reach the server first and
+            // find the lock still taken.
+            self.unconfirmed.add(&lease.claim.name, id);
+            if !is_held {
+                // Release even an expired lease: the server keeps it a little longer than the
+                // client counts on.
+                self.release_unawaited(id);
+            }
         }
-        self.release_unwanted(number);
-        Earlier { offer: None, ticket }
+        self.release_and_forget(id);
+        ResumedLock { offer: None, ticket }
     }
 
-    /// Ends the part of this client in a lock with a fixed expiry, which the server owns from here
-    /// on.
-    pub(super) fn leave_to_server(&mut self, number: u32) {
-        let Some(lease) = self.leases.all.get_mut(&number) else { return };
-        let Some(claim) = lease.claim.sparing(lease.grant.fence) else { return };
-        // The schedule would remember the token until the expiry, which may never come.
+    /// Stops tracking a lock with a fixed expiry, which only the server keeps from now on.
+    pub(super) fn leave_to_server(&mut self, id: u32) {
+        let Some(lease) = self.leases.all.get_mut(&id) else { return };
+        let Some(claim) = lease.claim.keeping_fence(lease.grant.fence) else { return };
+        // Remove the token now. The schedule would keep it until the lease expires, which may be
+        // never.
         self.leases.schedule.remove(&claim.token);
-        if std::mem::take(&mut lease.straggler) {
-            // After a release, a late request of the attempt would take the lock for nobody.
+        if std::mem::take(&mut lease.maybe_in_flight) {
+            // After a release, a late request of the attempt would take the lock again, with no
+            // holder.
             self.withdraw(claim.into(), true, self.now);
         }
     }

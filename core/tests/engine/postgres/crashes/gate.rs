@@ -1,4 +1,4 @@
-//! A way to a server that a test can shut, so that it decides when a client hears of a crash.
+//! A TCP relay that a test can shut, to control when a client reconnects after a crash.
 
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Gate {
         Self { port, is_open }
     }
 
-    /// New connections are closed at once. Those that are open stay so.
+    /// Closes each new connection at once. Existing connections stay open.
     pub(super) fn shut(&self) {
         self.is_open.store(false, Ordering::SeqCst);
     }

@@ -1,4 +1,4 @@
-//! A server of a test's own, which loses exactly the commits that the test chooses.
+//! A PostgreSQL server that loses exactly the commits that a test chooses.
 
 use std::time::Duration;
 
@@ -9,17 +9,17 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::gate::Gate;
 use crate::postgres::eventually;
 
-/// No lease of this TTL ends while a test runs, and it does not wait for the disk.
+/// Long enough to outlast a test, and short enough that grants commit asynchronously.
 pub(super) const TTL: Duration = Duration::from_secs(25);
 
-pub(super) struct Site {
+pub(super) struct CrashServer {
     pub(super) server: TestPostgres,
     gate: Gate,
 }
 
-impl Site {
+impl CrashServer {
     pub(super) fn new() -> Self {
-        // Both would write the WAL at moments of their own.
+        // Autovacuum and the background writer would flush the WAL at unpredictable times.
         Self::of(TestPostgres::start_with(&["autovacuum=off", "bgwriter_lru_maxpages=0"]))
     }
 
@@ -31,13 +31,13 @@ impl Site {
         self.server.session("postgres")
     }
 
-    /// A client that reaches the server whenever that runs.
-    pub(super) fn newcomer(&self) -> Client {
+    /// Returns a client that connects directly to the server.
+    pub(super) fn direct_client(&self) -> Client {
         Client::connect(&self.server.url()).unwrap()
     }
 
-    /// A client that is kept away after a crash, until `let_back`.
-    pub(super) fn resident(&self) -> Client {
+    /// Returns a client behind the gate, which can't reconnect after a crash until `open_gate`.
+    pub(super) fn gated_client(&self) -> Client {
         client_of(&[self.gate.port])
     }
 
@@ -46,9 +46,9 @@ impl Site {
     }
 
     /// What was committed so far survives the next crash. What follows is lost, unless a commit waits for the disk.
-    pub(super) fn forget_from_here(&self, ttl: Duration) {
+    pub(super) fn lose_later_commits(&self, ttl: Duration) {
         // The first lock of a TTL waits for the disk.
-        self.newcomer().lock("first").ttl(ttl).acquire().unwrap().release().unwrap();
+        self.direct_client().lock("first").ttl(ttl).acquire().unwrap().release().unwrap();
         self.sql().run("CHECKPOINT");
         self.stop_writing_the_wal();
     }
@@ -63,7 +63,7 @@ impl Site {
         let signal = |signal| kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
         let is_stopped =
             || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") T ");
-        // If it stood still in the middle of its work, it would hold up every other writer of the WAL.
+        // Stopped in the middle of a flush, the WAL writer would block all other writes to the WAL.
         eventually("the WAL writer stands still between two rounds", || {
             signal(Signal::STOP);
             eventually("the WAL writer stands still", is_stopped);
@@ -82,8 +82,8 @@ impl Site {
         self.server.start_again();
     }
 
-    /// Residents hear nothing more of the server, which stays as it is.
-    pub(super) fn cut_residents_off(&self) {
+    /// Shuts the gate and ends all TCP sessions, while the server keeps running.
+    pub(super) fn disconnect_clients(&self) {
         self.gate.shut();
         self.sql().run(
             "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
@@ -91,11 +91,11 @@ impl Site {
         );
     }
 
-    pub(super) fn let_back(&self) {
+    pub(super) fn open_gate(&self) {
         self.gate.open();
     }
 
-    /// The fences of the leases that the server has for a lock, in their order.
+    /// Returns the fences of a lock's leases on the server, in ascending order.
     pub(super) fn fences(&self, name: &str) -> Vec<u64> {
         let held = format!("SELECT fence FROM fencelock.inspect('{name}') ORDER BY fence");
         self.sql().rows(&held).concat().iter().flatten().map(|f| f.parse().unwrap()).collect()
@@ -106,7 +106,7 @@ impl Site {
     }
 
     /// Whether a transaction that calls `check` may commit.
-    pub(super) fn passes(&self, name: &str, fence: u64) -> bool {
+    pub(super) fn passes_check(&self, name: &str, fence: u64) -> bool {
         let checked = self.sql().query(&format!("SELECT fencelock.check('{name}', {fence})"));
         checked.inspect_err(|error| assert_eq!(error.code, "FL001", "{error}")).is_ok()
     }

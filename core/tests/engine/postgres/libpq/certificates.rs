@@ -32,13 +32,13 @@ impl Fixture {
         self.sign(name, name, issuer, extensions, "");
     }
 
-    /// Has the server show a new certificate, followed by its issuer's.
+    /// Makes the server present a new certificate, followed by its issuer's.
     fn show(&self, issuer: &str, extensions: &str) {
         self.sign("leaf", "server", issuer, extensions, "");
         self.set_file("ssl_cert_file", &format!("leaf.crt {issuer}.crt"));
     }
 
-    /// Writes the list `ISSUER.crl`, which has these certificates.
+    /// Writes the revocation list `ISSUER.crl`, which revokes these certificates.
     fn revoke(&self, issuer: &str, certificates: &[&str], more: &str) {
         let settings = "[ca]\ndefault_ca=d\n[d]\ndatabase=index\ndefault_md=sha256\n\
             default_crl_days=2\n[v2]\nauthorityKeyIdentifier=issuer:always\n\
@@ -68,25 +68,30 @@ fn the_common_name_counts_unless_the_certificate_has_other_names() {
         (&format!("{CA}\n1.2.3.4=critical,ASN1:NULL"), Refuses("was rejected")),
     ] {
         test.show("root", extensions);
-        test.both(FULL, "", verdict);
+        test.expect_both(FULL, "", verdict);
     }
     test.show("root", "subjectAltName=DNS:*.db.example");
     for (host, verdict) in [("a.db.example", Connects), ("a.b.db.example", other_name)] {
-        test.since(0, &test.url(FULL).replace("localhost", host), "PGHOSTADDR=127.0.0.1", verdict);
+        test.expect_both_since(
+            0,
+            &test.url(FULL).replace("localhost", host),
+            "PGHOSTADDR=127.0.0.1",
+            verdict,
+        );
     }
     test.sign("leaf", "server", "root", "authorityKeyIdentifier=none", "-subj /CN=root");
     test.set_file("ssl_cert_file", "leaf.crt");
-    test.both(CHAIN, "", Refuses("same subject"));
+    test.expect_both(CHAIN, "", Refuses("same subject"));
     openssl(&test.home, "req -x509 -key server.key -subj /CN=localhost -out own.crt");
     test.set_file("ssl_cert_file", "own.crt");
     let url = test.url("sslmode=verify-full&sslrootcert=own.crt");
-    test.since(0, &url, "", Connects);
-    test.since(0, &url.replace("localhost", "127.0.0.1"), "", other_name);
-    test.both(FULL, "", Refuses("no trusted CA"));
+    test.expect_both_since(0, &url, "", Connects);
+    test.expect_both_since(0, &url.replace("localhost", "127.0.0.1"), "", other_name);
+    test.expect_both(FULL, "", Refuses("no trusted CA"));
 }
 
 #[test]
-fn redis_does_not_take_the_common_name_of_version_3() {
+fn redis_ignores_the_common_name_of_a_version_3_certificate() {
     let authority = Authority::new();
     let server = TestServer::start_tls(&authority, &authority.issue_to_role("localhost"), false);
     let query = format!("tls_ca={}&tls_server_name=localhost", authority.ca().display());
@@ -109,28 +114,28 @@ fn every_link_of_a_chain_is_checked() {
         test.issue("middle", "root", extensions);
         for leaf in ["", NAMES] {
             test.show("middle", leaf);
-            test.both(FULL, "", verdict);
+            test.expect_both(FULL, "", verdict);
         }
     }
-    // The chain has to end in a root, unless our own option names the CA.
-    test.both("sslmode=verify-ca&sslrootcert=middle.crt", "", Refuses("root"));
-    test.ours(&test.url("tls_ca=middle.crt"), "", Connects);
-    // Another key under the issuer's name.
+    // The chain must end in a root, unless fencelock's `tls_ca` names the CA.
+    test.expect_both("sslmode=verify-ca&sslrootcert=middle.crt", "", Refuses("root"));
+    test.expect_fencelock(&test.url("tls_ca=middle.crt"), "", Connects);
+    // An intermediate with the issuer's name, but another key.
     test.issue("middle", "root", CA);
     test.set_file("ssl_cert_file", "leaf.crt middle.crt");
-    test.both(CHAIN, "", rejected);
+    test.expect_both(CHAIN, "", rejected);
     test.issue("middle", "root", &constrained);
     for (leaf, verdict) in [(NAMES, rejected), ("subjectAltName=DNS:db.example", Connects)] {
         test.show("middle", leaf);
-        test.both(CHAIN, "", verdict);
+        test.expect_both(CHAIN, "", verdict);
     }
     test.show("middle", "");
-    test.ours(&test.url(FULL), "", rejected);
+    test.expect_fencelock(&test.url(FULL), "", rejected);
     test.issue("middle", "root", &format!("{CA},pathlen:0"));
     test.issue("lower", "middle", CA);
     test.show("lower", "");
     test.set_file("ssl_cert_file", "leaf.crt lower.crt middle.crt");
-    test.both(CHAIN, "", rejected);
+    test.expect_both(CHAIN, "", rejected);
 }
 
 #[test]
@@ -146,24 +151,24 @@ fn an_expired_root_is_not_trusted() {
     let line = "ca -batch -notext -config old.cnf -selfsign -keyfile root.key -in root.csr \
         -extfile ca.ext -startdate 20200101000000Z -enddate 20210101000000Z -out old.crt";
     openssl(&test.home, line);
-    test.both("sslmode=verify-ca&sslrootcert=old.crt", "", Refuses("expired"));
+    test.expect_both("sslmode=verify-ca&sslrootcert=old.crt", "", Refuses("expired"));
     test.write("both.crt", &test.read("old.crt root.crt"));
-    test.both("sslmode=verify-ca&sslrootcert=both.crt", "", Connects);
+    test.expect_both("sslmode=verify-ca&sslrootcert=both.crt", "", Connects);
 }
 
 #[test]
 fn the_default_root_counts_in_every_mode() {
     let mut test = Fixture::with_tls();
     openssl(&test.home, "req -x509 -key root.key -subj /CN=other -out .postgresql/root.crt");
-    test.both("", "", Warns("without encryption"));
+    test.expect_both("", "", Warns("without encryption"));
     test.server.set_hba(&["hostssl all app 127.0.0.1/32 scram-sha-256"]);
-    test.both("", "", Refuses("no trusted CA"));
-    test.both("sslmode=require", "", Refuses("no trusted CA"));
+    test.expect_both("", "", Refuses("no trusted CA"));
+    test.expect_both("sslmode=require", "", Refuses("no trusted CA"));
     test.write(".postgresql/root.crt", &test.read("root.crt"));
-    test.both("", "", Connects);
+    test.expect_both("", "", Connects);
     // The order of Prisma's parameters makes no difference.
     let url = test.url("sslaccept=strict&sslmode=require").replace("localhost", "db.example");
-    test.ours(&url, "PGHOSTADDR=127.0.0.1", Refuses("not valid for the name"));
+    test.expect_fencelock(&url, "PGHOSTADDR=127.0.0.1", Refuses("not valid for the name"));
 }
 
 #[test]
@@ -179,21 +184,25 @@ fn a_revoked_certificate_is_refused_wherever_the_list_is_named() {
         test.revoke("root", revoked, version);
         test.write("lists/root.crl", &test.read("root.crl"));
         openssl(&test.home, "rehash lists");
-        test.both(&format!("{FULL}&sslcrl=root.crl"), "", verdict);
-        test.both("sslmode=require&sslrootcert=root.crt", "PGSSLCRL=root.crl", verdict);
-        test.both(FULL, "PGSSLCRLDIR=lists", verdict);
-        test.both(FULL, "PGSERVICE=shop", verdict);
+        test.expect_both(&format!("{FULL}&sslcrl=root.crl"), "", verdict);
+        test.expect_both("sslmode=require&sslrootcert=root.crt", "PGSSLCRL=root.crl", verdict);
+        test.expect_both(FULL, "PGSSLCRLDIR=lists", verdict);
+        test.expect_both(FULL, "PGSERVICE=shop", verdict);
         test.write(".postgresql/root.crl", &test.read("root.crl"));
-        test.both(FULL, "", verdict);
+        test.expect_both(FULL, "", verdict);
     }
-    // A list in the file of the CAs counts beside the others.
+    // A revocation list inside the CA file applies in addition to `sslcrl`.
     test.write("both.crt", &test.read("root.crt root.crl"));
     test.revoke("root", &[], "-crl_lastupdate 20200101000000Z");
-    test.both("sslmode=verify-full&sslrootcert=both.crt&sslcrl=root.crl", "", Refuses("revoked"));
+    test.expect_both(
+        "sslmode=verify-full&sslrootcert=both.crt&sslcrl=root.crl",
+        "",
+        Refuses("revoked"),
+    );
 }
 
 #[test]
-fn each_ca_of_a_chain_needs_a_current_list() {
+fn each_ca_of_a_chain_needs_a_current_revocation_list() {
     let mut test = Fixture::with_tls();
     test.issue("middle", "root", CA);
     test.show("middle", "");
@@ -208,18 +217,18 @@ fn each_ca_of_a_chain_needs_a_current_list() {
         test.revoke("root", revoked, "");
         test.revoke("middle", &[], more);
         test.write("all.crl", &test.read(lists));
-        test.both(FULL, "PGSSLCRL=all.crl", verdict);
+        test.expect_both(FULL, "PGSSLCRL=all.crl", verdict);
     }
-    // A list in the issuer's name, by another key.
+    // A revocation list with the issuer's name, but signed by another key.
     test.revoke("root", &[], "");
     test.issue("middle", "root", CA);
     test.revoke("middle", &[], "");
     test.write("all.crl", &test.read("root.crl middle.crl"));
-    test.both(FULL, "PGSSLCRL=all.crl", Refuses("revocation list"));
+    test.expect_both(FULL, "PGSSLCRL=all.crl", Refuses("revocation list"));
 }
 
 #[test]
-fn a_new_list_counts_for_the_next_connection() {
+fn a_new_revocation_list_applies_to_the_next_connection() {
     let test = Fixture::with_tls();
     test.revoke("root", &[], "");
     let home = test.home.display();
@@ -241,7 +250,11 @@ fn a_login_is_bound_to_a_certificate_that_rsa_pss_has_signed() {
         let more = format!("-{hash} -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:{salt}");
         test.sign("leaf", "server", "rsa", NAMES, &more);
         test.set_file("ssl_cert_file", "leaf.crt");
-        test.both("sslmode=verify-full&sslrootcert=rsa.crt&channel_binding=require", "", Connects);
+        test.expect_both(
+            "sslmode=verify-full&sslrootcert=rsa.crt&channel_binding=require",
+            "",
+            Connects,
+        );
     }
 }
 
@@ -250,17 +263,17 @@ fn a_client_certificate_may_have_version_1() {
     let mut test = Fixture::with_tls();
     test.issue("app", "root", "");
     let named = "sslmode=require&sslcert=app.crt&sslkey=app.key";
-    test.since(16, &test.url(named), "PGSSLCERTMODE=require", Refuses("sslcertmode"));
+    test.expect_both_since(16, &test.url(named), "PGSSLCERTMODE=require", Refuses("sslcertmode"));
     test.set_file("ssl_ca_file", "root.crt");
     test.server.set_hba(&["hostssl all app 127.0.0.1/32 cert"]);
-    test.both(named, "", Connects);
-    test.since(16, &test.url(named), "PGSSLCERTMODE=require", Connects);
-    test.since(16, &test.url(named), "PGSSLCERTMODE=disable", Refuses("certificate"));
-    test.both(&named.replace("app.key", "root.key"), "", Refuses("belongs to it"));
+    test.expect_both(named, "", Connects);
+    test.expect_both_since(16, &test.url(named), "PGSSLCERTMODE=require", Connects);
+    test.expect_both_since(16, &test.url(named), "PGSSLCERTMODE=disable", Refuses("certificate"));
+    test.expect_both(&named.replace("app.key", "root.key"), "", Refuses("belongs to it"));
     openssl(&test.home, "pkcs8 -topk8 -nocrypt -in app.key -outform der -out app.pk8");
-    test.both(&named.replace("app.key", "app.pk8"), "", Connects);
+    test.expect_both(&named.replace("app.key", "app.pk8"), "", Connects);
     test.write(".postgresql/postgresql.key", &test.read("app.key"));
-    test.both("", "PGSSLCERT=app.crt", Connects);
+    test.expect_both("", "PGSSLCERT=app.crt", Connects);
     test.write(".postgresql/postgresql.crt", &test.read("app.crt"));
-    test.both("", "", Connects);
+    test.expect_both("", "", Connects);
 }

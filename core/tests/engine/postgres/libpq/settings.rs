@@ -12,18 +12,23 @@ fn a_demand_for_encryption_counts_from_every_source_and_in_any_order() {
     let mut test = Fixture::plain();
     let no_tls = Refuses("does not speak TLS");
     test.write("services", "[other]\nsslmode=disable\n[shop]\nsslmode=require\nsslmode=disable\n");
-    test.both("", "", Connects);
-    test.both("", "PGREQUIRESSL=1", no_tls);
-    test.both("", "PGREQUIRESSL=1 PGSSLMODE=prefer", Connects);
-    test.both("requiressl=1", "", no_tls);
-    test.both("sslmode=disable&ssl=true", "", no_tls);
-    test.both("", "PGSERVICE=shop PGSERVICEFILE=services PGSSLMODE=disable", no_tls);
-    test.both("service=shop&sslmode=prefer", "PGSERVICEFILE=services", Connects);
-    test.both("", "PGGSSENCMODE=require", Refuses("PGGSSENCMODE"));
-    test.both("gssencmode=require&gssencmode=disable", "PGGSSENCMODE=require", Connects);
-    test.both("", "PGTARGETSESSIONATTRS=standby", Refuses("PGTARGETSESSIONATTRS"));
-    test.since(16, &test.url("sslmode=disable&sslrootcert=system"), "", Refuses("sslrootcert"));
-    test.since(17, &test.url(""), "PGSSLNEGOTIATION=direct", Refuses("sslnegotiation"));
+    test.expect_both("", "", Connects);
+    test.expect_both("", "PGREQUIRESSL=1", no_tls);
+    test.expect_both("", "PGREQUIRESSL=1 PGSSLMODE=prefer", Connects);
+    test.expect_both("requiressl=1", "", no_tls);
+    test.expect_both("sslmode=disable&ssl=true", "", no_tls);
+    test.expect_both("", "PGSERVICE=shop PGSERVICEFILE=services PGSSLMODE=disable", no_tls);
+    test.expect_both("service=shop&sslmode=prefer", "PGSERVICEFILE=services", Connects);
+    test.expect_both("", "PGGSSENCMODE=require", Refuses("PGGSSENCMODE"));
+    test.expect_both("gssencmode=require&gssencmode=disable", "PGGSSENCMODE=require", Connects);
+    test.expect_both("", "PGTARGETSESSIONATTRS=standby", Refuses("PGTARGETSESSIONATTRS"));
+    test.expect_both_since(
+        16,
+        &test.url("sslmode=disable&sslrootcert=system"),
+        "",
+        Refuses("sslrootcert"),
+    );
+    test.expect_both_since(17, &test.url(""), "PGSSLNEGOTIATION=direct", Refuses("sslnegotiation"));
 }
 
 #[test]
@@ -32,14 +37,14 @@ fn services_and_addresses_choose_the_server() {
     let port = test.server.port();
     let service = format!("host=localhost\nport={port}\n# comment\n user=app \ndbname=postgres");
     test.write("pg_service.conf", &format!("[shop]\n{service}\npassword=canary\n"));
-    test.since(0, "postgres://?service=shop", "", Connects);
+    test.expect_both_since(0, "postgres://?service=shop", "", Connects);
     test.write(".pg_service.conf", "[shop]\ngssencmode=require\n[odd]\ncanary=1\n");
-    test.both("", "PGSERVICE=shop", Refuses("gssencmode"));
-    test.both("", "PGSERVICE=odd", Refuses("line 4"));
-    test.both("", "PGSERVICE=none", Refuses("\"none\""));
+    test.expect_both("", "PGSERVICE=shop", Refuses("gssencmode"));
+    test.expect_both("", "PGSERVICE=odd", Refuses("line 4"));
+    test.expect_both("", "PGSERVICE=none", Refuses("\"none\""));
     // No server has its socket in that folder.
-    test.both(&format!("host={}", test.home.display()), "PGHOSTADDR=127.0.0.1", Connects);
-    test.both("hostaddr=127.0.0.1,127.0.0.1", "", Refuses("hostaddr"));
+    test.expect_both(&format!("host={}", test.home.display()), "PGHOSTADDR=127.0.0.1", Connects);
+    test.expect_both("hostaddr=127.0.0.1,127.0.0.1", "", Refuses("hostaddr"));
 }
 
 #[test]
@@ -53,10 +58,10 @@ fn require_auth_limits_the_login_methods() {
         ("trust", "none", "!none"),
     ] {
         test.server.set_hba(&[&format!("host all app 127.0.0.1/32 {method}")]);
-        test.since(16, &test.url(&format!("require_auth={allowed}")), "", Connects);
-        test.since(16, &test.url(""), &format!("PGREQUIREAUTH={forbidden}"), refused);
+        test.expect_both_since(16, &test.url(&format!("require_auth={allowed}")), "", Connects);
+        test.expect_both_since(16, &test.url(""), &format!("PGREQUIREAUTH={forbidden}"), refused);
     }
-    test.since(16, &test.url(""), "PGREQUIREAUTH=none,!md5", Refuses("PGREQUIREAUTH"));
+    test.expect_both_since(16, &test.url(""), "PGREQUIREAUTH=none,!md5", Refuses("PGREQUIREAUTH"));
 }
 
 #[test]
@@ -87,47 +92,60 @@ fn requirepeer_names_the_owner_of_a_socket() {
     let mut owner = std::process::Command::new("ls");
     let listed = owner.arg("-ld").arg(test.server.socket_dir()).output().unwrap().stdout;
     let owner = String::from_utf8(listed).unwrap().split_whitespace().nth(2).unwrap().to_owned();
-    test.since(0, &format!("{url}&requirepeer={owner}"), "", Connects);
-    test.since(0, &url, "PGREQUIREPEER=somebody", Refuses("requirepeer"));
-    test.both("", "PGREQUIREPEER=somebody", Connects);
+    test.expect_both_since(0, &format!("{url}&requirepeer={owner}"), "", Connects);
+    test.expect_both_since(0, &url, "PGREQUIREPEER=somebody", Refuses("requirepeer"));
+    test.expect_both("", "PGREQUIREPEER=somebody", Connects);
 }
 
 #[test]
 fn missing_files_stop_only_a_client_that_needs_them() {
     let mut test = Fixture::with_tls();
-    test.both("", "PGSSLCERT=none.crt", Connects);
-    test.both("", "PGSSLKEY=none.key", Connects);
-    test.both("sslcert=none.crt&sslkey=none.key", "", Connects);
-    test.both("", "PGSSLROOTCERT=none.crt", Warns("none.crt"));
-    test.both("sslmode=require&sslrootcert=none.crt", "", Warns("none.crt"));
-    test.both("sslmode=verify-ca", "PGSSLROOTCERT=none.crt", Refuses("none.crt"));
-    test.both("sslmode=verify-ca&sslrootcert=root.crt", "PGSSLCRL=none.crl", Warns("none.crl"));
+    test.expect_both("", "PGSSLCERT=none.crt", Connects);
+    test.expect_both("", "PGSSLKEY=none.key", Connects);
+    test.expect_both("sslcert=none.crt&sslkey=none.key", "", Connects);
+    test.expect_both("", "PGSSLROOTCERT=none.crt", Warns("none.crt"));
+    test.expect_both("sslmode=require&sslrootcert=none.crt", "", Warns("none.crt"));
+    test.expect_both("sslmode=verify-ca", "PGSSLROOTCERT=none.crt", Refuses("none.crt"));
+    test.expect_both(
+        "sslmode=verify-ca&sslrootcert=root.crt",
+        "PGSSLCRL=none.crl",
+        Warns("none.crl"),
+    );
     test.write(".pgpass", "LocalHost:*:*:app:canary\n");
-    test.since(0, &test.url("").replace(":canary@localhost", "@LocalHost"), "", Connects);
+    test.expect_both_since(
+        0,
+        &test.url("").replace(":canary@localhost", "@LocalHost"),
+        "",
+        Connects,
+    );
 }
 
 #[test]
 fn tls_versions_and_negotiation_are_followed() {
     let mut test = Fixture::with_tls();
     let (old, new) = ("PGSSLMAXPROTOCOLVERSION=TLSv1.2", "PGSSLMINPROTOCOLVERSION=TLSv1.3");
-    test.both("sslmode=require", old, Connects);
-    test.both("sslmode=require", &format!("{old} {new}"), Refuses("ssl_max_protocol_version"));
-    test.both("ssl_min_protocol_version=1.3", "", Refuses("ssl_min_protocol_version"));
+    test.expect_both("sslmode=require", old, Connects);
+    test.expect_both(
+        "sslmode=require",
+        &format!("{old} {new}"),
+        Refuses("ssl_max_protocol_version"),
+    );
+    test.expect_both("ssl_min_protocol_version=1.3", "", Refuses("ssl_min_protocol_version"));
     test.set("ssl_min_protocol_version", "TLSv1.3");
-    test.both("sslmode=require", old, Refuses("no TLS version in common"));
-    test.both("sslmode=require&ssl_min_protocol_version=TLSv1.2", new, Connects);
+    test.expect_both("sslmode=require", old, Refuses("no TLS version in common"));
+    test.expect_both("sslmode=require&ssl_min_protocol_version=TLSv1.2", new, Connects);
     let is_new = "SELECT current_setting('server_version_num')::int >= 170000";
     let is_new = test.server.session("postgres").truth(is_new);
     let verdict = if is_new { Connects } else { Refuses("sslnegotiation") };
-    test.since(17, &test.url("sslmode=require&sslnegotiation=direct"), "", verdict);
+    test.expect_both_since(17, &test.url("sslmode=require&sslnegotiation=direct"), "", verdict);
 }
 
 #[test]
 fn a_failed_handshake_ends_in_plain_text_only_with_a_warning() {
     let mut test = Fixture::with_tls();
     test.set("ssl_ecdh_curve", "secp521r1");
-    test.both("", "", Warns("without encryption"));
-    test.ours(&test.url("sslmode=require"), "", Refuses("P-521"));
+    test.expect_both("", "", Warns("without encryption"));
+    test.expect_fencelock(&test.url("sslmode=require"), "", Refuses("P-521"));
 }
 
 #[test]

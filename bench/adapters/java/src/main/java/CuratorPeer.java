@@ -15,7 +15,7 @@ import org.apache.curator.retry.ExponentialBackoffRetry;
 
 /** Curator's InterProcessMutex. */
 final class CuratorPeer implements Peer {
-  /** Its own default is 60 s. */
+  /** The session timeout, which matches the other contenders' TTL. Curator's default is 60 s. */
   private static final int SESSION_MS = 10_000;
 
   private static final int WARM_PAIRS = 5_000;

@@ -10,7 +10,7 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 
-/** Ours, as Java's users take it. */
+/** fencelock, through its Java API. */
 final class FencelockPeer implements Peer {
   private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);
   private static final int WARM_WAITS = 1_000;

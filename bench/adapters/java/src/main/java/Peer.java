@@ -1,9 +1,9 @@
-/** A lock that is measured. Moments are in ns on CLOCK_MONOTONIC. */
+/** A lock library under measurement. Times are in ns of CLOCK_MONOTONIC. */
 interface Peer extends AutoCloseable {
-  /** Its name, and what it can do, as `hello` is answered. */
+  /** Returns the name and the supported requests, for the reply to `hello`. */
   String features();
 
-  /** How long its waiters sleep between two attempts; 0 if the server tells them. */
+  /** Returns how long waiters sleep between two attempts, or 0 if the server notifies them. */
   default long pollMs() {
     return 0;
   }
@@ -11,54 +11,54 @@ interface Peer extends AutoCloseable {
   @Override
   void close();
 
-  /** Has HotSpot compile what is measured. */
+  /** Runs the measured code until HotSpot has compiled it. */
   void warm(String name) throws Exception;
 
-  /** How long each of so many pairs took. */
+  /** Returns the duration of each of {@code count} pairs. */
   long[] pairs(String name, int count) throws Exception;
 
-  /** How long each of so many scopes took that don't wait for their release. */
+  /** Returns the duration of each of {@code count} scopes that don't wait for their release. */
   default long[] scopes(String name, int count) throws Exception {
     throw new UnsupportedOperationException("scope");
   }
 
-  /** How long so many pairs took in all. */
+  /** Returns the total duration of {@code count} pairs. */
   default long cycles(String name, long count) throws Exception {
     throw new UnsupportedOperationException("cycle");
   }
 
-  /** Acquires and keeps; when that was done. */
+  /** Acquires and keeps the lock, and returns the time at which acquire returned. */
   long hold(String name) throws Exception;
 
-  /** Releases; when it was about to be asked for. */
+  /** Releases the lock, and returns the time just before the call. */
   long free(String name) throws Exception;
 
-  /** Of each section when the lock was asked for, when it was had, and when it was given back. */
+  /** Runs sections until the deadline. Returns the times of each one's request, grant and release. */
   default long[] loop(String name, long until, long holdNanos) throws Exception {
     throw new UnsupportedOperationException("loop");
   }
 
-  /** So many waiters of one lock, each for one section; the moments as those of loop. */
+  /** Runs concurrent waiters on one lock, each for one section. Returns times as {@link #loop} does. */
   default long[] crowd(String name, int waiters, Runnable sayWaiting) throws Exception {
     return trickle(name, waiters, 0, sayWaiting);
   }
 
-  /** The same with waiters that come one after the other. */
+  /** Like {@link #crowd}, but the waiters start {@code gapNanos} apart. */
   default long[] trickle(String name, int waiters, long gapNanos, Runnable sayWaiting) throws Exception {
     throw new UnsupportedOperationException("trickle");
   }
 
-  /** How long so many locks took at once, each so often. */
+  /** Runs {@code sections} pairs on each of {@code tasks} locks concurrently. Returns the duration. */
   default long flight(String name, int tasks, int sections) {
     throw new UnsupportedOperationException();
   }
 
-  /** Takes so many locks, and keeps them until {@link #kept} is called. */
+  /** Acquires {@code leases} locks, and keeps them until {@link #kept} is called. */
   default void keep(String name, int leases, long ttlMs) {
     throw new UnsupportedOperationException();
   }
 
-  /** After so many ms: that time and the processor time in it in ns, and how many were lost. */
+  /** Waits {@code ms}, and returns the wall time, the CPU time, and the number of lost leases. */
   default long[] kept(long ms) throws InterruptedException {
     throw new UnsupportedOperationException();
   }

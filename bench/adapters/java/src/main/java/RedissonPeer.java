@@ -19,9 +19,9 @@ import org.redisson.config.Config;
 /** Redisson's RLock as its users take it: lock() without a lease time, renewed by its watchdog. */
 final class RedissonPeer implements Peer {
   private static final long TTL_MS = 10_000;
-  // After so many a pair's processor time falls no further: HotSpot has compiled what there is.
+  // After this many pairs, the CPU time per pair stops falling: HotSpot has compiled everything.
   private static final int WARM_PAIRS = 20_000;
-  // What only a waiter runs is compiled by these.
+  // Contended acquires, which make HotSpot compile the waiting path.
   private static final int WARM_WAITS = 1_000;
   private static final int AT_ONCE = 1000;
 
@@ -39,7 +39,7 @@ final class RedissonPeer implements Peer {
     Config config = new Config();
     // The TTL of a lock that the watchdog renews.
     config.setLockWatchdogTimeout(ttlMs);
-    // Its 3 s would end a process that others keep from the core, as while all warm up.
+    // The default timeout of 3 s would fail a process that is starved of CPU during the warm-up.
     if (url.startsWith("redis+cluster:")) {
       config.useClusterServers().addNodeAddress(url.replace("+cluster", "")).setTimeout(60_000);
     } else {
@@ -71,8 +71,8 @@ final class RedissonPeer implements Peer {
     rival.start();
     pairs(lock, WARM_WAITS);
     rival.join();
-    // Each lock() leaves a timer behind that goes on for ever if anything is held when it
-    // fires, a third of the TTL later. Those of the warm-up are not to weigh on what follows.
+    // Each lock() leaves a timer that fires after a third of the TTL, and repeats for ever if a
+    // lock is held then. Let the warm-up's timers expire, so that they don't affect the results.
     Thread.sleep(TTL_MS / 3 + 500);
   }
 
@@ -134,8 +134,8 @@ final class RedissonPeer implements Peer {
     return moments.build().toArray();
   }
 
-  // What follows goes by its asynchronous calls, for which a number stands for the thread that
-  // owns the lock.
+  // The methods below use Redisson's asynchronous calls, in which a number stands for the thread
+  // that owns the lock.
 
   @Override
   public long[] crowd(String name, int waiters, Runnable sayWaiting) {
@@ -177,10 +177,10 @@ final class RedissonPeer implements Peer {
     return running;
   }
 
-  /** The watchdog renews them. */
+  /** Redisson's watchdog renews these leases. */
   @Override
   public void keep(String name, int leases, long ttlMs) {
-    // The watchdog's time belongs to the client: another one takes its place.
+    // The watchdog's timeout is a setting of the client, so a new TTL needs a new client.
     client.shutdown();
     known.clear();
     connect(ttlMs);
@@ -202,7 +202,7 @@ final class RedissonPeer implements Peer {
     return new long[] {wall, busy, inParts(kept, lock -> lock.unlockAsync(owner))};
   }
 
-  /** How many of the calls were refused because the lock was lost. */
+  /** Applies the call to the locks in batches, and returns how many calls failed on a lost lock. */
   private static long inParts(RLock[] locks, Function<RLock, RFuture<Void>> call) {
     long lost = 0;
     for (int first = 0; first < locks.length; first += AT_ONCE) {
@@ -221,7 +221,7 @@ final class RedissonPeer implements Peer {
     return lost;
   }
 
-  /** CLOCK_MONOTONIC: HotSpot's clock on Linux, and without an offset. */
+  /** Returns CLOCK_MONOTONIC, which HotSpot's nanoTime reads on Linux without an offset. */
   private static long now() {
     return System.nanoTime();
   }

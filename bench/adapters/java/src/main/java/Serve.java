@@ -11,9 +11,9 @@ public final class Serve {
     this.peer = peer;
   }
 
-  /** The server's URL is the last argument; for ours `fencelock` stands before it. */
+  /** The last argument is the server's URL. `fencelock` before it selects fencelock's client. */
   public static void main(String[] arguments) throws Exception {
-    // Closed after an error, too: its threads would go on, and the runner wait for an answer.
+    // Close the peer after an error, too, or its threads would keep the process alive.
     String url = arguments[arguments.length - 1];
     boolean isOurs = arguments[0].equals("fencelock");
     try (Peer peer = isOurs ? new FencelockPeer(url) : peer(url)) {

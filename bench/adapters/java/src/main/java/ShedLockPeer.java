@@ -20,7 +20,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 /** ShedLock's JdbcTemplateLockProvider on the database's clock, with HikariCP's default pool. */
 final class ShedLockPeer implements Peer {
   private static final Duration AT_MOST = Duration.ofSeconds(10);
-  /** ShedLock can't wait, so a waiter asks again after this time. */
+  /** ShedLock can't wait, so a waiter retries after this time. */
   private static final long POLL_MS = 100;
 
   private static final int WARM_PAIRS = Integer.getInteger("warm.pairs", 20_000);

@@ -11,15 +11,15 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// checkInterval is short enough for goleak, which waits 0.4 s for goroutines to end.
-const checkInterval = 100 * time.Millisecond
+// closeCheckInterval is how often a companion checks whether it can close. goleak waits only 0.4 s for goroutines to end.
+const closeCheckInterval = 100 * time.Millisecond
 
 // companion is the fencelock client of one go-redis client. A program can only close the latter, and go-redis has no hook
 // for that. So a companion stays open while it is in use or go-redis has a connection. A later call makes a new one.
 type companion struct {
 	delegate redis.UniversalClient
 	client   *fencelock.Client
-	// The number of calls that use the client. companionsMutex guards it.
+	// calls counts the running calls that use the client. companionsMutex guards it.
 	calls int
 }
 
@@ -33,7 +33,7 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 	companionsMutex.Lock()
 	defer companionsMutex.Unlock()
 	var c *companion
-	// Other types would panic as a key. Connect refuses them.
+	// A non-pointer type might be unhashable, and panic as a map key. Connect rejects such types below.
 	if reflect.ValueOf(delegate).Kind() == reflect.Pointer {
 		c = companions[delegate]
 	}
@@ -44,23 +44,23 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 		}
 		c = &companion{delegate: delegate, client: client}
 		companions[delegate] = c
-		go c.watch()
+		go c.closeWhenUnused()
 	}
 	c.calls++
-	return c.client, c.giveBack, nil
+	return c.client, c.endCall, nil
 }
 
-func (c *companion) giveBack() {
+func (c *companion) endCall() {
 	companionsMutex.Lock()
 	defer companionsMutex.Unlock()
 	c.calls--
 }
 
-// watch closes the client once it is unused and go-redis has no connection.
-func (c *companion) watch() {
+// closeWhenUnused closes the client once it is unused and go-redis has no connection.
+func (c *companion) closeWhenUnused() {
 	// A program may use go-redis only for its locks. The ping opens the connection that redsync would have opened.
 	c.delegate.Ping(context.Background())
-	for range time.Tick(checkInterval) {
+	for range time.Tick(closeCheckInterval) {
 		if c.delegate.PoolStats().TotalConns == 0 && c.removeIfUnused() {
 			// The client holds no lease, so a failure loses nothing.
 			_ = c.client.Close()

@@ -25,54 +25,54 @@ import org.apache.curator.retry.ExponentialBackoffRetry;
  * has that layout. See ../README.md.
  */
 public final class CuratorDriver {
-  /** A session lasts as long as this process lives. */
+  /** The remaining time to report, in ns. A Curator lock has no TTL: it lasts as long as its session. */
   private static final long REMAINING = 60_000_000_000L;
 
   private final Map<String, CuratorFramework> clients = new ConcurrentHashMap<>();
   private boolean readsAndWrites;
   private final Map<String, Held> leases = new ConcurrentHashMap<>();
 
-  /** A mutex belongs to the thread that took it, so each has one of its own. */
+  /** A held mutex and its dedicated thread, as only the acquiring thread may release it. */
   private record Held(InterProcessMutex mutex, ExecutorService thread) {}
 
   private CuratorDriver() {}
 
-  /** Carries out what comes on standard input, until that ends. */
+  /** Executes the requests on standard input until it closes. */
   public static void main(String[] arguments) throws IOException {
     CuratorDriver driver = new CuratorDriver();
     BufferedReader requests = new BufferedReader(new InputStreamReader(System.in));
     for (String line = requests.readLine(); line != null; line = requests.readLine()) {
       String[] words = line.strip().split(" ");
-      Thread answering = new Thread(() -> driver.answer(words));
+      Thread answering = new Thread(() -> driver.respond(words));
       answering.setDaemon(true);
       answering.start();
     }
     System.exit(0);
   }
 
-  private void answer(String[] words) {
+  private void respond(String[] words) {
     Map<String, String> fields = new HashMap<>();
     for (int i = 2; i < words.length; i++) {
       String[] pair = words[i].split("=", 2);
       fields.put(pair[0], URLDecoder.decode(pair[1].replace("+", "%2B"), StandardCharsets.UTF_8));
     }
-    String said;
+    String response;
     try {
-      said = carryOut(words[1], fields);
+      response = execute(words[1], fields);
     } catch (Exception failure) {
       String text = URLEncoder.encode(failure.toString(), StandardCharsets.UTF_8);
-      said = "err foreign message=" + text.replace("+", "%20");
+      response = "err foreign message=" + text.replace("+", "%20");
     }
     synchronized (System.out) {
-      System.out.println(words[0] + " " + said);
+      System.out.println(words[0] + " " + response);
     }
   }
 
-  private String carryOut(String operation, Map<String, String> fields) throws Exception {
+  private String execute(String operation, Map<String, String> fields) throws Exception {
     return switch (operation) {
       case "hello" -> "ok name=curator can=";
       case "connect" -> connect(fields);
-      case "acquire", "try" -> take(fields, operation.equals("acquire"));
+      case "acquire", "try" -> acquire(fields, operation.equals("acquire"));
       case "release" -> release(fields);
       case "sections" -> sections(fields);
       default -> "err usage message=no%20operation%20" + operation;
@@ -99,7 +99,7 @@ public final class CuratorDriver {
     return fields.containsKey("shared") ? lock.readLock() : lock.writeLock();
   }
 
-  private String take(Map<String, String> fields, boolean waits) throws Exception {
+  private String acquire(Map<String, String> fields, boolean waits) throws Exception {
     Held held = new Held(mutex(fields), Executors.newSingleThreadExecutor());
     long limit = waits ? Long.parseLong(fields.getOrDefault("timeout", "3600000")) : 0;
     boolean acquired = held.thread()
@@ -139,7 +139,7 @@ public final class CuratorDriver {
     return spans.toString();
   }
 
-  /** CLOCK_BOOTTIME, as far as Java knows it: HotSpot's clock stands still while a machine sleeps. */
+  /** Approximates CLOCK_BOOTTIME by adding the time in suspend, which HotSpot's clock omits. */
   private static long now() {
     return System.nanoTime() + SLEPT;
   }
@@ -150,7 +150,7 @@ public final class CuratorDriver {
     try {
       String uptime = Files.readString(Path.of("/proc/uptime")).split(" ")[0];
       long apart = (long) (Double.parseDouble(uptime) * 1e9) - System.nanoTime();
-      // It is given in hundredths of a second.
+      // Ignore small differences, as /proc/uptime has a resolution of only 10 ms.
       return apart > 1_000_000_000L ? apart : 0;
     } catch (IOException failure) {
       throw new UncheckedIOException(failure);

@@ -1,6 +1,6 @@
 import com.sun.jna.Native;
 
-/** What all drivers time their claims by. */
+/** Reads CLOCK_BOOTTIME, which all drivers use for their timestamps. */
 final class Clock {
   private static final int CLOCK_BOOTTIME = 7;
 

@@ -29,7 +29,7 @@ final class Driver {
   private static final Map<String, Client> CLIENTS = new ConcurrentHashMap<>();
   private static final Map<String, Lease> LEASES = new ConcurrentHashMap<>();
   private static final Map<String, Thread> THREADS = new ConcurrentHashMap<>();
-  /** Say whether a job fails, once it ends. */
+  /** The running jobs. Completing one with true fails it, and with false finishes it. */
   private static final Map<String, CompletableFuture<Boolean>> JOBS = new ConcurrentHashMap<>();
 
   private final String number;
@@ -53,42 +53,42 @@ final class Driver {
     for (String line = lines.readLine(); line != null; line = lines.readLine()) {
       Driver request = new Driver(line);
       if (request.op.equals("exit")) {
-        say(request.number + " ok");
+        writeLine(request.number + " ok");
         break;
       }
-      Thread thread = new Thread(request::answer);
+      Thread thread = new Thread(request::respond);
       thread.setDaemon(true);
-      // Before it starts, so that a cancel behind it finds it.
+      // Registered before the thread starts, so that a cancel on the next line finds it.
       THREADS.put(request.number, thread);
       thread.start();
     }
     System.exit(0);
   }
 
-  private static synchronized void say(String line) {
+  private static synchronized void writeLine(String line) {
     System.out.println(line);
   }
 
-  private static String encoded(String text) {
+  private static String encode(String text) {
     return URLEncoder.encode(text, StandardCharsets.UTF_8).replace("+", "%20");
   }
 
-  private void answer() {
-    String said;
+  private void respond() {
+    String response;
     try {
-      said = "ok " + carryOut();
+      response = "ok " + execute();
     } catch (FencelockException error) {
-      said = failed(error);
+      response = errorResponse(error);
     } catch (InterruptedException interrupted) {
-      said = "err cancelled";
+      response = "err cancelled";
     } catch (Exception error) {
-      said = "err usage message=" + encoded(error.toString());
+      response = "err usage message=" + encode(error.toString());
     }
     THREADS.remove(number);
-    say(number + " " + said.strip());
+    writeLine(number + " " + response.strip());
   }
 
-  /** AcquireTimeoutException is acquire_timeout; LockLostException and AcquireCancelledException are shorter. */
+  /** Derives an error's kind from its class, such as acquire_timeout from AcquireTimeoutException. */
   private static String kind(FencelockException error) {
     String name = error.getClass().getSimpleName().replace("Exception", "");
     return switch (name) {
@@ -98,7 +98,7 @@ final class Driver {
     };
   }
 
-  private static String failed(FencelockException error) {
+  private static String errorResponse(FencelockException error) {
     String loss =
         error instanceof LockLostException lost
             ? " loss=" + lost.getReason().name().toLowerCase(Locale.ROOT)
@@ -107,7 +107,7 @@ final class Driver {
         "err %s code=%d message=%s%s retryable=%d ambiguous=%d",
         kind(error),
         error.getCode(),
-        encoded(error.getMessage()),
+        encode(error.getMessage()),
         loss,
         digit(error.isRetryable()),
         digit(error.isAmbiguous()));
@@ -151,11 +151,11 @@ final class Driver {
     return args.containsKey("max_hold") ? lock.maxHold(millis("max_hold", 0)) : lock;
   }
 
-  private Lease take() throws InterruptedException {
+  private Lease acquire() throws InterruptedException {
     return args.containsKey("timeout") ? lock().acquire(millis("timeout", 0)) : lock().acquire();
   }
 
-  private static String claim(Lease lease) {
+  private static String leaseFields(Lease lease) {
     long at = Clock.bootNanos();
     return String.format(
         "at=%d fence=%d remaining=%d replicas=%d slot=%d waited=%d",
@@ -167,31 +167,31 @@ final class Driver {
         lease.getWaited().toNanos());
   }
 
-  private String keep(Lease lease) {
-    return keep(lease, args.get("lease"));
+  private String storeLease(Lease lease) {
+    return storeLease(lease, args.get("lease"));
   }
 
-  private String keep(Lease lease, String name) {
+  private String storeLease(Lease lease, String name) {
     LEASES.put(name, lease);
-    String said = claim(lease);
+    String response = leaseFields(lease);
     if (args.containsKey("unwatched")) {
-      return said;
+      return response;
     }
     lease.onLost(
         reason ->
-            say(
+            writeLine(
                 String.format(
                     "! lost lease=%s reason=%s at=%d",
                     name, reason.name().toLowerCase(Locale.ROOT), Clock.bootNanos())));
-    return said;
+    return response;
   }
 
   private void together() throws InterruptedException {
     Locks both = client().lockAll(lock(), client().lock(args.get("with")));
     Leases leases =
         args.containsKey("timeout") ? both.acquire(millis("timeout", 0)) : both.acquire();
-    keep(leases.get(0), args.get("lease"));
-    keep(leases.get(1), args.get("other"));
+    storeLease(leases.get(0), args.get("lease"));
+    storeLease(leases.get(1), args.get("other"));
   }
 
   private String once() throws Exception {
@@ -202,7 +202,7 @@ final class Driver {
             lease -> {
               CompletableFuture<Boolean> end = new CompletableFuture<>();
               JOBS.put(name, end);
-              say(String.format("! working lease=%s fence=%d", name, lease.getFence()));
+              writeLine(String.format("! working lease=%s fence=%d", name, lease.getFence()));
               if (end.get()) {
                 throw new IllegalStateException("the job has failed");
               }
@@ -210,7 +210,7 @@ final class Driver {
     return "ran=" + digit(ran);
   }
 
-  private String carryOut() throws Exception {
+  private String execute() throws Exception {
     long at = Clock.bootNanos();
     switch (op) {
       case "hello":
@@ -225,10 +225,10 @@ final class Driver {
         client().close();
         return "";
       case "acquire":
-        return keep(take());
+        return storeLease(acquire());
       case "try":
         Optional<Lease> taken = lock().tryAcquire();
-        return taken.map(this::keep).orElse("busy=1");
+        return taken.map(this::storeLease).orElse("busy=1");
       case "together":
         together();
         return "";
@@ -241,7 +241,7 @@ final class Driver {
         Optional.ofNullable(THREADS.get(args.get("request"))).ifPresent(Thread::interrupt);
         return "";
       case "held":
-        return claim(lease()) + " held=" + digit(lease().isHeld());
+        return leaseFields(lease()) + " held=" + digit(lease().isHeld());
       case "check":
         lease().check();
         return "";
@@ -263,10 +263,10 @@ final class Driver {
       case "force_release":
         return "was_held=" + digit(client().forceRelease(args.get("name")));
       case "measure":
-        Heard.subscribe();
+        SeriesBuffer.subscribe();
         return "";
       case "measurements":
-        return "series=" + encoded(Heard.take());
+        return "series=" + encode(SeriesBuffer.take());
       case "sections":
         return sections();
       default:
@@ -275,20 +275,20 @@ final class Driver {
   }
 
   private static String inspect(Inspection seen) {
-    String said =
+    String response =
         String.format("holders=%d waiters=%d", seen.getHolders().size(), seen.getWaiters());
     for (Holder first : seen.getHolders().stream().limit(1).toList()) {
-      said += " foreign=" + digit(first.isForeign()) + " label=" + encoded(first.getLabel());
-      said += " slot=" + first.getSlot();
-      said += first.getFence().map(fence -> " fence=" + fence).orElse("");
+      response += " foreign=" + digit(first.isForeign()) + " label=" + encode(first.getLabel());
+      response += " slot=" + first.getSlot();
+      response += first.getFence().map(fence -> " fence=" + fence).orElse("");
     }
-    return said;
+    return response;
   }
 
   private String sections() throws InterruptedException {
     StringBuilder spans = new StringBuilder();
     for (int left = Integer.parseInt(args.get("n")); left > 0; left--) {
-      Lease lease = take();
+      Lease lease = acquire();
       spans.append(lease.getFence()).append(':').append(Clock.bootNanos());
       spans.append(':').append(Clock.bootNanos()).append(left > 1 ? "," : "");
       lease.release();

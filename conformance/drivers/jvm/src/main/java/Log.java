@@ -4,7 +4,7 @@ import java.util.logging.Logger;
 
 /** Writes all of fencelock's log to standard error, or none. */
 final class Log {
-  /** Kept: a logger that nobody has loses its level. */
+  /** A strong reference, as a logger loses its level when it is garbage-collected. */
   private static final Logger LOGGER = Logger.getLogger("io.github.fencelock");
 
   private Log() {}

@@ -6,7 +6,7 @@ import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.junit.jupiter.api.AfterEach;
 
-/** Points ShedLock's tests at the provider, and at the key that ShedLock's provider for Redis has. */
+/** Points ShedLock's tests at the provider, and at the key that ShedLock's Redis provider uses. */
 class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
   private final String url = System.getenv("REDIS_URL");
   private final FencelockLockProvider provider = new FencelockLockProvider(url);

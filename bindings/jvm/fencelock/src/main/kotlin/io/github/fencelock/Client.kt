@@ -11,7 +11,7 @@ import io.github.fencelock.generated.forceRelease as forceReleaseLock
 import io.github.fencelock.generated.inspect as inspectLock
 import kotlin.time.Duration as KotlinDuration
 
-/** Frees native memory of objects that the garbage collector has found. */
+/** Frees the native handles of objects that were garbage-collected. */
 internal val cleaner: Cleaner = Cleaner.create()
 
 /** The entry point, which connects to a server. */
@@ -26,7 +26,7 @@ public object Fencelock {
      */
     @JvmSynthetic
     public suspend fun connect(url: String? = null, options: ClientOptions = ClientOptions()): Client =
-        Client(open(url, options), namesZooKeeper(url))
+        Client(openClient(url, options), isZooKeeperUrl(url))
 
     /** Connects as [connect], and blocks the thread: 5 s at most by default. An interrupt ends the call. */
     @JvmStatic
@@ -37,16 +37,16 @@ public object Fencelock {
         runBlocking { connect(url, options) }
 
     /**
-     * Connects to the server of another library's client, by connections of its own. It takes over the address, the
-     * login, TLS, Sentinels, the nodes of a cluster, the database and a prefix of keys. The options win.
+     * Connects to the same server as another library's client, with separate connections. It copies the address, the
+     * login, TLS, Sentinels, the nodes of a cluster, the database and the key prefix. [options] override these.
      *
      * - Lettuce: `RedisURI`, `RedisClient`, `RedisClusterClient`
      * - Jedis: a pool, or a `UnifiedJedis` such as `RedisClient`, `JedisPooled` or `JedisCluster`
      * - Redisson: `RedissonClient`, `Config`
      * - Spring Data: `RedisConnectionFactory`, `StringRedisTemplate`
      *
-     * @throws InvalidArgumentException for another object, or for a setting that can't be read, such as a callback for
-     * the password. The other errors are those of a URL
+     * @throws InvalidArgumentException for any other object, or for a setting that can't be read, such as a callback
+     * for the password. The other errors are those of connecting by URL
      */
     @JvmSynthetic
     public suspend fun connect(redis: Any?, options: ClientOptions = ClientOptions()): Client =
@@ -61,9 +61,9 @@ public object Fencelock {
         runBlocking { connect(redis, options) }
 
     /**
-     * Returns the process's one client for the server of another library's client, or for a URL. Call it as often as
-     * you like. The client connects at its first use, and lasts as long as the process: closing it does nothing. A
-     * [Client] is returned as it is.
+     * Returns the process-wide client for a URL, or for the server of another library's client. Equal arguments give
+     * the same client. It connects at its first use, and lasts as long as the process: closing it does nothing. A
+     * [Client] argument is returned unchanged.
      *
      * @throws InvalidArgumentException as [connect]
      */
@@ -73,18 +73,31 @@ public object Fencelock {
 }
 
 /** Connects, and returns the client's handle. */
-internal suspend fun open(url: String?, options: ClientOptions): Long {
+internal suspend fun openClient(url: String?, options: ClientOptions): Long {
     checkPlatform()
     startLog
-    return calling { connectClient(url, options.settings) }
+    return callUniffi { connectClient(url, options.settings) }
 }
 
-internal fun namesZooKeeper(url: String?): Boolean =
+internal fun isZooKeeperUrl(url: String?): Boolean =
     (url ?: System.getenv("FENCELOCK_URL")).orEmpty().substringBefore(":").contains("zookeeper", ignoreCase = true)
 
 /**
- * The connection to one server, or to a group of them, and the source of locks. Make one for the whole program, which
- * all threads can use, and close it at the end.
+ * A connection to a lock server, or to a group of servers. [Fencelock.connect] creates it.
+ *
+ * [lock] returns a [Lock], and acquiring that gives a [Lease]. The client renews its leases in the background, and
+ * reconnects by itself.
+ *
+ * ```java
+ * // A memory: store needs no server. In production, use a URL such as redis://localhost:6379/0.
+ * try (Client client = Fencelock.connect("memory:");
+ *     Lease lease = client.lock("invoice-17").acquire(Duration.ofSeconds(5))) {
+ *   System.out.println("writing under fence " + lease.getFence());
+ * }
+ * ```
+ *
+ * A client is thread-safe. Create one for the whole program, and [close] it at the end, which releases its leases.
+ * Failed calls throw an unchecked [FencelockException].
  */
 public open class Client internal constructor(internal val handle: Long, internal val isOnZooKeeper: Boolean = false) :
     AutoCloseable {
@@ -97,10 +110,14 @@ public open class Client internal constructor(internal val handle: Long, interna
         cleaner.register(this) { Native.fencelock_client_free(freed) }
     }
 
-    /** Describes a lock. Nothing is sent until the lock is acquired. */
+    /**
+     * Returns the lock with this name and the default options. Nothing is sent until the lock is acquired.
+     *
+     * @param name 1 to 512 bytes of UTF-8, including the client's prefix
+     */
     public open fun lock(name: String): Lock = Lock(this, name)
 
-    /** Describes a lock with options, which the functions of [Lock] explain. */
+    /** Returns the lock with this name and these options. The functions of [Lock] explain each option. */
     @JvmSynthetic
     public fun lock(
         name: String,
@@ -138,28 +155,31 @@ public open class Client internal constructor(internal val handle: Long, interna
     ): Lock = lock(name, ttl, renew, maxHold, minReplicas, shared, slots, linger, label, group = null)
 
     /**
-     * Describes 1 to 100 different locks that are held together: all of them, or none. They may belong to other
-     * clients. Callers can't deadlock, in whatever order they name the locks.
+     * Combines 1 to 100 different locks, which are then acquired together: all of them, or none. They may belong to
+     * other clients. Callers can't deadlock, in whatever order they name the locks.
      */
     public fun lockAll(vararg locks: Lock): Locks = Locks(locks.toList())
 
-    /** Describes several locks that are held together: all of them, or none. */
+    /** Combines a list of locks, as the other `lockAll` does. */
     public fun lockAll(locks: List<Lock>): Locks = Locks(locks)
 
-    /** Describes an election. One candidate at a time leads: the holder of this lock. */
+    /** Returns an election, in which the holder of the lock with this name is the leader. Nothing is sent yet. */
     public fun election(name: String): Election = Election(this, lock(name))
 
     /**
-     * Describes a job that runs on one host of many, once for each tick. A tick is a text that is the same on all
-     * hosts, such as the planned time of the run. All hosts may call [Once.run], at any time.
+     * Returns a job that runs on only one host for each tick. A tick is a string that is the same on all hosts, such as
+     * the scheduled time of the run. All hosts may call [Once.run], at any time.
      */
     public fun once(job: String, tick: String): Once = Once(lock(job), tick)
 
-    /** Shows the holders of a lock and the number of waiters. The lock stays as it is. */
+    /**
+     * Returns the holders of a lock and the number of waiters, without changing the lock. Use it for diagnostics only,
+     * as the result may be out of date when it arrives.
+     */
     @JvmSynthetic
     public suspend fun inspect(name: String): Inspection {
-        val seen = calling { inspectLock(handle, name) }
-        return Inspection(seen.holders.map(::Holder), seen.waiters)
+        val details = callUniffi { inspectLock(handle, name) }
+        return Inspection(details.holders.map(::Holder), details.waiters)
     }
 
     /** Inspects as [inspect], and blocks the thread. */
@@ -169,10 +189,11 @@ public open class Client internal constructor(internal val handle: Long, interna
 
     /**
      * Takes a lock away from its holder, and hands it to the first waiter. Returns whether the lock was held. The
-     * holder loses its lease at once, but its work goes on. Only a check of the fencing token rejects its late writes.
+     * holder loses its lease at once, but its code keeps running. Only a check of the fencing token rejects the
+     * holder's late writes.
      */
     @JvmSynthetic
-    public suspend fun forceRelease(name: String): Boolean = calling { forceReleaseLock(handle, name) }
+    public suspend fun forceRelease(name: String): Boolean = callUniffi { forceReleaseLock(handle, name) }
 
     /** Does the same as [forceRelease], and blocks the thread. */
     @JvmName("forceRelease")
@@ -180,21 +201,21 @@ public open class Client internal constructor(internal val handle: Long, interna
     public fun forceReleaseBlocking(name: String): Boolean = runBlocking { forceRelease(name) }
 
     /**
-     * Ends every wait with [ClosedException], releases every lease and closes the connections. It blocks for 1 s at
-     * most, also if the thread is interrupted. A second call does nothing.
+     * Fails every waiting call with [ClosedException], releases every lease and closes the connections. It blocks for
+     * 1 s at most, even if the thread is interrupted. A second call does nothing.
      */
     override fun close(): Unit = close(Duration.ZERO)
 
     /**
-     * Closes the client, and lets running work finish first. During the grace, no new lock is acquired, and leases are
-     * renewed until their holders release them. The remaining leases are then released.
+     * Closes the client gracefully. For up to [grace], no new lock is acquired, and leases are renewed until their
+     * holders release them. The remaining leases are then released.
      */
     public open fun close(grace: Duration) {
-        uninterruptibly { calling { closeClient(handle, grace.toMillis()) } }
+        uninterruptibly { callUniffi { closeClient(handle, grace.toMillis()) } }
     }
 }
 
-/** The holders and waiters of a lock. */
+/** A snapshot of the holders and waiters of a lock. */
 public class Inspection internal constructor(
     /** The holders; empty if the lock was free. */
     public val holders: List<Holder>,
@@ -203,25 +224,25 @@ public class Inspection internal constructor(
 )
 
 /** A client that holds a lock. */
-public class Holder internal constructor(private val seen: HolderDetails) {
-    /** An ID that differs between leases. It is no secret. */
-    public val id: String get() = seen.id
+public class Holder internal constructor(private val details: HolderDetails) {
+    /** Identifies the lease. Unlike the owner token, it is not a secret. */
+    public val id: String get() = details.id
 
     /** The label that the holder set. */
-    public val label: String get() = seen.label
+    public val label: String get() = details.label
 
     /** The fencing token; empty for a client of another library. */
-    public val fence: Optional<Long> get() = Optional.ofNullable(seen.fence)
+    public val fence: Optional<Long> get() = Optional.ofNullable(details.fence)
 
     /** The lease's TTL; empty for a client of another library. */
-    public val ttl: Optional<Duration> get() = Optional.ofNullable(seen.ttl).map(Duration::ofMillis)
+    public val ttl: Optional<Duration> get() = Optional.ofNullable(details.ttl).map(Duration::ofMillis)
 
-    /** How long the lease lasts without renewal; empty if it has no end. */
-    public val remaining: Optional<Duration> get() = Optional.ofNullable(seen.remaining).map(Duration::ofMillis)
+    /** How long the lease would last without another renewal; empty if it never expires. */
+    public val remaining: Optional<Duration> get() = Optional.ofNullable(details.remaining).map(Duration::ofMillis)
 
     /** The holder's slot; 0 for a lock without slots. */
-    public val slot: Int get() = seen.slot
+    public val slot: Int get() = details.slot
 
     /** Whether the holder is a client of another library. */
-    public val isForeign: Boolean get() = seen.foreign
+    public val isForeign: Boolean get() = details.foreign
 }

@@ -14,25 +14,25 @@ public class ClientOptions private constructor(internal val settings: ClientSett
 
     private inline fun with(change: ClientSettings.() -> ClientSettings) = ClientOptions(settings.change())
 
-    /** A text before every lock's name. Clients with different prefixes don't exclude each other. Default none. */
+    /** Prepended to every lock's name. Clients with different prefixes don't exclude each other. Default none. */
     public fun prefix(prefix: String): ClientOptions = with { copy(prefix = prefix) }
 
     /** How long connecting may take. Default 5 s. */
     public fun connectTimeout(limit: Duration): ClientOptions = with { copy(connectTimeout = wholeMillis(limit)) }
 
-    /** How long an answer of the server may take. Default 5 s. */
+    /** How long the server may take to respond to a request. Default 5 s. */
     public fun responseTimeout(limit: Duration): ClientOptions = with { copy(responseTimeout = wholeMillis(limit)) }
 
     /** Connects at the first use of a lock. URL and options are checked at once. */
     public fun lazy(): ClientOptions = with { copy(lazy = true) }
 
     /**
-     * The CA certificates to trust instead of the system's, as a text in PEM. TLS options need a `rediss://`,
+     * The CA certificates to trust instead of the system's, as PEM text. TLS options need a `rediss://`,
      * `postgres://` or `zookeeper+tls://` URL.
      */
     public fun tlsCa(pem: String): ClientOptions = with { copy(tlsCa = pem) }
 
-    /** The client certificate with its chain, and its key: texts in PEM. */
+    /** The client certificate with its chain, and its private key, both as PEM text. */
     public fun tlsCert(cert: String, key: String): ClientOptions = with { copy(tlsCert = cert, tlsKey = key) }
 
     /** The CA certificates to trust, as [tlsCa], from a loaded trust store. */
@@ -51,12 +51,12 @@ public class ClientOptions private constructor(internal val settings: ClientSett
     /** The name that the server's certificate must be for. Default: the URL's host. */
     public fun tlsServerName(name: String): ClientOptions = with { copy(tlsServerName = name) }
 
-    /** The oldest version of TLS to speak: "1.2" or "1.3". Default "1.2". */
+    /** The oldest TLS version to accept: "1.2" or "1.3". Default "1.2". */
     public fun tlsMinVersion(version: String): ClientOptions = with { copy(tlsMinVersion = version) }
 
     /**
-     * Accepts any certificate. Anybody on the way can then read the password and grant locks, so only use it to try
-     * things out.
+     * Accepts any certificate. An attacker on the network can then read the password and grant locks, so use it only
+     * for experiments.
      */
     public fun dangerAcceptInvalidCerts(): ClientOptions = with { copy(dangerAcceptInvalidCerts = true) }
 }

@@ -8,7 +8,7 @@ import java.nio.charset.CharacterCodingException
 /** The base of every exception of fencelock. The message says what happened, to which lock, and what to do. */
 public sealed class FencelockException(
     message: String,
-    /** The number of the kind of error, the same in every language. */
+    /** The numeric code of this kind of error, which is the same in every language. */
     public val code: Int,
 ) : RuntimeException(message) {
     /** The lock's name; null for an error without a lock. */
@@ -19,12 +19,12 @@ public sealed class FencelockException(
     public var isRetryable: Boolean = false
         internal set
 
-    /** Whether the server may have carried out the command, without an answer. */
+    /** Whether the server may have executed the command although no response arrived. */
     public var isAmbiguous: Boolean = false
         internal set
 }
 
-/** The time to wait was over, and another client still held the lock. */
+/** The timeout expired while another client still held the lock. */
 public class AcquireTimeoutException internal constructor(message: String) : FencelockException(message, 1)
 
 /** The caller holds this lock already, and would wait for itself. */
@@ -46,7 +46,7 @@ public class UnavailableException internal constructor(message: String) : Fencel
 /** The server refused the password, the user or a command. */
 public class DeniedException internal constructor(message: String) : FencelockException(message, 6)
 
-/** The caller gave up the wait. An interrupt throws an [InterruptedException] instead. */
+/** The caller cancelled the wait. An interrupt throws an [InterruptedException] instead. */
 public class AcquireCancelledException internal constructor(message: String) : FencelockException(message, 7)
 
 /** The client was closed. */
@@ -55,10 +55,10 @@ public class ClosedException internal constructor(message: String) : FencelockEx
 /** An argument, an option or the URL is wrong. Nothing was sent. */
 public class InvalidArgumentException internal constructor(message: String) : FencelockException(message, 9)
 
-/** This server, or this machine, lacks what was asked for. */
+/** This server, or this machine, lacks the requested feature. */
 public class UnsupportedException internal constructor(message: String) : FencelockException(message, 10)
 
-/** The server answered with an error. */
+/** The server responded with an error. */
 public class BackendException internal constructor(message: String) : FencelockException(message, 11)
 
 /** A bug in fencelock. */
@@ -69,7 +69,7 @@ public enum class LossReason {
     /** The lease ended before it could be renewed. */
     EXPIRED,
 
-    /** The server no longer has the lease: released by `forceRelease`, deleted or forgotten. */
+    /** The server no longer has the lease, after `forceRelease`, a deleted key or a loss of data. */
     REFUSED,
 
     /** The lease was held for `maxHold`. */
@@ -95,7 +95,7 @@ public enum class LossReason {
 }
 
 internal fun ErrorDetails.toException(): FencelockException {
-    val make = KINDS.getOrNull(code - 1) ?: ::InternalException
+    val make = EXCEPTION_CONSTRUCTORS.getOrNull(code - 1) ?: ::InternalException
     val exception = LossReason.of(loss)?.let { LockLostException(reason, it) } ?: make(reason)
     exception.lock = lock
     exception.isRetryable = retryable
@@ -103,38 +103,38 @@ internal fun ErrorDetails.toException(): FencelockException {
     return exception
 }
 
-/** The exceptions by their numbers, from 1 on. */
-private val KINDS: List<(String) -> FencelockException> = listOf(
+/** The constructors of the exceptions, in the order of their codes, which start at 1. */
+private val EXCEPTION_CONSTRUCTORS: List<(String) -> FencelockException> = listOf(
     ::AcquireTimeoutException, ::WouldDeadlockException, ::NotHeldException,
     { LockLostException(it, LossReason.EXPIRED) },
     ::UnavailableException, ::DeniedException, ::AcquireCancelledException, ::ClosedException,
     ::InvalidArgumentException, ::UnsupportedException, ::BackendException, ::InternalException,
 )
 
-internal fun <E : FencelockException> E.at(name: String): E = apply { lock = name }
+internal fun <E : FencelockException> E.forLock(name: String): E = apply { lock = name }
 
-/** Makes the exception for an error of the C library. */
-internal fun taken(error: LongArray): FencelockException = takeError(error[0]).toException()
+/** Converts the error that a C function has written to `error`, and frees that error. */
+internal fun takeException(error: LongArray): FencelockException = takeError(error[0]).toException()
 
-/** Throws if the status of a call is an error. */
-internal fun ensure(status: Int, error: LongArray) {
-    if (status != 0) throw taken(error)
+/** Throws the error that a C function has written, unless its status is 0. */
+internal fun checkStatus(status: Int, error: LongArray) {
+    if (status != 0) throw takeException(error)
 }
 
 /** Makes a call through uniffi, and converts its exceptions. */
-internal inline fun <T> calling(call: () -> T): T = try {
+internal inline fun <T> callUniffi(call: () -> T): T = try {
     call()
 } catch (failed: CallFailed.Failed) {
     throw failed.details.toException()
 } catch (_: CharacterCodingException) {
-    throw notWellFormed("a text")
+    throw loneSurrogateError("a text")
 }
 
-/** Converts a text for the C library. It refuses half a character, which would become the name of another lock. */
+/** Encodes a string for the C library. It rejects a lone surrogate, whose replacement would name another lock. */
 internal fun utf8(text: String, what: String): ByteArray = try {
     text.encodeToByteArray(throwOnInvalidSequence = true)
 } catch (_: CharacterCodingException) {
-    throw notWellFormed(what)
+    throw loneSurrogateError(what)
 }
 
 /** Escapes the control characters of a lock's name, so that the name can't forge a line of a log. */
@@ -149,5 +149,5 @@ internal fun printable(name: String): String = UNPRINTABLE.replace(name) {
 
 private val UNPRINTABLE = Regex("""[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]""")
 
-internal fun notWellFormed(what: String): FencelockException =
+internal fun loneSurrogateError(what: String): FencelockException =
     InvalidArgumentException("$what has a lone surrogate; give a text that UTF-8 can write")

@@ -5,8 +5,8 @@ import java.util.concurrent.TimeUnit.NANOSECONDS
 import java.util.concurrent.locks.ReentrantLock
 import kotlin.concurrent.withLock
 
-/** A thread forgets its lost holds when it has this many holds, or twice as many as were left the last time. */
-private const val FIRST_SWEEP = 64
+/** A thread's lost holds are swept when its table has this size, or twice the size that the last sweep left. */
+private const val MIN_SWEEP_SIZE = 64
 
 /** A thread's hold on a [ThreadLock], from its first `lock` to its last `unlock`. Any thread may use it. */
 public sealed interface Hold {
@@ -20,7 +20,7 @@ public sealed interface Hold {
     public val isHeld: Boolean
 
     /**
-     * Does nothing while the lock is held. For a fixed expiry it asks the server, which reports no loss by itself.
+     * Does nothing while the lock is held. With a fixed expiry it queries the server, which reports no loss by itself.
      *
      * @throws LockLostException if the lock was lost, or has expired
      * @throws NotHeldException if the lock was released
@@ -40,42 +40,42 @@ public sealed interface Hold {
     public fun expireAfter(time: Duration)
 }
 
-/** A hold with what only its thread uses. */
-internal sealed class OwnHold : Hold {
-    /** How often the thread has locked for each way of sharing: a writer may also read. */
+/** A [Hold] with the state and the operations that only its owning thread uses. */
+internal sealed class ThreadHold : Hold {
+    /** The thread's hold count for each mode of sharing, as a writer may also hold the read lock. */
     val counts = HashMap<Sharing, Int>(2)
 
     /** Does what [check] does, without a round trip. */
     abstract fun checkLocally()
 
-    /** Asks the server whether the lock is held. Without an answer, [isHeld] decides. */
+    /** Verifies on the server that the lock is held. If the server doesn't respond, [isHeld] decides. */
     fun isConfirmed(): Boolean {
         if (!isHeld) return false
         try {
-            askServer()
+            verifyOnServer()
         } catch (_: FencelockException) {
-            // A loss shows in isHeld. Any other error must not keep `if (held) unlock()` from unlocking.
+            // Ignore the error: a loss shows in isHeld, and other errors must not stop `if (held) unlock()`.
         }
         return isHeld
     }
 
-    /** Makes a request after which [isHeld] is false if the server no longer has the lock. */
-    protected abstract fun askServer()
+    /** Sends a request, after which [isHeld] is false if the server no longer has the lock. */
+    protected abstract fun verifyOnServer()
 
     /** Releases the lock, and throws a [LockLostException] if it was lost before. */
     abstract fun release()
 
-    /** Frees what is left of a lost hold. */
+    /** Frees the resources of a lost hold. */
     open fun discard() {}
 }
 
-/** With whom a holder shares its lock. */
+/** The mode in which a lock is held: exclusively, as a reader, or in a slot. */
 internal data class Sharing(val isShared: Boolean, val slots: Int?) {
-    val isAlone: Boolean get() = !isShared && slots == null
+    val isExclusive: Boolean get() = !isShared && slots == null
 }
 
-/** A lock that is renewed in the background. */
-internal class RenewedHold(override val lease: Lease) : OwnHold() {
+/** A hold whose lease is renewed in the background. */
+internal class RenewedHold(override val lease: Lease) : ThreadHold() {
     override val fence: Long get() = lease.fence
     override val isHeld: Boolean get() = lease.isHeld
 
@@ -83,7 +83,7 @@ internal class RenewedHold(override val lease: Lease) : OwnHold() {
 
     override fun checkLocally() = lease.check()
 
-    override fun askServer() = lease.renew()
+    override fun verifyOnServer() = lease.renew()
 
     override fun renew(time: Duration) = lease.renew()
 
@@ -91,75 +91,72 @@ internal class RenewedHold(override val lease: Lease) : OwnHold() {
 
     override fun release() = lease.close()
 
-    override fun discard() = lease.giveBack()
+    override fun discard() = lease.releaseNoWait()
 }
 
 /**
- * A lock that expires at a fixed time. Programs rely on that expiry without ever unlocking, so the lease is abandoned
- * at once: neither the end of the process nor the expiry concerns the engine then. The owner token releases the lock.
+ * A hold that expires at a fixed time. Programs rely on that expiry without ever unlocking, so the lease is abandoned
+ * at once: the engine then neither releases it at exit nor reports its expiry. Later requests use the owner token.
  */
-internal class ExpiringHold(granted: Lease) : OwnHold() {
+@OptIn(InternalFencelockApi::class)
+internal class ExpiringHold(granted: Lease) : ThreadHold() {
     private val name = granted.name
-    private val token = granted.ownerToken()
 
-    /** Orders the changes of the expiry, so that [validity] is that of the server's last one. */
-    private val changing = ReentrantLock()
+    /** Serializes changes of the expiry, so that [validity] matches the last change on the server. */
+    private val expiryLock = ReentrantLock()
 
     @Volatile
     private var validity = Validity(System.nanoTime(), granted.remaining.toMillis())
 
     @Volatile
-    private var isRefused = false
+    private var isLostOnServer = false
 
     @Volatile
     private var isReleased = false
 
     override val fence: Long = granted.fence
     override val lease: Lease? get() = null
-    override val isHeld: Boolean get() = !isReleased && !isRefused && validity.left > 0
+    override val isHeld: Boolean get() = !isReleased && !isLostOnServer && validity.remaining > 0
 
-    init {
-        granted.abandon()
-        granted.giveBack()
-    }
+    private val token = granted.abandonToToken()
 
     override fun check() {
         if (!isConfirmed()) checkLocally()
     }
 
     override fun checkLocally() {
-        if (isReleased) throw NotHeldException("the lock ${printable(name)} was released before").at(name)
-        if (!isHeld) throw loss()
+        if (isReleased) throw NotHeldException("the lock ${printable(name)} was released before").forLock(name)
+        if (!isHeld) throw lossException()
     }
 
-    override fun askServer() {
-        if (!token.holdsLock()) isRefused = true
+    override fun verifyOnServer() {
+        if (!token.holdsLock()) isLostOnServer = true
     }
 
-    override fun renew(time: Duration) = changing.withLock {
-        val renewed = change { token.keepAtLeast(time) }
-        if (renewed.left > validity.left) validity = renewed
+    override fun renew(time: Duration) = expiryLock.withLock {
+        val renewed = changeExpiry { token.keepAtLeast(time) }
+        if (renewed.remaining > validity.remaining) validity = renewed
     }
 
-    override fun expireAfter(time: Duration) = changing.withLock {
-        val asked = Validity(System.nanoTime(), expiryMillis(time))
+    override fun expireAfter(time: Duration) = expiryLock.withLock {
+        val requested = Validity(System.nanoTime(), expiryMillis(time))
         try {
-            validity = change { token.setExpiry(time) }
+            validity = changeExpiry { token.setExpiry(time) }
         } catch (_: UnsupportedException) {
             renew(time)
-        } catch (unanswered: UnavailableException) {
-            // The server may have shortened the lock.
-            if (asked.left < validity.left) validity = asked
-            throw unanswered
+        } catch (unavailable: UnavailableException) {
+            // The request may have reached the server and shortened the lock.
+            if (requested.remaining < validity.remaining) validity = requested
+            throw unavailable
         }
     }
 
-    private inline fun change(request: () -> Long?): Validity {
+    private inline fun changeExpiry(request: () -> Long?): Validity {
         checkLocally()
         val begun = System.nanoTime()
         request()?.let { return Validity(begun, it) }
-        isRefused = true
-        throw loss()
+        isLostOnServer = true
+        throw lossException()
     }
 
     override fun release() {
@@ -170,45 +167,47 @@ internal class ExpiringHold(granted: Lease) : OwnHold() {
         } catch (failed: FencelockException) {
             if (failed !is UnavailableException && failed !is ClosedException) throw failed
             val line = "a release was not confirmed, so the lock may stay taken until it expires: ${failed.message}"
-            write(System.Logger.Level.WARNING, line, mapOf("lock" to name, "fence" to fence))
+            writeLog(System.Logger.Level.WARNING, line, mapOf("lock" to name, "fence" to fence))
             wasHeld
         }
-        if (!isConfirmed) throw loss()
+        if (!isConfirmed) throw lossException()
     }
 
-    private fun loss(): LockLostException {
-        val isOver = validity.left <= 0
-        val (reason, what) = if (isOver) LossReason.EXPIRED to "has expired" else LossReason.REFUSED to "was taken away"
-        return LockLostException("the lock ${printable(name)} $what, and another client may hold it", reason).at(name)
+    private fun lossException(): LockLostException {
+        val hasExpired = validity.remaining <= 0
+        val (reason, what) =
+            if (hasExpired) LossReason.EXPIRED to "has expired" else LossReason.REFUSED to "was taken away"
+        return LockLostException("the lock ${printable(name)} $what, and another client may hold it", reason)
+            .forLock(name)
     }
 }
 
-/** A lock is held for `millis` from `since`, a value of `System.nanoTime`. The engine has allowed for drift. */
+/** A lock's validity: `millis` from `since`, a value of `System.nanoTime`. The engine has subtracted clock drift. */
 private class Validity(private val since: Long, private val millis: Long) {
     /** The remaining time in ms. */
-    val left: Long get() = millis - NANOSECONDS.toMillis(System.nanoTime() - since)
+    val remaining: Long get() = millis - NANOSECONDS.toMillis(System.nanoTime() - since)
 }
 
 /**
- * The table of the locks that each thread holds. Each client has one. With a table of their own, some [ThreadLock]s
- * behave as those of another process: a thread can't enter them because it holds the same name elsewhere.
+ * The table of the locks that each thread holds. Each client has one. [ThreadLock]s with a separate table behave like
+ * those of another process: holding the same name through another table doesn't let a thread reenter them.
  */
 public class Holds {
-    /** A thread's table ends with the thread. The garbage collector then finds its leases, which expire. */
+    /** A thread's table ends with the thread. Its leases are then garbage-collected, and expire. */
     private val tables = ThreadLocal<Table?>()
 
-    private class Table : HashMap<Pair<Client, String>, OwnHold>() {
-        var sweepAt = FIRST_SWEEP
+    private class Table : HashMap<Pair<Client, String>, ThreadHold>() {
+        var sweepAt = MIN_SWEEP_SIZE
     }
 
-    internal fun find(client: Client, name: String): OwnHold? = tables.get()?.get(client to name)
+    internal fun find(client: Client, name: String): ThreadHold? = tables.get()?.get(client to name)
 
-    internal fun add(client: Client, name: String, hold: OwnHold) {
+    internal fun add(client: Client, name: String, hold: ThreadHold) {
         val table = tables.get() ?: Table().also(tables::set)
         if (table.size >= table.sweepAt) {
-            // Nothing else removes a lock that has expired, and is never unlocked.
+            // Without this sweep, holds that expire and are never unlocked would accumulate.
             table.values.removeIf { old -> (!old.isHeld).also { isLost -> if (isLost) old.discard() } }
-            table.sweepAt = maxOf(FIRST_SWEEP, 2 * table.size)
+            table.sweepAt = maxOf(MIN_SWEEP_SIZE, 2 * table.size)
         }
         table[client to name] = hold
     }

@@ -19,23 +19,41 @@ import kotlin.time.toJavaDuration
 import kotlin.time.Duration as KotlinDuration
 
 /** The engine's default of the option `ttl`. */
-private val USUAL_TTL: Duration = Duration.ofSeconds(10)
+private val DEFAULT_TTL: Duration = Duration.ofSeconds(10)
 
 /**
- * A lock's name and options. Each option returns a new object. Keep one, and acquire it as often as needed.
+ * A lock's name and options, from [Client.lock]. Acquiring it gives a [Lease]. Waiters get the lock in the order of
+ * their arrival.
  *
- * Locks are not reentrant: a thread that holds the lock already waits for itself. [reentrant] makes one that is.
+ * A `Lock` is immutable and thread-safe, and each option returns a new one. Keep it, and acquire it as often as needed.
+ *
+ * ```java
+ * Lock lock = client.lock("invoice-17").ttl(Duration.ofSeconds(30));
+ * try (Lease lease = lock.acquire(Duration.ofSeconds(5))) {
+ *   System.out.println("writing under fence " + lease.getFence());
+ * } catch (AcquireTimeoutException timeout) {
+ *   System.out.println("another client still holds the lock");
+ * }
+ * ```
  *
  * In Kotlin, [acquire], [tryAcquire] and [withLock] suspend, and functions that end in `Blocking` block. In Java, the
  * blocking ones have the names without `Blocking`, and there is [acquireAsync].
+ *
+ * ```kotlin
+ * client.lock("invoice-17", ttl = 30.seconds).withLock(timeout = 5.seconds) { lease ->
+ *     println("writing under fence ${lease.fence}")
+ * }
+ * ```
+ *
+ * Locks are not reentrant: a thread that already holds the lock waits for itself. [reentrant] returns one that is.
  */
 public class Lock private constructor(
     internal val client: Client,
     /** The lock's name, without the client's prefix. */
     public val name: String,
     private val options: LockOptions,
-    /** Sets more options in the C library, by the options' handle. */
-    private val complete: (Long) -> Unit = {},
+    /** Sets the options that [LockOptions] lacks, given the handle of the C library's options. */
+    private val configureNative: (Long) -> Unit = {},
 ) {
     internal constructor(client: Client, name: String) : this(client, name, LockOptions())
 
@@ -43,10 +61,10 @@ public class Lock private constructor(
 
     /** The handle of the options in the C library. */
     private val nativeOptions: Long by lazy {
-        val kept = calling { keepOptions(options) }
-        complete(kept)
-        cleaner.register(this) { Native.fencelock_options_free(kept) }
-        kept
+        val handle = callUniffi { keepOptions(options) }
+        configureNative(handle)
+        cleaner.register(this) { Native.fencelock_options_free(handle) }
+        handle
     }
 
     private inline fun with(change: LockOptions.() -> LockOptions) = Lock(client, name, options.change())
@@ -81,8 +99,8 @@ public class Lock private constructor(
     public fun shared(shared: Boolean): Lock = with { copy(shared = shared) }
 
     /**
-     * How many may hold the lock at a time, 1 to 1024: a semaphore. [Lease.slot] is a holder's slot. By default, one
-     * client holds the lock alone.
+     * How many holders the lock may have at a time, 1 to 1024: a semaphore. [Lease.slot] is a holder's slot. By
+     * default, one client holds the lock alone.
      */
     public fun slots(count: Int): Lock = with { copy(slots = count) }
 
@@ -96,9 +114,9 @@ public class Lock private constructor(
     public fun linger(limit: KotlinDuration): Lock = linger(limit.toJavaDuration())
 
     /**
-     * Whether [withLock] and [Lease.close] wait for the server's answer. Without that wait, a section takes one round
-     * trip instead of two. A loss that only the answer shows is then logged, not thrown. `release` always waits.
-     * Default true.
+     * Whether [withLock] and [Lease.close] wait for the server's response. Without that wait, a critical section takes
+     * one round trip instead of two. A loss that only the response shows is then logged, not thrown. `release` always
+     * waits. Default true.
      */
     public fun confirmRelease(confirm: Boolean): Lock = with { copy(confirmRelease = confirm) }
 
@@ -106,34 +124,34 @@ public class Lock private constructor(
     public fun label(label: String): Lock = with { copy(label = label) }
 
     /**
-     * The kind of lock under which it is measured, such as `orders`: 1 to 64 bytes, without an id. A process tells 100
-     * groups apart. Default `default`.
+     * The name under which the lock appears in metrics, such as `orders`: 1 to 64 bytes. Leave IDs out of it, as a
+     * process tracks at most 100 groups. Default `default`.
      */
     public fun group(group: String): Lock = with { copy(group = group) }
 
     /**
-     * Makes a `java.util.concurrent.locks.Lock` with this name and these options, which its thread may lock again.
+     * Returns a reentrant `java.util.concurrent.locks.Lock` with this name and these options.
      *
-     * @param holds The table in which threads find their locks. Default: the client's.
+     * @param holds The table that records which locks each thread holds. Default: the client's.
      */
     @JvmOverloads
     public fun reentrant(holds: Holds = client.holds): ThreadLock = ThreadLock(this, holds)
 
-    /** Makes a `ReadWriteLock` with this name and these options, whose threads may lock again. */
+    /** Returns a reentrant `ReadWriteLock` with this name and these options. */
     public fun reentrantReadWrite(): ThreadReadWriteLock = ThreadReadWriteLock(this)
 
     internal val sharing: Sharing get() = Sharing(options.shared, options.slots)
 
-    internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: USUAL_TTL
+    internal val ttl: Duration get() = options.ttl?.let(Duration::ofMillis) ?: DEFAULT_TTL
 
     /** The time after which a lease ends; null if it is renewed. */
     internal val expiry: Duration? get() = ttl.takeUnless { options.renew }
 
     /** This lock with a timeout that only limits the wait for a taken lock, and never cuts the first attempt short. */
-    internal val tryingFirst: Lock by lazy {
-        Lock(client, name, options) { kept ->
+    internal val withFullFirstAttempt: Lock by lazy {
+        Lock(client, name, options) { handle ->
             val error = LongArray(1)
-            ensure(Native.fencelock_options_set_outage_ms(kept, 0, error), error)
+            checkStatus(Native.fencelock_options_set_outage_ms(handle, 0, error), error)
         }
     }
 
@@ -145,19 +163,24 @@ public class Lock private constructor(
     @JvmSynthetic
     public fun expireAfter(time: Duration): Lock {
         val expiry = minOf(expiryMillis(time), options.maxHold ?: Long.MAX_VALUE).coerceAtLeast(0)
-        return Lock(client, name, options.copy(ttl = null, maxHold = null)) { kept ->
+        return Lock(client, name, options.copy(ttl = null, maxHold = null)) { handle ->
             val error = LongArray(1)
-            ensure(Native.fencelock_options_set_expiry_ms(kept, expiry, error), error)
+            checkStatus(Native.fencelock_options_set_expiry_ms(handle, expiry, error), error)
         }
     }
 
-    /** Joins this lock with others. Its lease has theirs ([Lease.next]). */
-    internal fun together(others: List<Lock>): Lock = Lock(client, name, options) { kept ->
+    /** Whether the server keeps an expiry without its holder. A lease on ZooKeeper ends with its session. */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun canExpire(): Boolean = !client.isOnZooKeeper
+
+    /** Returns a lock whose acquire also acquires the others. [Lease.next] returns their leases. */
+    internal fun combinedWith(others: List<Lock>): Lock = Lock(client, name, options) { handle ->
         for (other in others) {
             val error = LongArray(1)
             val size = other.nameBytes.size.toLong()
             val status = Native.fencelock_options_add_lock(
-                kept,
+                handle,
                 other.client.handle,
                 other.nameBytes,
                 size,
@@ -165,38 +188,32 @@ public class Lock private constructor(
                 error,
             )
             Reference.reachabilityFence(other)
-            ensure(status, error)
+            checkStatus(status, error)
         }
     }
 
-    /** Makes the lock of a job that runs once for each tick. */
-    internal fun once(tick: String, keep: Duration): Lock = Lock(client, name, options) { kept ->
+    /** Returns the lock of a job that runs once for each tick. A finished job is remembered for `keep`. */
+    internal fun once(tick: String, keep: Duration): Lock = Lock(client, name, options) { handle ->
         val (bytes, error) = utf8(tick, "the tick") to LongArray(1)
-        ensure(Native.fencelock_options_set_once(kept, bytes, bytes.size.toLong(), wholeMillis(keep), error), error)
+        val status = Native.fencelock_options_set_once(handle, bytes, bytes.size.toLong(), wholeMillis(keep), error)
+        checkStatus(status, error)
     }
 
     /**
      * Acquires the lock, and waits in the queue if it is taken: without limit, or up to the timeout. Zero makes one
      * attempt. If the coroutine is cancelled, it leaves the queue.
      *
-     * @throws AcquireTimeoutException if the time was over, and another client still held the lock
+     * @throws AcquireTimeoutException if the timeout expired while another client still held the lock
      * @throws UnavailableException if the server can't be reached until the timeout, or for 30 s without one
      */
     @JvmSynthetic
     public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Lease =
-        await(if (timeout.isInfinite()) FOREVER else millis(timeout.toJavaDuration()))
+        awaitSuspending(if (timeout.isInfinite()) FOREVER else millis(timeout.toJavaDuration()))
 
-    internal suspend fun acquire(timeout: Duration): Lease = await(millis(timeout))
+    internal suspend fun acquire(timeout: Duration): Lease = awaitSuspending(millis(timeout))
 
-    private suspend fun await(timeout: Long): Lease {
-        val begun = begin(timeout, false)
-        try {
-            suspendCancellableCoroutine<Unit> { caller -> begun.outcome.whenComplete { _, _ -> caller.resume(Unit) } }
-        } catch (cancelled: Throwable) {
-            giveUp(begun)
-            throw cancelled
-        }
-        return lease(begun)
+    private suspend fun awaitSuspending(timeout: Long): Lease = awaitAccepted(beginAcquire(timeout, false)) { outcome ->
+        suspendCancellableCoroutine<Unit> { caller -> outcome.whenComplete { _, _ -> caller.resume(Unit) } }
     }
 
     /** Acquires the lock if it is free at this moment. Returns null if another client holds it or waits for it. */
@@ -208,37 +225,39 @@ public class Lock private constructor(
     }
 
     /**
-     * Acquires the lock, runs an action, and always releases the lock. If the lease is lost, the action is cancelled,
-     * and the call fails with [LockLostException].
+     * Acquires the lock as [acquire] does, runs an action, and always releases the lock. Returns the action's result.
+     * If the lease is lost, the action is cancelled, and the call fails with [LockLostException].
      */
     @JvmSynthetic
     public suspend fun <T> withLock(
         timeout: KotlinDuration = KotlinDuration.INFINITE,
         action: suspend (Lease) -> T,
-    ): T = under(acquire(timeout), action)
+    ): T = runWithLease(acquire(timeout), action)
 
     /** Runs an action under a lease, and releases the lease. */
-    internal suspend fun <T> under(lease: Lease, action: suspend (Lease) -> T): T {
+    internal suspend fun <T> runWithLease(lease: Lease, action: suspend (Lease) -> T): T {
         var failure: Throwable? = null
         try {
             return coroutineScope {
-                lease.whenLost { cancel("the lock was lost") }
+                lease.addLossListener { cancel("the lock was lost") }
                 action(lease)
             }
         } catch (thrown: Throwable) {
             failure = thrown
-            // The release of a recorded job reports no loss, so the loss that cancelled the action is thrown here.
+            // If a loss cancelled the action, throw the loss here. The release would not report it for a `once` job
+            // that is already marked as done.
             val isOwnCancel = thrown is CancellationException && currentCoroutineContext().isActive
             if (isOwnCancel && lease.lostReason != null) lease.check()
             throw thrown
         } finally {
-            val isLast = failure == null || (failure is CancellationException && currentCoroutineContext().isActive)
+            val shouldReportLoss =
+                failure == null || (failure is CancellationException && currentCoroutineContext().isActive)
             try {
                 withContext(NonCancellable) { lease.leave() }
             } catch (lost: LockLostException) {
-                if (isLast) throw lost
+                if (shouldReportLoss) throw lost
             } catch (_: FencelockException) {
-                // A release without confirmation is no reason to do the work again.
+                // Throwing for an unconfirmed release would make the caller repeat work that has succeeded.
             }
         }
     }
@@ -256,7 +275,7 @@ public class Lock private constructor(
     /**
      * Acquires the lock, and waits in the queue up to the timeout if it is taken. Zero makes one attempt.
      *
-     * @throws AcquireTimeoutException if the time was over, and another client still held the lock
+     * @throws AcquireTimeoutException if the timeout expired while another client still held the lock
      * @throws UnavailableException if the server can't be reached until the timeout
      */
     @JvmName("acquire")
@@ -274,108 +293,139 @@ public class Lock private constructor(
         Optional.empty()
     }
 
-    /** Acquires the lock without blocking. If the future is cancelled, it leaves the queue. */
-    public fun acquireAsync(): CompletableFuture<Lease> = future(FOREVER)
+    /**
+     * Acquires the lock without blocking, and waits in the queue without limit. Cancelling the future leaves the queue.
+     * The future fails with the errors of [acquireBlocking].
+     */
+    public fun acquireAsync(): CompletableFuture<Lease> = acquireAsFuture(FOREVER)
 
     /** Acquires the lock without blocking, and waits in the queue up to the timeout. */
-    public fun acquireAsync(timeout: Duration): CompletableFuture<Lease> = future(millis(timeout))
+    public fun acquireAsync(timeout: Duration): CompletableFuture<Lease> = acquireAsFuture(millis(timeout))
 
     override fun toString(): String = "Lock(${printable(name)})"
 
     /** Waits in the queue despite interrupts. The thread stays interrupted. */
-    internal fun awaitUninterruptibly(timeout: Long): Lease = lease(begin(timeout, mayBlock()))
+    internal fun awaitUninterruptibly(timeout: Long): Lease =
+        awaitAccepted(beginAcquire(timeout, mayBlock())) { it.join() }
 
     internal fun awaitBlocking(timeout: Long): Lease {
         if (Thread.interrupted()) throw InterruptedException()
-        val begun = begin(timeout, mayBlock())
-        try {
-            begun.outcome.get()
-        } catch (interrupted: Throwable) {
-            // A pool without free threads may also throw here.
-            giveUp(begun)
-            throw interrupted
+        return awaitAccepted(beginAcquire(timeout, mayBlock())) { it.get() }
+    }
+
+    /** Calls `wait` for the outcome of an acquire, and again each time that the engine resumes the acquire. */
+    private inline fun awaitAccepted(first: PendingAcquire, wait: (CompletableFuture<Outcome>) -> Unit): Lease {
+        var pending = first
+        while (true) {
+            try {
+                wait(pending.outcome)
+            } catch (cancelled: Throwable) {
+                // This is a cancellation, an interrupt, or the error of a ForkJoinPool that is out of threads.
+                cancelAcquire(pending)
+                throw cancelled
+            }
+            pending = resumeIfEnded(pending) ?: return toLease(pending)
         }
-        return lease(begun)
+    }
+
+    /**
+     * Returns the resumed acquire if the granted lease has already ended, and null if the outcome is final. A coroutine
+     * or a virtual thread may be scheduled long after its grant.
+     */
+    private fun resumeIfEnded(pending: PendingAcquire): PendingAcquire? {
+        val outcome = pending.outcome.join()
+        if (!pending.mayWait || outcome.failure != null) return null
+        val (callId, cancel, error) = Triple(client.events.nextCallId(), LongArray(1), LongArray(1))
+        val status = Native.fencelock_accept_or_resume(outcome.lease, callId, cancel, error)
+        if (status == 0 && cancel[0] == 0L) return null
+        Native.fencelock_lease_free(outcome.lease)
+        if (status == 0) return trackAcquire(callId, cancel[0], pending.span)
+        return PendingAcquire(CompletableFuture.completedFuture(Outcome(0, 0, takeException(error))), 0, pending.span)
     }
 
     /** Leaves the queue, or releases a lock that was granted at the last moment. */
-    private fun giveUp(begun: Begun) {
-        begun.cancel()
-        begun.span?.cancelled()
-        begun.outcome.whenComplete { late, _ -> if (late.failure == null) lease(begun).giveBack() }
+    private fun cancelAcquire(pending: PendingAcquire) {
+        pending.cancel()
+        pending.span?.cancelled()
+        pending.outcome.whenComplete { late, _ -> if (late.failure == null) toLease(pending).releaseNoWait() }
     }
 
-    private fun future(timeout: Long): CompletableFuture<Lease> {
-        val begun = begin(timeout, false)
+    private fun acquireAsFuture(timeout: Long): CompletableFuture<Lease> {
+        val pending = beginAcquire(timeout, false)
         val future = CompletableFuture<Lease>()
-        future.whenComplete { _, _ -> begun.cancel() }
-        // This does not run on the thread for events, as the caller's next step may block.
-        begun.outcome.whenCompleteAsync({ outcome, _ ->
+        future.whenComplete { _, _ -> pending.cancel() }
+        // The future is not completed on the event thread, as the caller's dependent actions may block.
+        pending.outcome.whenCompleteAsync({ outcome, _ ->
             if (outcome.failure != null) {
-                begun.span?.failed(outcome.failure)
+                pending.span?.failed(outcome.failure)
                 future.completeExceptionally(outcome.failure)
             } else {
-                val lease = lease(begun)
-                if (!future.complete(lease)) lease.giveBack()
+                val lease = toLease(pending)
+                if (!future.complete(lease)) lease.releaseNoWait()
             }
-        }, callbacks)
+        }, callbackPool)
         return future
     }
 
-    /** Returns the lease of an acquire that has its outcome, or throws its failure. */
-    private fun lease(begun: Begun): Lease {
-        val outcome = begun.outcome.join()
+    /** Returns the lease of a completed acquire, or throws its failure. */
+    private fun toLease(pending: PendingAcquire): Lease {
+        val outcome = pending.outcome.join()
         if (outcome.failure != null) {
-            begun.span?.failed(outcome.failure)
+            pending.span?.failed(outcome.failure)
             throw outcome.failure
         }
-        return Lease(client, name, outcome.lease, outcome.fence, begun.mayWait).also { begun.span?.acquired(it) }
+        return Lease(client, name, outcome.lease, outcome.fence, pending.mayWait).also { pending.span?.acquired(it) }
     }
 
-    private fun begin(timeout: Long, mayBlock: Boolean): Begun {
-        val source = Spans.source ?: return begin(timeout, mayBlock, null)
+    private fun beginAcquire(timeout: Long, mayBlock: Boolean): PendingAcquire {
+        val source = Spans.source ?: return beginAcquire(timeout, mayBlock, null)
         val span = AcquireSpan(source, name, options.group, waits = timeout != 0L)
         try {
-            return begin(timeout, mayBlock, span)
+            return beginAcquire(timeout, mayBlock, span)
         } catch (failure: FencelockException) {
             span.failed(failure)
             throw failure
         }
     }
 
-    private fun begin(timeout: Long, mayBlock: Boolean, span: AcquireSpan?): Begun {
-        val number = client.events.number()
+    private fun beginAcquire(timeout: Long, mayBlock: Boolean, span: AcquireSpan?): PendingAcquire {
+        val callId = client.events.nextCallId()
         val (native, error) = NativeOutcome() to LongArray(1)
         val status = Native.fencelock_acquire_or_begin(
             client.handle, nameBytes, nameBytes.size.toLong(), timeout, nativeOptions,
-            if (mayBlock) 1 else 0, number, native.numbers, error,
+            if (mayBlock) 1 else 0, callId, native.numbers, error,
         )
         // The options must not be freed before this point.
         Reference.reachabilityFence(this)
-        ensure(status, error)
-        if (native.cancel == 0L) return Begun(CompletableFuture.completedFuture(native.read()), 0, span)
-        val outcome = client.events.outcome(number)
+        checkStatus(status, error)
+        if (native.cancel == 0L) return PendingAcquire(CompletableFuture.completedFuture(native.read()), 0, span)
+        return trackAcquire(callId, native.cancel, span)
+    }
+
+    /** Returns the pending acquire for a call that an event will complete. `cancel` is its cancellation handle. */
+    private fun trackAcquire(callId: Long, cancel: Long, span: AcquireSpan?): PendingAcquire {
+        val outcome = client.events.outcome(callId)
         outcome.whenComplete { _, _ ->
-            Native.fencelock_cancel_free(native.cancel)
-            // A garbage-collected client ends its waits.
+            Native.fencelock_cancel_free(cancel)
+            // Keep the client alive until here, as collecting it would end the wait.
             Reference.reachabilityFence(client)
         }
-        return Begun(outcome, native.cancel, span)
+        return PendingAcquire(outcome, cancel, span)
     }
 }
 
-/** An acquire that has begun. */
-private class Begun(val outcome: CompletableFuture<Outcome>, private val token: Long, val span: AcquireSpan?) {
-    /** False if the first attempt has decided, on the caller's thread. */
+/** An acquire that has started. `token` is its cancellation handle, or 0 if it completed at once. */
+private class PendingAcquire(val outcome: CompletableFuture<Outcome>, private val token: Long, val span: AcquireSpan?) {
+    /** False if the first attempt completed the acquire on the caller's thread. */
     val mayWait: Boolean get() = token != 0L
 
-    /** Cancels the acquire, unless it has an outcome. */
+    /** Cancels the acquire, unless it has already completed. */
     fun cancel() {
         if (token != 0L) Native.fencelock_cancel_fire(token, null)
     }
 }
 
-/** Converts a time for an option. The option refuses a time that is too long. */
+/** Converts an option's duration to ms. An overflow becomes `Long.MAX_VALUE`, which the engine rejects as too long. */
 internal fun wholeMillis(time: Duration): Long =
     if (time.seconds > Long.MAX_VALUE / 2000) Long.MAX_VALUE else time.toMillis()
 
@@ -383,7 +433,7 @@ internal fun wholeMillis(time: Duration): Long =
 internal fun millis(time: Duration): Long = when {
     time.isNegative -> 0
 
-    // Some programs pass such a time to wait without limit.
+    // Some programs pass a huge duration to wait without limit.
     time.seconds > Long.MAX_VALUE / 2000 -> FOREVER
 
     else -> time.plusNanos(999_999).toMillis()

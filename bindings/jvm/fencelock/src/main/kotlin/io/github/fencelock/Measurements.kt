@@ -11,15 +11,15 @@ import java.util.concurrent.locks.ReentrantLock
 import java.util.function.Consumer
 import kotlin.concurrent.withLock
 
-/** Something that fencelock measures. */
+/** A metric that fencelock measures. */
 public class Instrument internal constructor(
     /** Its name by OpenTelemetry's conventions, such as `fencelock.wait.duration`. */
     public val name: String,
     /** How its values add up. */
     public val kind: InstrumentKind,
-    /** Its unit as OpenTelemetry writes it: `s`, `1` for a share, or what is counted, in braces. */
+    /** The unit in OpenTelemetry's notation: `s`, `1` for a ratio, or the counted thing in braces. */
     public val unit: String,
-    /** One sentence for people. */
+    /** Explains the metric in one sentence. */
     public val description: String,
     /** The upper bounds of the buckets that suit a histogram, in its unit; empty for other kinds. */
     public val buckets: List<Double>,
@@ -29,19 +29,19 @@ public class Instrument internal constructor(
 
 /** How the values of an [Instrument] add up. */
 public enum class InstrumentKind {
-    /** A total that only grows. A series has one value: the growth since the last take, which may be 0. */
+    /** A total that only grows. A series has one value: the growth since the last collection, which may be 0. */
     COUNTER,
 
-    /** A number that rises and falls. A series has one value, in every take: the present height. */
+    /** A number that rises and falls. A series is in every collection, and has one value: the current level. */
     LEVEL,
 
-    /** A distribution. A series has the values since the last take, or a random 2,000 of them. */
+    /** A distribution. A series has the values since the last collection, or a random sample of 2,000. */
     HISTOGRAM,
 }
 
-/** What was measured of one instrument with the same attributes. */
+/** The values of one instrument for one set of attributes. */
 public class Series internal constructor(
-    /** What was measured. */
+    /** The metric that the values belong to. */
     public val instrument: Instrument,
     /** The attributes by their names, such as `fencelock.group`. */
     public val attributes: Map<String, String>,
@@ -51,25 +51,25 @@ public class Series internal constructor(
     override fun toString(): String = "$instrument$attributes $values"
 }
 
-/** Ends what a call has begun. A second [close] does nothing. */
+/** A registration of a listener or a tracer, which [close] ends. A second [close] does nothing. */
 public fun interface Subscription : AutoCloseable {
     override fun close()
 }
 
 /**
- * What all clients of this process measure, for any library of metrics. Nothing is measured without a subscriber.
+ * The measurements of all clients in this process, for any metrics library. Nothing is measured without a subscriber.
  * `FencelockMetrics` subscribes for Micrometer, and `FencelockTelemetry` for OpenTelemetry.
  */
 public object Measurements {
-    /** Listeners run while it is held, so that no level's height overtakes a later one. */
+    /** Held while listeners run, so that they receive the values of a level in order. */
     private val lock = ReentrantLock()
     private val listeners = CopyOnWriteArrayList<Listener>()
-    private var taker: Taker? = null
+    private var collector: Collector? = null
 
-    /** The counters that began with 0. A later listener needs them too, or Prometheus misses the first increase. */
-    private val zeros = LinkedHashMap<Pair<Instrument, Map<String, String>>, Series>()
+    /** The counters that were reported as 0. They are replayed to new listeners, or Prometheus misses an increase. */
+    private val zeroCounters = LinkedHashMap<Pair<Instrument, Map<String, String>>, Series>()
 
-    /** Every instrument. */
+    /** Every metric that fencelock can measure. */
     @JvmStatic
     public val instruments: List<Instrument> by lazy {
         checkPlatform()
@@ -80,8 +80,8 @@ public object Measurements {
     }
 
     /**
-     * Calls a function with the series of each take: every second, at [flush], at the end of the subscription and at a
-     * normal exit. Calls come one at a time. An exception in the function is logged, the first time.
+     * Passes the collected series to a listener: every second, at [flush], at the end of the subscription and at a
+     * normal exit. Calls come one at a time. The listener's first exception is logged.
      *
      * Leases and waits that began before the first subscription are not counted.
      */
@@ -89,30 +89,30 @@ public object Measurements {
     public fun subscribe(listener: Consumer<List<Series>>): Subscription = lock.withLock {
         flush()
         val added = Listener(listener)
-        if (taker == null) taker = Taker(instruments)
+        if (collector == null) collector = Collector(instruments)
         listeners += added
-        if (zeros.isNotEmpty()) added.tell(zeros.values.toList())
+        if (zeroCounters.isNotEmpty()) added.deliver(zeroCounters.values.toList())
         Subscription { unsubscribe(added) }
     }
 
-    /** Passes what was measured since the last take to all listeners now. Within a listener, it does nothing. */
+    /** Passes all pending measurements to the listeners now. Within a listener, it does nothing. */
     @JvmStatic
     public fun flush(): Unit = lock.withLock {
         if (listeners.any { it.isRunning }) return
-        val taken = taker?.take() ?: return
-        for (series in taken) {
+        val collected = collector?.take() ?: return
+        for (series in collected) {
             val isZero = series.instrument.kind == InstrumentKind.COUNTER && series.values[0] == 0.0
-            if (isZero) zeros[series.instrument to series.attributes] = series
+            if (isZero) zeroCounters[series.instrument to series.attributes] = series
         }
-        listeners.forEach { if (it in listeners) it.tell(taken) }
+        listeners.forEach { if (it in listeners) it.deliver(collected) }
     }
 
     private fun unsubscribe(listener: Listener) = lock.withLock {
         if (listener in listeners) flush()
         if (listeners.remove(listener) && listeners.isEmpty()) {
-            taker?.stop()
-            taker = null
-            zeros.clear()
+            collector?.stop()
+            collector = null
+            zeroCounters.clear()
         }
     }
 }
@@ -121,12 +121,12 @@ private class Listener(private val call: Consumer<List<Series>>) {
     var isRunning = false
     private var hasFailed = false
 
-    fun tell(taken: List<Series>) {
+    fun deliver(collected: List<Series>) {
         isRunning = true
         try {
-            call.accept(taken)
+            call.accept(collected)
         } catch (failure: Throwable) {
-            if (!hasFailed) write(System.Logger.Level.WARNING, "a listener of measurements failed", cause = failure)
+            if (!hasFailed) writeLog(System.Logger.Level.WARNING, "a listener of measurements failed", cause = failure)
             hasFailed = true
         } finally {
             isRunning = false
@@ -134,10 +134,10 @@ private class Listener(private val call: Consumer<List<Series>>) {
     }
 }
 
-/** Has the engine keep measurements, and flushes them every second and at the exit, until it is stopped. */
-private class Taker(instruments: List<Instrument>) {
-    private val named = instruments.associateBy { it.name }
-    private val atExit = Thread(Measurements::flush, "fencelock-measurements-exit")
+/** Turns the engine's measuring on, and flushes every second and at exit, until it is stopped. */
+private class Collector(instruments: List<Instrument>) {
+    private val instrumentsByName = instruments.associateBy { it.name }
+    private val shutdownHook = Thread(Measurements::flush, "fencelock-measurements-exit")
     private val timer = Executors.newSingleThreadScheduledExecutor { work ->
         Thread(work, "fencelock-measurements").apply { isDaemon = true }
     }
@@ -145,25 +145,25 @@ private class Taker(instruments: List<Instrument>) {
     init {
         keepMeasurements(true)
         timer.scheduleWithFixedDelay(Measurements::flush, 1, 1, SECONDS)
-        unlessExiting { addShutdownHook(atExit) }
+        changeShutdownHooks { addShutdownHook(shutdownHook) }
     }
 
     fun take(): List<Series> = takeMeasurements().map {
         val attributes = Collections.unmodifiableMap(it.attributes)
-        Series(named.getValue(it.name), attributes, Collections.unmodifiableList(it.values))
+        Series(instrumentsByName.getValue(it.name), attributes, Collections.unmodifiableList(it.values))
     }.let(Collections::unmodifiableList)
 
     fun stop() {
         keepMeasurements(false)
         timer.shutdown()
-        unlessExiting { removeShutdownHook(atExit) }
+        changeShutdownHooks { removeShutdownHook(shutdownHook) }
     }
 
-    private fun unlessExiting(change: Runtime.() -> Unit) {
+    private fun changeShutdownHooks(change: Runtime.() -> Unit) {
         try {
             Runtime.getRuntime().change()
         } catch (_: IllegalStateException) {
-            // The hooks are running, as when Spring closes its beans.
+            // The JVM is already running its shutdown hooks, as when Spring closes its beans.
         }
     }
 }

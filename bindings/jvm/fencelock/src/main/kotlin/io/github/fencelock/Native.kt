@@ -18,12 +18,12 @@ import java.util.concurrent.CompletionException
 /** The native library's name in the jar. JNA has one folder for glibc and musl, so their libraries differ in name. */
 private val library = if (usesMusl()) "fencelock_uniffi_musl" else "fencelock_uniffi"
 
-/** The time limit that means no limit. */
+/** The timeout that the C library treats as no limit. */
 internal const val FOREVER = -1L
 
 /**
- * The C library's functions that acquire and release, as a call through uniffi takes longer than the server does.
- * `include/fencelock.h` documents them. Its pointers are numbers here, and results go to arrays with one element.
+ * Direct bindings of the C functions for acquire and release, as a call through uniffi takes longer than the server's
+ * round trip. `include/fencelock.h` documents them. Handles are `Long`s here, and out-parameters are arrays.
  */
 @Suppress("FunctionName", "ktlint:standard:function-naming")
 internal object Native {
@@ -42,6 +42,8 @@ internal object Native {
         outcome: LongArray,
         error: LongArray,
     ): Int
+
+    external fun fencelock_accept_or_resume(lease: Long, call: Long, cancel: LongArray, error: LongArray): Int
 
     external fun fencelock_release_or_begin(
         lease: Long,
@@ -143,7 +145,7 @@ internal object Native {
     external fun fencelock_set_log_records(level: Int, callback: LogCallback?, userdata: Long, error: LongArray): Int
 }
 
-/** Tests whether a thread is virtual, from Java 21 on. */
+/** `Thread.isVirtual`, or null before Java 21. */
 private val isVirtual: MethodHandle? = try {
     val type = MethodType.methodType(Boolean::class.javaPrimitiveType)
     MethodHandles.publicLookup().findVirtual(Thread::class.java, "isVirtual", type)
@@ -157,20 +159,20 @@ private val isVirtual: MethodHandle? = try {
  */
 internal fun mayBlock(): Boolean = isVirtual == null || !(isVirtual.invoke(Thread.currentThread()) as Boolean)
 
-/** Runs a native function that waits for the server. For a virtual thread, it runs on another thread. */
-internal fun <T> blocking(call: () -> T): T {
+/** Runs a native function that waits for the server. A virtual thread hands it to a platform thread. */
+internal fun <T> callBlocking(call: () -> T): T {
     if (mayBlock()) return call()
     return try {
-        CompletableFuture.supplyAsync(call, callbacks).join()
+        CompletableFuture.supplyAsync(call, callbackPool).join()
     } catch (failed: CompletionException) {
         throw failed.cause ?: failed
     }
 }
 
-/** Waits for a suspending call, also on an interrupted thread, on which `runBlocking` does nothing. */
+/** Runs a suspending call to its end, even on an interrupted thread, where `runBlocking` would throw at once. */
 @OptIn(DelicateCoroutinesApi::class)
 internal fun <T> uninterruptibly(call: suspend () -> T): T = try {
-    GlobalScope.future(callbacks.asCoroutineDispatcher()) { call() }.join()
+    GlobalScope.future(callbackPool.asCoroutineDispatcher()) { call() }.join()
 } catch (failed: CompletionException) {
     throw failed.cause ?: failed
 }
@@ -186,7 +188,7 @@ internal fun checkPlatform() {
         val advice = if (Platform.isWindows()) "on Windows, use WSL or a container" else BUILD_ADVICE
         throw UnsupportedException("this fencelock.jar has no native library for this machine ($file); $advice")
     }
-    // The code that uniffi generates takes the name from there.
+    // uniffi's generated code reads the library's name from this property.
     System.setProperty("uniffi.component.fencelock_calls.libraryOverride", library)
     val failure = loadFailure ?: return
     val advice = "if the temporary folder is read-only or noexec, name another one: -Djna.tmpdir=/var/run/app"
@@ -206,7 +208,7 @@ private val loadFailure: LinkageError? by lazy {
 
 private const val BUILD_ADVICE = "build the jar on such a machine: mvn install in bindings/jvm"
 
-/** Whether this system has musl, whose loader is mapped into each program. */
+/** Whether this process uses musl, as the mapping of musl's loader shows. */
 private fun usesMusl(): Boolean = try {
     File("/proc/self/maps").useLines { lines -> lines.any { "/ld-musl-" in it } }
 } catch (_: IOException) {

@@ -14,21 +14,21 @@ import kotlin.time.Duration as KotlinDuration
  * without `Blocking`.
  */
 public class Locks internal constructor(private val locks: List<Lock>) {
-    private val first = locks.firstOrNull()?.together(locks.drop(1))
+    private val first = locks.firstOrNull()?.combinedWith(locks.drop(1))
         ?: throw InvalidArgumentException("lockAll was given no locks; give at least one")
 
     /**
      * Acquires all locks, and waits in the queue of each that is taken: without limit, or up to the timeout for all
      * together. Zero makes one attempt. The leases are in the order of the locks. The errors are those of
-     * [Lock.acquire]. They name the lock that was taken, and no lock is held.
+     * [Lock.acquire]. They name the lock that was unavailable, and no lock is held afterwards.
      */
     @JvmSynthetic
     public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Leases =
-        withOthers(first.acquire(timeout))
+        collectLeases(first.acquire(timeout))
 
     /** Acquires all locks if they are free at this moment. Returns null if one is taken. */
     @JvmSynthetic
-    public suspend fun tryAcquire(): Leases? = first.tryAcquire()?.let(::withOthers)
+    public suspend fun tryAcquire(): Leases? = first.tryAcquire()?.let(::collectLeases)
 
     /**
      * Acquires all locks, runs an action, and always releases the locks. If a lease is lost, the action is cancelled,
@@ -40,27 +40,27 @@ public class Locks internal constructor(private val locks: List<Lock>) {
         action: suspend (List<Lease>) -> T,
     ): T {
         val leases = acquire(timeout)
-        suspend fun under(from: Int): T =
-            if (from == leases.size) action(leases) else locks[from].under(leases[from]) { under(from + 1) }
-        return under(0)
+        suspend fun runFrom(from: Int): T =
+            if (from == leases.size) action(leases) else locks[from].runWithLease(leases[from]) { runFrom(from + 1) }
+        return runFrom(0)
     }
 
     /** Acquires all locks, and waits in the queue of each without limit. An interrupt ends the wait. */
     @JvmName("acquire")
     @Throws(InterruptedException::class)
-    public fun acquireBlocking(): Leases = withOthers(first.acquireBlocking())
+    public fun acquireBlocking(): Leases = collectLeases(first.acquireBlocking())
 
     /** Acquires all locks, and waits up to the timeout for all together. Zero makes one attempt. */
     @JvmName("acquire")
     @Throws(InterruptedException::class)
-    public fun acquireBlocking(timeout: Duration): Leases = withOthers(first.acquireBlocking(timeout))
+    public fun acquireBlocking(timeout: Duration): Leases = collectLeases(first.acquireBlocking(timeout))
 
     /** Acquires all locks if they are free at this moment. The result is empty if one is taken. */
     @JvmName("tryAcquire")
     @Throws(InterruptedException::class)
-    public fun tryAcquireBlocking(): Optional<Leases> = first.tryAcquireBlocking().map(::withOthers)
+    public fun tryAcquireBlocking(): Optional<Leases> = first.tryAcquireBlocking().map(::collectLeases)
 
-    private fun withOthers(lease: Lease) = Leases(listOf(lease) + locks.drop(1).map { lease.next(it.name) })
+    private fun collectLeases(lease: Lease) = Leases(listOf(lease) + locks.drop(1).map { lease.next(it.name) })
 
     override fun toString(): String = "Locks(${locks.joinToString { printable(it.name) }})"
 }
@@ -80,12 +80,12 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     override fun toString(): String = leases.toString()
 }
 
-/** An election. The holder of its lock leads. [Client.election] makes it. */
+/** Elects one leader among its candidates: the holder of a lock. [Client.election] creates it. */
 public class Election internal constructor(private val client: Client, private val lock: Lock) {
     /** A text about this candidate that [leader] shows, such as its host. */
     public fun label(label: String): Election = Election(client, lock.label(label))
 
-    /** The kind of lock under which the election is measured: see [Lock.group]. */
+    /** The name under which the election appears in metrics: see [Lock.group]. */
     public fun group(group: String): Election = Election(client, lock.group(group))
 
     /** The time until a dead leader is replaced. Default 10 s. */
@@ -128,7 +128,7 @@ public fun interface Job {
     public fun run(lease: Lease)
 }
 
-/** A job that runs on one host of many, once for each tick. [Client.once] makes it. */
+/** A job that runs on only one host for each tick. [Client.once] creates it. */
 public class Once internal constructor(
     private val lock: Lock,
     private val tick: String,
@@ -140,10 +140,10 @@ public class Once internal constructor(
     /** A text about the running host that [Client.inspect] shows. */
     public fun label(label: String): Once = with { label(label) }
 
-    /** The kind of lock under which the job is measured: see [Lock.group]. */
+    /** The name under which the job appears in metrics: see [Lock.group]. */
     public fun group(group: String): Once = with { group(group) }
 
-    /** How long a dead host keeps the others from the job. Default 10 s. */
+    /** How long a crashed host blocks the job for the others. Default 10 s. */
     public fun ttl(ttl: Duration): Once = with { ttl(ttl) }
 
     /** How long a finished job is remembered, counted from its start: at most 366 days. Default 7 days. */
@@ -152,21 +152,21 @@ public class Once internal constructor(
     /** How long to wait for a host that runs the job. Default: until the job is done. */
     public fun timeout(timeout: Duration): Once = Once(lock, tick, keep, timeout)
 
-    private fun ready() = lock.once(tick, keep)
+    private fun jobLock() = lock.once(tick, keep)
 
     /**
      * Runs the job, unless it was done for this tick. Returns whether the job ran here. If another host runs the job,
      * this one waits for its end. If that host dies, or its job fails, the next host runs it. A lost lease cancels the
      * job.
      *
-     * @throws AcquireTimeoutException if the timeout was over, and another host still ran the job
+     * @throws AcquireTimeoutException if the timeout expired while another host still ran the job
      * @throws LockLostException if the lease was lost. Another host may run the job again
      */
     @JvmSynthetic
     public suspend fun run(job: suspend (Lease) -> Unit): Boolean {
-        val lock = ready()
-        return lock.under(if (timeout == null) lock.acquire() else lock.acquire(timeout)) {
-            if (it.isDone) return@under false
+        val lock = jobLock()
+        return lock.runWithLease(if (timeout == null) lock.acquire() else lock.acquire(timeout)) {
+            if (it.isDone) return@runWithLease false
             job(it)
             runInterruptible(Dispatchers.IO) { it.markDone() }
             true
@@ -177,7 +177,7 @@ public class Once internal constructor(
     @JvmName("run")
     @Throws(Exception::class)
     public fun runBlocking(job: Job): Boolean {
-        val lock = ready()
+        val lock = jobLock()
         return (if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)).use {
             if (it.isDone) return false
             job.run(it)

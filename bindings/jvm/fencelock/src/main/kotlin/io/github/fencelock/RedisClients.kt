@@ -11,18 +11,18 @@ import io.github.fencelock.generated.ClientSettings
 import java.time.Duration
 import java.util.concurrent.ConcurrentHashMap
 
-/** A server, and how to connect to it. */
+/** A server's URL with the options and key stores for connecting to it. */
 internal class Endpoint(val url: String, private val given: ClientOptions, private val stores: Stores = Stores()) {
     /** Equal for endpoints that may share a client. */
     val key: Triple<String, ClientSettings, Stores> get() = Triple(url, given.settings, stores)
 
-    /** Loads the stores, which takes tens of ms. */
+    /** Returns the options with the key stores' certificates. Loading a store takes tens of ms. */
     fun loadOptions(): ClientOptions = stores.addTo(given)
 }
 
 /**
- * Makes a URL and options of another library's Redis client. It does so by reflection: fencelock then needs none of
- * these libraries, and works with versions whose classes have moved.
+ * Builds a URL and options from another library's Redis client. It uses reflection, so that fencelock depends on none
+ * of these libraries, and works with versions whose classes have moved.
  */
 internal fun endpointOf(redis: Any?, options: ClientOptions): Endpoint {
     if (redis is String) return Endpoint(redis, options)
@@ -43,17 +43,17 @@ private fun serverOf(redis: Any): RedisServer? = when {
 
 private val sharedClients = ConcurrentHashMap<Triple<String, ClientSettings, Stores>, Client>()
 
-/** Returns the process's one client for this server, login and options. */
+/** Returns the process-wide client for this server, login and options. */
 internal fun sharedClient(redis: Any?, options: ClientOptions): Client {
     if (redis is Client) return redis
     val endpoint = endpointOf(redis, options.lazy())
     return sharedClients.computeIfAbsent(endpoint.key) {
         val loaded = endpoint.loadOptions()
-        SharedClient(uninterruptibly { open(endpoint.url, loaded) }, namesZooKeeper(endpoint.url))
+        SharedClient(uninterruptibly { openClient(endpoint.url, loaded) }, isZooKeeperUrl(endpoint.url))
     }
 }
 
-/** A client that no user may close, as others rely on it. */
+/** A client whose `close` does nothing, as other parts of the program share it. */
 private class SharedClient(handle: Long, isOnZooKeeper: Boolean) : Client(handle, isOnZooKeeper) {
     override fun close(grace: Duration) {}
 }

@@ -5,7 +5,7 @@ import java.util.concurrent.atomic.AtomicBoolean
 
 internal const val SPAN_NAME = "fencelock.acquire"
 
-/** A span of a library for traces. */
+/** A span of a tracing library, such as OpenTelemetry or Micrometer Tracing. */
 internal interface LibrarySpan {
     fun set(name: String, text: String)
 
@@ -23,11 +23,11 @@ internal fun interface SpanSource {
     fun begin(attributes: Map<String, String>): LibrarySpan
 }
 
-/** The library that gets a span for each acquire. There is one at most, as two would show each acquire twice. */
+/** Selects the tracing library that gets a span for each acquire. Only one does, so that no acquire shows twice. */
 internal object Spans {
     private val sources = ArrayList<SpanSource>()
 
-    /** The latest source that is still in use. */
+    /** The most recently added source that is still registered; null if there is none. */
     @Volatile
     var source: SpanSource? = null
         private set
@@ -44,10 +44,10 @@ internal object Spans {
     }
 }
 
-/** The span of an acquire that is under way. Its first end counts. A failure of the library costs nobody a lock. */
+/** The span of a running acquire. Only its first end counts. The tracing library's exceptions are only logged. */
 internal class AcquireSpan(source: SpanSource, lock: String, group: String?, private val waits: Boolean) {
-    private val isOver = AtomicBoolean()
-    private val span = guarded {
+    private val hasEnded = AtomicBoolean()
+    private val span = loggingFailure {
         source.begin(mapOf("fencelock.lock.name" to lock, "fencelock.group" to (group ?: "default")))
     }
 
@@ -73,18 +73,18 @@ internal class AcquireSpan(source: SpanSource, lock: String, group: String?, pri
     }
 
     private inline fun end(outcome: String, describe: LibrarySpan.() -> Unit) {
-        if (span == null || isOver.getAndSet(true)) return
-        guarded {
+        if (span == null || hasEnded.getAndSet(true)) return
+        loggingFailure {
             span.set("fencelock.outcome", outcome)
             span.describe()
             span.end()
         }
     }
 
-    private inline fun <T> guarded(call: () -> T): T? = try {
+    private inline fun <T> loggingFailure(call: () -> T): T? = try {
         call()
     } catch (failure: Exception) {
-        write(System.Logger.Level.WARNING, "the span of an acquire failed", cause = failure)
+        writeLog(System.Logger.Level.WARNING, "the span of an acquire failed", cause = failure)
         null
     }
 }

@@ -6,27 +6,28 @@ import java.util.concurrent.atomic.AtomicLong
 import java.util.concurrent.locks.Condition
 import java.util.concurrent.locks.ReadWriteLock
 
-/** Each release writes this, and each acquire reads it: Java's memory model does not know that a server orders them. */
-private val releases = AtomicLong()
+/** Each release writes this, and each acquire reads it, to order them in Java's memory model as a local lock would. */
+private val memoryBarrier = AtomicLong()
 
 /**
- * A `java.util.concurrent.locks.Lock` for all processes, made by [Lock.reentrant]. It belongs to the thread that has
- * locked it. This thread may lock it again, by any object with the same client and name, and has to unlock it as often.
+ * A `java.util.concurrent.locks.Lock` for all processes, from [Lock.reentrant]. It belongs to the thread that has
+ * locked it. That thread may lock it again, through any object with the same client and name, and must unlock as often.
  *
  * It is fair: [tryLock] does not overtake waiters. Each function that locks throws the errors of
  * [Lock.acquireBlocking], such as [UnavailableException].
  *
- * A lock can be lost. [isHeldByCurrentThread] is then false, [unlock] throws, and locking acquires it anew.
+ * A lock can be lost. [isHeldByCurrentThread] is then false, [unlock] throws, and locking acquires a new lease.
  *
  * The functions with a `leaseTime` are those of Redisson's `RLock`. The lock is then not renewed, and stays taken until
  * it is unlocked or expires, also if the process ends. A `leaseTime` is rounded up to 50 ms, and zero or less means
- * none. More than 24 h needs an exclusive lock on Redis, and ZooKeeper has none: an [UnsupportedException] says so.
+ * none. More than 24 h needs an exclusive lock on Redis, and ZooKeeper supports no `leaseTime`. In these cases the
+ * call throws an [UnsupportedException].
  */
 public class ThreadLock internal constructor(
     private val lock: Lock,
     private val holds: Holds,
     /** Whether locking again may shorten a lease time. It does in Redisson, except for a read-write lock. */
-    private val mayShorten: Boolean = lock.sharing.isAlone,
+    private val mayShorten: Boolean = lock.sharing.isExclusive,
 ) : java.util.concurrent.locks.Lock {
     private val client = lock.client
     private val sharing = lock.sharing
@@ -35,27 +36,27 @@ public class ThreadLock internal constructor(
     public val name: String get() = lock.name
 
     /** This thread's hold, even if the lock was lost; null if the thread has not locked. */
-    public val hold: Hold? get() = own
+    public val hold: Hold? get() = currentHold
 
-    private val own: OwnHold? get() = holds.find(client, name)?.takeIf { sharing in it.counts }
+    private val currentHold: ThreadHold? get() = holds.find(client, name)?.takeIf { sharing in it.counts }
 
     /**
      * The fencing token, which stays the same when the thread locks again.
      *
      * @throws IllegalMonitorStateException if this thread has not locked
      */
-    public val fence: Long get() = (own ?: throw notOwner()).fence
+    public val fence: Long get() = (currentHold ?: throw notOwnerError()).fence
 
-    /** How often this thread has locked without unlocking; 0 if the lock was lost. It asks the server. */
-    public val holdCount: Int get() = own?.takeIf { it.isConfirmed() }?.counts?.get(sharing) ?: 0
+    /** How often this thread has locked without unlocking; 0 if the lock was lost. It queries the server. */
+    public val holdCount: Int get() = currentHold?.takeIf { it.isConfirmed() }?.counts?.get(sharing) ?: 0
 
     /**
-     * Whether this thread holds the lock at this moment. If the thread has locked, it asks the server. Without an
-     * answer the result is that of [Hold.isHeld], which needs no round trip.
+     * Whether this thread holds the lock at this moment. If the thread has locked, it queries the server. Without a
+     * response, the result is that of [Hold.isHeld], which needs no round trip.
      */
     public val isHeldByCurrentThread: Boolean get() = holdCount > 0
 
-    /** Whether any client holds a lock of this name, as a reader or a writer. It asks the server. */
+    /** Whether any client holds a lock of this name, as a reader or a writer. It queries the server. */
     public val isLocked: Boolean get() = uninterruptibly { client.inspect(name) }.holders.isNotEmpty()
 
     /** Waits for the lock without limit. After an interrupt, the thread keeps its place and stays interrupted. */
@@ -63,7 +64,7 @@ public class ThreadLock internal constructor(
 
     /** Locks as [lock], for a fixed time. */
     public fun lock(leaseTime: Long, unit: TimeUnit) {
-        enter(FOREVER, expiry(leaseTime, unit), isInterruptible = false)
+        acquireOrReenter(FOREVER, toFixedExpiry(leaseTime, unit), isInterruptible = false)
     }
 
     /** Waits for the lock without limit. An interrupt ends the wait, and leaves the queue. */
@@ -73,11 +74,11 @@ public class ThreadLock internal constructor(
     /** Locks as [lockInterruptibly], for a fixed time. */
     @Throws(InterruptedException::class)
     public fun lockInterruptibly(leaseTime: Long, unit: TimeUnit) {
-        enter(FOREVER, expiry(leaseTime, unit), isInterruptible = true)
+        acquireOrReenter(FOREVER, toFixedExpiry(leaseTime, unit), isInterruptible = true)
     }
 
     /** Makes one attempt, even if the thread is interrupted. */
-    override fun tryLock(): Boolean = enter(0, null, isInterruptible = false)
+    override fun tryLock(): Boolean = acquireOrReenter(0, null, isInterruptible = false)
 
     /** Waits for a taken lock up to this time, which never cuts the first attempt short. Zero or less: no wait. */
     @Throws(InterruptedException::class)
@@ -85,8 +86,11 @@ public class ThreadLock internal constructor(
 
     /** Waits for the lock up to `waitTime`, and holds it for a fixed time. */
     @Throws(InterruptedException::class)
-    public fun tryLock(waitTime: Long, leaseTime: Long, unit: TimeUnit): Boolean =
-        enter(millis(Duration.ofNanos(unit.toNanos(waitTime))), expiry(leaseTime, unit), isInterruptible = true)
+    public fun tryLock(waitTime: Long, leaseTime: Long, unit: TimeUnit): Boolean = acquireOrReenter(
+        millis(Duration.ofNanos(unit.toNanos(waitTime))),
+        toFixedExpiry(leaseTime, unit),
+        isInterruptible = true,
+    )
 
     /**
      * Undoes one `lock`, and releases the lock at the last one. A release that the server did not confirm is only
@@ -96,19 +100,19 @@ public class ThreadLock internal constructor(
      * is a [LockLostException]
      */
     override fun unlock() {
-        val hold = own ?: throw notOwner()
+        val hold = currentHold ?: throw notOwnerError()
         hold.counts.compute(sharing) { _, count -> count?.minus(1)?.takeIf { it > 0 } }
         try {
             if (hold.counts.isNotEmpty()) return hold.checkLocally()
             holds.remove(client, name)
-            releases.incrementAndGet()
+            memoryBarrier.incrementAndGet()
             hold.release()
         } catch (lost: LockLostException) {
             throw IllegalMonitorStateException(lost.message).apply { initCause(lost) }
         }
     }
 
-    /** Asks the server how long the lock lasts without renewal, in ms: -2 if it is free, -1 if it has no end. */
+    /** Queries how long the lock would last without renewal, in ms: -2 if it is free, -1 if it never expires. */
     public fun remainTimeToLive(): Long {
         val times = uninterruptibly { client.inspect(name) }.holders.map { it.remaining.orElse(null) ?: return -1 }
         return times.maxOrNull()?.toMillis() ?: -2
@@ -123,30 +127,31 @@ public class ThreadLock internal constructor(
 
     override fun toString(): String = "ThreadLock(${printable(name)})"
 
-    private fun notOwner() = IllegalMonitorStateException("this thread does not hold the lock ${printable(name)}")
+    private fun notOwnerError() = IllegalMonitorStateException("this thread does not hold the lock ${printable(name)}")
 
-    private fun expiry(leaseTime: Long, unit: TimeUnit): Duration? =
+    private fun toFixedExpiry(leaseTime: Long, unit: TimeUnit): Duration? =
         if (leaseTime > 0) Duration.ofMillis(unit.toMillis(leaseTime)) else null
 
-    private fun enter(timeout: Long, leaseTime: Duration?, isInterruptible: Boolean): Boolean {
+    private fun acquireOrReenter(timeout: Long, leaseTime: Duration?, isInterruptible: Boolean): Boolean {
         if (isInterruptible && Thread.interrupted()) throw InterruptedException()
         val expiry = leaseTime ?: lock.expiry
         val held = holds.find(client, name)
-        if (held != null && held.isHeld && !permits(held)) {
+        if (held != null && held.isHeld && !mayReenter(held)) {
             if (timeout != FOREVER) return false
             val advice = "as a reader or in a slot, and would wait for itself; unlock that first"
-            throw WouldDeadlockException("this thread holds the lock ${printable(name)} $advice").at(name)
+            throw WouldDeadlockException("this thread holds the lock ${printable(name)} $advice").forLock(name)
         }
-        val hold = held?.takeIf { staysHeld(it, expiry) } ?: acquire(timeout, expiry, isInterruptible) ?: return false
+        val hold =
+            held?.takeIf { renewOrForget(it, expiry) } ?: acquire(timeout, expiry, isInterruptible) ?: return false
         hold.counts.merge(sharing, 1, Math::addExact)
         return true
     }
 
-    /** Whether a thread with this hold may enter: it has entered in the same way before, or is the writer. */
-    private fun permits(hold: OwnHold) = sharing in hold.counts || hold.counts.keys.any { it.isAlone }
+    /** Whether a thread with this hold may reenter: it already holds the lock in the same mode, or exclusively. */
+    private fun mayReenter(hold: ThreadHold) = sharing in hold.counts || hold.counts.keys.any { it.isExclusive }
 
-    /** Asks the server and starts a fixed time anew, as Redisson does at a re-entry. Forgets a lost hold. */
-    private fun staysHeld(hold: OwnHold, expiry: Duration?): Boolean = try {
+    /** Renews a hold at a reentry, and restarts a fixed expiry as Redisson does. A lost hold gives false. */
+    private fun renewOrForget(hold: ThreadHold, expiry: Duration?): Boolean = try {
         if (expiry != null && mayShorten) hold.expireAfter(expiry) else hold.renew(expiry ?: lock.ttl)
         true
     } catch (ended: FencelockException) {
@@ -157,18 +162,18 @@ public class ThreadLock internal constructor(
     }
 
     @OptIn(InternalFencelockApi::class)
-    private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): OwnHold? {
-        if (expiry != null && client.isOnZooKeeper) {
+    private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): ThreadHold? {
+        if (expiry != null && !lock.canExpire()) {
             throw UnsupportedException("ZooKeeper has no locks that expire at a fixed time; use the option maxHold")
         }
-        val wanted = if (expiry == null) lock.tryingFirst else lock.expireAfter(expiry)
+        val wanted = if (expiry == null) lock.withFullFirstAttempt else lock.expireAfter(expiry)
         val lease = try {
             if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)
         } catch (_: AcquireTimeoutException) {
             return null
         }
         val hold = if (expiry == null) RenewedHold(lease) else ExpiringHold(lease)
-        releases.get()
+        memoryBarrier.get()
         holds.add(client, name, hold)
         return hold
     }
@@ -182,10 +187,10 @@ public class ThreadLock internal constructor(
  * [WouldDeadlockException].
  */
 public class ThreadReadWriteLock internal constructor(lock: Lock) : ReadWriteLock {
-    private val reading = lock.shared(true).reentrant()
-    private val writing = ThreadLock(lock.shared(false), lock.client.holds, mayShorten = false)
+    private val reader = lock.shared(true).reentrant()
+    private val writer = ThreadLock(lock.shared(false), lock.client.holds, mayShorten = false)
 
-    override fun readLock(): ThreadLock = reading
+    override fun readLock(): ThreadLock = reader
 
-    override fun writeLock(): ThreadLock = writing
+    override fun writeLock(): ThreadLock = writer
 }

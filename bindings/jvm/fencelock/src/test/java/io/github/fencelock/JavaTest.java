@@ -5,6 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.concurrent.CancellationException;
@@ -16,7 +19,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** What Java's users write, on a store that needs no server. */
+/** Tests the Java API on the file backend, which needs no server. */
 class JavaTest {
   @TempDir Path folder;
   private Client client;
@@ -69,7 +72,7 @@ class JavaTest {
   }
 
   @Test
-  void anInterruptLeavesTheLine() throws InterruptedException {
+  void anInterruptLeavesTheQueue() throws InterruptedException {
     try (Lease held = client.lock("a").acquire()) {
       AtomicReference<Throwable> ended = new AtomicReference<>();
       Thread waiter =
@@ -118,11 +121,11 @@ class JavaTest {
   }
 
   @Test
-  void aLossIsToldWithItsReason() throws InterruptedException {
-    CompletableFuture<LossReason> told = new CompletableFuture<>();
+  void aLossIsReportedWithItsReason() throws InterruptedException {
+    CompletableFuture<LossReason> reported = new CompletableFuture<>();
     Lease lease = client.lock("a").maxHold(Duration.ofMillis(100)).acquire();
-    lease.onLost(told::complete);
-    assertEquals(LossReason.MAX_HOLD, told.join());
+    lease.onLost(reported::complete);
+    assertEquals(LossReason.MAX_HOLD, reported.join());
     assertEquals(LossReason.MAX_HOLD, lease.getLostReason());
     LockLostException lost = assertThrows(LockLostException.class, lease::close);
     assertEquals(LossReason.MAX_HOLD, lost.getReason());
@@ -144,6 +147,13 @@ class JavaTest {
       assertThrows(InvalidArgumentException.class, lock::acquire);
     }
     assertThrows(InvalidArgumentException.class, () -> Fencelock.connect("http://localhost"));
-    assertThrows(UnavailableException.class, () -> Fencelock.connect("redis://127.0.0.1:1"));
+    assertThrows(UnavailableException.class, () -> Fencelock.connect(closedUrl()));
+  }
+
+  /** Returns the URL of a port that was just bound and closed, so that it refuses connections. */
+  private static String closedUrl() throws IOException {
+    try (ServerSocket listener = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+      return "redis://127.0.0.1:" + listener.getLocalPort();
+    }
   }
 }

@@ -18,10 +18,10 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** A `ThreadLock` on a private Redis, behind a proxy that holds back the answers. */
+/** Tests a `ThreadLock` on a private Redis, behind a proxy that delays the responses. */
 @Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
 class SlowLinkTest {
-  /** No answer passes while a thread holds this monitor. */
+  /** The proxy forwards no response while a thread holds this monitor. */
   private final Object gate = new Object();
 
   private volatile long delay;

@@ -51,14 +51,14 @@ class ThreadLockTest {
     client.close();
   }
 
-  private static <T> T elsewhere(Callable<T> work) throws Exception {
+  private static <T> T onAnotherThread(Callable<T> work) throws Exception {
     FutureTask<T> task = new FutureTask<>(work);
     new Thread(task).start();
     return task.get();
   }
 
   private static boolean isFreeFor(ThreadLock lock) throws Exception {
-    return elsewhere(() -> {
+    return onAnotherThread(() -> {
       boolean isFree = lock.tryLock();
       if (isFree) {
         lock.unlock();
@@ -101,8 +101,8 @@ class ThreadLockTest {
   @Test
   void anotherThreadCannotUnlock() throws Exception {
     lock.lock();
-    elsewhere(() -> assertThrows(IllegalMonitorStateException.class, lock::unlock));
-    assertFalse(elsewhere(() -> lock.tryLock(20, MILLISECONDS) || lock.tryLock(-1, DAYS)));
+    onAnotherThread(() -> assertThrows(IllegalMonitorStateException.class, lock::unlock));
+    assertFalse(onAnotherThread(() -> lock.tryLock(20, MILLISECONDS) || lock.tryLock(-1, DAYS)));
     assertTrue(lock.isHeldByCurrentThread());
   }
 
@@ -142,7 +142,7 @@ class ThreadLockTest {
   }
 
   @Test
-  void aLossIsReportedAndLockingAcquiresAnew() throws Exception {
+  void aLossIsReportedAndLockingAcquiresANewLease() throws Exception {
     for (boolean locksAgain : new boolean[] {false, true}) {
       lock.lock();
       long fence = lock.getFence();
@@ -164,7 +164,7 @@ class ThreadLockTest {
   @Test
   void aLeaseTimeIsAnExpiry() throws Exception {
     assertTrue(lock.tryLock(0, 500, MILLISECONDS));
-    assertTrue(elsewhere(() -> lock.tryLock(1, MINUTES)));
+    assertTrue(onAnotherThread(() -> lock.tryLock(1, MINUTES)));
     assertFalse(lock.isHeldByCurrentThread());
     Throwable cause = assertThrows(IllegalMonitorStateException.class, lock::unlock).getCause();
     assertEquals(LossReason.EXPIRED, assertInstanceOf(LockLostException.class, cause).getReason());
@@ -172,7 +172,7 @@ class ThreadLockTest {
   }
 
   @Test
-  void aLeaseTimeStartsAnewAndOutlivesTheClient() throws Exception {
+  void aLeaseTimeRestartsAndOutlivesTheClient() throws Exception {
     lock.lock(1, MINUTES);
     lock.unlock();
     assertEquals(-2, lock.remainTimeToLive());
@@ -227,7 +227,7 @@ class ThreadLockTest {
   @Test
   void locksThatAreNeverUnlockedAreForgotten() throws Exception {
     lock.lock(300, MILLISECONDS);
-    elsewhere(() -> lock.tryLock(1, MINUTES));
+    onAnotherThread(() -> lock.tryLock(1, MINUTES));
     assertNotNull(lock.getHold());
     for (int number = 0; number < 64; number++) {
       client.lock("name-" + number).reentrant().lock(1, MINUTES);
@@ -271,7 +271,7 @@ class ThreadLockTest {
   }
 
   @Test
-  void threadsCountWithoutLosingAStep() throws Exception {
+  void threadsLoseNoUpdates() throws Exception {
     // Virtual threads exist from Java 21 on.
     ExecutorService threads = Runtime.version().feature() < 21
         ? Executors.newCachedThreadPool()
@@ -295,7 +295,7 @@ class ThreadLockTest {
   }
 
   @Test
-  void aSharedClientIsOneAndStaysOpen() throws Exception {
+  void aSharedClientIsReusedAndStaysOpen() throws Exception {
     Client shared = Fencelock.shared("memory:");
     shared.close();
     assertSame(shared, Fencelock.shared("memory:"));

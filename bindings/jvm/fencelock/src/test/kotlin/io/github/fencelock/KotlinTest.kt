@@ -1,6 +1,7 @@
 package io.github.fencelock
 
 import kotlinx.coroutines.CoroutineStart
+import kotlinx.coroutines.async
 import kotlinx.coroutines.awaitCancellation
 import kotlinx.coroutines.cancelAndJoin
 import kotlinx.coroutines.launch
@@ -22,7 +23,7 @@ import java.util.concurrent.ConcurrentLinkedQueue
 import kotlin.time.Duration.Companion.milliseconds
 import kotlin.time.Duration.Companion.seconds
 
-/** What Kotlin's users write. */
+/** Tests the Kotlin API on the file backend, which needs no server. */
 class KotlinTest {
     @TempDir
     lateinit var folder: Path
@@ -37,14 +38,14 @@ class KotlinTest {
     }
 
     @Test
-    fun `a text that may be null is still a URL beside the overload for other clients`() = runBlocking<Unit> {
+    fun `a nullable string selects the URL overload of connect`() = runBlocking<Unit> {
         val (missing: String?, other: Any) = null to "memory:"
         Fencelock.connect(missing).close()
         Fencelock.connect(other).close()
     }
 
     @Test
-    fun `coroutines take turns in the order they came`() = runBlocking {
+    fun `coroutines acquire in the order of their calls`() = runBlocking {
         val order = ConcurrentLinkedQueue<Int>()
         client.lock("a", ttl = 10.seconds).withLock {
             for (number in 0 until 50) {
@@ -57,7 +58,7 @@ class KotlinTest {
     }
 
     @Test
-    fun `a cancelled coroutine leaves the line, and one that has the lock gives it back`() = runBlocking {
+    fun `a cancelled waiter leaves the queue, and a cancelled holder releases the lock`() = runBlocking {
         val holder = launch(start = CoroutineStart.UNDISPATCHED) {
             client.lock("a").withLock { awaitCancellation() }
         }
@@ -72,7 +73,19 @@ class KotlinTest {
     }
 
     @Test
-    fun `what runs under a lock is cancelled when that is lost`() {
+    fun `a coroutine that runs after its lease has ended goes on waiting`() = runBlocking {
+        val first = client.lock("a").acquire()
+        val late = async { client.lock("a", ttl = 1.seconds, renew = false).acquire(60.seconds) }
+        awaitWaiters(1)
+        // These calls block the only thread of the coroutines, from before the waiter's grant until its lease has ended.
+        first.releaseBlocking()
+        val second = client.lock("a").acquireBlocking()
+        second.releaseBlocking()
+        assertTrue(late.await().fence > second.fence, "[broken promise] acquire has returned a lease that had ended")
+    }
+
+    @Test
+    fun `withLock cancels its action when the lease is lost`() {
         val lost = assertThrows(LockLostException::class.java) {
             runBlocking {
                 client.lock("a").withLock {
@@ -86,14 +99,14 @@ class KotlinTest {
     }
 
     @Test
-    fun `an error of what runs under a lock is passed on`() = runBlocking {
+    fun `withLock propagates an exception of its action`() = runBlocking {
         val thrown = runCatching { client.lock("a").withLock { error("no paper") } }
         assertEquals("no paper", thrown.exceptionOrNull()?.message)
         assertEquals(7, client.lock("a").withLock { 7 })
     }
 
     @Test
-    fun `half a character is refused, as it would name another lock`() {
+    fun `a lone surrogate is refused, as it would name another lock`() {
         for (call in listOf({ client.lock("a\uD800") }, { client.lock("a").label("\uD800").tryAcquireBlocking() })) {
             val refused = assertThrows(InvalidArgumentException::class.java) { call() }
             assertTrue("surrogate" in refused.message!!)
@@ -101,7 +114,7 @@ class KotlinTest {
     }
 
     @Test
-    fun `a forgotten lease lapses`() = runBlocking {
+    fun `a forgotten lease expires`() = runBlocking {
         suspend fun forget() = client.lock("a", ttl = 200.milliseconds).acquire().fence
         val fence = forget()
         val next = client.lock("a")
@@ -121,7 +134,7 @@ class KotlinTest {
 
     @Test
     @EnabledForJreRange(min = JRE.JAVA_21, disabledReason = "make test-all runs this on Java 25")
-    fun `a virtual thread leaves what waits for the server to others`() {
+    fun `a virtual thread runs blocking native calls on another thread`() {
         assertTrue(mayBlock())
         val begin = Thread::class.java.getMethod("startVirtualThread", Runnable::class.java)
         val may = CompletableFuture<Boolean>()
@@ -130,7 +143,7 @@ class KotlinTest {
             null,
             Runnable {
                 may.complete(mayBlock())
-                where.complete(blocking { Thread.currentThread().name })
+                where.complete(callBlocking { Thread.currentThread().name })
             },
         )
         assertEquals(false, may.join())
@@ -138,7 +151,7 @@ class KotlinTest {
     }
 
     @Test
-    fun `an abandoned lock stays taken for as long as was asked`() = runBlocking {
+    fun `an abandoned lock stays taken for the requested time`() = runBlocking {
         client.lock("a").acquire().abandon(java.time.Duration.ofMinutes(5))
         val holder = client.inspect("a").holders.single()
         assertTrue(holder.remaining.orElseThrow() > java.time.Duration.ofMinutes(4))

@@ -64,7 +64,7 @@ class MeasurementsTest {
         spans.finishedSpanItems.map { span -> span.attributes.asMap().mapKeys { it.key.key }[name] }
 
     @Test
-    fun `every listener gets everything though one fails`() {
+    fun `every listener gets all series even if another one fails`() {
         val (first, later) = CopyOnWriteArrayList<Series>() to CopyOnWriteArrayList<Series>()
         val failing = Measurements.subscribe {
             Measurements.flush()
@@ -83,7 +83,7 @@ class MeasurementsTest {
     }
 
     @Test
-    fun `measurements come unasked`() {
+    fun `measurements arrive periodically without a flush`() {
         val takes = LinkedBlockingQueue<List<Series>>()
         Measurements.subscribe(takes::add).use {
             lock.acquireBlocking().use { while (takes.take().values("fencelock.lease.active") != listOf(1.0)) continue }

@@ -8,8 +8,11 @@ private const val LETTUCE = "io.lettuce.core"
 internal fun lettuceServer(redis: Any): RedisServer? {
     if (redis.isA("$LETTUCE.RedisURI")) return serverOf(listOf(redis), null)
     val uris = when {
-        redis.isA("$LETTUCE.RedisClient") -> listOf(redis.part<Any>("redisURI"))
-        redis.isA("$LETTUCE.cluster.RedisClusterClient") -> redis.part<Iterable<*>>("initialUris").filterNotNull()
+        redis.isA("$LETTUCE.RedisClient") -> listOf(redis.requireField<Any>("redisURI"))
+
+        redis.isA("$LETTUCE.cluster.RedisClusterClient") ->
+            redis.requireField<Iterable<*>>("initialUris").filterNotNull()
+
         else -> return null
     }
     checkLettuceResources(redis.call("getResources"))
@@ -42,19 +45,20 @@ private fun loginOf(uri: Any): Login {
     return Login(credentials.call("getUsername") as String?, password?.let(::String))
 }
 
-/** Refuses `ClientResources` that lead to other addresses. */
+/** Rejects `ClientResources` with a custom resolver, which could map to other addresses. */
 internal fun checkLettuceResources(resources: Any?) {
     val resolver = resources?.call("socketAddressResolver") ?: return
     if (resolver.javaClass.name != "$LETTUCE.resource.SocketAddressResolver") refuseAddressMapper()
 }
 
-/** Reads TLS from Lettuce's `ClientOptions`, and from a `RedisURI` or Spring's settings with its methods. */
+/** Reads TLS from Lettuce's `ClientOptions` and from `settings`: a `RedisURI`, or Spring's equivalent. */
 internal fun lettuceTls(settings: Any, clientOptions: Any?): Tls {
     if (settings.get("isStartTls")) refuse("a client that uses StartTLS", "pass a URL with a port for TLS")
-    val mode = settings.callIfThere("getVerifyMode")?.toString() ?: if (settings.get("isVerifyPeer")) "FULL" else "NONE"
+    val mode =
+        settings.callIfPresent("getVerifyMode")?.toString() ?: if (settings.get("isVerifyPeer")) "FULL" else "NONE"
     val ssl = clientOptions?.call("getSslOptions") ?: return Tls(mode != "NONE", mode == "FULL")
-    val usual = ssl.get<Any>("create")
-    fun isSet(field: String) = ssl.field(field) !== usual.field(field)
+    val defaults = ssl.get<Any>("create")
+    fun isSet(field: String) = ssl.field(field) !== defaults.field(field)
     fun store(name: String) = (ssl.call("get$name") as URL?)?.let {
         Store(ssl.field("keyStoreType") as String?, ssl.call("get${name}Password") as CharArray?, it::openStream)
     }

@@ -9,7 +9,7 @@ import java.net.URLEncoder
 import java.security.GeneralSecurityException
 import java.security.KeyStore
 
-/** A user and a password. An empty text counts as none. */
+/** A user and a password. An empty string counts as none. */
 internal class Login(user: String?, password: String?) {
     val password = password?.ifEmpty { null }
     val user = user?.ifEmpty { null }
@@ -28,7 +28,7 @@ internal class Store(private val type: String?, private val password: CharArray?
     fun read(): StoreFile = readingStore { StoreFile(type, password, open().use(InputStream::readAllBytes)) }
 }
 
-/** The bytes of a store. To compare them takes microseconds, whereas [load] derives a key from the password. */
+/** The bytes of a key store. Comparing them takes microseconds, whereas [load] derives a key from the password. */
 internal class StoreFile(private val type: String?, val password: CharArray?, private val bytes: ByteArray) {
     fun load(): KeyStore = readingStore {
         val store = KeyStore.getInstance(type ?: KeyStore.getDefaultType())
@@ -54,7 +54,7 @@ private fun <T> readingStore(read: () -> T): T = try {
 private fun refuseStore(cause: Exception): Nothing =
     refuse("a client whose key store can't be read (${cause.message})", "give the options tlsCa and tlsCert")
 
-/** The stores of a client that the options don't replace. */
+/** The key stores of another library's client, as far as fencelock's options don't override them. */
 internal data class Stores(private val trust: StoreFile? = null, private val keys: StoreFile? = null) {
     fun addTo(options: ClientOptions): ClientOptions {
         val trusting = trust?.let { options.tlsTrustStore(it.load()) } ?: options
@@ -63,7 +63,7 @@ internal data class Stores(private val trust: StoreFile? = null, private val key
 }
 
 /** Returns a store that a system property names, which Java's clients use by default. */
-private fun storeOfJvm(property: String): Store? {
+private fun jvmDefaultStore(property: String): Store? {
     val path = System.getProperty(property)?.takeIf { it.isNotEmpty() && it != "NONE" } ?: return null
     val password = System.getProperty("${property}Password")?.toCharArray()
     return Store(System.getProperty("${property}Type"), password) { File(path).inputStream() }
@@ -73,7 +73,7 @@ private fun storeOfJvm(property: String): Store? {
 internal class Tls(
     val checksCertificate: Boolean = true,
     val checksName: Boolean = true,
-    /** Whether the client has certificates in an object that does not show them, such as a socket factory. */
+    /** Whether the client's certificates are inside an object that can't be read, such as a socket factory. */
     val isOpaque: Boolean = false,
     val trust: Store? = null,
     val keys: Store? = null,
@@ -94,8 +94,8 @@ internal class Tls(
         }
         val needsTrust = given.tlsCa == null && !given.dangerAcceptInvalidCerts
         return Stores(
-            trust = if (needsTrust) (trust ?: storeOfJvm("javax.net.ssl.trustStore"))?.read() else null,
-            keys = if (given.tlsCert == null) (keys ?: storeOfJvm("javax.net.ssl.keyStore"))?.read() else null,
+            trust = if (needsTrust) (trust ?: jvmDefaultStore("javax.net.ssl.trustStore"))?.read() else null,
+            keys = if (given.tlsCert == null) (keys ?: jvmDefaultStore("javax.net.ssl.keyStore"))?.read() else null,
         )
     }
 }
@@ -103,7 +103,7 @@ internal class Tls(
 /** The Sentinels' name for the primary, and their own login. */
 internal class Sentinels(val master: String, val login: Login)
 
-/** What another library's client says about its server. */
+/** The connection settings that were read from another library's client. */
 internal class RedisServer(
     /** The servers, the Sentinels or the nodes of a cluster, each as [hostAndPort] writes it. */
     val hosts: List<String>,
@@ -113,18 +113,19 @@ internal class RedisServer(
     val sentinels: Sentinels? = null,
     /** The path of a Unix socket, which replaces the hosts. */
     val socket: String? = null,
-    /** Returns the text before each key. It is only called without the option `prefix`, as it may refuse. */
+    /** Returns the client's key prefix. It may throw, so it is only called if the option `prefix` is not set. */
     val prefix: () -> String? = { null },
 ) {
     fun url(): String {
         val hasLogin = login.user != null || login.password != null
-        val before = if (hasLogin) "${escaped(login.user.orEmpty())}:${escaped(login.password.orEmpty())}@" else ""
+        val before =
+            if (hasLogin) "${percentEncode(login.user.orEmpty())}:${percentEncode(login.password.orEmpty())}@" else ""
         if (socket != null) {
-            val path = File(socket).absolutePath.split("/").joinToString("/", transform = ::escaped)
+            val path = File(socket).absolutePath.split("/").joinToString("/", transform = ::percentEncode)
             return "redis+unix://$before$path?db=$database"
         }
         if (hosts.isEmpty()) refuse("a client without an address")
-        // Some libraries keep hosts in sets, and a shared client is found by its URL.
+        // The hosts are sorted because some libraries keep them in sets, and shared clients are looked up by URL.
         val base = "${if (tls == null) "redis" else "rediss"}://$before${hosts.sorted().joinToString(",")}/$database"
         if (sentinels == null) return base
         val parameters = listOf(
@@ -132,7 +133,7 @@ internal class RedisServer(
             "sentinel_username" to sentinels.login.user.takeIf { sentinels.login.password != null },
             "sentinel_password" to sentinels.login.password,
         )
-        val pairs = parameters.mapNotNull { (name, value) -> value?.let { "$name=${escaped(it)}" } }
+        val pairs = parameters.mapNotNull { (name, value) -> value?.let { "$name=${percentEncode(it)}" } }
         return pairs.joinToString("&", prefix = "$base?")
     }
 
@@ -147,7 +148,7 @@ internal fun hostAndPort(host: String, port: Int): String =
 /** Reads an object with `getHost` and `getPort`, which all these libraries have. */
 internal fun addressOf(node: Any): String = hostAndPort(node.get("getHost"), node.get("getPort"))
 
-private fun escaped(text: String): String {
+private fun percentEncode(text: String): String {
     utf8(text, "a setting of the client")
     return URLEncoder.encode(text, Charsets.UTF_8).replace("+", "%20")
 }

@@ -3,20 +3,20 @@ package io.github.fencelock.clients
 import java.net.URL
 import java.net.URLDecoder
 
-private val CLIENTS = listOf("RedissonClient", "RedissonReactiveClient", "RedissonRxClient")
+private val CLIENT_CLASS_NAMES = listOf("RedissonClient", "RedissonReactiveClient", "RedissonRxClient")
 private val ADDRESS = Regex("(?:redis|valkey)(?<kind>s|\\+uds)?://(?:(?<login>[^/]*)@)?(?<place>.+)")
 
-/** Reads a `RedissonClient` or a `Config`. Spring's connections use keys as they are, and so need no prefix. */
+/** Reads a `RedissonClient` or a `Config`. `withPrefix` is false for Spring's connections, which ignore the prefix. */
 internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer? {
     val config = when {
         redis.isA("org.redisson.config.Config") -> redis
-        CLIENTS.any { redis.isA("org.redisson.api.$it") } -> redis.get<Any>("getConfig")
+        CLIENT_CLASS_NAMES.any { redis.isA("org.redisson.api.$it") } -> redis.get<Any>("getConfig")
         else -> return null
     }
-    val (mode, addresses) = modeOf(config)
+    val (mode, addresses) = topologyOf(config)
     val settings = Settings(config, mode)
-    if (!settings.isUsual("getCredentialsResolver")) refuseCallback()
-    if (!settings.isUsual("getNatMapper")) refuseAddressMapper()
+    if (!settings.hasDefault("getCredentialsResolver")) refuseCallback()
+    if (!settings.hasDefault("getNatMapper")) refuseAddressMapper()
     val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("an unknown kind of address") }
     val first = parts.firstOrNull() ?: refuse("a client without an address")
     val places = parts.map { it["place"]?.value.orEmpty() }
@@ -24,7 +24,7 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
         ?: Login(settings.text("getUsername"), settings.text("getPassword"))
     return RedisServer(
         hosts = places.map { it.substringBefore("/") }.map { hostAndPort(it.substringBeforeLast(":"), portOf(it)) },
-        database = mode.callIfThere("getDatabase") as Int? ?: 0,
+        database = mode.callIfPresent("getDatabase") as Int? ?: 0,
         login = login,
         tls = if (first["kind"]?.value == "s") settings.tls() else null,
         sentinels = sentinelsOf(mode),
@@ -33,8 +33,8 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
     )
 }
 
-/** Returns the settings of the mode that is in use, and its addresses. */
-private fun modeOf(config: Any): Pair<Any, List<*>> {
+/** Returns the configuration of the topology in use (single server, Sentinels, …), and its addresses. */
+private fun topologyOf(config: Any): Pair<Any, List<*>> {
     config.call("getSingleServerConfig")?.let { return it to listOfNotNull(it.call("getAddress")) }
     config.call("getMasterSlaveServersConfig")?.let { return it to listOfNotNull(it.call("getMasterAddress")) }
     config.call("getSentinelServersConfig")?.let { return it to it.get<List<*>>("getSentinelAddresses") }
@@ -52,26 +52,26 @@ private fun loginOf(text: String): Login {
 
 private fun sentinelsOf(mode: Any): Sentinels? {
     if (!mode.isA("org.redisson.config.SentinelServersConfig")) return null
-    // Redisson would also try the servers' password, but a Sentinel without a password refuses any.
+    // Redisson would fall back to the servers' password, but a Sentinel without a password rejects every login.
     val password = mode.call("getSentinelPassword") as String?
     return Sentinels(mode.get("getMasterName"), Login(mode.call("getSentinelUsername") as String?, password))
 }
 
-/** The settings that Redisson 3 has in the mode, and Redisson 4 also in the `Config`, which wins. */
+/** Reads settings that Redisson 3 keeps per topology, and Redisson 4 also in the `Config`, which has priority. */
 private class Settings(private val config: Any, private val mode: Any) {
-    private fun all(getter: String) = listOfNotNull(config.callIfThere(getter), mode.callIfThere(getter))
+    private fun all(getter: String) = listOfNotNull(config.callIfPresent(getter), mode.callIfPresent(getter))
 
-    private fun unusual(getter: String) = all(getter).firstOrNull { !isDefault(it.javaClass) }
+    private fun customValue(getter: String) = all(getter).firstOrNull { !isDefault(it.javaClass) }
 
     private fun isDefault(type: Class<*>) =
         type.name.startsWith("org.redisson.") && type.simpleName.startsWith("Default")
 
-    fun isUsual(getter: String) = unusual(getter) == null
+    fun hasDefault(getter: String) = customValue(getter) == null
 
     fun text(getter: String) = all(getter).firstOrNull() as String?
 
     fun prefix(): String? {
-        val mapper = unusual("getNameMapper") ?: return null
+        val mapper = customValue("getNameMapper") ?: return null
         if (!mapper.isA("org.redisson.config.PrefixNameMapper")) refuseKeyMapper()
         return mapper.call("getPrefix") as String?
     }

@@ -2,7 +2,7 @@ package io.github.fencelock.clients
 
 private const val SPRING = "org.springframework.data.redis"
 
-/** Reads a `RedisConnectionFactory` of Lettuce, Jedis or Redisson, or a `RedisTemplate` with keys that are texts. */
+/** Reads a `RedisConnectionFactory` of Lettuce, Jedis or Redisson, or a `RedisTemplate` with string keys. */
 internal fun springServer(redis: Any): RedisServer? = when {
     redis.isA("$SPRING.core.RedisTemplate") -> {
         if (redis.call("getKeySerializer")?.javaClass?.name != "$SPRING.serializer.StringRedisSerializer") {
@@ -16,7 +16,7 @@ internal fun springServer(redis: Any): RedisServer? = when {
     redis.isA("$SPRING.connection.jedis.JedisConnectionFactory") -> serverOf(redis, tlsOfJedis(redis))
 
     redis.isA("org.redisson.spring.data.connection.RedissonConnectionFactory") ->
-        redissonServer(redis.field("redisson") ?: redis.part<Any>("config"), withPrefix = false)
+        redissonServer(redis.field("redisson") ?: redis.requireField<Any>("config"), withPrefix = false)
 
     else -> null
 }
@@ -25,8 +25,8 @@ private fun tlsOfLettuce(factory: Any): Tls? {
     val client = factory.get<Any>("getClientConfiguration")
     if (client.optional("getRedisCredentialsProviderFactory") != null) refuseCallback()
     checkLettuceResources(client.optional("getClientResources"))
-    // The public methods of such a factory say localhost. A proxy has no fields, and is refused here too.
-    factory.part<Any>("standaloneConfig")
+    // Reject a proxy, which lacks these fields, and a static primary with replicas, whose getters report localhost.
+    factory.requireField<Any>("standaloneConfig")
     if (factory.field("configuration")?.isA("$SPRING.connection.RedisStaticMasterReplicaConfiguration") == true) {
         refuse("a list of a primary and its replicas", "pass the URL of the primary, or of its Sentinels")
     }
@@ -44,7 +44,7 @@ private fun tlsOfJedis(factory: Any): Tls? {
 private fun serverOf(factory: Any, tls: Tls?): RedisServer {
     val sentinel = factory.call("getSentinelConfiguration")
     val cluster = factory.call("getClusterConfiguration")
-    val socket = factory.callIfThere("getSocketConfiguration")
+    val socket = factory.callIfPresent("getSocketConfiguration")
     val config = sentinel ?: cluster ?: socket ?: factory.get<Any>("getStandaloneConfiguration")
     val nodes = sentinel?.get<Set<*>>("getSentinels") ?: cluster?.get<Set<*>>("getClusterNodes")
     val hosts = nodes?.filterNotNull()?.map(::addressOf)

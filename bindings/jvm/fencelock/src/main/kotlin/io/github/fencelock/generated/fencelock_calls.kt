@@ -683,6 +683,8 @@ internal object IntegrityCheckingUniffiLib {
     internal fun ensureInitialized() = Unit
     external fun uniffi_fencelock_uniffi_checksum_func_close(
     ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_close_at_end(
+    ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_connect(
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_force_release(
@@ -722,6 +724,8 @@ internal object UniffiLib {
     internal fun ensureInitialized() = Unit
     external fun uniffi_fencelock_uniffi_fn_func_close(`client`: Long,`grace`: RustBuffer.ByValue,
     ): Long
+    external fun uniffi_fencelock_uniffi_fn_func_close_at_end(uniffi_out_err: UniffiRustCallStatus,
+    ): Unit
     external fun uniffi_fencelock_uniffi_fn_func_connect(`url`: RustBuffer.ByValue,`settings`: RustBuffer.ByValue,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_force_release(`client`: Long,`name`: RustBuffer.ByValue,
@@ -866,25 +870,28 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
     if ((lib.uniffi_fencelock_uniffi_checksum_func_close() and 0xFFFF) != 20274) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_close_at_end() and 0xFFFF) != 6287) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_connect() and 0xFFFF) != 42843) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_force_release() and 0xFFFF) != 65184) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_error_name() and 0xFFFF) != 3568) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_error_name() and 0xFFFF) != 64024) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_released_before() and 0xFFFF) != 7023) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_released_before() and 0xFFFF) != 22202) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_error() and 0xFFFF) != 5007) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_error() and 0xFFFF) != 63914) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_inspect() and 0xFFFF) != 7122) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_inspect() and 0xFFFF) != 26005) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_measurements() and 0xFFFF) != 27320) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_measurements() and 0xFFFF) != 9250) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_library_version() and 0xFFFF) != 26547) {
@@ -893,10 +900,10 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
     if ((lib.uniffi_fencelock_uniffi_checksum_func_list_instruments() and 0xFFFF) != 5777) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_measurements() and 0xFFFF) != 52401) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_measurements() and 0xFFFF) != 24426) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_options() and 0xFFFF) != 17162) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_options() and 0xFFFF) != 3592) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
 }
@@ -1198,7 +1205,7 @@ data class ClientSettings (
     val `connectTimeout`: kotlin.Long? = null
     ,
     /**
-     * How long an answer may take; 5 s by default.
+     * How long a response may take; 5 s by default.
      */
     val `responseTimeout`: kotlin.Long? = null
     ,
@@ -1314,7 +1321,7 @@ data class ErrorDetails (
     val `lock`: kotlin.String?
     ,
     /**
-     * The number of the reason why the lease was lost; 0 if none was.
+     * The numeric reason for the loss of the lease; 0 if no lease was lost.
      */
     val `loss`: kotlin.Int
     ,
@@ -1324,7 +1331,7 @@ data class ErrorDetails (
     val `retryable`: kotlin.Boolean
     ,
     /**
-     * Whether the server may have carried out the command, although its answer never came.
+     * Whether the server may have executed the command, although no response arrived.
      */
     val `ambiguous`: kotlin.Boolean
 
@@ -1378,12 +1385,12 @@ public object FfiConverterTypeErrorDetails: FfiConverterRustBuffer<ErrorDetails>
  */
 data class HolderDetails (
     /**
-     * A text that tells holders apart; no secret.
+     * An ID that differs between holders. It is not a secret.
      */
     val `id`: kotlin.String
     ,
     /**
-     * The label that the holder gave.
+     * The label that the holder set.
      */
     val `label`: kotlin.String
     ,
@@ -1508,11 +1515,11 @@ public object FfiConverterTypeInspected: FfiConverterRustBuffer<Inspected> {
 
 
 /**
- * Something that the engine measures.
+ * A metric that the engine records.
  */
 data class InstrumentDetails (
     /**
-     * Its name, such as `fencelock.wait.duration`.
+     * The instrument's name, such as `fencelock.wait.duration`.
      */
     val `name`: kotlin.String
     ,
@@ -1522,12 +1529,12 @@ data class InstrumentDetails (
     val `kind`: kotlin.String
     ,
     /**
-     * Its unit, as OpenTelemetry writes it.
+     * The unit, in OpenTelemetry's notation.
      */
     val `unit`: kotlin.String
     ,
     /**
-     * One sentence for people.
+     * A human-readable description, one sentence long.
      */
     val `description`: kotlin.String
     ,
@@ -1623,12 +1630,12 @@ data class LockOptions (
     val `label`: kotlin.String = ""
     ,
     /**
-     * Whether the end of a scope waits for the server's answer to its release.
+     * Whether the end of a scope waits for the server to confirm the release.
      */
     val `confirmRelease`: kotlin.Boolean = true
     ,
     /**
-     * The kind of lock under which it is measured; `default` by default.
+     * The group under which the lock is measured; `default` by default.
      */
     val `group`: kotlin.String? = null
 
@@ -1690,7 +1697,7 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
 
 
 /**
- * What was measured of one instrument with the same attributes.
+ * The measurements of one instrument with one set of attributes.
  */
 data class SeriesDetails (
     /**
@@ -1704,7 +1711,7 @@ data class SeriesDetails (
     val `attributes`: Map<kotlin.String, kotlin.String>
     ,
     /**
-     * A counter's growth, a level's height, or a histogram's values.
+     * A counter's increase, a level's current value, or a histogram's samples.
      */
     val `values`: List<kotlin.Double>
 
@@ -1747,17 +1754,17 @@ public object FfiConverterTypeSeriesDetails: FfiConverterRustBuffer<SeriesDetail
 
 
 /**
- * A call has failed.
+ * The error of every exported call.
  */
 sealed class CallFailed: kotlin.Exception() {
 
     /**
-     * The only case.
+     * The only variant, as uniffi needs an enum for an error.
      */
     class Failed(
 
         /**
-         * Why.
+         * The details of the error.
          */
         val `details`: ErrorDetails
         ) : CallFailed() {
@@ -2090,6 +2097,18 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
     }
 
         /**
+         * Closes every client as the end of the process does, within 1.2 s, and stops all callbacks.
+         */ fun `closeAtEnd`()
+        =
+    uniffiRustCall() { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_close_at_end(
+
+        _status)
+}
+
+
+
+        /**
          * Connects to a server. Without a URL, the environment variable `FENCELOCK_URL` names the server.
          * The result is freed with `fencelock_client_free`.
          */
@@ -2132,7 +2151,7 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
     }
 
         /**
-         * The name that a kind of error has in measurements and spans, by its number.
+         * Returns the name that an error code has in measurements and spans.
          */ fun `errorName`(`code`: kotlin.Int): kotlin.String {
             return FfiConverterString.lift(
     uniffiRustCall() { _status ->
@@ -2146,7 +2165,7 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
-         * The error of a call on a lease that was released before.
+         * Returns the error for a call on a lease that has already been released.
          */ fun `releasedBefore`(`lock`: kotlin.String): ErrorDetails {
             return FfiConverterTypeErrorDetails.lift(
     uniffiRustCall() { _status ->
@@ -2160,7 +2179,7 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
-         * Reads an error that a function of the C library gave, and frees it.
+         * Reads an error handle that a function of the C library returned, and frees it.
          */
     @Throws(CallFailed::class) fun `takeError`(`error`: kotlin.Long): ErrorDetails {
             return FfiConverterTypeErrorDetails.lift(
@@ -2175,7 +2194,7 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
-         * Shows the holders of a lock and the number of its waiters, without taking part.
+         * Returns the holders of a lock and the number of its waiters, without joining the queue.
          */
     @Throws(CallFailed::class)
     @Suppress("ASSIGNED_BUT_NEVER_ACCESSED_VARIABLE")
@@ -2195,7 +2214,7 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
     }
 
         /**
-         * Begins or ends to keep measurements for [`take_measurements`].
+         * Starts or stops recording measurements for [`take_measurements`].
          */ fun `keepMeasurements`(`isOn`: kotlin.Boolean)
         =
     uniffiRustCall() { _status ->
@@ -2234,7 +2253,7 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
-         * Takes what was measured in this process since the last take, and every level.
+         * Returns this process's measurements since the last call, and the current value of every level.
          */ fun `takeMeasurements`(): List<SeriesDetails> {
             return FfiConverterSequenceTypeSeriesDetails.lift(
     uniffiRustCall() { _status ->
@@ -2247,7 +2266,8 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
-         * Keeps options for the calls that acquire a lock; free them with `fencelock_options_free`.
+         * Returns an options handle for the calls that acquire a lock; free it with
+         * `fencelock_options_free`.
          */
     @Throws(CallFailed::class) fun `keepOptions`(`options`: LockOptions): kotlin.Long {
             return FfiConverterLong.lift(

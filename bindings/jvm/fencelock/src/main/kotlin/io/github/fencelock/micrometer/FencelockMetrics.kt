@@ -18,8 +18,8 @@ import java.util.concurrent.atomic.AtomicLong
 import java.util.function.DoubleConsumer
 import kotlin.math.roundToLong
 
-/** The registries that get measurements. A second binder for one of them would count everything twice. */
-private val bound = IdentityHashMap<MeterRegistry, Meters>()
+/** The registries that are bound. A second binder for one of them would count everything twice. */
+private val boundRegistries = IdentityHashMap<MeterRegistry, Meters>()
 
 /**
  * The metrics of all clients for Micrometer, at most a second old. It needs `io.micrometer:micrometer-core`. Spring
@@ -33,13 +33,15 @@ public class FencelockMetrics :
     AutoCloseable {
     /** Reports to this registry from now on. It does nothing if a binder reports there already. */
     override fun bindTo(registry: MeterRegistry) {
-        synchronized(bound) { bound.getOrPut(registry) { Meters(registry, this) } }
+        synchronized(boundRegistries) { boundRegistries.getOrPut(registry) { Meters(registry, this) } }
     }
 
-    /** Passes on the last measurements, ends the reports and removes the gauges. */
+    /** Flushes the last measurements, stops reporting and removes the gauges. */
     override fun close() {
-        synchronized(bound) {
-            bound.values.filter { it.binder === this }.forEach { bound.remove(it.registry)?.close() }
+        synchronized(boundRegistries) {
+            boundRegistries.values
+                .filter { it.binder === this }
+                .forEach { boundRegistries.remove(it.registry)?.close() }
         }
     }
 }
@@ -54,7 +56,7 @@ private class Meters(val registry: MeterRegistry, val binder: FencelockMetrics) 
         series.values.forEach(recorder::accept)
     }
 
-    /** Counters and gauges have no unit, which Prometheus would append to their names. */
+    /** Registers the meter of a series. Counters and gauges get no unit, as Prometheus would append it to the name. */
     private fun register(series: Series): DoubleConsumer = with(series.instrument) {
         val tags = series.attributes.map { (name, text) -> Tag.of(name, text) }
         when {
@@ -64,16 +66,16 @@ private class Meters(val registry: MeterRegistry, val binder: FencelockMetrics) 
             }
 
             kind == InstrumentKind.LEVEL -> {
-                val height = AtomicLong()
-                gauges += Gauge.builder(name, height::get).description(description).tags(tags).register(registry)
-                DoubleConsumer { height.set(it.toLong()) }
+                val level = AtomicLong()
+                gauges += Gauge.builder(name, level::get).description(description).tags(tags).register(registry)
+                DoubleConsumer { level.set(it.toLong()) }
             }
 
             unit == "s" -> {
                 val timer = Timer.builder(name).description(description).tags(tags)
-                    .serviceLevelObjectives(*buckets.map { Duration.ofNanos(nanos(it)) }.toTypedArray())
+                    .serviceLevelObjectives(*buckets.map { Duration.ofNanos(secondsToNanos(it)) }.toTypedArray())
                     .register(registry)
-                DoubleConsumer { timer.record(nanos(it), NANOSECONDS) }
+                DoubleConsumer { timer.record(secondsToNanos(it), NANOSECONDS) }
             }
 
             else -> {
@@ -85,7 +87,7 @@ private class Meters(val registry: MeterRegistry, val binder: FencelockMetrics) 
         }
     }
 
-    private fun nanos(seconds: Double) = (seconds * 1e9).roundToLong()
+    private fun secondsToNanos(seconds: Double) = (seconds * 1e9).roundToLong()
 
     override fun close() {
         subscription.close()

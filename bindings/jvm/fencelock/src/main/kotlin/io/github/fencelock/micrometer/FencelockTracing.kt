@@ -8,7 +8,7 @@ import io.micrometer.tracing.Span
 import io.micrometer.tracing.Tracer
 
 /**
- * A span for each acquire of all clients, by Micrometer Tracing, until it is closed. It needs
+ * Records a span for each acquire of all clients with Micrometer Tracing, until it is closed. It needs
  * `io.micrometer:micrometer-tracing`. In Spring Boot, make it a bean from the `Tracer` bean.
  *
  * The span is a child of the current observation's. It is no observation itself, which would add a second timer to

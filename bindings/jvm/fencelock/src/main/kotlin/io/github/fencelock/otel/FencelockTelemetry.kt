@@ -62,7 +62,7 @@ private fun attributes(texts: Map<String, String>): Attributes =
     Attributes.builder().apply { texts.forEach { (name, text) -> put(name, text) } }.build()
 
 private class Metrics(private val meter: Meter) : Subscription {
-    private val heights = ConcurrentHashMap<Pair<Instrument, Attributes>, Long>()
+    private val latestLevels = ConcurrentHashMap<Pair<Instrument, Attributes>, Long>()
     private val recorders = Measurements.instruments.associateWith(::recorder)
     private val levels = Measurements.instruments.filter { it.kind == InstrumentKind.LEVEL }.associateWith {
         meter.upDownCounterBuilder(it.name).setUnit(it.unit).setDescription(it.description).buildObserver()
@@ -74,7 +74,7 @@ private class Metrics(private val meter: Meter) : Subscription {
     private var callback: AutoCloseable? =
         meter.batchCallback(::observe, observers.first(), *observers.drop(1).toTypedArray())
 
-    /** The context is the root, as the span of a thread that flushes is no exemplar of these values. */
+    /** Returns the function that records a value. It uses the root context, so that no span becomes an exemplar. */
     private fun recorder(instrument: Instrument): (Double, Attributes) -> Unit = with(instrument) {
         when (kind) {
             InstrumentKind.COUNTER -> {
@@ -88,7 +88,9 @@ private class Metrics(private val meter: Meter) : Subscription {
                 return { value, attributes -> histogram.record(value, attributes, Context.root()) }
             }
 
-            InstrumentKind.LEVEL -> return { value, attributes -> heights[instrument to attributes] = value.toLong() }
+            InstrumentKind.LEVEL -> return { value, attributes ->
+                latestLevels[instrument to attributes] = value.toLong()
+            }
         }
     }
 
@@ -99,7 +101,7 @@ private class Metrics(private val meter: Meter) : Subscription {
 
     private fun observe() {
         Measurements.flush()
-        heights.forEach { (level, attributes), height -> levels.getValue(level).record(height, attributes) }
+        latestLevels.forEach { (level, attributes), value -> levels.getValue(level).record(value, attributes) }
     }
 
     @Synchronized

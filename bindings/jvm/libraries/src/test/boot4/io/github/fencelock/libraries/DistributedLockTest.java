@@ -11,7 +11,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.integration.support.locks.DistributedLock;
 
-/** What Spring Integration 7 has added: a time for each call. */
+/** Tests the TTL per call, which is new in Spring Integration 7. */
 class DistributedLockTest {
   @Test
   void eachCallHasItsOwnExpiry(@TempDir Path folder) throws Exception {
@@ -19,13 +19,13 @@ class DistributedLockTest {
       var registry = Version.registry("redis://" + redis.address(), Duration.ofMinutes(1));
       DistributedLock lock = registry.obtain("a");
       lock.lock(Duration.ofMinutes(10));
-      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(400L, 600L);
+      assertThat(Long.parseLong(redis.cli("ttl", "shop:a"))).isBetween(400L, 600L);
       assertThat(lock.tryLock(Duration.ZERO, Duration.ofMinutes(20))).isTrue();
-      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1000L, 1200L);
+      assertThat(Long.parseLong(redis.cli("ttl", "shop:a"))).isBetween(1000L, 1200L);
       registry.renewLock("a", Duration.ofMinutes(30));
-      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1600L, 1800L);
+      assertThat(Long.parseLong(redis.cli("ttl", "shop:a"))).isBetween(1600L, 1800L);
       registry.renewLock("a", Duration.ofMinutes(2));
-      assertThat(Long.parseLong(redis.ask("ttl", "shop:a"))).isBetween(1L, 120L);
+      assertThat(Long.parseLong(redis.cli("ttl", "shop:a"))).isBetween(1L, 120L);
     }
   }
 
@@ -37,7 +37,7 @@ class DistributedLockTest {
       assertThat(Version.registry("redis://" + redis.address()).obtain("a").tryLock(30, SECONDS)).isTrue();
       assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(ConcurrentModificationException.class);
       registry.obtain("b").lock(Duration.ofDays(30));
-      assertThat(Long.parseLong(redis.ask("ttl", "shop:b"))).isGreaterThan(Duration.ofDays(29).toSeconds());
+      assertThat(Long.parseLong(redis.cli("ttl", "shop:b"))).isGreaterThan(Duration.ofDays(29).toSeconds());
     }
   }
 }

@@ -15,7 +15,7 @@ record Certificates(Path ca, Path cert, Path key, Path trustStore, Path keyStore
   static final String PASSWORD = "of-the-store";
 
   static Certificates make(Path folder) throws IOException, GeneralSecurityException {
-    String said = Redis.run("sh", "-ec", """
+    String output = Redis.run("sh", "-ec", """
         cd "$0"
         new="openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -x509 -days 2"
         $new -subj /CN=ca -keyout ca.key -out ca.pem
@@ -23,7 +23,7 @@ record Certificates(Path ca, Path cert, Path key, Path trustStore, Path keyStore
             -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:false
         openssl pkcs12 -export -in cert.pem -inkey key.pem -passout "pass:$1" -out keys.p12
         """, folder.toString(), PASSWORD);
-    assertTrue(Files.exists(folder.resolve("keys.p12")), said);
+    assertTrue(Files.exists(folder.resolve("keys.p12")), output);
     KeyStore trust = KeyStore.getInstance("PKCS12");
     trust.load(null, null);
     try (var ca = Files.newInputStream(folder.resolve("ca.pem"));

@@ -65,13 +65,13 @@ import redis.clients.jedis.JedisPool;
 import redis.clients.jedis.JedisSentinelPool;
 import redis.clients.jedis.UnifiedJedis;
 
-/** Each library's clients lead to the right database of real servers, or are refused. */
+/** Tests that each library's clients connect fencelock to the right database of a real server, or are refused. */
 @SuppressWarnings("deprecation") // Both versions of each library have these calls.
 class ConnectTest {
-  private static final String GUARD = "of the&Sentinel";
+  private static final String SENTINEL_PASS = "of the&Sentinel";
   private static final String ESCAPED = URLEncoder.encode(PASSWORD, StandardCharsets.UTF_8).replace("+", "%20");
-  private static final ClientOptions PATIENT =
-      new ClientOptions().connectTimeout(Redis.PATIENCE).responseTimeout(Redis.PATIENCE);
+  private static final ClientOptions LONG_TIMEOUTS =
+      new ClientOptions().connectTimeout(Redis.TIMEOUT).responseTimeout(Redis.TIMEOUT);
 
   @TempDir static Path folder;
   private static Certificates files;
@@ -83,11 +83,11 @@ class ConnectTest {
     plain = new Redis(folder).withUser();
     secure = files.server(folder);
     sentinel = new Redis(folder, "sentinel monitor main " + HOST + " " + plain.port + " 1",
-        "sentinel monitor other " + HOST + " " + secure.port + " 1", "requirepass \"" + GUARD + "\"");
+        "sentinel monitor other " + HOST + " " + secure.port + " 1", "requirepass \"" + SENTINEL_PASS + "\"");
     cluster = new Redis(
         folder, "cluster-enabled yes", "cluster-announce-ip " + HOST, "cluster-port " + Redis.freePort());
-    cluster.withUser().ask("cluster", "addslotsrange", "0", "16383");
-    await().atMost(Redis.PATIENCE).until(() -> cluster.ask("cluster", "info").contains("state:ok"));
+    cluster.withUser().cli("cluster", "addslotsrange", "0", "16383");
+    await().atMost(Redis.TIMEOUT).until(() -> cluster.cli("cluster", "info").contains("state:ok"));
   }
 
   @AfterAll
@@ -96,14 +96,14 @@ class ConnectTest {
   }
 
   private static void reaches(Object redis, Redis server, int database) throws InterruptedException {
-    reaches(redis, PATIENT, server, database, "a");
+    reaches(redis, LONG_TIMEOUTS, server, database, "a");
   }
 
   private static void reaches(Object redis, ClientOptions options, Redis server, int database, String key)
       throws InterruptedException {
     try (Client client = Fencelock.connect(redis, options);
-        Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.PATIENCE)) {
-      assertThat(server.ask("-n", "" + database, "get", key)).startsWith("fl1-");
+        Lease lease = client.lock("a").ttl(Duration.ofMinutes(5)).acquire(Redis.TIMEOUT)) {
+      assertThat(server.cli("-n", "" + database, "get", key)).startsWith("fl1-");
       lease.check();
     }
   }
@@ -114,7 +114,7 @@ class ConnectTest {
   }
 
   private static ClientOptions withPems() throws Exception {
-    return PATIENT.tlsCa(Files.readString(files.ca()))
+    return LONG_TIMEOUTS.tlsCa(Files.readString(files.ca()))
         .tlsCert(Files.readString(files.cert()), Files.readString(files.key()));
   }
 
@@ -123,11 +123,11 @@ class ConnectTest {
   }
 
   @Test
-  void lettuce() throws Exception {
+  void readsSettingsFromLettuce() throws Exception {
     RedisURI uri = uri(RedisURI.Builder.redis(HOST, plain.port), 3);
     reaches(uri, plain, 3);
     reaches(uri(RedisURI.Builder.socket(plain.socket.toString()), 4), plain, 4);
-    reaches(uri(RedisURI.Builder.sentinel(HOST, sentinel.port, "main", GUARD), 5), plain, 5);
+    reaches(uri(RedisURI.Builder.sentinel(HOST, sentinel.port, "main", SENTINEL_PASS), 5), plain, 5);
     reaches(RedisURI.create("redis://app:" + ESCAPED + "@" + plain.address() + "/6"), plain, 6);
     try (RedisClient one = RedisClient.create(uri);
         RedisClient none = RedisClient.create();
@@ -143,7 +143,7 @@ class ConnectTest {
   }
 
   @Test
-  void lettuceWithTls() throws Exception {
+  void readsTlsSettingsFromLettuce() throws Exception {
     RedisURI uri = RedisURI.Builder.redis(HOST, secure.port).withSsl(true).build();
     reaches(uri, withPems(), secure, 0, "a");
     SslOptions.Builder ssl = SslOptions.builder()
@@ -159,7 +159,7 @@ class ConnectTest {
     }
     uri.setVerifyPeer(false);
     isRefused(uri, "dangerAcceptInvalidCerts");
-    ClientOptions careless = PATIENT.dangerAcceptInvalidCerts();
+    ClientOptions careless = LONG_TIMEOUTS.dangerAcceptInvalidCerts();
     reaches(uri, careless.tlsCert(Files.readString(files.cert()), Files.readString(files.key())), secure, 0, "a");
   }
 
@@ -168,9 +168,9 @@ class ConnectTest {
   }
 
   @Test
-  void jedis() throws Exception {
+  void readsSettingsFromJedis() throws Exception {
     HostAndPort address = new HostAndPort(HOST, plain.port);
-    JedisClientConfig guard = DefaultJedisClientConfig.builder().password(GUARD).timeoutMillis(60_000).build();
+    JedisClientConfig guard = DefaultJedisClientConfig.builder().password(SENTINEL_PASS).timeoutMillis(60_000).build();
     Set<HostAndPort> sentinels = Set.of(new HostAndPort(HOST, sentinel.port));
     try (JedisPool pool = new JedisPool(address, jedis(3).build());
         JedisPool byUrl = new JedisPool(URI.create("redis://app:" + ESCAPED + "@" + plain.address() + "/7"));
@@ -181,9 +181,9 @@ class ConnectTest {
       reaches(pool, plain, 3);
       reaches(byUrl, plain, 7);
       pooled.set("probe", "1");
-      assertThat(plain.ask("-n", "4", "get", "shop:probe")).isEqualTo("1");
-      reaches(pooled, PATIENT, plain, 4, "shop:a");
-      reaches(pooled, PATIENT.prefix("given:"), plain, 4, "given:a");
+      assertThat(plain.cli("-n", "4", "get", "shop:probe")).isEqualTo("1");
+      reaches(pooled, LONG_TIMEOUTS, plain, 4, "shop:a");
+      reaches(pooled, LONG_TIMEOUTS.prefix("given:"), plain, 4, "given:a");
       reaches(watchedPool, plain, 5);
       reaches(watched, plain, 6);
       reaches(many, cluster, 0);
@@ -191,7 +191,7 @@ class ConnectTest {
   }
 
   @Test
-  void jedisThatCannotBeRead() throws Exception {
+  void refusesJedisSettingsThatCannotBeRead() throws Exception {
     HostAndPort address = new HostAndPort(HOST, plain.port);
     JedisClientConfig asking = jedis(0).credentialsProvider(() -> new DefaultRedisCredentials(USER, PASSWORD)).build();
     try (Jedis one = new Jedis(address);
@@ -206,7 +206,7 @@ class ConnectTest {
   }
 
   @Test
-  void jedisWithTls() throws Exception {
+  void readsTlsSettingsFromJedis() throws Exception {
     HostAndPort address = new HostAndPort(HOST, secure.port);
     char[] password = Certificates.PASSWORD.toCharArray();
     var ssl = redis.clients.jedis.SslOptions.builder()
@@ -259,7 +259,7 @@ class ConnectTest {
   }
 
   @Test
-  void redisson() throws Exception {
+  void readsSettingsFromRedisson() throws Exception {
     Config single =
         redisson(config -> config.useSingleServer().setAddress("redis://" + plain.address()).setDatabase(3));
     RedissonClient client = Redisson.create(single);
@@ -272,7 +272,7 @@ class ConnectTest {
     reaches(redisson(config -> config.useSingleServer().setAddress("redis+uds://" + plain.socket).setDatabase(4)),
         plain, 4);
     reaches(redisson(config -> config.useSentinelServers().addSentinelAddress("redis://" + sentinel.address())
-        .setMasterName("main").setSentinelPassword(GUARD).setDatabase(5)), plain, 5);
+        .setMasterName("main").setSentinelPassword(SENTINEL_PASS).setDatabase(5)), plain, 5);
     reaches(redisson(config -> config.useMasterSlaveServers().setMasterAddress("redis://" + plain.address())),
         plain, 0);
     reaches(redisson(config -> config.useClusterServers().addNodeAddress("redis://" + cluster.address())), cluster, 0);
@@ -283,7 +283,7 @@ class ConnectTest {
         "primary");
     Version.mapNames(single);
     isRefused(single, "option prefix");
-    reaches(single, PATIENT.prefix("shop:"), plain, 3, "shop:a");
+    reaches(single, LONG_TIMEOUTS.prefix("shop:"), plain, 3, "shop:a");
   }
 
   @Test
@@ -308,7 +308,7 @@ class ConnectTest {
   }
 
   @Test
-  void redissonWithTls() throws Exception {
+  void readsTlsSettingsFromRedisson() throws Exception {
     Config config = new Config();
     config.useSingleServer().setAddress("rediss://" + secure.address())
         .setSslTruststore(files.trustStore().toUri().toURL()).setSslTruststorePassword(Certificates.PASSWORD)
@@ -330,10 +330,10 @@ class ConnectTest {
   }
 
   @Test
-  void springData() throws Exception {
+  void readsSettingsFromSpringData() throws Exception {
     var one = loggedIn(new RedisStandaloneConfiguration(HOST, plain.port), 3);
     var watched = loggedIn(new RedisSentinelConfiguration("main", Set.of(sentinel.address())), 5);
-    watched.setSentinelPassword(GUARD);
+    watched.setSentinelPassword(SENTINEL_PASS);
     var many = loggedIn(new RedisClusterConfiguration(List.of(cluster.address())), 0);
     reaches(new LettuceConnectionFactory(one), plain, 3);
     reaches(new JedisConnectionFactory(one), plain, 3);

@@ -12,12 +12,12 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 
-/** A private server on a free port. Its Unix socket lets tests see its keys, whatever the port wants. */
+/** A private server on a free port. Tests read its keys through a Unix socket, even if the port requires TLS. */
 final class Redis implements AutoCloseable {
   static final String HOST = "127.0.0.1";
   static final String USER = "app";
   static final String PASSWORD = "p@ss:/?#%+&= ä";
-  static final Duration PATIENCE = Duration.ofMinutes(2);
+  static final Duration TIMEOUT = Duration.ofMinutes(2);
 
   final int port = freePort();
   final Path socket;
@@ -35,15 +35,15 @@ final class Redis implements AutoCloseable {
       command.add("--sentinel");
     }
     process = new ProcessBuilder(command).redirectOutput(folder.resolve("log").toFile()).start();
-    await().atMost(PATIENCE).until(() -> ask("ping").matches("(?s)PONG|NOAUTH.*"));
+    await().atMost(TIMEOUT).until(() -> cli("ping").matches("(?s)PONG|NOAUTH.*"));
   }
 
-  /** Adds the user of the tests, and lets nobody else use keys without a password. */
+  /** Adds the tests' user, and restricts the default user to reading keys. */
   Redis withUser() {
     run("sh", "-c", "printf '>p@ss:/?#%%+&= \\303\\244' | redis-cli -s \"$0\" -x acl setuser app on '~*' '&*' +@all",
         "" + socket);
-    ask("acl", "setuser", "default", "resetkeys");
-    ask("acl", "setuser", "default", "%R~*");
+    cli("acl", "setuser", "default", "resetkeys");
+    cli("acl", "setuser", "default", "%R~*");
     return this;
   }
 
@@ -51,7 +51,7 @@ final class Redis implements AutoCloseable {
     return HOST + ":" + port;
   }
 
-  String ask(String... words) {
+  String cli(String... words) {
     List<String> command = new ArrayList<>(List.of("redis-cli", "-s", socket.toString()));
     command.addAll(List.of(words));
     return run(command.toArray(String[]::new));

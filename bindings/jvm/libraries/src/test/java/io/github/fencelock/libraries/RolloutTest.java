@@ -42,7 +42,7 @@ import org.springframework.integration.redis.util.RedisLockRegistry;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.scheduling.concurrent.SimpleAsyncTaskScheduler;
 
-/** The drop-ins beside the libraries that they replace, on one server. */
+/** Tests the drop-ins together with the libraries that they replace, on one server. */
 @Timeout(300)
 class RolloutTest {
   private Redis redis;
@@ -62,7 +62,7 @@ class RolloutTest {
   }
 
   private long secondsOf(String key) {
-    return Long.parseLong(redis.ask("ttl", key));
+    return Long.parseLong(redis.cli("ttl", key));
   }
 
   private static void excludes(Lock first, Lock second) {
@@ -85,7 +85,7 @@ class RolloutTest {
   }
 
   @Test
-  void aRegistryThrowsWhatSpringsDoes() throws Exception {
+  void aRegistryThrowsTheSameExceptionsAsSpring() throws Exception {
     var registry = Version.registry(factory, Duration.ofMinutes(5));
     assertThatThrownBy(() -> registry.obtain(17)).isInstanceOf(IllegalArgumentException.class);
     assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(IllegalStateException.class);
@@ -93,7 +93,7 @@ class RolloutTest {
     long fence = registry.executeLocked("a", () -> registry.getFence("a"));
     registry.obtain("a").lock();
     assertThat(registry.getFence("a")).isGreaterThan(fence);
-    redis.ask("del", "shop:a");
+    redis.cli("del", "shop:a");
     assertThatThrownBy(registry.obtain("a")::unlock).isInstanceOf(ConcurrentModificationException.class);
     redis.close();
     assertThatThrownBy(registry.obtain("a")::tryLock).isInstanceOf(CannotAcquireLockException.class);
@@ -104,7 +104,7 @@ class RolloutTest {
     var registry = Version.registry(factory, Duration.ofMinutes(5));
     Lock lock = registry.obtain("a");
     lock.lock();
-    redis.ask("del", "shop:a");
+    redis.cli("del", "shop:a");
     assertThat(CompletableFuture.supplyAsync(registry.obtain("a")::tryLock).join())
         .as("[broken promise] a second thread has entered").isFalse();
     assertThatThrownBy(lock::unlock).isInstanceOf(ConcurrentModificationException.class);
@@ -116,9 +116,9 @@ class RolloutTest {
     for (var registry : List.of(Version.registry(factory), Version.registry(factory, Duration.ofMinutes(5)))) {
       Lock lock = registry.obtain("a");
       lock.lock();
-      redis.ask("set", "shop:a", "another");
+      redis.cli("set", "shop:a", "another");
       assertThatThrownBy(lock::tryLock).isInstanceOf(CannotAcquireLockException.class);
-      redis.ask("del", "shop:a");
+      redis.cli("del", "shop:a");
       excludes(lock, Version.registry(factory).obtain("a"));
       assertThatThrownBy(lock::unlock).isInstanceOf(ConcurrentModificationException.class);
       assertThatThrownBy(lock::unlock).isInstanceOf(IllegalStateException.class);
@@ -131,7 +131,7 @@ class RolloutTest {
     for (long leaseTime : new long[] {0, 10}) {
       lock.lock(leaseTime, MINUTES);
       assertThat(lock.isHeldByCurrentThread()).isTrue();
-      redis.ask("del", "a");
+      redis.cli("del", "a");
       assertThat(lock.isHeldByCurrentThread()).isFalse();
     }
     lock.lock();
@@ -140,7 +140,7 @@ class RolloutTest {
   }
 
   @Test
-  void aLeaseTimeMayBeLongAndIsSetAnewAsInRedisson() {
+  void aLeaseTimeMayBeLongAndIsResetAsInRedisson() {
     ThreadLock lock = Fencelock.shared(factory).lock("a").reentrant();
     lock.lock(30, DAYS);
     assertThat(secondsOf("a")).isGreaterThan(DAYS.toSeconds(29));
@@ -157,7 +157,7 @@ class RolloutTest {
   void anyThreadRenewsALockThatExpires() {
     var registry = Version.registry(factory, Duration.ofMinutes(5));
     registry.obtain("a").lock();
-    redis.ask("expire", "shop:a", "100");
+    redis.cli("expire", "shop:a", "100");
     CompletableFuture.runAsync(() -> registry.renewLock("a")).join();
     assertThat(secondsOf("shop:a")).isGreaterThan(100);
   }
@@ -168,7 +168,7 @@ class RolloutTest {
     renewing.setRenewalTaskScheduler(new SimpleAsyncTaskScheduler());
     renewing.obtain("renewed").lock();
     Version.registry(factory, Duration.ofSeconds(5)).obtain("expiring").lock();
-    await().atMost(Redis.PATIENCE).until(() -> secondsOf("shop:expiring") == -2);
+    await().atMost(Redis.TIMEOUT).until(() -> secondsOf("shop:expiring") == -2);
     renewing.obtain("renewed").unlock();
   }
 
@@ -197,9 +197,9 @@ class RolloutTest {
       old.start();
       assertThat(new RedisLockRegistry(factory, "shop").obtain("role").tryLock()).isFalse();
       ours.stop();
-      await().atMost(Redis.PATIENCE).until(() -> old.getContext().isLeader());
+      await().atMost(Redis.TIMEOUT).until(() -> old.getContext().isLeader());
       old.stop();
-      redis.ask("del", "shop:role");
+      redis.cli("del", "shop:role");
     }
   }
 
@@ -243,12 +243,18 @@ class RolloutTest {
 
   @Test
   void aJobExtendsAndEndsWhileItsClientCloses() throws Exception {
+    extendsAndEndsWhileClosing(null);
+    redis.cli("flushall");
+    extendsAndEndsWhileClosing(Duration.ofHours(1));
+  }
+
+  private void extendsAndEndsWhileClosing(Duration ttl) throws Exception {
     Client client = Fencelock.connect(factory);
-    var ours = new FencelockLockProvider(client, Duration.ofHours(1));
+    var ours = new FencelockLockProvider(client, ttl);
     SimpleLock running = ours.lock(job("a", Duration.ZERO)).orElseThrow();
     ours.close();
     CompletableFuture<Void> closed = CompletableFuture.runAsync(() -> client.close(Duration.ofMinutes(2)));
-    await().atMost(Redis.PATIENCE).untilAsserted(() ->
+    await().atMost(Redis.TIMEOUT).untilAsserted(() ->
         assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
     running.extend(Duration.ofHours(2), Duration.ofMinutes(3)).orElseThrow().unlock();
     closed.join();
@@ -265,24 +271,29 @@ class RolloutTest {
 
   @Test
   void aJobRunsIfItsBareNameIsNotALockOrIsForbidden() {
-    redis.ask("set", "text", "data");
-    redis.ask("hset", "hash", "field", "data");
-    redis.ask("acl", "setuser", "jobs", "on", ">word", "~*job-lock:*", "&*", "+@all");
+    redis.cli("set", "text", "data");
+    redis.cli("hset", "hash", "field", "data");
+    redis.cli("acl", "setuser", "jobs", "on", ">word", "~*job-lock:*", "&*", "+@all");
     for (String name : List.of("text", "hash")) {
       excludes(new FencelockLockProvider(factory), new RedisLockProvider(factory), name);
     }
     excludes(new FencelockLockProvider("redis://jobs:word@" + redis.address()), new RedisLockProvider(factory), "a");
-    assertThat(List.of(redis.ask("get", "text"), redis.ask("hget", "hash", "field"))).containsOnly("data");
+    assertThat(List.of(redis.cli("get", "text"), redis.cli("hget", "hash", "field"))).containsOnly("data");
   }
 
   @Test
-  void aRunningJobOutlastsAnOutageOfMoreThanTenSeconds() {
-    try (var ours = new FencelockLockProvider(factory)) {
-      SimpleLock running = ours.lock(job("a", Duration.ZERO)).orElseThrow();
-      redis.ask("client", "pause", "15000", "all");
-      assertThat(new RedisLockProvider(factory).lock(job("a", Duration.ZERO))).isEmpty();
-      assertThat(running.extend(Duration.ofMinutes(30), Duration.ZERO)).isPresent();
+  void aJobKeepsItsLockWithoutItsHostAsLongAsWithShedLocksProvider() throws Exception {
+    try (Client client = Fencelock.connect(factory)) {
+      for (LockProvider provider : List.of(new RedisLockProvider(factory), new FencelockLockProvider(client))) {
+        redis.cli("flushall");
+        SimpleLock running = provider.lock(job("a", Duration.ZERO)).orElseThrow();
+        assertThat(secondsOf("job-lock:default:a")).as("[broken promise] lockAtMostFor").isBetween(1700L, 1800L);
+        running = running.extend(Duration.ofDays(3), Duration.ZERO).orElseThrow();
+        assertThat(secondsOf("job-lock:default:a")).isGreaterThan(DAYS.toSeconds(2));
+        running.extend(Duration.ofMinutes(10), Duration.ZERO).orElseThrow();
+      }
     }
+    assertThat(List.of(secondsOf("job-lock:default:a"), secondsOf("a"))).allMatch(left -> left > 500 && left <= 600);
   }
 
   @Test

@@ -79,9 +79,10 @@ class StarterTest {
       context.getBean(LockRegistry.class).obtain("a").lock();
       var job = new LockConfiguration(Instant.now(), "report", Duration.ofMinutes(5), Duration.ZERO);
       assertThat(context.getBean(LockProvider.class).lock(job)).isPresent();
-      assertThat(redis.ask("-n", "2", "exists", "eu:shop:a", "eu:job-lock:default:report")).isEqualTo("2");
+      assertThat(redis.cli("-n", "2", "exists", "eu:shop:a", "eu:job-lock:default:report")).isEqualTo("2");
+      assertThat(Long.parseLong(redis.cli("-n", "2", "ttl", "eu:job-lock:default:report"))).isBetween(200L, 300L);
       MeterRegistry meters = context.getBean(MeterRegistry.class);
-      await().atMost(Redis.PATIENCE).until(() -> meters.find("fencelock.acquires").counter() != null);
+      await().atMost(Redis.TIMEOUT).until(() -> meters.find("fencelock.acquires").counter() != null);
       assertThat(Version.health(context)).isEqualTo("UP");
       redis.close();
       assertThat(Version.health(context)).isEqualTo("DOWN");
@@ -95,7 +96,7 @@ class StarterTest {
     service.withInitializer(context -> context.getEnvironment().getPropertySources().addLast(variables))
         .run(context -> {
           context.getBean(LockRegistry.class).obtain("a").lock();
-          assertThat(redis.ask("-n", "7", "exists", "locks:a")).isEqualTo("1");
+          assertThat(redis.cli("-n", "7", "exists", "locks:a")).isEqualTo("1");
         });
   }
 
@@ -154,7 +155,7 @@ class StarterTest {
   @Test
   void withoutRedisTheLoginOfTheDataSourceIsUsed() throws Exception {
     try (ServerSocket database = new ServerSocket(0, 5, InetAddress.getByName(Redis.HOST))) {
-      database.setSoTimeout((int) Redis.PATIENCE.toMillis());
+      database.setSoTimeout((int) Redis.TIMEOUT.toMillis());
       String url = "jdbc:postgresql://" + Redis.HOST + ":" + database.getLocalPort() + "/shop";
       var settings = alone.withPropertyValues("spring.datasource.url=" + url, "spring.datasource.username=a+b",
           "spring.datasource.password=" + Redis.PASSWORD, "fencelock.lazy=false",
@@ -232,13 +233,13 @@ class StarterTest {
   }
 
   @Test
-  void otherWorkGetsTheGrace() {
+  void otherWorkGetsTheGracePeriod() {
     alone.withPropertyValues("fencelock.url=memory:", "fencelock.shutdown-grace=5m").run(context -> {
       Client client = context.getBean(Client.class);
       Lease lease = client.lock("a").acquire();
       Thread stopping = new Thread(context::close);
       stopping.start();
-      await().atMost(Redis.PATIENCE).untilAsserted(() ->
+      await().atMost(Redis.TIMEOUT).untilAsserted(() ->
           assertThatThrownBy(() -> client.lock("a").tryAcquire()).isInstanceOf(ClosedException.class));
       lease.close();
       stopping.join();

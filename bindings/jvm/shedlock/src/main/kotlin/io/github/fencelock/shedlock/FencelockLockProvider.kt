@@ -8,8 +8,8 @@ import io.github.fencelock.Fencelock
 import io.github.fencelock.FencelockException
 import io.github.fencelock.InternalFencelockApi
 import io.github.fencelock.Lease
+import io.github.fencelock.Lock
 import io.github.fencelock.LockLostException
-import io.github.fencelock.NotHeldException
 import io.github.fencelock.UnsupportedException
 import net.javacrumbs.shedlock.core.AbstractSimpleLock
 import net.javacrumbs.shedlock.core.ClockProvider
@@ -21,28 +21,26 @@ import java.nio.CharBuffer
 import java.time.Duration
 import java.time.Instant
 import java.util.Optional
+import java.util.concurrent.ConcurrentHashMap
 import java.util.concurrent.ScheduledThreadPoolExecutor
 import java.util.concurrent.TimeUnit.MILLISECONDS
 import java.util.concurrent.TimeUnit.NANOSECONDS
 import java.util.concurrent.TimeUnit.SECONDS
 
-/** The longest time that a dead host blocks a job, however long `lockAtMostFor` is. */
-private val USUAL_TTL: Duration = Duration.ofMinutes(1)
-
 /** The shortest TTL that fencelock accepts. */
-private val SHORTEST_TTL: Duration = Duration.ofMillis(50)
+private val MIN_TTL: Duration = Duration.ofMillis(50)
 
 /** The longest TTL of a lease that is renewed. */
-private val LONGEST_RENEWED_TTL: Duration = Duration.ofHours(1)
+private val MAX_RENEWED_TTL: Duration = Duration.ofHours(1)
 
 /** The longest group that fencelock accepts, in bytes. */
-private const val LONGEST_GROUP = 64
+private const val MAX_GROUP_BYTES = 64
 
-/** The start of each key by default, as with ShedLock's providers for Redis. */
-private const val USUAL_PREFIX = "job-lock:default:"
+/** The default key prefix, as in ShedLock's providers for Redis. */
+private const val DEFAULT_PREFIX = "job-lock:default:"
 
-/** The group in which all but the job's own lock are measured. */
-private const val SIDE_GROUP = "lockAtLeastFor"
+/** The metrics group of every lock except the job's own. */
+private const val AUX_GROUP = "lockAtLeastFor"
 
 /**
  * Runs each of ShedLock's jobs on one host, with fencelock's locks:
@@ -54,8 +52,10 @@ private const val SIDE_GROUP = "lockAtLeastFor"
  * }
  * ```
  *
- * `lockAtMostFor` and `lockAtLeastFor` work as with every provider, with one difference. If a host dies, stands still
- * or is cut off from the server, another host may run the job after the `ttl`, and not only after `lockAtMostFor`.
+ * `lockAtMostFor` and `lockAtLeastFor` work as with every provider: a host that dies, hangs or is cut off from the
+ * server keeps its job until `lockAtMostFor`. With a `ttl`, the lock is renewed instead, and another host may run
+ * the job after that time. ZooKeeper, and a `lockAtMostFor` above 24 h outside Redis, allow only a renewed lock.
+ * Without a `ttl`, the provider then warns once for each job.
  *
  * Two locks keep `lockAtLeastFor`: the job's own lock, `job-lock:default:<name>`, which ShedLock's provider for Redis
  * checks, and a guard, `job-lock:default:<name>:lockAtLeastFor`, which also outlasts a crash. More than 24 h needs
@@ -69,23 +69,24 @@ private const val SIDE_GROUP = "lockAtLeastFor"
 @OptIn(InternalFencelockApi::class)
 public class FencelockLockProvider private constructor(
     private val prefix: String,
-    private val ttl: Duration,
+    private val ttl: Duration?,
     private val client: Client,
 ) : ExtensibleLockProvider,
     AutoCloseable {
     /**
      * Makes a provider with the default keys.
      *
-     * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default 1 min.
+     * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default: the job's
+     * `lockAtMostFor`.
      */
     @JvmOverloads
-    public constructor(client: Client, ttl: Duration = USUAL_TTL) : this(USUAL_PREFIX, ttl, client)
+    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client)
 
     /**
      * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
      * default. Hosts with either provider exclude each other.
      *
-     * @param redis What [Fencelock.shared] takes, such as a `RedisConnectionFactory`, a `JedisPool` or a [Client].
+     * @param redis Anything that [Fencelock.shared] accepts: a `RedisConnectionFactory`, a `JedisPool`, a [Client], …
      * @param ttl As in the other constructor.
      */
     @JvmOverloads
@@ -93,14 +94,14 @@ public class FencelockLockProvider private constructor(
         redis: Any,
         environment: String = "default",
         keyPrefix: String = "job-lock",
-        ttl: Duration = USUAL_TTL,
+        ttl: Duration? = null,
     ) : this("$keyPrefix:$environment:", ttl, Fencelock.shared(redis))
 
     init {
-        require(ttl in SHORTEST_TTL..LONGEST_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
+        require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
     }
 
-    /** Ends jobs' leases at `lockAtMostUntil`. It is never shut down, as jobs may outlast the provider's bean. */
+    /** Releases jobs' locks at `lockAtMostUntil`. It is never shut down, as jobs may outlast the provider's bean. */
     private val timer = ScheduledThreadPoolExecutor(1) { work ->
         Thread(work, "fencelock-shedlock").apply { isDaemon = true }
     }.apply {
@@ -109,77 +110,109 @@ public class FencelockLockProvider private constructor(
         allowCoreThreadTimeOut(true)
     }
 
-    private val log = System.getLogger("io.github.fencelock")
+    /** The jobs that have already caused the warning about a renewed lock. */
+    private val warnedJobs = ConcurrentHashMap.newKeySet<String>()
 
-    override fun lock(configuration: LockConfiguration): Optional<SimpleLock> {
-        val leases = ArrayList<Lease>(2)
-        var held: Held? = null
-        try {
-            if (take(configuration, leases)) held = Held(configuration, leases, configuration.lockAtLeastUntil)
-        } catch (_: InterruptedException) {
-            // The service is being stopped, so another host runs the job.
-            Thread.currentThread().interrupt()
-        } finally {
-            if (held == null) release(leases)
-        }
-        return Optional.ofNullable(held)
+    override fun lock(configuration: LockConfiguration): Optional<SimpleLock> = try {
+        Optional.ofNullable(if (ttl == null) acquireFixed(configuration) else acquire(configuration, ttl))
+    } catch (_: InterruptedException) {
+        // The service is being stopped, so another host runs the job.
+        Thread.currentThread().interrupt()
+        Optional.empty()
     }
 
-    /** Adds the job's locks to `leases`, and sets their guards. Returns whether this host may run the job. */
-    private fun take(configuration: LockConfiguration, leases: MutableList<Lease>): Boolean {
+    private fun acquireFixed(configuration: LockConfiguration): JobLock? {
         val name = configuration.name
-        val ttl = minOf(ttl, maxOf(SHORTEST_TTL, configuration.lockAtMostFor))
-        leases += client.lock(prefix + name).group(groupOf(name)).ttl(ttl).tryAcquireBlocking().orElse(null)
-            ?: return false
-        if (prefix == USUAL_PREFIX && !takeBareName(name, ttl, leases)) return false
-        // No guard is set before all are known to be free: it would delay a job that did not run.
-        return leases.none(::isGuarded) && leases.all { guard(it, configuration.lockAtLeastUntil) }
+        if (client.lock(name).canExpire()) {
+            try {
+                return acquire(configuration, ttl = null)
+            } catch (_: UnsupportedException) {
+                // Fall back to a renewed lock below. That throws again if the server can't keep lockAtLeastFor either.
+            }
+        }
+        if (warnedJobs.add(name)) {
+            val line = "the server can't keep the lock of the job $name for its lockAtMostFor, so another host may " +
+                "run the job earlier if this one is cut off; give the provider a ttl to accept that, or use Redis"
+            log.log(System.Logger.Level.WARNING, line)
+        }
+        return acquire(configuration, MAX_RENEWED_TTL)
+    }
+
+    /** Acquires a job's locks; null if this host may not run the job. Without a `ttl`, they have a fixed expiry. */
+    private fun acquire(configuration: LockConfiguration, ttl: Duration?): JobLock? {
+        val name = configuration.name
+        val renewedTtl = minOf(ttl ?: MAX_RENEWED_TTL, maxOf(MIN_TTL, configuration.lockAtMostFor))
+        fun describe(key: String, group: String): Lock = client.lock(key).group(group).run {
+            if (ttl == null) expireAfter(timeUntil(configuration.lockAtMostUntil)) else ttl(renewedTtl)
+        }
+        val leases = ArrayList<Lease>(2)
+        var running: Lease? = null
+        var held: JobLock? = null
+        try {
+            leases += describe(prefix + name, groupOf(name)).tryAcquireBlocking().orElse(null) ?: return null
+            if (prefix == DEFAULT_PREFIX && !acquireBareName(describe(name, AUX_GROUP), leases)) return null
+            // Check all lockAtLeastFor guard locks before taking any. A guard taken before this host gives up
+            // would block the job, although the job never ran.
+            if (leases.any { isGuarded(it.name) }) return null
+            if (ttl == null) running = markRunning(name, renewedTtl)
+            if (!leases.all { acquireGuard(it.name, configuration.lockAtLeastUntil) }) return null
+            val keys = leases.map(if (ttl == null) ::FixedKey else ::RenewedKey)
+            held = JobLock(configuration, JobRun(keys, running), configuration.lockAtLeastUntil)
+            return held
+        } catch (_: LockLostException) {
+            // The job's lockAtMostFor has passed already.
+            return null
+        } finally {
+            if (held == null) (leases.asReversed() + listOfNotNull(running)).forEach { loggingFailure(it::close) }
+        }
     }
 
     /**
-     * Excludes hosts of earlier versions, and returns false if one has the job. The service may use this key for data
-     * of its own, or have no right to it. No such host can lock it then, so the job runs without it.
+     * Acquires the lock under the job's bare name, which earlier versions used. Returns false if such a host has the
+     * job. If the key holds the service's own data or is forbidden, no host can lock it, so the job runs without it.
      */
-    private fun takeBareName(name: String, ttl: Duration, leases: MutableList<Lease>): Boolean = try {
-        val lease = client.lock(name).group(SIDE_GROUP).ttl(ttl).tryAcquireBlocking().orElse(null)
-        lease?.let(leases::add) ?: client.inspectBlocking(name).holders.any { it.isForeign && it.remaining.isEmpty }
+    private fun acquireBareName(lock: Lock, leases: MutableList<Lease>): Boolean = try {
+        lock.tryAcquireBlocking().orElse(null)?.let(leases::add)
+            ?: client.inspectBlocking(lock.name).holders.any { it.isForeign && it.remaining.isEmpty }
     } catch (_: BackendException) {
         true
     } catch (_: DeniedException) {
         true
     }
 
-    private fun guardOf(lease: Lease) = "${lease.name}:lockAtLeastFor"
+    /**
+     * Acquires a shared lease that excludes no host, and keeps the client open until the job has unlocked. A graceful
+     * close waits for the client's leases, but not for locks with a fixed expiry.
+     */
+    private fun markRunning(name: String, ttl: Duration): Lease? =
+        client.lock("$prefix$name:running").group(AUX_GROUP).shared(true).ttl(ttl).tryAcquireBlocking().orElse(null)
 
-    private fun isGuarded(lease: Lease) = client.inspectBlocking(guardOf(lease)).holders.isNotEmpty()
+    private fun guardKeyOf(key: String) = "$key:lockAtLeastFor"
 
-    /** Keeps all hosts from the job until this time, even after a crash. Returns false if the guard is taken. */
-    private fun guard(lease: Lease, until: Instant): Boolean {
-        val least = untilNow(until)
+    private fun isGuarded(key: String) = client.inspectBlocking(guardKeyOf(key)).holders.isNotEmpty()
+
+    /** Sets the guard lock that blocks the job until this time, even after a crash. Returns false if it is taken. */
+    private fun acquireGuard(key: String, until: Instant): Boolean {
+        val least = timeUntil(until)
         if (least <= Duration.ZERO) return true
-        val guard = client.lock(guardOf(lease)).group(SIDE_GROUP).expireAfter(least)
+        val guard = client.lock(guardKeyOf(key)).group(AUX_GROUP).expireAfter(least)
         return guard.tryAcquireBlocking().map(Lease::abandon).isPresent
     }
 
-    /** Returns the whole characters of a job's name that fit into a group. */
+    /** Returns the job's name, truncated at a character boundary to the longest valid group. */
     private fun groupOf(name: String): String {
         val characters = CharBuffer.wrap(name)
-        Charsets.UTF_8.newEncoder().encode(characters, ByteBuffer.allocate(LONGEST_GROUP), true)
+        Charsets.UTF_8.newEncoder().encode(characters, ByteBuffer.allocate(MAX_GROUP_BYTES), true)
         return name.take(characters.position())
     }
 
-    /** The time from now, by ShedLock's clock, which tests can set. */
-    private fun untilNow(time: Instant): Duration = Duration.between(ClockProvider.now(), time)
+    /** Returns the duration from now until `time`, by ShedLock's clock, which tests can set. */
+    private fun timeUntil(time: Instant): Duration = Duration.between(ClockProvider.now(), time)
 
     /** Does nothing. Running jobs can still extend and unlock, and the server keeps `lockAtLeastFor`. */
     override fun close() {}
 
-    /** Returns when the leases are released, also if another thread has begun to release them. */
-    private fun release(leases: List<Lease>) = synchronized(leases) {
-        leases.asReversed().forEach { logging(it::close) }
-    }
-
-    private fun logging(end: () -> Unit) {
+    private fun loggingFailure(end: () -> Unit) {
         try {
             end()
         } catch (lost: LockLostException) {
@@ -189,72 +222,77 @@ public class FencelockLockProvider private constructor(
         }
     }
 
-    /** A running job. Its guards end at `guardedUntil`. */
-    private inner class Held(
+    /** The locks of one run of a job, through all its extensions. `running` is the lease of [markRunning]. */
+    private inner class JobRun(val keys: List<JobKey>, private val running: Lease?) {
+        /** Releases the job's locks by [endKey]. A caller also waits for another thread that is releasing them. */
+        @Synchronized
+        fun end(endKey: (JobKey) -> Unit = JobKey::release) {
+            keys.asReversed().forEach { loggingFailure { endKey(it) } }
+            try {
+                running?.close()
+            } catch (_: FencelockException) {
+                // The error is harmless, as this lease excludes no host.
+            }
+        }
+    }
+
+    /** ShedLock's handle for a running job. `guardedUntil` is when its guard locks expire. */
+    private inner class JobLock(
         configuration: LockConfiguration,
-        private val leases: List<Lease>,
+        private val run: JobRun,
         private val guardedUntil: Instant,
     ) : AbstractSimpleLock(configuration) {
-        private val latest =
-            timer.schedule({ release(leases) }, untilNow(configuration.lockAtMostUntil).toMillis(), MILLISECONDS)
+        private val expiryTimer =
+            timer.schedule({ run.end() }, timeUntil(configuration.lockAtMostUntil).toMillis(), MILLISECONDS)
 
-        /** Whether the timer is due. `cancel` can't tell: it also succeeds while the task runs. */
-        private val isOver: Boolean get() = latest.getDelay(NANOSECONDS) <= 0
+        /** Whether `lockAtMostUntil` has passed. `cancel` can't show that: it also succeeds during the task. */
+        private val hasExpired: Boolean get() = expiryTimer.getDelay(NANOSECONDS) <= 0
 
         override fun doUnlock() {
-            latest.cancel(false)
-            leases.asReversed().forEach { logging { end(it) } }
+            expiryTimer.cancel(false)
+            run.end(::end)
         }
 
-        private fun end(lease: Lease) {
+        private fun end(key: JobKey) {
             val earliest = lockConfiguration.lockAtLeastUntil
-            val least = untilNow(earliest)
-            if (least <= Duration.ZERO) return lease.close()
+            val least = timeUntil(earliest)
+            if (least <= Duration.ZERO) return key.release()
             try {
-                lease.expireAfter(least)
+                key.expireAfter(least)
             } catch (_: UnsupportedException) {
-                // This is not Redis, so every host checks the guard.
-                if (guardedUntil >= earliest) lease.close() else lease.abandon(least)
+                // Only Redis can shorten a lock. Elsewhere all hosts check the guard, which is enough.
+                if (guardedUntil >= earliest) key.release() else key.keepAtLeast(least)
             } catch (failed: FencelockException) {
-                // A lease that is left alone would be renewed without end.
-                lease.abandon()
+                // The request failed, so stop the renewal. Otherwise the lock would stay taken forever.
+                key.abandon()
                 throw failed
             }
         }
 
         override fun doExtend(newConfiguration: LockConfiguration): Optional<SimpleLock> {
-            if (!isOver && renew()) {
+            if (!hasExpired && run.keys.all { it.extend(timeUntil(newConfiguration.lockAtMostUntil)) }) {
                 val guarded = moveGuards(newConfiguration.lockAtLeastUntil)
-                latest.cancel(false)
-                if (!isOver) return Optional.of(Held(newConfiguration, leases, guarded))
+                expiryTimer.cancel(false)
+                if (!hasExpired) return Optional.of(JobLock(newConfiguration, run, guarded))
             }
-            if (isOver) release(leases)
+            if (hasExpired) run.end()
             return Optional.empty()
         }
 
-        /** Returns whether the server still has all leases. */
-        private fun renew(): Boolean = try {
-            leases.forEach(Lease::renew)
-            true
-        } catch (_: LockLostException) {
-            false
-        } catch (_: NotHeldException) {
-            false
-        }
-
-        /** Returns when the guards end now. */
+        /** Moves the expiry of the guard locks to `until`, and returns the expiry that they actually have. */
         private fun moveGuards(until: Instant): Instant = try {
-            val isSet = untilNow(guardedUntil) > Duration.ZERO
-            for (lease in leases) {
-                // The first attempt refuses a time that the server can't keep, while the old guard still stands.
-                val isDone = if (untilNow(until) > Duration.ZERO) guard(lease, until) else !isSet
+            val isSet = timeUntil(guardedUntil) > Duration.ZERO
+            for (key in run.keys.map(JobKey::name)) {
+                // Try to take the new guard lock first. If the server does not support this expiry, that throws while
+                // the old guard lock is still in place.
+                val isDone = if (timeUntil(until) > Duration.ZERO) acquireGuard(key, until) else !isSet
                 if (isDone) continue
-                client.forceReleaseBlocking(guardOf(lease))
-                guard(lease, until)
+                client.forceReleaseBlocking(guardKeyOf(key))
+                acquireGuard(key, until)
             }
             until
         } catch (_: ClosedException) {
-            // A closing client renews its leases, but takes no lock. The job's own locks keep the time then.
+            // A closing client acquires no new guard lock. The job's own locks then enforce lockAtLeastFor.
             minOf(guardedUntil, until)
         }
     }

@@ -20,7 +20,7 @@ import java.time.Duration
 import java.time.Instant
 import java.time.ZoneOffset
 
-/** ShedLock's own tests for providers, and what this one does besides. */
+/** Runs ShedLock's own provider tests, and tests the behaviour that is specific to this provider. */
 class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest() {
     @TempDir
     lateinit var folder: Path
@@ -43,21 +43,21 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     private fun holders(name: String) =
         listOf(name, "$name:lockAtLeastFor").sumOf { client.inspectBlocking("job-lock:default:$it").holders.size }
 
-    private fun job(least: Duration = Duration.ZERO) =
-        LockConfiguration(Instant.now(), "report", Duration.ofDays(7), least)
+    private fun job(least: Duration = Duration.ZERO, most: Duration = Duration.ofHours(5)) =
+        LockConfiguration(Instant.now(), "report", most, least)
 
     @Test
     fun `a job is measured under as much of its name as fits`() {
-        val heard = mutableListOf<Series>()
+        val received = mutableListOf<Series>()
         val job = LockConfiguration(Instant.now(), "x" + "ä".repeat(40), Duration.ofMinutes(5), Duration.ofMinutes(2))
-        Measurements.subscribe(heard::addAll).use { provider.lock(job).orElseThrow().unlock() }
-        val acquires = heard.filter { it.instrument.name == "fencelock.acquires" }
+        Measurements.subscribe(received::addAll).use { provider.lock(job).orElseThrow().unlock() }
+        val acquires = received.filter { it.instrument.name == "fencelock.acquires" }
         val groups = acquires.map { it.attributes["fencelock.group"] }
         assertEquals(setOf("x" + "ä".repeat(31), "lockAtLeastFor"), groups.toSet())
     }
 
     @Test
-    fun `an extension may be kept for less time than was asked for at first`() {
+    fun `an extension may shorten lockAtLeastFor`() {
         val (long, short) = Duration.ofMinutes(5) to Duration.ofMinutes(1)
         val held = provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow()
         held.extend(long, Duration.ZERO).orElseThrow().unlock()
@@ -65,7 +65,7 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     }
 
     @Test
-    fun `an extension may begin a moment earlier, and is kept all the same`() {
+    fun `a slightly shorter lockAtLeastFor in an extension still keeps the guard`() {
         val (long, short) = Duration.ofMinutes(5) to Duration.ofMinutes(1)
         val held = provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow()
         held.extend(long, short.minusMillis(5000)).orElseThrow().unlock()
@@ -74,11 +74,11 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     }
 
     @Test
-    fun `a quick job's own lock stays taken, at which ShedLock's own provider looks`() {
+    fun `a quick job stays locked for lockAtLeastFor, and no longer`() {
         val (long, short) = Duration.ofMinutes(10) to Duration.ofMinutes(5)
         provider.lock(LockConfiguration(Instant.now(), "report", long, short)).orElseThrow().unlock()
-        val job = client.inspectBlocking("report").holders.single()
-        assertTrue(job.remaining.orElseThrow() > Duration.ofMinutes(4))
+        val holders = listOf("report", "report:lockAtLeastFor").flatMap { client.inspectBlocking(it).holders }
+        assertTrue(holders.maxOf { it.remaining.orElseThrow() } in Duration.ofMinutes(4)..short)
     }
 
     @Test
@@ -101,9 +101,9 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
 
     @Test
     fun `a lockAtLeastFor that the store can't keep is refused`() {
-        assertThrows<UnsupportedException> { provider.lock(job(Duration.ofDays(6))) }
+        assertThrows<UnsupportedException> { provider.lock(job(Duration.ofDays(6), Duration.ofDays(7))) }
         assertUnlocked("report")
-        val running = provider.lock(job(Duration.ofHours(1))).orElseThrow()
+        val running = provider.lock(job(Duration.ofHours(1), Duration.ofDays(7))).orElseThrow()
         assertThrows<UnsupportedException> { running.extend(Duration.ofDays(7), Duration.ofDays(6)) }
         assertEquals(2, holders("report"))
     }
@@ -135,19 +135,38 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
     }
 
     @Test
-    fun `a host may be without the server for a minute, or for as long as the provider says`() {
-        fun ttlBy(provider: FencelockLockProvider): Duration = provider.use {
-            val held = it.lock(LockConfiguration(Instant.now(), "long", Duration.ofMinutes(10), Duration.ZERO))
-                .orElseThrow()
-            client.inspectBlocking("long").holders.single().ttl.orElseThrow().also { held.unlock() }
+    fun `a job's lock lasts for lockAtMostFor without its host, also after an extension`() {
+        provider.lock(job()).orElseThrow().extend(Duration.ofHours(9), Duration.ZERO).orElseThrow()
+        client.close()
+        Fencelock.connectBlocking("file:${folder.resolve("locks")}").use { other ->
+            for (key in listOf("report", "job-lock:default:report")) {
+                val left = other.inspectBlocking(key).holders.singleOrNull()?.remaining?.get() ?: Duration.ZERO
+                assertTrue(left > Duration.ofHours(8), "[broken promise] $key ends in $left")
+            }
         }
-        assertEquals(Duration.ofMinutes(1), ttlBy(FencelockLockProvider(client)))
+    }
+
+    @Test
+    fun `an extension may shorten lockAtMostFor, and is refused if the store can't keep it`() {
+        val running = provider.lock(job()).orElseThrow()
+        assertThrows<UnsupportedException> { running.extend(Duration.ofDays(2), Duration.ZERO) }
+        running.extend(Duration.ofSeconds(1), Duration.ZERO).orElseThrow()
+        client.lock("job-lock:default:report").acquireBlocking(Duration.ofMinutes(1)).close()
+    }
+
+    @Test
+    fun `a lock is renewed if the provider has a ttl, or if the store can't keep lockAtMostFor`() {
+        fun ttlBy(provider: FencelockLockProvider): Duration = provider.use {
+            val held = it.lock(job(most = Duration.ofDays(7))).orElseThrow()
+            client.inspectBlocking("report").holders.single().ttl.orElseThrow().also { held.unlock() }
+        }
+        assertEquals(Duration.ofHours(1), ttlBy(FencelockLockProvider(client)))
         assertEquals(Duration.ofMinutes(3), ttlBy(FencelockLockProvider(client, Duration.ofMinutes(3))))
         assertThrows<IllegalArgumentException> { FencelockLockProvider(client, Duration.ofHours(2)) }
     }
 
     @Test
-    fun `a service that ends does not give back what is to be kept`() {
+    fun `closing the client keeps the locks for lockAtLeastFor`() {
         val (long, short) = Duration.ofMinutes(5) to Duration.ofMinutes(1)
         val configuration = LockConfiguration(Instant.now(), "report", long, short)
         provider.lock(configuration).orElseThrow().unlock()

@@ -10,21 +10,21 @@ import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
 import org.springframework.util.StringUtils;
 
-/** Makes one URL of the service's settings for PostgreSQL, {@code spring.datasource.*}. */
+/** Builds a URL from the service's PostgreSQL settings, {@code spring.datasource.*}. */
 final class DataSourceUrl {
   private static final Pattern POSTGRES = Pattern.compile("jdbc:([\\w-]+:)*postgresql:");
 
-  /** The driver's properties that say who logs in, and which server is trusted. */
-  private static final Pattern NEEDED = Pattern.compile("user|password|channelBinding|ssl.*");
+  /** The JDBC driver's properties for the login and for TLS, which are copied to the URL. */
+  private static final Pattern PASSED_PROPERTIES = Pattern.compile("user|password|channelBinding|ssl.*");
 
   private final Environment environment;
 
-  /** Null if the service has no PostgreSQL. */
+  /** The data source's JDBC URL; null if it is missing or not for PostgreSQL. */
   private final String url;
 
   DataSourceUrl(Environment environment) {
     this.environment = environment;
-    String given = setting("hikari.jdbc-url", "url");
+    String given = readSetting("hikari.jdbc-url", "url");
     this.url = given != null && POSTGRES.matcher(given).lookingAt() ? given : null;
   }
 
@@ -42,17 +42,17 @@ final class DataSourceUrl {
       return target;
     }
     Map<String, String> parameters = new TreeMap<>();
-    parameters.put("user", setting("hikari.username", "username"));
-    parameters.put("password", setting("hikari.password", "password"));
+    parameters.put("user", readSetting("hikari.username", "username"));
+    parameters.put("password", readSetting("hikari.password", "password"));
     Binder.get(environment)
         .bind("spring.datasource.hikari.data-source-properties", Bindable.mapOf(String.class, String.class))
         .ifBound(parameters::putAll);
-    if (has(target, "password_file")) {
+    if (hasParameter(target, "password_file")) {
       parameters.remove("password");
     }
     StringBuilder completed = new StringBuilder(target);
     parameters.forEach((name, value) -> {
-      if (NEEDED.matcher(name).matches() && StringUtils.hasLength(value) && !has(target, name)) {
+      if (PASSED_PROPERTIES.matcher(name).matches() && StringUtils.hasLength(value) && !hasParameter(target, name)) {
         completed.append(completed.indexOf("?") < 0 ? '?' : '&').append(name).append('=');
         completed.append(URLEncoder.encode(value, StandardCharsets.UTF_8).replace("+", "%20"));
       }
@@ -60,14 +60,17 @@ final class DataSourceUrl {
     return completed.toString();
   }
 
-  /** Reads as Boot's binding does, which leaves an unknown placeholder in a password as it is. */
-  private String setting(String ofPool, String general) {
+  /**
+   * Reads the connection pool's setting, or else the general one. It uses Boot's Binder, which leaves
+   * text in a password unchanged if it only looks like a placeholder.
+   */
+  private String readSetting(String ofPool, String general) {
     Binder binder = Binder.get(environment);
     return binder.bind("spring.datasource." + ofPool, String.class)
         .orElseGet(() -> binder.bind("spring.datasource." + general, String.class).orElse(null));
   }
 
-  private static boolean has(String url, String parameter) {
+  private static boolean hasParameter(String url, String parameter) {
     return url.contains("?" + parameter + "=") || url.contains("&" + parameter + "=");
   }
 

@@ -11,7 +11,7 @@ import org.springframework.context.annotation.Import;
 import org.springframework.core.env.Environment;
 
 /**
- * fencelock's beans for Spring Boot 3 and 4. A bean of the service replaces the one of its type.
+ * fencelock's beans for Spring Boot 3 and 4. Each is left out if the application defines a bean of its type.
  * {@code fencelock.enabled=false} turns all of them off.
  */
 @AutoConfiguration
@@ -38,7 +38,7 @@ public class FencelockAutoConfiguration {
     return new ManagedClient(properties, beans, environment);
   }
 
-  @Bean(destroyMethod = "") // Spring would close it without a grace.
+  @Bean(destroyMethod = "") // Spring would close it without a grace period.
   @ConditionalOnMissingBean
   Client fencelockClient(ManagedClient managed) {
     return managed.client;

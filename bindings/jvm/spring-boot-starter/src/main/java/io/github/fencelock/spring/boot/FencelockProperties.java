@@ -11,9 +11,9 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  *     server of the RedisConnectionFactory bean, or of the RedissonClient bean, or else the
  *     PostgreSQL of spring.datasource.url. For that database, the login is also that of
  *     spring.datasource.
- * @param prefix Text before every lock's name.
+ * @param prefix Text that is prepended to every lock's name.
  * @param connectTimeout How long connecting may take. Default 5 s.
- * @param responseTimeout How long an answer of the server may take. Default 5 s.
+ * @param responseTimeout How long the server may take to respond to a request. Default 5 s.
  * @param lazy Whether to connect at the first use of a lock, so the service starts without a server.
  * @param shutdownGrace How long held locks are renewed when the service stops, so work can finish.
  * @param tls Settings for TLS.
@@ -44,8 +44,8 @@ public record FencelockProperties(
    * @param bundle Name of the SSL bundle with the CAs and the client certificate. Default without a
    *     URL: that of spring.data.redis.ssl.bundle.
    * @param serverName Name that the server's certificate must be for. Default: the host.
-   * @param dangerAcceptInvalidCerts Whether to accept any certificate. Anybody on the way can then
-   *     read the password and grant locks.
+   * @param dangerAcceptInvalidCerts Whether to accept any certificate. An attacker on the network can
+   *     then read the password and grant locks.
    */
   public record Tls(String bundle, String serverName, boolean dangerAcceptInvalidCerts) {}
 
@@ -63,9 +63,10 @@ public record FencelockProperties(
    * @param keyPrefix First part of each key, as in ShedLock's providers for Redis.
    * @param environment Second part of each key, as in ShedLock's providers for Redis.
    * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h.
+   *     Default: the job's lockAtMostFor.
    */
   public record Shedlock(
       @DefaultValue("job-lock") String keyPrefix,
       @DefaultValue("default") String environment,
-      @DefaultValue("1m") Duration ttl) {}
+      Duration ttl) {}
 }

@@ -16,7 +16,7 @@ import org.springframework.context.annotation.Bean;
 final class LockBeans {
   private static final String PROVIDER = "net.javacrumbs.shedlock.core.LockProvider";
   private static final String REGISTRY = "org.springframework.integration.support.locks.LockRegistry";
-  private static final String SINCE_7 = "org.springframework.integration.support.locks.DistributedLock";
+  private static final String INTEGRATION_7_CLASS = "org.springframework.integration.support.locks.DistributedLock";
 
   private LockBeans() {}
 
@@ -31,7 +31,7 @@ final class LockBeans {
   }
 
   @ConditionalOnClass(name = REGISTRY)
-  @ConditionalOnMissingClass(SINCE_7)
+  @ConditionalOnMissingClass(INTEGRATION_7_CLASS)
   static class ForIntegration6 {
     @Bean
     @ConditionalOnMissingBean(type = REGISTRY)
@@ -43,7 +43,7 @@ final class LockBeans {
     }
   }
 
-  @ConditionalOnClass(name = SINCE_7)
+  @ConditionalOnClass(name = INTEGRATION_7_CLASS)
   static class ForIntegration7 {
     @Bean
     @ConditionalOnMissingBean(type = REGISTRY)

@@ -16,7 +16,7 @@ import org.springframework.util.StringUtils;
 
 /** Makes the {@link Client} bean, and closes it after everything that may hold a lock. */
 final class ManagedClient implements DisposableBean {
-  /** The kinds of beans that name a server, the preferred one first. */
+  /** The types of beans from which the server's address can be read, in order of preference. */
   private static final List<String> REDIS_TYPES = List.of(
       "org.springframework.data.redis.connection.RedisConnectionFactory", "org.redisson.api.RedissonClient");
 
@@ -44,7 +44,7 @@ final class ManagedClient implements DisposableBean {
     client.close(grace);
   }
 
-  /** Returns a URL, or a bean for Redis. */
+  /** Returns the server to connect to: a URL, or the bean of a Redis client. */
   private static Object serverOf(
       FencelockProperties properties, ConfigurableListableBeanFactory beans, DataSourceUrl database) {
     if (StringUtils.hasText(properties.url())) {

@@ -24,7 +24,7 @@ final class MonitoringBeans {
 
   private MonitoringBeans() {}
 
-  /** Asks the server about a lock, which changes nothing. The result is empty if it answers. */
+  /** Probes the server by inspecting a lock, and returns the failure; empty if the server responds. */
   private static Optional<Exception> failureOf(Client client) {
     try {
       client.inspect("fencelock-health");
@@ -37,13 +37,13 @@ final class MonitoringBeans {
     }
   }
 
-  /** The rule of Boot's own indicators, whose annotation has another package in each version. */
+  /** Does what Boot's ConditionalOnEnabledHealthIndicator does, which is in another package in each version. */
   static class HealthIsEnabled implements Condition {
     @Override
     public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
       Environment environment = context.getEnvironment();
-      boolean usual = environment.getProperty("management.health.defaults.enabled", Boolean.class, true);
-      return environment.getProperty("management.health.fencelock.enabled", Boolean.class, usual);
+      boolean byDefault = environment.getProperty("management.health.defaults.enabled", Boolean.class, true);
+      return environment.getProperty("management.health.fencelock.enabled", Boolean.class, byDefault);
     }
   }
 
@@ -82,7 +82,7 @@ final class MonitoringBeans {
 
   @ConditionalOnClass(name = "io.micrometer.tracing.Tracer")
   static class Tracing {
-    /** Returns null without a tracer. A condition would have to name each configuration that makes one. */
+    /** Returns null without a tracer. ConditionalOnBean would need an ordering after every source of tracers. */
     @Bean
     @ConditionalOnMissingBean
     FencelockTracing fencelockTracing(ObjectProvider<Tracer> tracers) {

@@ -8,8 +8,8 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.scheduling.TaskScheduler;
 
 /**
- * Has Spring stop executors before each {@link Client}, also the service's own. Their tasks may hold
- * its locks without being beans.
+ * Makes Spring stop all executors before it closes a {@link Client} bean, including one that the
+ * service defines. Their tasks may hold the client's locks, which Spring can't see as a dependency.
  */
 final class ShutdownOrder implements SmartInitializingSingleton {
   private final ConfigurableListableBeanFactory beans;

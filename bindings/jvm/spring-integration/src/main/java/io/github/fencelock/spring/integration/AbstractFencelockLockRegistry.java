@@ -22,15 +22,15 @@ import org.springframework.util.Assert;
  * out until that thread unlocks, even if the lock has expired.
  *
  * <p>With an {@code expireAfter}, or with a time in the call, a lock expires after that time, which
- * starts anew when its thread locks again. Without either, or with a scheduler for renewal, it is
+ * restarts when its thread locks again. Without either, or with a scheduler for renewal, it is
  * renewed until it is unlocked. An expiry of more than 24 h needs Redis.
  */
 public abstract class AbstractFencelockLockRegistry {
   /** The default expiry of {@code RedisLockRegistry}. */
-  private static final Duration USUAL_TTL = Duration.ofSeconds(60);
+  private static final Duration DEFAULT_TTL = Duration.ofSeconds(60);
 
-  private static final Duration SHORTEST_TTL = Duration.ofMillis(50);
-  private static final Duration LONGEST_RENEWED_TTL = Duration.ofHours(1);
+  private static final Duration MIN_TTL = Duration.ofMillis(50);
+  private static final Duration MAX_RENEWED_TTL = Duration.ofHours(1);
 
   private final Client client;
   private final String registryKey;
@@ -39,7 +39,7 @@ public abstract class AbstractFencelockLockRegistry {
 
   final LocalLocks localLocks = new LocalLocks();
 
-  /** Null if only calls with a time of their own make a lock expire. */
+  /** The registry's expiry for locks; null if locks are renewed, unless a call passes its own time. */
   private final Duration expireAfter;
 
   AbstractFencelockLockRegistry(Object redis, String registryKey) {
@@ -47,7 +47,7 @@ public abstract class AbstractFencelockLockRegistry {
   }
 
   AbstractFencelockLockRegistry(Object redis, String registryKey, Duration expireAfter) {
-    this(checked(expireAfter), redis, registryKey);
+    this(validTtl(expireAfter), redis, registryKey);
   }
 
   private AbstractFencelockLockRegistry(Duration expireAfter, Object redis, String registryKey) {
@@ -66,7 +66,7 @@ public abstract class AbstractFencelockLockRegistry {
     return threadLock(nameOf(lockKey)).getFence();
   }
 
-  /** Has locks renewed from now on. fencelock does so by itself, and leaves the scheduler idle. */
+  /** Turns renewal on for later locks. fencelock renews them itself, so the scheduler is not used. */
   public void setRenewalTaskScheduler(TaskScheduler renewalTaskScheduler) {
     hasScheduler = renewalTaskScheduler != null || hasScheduler;
   }
@@ -80,13 +80,13 @@ public abstract class AbstractFencelockLockRegistry {
     renewLock(lockKey, ttl());
   }
 
-  /** Has a lock expire after this time. Only Redis moves an expiry to an earlier time. */
+  /** Makes a lock expire after this time. Only Redis can move an expiry to an earlier time. */
   public void renewLock(Object lockKey, Duration ttl) {
     String name = nameOf(lockKey);
     Hold hold = localLocks.holdOf(name);
     Assert.state(hold != null, () -> threadLock(name) + " can't be renewed, as it is not held");
     try {
-      hold.expireAfter(checked(ttl));
+      hold.expireAfter(validTtl(ttl));
     } catch (LockLostException | NotHeldException ended) {
       throw new IllegalStateException(ended.getMessage(), ended);
     } catch (FencelockException failed) {
@@ -94,7 +94,7 @@ public abstract class AbstractFencelockLockRegistry {
     }
   }
 
-  /** Does nothing, as unused locks need no memory at any age. */
+  /** Does nothing, as the registry keeps no state for unused locks. */
   public void expireUnusedOlderThan(long age) {}
 
   @Override
@@ -107,28 +107,28 @@ public abstract class AbstractFencelockLockRegistry {
     return registryKey + ":" + lockKey;
   }
 
-  /** The time of calls that give none. */
+  /** Returns the TTL for calls that don't pass one. */
   Duration ttl() {
-    return expireAfter == null ? USUAL_TTL : expireAfter;
+    return expireAfter == null ? DEFAULT_TTL : expireAfter;
   }
 
-  /** Returns the lock for calls that give no time. */
+  /** Returns the lock for calls that don't pass a TTL. */
   ThreadLock threadLock(String name) {
-    return expireAfter == null ? renewed(name, USUAL_TTL) : threadLock(name, expireAfter);
+    return expireAfter == null ? renewedLock(name, DEFAULT_TTL) : threadLock(name, expireAfter);
   }
 
   ThreadLock threadLock(String name, Duration ttl) {
-    Duration time = checked(ttl);
-    return hasScheduler ? renewed(name, time) : client.lock(name).renew(false).ttl(time).reentrant(holds);
+    Duration time = validTtl(ttl);
+    return hasScheduler ? renewedLock(name, time) : client.lock(name).renew(false).ttl(time).reentrant(holds);
   }
 
-  private ThreadLock renewed(String name, Duration ttl) {
-    boolean isTooLong = ttl.compareTo(LONGEST_RENEWED_TTL) > 0;
-    return client.lock(name).ttl(isTooLong ? LONGEST_RENEWED_TTL : ttl).reentrant(holds);
+  private ThreadLock renewedLock(String name, Duration ttl) {
+    boolean isTooLong = ttl.compareTo(MAX_RENEWED_TTL) > 0;
+    return client.lock(name).ttl(isTooLong ? MAX_RENEWED_TTL : ttl).reentrant(holds);
   }
 
-  private static Duration checked(Duration ttl) {
+  private static Duration validTtl(Duration ttl) {
     Assert.isTrue(ttl.compareTo(Duration.ZERO) > 0, () -> "the expiry is " + ttl + "; give more than zero");
-    return ttl.compareTo(SHORTEST_TTL) < 0 ? SHORTEST_TTL : ttl;
+    return ttl.compareTo(MIN_TTL) < 0 ? MIN_TTL : ttl;
   }
 }

@@ -13,13 +13,13 @@ final class LocalLocks {
   static final class Entry {
     final ReentrantLock mutex = new ReentrantLock(true);
 
-    /** The owner's lock on the server; null if it has none, or was notified of its loss. */
+    /** The owning thread's hold on the server; null if it has none, or has been notified of its loss. */
     volatile Hold hold;
 
     /** The mutex's hold count when {@link #hold} was acquired. Only the owner uses it. */
     int depth;
 
-    /** The calls of {@link #retain} that were not undone. The map's lock for the name guards it. */
+    /** The reference count of {@link #retain} and {@link #release}. Only the map's compute calls change it. */
     private int users;
   }
 
@@ -43,7 +43,7 @@ final class LocalLocks {
     return entry != null && entry.mutex.isHeldByCurrentThread() ? entry : null;
   }
 
-  /** Returns the hold of any thread, or null. */
+  /** Returns the hold of the thread that owns this lock, which may be another thread; null if none. */
   Hold holdOf(String name) {
     Entry entry = entries.get(name);
     return entry == null ? null : entry.hold;

@@ -11,20 +11,20 @@ import java.util.concurrent.locks.Lock;
 import org.springframework.dao.CannotAcquireLockException;
 
 /**
- * A local lock, and under it a {@link ThreadLock}, with the exceptions of {@code
- * RedisLockRegistry}. The local lock counts how often its thread has locked. This class has no state.
+ * Locks a local mutex and then a {@link ThreadLock}, and throws the exceptions of {@code
+ * RedisLockRegistry}. The local mutex counts reentries, so this class has no mutable state.
  */
 class RegistryLock implements Lock {
   private final AbstractFencelockLockRegistry registry;
   private final String name;
 
-  /** The lock by which the thread's hold is found, whatever its expiry. */
-  private final ThreadLock usual;
+  /** The lock with the registry's default TTL. It finds the thread's hold, whatever TTL that was acquired with. */
+  private final ThreadLock defaultLock;
 
   RegistryLock(AbstractFencelockLockRegistry registry, Object lockKey) {
     this.registry = registry;
     this.name = registry.nameOf(lockKey);
-    this.usual = registry.threadLock(name);
+    this.defaultLock = registry.threadLock(name);
   }
 
   @Override
@@ -37,7 +37,7 @@ class RegistryLock implements Lock {
   }
 
   private void lock(ThreadLock remote, Duration ttl) {
-    enter(remote, ttl, lock -> {
+    acquireOrReenter(remote, ttl, lock -> {
       lock.lock();
       return true;
     });
@@ -45,7 +45,7 @@ class RegistryLock implements Lock {
 
   @Override
   public void lockInterruptibly() throws InterruptedException {
-    enter(registry.threadLock(name), registry.ttl(), lock -> {
+    acquireOrReenter(registry.threadLock(name), registry.ttl(), lock -> {
       lock.lockInterruptibly();
       return true;
     });
@@ -53,31 +53,33 @@ class RegistryLock implements Lock {
 
   @Override
   public boolean tryLock() {
-    return enter(registry.threadLock(name), registry.ttl(), Lock::tryLock);
+    return acquireOrReenter(registry.threadLock(name), registry.ttl(), Lock::tryLock);
   }
 
   @Override
   public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-    return enter(registry.threadLock(name), registry.ttl(), within(unit.toNanos(time)));
+    return acquireOrReenter(registry.threadLock(name), registry.ttl(), attemptWithTimeout(unit.toNanos(time)));
   }
 
   public boolean tryLock(Duration waitTime, Duration ttl) throws InterruptedException {
-    return enter(registry.threadLock(name, ttl), ttl, within(TimeUnit.NANOSECONDS.convert(waitTime)));
+    return acquireOrReenter(
+        registry.threadLock(name, ttl), ttl, attemptWithTimeout(TimeUnit.NANOSECONDS.convert(waitTime)));
   }
 
   @Override
   public void unlock() {
     LocalLocks.Entry local = registry.localLocks.owned(name);
     if (local == null) {
-      throw new IllegalStateException("this thread does not own " + usual);
+      throw new IllegalStateException("this thread does not own " + defaultLock);
     }
     try {
       if (local.hold == null) {
-        throw new ConcurrentModificationException("this thread has lost " + usual + ", and another may have held it");
+        throw new ConcurrentModificationException(
+            "this thread has lost " + defaultLock + ", and another may have held it");
       }
       if (local.mutex.getHoldCount() == local.depth) {
         local.hold = null;
-        usual.unlock();
+        defaultLock.unlock();
       }
     } catch (IllegalMonitorStateException lost) {
       throw new ConcurrentModificationException(lost.getMessage(), lost.getCause());
@@ -89,7 +91,7 @@ class RegistryLock implements Lock {
 
   @Override
   public Condition newCondition() {
-    return usual.newCondition();
+    return defaultLock.newCondition();
   }
 
   @Override
@@ -104,7 +106,7 @@ class RegistryLock implements Lock {
 
   @Override
   public String toString() {
-    return usual.toString();
+    return defaultLock.toString();
   }
 
   /** A way to lock, which is applied to the local lock and then to the server's. */
@@ -113,12 +115,12 @@ class RegistryLock implements Lock {
   }
 
   /** Returns an attempt whose waits together take this time at most. */
-  private static Attempt<InterruptedException> within(long nanos) {
+  private static Attempt<InterruptedException> attemptWithTimeout(long nanos) {
     long begun = System.nanoTime();
     return lock -> lock.tryLock(Math.max(0, nanos) - (System.nanoTime() - begun), TimeUnit.NANOSECONDS);
   }
 
-  private <E extends Exception> boolean enter(ThreadLock remote, Duration ttl, Attempt<E> attempt) throws E {
+  private <E extends Exception> boolean acquireOrReenter(ThreadLock remote, Duration ttl, Attempt<E> attempt) throws E {
     LocalLocks.Entry local = registry.localLocks.retain(name);
     boolean hasMutex = false;
     boolean hasEntered = false;
@@ -145,16 +147,16 @@ class RegistryLock implements Lock {
     }
   }
 
-  /** Asks the server. A leader locks again to learn whether it still leads, so a new grant would hide a gap. */
+  /** Renews the hold, and throws if it was lost. A new grant would hide the gap from a leader that checks this way. */
   private void reenter(LocalLocks.Entry local, Duration ttl) {
     try {
       local.hold.expireAfter(ttl);
     } catch (LockLostException lost) {
       local.hold = null;
       try {
-        usual.unlock();
+        defaultLock.unlock();
       } catch (IllegalMonitorStateException sameLoss) {
-        // The call only frees what is left of the hold.
+        // The exception is expected: unlock only serves to discard the lost hold.
       }
       throw lost;
     }

@@ -1,0 +1,55 @@
+"""M4: one process acquires and releases many different locks concurrently."""
+
+from __future__ import annotations
+
+import statistics
+from typing import Any
+
+from harness.contenders import PIPELINED_OURS
+from harness.figures import ratio, ratio_cell, row, table_header
+from harness.measure import Measure, Results
+from harness.participant import Participant
+
+
+class Throughput(Measure[float]):
+    """The result of a turn is in pairs per second."""
+
+    key = "m4"
+    name = "many locks in flight from one process"
+    operation = "flight"
+    minutes = 1.0
+
+    def __init__(self, locks: int, pairs: int) -> None:
+        super().__init__()
+        self._locks = locks
+        self._pairs = pairs
+
+    def turn(self, participant: Participant) -> float:
+        participant.first.request(f"flight {participant.lock} {self._locks} 1")
+        took = int(
+            participant.first.request(f"flight {participant.lock} {self._locks} {self._pairs}")[0]
+        )
+        return self._locks * self._pairs * 1e9 / took
+
+    def figures(self) -> dict[str, dict[str, Any]]:
+        baseline_turns = self.turns.get(PIPELINED_OURS)
+        return {
+            name: {
+                "pairs_per_s": round(statistics.median(turns)),
+                "pairs_per_s_range": [round(min(turns)), round(max(turns))],
+            }
+            | ratio(turns, baseline_turns)
+            for name, turns in self.turns.items()
+        }
+
+    @staticmethod
+    def table(figures: dict[str, dict[str, Any]], results: Results) -> list[str]:
+        lines = [f"{results['settings']['in_flight']} locks at once.", ""]
+        lines += table_header("contender", "pairs per s", f"ratio to {PIPELINED_OURS}")
+        for name, result in figures.items():
+            lines.append(row(name, str(result["pairs_per_s"]), ratio_cell(result)))
+        for description, per_s in results["redis_benchmark"].items():
+            lines.append(
+                row(f"redis-benchmark, {description}", f"{per_s:.0f} script calls per s", "-")
+            )
+        return lines

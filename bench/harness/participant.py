@@ -1,0 +1,92 @@
+"""A contender's running processes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from harness.adapter_process import AdapterProcess, ContenderError
+from harness.contenders import OUT, Contender
+
+FILES = OUT / "files"
+
+
+@dataclass
+class Participant:
+    """A started contender: two processes for the whole run, and more if a measure needs them."""
+
+    contender: Contender
+    command: list[str]
+    core: int
+    children: list[AdapterProcess]
+    dropout_reason: str | None = None
+    """Why the contender dropped out of the run."""
+
+    @property
+    def name(self) -> str:
+        return self.contender.name
+
+    @property
+    def lock(self) -> str:
+        return f"bench:{self.name}"
+
+    @property
+    def first(self) -> AdapterProcess:
+        return self.children[0]
+
+    @property
+    def second(self) -> AdapterProcess:
+        return self.children[1]
+
+    def supports(self, operation: str) -> bool:
+        return self.dropout_reason is None and operation in self.first.features["ops"].split(",")
+
+    def start(self, limit_s: float = 60.0) -> AdapterProcess:
+        """Starts an extra process, which the caller has to stop."""
+        return AdapterProcess(self.command, self.core, limit_s)
+
+    def pin_to(self, core: int) -> None:
+        """Pins the current and future processes to `core`."""
+        self.core = core
+        for child in self.children:
+            child.move(core)
+
+    def grow(self, processes: int) -> None:
+        before = len(self.children)
+        while len(self.children) < processes:
+            self.children.append(self.start())
+        self.warm_up(self.children[before:])
+
+    def warm_up(self, children: Sequence[AdapterProcess]) -> None:
+        """Warms the processes up concurrently, since part of a warm-up is waiting."""
+        if self.supports("warm"):
+            for child in children:
+                child.start_warm_up(f"{self.lock}:warm")
+            for child in children:
+                child.finish_warm_up()
+
+    def shrink(self, processes: int) -> None:
+        while len(self.children) > processes:
+            self.children.pop().stop()
+
+    def restart(self) -> None:
+        """Replaces the processes, whose state is unknown after a failure."""
+        self.shrink(0)
+        try:
+            self.grow(2)
+        except ContenderError as failure:
+            self.shrink(0)
+            self.dropout_reason = str(failure)
+
+
+def start_participant(contender: Contender, url: str, core: int) -> Participant:
+    # File-based contenders lock on the disk that holds the project.
+    FILES.mkdir(exist_ok=True)
+    command = [*contender.command, f"file:{FILES}/locks.db" if contender.local else url]
+    participant = Participant(contender, command, core, [])
+    try:
+        participant.grow(2)
+    except ContenderError:
+        participant.shrink(0)
+        raise
+    return participant

@@ -1,0 +1,120 @@
+//! The wording for locks, holders and waiters that `ls`, `show`, `release`, `top` and `run` share.
+//! Times are formatted by `duration`.
+
+use std::time::Duration;
+
+use fencelock::{Holder, Inspection, Waiter};
+
+use crate::conditions::Transaction;
+use crate::duration;
+use crate::output::escape_controls;
+
+pub(crate) const NAME: &str = "NAME";
+pub(crate) const HOLDER: &str = "HOLDER";
+pub(crate) const FOR: &str = "FOR";
+pub(crate) const FENCE: &str = "FENCE";
+pub(crate) const WAIT: &str = "WAIT";
+pub(crate) const LONGEST: &str = "LONGEST";
+pub(crate) const CHANGED: &str = "CHANGED";
+pub(crate) const WAITER: &str = "WAITER";
+pub(crate) const REMAINING: &str = "REMAINING";
+
+/// The headings of [`row`]. Scripts read `ls`, so they stay as they are.
+pub(crate) const HEADINGS: [&str; 5] = [NAME, HOLDER, FOR, FENCE, WAIT];
+
+pub(crate) const NOBODY_HOLDS: &str = "nobody holds the lock";
+pub(crate) const NOBODY_HELD: &str = "nobody held the lock";
+pub(crate) const RELEASE_QUESTION: &str = "Release the lock by force?";
+
+/// Returns a lock's row in a list. The `keeper` is shown before the holders, or instead of them.
+pub(crate) fn row(lock: &Inspection, keeper: Option<&Transaction>) -> [String; 5] {
+    let first = lock.holders.first();
+    [
+        escape_controls(&lock.name).into_owned(),
+        match (first, keeper) {
+            (_, None) => holder_summary(&lock.holders),
+            (None, Some(keeper)) => keeper.name(),
+            (Some(_), Some(keeper)) => {
+                format!("{}, {}", keeper.name(), holder_summary(&lock.holders))
+            }
+        },
+        first.and_then(held_for).unwrap_or_default(),
+        first.map(fence).unwrap_or_default(),
+        lock.waiters.to_string(),
+    ]
+}
+
+/// The label, or else the id, which is new with each acquire. Scripts count columns, so `kind` is
+/// one word.
+fn label_or_id(label: &str, kind: &str, id: &str) -> String {
+    if label.is_empty() {
+        format!("{kind} {}", escape_controls(id))
+    } else {
+        escape_controls(label).into_owned()
+    }
+}
+
+pub(crate) fn holder_name(holder: &Holder) -> String {
+    if holder.foreign && holder.label.is_empty() {
+        return "a client of another library".to_owned();
+    }
+    label_or_id(&holder.label, "lease", &holder.id)
+}
+
+/// The first holder, and how many others there are; empty if there is none.
+pub(crate) fn holder_summary(holders: &[Holder]) -> String {
+    match holders {
+        [] => String::new(),
+        [only] => holder_name(only),
+        [first, others @ ..] => format!("{} {}", holder_name(first), and_more(others.len() as u64)),
+    }
+}
+
+pub(crate) fn waiter_name(waiter: &Waiter) -> String {
+    label_or_id(&waiter.label, "acquire", &waiter.id)
+}
+
+pub(crate) fn and_more(count: u64) -> String {
+    format!("and {count} more")
+}
+
+/// Formats a time for a table; an unknown time is empty.
+pub(crate) fn time(time: Option<Duration>) -> String {
+    time.map(duration::format_duration).unwrap_or_default()
+}
+
+pub(crate) fn fence(holder: &Holder) -> String {
+    holder.fence.map(|fence| fence.to_string()).unwrap_or_default()
+}
+
+/// Formats how long the holder has held the lock.
+pub(crate) fn held_for(holder: &Holder) -> Option<String> {
+    holder.held.map(duration::format_duration)
+}
+
+pub(crate) fn describe_hold(holder: &Holder) -> String {
+    match held_for(holder) {
+        Some(time) => format!("{} has held the lock for {time}", holder_name(holder)),
+        None => format!("{} holds the lock", holder_name(holder)),
+    }
+}
+
+pub(crate) fn describe_holder(holder: &Holder) -> String {
+    let fence = holder.fence.map(|fence| format!(", fencing token {fence}")).unwrap_or_default();
+    describe_hold(holder) + &fence
+}
+
+/// Formats the number of waiters. Scripts search for the word "wait", so [`describe_waiter`] avoids
+/// it.
+pub(crate) fn wait(count: u64) -> String {
+    format!("{count} wait")
+}
+
+pub(crate) fn describe_waiter(waiter: &Waiter) -> String {
+    match waiter.waited {
+        Some(time) => {
+            format!("{}, in the queue for {}", waiter_name(waiter), duration::format_duration(time))
+        }
+        None => waiter_name(waiter),
+    }
+}

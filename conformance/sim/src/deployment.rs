@@ -1,0 +1,71 @@
+//! The interface of simulated servers.
+
+use std::time::Duration;
+
+use crate::io::Io;
+use crate::network::{NodeId, SocketId};
+use crate::plan::{Fault, Feature};
+
+/// All servers of one backend, with the links between them. A deployment has no clock and no
+/// randomness other than those of [`Io`], and iterates over no hash map.
+pub trait Deployment {
+    /// The URL for the clients.
+    fn url(&self) -> String;
+
+    /// What the deployment supports and promises.
+    fn profile(&self) -> Profile;
+
+    /// The node that listens at an address.
+    fn resolve(&self, host: &str, port: u16) -> Option<NodeId>;
+
+    /// The shard of a node; `None` if the node may matter for every lock.
+    fn shard_of_node(&self, _node: NodeId) -> Option<usize> {
+        None
+    }
+
+    /// The shard of a lock; `None` if the lock may depend on every node.
+    fn shard_of_lock(&self, _lock: &str) -> Option<usize> {
+        None
+    }
+
+    /// Handles a new connection, and returns whether the node accepts it.
+    fn accept(&mut self, io: &mut Io, node: NodeId, socket: SocketId) -> bool;
+
+    /// Handles bytes from a client, which may end in the middle of a message.
+    fn receive(&mut self, io: &mut Io, socket: SocketId, bytes: &[u8]);
+
+    /// Handles the end of a connection that the deployment has not closed itself.
+    fn hang_up(&mut self, io: &mut Io, socket: SocketId);
+
+    /// When to call [`handle_timeout`](Self::handle_timeout); `Duration::MAX` for never.
+    fn next_timeout(&self) -> Duration;
+
+    /// Runs the timers that are due.
+    fn handle_timeout(&mut self, io: &mut Io);
+
+    /// Starts one of the [`Profile::faults`], and [reports](Io::disturb) its effects. The
+    /// deployment ends the fault by itself, within the fault's length.
+    fn inject(&mut self, io: &mut Io, fault: &Fault);
+
+    /// Describes the locks, waiters and other data that should be gone when no client is at work.
+    fn leftovers(&mut self, io: &mut Io) -> Vec<String>;
+}
+
+/// What a [`Deployment`] supports and promises.
+#[derive(Clone, Copy, Debug)]
+pub struct Profile {
+    /// The number of nodes that clients can connect to.
+    pub nodes: usize,
+    /// The names of the deployment's own faults. Those of the network and the clients come on top.
+    pub faults: &'static [&'static str],
+    /// The features that the workload must not use.
+    pub unsupported: &'static [Feature],
+    /// The TTLs that the workload chooses from, in ms.
+    pub ttls: &'static [u64],
+    /// The longest outage that a renewed lease with this TTL must survive.
+    pub tolerated_outage: fn(Duration) -> Duration,
+    /// How soon after the last fault each client must be able to acquire a free lock.
+    pub recovery: Duration,
+    /// Whether an acquire or a renewal also waits for replicas.
+    pub waits_for_replicas: bool,
+}

@@ -1,0 +1,156 @@
+//! The faults of the network and of the clients, which are the same for every backend.
+
+use std::time::Duration;
+
+use crate::disturbance::Disturbance;
+use crate::ms;
+use crate::network::{Direction, Hold, HoldKind, NodeId, Socket, SocketId};
+use crate::plan::Fault;
+use crate::rng::Rng;
+use crate::workload::EXCLUSIVE_LOCKS;
+use crate::world::World;
+
+pub(crate) const NAMES: &[&str] = &[
+    "slow-network",
+    "split-packets",
+    "reset",
+    "half-open",
+    "partition",
+    "no-new-connections",
+    "pause-client",
+    "block-callers",
+    "kill-client",
+    "force-release",
+];
+
+/// How long a client takes to replace a connection that has ended.
+const RECONNECT_TIME: Duration = ms(300);
+/// How long a client takes to notice a silent connection, and to replace it.
+const SILENCE_TIME: Duration = ms(2_500);
+const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];
+
+impl World<'_> {
+    pub(crate) fn inject(&mut self, fault: &Fault) {
+        if !NAMES.contains(&fault.name) {
+            self.io.note(|| format!("FAULT {} for {:.0?}", fault.name, fault.length));
+            return self.deployment.inject(&mut self.io, fault);
+        }
+        let mut rng = fault.rng();
+        let (client, node) = (rng.index(self.hosts.len()), rng.index(self.profile.nodes));
+        let (now, name, length) = (self.io.now, fault.name, fault.length);
+        self.io.note(|| format!("FAULT {name} for {length:.0?} (client {client}, node {node})"));
+        let of_client = Disturbance { client: Some(client), ..Disturbance::outage(now, length) };
+        let shard = self.deployment.shard_of_node(node);
+        let hold = |client, node, kind| Hold { client, node, kind, until: now + length };
+        let disturbance = match name {
+            "slow-network" => {
+                let delay = length / rng.pick(&[2, 10, 50]);
+                self.io.network.holds.push(hold(Some(client), None, HoldKind::Slow(delay)));
+                // Opening a connection takes several round trips.
+                Disturbance { outage: delay * 12, ..of_client }
+            }
+            "split-packets" => {
+                self.io.network.holds.push(hold(None, None, HoldKind::Split));
+                return;
+            }
+            "reset" => {
+                self.reset(&mut rng, |socket| socket.client == client);
+                Disturbance { outage: RECONNECT_TIME, until: now, ..of_client }
+            }
+            "half-open" => {
+                self.make_half_open(&mut rng, client);
+                Disturbance { outage: SILENCE_TIME, until: now + SILENCE_TIME, ..of_client }
+            }
+            "partition" => {
+                let node = Some(node).filter(|_| rng.one_in(2));
+                self.io.network.holds.push(hold(Some(client), node, HoldKind::Partition));
+                Disturbance { shard: node.and(shard), outage: length + ms(1_000), ..of_client }
+            }
+            "no-new-connections" => return self.refuse_connections(&mut rng, node, length),
+            "pause-client" => {
+                self.io.network.holds.push(hold(Some(client), None, HoldKind::ClientPaused));
+                self.hosts[client].pause(now + length + rng.millis(0..2));
+                Disturbance { outage: length + RECONNECT_TIME, ..of_client }
+            }
+            "block-callers" => {
+                self.hosts[client].block_callers(now + length);
+                Disturbance { outage: Duration::ZERO, ..of_client }
+            }
+            "kill-client" => return self.kill(client, rng.one_in(3), length),
+            _ => return self.force_release(client, rng.pick(&EXCLUSIVE_LOCKS)),
+        };
+        self.io.disturb(disturbance);
+    }
+
+    fn open_sockets(&self, is_meant: impl Fn(&Socket) -> bool) -> Vec<SocketId> {
+        let sockets = (0..).zip(&self.io.network.sockets);
+        let meant = sockets.filter(|(_, socket)| socket.is_open_at_node && is_meant(socket));
+        meant.map(|(id, _)| id).collect()
+    }
+
+    /// Breaks some connections. A node may still get the requests that were on their way.
+    fn reset(&mut self, rng: &mut Rng, is_meant: impl Fn(&Socket) -> bool) {
+        let (takes_all, now) = (rng.one_in(2), self.io.now);
+        for socket in self.open_sockets(is_meant) {
+            if takes_all || rng.one_in(2) {
+                self.io.network.reset(socket, rng.pick(&[BOTH_ENDS, &[Direction::ToClient]]), now);
+                self.dead_connections.push((now + ms(100), socket));
+            }
+        }
+    }
+
+    /// Makes some connections drop their packets for good, as a firewall does that has forgotten them.
+    fn make_half_open(&mut self, rng: &mut Rng, client: usize) {
+        let (takes_all, drops) = (rng.one_in(2), rng.pick(&[[true; 2], [false, true]]));
+        for socket in self.open_sockets(|socket| socket.client == client) {
+            if takes_all || rng.one_in(2) {
+                self.io.network.socket(socket).drops = drops;
+                self.expire_by_keepalive(socket);
+            }
+        }
+    }
+
+    /// Lets both ends find out that a connection is dead, as TCP's keepalive probes do.
+    fn expire_by_keepalive(&mut self, socket: SocketId) {
+        let at = self.io.now + ms(45_000);
+        self.dead_connections.push((at, socket));
+        let client = Some(self.io.network.socket(socket).client);
+        // A connection that only listens is not replaced until then, so grants may get lost.
+        let lasting = Disturbance::outage(self.io.now, ms(45_000));
+        self.io.disturb(Disturbance { client, outage: Duration::ZERO, ..lasting });
+    }
+
+    /// Makes all nodes ignore new connections, and may break the open connections of one node.
+    fn refuse_connections(&mut self, rng: &mut Rng, node: NodeId, length: Duration) {
+        let (from, until) = (self.io.now, self.io.now + length);
+        let kind = HoldKind::NoNewConnections;
+        self.io.network.holds.push(Hold { client: None, node: None, kind, until });
+        self.io.disturb(Disturbance {
+            from,
+            until,
+            blocks_connections: true,
+            ..Default::default()
+        });
+        if rng.one_in(2) {
+            self.reset(rng, |socket| socket.node == node);
+            let shard = self.deployment.shard_of_node(node);
+            self.io.disturb(Disturbance { shard, ..Disturbance::outage(from, length) });
+        }
+    }
+
+    /// Kills a client's process, and starts another after `length`. If its machine vanishes, the
+    /// nodes don't see its connections end.
+    fn kill(&mut self, client: usize, vanishes: bool, length: Duration) {
+        for socket in self.open_sockets(|socket| vanishes && socket.client == client) {
+            self.io.network.socket(socket).drops = [true; 2];
+            self.expire_by_keepalive(socket);
+        }
+        let restart = self.io.now + length;
+        let (host, mut context) = self.host(client);
+        host.stop(&mut context, restart);
+    }
+
+    fn force_release(&mut self, client: usize, lock: &'static str) {
+        self.hosts[client].force_release(lock, self.io.now);
+    }
+}

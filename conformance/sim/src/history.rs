@@ -1,0 +1,211 @@
+//! Checks the safety rules: who holds each lock, with which fencing token, and who waits for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::disturbance::Subject;
+use crate::io::Io;
+use crate::ms;
+use crate::violation::Rule;
+
+/// A waiter that began this much earlier than another is surely ahead of it in the queue.
+const HEAD_START: Duration = ms(500);
+/// How long before its caller's acquire a client may have got a lingering lock from the server,
+/// without noticing a loss since.
+const LINGER_AGE: Duration = ms(15_000);
+
+/// Identifies a caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CallerId {
+    pub(crate) client: usize,
+    pub(crate) index: usize,
+}
+
+impl fmt::Display for CallerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "client {} caller {}", self.client, self.index)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Access {
+    Exclusive,
+    Read,
+    Slot(u16),
+}
+
+impl Access {
+    fn conflicts_with(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Read, Self::Read) => false,
+            (Self::Slot(one), Self::Slot(other)) => one == other,
+            _ => true,
+        }
+    }
+}
+
+/// A lease that an acquire has returned.
+#[derive(Clone, Debug)]
+pub(crate) struct Holding {
+    pub(crate) caller: CallerId,
+    pub(crate) lock: Rc<str>,
+    pub(crate) shard: Option<usize>,
+    pub(crate) access: Access,
+    pub(crate) fence: u64,
+    pub(crate) lingers: bool,
+    /// When the acquire was called, and when it returned.
+    pub(crate) began: Duration,
+    pub(crate) returned: Duration,
+    /// Until when, in true time, the holder relies on the lease.
+    pub(crate) until: Duration,
+}
+
+impl Holding {
+    pub(crate) fn subject(&self) -> Subject<'_> {
+        Subject { client: self.caller.client, lock: &self.lock, shard: self.shard }
+    }
+
+    /// The earliest moment at which the server may have granted the lease.
+    pub(crate) fn earliest_grant(&self) -> Duration {
+        if self.lingers { self.began.saturating_sub(LINGER_AGE) } else { self.began }
+    }
+
+    /// Whether a documented way to two holders has happened since either lease was requested.
+    fn may_overlap(&self, other: &Self, io: &Io) -> bool {
+        let from = self.earliest_grant().min(other.earliest_grant());
+        io.disturbances.affecting(self.subject(), from, io.now).any(|one| one.breaks_exclusion)
+    }
+}
+
+/// A caller that has a place in a lock's queue.
+#[derive(Clone, Debug)]
+pub(crate) struct Waiting {
+    pub(crate) lock: Rc<str>,
+    pub(crate) is_exclusive: bool,
+    pub(crate) began: Duration,
+    /// When the wait may time out.
+    pub(crate) until: Duration,
+    /// The longest outage through which the waiter must keep its place.
+    pub(crate) tolerated_outage: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    holdings: Vec<Holding>,
+    /// The holding with the greatest fencing token, for each lock and kind of access.
+    greatest: BTreeMap<Rc<str>, BTreeMap<Access, Holding>>,
+    pub(crate) waiters: BTreeMap<CallerId, Waiting>,
+    /// The locks that each client has let linger. Its callers may wait for them inside the client.
+    pub(crate) lingering: BTreeSet<(usize, Rc<str>)>,
+    /// When each finished job was requested, by the name of its lock.
+    finished_jobs: BTreeMap<Rc<str>, Duration>,
+    /// The number of leases that acquires have returned.
+    pub(crate) leases: u64,
+}
+
+impl History {
+    pub(crate) fn acquired(&mut self, io: &mut Io, holding: Holding) {
+        self.leases += 1;
+        self.waiters.remove(&holding.caller);
+        self.check_exclusion(io, &holding);
+        self.check_fence(io, &holding);
+        self.check_order(io, &holding);
+        self.holdings.push(holding);
+    }
+
+    /// Records the new end of a lease.
+    pub(crate) fn renewed(&mut self, io: &mut Io, caller: CallerId, lock: &str, until: Duration) {
+        let is_meant = |holding: &Holding| holding.caller == caller && *holding.lock == *lock;
+        let Some(at) = self.holdings.iter().position(is_meant) else { return };
+        if std::mem::replace(&mut self.holdings[at].until, until) < until && io.now < until {
+            self.check_exclusion(io, &self.holdings[at]);
+        }
+    }
+
+    /// Records that a caller no longer relies on a lease, and returns its holding.
+    pub(crate) fn ended(&mut self, caller: CallerId, lock: &str) -> Option<Holding> {
+        let is_meant = |holding: &Holding| holding.caller == caller && *holding.lock == *lock;
+        let at = self.holdings.iter().position(is_meant)?;
+        Some(self.holdings.swap_remove(at))
+    }
+
+    pub(crate) fn forget_client(&mut self, client: usize) {
+        self.holdings.retain(|holding| holding.caller.client != client);
+        self.waiters.retain(|caller, _| caller.client != client);
+    }
+
+    pub(crate) fn job_finished(&mut self, lock: Rc<str>, requested: Duration) {
+        self.finished_jobs.insert(lock, requested);
+    }
+
+    /// Checks that the job which a caller is about to run has not finished before.
+    pub(crate) fn job_started(&self, io: &mut Io, holding: &Holding) {
+        let Some(&finished) = self.finished_jobs.get(&holding.lock) else { return };
+        let from = finished.min(holding.began);
+        // The note of a finished job may be on another shard than the job's lock.
+        let subject = Subject { shard: None, ..holding.subject() };
+        let mut faults = io.disturbances.affecting(subject, from, io.now);
+        if !faults.any(|one| one.loses_data || one.breaks_exclusion) {
+            drop(faults);
+            let message = format!("{} runs the finished job {}", holding.caller, holding.lock);
+            io.fail(Rule::JobRunsOnce, Some(&holding.lock), message);
+        }
+    }
+
+    fn check_exclusion(&self, io: &mut Io, new: &Holding) {
+        let other = self.holdings.iter().find(|other| {
+            other.lock == new.lock
+                && other.caller != new.caller
+                && other.until > io.now
+                && other.access.conflicts_with(new.access)
+                && !new.may_overlap(other, io)
+        });
+        if let Some(other) = other {
+            let message = format!("{} and {} both hold {}", other.caller, new.caller, new.lock);
+            io.fail(Rule::Exclusion, Some(&new.lock), message);
+        }
+    }
+
+    fn check_fence(&mut self, io: &mut Io, new: &Holding) {
+        let greatest = self.greatest.entry(new.lock.clone()).or_default();
+        let contradicts = |old: &&Holding| {
+            // With two holders, a later grant may reach its caller first. A lease that was
+            // requested after the other had been returned is surely the later one.
+            let is_later = new.earliest_grant() > old.returned || !new.may_overlap(old, io);
+            old.access.conflicts_with(new.access) && old.fence >= new.fence && is_later
+        };
+        let old =
+            greatest.values().find(contradicts).filter(|_| !io.disturbances.may_fences_fall());
+        if let Some(old) = old {
+            let message = format!(
+                "{} got {} with the fence {}, after {} had {}",
+                new.caller, new.lock, new.fence, old.caller, old.fence
+            );
+            io.fail(Rule::Fencing, Some(&new.lock), message);
+        }
+        if greatest.get(&new.access).is_none_or(|old| old.fence < new.fence) {
+            greatest.insert(new.access, new.clone());
+        }
+    }
+
+    fn check_order(&self, io: &mut Io, new: &Holding) {
+        let was_passed = |(caller, waiter): &(&CallerId, &Waiting)| {
+            let subject = Subject { client: caller.client, ..new.subject() };
+            let (faults, now) = (&io.disturbances, io.now);
+            waiter.lock == new.lock
+                && (waiter.is_exclusive || new.access == Access::Exclusive)
+                && waiter.began + HEAD_START < new.began
+                && now < waiter.until
+                && faults.affecting(subject, waiter.began, waiter.began + HEAD_START).count() == 0
+                && faults.outage(subject, waiter.began, now) <= waiter.tolerated_outage
+                && !faults.affecting(subject, waiter.began, now).any(|one| one.reorders)
+        };
+        if let Some((passed, _)) = self.waiters.iter().find(was_passed).filter(|_| !new.lingers) {
+            let message =
+                format!("{} got {} before {passed}, who came first", new.caller, new.lock);
+            io.fail(Rule::Order, Some(&new.lock), message);
+        }
+    }
+}

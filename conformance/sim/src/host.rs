@@ -1,0 +1,417 @@
+//! A client's machine: its clock, and the process that runs the shipped client and its callers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::ErrorKind::NotFound;
+use std::time::Duration;
+
+use fencelock::ClientOptions;
+use fencelock::portable::{Address, Client, Event, HostFunctions, Moment, Platform};
+
+use crate::caller::Caller;
+use crate::disturbance::Disturbance;
+use crate::history::CallerId;
+use crate::io::START;
+use crate::ms;
+use crate::network::{Direction, Payload, SocketId, client_address};
+use crate::plan::{Feature, WORK_TIME};
+use crate::rng::Rng;
+use crate::violation::Rule;
+use crate::workload::Role;
+use crate::world::Context;
+
+/// The number of callers in a burst. Bundles of acquires need 16 different hash tags.
+const BURST_SIZE: usize = 18;
+/// How long closing a client may take after its grace period.
+const CLOSE_TIME: Duration = ms(1_500);
+
+thread_local! {
+    /// The randomness and the time of day for the clients, which take plain functions for both.
+    static RANDOM: RefCell<Rng> = RefCell::new(Rng::new(0, 0));
+    static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+pub(crate) fn seed_clients(seed: u64) {
+    RANDOM.set(Rng::new(seed, 4));
+}
+
+pub(crate) fn set_time_of_day(now: Duration) {
+    NOW.set(now);
+}
+
+fn random() -> u128 {
+    RANDOM.with_borrow_mut(|rng| u128::from(rng.bits()) << 64 | u128::from(rng.bits()))
+}
+
+/// The functions of a simulated host: seeded randomness, simulated time, and no files.
+pub const FUNCTIONS: HostFunctions = HostFunctions {
+    random,
+    unix_time: || START + NOW.get(),
+    platform: Platform {
+        random: || Ok(random()),
+        read: |_, _| Err("there are no files".to_owned()),
+        metadata: |_| Err(NotFound.into()),
+        variable: |_| None,
+        home: || None,
+        user: || None,
+        is_windows: false,
+    },
+};
+
+#[derive(Debug)]
+pub(crate) struct Host {
+    number: usize,
+    rng: Rng,
+    process: Option<Process>,
+    callers: Vec<Caller>,
+    /// When to run the process next, or to start one.
+    pub(crate) next: Duration,
+    paused_until: Duration,
+    /// Until when the callers don't run, while the engine does.
+    blocked_until: Duration,
+    has_probed: bool,
+    /// The locks to release by force at the next turn.
+    to_force: Vec<&'static str>,
+}
+
+/// A running client with its sockets and its clock.
+#[derive(Debug)]
+pub(crate) struct Process {
+    pub(crate) client: Client,
+    /// How many ns the client's clock advances in a true ms.
+    rate: u64,
+    sockets: BTreeMap<u32, SocketId>,
+    last_call: u32,
+    /// When the program closes the client, and by when that must have ended.
+    close_at: Duration,
+    closing: Option<(u32, Duration)>,
+    /// The leases that are being released, by call. A binding frees them when the call ends.
+    releases: BTreeMap<u32, u32>,
+    /// The index of each forced release among the disturbances, by call.
+    forced: BTreeMap<u32, usize>,
+}
+
+/// What a client's clock shows at the start of a run.
+const UPTIME_NANOS: u128 = 1_000_000_000_000;
+
+impl Process {
+    /// The client's time at a true time.
+    pub(crate) fn moment(&self, now: Duration) -> Moment {
+        let nanos = UPTIME_NANOS + now.as_nanos() * u128::from(self.rate) / 1_000_000;
+        Moment::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+
+    /// The first true time at which the client's clock has reached a moment.
+    pub(crate) fn true_time(&self, moment: Moment) -> Duration {
+        if moment == Moment::NEVER {
+            return Duration::MAX;
+        }
+        let elapsed = u128::from(moment.nanos()).saturating_sub(UPTIME_NANOS);
+        let nanos = (elapsed * 1_000_000).div_ceil(self.rate.into());
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn next_call(&mut self) -> u32 {
+        self.last_call += 1;
+        self.last_call
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.is_some()
+    }
+
+    pub(crate) fn give_up(&mut self, call: u32, now: Duration) {
+        self.client.give_up(call, self.moment(now));
+    }
+
+    pub(crate) fn discard_after(&mut self, call: u32, lease: u32) {
+        self.releases.insert(call, lease);
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_>) {
+        for (connection, bytes) in self.client.take_writes() {
+            if let Some(&socket) = self.sockets.get(&connection) {
+                cx.io.network.send(socket, Direction::ToNode, Payload::Data(bytes), cx.io.now);
+            }
+        }
+    }
+
+    fn connect(&mut self, number: usize, connection: u32, to: &Address, cx: &mut Context<'_>) {
+        let node = match to {
+            Address::Host((host, port)) => cx.deployment.resolve(host, *port),
+            Address::Socket(_) => None,
+        };
+        let Some(node) = node else { panic!("no node listens at {to:?}") };
+        let socket = cx.io.network.connect(number, node, cx.io.now);
+        cx.io.note_on(socket, || "connects".to_owned());
+        self.sockets.insert(connection, socket);
+    }
+}
+
+impl Host {
+    pub(crate) fn new(number: usize, seed: u64) -> Self {
+        let mut rng = Rng::new(seed, 100 + number as u64);
+        Self {
+            number,
+            next: rng.millis(0..500),
+            rng,
+            process: None,
+            callers: Vec::new(),
+            paused_until: Duration::ZERO,
+            blocked_until: Duration::ZERO,
+            has_probed: false,
+            to_force: Vec::new(),
+        }
+    }
+
+    fn start(&mut self, cx: &mut Context<'_>) {
+        let (now, plan, number) = (cx.io.now, cx.plan, self.number);
+        // The guarantees allow a client's clock to be up to 1 % slower than the server's.
+        let rate = self.rng.pick(&[1_000_000, 1_000_000, 991_000, 1_020_000]);
+        cx.io.note(|| format!("client {number} starts; its clock takes {rate} ns for a ms"));
+        let start = Moment::from_nanos(0);
+        let client = match Client::new(&cx.deployment.url(), ClientOptions::new(), FUNCTIONS, start)
+        {
+            Ok(client) => client,
+            Err(error) => panic!("the deployment's URL is invalid: {error}"),
+        };
+        let close_at = Some(now + self.rng.millis(1_000..90_000));
+        let close_at =
+            close_at.filter(|at| plan.has(Feature::Close) && *at + ms(5_000) < WORK_TIME);
+        let mut process = Process {
+            client,
+            rate,
+            sockets: BTreeMap::new(),
+            last_call: 0,
+            close_at: close_at.unwrap_or(Duration::MAX),
+            closing: None,
+            releases: BTreeMap::new(),
+            forced: BTreeMap::new(),
+        };
+        if plan.has(Feature::Lanes) && !self.rng.one_in(4) {
+            process.client.enable_lanes(self.rng.pick(&[1, 2, 4]), !self.rng.one_in(4));
+        }
+        if !(plan.has(Feature::Lazy) && self.rng.one_in(2)) {
+            let (call, moment) = (process.next_call(), process.moment(now));
+            process.client.connect(call, moment);
+        }
+        let mut roles = vec![Role::Worker; 1 + self.rng.index(3)];
+        roles.extend(plan.has(Feature::Election).then_some(Role::Candidate));
+        if plan.has(Feature::Bursts) && number == 0 {
+            roles.extend([Role::Burst; BURST_SIZE]);
+        }
+        self.process = Some(process);
+        for role in roles {
+            self.add_caller(role, now);
+        }
+    }
+
+    fn add_caller(&mut self, role: Role, now: Duration) {
+        let id = CallerId { client: self.number, index: self.callers.len() };
+        self.callers.push(Caller::new(id, role, Rng::new(self.rng.bits(), 0), now));
+    }
+
+    /// Ends the process at once, and starts another at `restart`.
+    pub(crate) fn stop(&mut self, cx: &mut Context<'_>, restart: Duration) {
+        for socket in self.process.take().into_iter().flat_map(|old| old.sockets.into_values()) {
+            cx.io.network.send(socket, Direction::ToNode, Payload::Close, cx.io.now);
+        }
+        self.callers.clear();
+        cx.history.forget_client(self.number);
+        self.next = restart.max(self.paused_until);
+    }
+
+    pub(crate) fn pause(&mut self, until: Duration) {
+        self.paused_until = self.paused_until.max(until);
+        self.next = self.next.max(until);
+        for call in self.callers.iter_mut().filter_map(|caller| caller.call.as_mut()) {
+            // A request that is retried after the pause gets a new response timeout.
+            call.deadline = call.deadline.max(until + ms(11_000));
+        }
+        if let Some((_, deadline)) = self.process.as_mut().and_then(|one| one.closing.as_mut()) {
+            *deadline = (*deadline).max(until + CLOSE_TIME);
+        }
+    }
+
+    pub(crate) fn block_callers(&mut self, until: Duration) {
+        self.blocked_until = self.blocked_until.max(until);
+    }
+
+    pub(crate) fn force_release(&mut self, lock: &'static str, now: Duration) {
+        if self.process.is_some() {
+            self.to_force.push(lock);
+            self.next = self.next.min(now).max(self.paused_until);
+        }
+    }
+
+    /// Has the program close its client, without starting another.
+    pub(crate) fn close(&mut self, now: Duration) {
+        if let Some(process) = &mut self.process {
+            (process.close_at, self.next) = (now, now);
+        }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Whether no caller is at work, and the client has no lease, wait or background job.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.callers.iter().all(Caller::is_idle)
+            && self.process.as_ref().is_none_or(|process| process.client.is_at_rest())
+    }
+
+    /// Passes a packet to the client, if its connection is still open.
+    pub(crate) fn receive(&mut self, socket: SocketId, payload: &Payload, cx: &mut Context<'_>) {
+        let Some(process) = &mut self.process else { return };
+        let found = process.sockets.iter().find(|(_, known)| **known == socket);
+        let Some((&connection, _)) = found else { return };
+        let moment = process.moment(cx.io.now);
+        match payload {
+            Payload::Open => {
+                process.client.connected_from(connection, client_address(socket), moment);
+            }
+            Payload::Data(bytes) => process.client.received(connection, bytes, moment),
+            Payload::Close => {
+                cx.io.note_on(socket, || "the client sees the connection end".to_owned());
+                process.sockets.remove(&connection);
+                process.client.broken(connection, 0, "connection reset", moment);
+            }
+        }
+        self.run(cx);
+    }
+
+    /// Runs the client's timers and the callers until neither has anything left to do now.
+    pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
+        let now = cx.io.now;
+        if self.process.is_none() {
+            self.start(cx);
+        }
+        if now >= WORK_TIME && !std::mem::replace(&mut self.has_probed, true) {
+            self.add_caller(Role::Probe, now);
+        }
+        let Some(mut process) = self.process.take() else { return };
+        let moment = process.moment(now);
+        if process.client.wake_at() <= moment {
+            process.client.wake(moment);
+        }
+        self.run_program(&mut process, cx);
+        let mut is_closed = self.handle_events(&mut process, cx);
+        while now >= self.blocked_until && self.run_callers(&mut process, cx) {
+            is_closed |= self.handle_events(&mut process, cx);
+        }
+        if process.client.wake_at() > moment {
+            self.callers.iter_mut().for_each(|caller| caller.check(&process, cx));
+        }
+        let close_deadline = process.closing.map_or(Duration::MAX, |(_, deadline)| deadline);
+        if is_closed && !process.sockets.is_empty() || !is_closed && close_deadline <= now {
+            let message = format!("client {} has not closed its connections in time", self.number);
+            cx.io.fail(Rule::Deadline, None, message);
+        }
+        self.next = self.next_turn(&process).min(close_deadline).max(now);
+        self.process = Some(process);
+        if is_closed {
+            cx.io.note(|| format!("client {} is closed", self.number));
+            self.stop(cx, if now < WORK_TIME { now } else { Duration::MAX });
+        }
+    }
+
+    fn next_turn(&self, process: &Process) -> Duration {
+        let callers = self.callers.iter().map(|caller| match &caller.call {
+            Some(call) if call.result.is_some() => self.blocked_until,
+            Some(call) => call.deadline.min(caller.next.max(self.blocked_until)),
+            None => caller.next.max(self.blocked_until),
+        });
+        let probe = if self.has_probed { Duration::MAX } else { WORK_TIME };
+        let timer = process.true_time(process.client.wake_at());
+        callers.chain([probe, timer, process.close_at]).min().unwrap_or(Duration::MAX)
+    }
+
+    /// Makes the calls that belong to no caller: forced releases, and the close.
+    fn run_program(&mut self, process: &mut Process, cx: &mut Context<'_>) {
+        let (now, moment) = (cx.io.now, process.moment(cx.io.now));
+        for lock in self.to_force.drain(..) {
+            let call = process.next_call();
+            process.forced.insert(call, cx.io.disturbances.0.len());
+            cx.io.note(|| format!("client {} releases {lock} by force", self.number));
+            // Without a response, the request may reach the server at any later time.
+            let (lock_name, until) = (Some(lock.to_owned()), Duration::MAX);
+            let forced = Disturbance { breaks_exclusion: true, ..Disturbance::outage(now, ms(0)) };
+            cx.io.disturb(Disturbance { lock: lock_name, until, ..forced });
+            process.client.force_release(call, lock, moment);
+        }
+        if process.close_at <= now {
+            let (call, grace) = (process.next_call(), ms(self.rng.pick(&[0, 0, 2_000])));
+            cx.io.note(|| format!("client {} closes, with a grace of {grace:?}", self.number));
+            process.close_at = Duration::MAX;
+            process.closing = Some((call, now + grace + CLOSE_TIME));
+            cx.history.waiters.retain(|caller, _| caller.client != self.number);
+            process.client.close(call, grace, moment);
+        }
+    }
+
+    /// Runs each caller that is due. Their requests are written together, as an event loop does.
+    fn run_callers(&mut self, process: &mut Process, cx: &mut Context<'_>) -> bool {
+        process.client.set_corked(true);
+        let ran = self.callers.iter_mut().map(|caller| caller.run(process, cx));
+        let count = ran.filter(|has_run| *has_run).count();
+        process.client.set_corked(false);
+        count > 0
+    }
+
+    /// Carries out the client's events. Returns whether its close has ended.
+    fn handle_events(&mut self, process: &mut Process, cx: &mut Context<'_>) -> bool {
+        let mut is_closed = false;
+        loop {
+            process.flush(cx);
+            let Some(event) = process.client.next_event() else { return is_closed };
+            match event {
+                Event::Connect { connection, place, .. } => {
+                    process.connect(self.number, connection, &place, cx);
+                }
+                Event::StartTls { .. } => panic!("the simulated servers have no TLS"),
+                Event::Close(connection) => {
+                    if let Some(socket) = process.sockets.remove(&connection) {
+                        cx.io.note_on(socket, || "the client closes the connection".to_owned());
+                        cx.io.network.send(socket, Direction::ToNode, Payload::Close, cx.io.now);
+                    }
+                }
+                Event::Lost { lease, reason } => {
+                    self.callers
+                        .iter_mut()
+                        .for_each(|caller| caller.handle_loss(lease, reason, cx));
+                }
+                Event::Acquired { call, .. }
+                | Event::Done { call, .. }
+                | Event::Busy { call }
+                | Event::Failed { call, .. }
+                | Event::Told { call, .. } => {
+                    is_closed |= process.closing.is_some_and(|(close, _)| close == call);
+                    self.end_call(call, event, process, cx);
+                }
+            }
+        }
+    }
+
+    fn end_call(&mut self, id: u32, result: Event, process: &mut Process, cx: &mut Context<'_>) {
+        let (has_failed, moment) =
+            (matches!(result, Event::Failed { .. }), process.moment(cx.io.now));
+        if let Some(lease) = process.releases.remove(&id).filter(|_| has_failed) {
+            process.client.discard(lease, moment);
+        }
+        if let Some(at) = process.forced.remove(&id).filter(|_| !has_failed) {
+            cx.io.disturbances.0[at].until = cx.io.now;
+        }
+        let callers = self.callers.iter_mut().enumerate();
+        let mut calls = callers.filter_map(|(index, caller)| Some((index, caller.call.as_mut()?)));
+        if let Some((index, call)) = calls.find(|(_, call)| call.id == id) {
+            cx.history.waiters.remove(&CallerId { client: self.number, index });
+            call.result = Some(result);
+        } else if let Event::Acquired { lease, .. } = result {
+            // The caller gave up just as its acquire ended.
+            let call = process.next_call();
+            process.discard_after(call, lease);
+            process.client.release(lease, call, None, moment);
+        }
+    }
+}

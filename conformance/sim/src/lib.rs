@@ -1,0 +1,38 @@
+//! A deterministic simulator. It runs several shipped clients against simulated servers, a network
+//! and clocks, in one thread, so that a seed repeats a run exactly.
+//!
+//! A seed makes a [`Plan`]: a backend, features and faults. [`run`] carries the plan out and checks
+//! the guarantees, and [`shrink`] reduces a failing plan to the faults that matter.
+#![expect(clippy::panic, reason = "a fake server stops at a request that it doesn't implement")]
+
+mod caller;
+pub mod deployment;
+mod direct;
+pub mod disturbance;
+mod faults;
+mod history;
+mod host;
+pub mod io;
+pub mod network;
+mod plan;
+pub mod postgres;
+pub mod redis;
+pub mod rng;
+mod search;
+mod timeline;
+mod violation;
+mod workload;
+mod world;
+pub mod zookeeper;
+
+pub use direct::Direct;
+pub use host::FUNCTIONS;
+pub use plan::{BACKENDS, Backend, Fault, Feature, Plan};
+pub use search::{Failure, Search, shrink};
+pub use violation::{Rule, Violation};
+pub use world::{Outcome, run, run_with_timeline};
+
+/// A duration of this many milliseconds.
+pub const fn ms(count: u64) -> std::time::Duration {
+    std::time::Duration::from_millis(count)
+}

@@ -1,0 +1,101 @@
+//! `make sim`: runs random seeds, or repeats one.
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command")]
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use fencelock_sim::{BACKENDS, Backend, Plan, Search, run_with_timeline, shrink};
+
+const USAGE: &str = "\
+sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on all cores
+sim --seed SEED [--backend NAME] [--timeline]                      repeats one run";
+
+#[derive(Default)]
+struct Options {
+    seed: Option<u64>,
+    from: Option<u64>,
+    seconds: Option<u64>,
+    backend: Option<Backend>,
+    /// Whether to print every event of the run.
+    timeline: bool,
+    /// Whether to list failing seeds without shrinking them, until the time is over.
+    keep_going: bool,
+}
+
+fn parse() -> Option<Options> {
+    let (mut options, mut words) = (Options::default(), std::env::args().skip(1));
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "--seed" => options.seed = Some(words.next()?.parse().ok()?),
+            "--from" => options.from = Some(words.next()?.parse().ok()?),
+            "--seconds" => options.seconds = Some(words.next()?.parse().ok()?),
+            "--backend" => options.backend = Some(Backend::named(&words.next()?)?),
+            "--timeline" => options.timeline = true,
+            "--keep-going" => options.keep_going = true,
+            _ => return None,
+        }
+    }
+    Some(options)
+}
+
+fn main() -> ExitCode {
+    let Some(options) = parse() else {
+        let names: Vec<_> = BACKENDS.iter().map(|backend| backend.name).collect();
+        eprintln!("{USAGE}\nbackends: {}", names.join(", "));
+        return ExitCode::from(2);
+    };
+    let has_passed = match options.seed {
+        Some(seed) => repeat(Plan::new(seed, options.backend), options.timeline),
+        None => search(&options),
+    };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn repeat(plan: Plan, prints_timeline: bool) -> bool {
+    let outcome = run_with_timeline(&plan);
+    println!("{plan}");
+    println!(
+        "digest {:016x}: {} events, {} leases",
+        outcome.digest, outcome.events, outcome.leases
+    );
+    let Some(violation) = outcome.violation else {
+        outcome.timeline.iter().filter(|_| prints_timeline).for_each(|line| println!("{line}"));
+        return true;
+    };
+    println!("{violation}\n\nAfter shrinking:");
+    let failure = shrink(plan, violation);
+    if prints_timeline {
+        println!("{}\n{}", failure.plan, failure.timeline.join("\n"));
+    } else {
+        println!("{failure}");
+    }
+    false
+}
+
+fn search(options: &Options) -> bool {
+    let from = options.from.unwrap_or_else(fencelock_testserver::report::seed);
+    let (began, limit) = (Instant::now(), Duration::from_secs(options.seconds.unwrap_or(60)));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+    println!("seeds from {from}, on {threads} threads, for {limit:?}");
+    let work = |offset| {
+        let mut search = Search { step: threads, ..Search::new(from + offset, options.backend) };
+        let mut failures = 0_u64;
+        while let Some((plan, violation)) = search.next_failure(|_| began.elapsed() < limit) {
+            failures += 1;
+            if !options.keep_going {
+                println!("{}\n", shrink(plan, violation));
+                break;
+            }
+            println!("{} {}: {violation}", plan.backend.name, plan.seed);
+        }
+        [search.runs, search.leases, failures]
+    };
+    let [runs, leases, failures] = std::thread::scope(|scope| {
+        let workers: Vec<_> =
+            (0..threads).map(|offset| scope.spawn(move || work(offset))).collect();
+        let counts = workers.into_iter().map(|worker| worker.join().unwrap_or([0, 0, 1]));
+        counts.fold([0; 3], |sum, counts| [0, 1, 2].map(|at| sum[at] + counts[at]))
+    });
+    println!("{runs} runs with {leases} leases in {:.0?}; {failures} failed", began.elapsed());
+    failures == 0
+}

@@ -1,0 +1,227 @@
+//! TCP connections between clients and nodes. A connection delivers its packets in order, but may
+//! delay them, split them, hold them back or drop them all.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use crate::rng::Rng;
+
+/// Identifies a server that clients connect to.
+pub type NodeId = usize;
+/// Identifies a connection. No id is used twice in a run.
+pub type SocketId = u32;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Payload {
+    /// A client's request for a connection, or the node's consent.
+    Open,
+    Data(Vec<u8>),
+    /// The end of a connection, or a node's refusal of one.
+    Close,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Direction {
+    ToNode,
+    ToClient,
+}
+
+/// A packet on its way. Packets are ordered by their arrival, and then by when they were sent.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Packet {
+    pub(crate) arrival: Duration,
+    sequence: u64,
+    pub(crate) socket: SocketId,
+    pub(crate) direction: Direction,
+    pub(crate) payload: Payload,
+}
+
+#[derive(Debug)]
+pub(crate) struct Socket {
+    pub(crate) client: usize,
+    pub(crate) node: NodeId,
+    /// Whether the node has accepted the connection, and has not seen it end.
+    pub(crate) is_open_at_node: bool,
+    /// Whether packets vanish, for each [`Direction`].
+    pub(crate) drops: [bool; 2],
+    last_sent: [Duration; 2],
+    last_arrival: [Duration; 2],
+    /// How much later than others this connection resumes after a hold.
+    lag: Duration,
+}
+
+/// A rule that delays packets for a time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    pub(crate) client: Option<usize>,
+    pub(crate) node: Option<NodeId>,
+    pub(crate) kind: HoldKind,
+    pub(crate) until: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HoldKind {
+    /// No packet passes. TCP sends them again afterwards.
+    Partition,
+    /// The node reads nothing, but its kernel accepts connections.
+    NodeStalled,
+    ClientPaused,
+    NoNewConnections,
+    /// Each packet takes up to this much longer.
+    Slow(Duration),
+    /// Data arrives in small pieces.
+    Split,
+}
+
+impl Hold {
+    fn applies_to(&self, socket: &Socket) -> bool {
+        self.client.is_none_or(|client| client == socket.client)
+            && self.node.is_none_or(|node| node == socket.node)
+    }
+
+    fn blocks(&self, packet: &Packet) -> bool {
+        let (is_to_node, is_open) =
+            (packet.direction == Direction::ToNode, packet.payload == Payload::Open);
+        match self.kind {
+            HoldKind::Partition => true,
+            HoldKind::NodeStalled => is_to_node && !is_open,
+            HoldKind::ClientPaused => !is_to_node,
+            // The end of a connection must not overtake its start.
+            HoldKind::NoNewConnections | HoldKind::Slow(_) | HoldKind::Split => false,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Network {
+    rng: Rng,
+    /// The longest time that a packet takes without a fault.
+    latency: Duration,
+    pub(crate) sockets: Vec<Socket>,
+    pub(crate) holds: Vec<Hold>,
+    packets: BinaryHeap<Reverse<Packet>>,
+    sent: u64,
+}
+
+/// The address of the client's end of a connection.
+pub fn client_address(socket: SocketId) -> SocketAddr {
+    SocketAddr::new(Ipv4Addr::from(0x0A00_0000 + socket).into(), 40_000)
+}
+
+impl Network {
+    pub(crate) fn new(mut rng: Rng) -> Self {
+        let latency = Duration::from_micros(rng.pick(&[200, 1_000, 5_000]));
+        let (sockets, holds, packets) = (Vec::new(), Vec::new(), BinaryHeap::new());
+        Self { rng, latency, sockets, holds, packets, sent: 0 }
+    }
+
+    pub(crate) fn socket(&mut self, id: SocketId) -> &mut Socket {
+        &mut self.sockets[id as usize]
+    }
+
+    pub(crate) fn connect(&mut self, client: usize, node: NodeId, now: Duration) -> SocketId {
+        let id = SocketId::try_from(self.sockets.len()).unwrap_or(SocketId::MAX);
+        let mut socket = Socket {
+            client,
+            node,
+            is_open_at_node: false,
+            drops: [false; 2],
+            last_sent: [Duration::MAX; 2],
+            last_arrival: [now; 2],
+            lag: self.rng.millis(0..2),
+        };
+        for hold in self.holds.iter().filter(|hold| hold.kind == HoldKind::NoNewConnections) {
+            if hold.applies_to(&socket) {
+                socket.last_arrival[0] = socket.last_arrival[0].max(hold.until);
+            }
+        }
+        self.sockets.push(socket);
+        self.send(id, Direction::ToNode, Payload::Open, now);
+        id
+    }
+
+    pub(crate) fn send(&mut self, id: SocketId, to: Direction, payload: Payload, now: Duration) {
+        let socket = &self.sockets[id as usize];
+        let (mut longest, mut splits) = (self.latency, false);
+        for hold in self.holds.iter().filter(|hold| hold.until > now && hold.applies_to(socket)) {
+            match hold.kind {
+                HoldKind::Slow(delay) => longest += delay,
+                HoldKind::Split => splits = true,
+                _ => {}
+            }
+        }
+        let arrival = now + self.latency / 4 + longest * self.rng.pick(&[1, 2, 3, 5, 8, 12]) / 16;
+        // What is written at one moment arrives together, as a server's replies to a pipeline do.
+        let was_sent = std::mem::replace(&mut self.socket(id).last_sent[to as usize], now);
+        let arrival = if was_sent == now { now } else { arrival };
+        match payload {
+            Payload::Data(bytes) if splits => {
+                let (mut rest, mut arrival) = (&bytes[..], arrival);
+                while !rest.is_empty() {
+                    let (piece, later) = rest.split_at(1 + self.rng.index(rest.len()));
+                    self.enqueue(id, to, Payload::Data(piece.to_vec()), arrival);
+                    (rest, arrival) = (later, arrival + self.rng.millis(0..1));
+                }
+            }
+            payload => self.enqueue(id, to, payload, arrival),
+        }
+    }
+
+    fn enqueue(&mut self, id: SocketId, direction: Direction, payload: Payload, arrival: Duration) {
+        let last = &mut self.socket(id).last_arrival[direction as usize];
+        *last = arrival.max(*last);
+        let arrival = *last;
+        self.sent += 1;
+        let packet = Packet { arrival, sequence: self.sent, socket: id, direction, payload };
+        self.packets.push(Reverse(packet));
+    }
+
+    /// Breaks a connection. Packets on their way are lost, and the ends in `notified` see it end.
+    pub(crate) fn reset(&mut self, id: SocketId, notified: &[Direction], now: Duration) {
+        self.packets
+            .retain(|Reverse(packet)| packet.socket != id || !notified.contains(&packet.direction));
+        for &direction in notified {
+            self.socket(id).drops[direction as usize] = false;
+            self.send(id, direction, Payload::Close, now);
+        }
+    }
+
+    pub(crate) fn next_arrival(&self) -> Duration {
+        self.packets.peek().map_or(Duration::MAX, |Reverse(packet)| packet.arrival)
+    }
+
+    /// Takes the next packet. Returns `None` if it is dropped, or held back for later.
+    pub(crate) fn take_packet(&mut self) -> Option<Packet> {
+        let Reverse(mut packet) = self.packets.pop()?;
+        let socket = &self.sockets[packet.socket as usize];
+        if socket.drops[packet.direction as usize] {
+            return None;
+        }
+        let holds =
+            self.holds.iter().filter(|hold| hold.applies_to(socket) && hold.blocks(&packet));
+        match holds.map(|hold| hold.until + socket.lag).max() {
+            Some(until) if until > packet.arrival => {
+                packet.arrival = until;
+                self.packets.push(Reverse(packet));
+                None
+            }
+            _ => Some(self.with_following_data(packet)),
+        }
+    }
+
+    /// Appends the data that arrives on a packet's connection at the same moment.
+    fn with_following_data(&mut self, mut packet: Packet) -> Packet {
+        while let Payload::Data(bytes) = &mut packet.payload
+            && let Some(Reverse(next)) = self.packets.peek()
+            && (next.arrival, next.socket, next.direction)
+                == (packet.arrival, packet.socket, packet.direction)
+            && let Payload::Data(more) = &next.payload
+        {
+            bytes.extend_from_slice(more);
+            self.packets.pop();
+        }
+        packet
+    }
+}

@@ -1,0 +1,196 @@
+//! What a seed chooses before its run: the backend, the clients, the features and the faults.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::deployment::Deployment;
+use crate::postgres::Postgres;
+use crate::redis::{Redis, Topology};
+use crate::rng::Rng;
+use crate::zookeeper::Ensemble;
+use crate::{faults, ms};
+
+/// How long the clients work, and faults happen.
+pub(crate) const WORK_TIME: Duration = ms(60_000);
+
+/// A kind of deployment.
+#[derive(Clone, Copy, Debug)]
+pub struct Backend {
+    /// The name for `--backend`.
+    pub name: &'static str,
+    /// Creates the deployment, and chooses its settings.
+    pub create: fn(&mut Rng) -> Box<dyn Deployment>,
+}
+
+/// All backends. A seed chooses one of them, unless the caller does.
+pub const BACKENDS: &[Backend] = &[
+    Backend { name: "redis", create: |rng| Box::new(Redis::new(Topology::Single, rng)) },
+    Backend { name: "sentinel", create: |rng| Box::new(Redis::new(Topology::Sentinel, rng)) },
+    Backend { name: "cluster", create: |rng| Box::new(Redis::new(Topology::Cluster, rng)) },
+    Backend { name: "proxy", create: |rng| Box::new(Redis::new(Topology::Proxy, rng)) },
+    Backend { name: "zookeeper", create: |rng| Box::new(Ensemble::new(rng)) },
+    Backend { name: "postgres", create: |rng| Box::new(Postgres::new(false, rng)) },
+    Backend { name: "pooler", create: |rng| Box::new(Postgres::new(true, rng)) },
+];
+
+impl Backend {
+    /// Finds a backend by its name.
+    pub fn named(name: &str) -> Option<Self> {
+        BACKENDS.iter().copied().find(|backend| backend.name == name)
+    }
+
+    pub(crate) fn deploy(&self, seed: u64) -> Box<dyn Deployment> {
+        (self.create)(&mut Rng::new(seed, 3))
+    }
+}
+
+/// A feature of the client that a run may use, beside plain exclusive locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// A read-write lock.
+    Readers,
+    /// A semaphore.
+    Slots,
+    /// Several locks in one acquire.
+    SeveralLocks,
+    /// Locks with a fixed expiry, which their token extends and releases.
+    FixedExpiry,
+    /// Such locks with a token that the caller chose.
+    ChosenToken,
+    /// Jobs that run once for each tick.
+    Once,
+    /// A lock that is held for long, and waited for without a limit.
+    Election,
+    /// Locks that a client keeps for its own callers.
+    Linger,
+    /// Many acquires and releases at once, which make bundles.
+    Bursts,
+    /// Releases that nobody waits for.
+    UnconfirmedRelease,
+    /// Callers that give up their acquire.
+    Cancel,
+    /// Leases that end after `max_hold`.
+    MaxHold,
+    /// Leases without background renewal, which their holder may renew.
+    ManualRenewal,
+    /// Clients that are closed in the middle of their work.
+    Close,
+    /// Callers with connections of their own.
+    Lanes,
+    /// Clients that connect at their first acquire.
+    Lazy,
+}
+
+const FEATURES: [Feature; 16] = {
+    use Feature::{
+        Bursts, Cancel, ChosenToken, Close, Election, FixedExpiry, Lanes, Lazy, Linger,
+        ManualRenewal, MaxHold, Once, Readers, SeveralLocks, Slots, UnconfirmedRelease,
+    };
+    [
+        Readers,
+        Slots,
+        SeveralLocks,
+        FixedExpiry,
+        ChosenToken,
+        Once,
+        Election,
+        Linger,
+        Bursts,
+        UnconfirmedRelease,
+        Cancel,
+        MaxHold,
+        ManualRenewal,
+        Close,
+        Lanes,
+        Lazy,
+    ]
+};
+
+/// A planned fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    /// One of the simulator's general faults, or of the deployment's own.
+    pub name: &'static str,
+    /// When the fault begins, since the start of the run.
+    pub at: Duration,
+    /// How long it lasts, if it lasts.
+    pub length: Duration,
+    /// The seed for the fault's own choices, such as its victim.
+    pub seed: u64,
+}
+
+impl Fault {
+    /// The generator for the fault's own choices.
+    pub fn rng(&self) -> Rng {
+        Rng::new(self.seed, 0)
+    }
+}
+
+/// Everything that decides a run.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The seed of all choices during the run.
+    pub seed: u64,
+    /// The servers.
+    pub backend: Backend,
+    /// The number of clients.
+    pub clients: usize,
+    /// Whether the callers wait patiently for one lock, so that its queue is long.
+    pub is_crowded: bool,
+    /// The features that the clients use.
+    pub features: Vec<Feature>,
+    /// The faults, in the order of their start.
+    pub faults: Vec<Fault>,
+}
+
+impl Plan {
+    /// Makes the plan of a seed. Without a `backend`, the seed chooses one.
+    pub fn new(seed: u64, backend: Option<Backend>) -> Self {
+        let mut rng = Rng::new(seed, 0);
+        let chosen = rng.pick(BACKENDS);
+        let backend = backend.unwrap_or(chosen);
+        let profile = backend.deploy(seed).profile();
+        let features = FEATURES.into_iter().filter(|_| rng.one_in(2));
+        let features = features.filter(|feature| !profile.unsupported.contains(feature)).collect();
+        // A few kinds of faults in each run reach deeper states than a little of everything.
+        let kinds: Vec<&str> = (0..rng.number(1..5))
+            .map(|_| {
+                let names = rng.pick(&[faults::NAMES, profile.faults]);
+                rng.pick(names)
+            })
+            .collect();
+        let mut faults: Vec<Fault> = (0..rng.number(5..12))
+            .map(|_| {
+                let longest = rng.pick(&[300, 2_000, 2_000, 6_000, 15_000]);
+                let length = rng.millis(longest / 4..longest);
+                let at = rng.millis(0..60_000).min(WORK_TIME.saturating_sub(length));
+                Fault { name: rng.pick(&kinds), at, length, seed: rng.bits() }
+            })
+            .collect();
+        faults.sort_by_key(|fault| fault.at);
+        Self {
+            seed,
+            backend,
+            clients: 2 + rng.index(3),
+            is_crowded: rng.one_in(4),
+            features,
+            faults,
+        }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let url = self.backend.deploy(self.seed).url();
+        writeln!(f, "seed {}: {} clients of {url}", self.seed, self.clients)?;
+        write!(f, "features: {:?}", self.features)?;
+        for Fault { name, at, length, .. } in &self.faults {
+            write!(f, "\nfault at {:.3} s: {name}, {length:.0?}", at.as_secs_f64())?;
+        }
+        Ok(())
+    }
+}

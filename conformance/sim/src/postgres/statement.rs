@@ -1,0 +1,53 @@
+//! Recognises the statements that the shipped client sends.
+
+use std::rc::Rc;
+
+/// What the text of a statement asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Statement {
+    /// A statement without an effect on the fake, and the tag of its response.
+    Ignored(&'static str),
+    ServerInfo,
+    SchemaVersion,
+    NameSession,
+    SetChannel,
+    /// Listens on a channel, or on the one that [`SetChannel`](Self::SetChannel) has named.
+    Listen(Option<&'static str>),
+    AdvisoryLock,
+    EndSession,
+    FindSlowCall,
+    /// A call of a function of the schema.
+    Function(Rc<str>),
+}
+
+/// How each statement begins, apart from the calls of functions.
+const BEGINNINGS: [(&str, Statement); 14] = [
+    ("SET transaction_isolation = 'read committed'", Statement::Ignored("SET")),
+    ("SET LOCAL statement_timeout = 0", Statement::Ignored("SET")),
+    ("SELECT WHERE set_config('statement_timeout', '0', true)", Statement::Ignored("SELECT 0")),
+    ("BEGIN", Statement::Ignored("BEGIN")),
+    ("COMMIT", Statement::Ignored("COMMIT")),
+    ("SELECT version(), current_setting('server_version_num')", Statement::ServerInfo),
+    ("SELECT version, oldest, ", Statement::SchemaVersion),
+    ("SELECT set_config('application_name', 'fencelock', false)", Statement::NameSession),
+    ("SELECT set_config('fencelock.channel', $1, true)", Statement::SetChannel),
+    ("DO $$ BEGIN EXECUTE format('LISTEN %I', current_setting(", Statement::Listen(None)),
+    ("LISTEN fl_forced", Statement::Listen(Some("fl_forced"))),
+    ("SELECT pg_advisory_lock(hashtextextended($1, 7412))", Statement::AdvisoryLock),
+    ("SELECT pg_terminate_backend(pid) FROM ", Statement::EndSession),
+    ("SELECT 1 FROM pg_catalog.pg_stat_activity ", Statement::FindSlowCall),
+];
+
+impl Statement {
+    pub(super) fn parse(sql: &str) -> Self {
+        let call = sql.strip_prefix("SELECT fencelock.");
+        let call = call.or_else(|| sql.strip_prefix("SELECT *, fencelock.clock() FROM fencelock."));
+        if let Some((function, _)) = call.and_then(|call| call.split_once('(')) {
+            return Self::Function(function.into());
+        }
+        match BEGINNINGS.into_iter().find(|(beginning, _)| sql.starts_with(beginning)) {
+            Some((_, statement)) => statement,
+            None => panic!("the fake PostgreSQL lacks the statement {sql}"),
+        }
+    }
+}

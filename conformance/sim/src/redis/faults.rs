@@ -1,0 +1,209 @@
+//! The faults of Redis's servers.
+
+use std::time::Duration;
+
+use fencelock::model::slot_of;
+
+use super::{Redis, State, Timer, Topology};
+use crate::deployment::Deployment;
+use crate::disturbance::Disturbance;
+use crate::io::Io;
+use crate::ms;
+use crate::network::NodeId;
+use crate::plan::Fault;
+use crate::rng::Rng;
+
+/// Each topology has a range of these faults. One that is listed twice is chosen more often.
+const NAMES: [&str; 17] = [
+    "restart-empty",
+    "stall",
+    "short-stall",
+    "restart",
+    "flush-scripts",
+    "expire-logins",
+    "late-errors",
+    "full-memory",
+    "evict",
+    "clock-back",
+    "clock-forward",
+    "cut-replica",
+    "fail-over-crashed",
+    "fail-over-stalled",
+    "fail-over-split",
+    "move-slot",
+    "move-slot",
+];
+/// The locks that are evicted, and whose slots move.
+const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
+/// How long a client may take to go on after an error: its longest pause between retries.
+const BACKOFF: Duration = ms(1_200);
+
+pub(super) fn names(topology: Topology) -> &'static [&'static str] {
+    match topology {
+        Topology::Single | Topology::Proxy => &NAMES[..11],
+        Topology::Sentinel => &NAMES[1..15],
+        Topology::Cluster => &NAMES[1..],
+    }
+}
+
+impl Redis {
+    pub(super) fn begin_fault(&mut self, io: &mut Io, fault: &Fault) {
+        let (mut rng, now) = (fault.rng(), io.now);
+        // After a short stall, clients have replaced their connections, and waiters must have kept their places.
+        let length =
+            if fault.name == "short-stall" { rng.millis(1_000..1_900) } else { fault.length };
+        let shard = rng.index(self.shards.len());
+        let (node, until) = (self.shards[shard].primary, now + length);
+        let lasting = Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
+        let lasting = Disturbance { shard: self.shard_of_node(node), ..lasting };
+        let needs_shard = fault.name.starts_with("restart") || fault.name.starts_with("fail-over");
+        if needs_shard && !self.reserve(shard, now, until) {
+            return;
+        }
+        let disturbance = match fault.name {
+            "stall" | "short-stall" => {
+                io.stall(if self.proxy.is_some() { 0 } else { node }, until);
+                Disturbance { outage: length + ms(100), reorders: false, ..lasting }
+            }
+            "restart" | "restart-empty" => {
+                self.restart(io, node, length * rng.pick(&[0, 1, 2, 4]) / 4, length);
+                let loses_data = fault.name == "restart-empty";
+                if loses_data {
+                    self.servers[node].keyspace.flush();
+                }
+                Disturbance { loses_data, breaks_exclusion: loses_data, ..lasting }
+            }
+            "flush-scripts" => return self.servers[node].scripts.clear(),
+            "expire-logins" => {
+                let has_password = self.settings.has_password;
+                self.sessions.values_mut().for_each(|session| session.is_logged_in = !has_password);
+                // The client notices only at its next request, which may be much later.
+                Disturbance {
+                    from: now,
+                    until: now + ms(10_000),
+                    outage: ms(300),
+                    ..Default::default()
+                }
+            }
+            "late-errors" => {
+                self.late_errors_until = self.late_errors_until.max(until);
+                Disturbance { shard: None, ..lasting }
+            }
+            "full-memory" => {
+                self.servers[node].keyspace.set_out_of_memory(true);
+                self.timers.push((until, Timer::MemoryIsFree(node)));
+                lasting
+            }
+            "evict" => self.evict(io, &mut rng),
+            "clock-back" | "clock-forward" => self.step_clock(now, fault),
+            "cut-replica" => {
+                self.shards[shard].cut_until = self.shards[shard].cut_until.max(until);
+                let outage =
+                    if self.settings.has_min_replicas { lasting.outage } else { Duration::ZERO };
+                Disturbance { outage, reorders: self.settings.has_min_replicas, ..lasting }
+            }
+            "move-slot" => return self.move_slot(io, length, &mut rng),
+            _ => {
+                self.fail_over(io, shard, fault);
+                Disturbance {
+                    loses_data: true,
+                    breaks_exclusion: !self.settings.has_min_replicas,
+                    ..lasting
+                }
+            }
+        };
+        self.has_lost_data |= disturbance.loses_data;
+        let breaks_fencing = self.has_lost_data && self.has_clock_stepped;
+        io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    /// Reserves a shard for a fault that another restart, fail-over or move must not overlap.
+    fn reserve(&mut self, shard: usize, now: Duration, until: Duration) -> bool {
+        let is_free = self.shards[shard].busy_until < now;
+        if is_free {
+            self.shards[shard].busy_until = until + ms(20);
+        }
+        is_free
+    }
+
+    /// Kills a server. It starts to load its data after `downtime`, and serves after `length`.
+    pub fn restart(&mut self, io: &mut Io, node: NodeId, downtime: Duration, length: Duration) {
+        self.servers[node].state = State::Down;
+        self.servers[node].scripts.clear();
+        if self.proxy.is_none() {
+            self.sockets_of(node).into_iter().for_each(|socket| self.close(io, socket));
+        }
+        self.timers.push((io.now + downtime, Timer::Enter(node, State::Loading)));
+        self.timers.push((io.now + length, Timer::Enter(node, State::Up)));
+    }
+
+    /// Cuts a primary off from its replica, which takes over after half of the fault's length.
+    fn fail_over(&mut self, io: &mut Io, shard: usize, fault: &Fault) {
+        let (node, until) = (self.shards[shard].primary, io.now + fault.length);
+        self.shards[shard].cut_until = until + ms(10);
+        self.timers.push((io.now + fault.length / 2, Timer::Promote { shard }));
+        match fault.name {
+            "fail-over-crashed" => {
+                self.servers[node].state = State::Down;
+                self.servers[node].scripts.clear();
+                self.sockets_of(node).into_iter().for_each(|socket| self.close(io, socket));
+                self.timers.push((until, Timer::Enter(node, State::Up)));
+            }
+            "fail-over-stalled" => io.stall(node, until),
+            _ => {}
+        }
+        // A stalled server first runs the requests that it has received meanwhile.
+        self.timers.push((until + ms(5), Timer::Demote(node)));
+    }
+
+    fn move_slot(&mut self, io: &mut Io, length: Duration, rng: &mut Rng) {
+        let (lock, now, until) = (rng.pick(&VICTIMS), io.now, io.now + length);
+        // The hash tag 3 is the one that clients choose for their channel on the first shard.
+        let slot = slot_of(if rng.one_in(4) { "3" } else { lock });
+        let from = self.slots.shard_of(slot);
+        let to = (from + 1 + rng.index(2)) % self.shards.len();
+        if !(self.reserve(from, now, until) && self.reserve(to, now, until)) {
+            return;
+        }
+        io.note(|| format!("servers: slot {slot} moves from shard {from} to shard {to}"));
+        self.begin_move(slot, to);
+        for _ in 0..4 {
+            self.timers.push((now + length * rng.pick(&[0, 1, 2, 3]) / 4, Timer::MoveKey));
+        }
+        self.timers.push((until, Timer::EndMove));
+        // Any request may wait for the new map. Only exclusive leases are renewed during the move.
+        io.disturb(Disturbance { outage: ms(300), ..Disturbance::outage(now, length) });
+        if self.settings.has_min_replicas || matches!(lock, "catalog" | "pool") {
+            let lasting =
+                Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
+            io.disturb(Disturbance { lock: Some(lock.to_owned()), ..lasting });
+        }
+    }
+
+    /// Deletes one key of a lock.
+    fn evict(&mut self, io: &mut Io, rng: &mut Rng) -> Disturbance {
+        let lock = rng.pick(&VICTIMS);
+        let suffix = rng.pick(&["", "", "f", "q", "w", "h", "i"]);
+        let key =
+            if suffix.is_empty() { lock.to_owned() } else { format!("{{{lock}}}:fl:{suffix}") };
+        io.note(|| format!("servers: {key} is evicted"));
+        self.servers.iter_mut().for_each(|server| _ = server.keyspace.delete(key.as_bytes()));
+        Disturbance {
+            lock: Some(lock.to_owned()),
+            loses_data: true,
+            breaks_exclusion: !matches!(suffix, "f" | "q" | "w"),
+            ..Disturbance::outage(io.now, Duration::ZERO)
+        }
+    }
+
+    /// Steps the clocks of all servers by the fault's length.
+    fn step_clock(&mut self, now: Duration, fault: &Fault) -> Disturbance {
+        // Keys that have expired must stay gone.
+        (0..self.servers.len()).for_each(|node| _ = self.keyspace(node, now));
+        let step = i64::try_from(fault.length.as_micros()).unwrap_or(0);
+        let is_forward = fault.name == "clock-forward";
+        self.clock_offset += if is_forward { step } else { -step };
+        self.has_clock_stepped = true;
+        Disturbance { breaks_exclusion: is_forward, ..Disturbance::outage(now, Duration::ZERO) }
+    }
+}

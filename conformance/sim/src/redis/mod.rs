@@ -1,0 +1,347 @@
+//! Simulated Redis: one server, a primary behind Sentinels, a cluster, or two servers behind a
+//! proxy. Each server runs the shipped scripts on the fake of `conformance/reference`.
+
+mod cluster;
+mod commands;
+mod faults;
+mod proxy;
+mod replication;
+mod resp;
+mod scripts;
+mod sentinel;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use fencelock_reference::Keyspace;
+
+use self::cluster::Slots;
+pub use self::proxy::Proxy;
+use self::replication::Shard;
+use self::resp::Reply;
+use self::sentinel::{SENTINELS, View};
+use crate::deployment::{Deployment, Profile};
+use crate::io::{Io, START};
+use crate::ms;
+use crate::network::{NodeId, SocketId};
+use crate::plan::{Fault, Feature};
+use crate::rng::Rng;
+
+/// The port of node 0. The other nodes follow.
+const FIRST_PORT: u16 = 7000;
+const HOST: &str = "redis.test";
+const PASSWORD: &str = "secret";
+
+/// How the servers are organised.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topology {
+    /// One server.
+    Single,
+    /// A primary, its replica, and three Sentinels.
+    Sentinel,
+    /// Three primaries with a replica each.
+    Cluster,
+    /// A proxy that spreads the keys over two servers.
+    Proxy,
+}
+
+/// The settings of the servers and of the clients' URL.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub struct Settings {
+    /// Whether the servers require a login.
+    pub has_password: bool,
+    /// Whether the servers refuse RESP3, so that messages need a second connection.
+    pub is_resp2: bool,
+    /// Whether the URL has `min_replicas=1`.
+    pub has_min_replicas: bool,
+    /// Whether the URL names only one host of a cluster, whose kind the client has to find out.
+    pub names_one_host: bool,
+    /// The kind of proxy, for [`Topology::Proxy`].
+    pub proxy: Proxy,
+}
+
+/// The servers of one run.
+#[derive(Debug)]
+pub struct Redis {
+    topology: Topology,
+    settings: Settings,
+    /// The proxy, if there is one. It is node 0, and the only one that clients can reach.
+    proxy: Option<Proxy>,
+    /// The servers. With Sentinels, those follow as further nodes.
+    servers: Vec<Server>,
+    shards: Vec<Shard>,
+    sentinels: Vec<View>,
+    slots: Slots,
+    sessions: BTreeMap<SocketId, Session>,
+    timers: Vec<(Duration, Timer)>,
+    /// How far the servers' clocks are ahead of the true time, in µs.
+    clock_offset: i64,
+    has_clock_stepped: bool,
+    has_lost_data: bool,
+    /// The number of scripts so far, which orders the writes for `WAIT`.
+    writes: u64,
+    /// Until when some replies are replaced by an error, after their script has run.
+    late_errors_until: Duration,
+}
+
+#[derive(Debug)]
+struct Server {
+    keyspace: Keyspace,
+    state: State,
+    shard: usize,
+    /// Whether the server considers itself a primary. After a fail-over, two of a shard may.
+    is_primary: bool,
+    /// The hashes of the scripts that the server has seen since its start.
+    scripts: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Up,
+    Loading,
+    Down,
+}
+
+/// A server's state of one connection.
+#[derive(Debug, Default)]
+struct Session {
+    node: NodeId,
+    input: Vec<u8>,
+    is_logged_in: bool,
+    is_resp3: bool,
+    /// Whether the last command was `ASKING`.
+    is_asking: bool,
+    channels: BTreeSet<Vec<u8>>,
+    shard_channels: BTreeSet<Vec<u8>>,
+    /// The value of [`Redis::writes`] after this connection's last script.
+    last_write: u64,
+    /// The deadline of the `WAIT` that blocks the connection.
+    waits_until: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Timer {
+    Sync { shard: usize },
+    WaitEnds,
+    Enter(NodeId, State),
+    MemoryIsFree(NodeId),
+    Promote { shard: usize },
+    Demote(NodeId),
+    SentinelLearns(usize),
+    MoveKey,
+    EndMove,
+}
+
+impl Redis {
+    /// Creates the servers, with settings that `rng` chooses.
+    pub fn new(topology: Topology, rng: &mut Rng) -> Self {
+        let has_replicas = matches!(topology, Topology::Sentinel | Topology::Cluster);
+        let settings = Settings {
+            has_password: rng.one_in(2),
+            is_resp2: topology != Topology::Cluster && rng.one_in(5),
+            has_min_replicas: has_replicas && rng.one_in(3),
+            names_one_host: topology == Topology::Cluster && rng.one_in(3),
+            proxy: rng.pick(&[Proxy::Twemproxy, Proxy::Envoy]),
+        };
+        Self::with(topology, settings)
+    }
+
+    /// Creates the servers.
+    pub fn with(topology: Topology, settings: Settings) -> Self {
+        let (shards, has_replicas) = match topology {
+            Topology::Single => (1, false),
+            Topology::Sentinel => (1, true),
+            Topology::Cluster => (3, true),
+            Topology::Proxy => (2, false),
+        };
+        let server = |node| Server {
+            keyspace: Keyspace::new(0),
+            state: State::Up,
+            shard: node % shards,
+            is_primary: node < shards,
+            scripts: BTreeSet::new(),
+        };
+        let shard = |node| Shard::new(node, has_replicas.then_some(node + shards));
+        Self {
+            topology,
+            settings,
+            proxy: (topology == Topology::Proxy).then_some(settings.proxy),
+            servers: (0..shards * (1 + usize::from(has_replicas))).map(server).collect(),
+            shards: (0..shards).map(shard).collect(),
+            sentinels: vec![
+                View::default();
+                SENTINELS * usize::from(topology == Topology::Sentinel)
+            ],
+            slots: Slots::default(),
+            sessions: BTreeMap::new(),
+            timers: Vec::new(),
+            clock_offset: 0,
+            has_clock_stepped: false,
+            has_lost_data: false,
+            writes: 0,
+            late_errors_until: Duration::ZERO,
+        }
+    }
+
+    /// A server's data, with its clock set to the present.
+    fn keyspace(&mut self, node: NodeId, now: Duration) -> &mut Keyspace {
+        let micros = i64::try_from((START + now).as_micros()).unwrap_or(i64::MAX);
+        let keyspace = &mut self.servers[node].keyspace;
+        keyspace.set_clock(micros + self.clock_offset);
+        keyspace
+    }
+
+    fn session(&mut self, socket: SocketId) -> &mut Session {
+        self.sessions.entry(socket).or_default()
+    }
+
+    fn sockets_of(&self, node: NodeId) -> Vec<SocketId> {
+        let sessions = self.sessions.iter().filter(|(_, session)| session.node == node);
+        sessions.map(|(&socket, _)| socket).collect()
+    }
+
+    fn send(&self, io: &mut Io, socket: SocketId, reply: &Reply) {
+        let Some(session) = self.sessions.get(&socket) else { return };
+        let mut bytes = Vec::new();
+        reply.encode(session.is_resp3, &mut bytes);
+        io.send(socket, bytes);
+    }
+
+    fn close(&mut self, io: &mut Io, socket: SocketId) {
+        io.close(socket);
+        self.hang_up(io, socket);
+    }
+
+    /// Runs the commands that a connection has sent, until one blocks.
+    fn serve(&mut self, io: &mut Io, socket: SocketId) {
+        while let Some(session) = self.sessions.get_mut(&socket)
+            && session.waits_until.is_none()
+            && let Some(words) = resp::take_command(&mut session.input)
+        {
+            let reply = self.execute(io, socket, &words);
+            io.note_on(socket, || {
+                let reply = reply.as_ref().map_or_else(|| "…".to_owned(), Reply::to_string);
+                format!("{} -> {reply}", scripts::describe(&words))
+            });
+            if let Some(reply) = reply {
+                self.send(io, socket, &reply);
+            }
+        }
+    }
+
+    fn fire(&mut self, io: &mut Io, timer: Timer) {
+        if !matches!(timer, Timer::Sync { .. } | Timer::WaitEnds) {
+            io.note(|| format!("servers: {timer:?}"));
+        }
+        match timer {
+            Timer::Sync { shard } => self.sync(io, shard),
+            Timer::WaitEnds => self.end_waits(io),
+            Timer::Enter(node, state) => {
+                self.servers[node].state = state;
+                self.schedule_sync(io, self.servers[node].shard);
+            }
+            Timer::MemoryIsFree(node) => self.servers[node].keyspace.set_out_of_memory(false),
+            Timer::Promote { shard } => self.promote(io, shard),
+            Timer::Demote(node) => self.demote(io, node),
+            Timer::SentinelLearns(index) => self.announce_primary(io, index),
+            Timer::MoveKey => _ = self.move_key(io),
+            Timer::EndMove => self.end_move(io),
+        }
+    }
+}
+
+fn port_of(node: NodeId) -> usize {
+    usize::from(FIRST_PORT) + node
+}
+
+impl Deployment for Redis {
+    fn url(&self) -> String {
+        let nodes = match self.topology {
+            Topology::Sentinel => self.servers.len()..self.servers.len() + SENTINELS,
+            Topology::Cluster if !self.settings.names_one_host => 0..3,
+            _ => 0..1,
+        };
+        let hosts: Vec<_> = nodes.map(|node| format!("{HOST}:{}", port_of(node))).collect();
+        let login =
+            if self.settings.has_password { format!(":{PASSWORD}@") } else { String::new() };
+        let query = if self.settings.has_min_replicas { "?min_replicas=1" } else { "" };
+        format!("redis://{login}{}{query}", hosts.join(","))
+    }
+
+    fn profile(&self) -> Profile {
+        Profile {
+            nodes: if self.proxy.is_some() { 1 } else { self.servers.len() + self.sentinels.len() },
+            faults: faults::names(self.topology),
+            unsupported: if self.settings.has_min_replicas { &[Feature::Linger] } else { &[] },
+            ttls: &[600, 2_000, 4_000, 10_000],
+            // A renewal begins with two thirds of the TTL left.
+            tolerated_outage: |ttl| ttl / 2,
+            recovery: ms(8_000),
+            waits_for_replicas: self.settings.has_min_replicas,
+        }
+    }
+
+    fn resolve(&self, host: &str, port: u16) -> Option<NodeId> {
+        let node = usize::from(port.checked_sub(FIRST_PORT)?);
+        (host == HOST && node < self.profile().nodes).then_some(node)
+    }
+
+    fn shard_of_node(&self, node: NodeId) -> Option<usize> {
+        (self.topology == Topology::Cluster).then(|| self.servers[node].shard)
+    }
+
+    fn shard_of_lock(&self, lock: &str) -> Option<usize> {
+        self.slots.fixed_shard_of(lock).filter(|_| self.topology == Topology::Cluster)
+    }
+
+    fn accept(&mut self, _: &mut Io, node: NodeId, socket: SocketId) -> bool {
+        let is_down = self.servers.get(node).is_some_and(|server| server.state == State::Down);
+        if is_down && self.proxy.is_none() {
+            return false;
+        }
+        let is_logged_in = !self.settings.has_password;
+        self.sessions.insert(socket, Session { node, is_logged_in, ..Session::default() });
+        true
+    }
+
+    fn receive(&mut self, io: &mut Io, socket: SocketId, bytes: &[u8]) {
+        self.session(socket).input.extend_from_slice(bytes);
+        self.serve(io, socket);
+    }
+
+    fn hang_up(&mut self, _: &mut Io, socket: SocketId) {
+        let node = self.sessions.remove(&socket).map(|session| session.node);
+        if let Some(server) = node.and_then(|node| self.servers.get_mut(node)) {
+            server.keyspace.disconnect(socket);
+        }
+    }
+
+    fn next_timeout(&self) -> Duration {
+        self.timers.iter().map(|(at, _)| *at).min().unwrap_or(Duration::MAX)
+    }
+
+    fn handle_timeout(&mut self, io: &mut Io) {
+        while let Some(at) = self.timers.iter().position(|(at, _)| *at <= io.now) {
+            let (_, timer) = self.timers.remove(at);
+            self.fire(io, timer);
+        }
+    }
+
+    fn inject(&mut self, io: &mut Io, fault: &Fault) {
+        self.begin_fault(io, fault);
+    }
+
+    fn leftovers(&mut self, io: &mut Io) -> Vec<String> {
+        let mut leftovers = Vec::new();
+        for node in 0..self.servers.len() {
+            for (key, entry) in self.keyspace(node, io.now).keys() {
+                // The record of a lock's last grant stays for 7 days.
+                if !key.ends_with(b":f") || entry.expires.is_none() {
+                    leftovers.push(format!("{} on node {node}", key.escape_ascii()));
+                }
+            }
+        }
+        leftovers
+    }
+}

@@ -1,0 +1,92 @@
+//! Runs the scripts that clients send.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use fencelock_reference::Scripts;
+
+use super::Redis;
+use super::resp::{Reply, abbreviate, number};
+use crate::io::Io;
+use crate::network::{NodeId, SocketId};
+
+thread_local! {
+    /// The compiled scripts, which all runs of a thread share. They keep no state.
+    static SCRIPTS: RefCell<Scripts> = RefCell::new(Scripts::new());
+    /// The hash of each script's source. Comparing a source is quicker than hashing it.
+    static HASHES: RefCell<BTreeMap<Vec<u8>, String>> = RefCell::default();
+}
+
+/// Compiles a script unless it is known, and returns its hash.
+fn load(source: &[u8]) -> String {
+    HASHES.with_borrow_mut(|hashes| {
+        if let Some(hash) = hashes.get(source) {
+            return hash.clone();
+        }
+        let hash =
+            SCRIPTS.with_borrow_mut(|scripts| scripts.load(&String::from_utf8_lossy(source)));
+        hashes.insert(source.to_vec(), hash.clone());
+        hash
+    })
+}
+
+impl Redis {
+    /// Executes `EVAL` or `EVALSHA` on a server.
+    pub(super) fn run_script(
+        &mut self,
+        io: &mut Io,
+        id: SocketId,
+        node: NodeId,
+        words: &[&[u8]],
+    ) -> Reply {
+        let known = &mut self.servers[node].scripts;
+        let hash = if words[0] == b"EVAL" {
+            let hash = load(words[1]);
+            known.insert(hash.clone());
+            hash
+        } else {
+            String::from_utf8_lossy(words[1]).into_owned()
+        };
+        if !known.contains(&hash) {
+            return Reply::error("NOSCRIPT No matching script. Please use EVAL.");
+        }
+        let (keys, arguments) = words[3..].split_at(number(words[2]));
+        let is_primary = self.servers[node].is_primary;
+        let keyspace = self.keyspace(node, io.now);
+        keyspace.set_read_only(!is_primary);
+        let (reply, published) =
+            SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, keys, arguments));
+        self.publish(io, node, published);
+        self.writes += 1;
+        self.session(id).last_write = self.writes;
+        self.schedule_sync(io, self.servers[node].shard);
+        if io.now < self.late_errors_until && io.rng.one_in(3) {
+            return Reply::error("ERR upstream failure");
+        }
+        reply.into()
+    }
+}
+
+/// Formats a command for the timeline. A script is shown with its name and its first key.
+pub(super) fn describe(words: &[Vec<u8>]) -> String {
+    let shown = |words: &[Vec<u8>]| {
+        words.iter().take(8).map(|word| abbreviate(word)).collect::<Vec<_>>().join(" ")
+    };
+    let [command, script, count, rest @ ..] = words else { return shown(words) };
+    let name = match &command[..] {
+        b"EVAL" => name_in(script),
+        b"EVALSHA" => HASHES.with_borrow(|hashes| {
+            let source = hashes.iter().find(|(_, hash)| hash.as_bytes() == script);
+            source.map(|(source, _)| name_in(source)).unwrap_or_default()
+        }),
+        _ => return shown(words),
+    };
+    let (keys, arguments) = rest.split_at(number(count));
+    let locks: Vec<_> = keys.iter().filter(|key| !key.starts_with(b"{")).cloned().collect();
+    format!("{name} {} {}", shown(&locks), shown(arguments))
+}
+
+/// The first line of a script is a comment that begins with its name.
+fn name_in(source: &[u8]) -> String {
+    String::from_utf8_lossy(source.split(|&byte| byte == b' ').nth(1).unwrap_or_default()).into()
+}

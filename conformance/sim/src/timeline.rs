@@ -1,0 +1,49 @@
+//! The record of a run: a digest of all its events and, on request, a line for each.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use crate::workload::LOCK_NAMES;
+
+#[derive(Debug, Default)]
+pub(crate) struct Timeline {
+    digest: DefaultHasher,
+    /// `None` during a search, as formatting takes longer than simulating.
+    lines: Option<Vec<String>>,
+}
+
+impl Timeline {
+    pub(crate) fn new(keeps_lines: bool) -> Self {
+        Self { digest: DefaultHasher::new(), lines: keeps_lines.then(Vec::new) }
+    }
+
+    pub(crate) fn add_to_digest(&mut self, event: impl Hash) {
+        event.hash(&mut self.digest);
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest.finish()
+    }
+
+    pub(crate) fn add_line(&mut self, now: Duration, text: impl FnOnce() -> String) {
+        if let Some(lines) = &mut self.lines {
+            lines.push(format!("{:>9.4}  {}", now.as_secs_f64(), text()));
+        }
+    }
+
+    pub(crate) fn take_lines(&mut self) -> Vec<String> {
+        self.lines.take().unwrap_or_default()
+    }
+}
+
+/// Selects the last `count` lines that are not only about other locks, and the faults before them.
+pub(crate) fn excerpt<'a>(lines: &'a [String], lock: Option<&str>, count: usize) -> Vec<&'a str> {
+    let is_relevant = |line: &&str| {
+        lock.is_none_or(|lock| {
+            line.contains(lock) || !LOCK_NAMES.iter().any(|other| line.contains(other))
+        })
+    };
+    let lines: Vec<&str> = lines.iter().map(String::as_str).filter(is_relevant).collect();
+    let (earlier, last) = lines.split_at(lines.len().saturating_sub(count));
+    earlier.iter().filter(|line| line.contains("FAULT")).chain(last).copied().collect()
+}

@@ -1,0 +1,52 @@
+//! The rules that a run checks.
+
+use std::fmt;
+use std::time::Duration;
+
+/// A promise of `docs/guarantees.md`, or a requirement on any program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// No two leases conflict.
+    Exclusion,
+    /// Fencing tokens grow.
+    Fencing,
+    /// A job that is marked as done doesn't run again.
+    JobRunsOnce,
+    /// Waiters are served first come, first served.
+    Order,
+    /// An acquire returns no lease that has ended.
+    LeaseIsHeld,
+    /// A renewed lease survives short outages, and those of other servers.
+    LeaseIsKept,
+    /// A holder is notified when its lease ends.
+    LossIsReported,
+    /// Each call ends by its deadline.
+    Deadline,
+    /// A call fails only during a fault, and with an error that a fault explains.
+    ErrorHasCause,
+    /// After the last fault, each client can acquire again in time.
+    Recovery,
+    /// Nothing is left on a server or in a client.
+    NothingLeft,
+    /// The client neither panics nor spins.
+    NoCrash,
+}
+
+/// A broken rule.
+#[derive(Clone, Debug)]
+pub struct Violation {
+    /// The rule that was broken.
+    pub rule: Rule,
+    /// When it was broken, since the start of the run.
+    pub at: Duration,
+    /// The lock concerned, if there is one.
+    pub lock: Option<String>,
+    /// What happened.
+    pub message: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} at {:.3} s: {}", self.rule, self.at.as_secs_f64(), self.message)
+    }
+}

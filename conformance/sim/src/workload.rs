@@ -1,0 +1,157 @@
+//! Chooses what a caller does next.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use fencelock::Expiry;
+use fencelock::portable::LockSettings;
+
+use crate::deployment::Profile;
+use crate::history::CallerId;
+use crate::ms;
+use crate::plan::{Feature, Plan};
+use crate::rng::Rng;
+
+pub(crate) const EXCLUSIVE_LOCKS: [&str; 3] = ["alpha", "beta", "gamma"];
+/// How the names of all locks begin.
+pub(crate) const LOCK_NAMES: [&str; 9] =
+    ["alpha", "beta", "gamma", "catalog", "pool", "report", "leader", "order-", "probe-"];
+pub(crate) const SLOTS: u16 = 2;
+/// The callers of a burst start at the same multiple of this time.
+const BURST_PERIOD: Duration = ms(7_000);
+
+/// What kind of work a caller does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Contends for the shared locks, with all features of the plan.
+    Worker,
+    /// Takes a lock of its own, at the same time as the client's other such callers.
+    Burst,
+    /// Campaigns in the election.
+    Candidate,
+    /// Takes a lock of its own after the last fault.
+    Probe,
+}
+
+/// How long an acquire waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Try,
+    For(Duration),
+    Forever,
+}
+
+/// One acquire, and what the caller does with its lease.
+#[derive(Clone, Debug)]
+pub(crate) struct Task {
+    pub(crate) names: Vec<Rc<str>>,
+    pub(crate) settings: LockSettings,
+    pub(crate) ttl: Duration,
+    /// The tick, if the lock is that of a job that runs once.
+    pub(crate) tick: Option<String>,
+    pub(crate) wait: Wait,
+    /// When the caller gives the acquire up, counted from its start.
+    pub(crate) cancel_after: Option<Duration>,
+    pub(crate) hold: Duration,
+    /// Whether the holder renews or extends its lock in the middle of the hold.
+    pub(crate) extends: bool,
+}
+
+impl Role {
+    /// When a caller that is idle from `now` on starts its next task.
+    pub(crate) fn next_start(self, rng: &mut Rng, now: Duration) -> Duration {
+        match self {
+            Self::Burst => {
+                let periods = now.as_nanos() / BURST_PERIOD.as_nanos() + 1;
+                BURST_PERIOD * u32::try_from(periods).unwrap_or(u32::MAX)
+            }
+            _ if rng.one_in(4) => now,
+            _ => now + rng.millis(0..2_500),
+        }
+    }
+}
+
+impl Task {
+    pub(crate) fn choose(
+        (role, caller): (Role, CallerId),
+        (plan, profile): (&Plan, &Profile),
+        rng: &mut Rng,
+        now: Duration,
+    ) -> Self {
+        let ttl = ms(rng.pick(profile.ttls));
+        let own = |prefix: &str| format!("{prefix}{}-{}.", caller.client, caller.index);
+        match role {
+            Role::Worker => Self::of_worker(caller, plan, ttl, rng, now),
+            Role::Burst => Self::plain(&own("order-"), ms(10_000), Wait::For(ms(3_000)), ms(0)),
+            Role::Candidate => Self::plain("leader", ttl, Wait::Forever, rng.millis(2_000..20_000)),
+            Role::Probe => {
+                Self::plain(&own("probe-"), ms(10_000), Wait::For(profile.recovery), ms(0))
+            }
+        }
+    }
+
+    fn plain(name: &str, ttl: Duration, wait: Wait, hold: Duration) -> Self {
+        let settings = LockSettings { ttl: Some(ttl), ..LockSettings::default() };
+        let (names, tick, cancel_after) = (vec![name.into()], None, None);
+        Self { names, settings, ttl, tick, wait, cancel_after, hold, extends: false }
+    }
+
+    fn of_worker(id: CallerId, plan: &Plan, ttl: Duration, rng: &mut Rng, now: Duration) -> Self {
+        let limits = [rng.millis(1..300), rng.millis(300..5_000), ms(20_000)].map(Wait::For);
+        let wait = rng.pick(&[Wait::Try, limits[0], limits[1], limits[2], Wait::Forever]);
+        let longest_hold = rng.pick(&[2, 100, 1_000, 1_000, 6_000]);
+        let hold = rng.millis(0..longest_hold);
+        let mut task = Self::plain(rng.pick(&EXCLUSIVE_LOCKS), ttl, wait, hold);
+        if plan.is_crowded && !rng.one_in(4) {
+            task.names[0] = EXCLUSIVE_LOCKS[0].into();
+            (task.wait, task.hold) = (Wait::Forever, rng.millis(200..1_500));
+        }
+        let uses = |rng: &mut Rng, feature, one_in| rng.one_in(one_in) && plan.has(feature);
+        if uses(rng, Feature::Cancel, 5) {
+            let longest = rng.pick(&[2, 20, 2_000]);
+            task.cancel_after = Some(rng.millis(0..longest));
+        }
+        if uses(rng, Feature::FixedExpiry, 4) {
+            task.settings = LockSettings { expiry: Some(Expiry::After(ttl)), ..Default::default() };
+            task.extends = rng.one_in(2);
+            if uses(rng, Feature::ChosenToken, 2) {
+                task.settings.token = Some(format!("chosen-{id}-{now:?}").as_bytes().into());
+            }
+            return task;
+        }
+        if uses(rng, Feature::Readers, 4) {
+            (task.names[0], task.settings.shared) = ("catalog".into(), !rng.one_in(3));
+        } else if uses(rng, Feature::Slots, 4) {
+            (task.names[0], task.settings.slots) = ("pool".into(), Some(SLOTS.into()));
+        } else if uses(rng, Feature::Once, 5) {
+            (task.names[0], task.tick) = ("report".into(), Some((now.as_secs() / 8).to_string()));
+            return task;
+        } else if uses(rng, Feature::SeveralLocks, 4) {
+            let others = EXCLUSIVE_LOCKS.iter().filter(|other| ***other != *task.names[0]);
+            let others: Vec<Rc<str>> = others.map(|&other| other.into()).collect();
+            task.names.extend_from_slice(&others[rng.index(2)..]);
+        } else if uses(rng, Feature::Linger, 2) {
+            task.settings.linger = Some(ms(rng.pick(&[20, 1_000])));
+        }
+        if uses(rng, Feature::UnconfirmedRelease, 3) {
+            task.settings.confirm_release = Some(false);
+        }
+        if uses(rng, Feature::MaxHold, 4) {
+            task.settings.max_hold = Some(rng.millis(200..3_000));
+        }
+        if task.settings.linger.is_none() && uses(rng, Feature::ManualRenewal, 4) {
+            (task.settings.renew, task.extends) = (Some(false), rng.one_in(2));
+        }
+        task
+    }
+
+    /// Whether the acquire is one request, and a wait in one queue.
+    pub(crate) fn is_simple(&self) -> bool {
+        let LockSettings { expiry, linger, .. } = &self.settings;
+        self.names.len() == 1 && self.tick.is_none() && expiry.is_none() && linger.is_none()
+    }
+
+    pub(crate) fn is_renewed(&self) -> bool {
+        self.settings.expiry.is_none() && self.settings.renew != Some(false)
+    }
+}

@@ -1,0 +1,98 @@
+//! Runs the simulator: random seeds must break no rule, and each planted bug must be found.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+#![expect(clippy::print_stdout, reason = "a test names the seed that has found its bug")]
+
+mod postgres;
+mod redis;
+mod zookeeper;
+
+use fencelock::model::{PlantedBug, with_planted_bug};
+use fencelock_sim::{BACKENDS, Backend, Plan, Rule, Search, run, run_with_timeline, shrink};
+use fencelock_testserver::report::BROKEN_PROMISE;
+
+/// The number of random seeds, which take about a minute in an unoptimised build.
+const RANDOM_RUNS: u64 = 150;
+/// How many seeds may be needed to find a planted bug: about a minute of `make sim`.
+const MAX_RUNS_PER_BUG: u64 = 1_500;
+
+/// Seeds that have found a bug.
+const REGRESSIONS: &[(&str, u64, &str)] = &[
+    ("cluster", 37, "a lingering lock made another lock lose its fixed expiry"),
+    ("redis", 425, "a login that expired while a connection was opened failed the waiters"),
+    ("proxy", 1653, "the lookup of a finished job outlasted the acquire's time limit"),
+    ("proxy", 1027, "an acquire of several locks leaked a lost lease of a lingering lock"),
+    ("sentinel", 113, "a call by token failed when its login had expired"),
+    ("zookeeper", 7, "a session that had moved kept its connection"),
+    ("zookeeper", 472, "a retried release deleted the next holder's slot"),
+    ("zookeeper", 3654, "a client waited for a hung leader until its leases expired"),
+    ("pooler", 1008, "a waiter that a fail-over had brought back blocked its lock for good"),
+];
+
+/// The first of the seeds. It is fixed, so that the tests have the same result for the same code.
+const FIRST_SEED: u64 = 0;
+
+#[test]
+fn random_seeds_break_no_rule() {
+    let mut search = Search::new(FIRST_SEED, None);
+    if let Some((plan, violation)) = search.next_failure(|search| search.runs < RANDOM_RUNS) {
+        panic!("{BROKEN_PROMISE} {}", shrink(plan, violation));
+    }
+    assert!(search.leases > 20 * RANDOM_RUNS, "the clients got only {} leases", search.leases);
+}
+
+#[test]
+fn seeds_that_found_a_bug_break_no_rule() {
+    for &(backend, seed, bug) in REGRESSIONS {
+        let plan = Plan::new(seed, Some(Backend::named(backend).unwrap()));
+        if let Some(violation) = run(&plan).violation {
+            panic!("{BROKEN_PROMISE} {bug}:\n{}", shrink(plan, violation));
+        }
+    }
+}
+
+#[test]
+fn one_seed_gives_one_digest() {
+    for &backend in BACKENDS {
+        let [plan, other] = [0, 1].map(|offset| Plan::new(FIRST_SEED + offset, Some(backend)));
+        let digest = run(&plan).digest;
+        assert_ne!(run(&other).digest, digest, "{plan}");
+        // Another thread has other keys for its hash maps, and no state from earlier runs.
+        let again = std::thread::scope(|scope| scope.spawn(|| run_with_timeline(&plan)).join());
+        assert_eq!(again.unwrap().digest, digest, "{plan}");
+    }
+}
+
+/// Searches from a seed on, until the bug breaks one of the rules, and returns the shrunk failure.
+/// Starting at a seed that is known to find the bug keeps the test quick.
+fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_sim::Failure {
+    let mut search = Search::new(seed, Some(Backend::named(backend).unwrap()));
+    with_planted_bug(Some(bug), || {
+        let Some((plan, violation)) = search.next_failure(|search| search.runs < MAX_RUNS_PER_BUG)
+        else {
+            panic!("no seed finds {bug:?}");
+        };
+        println!("seed {} finds {bug:?}: {violation}", plan.seed);
+        assert!(rules.contains(&violation.rule), "{}", shrink(plan, violation));
+        shrink(plan, violation)
+    })
+}
+
+#[test]
+fn finds_a_client_that_is_dead_after_loading() {
+    find(PlantedBug::OpenedDespiteLoading, "redis", 4, &[Rule::Recovery, Rule::ErrorHasCause]);
+}
+
+#[test]
+fn finds_a_stall_that_skips_the_first_waiter() {
+    find(PlantedBug::UnsubscribedInStall, "redis", 202, &[Rule::Order]);
+}
+
+#[test]
+fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
+    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 4, &[Rule::LeaseIsHeld]);
+    let text = failure.to_string();
+    assert!(failure.plan.faults.len() <= 2, "{text}");
+    for part in ["FAULT", "acquires", "HOLDS", "BROKEN LeaseIsHeld", "make sim SEED="] {
+        assert!(text.contains(part), "the report lacks {part}: {text}");
+    }
+}

@@ -1,0 +1,259 @@
+//! What the Rust drivers share: reading a request's arguments, writing answers, logging.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fencelock::{Error, Inspection, LossReason, measurements};
+
+use crate::line::{DriverError, Fields, Message, Response};
+use crate::system::RawStderr;
+pub use crate::system::{CAN_FORK, boot_nanos, run_in_child};
+
+/// Handles the `measure` and `measurements` operations.
+pub fn measure(op: &str) -> Fields {
+    if op == "measure" {
+        measurements::keep(true);
+        return Fields::default();
+    }
+    let all = measurements::take();
+    let lines = all.iter().map(|series| {
+        let attributes = series.attributes().map(|(name, value)| format!("{name}={value}"));
+        let attributes = attributes.collect::<Vec<_>>().join(",");
+        let values = series.values().map(|value| value.to_string()).collect::<Vec<_>>().join(",");
+        format!("{},{attributes}:{values}", series.instrument().name())
+    });
+    Fields::default().with("series", lines.collect::<Vec<_>>().join(";"))
+}
+
+/// Locks a mutex, and ignores poisoning.
+pub fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Logs everything to standard error, where the runner looks for secrets. Long runs turn this off
+/// with `FENCELOCK_DRIVER_QUIET`.
+pub fn init_logging() {
+    if std::env::var_os("FENCELOCK_DRIVER_QUIET").is_some() {
+        return;
+    }
+    // Not `io::stderr`: a lock that another thread held at a fork would stay locked in the child.
+    let writer = || RawStderr;
+    tracing_subscriber::fmt()
+        .with_max_level(tracing_subscriber::filter::LevelFilter::TRACE)
+        .with_ansi(false)
+        .with_writer(writer)
+        .init();
+}
+
+/// Writes one line to the runner.
+pub fn send_message(message: &Message) {
+    let mut out = io::stdout().lock();
+    // The write fails only if the runner has exited.
+    let _ = writeln!(out, "{message}").and_then(|()| out.flush());
+}
+
+/// Emits the `lost` event for a lease.
+pub fn send_lost(lease: &str, reason: LossReason) {
+    let fields = Fields::default()
+        .with("lease", lease)
+        .with("reason", reason.name())
+        .with("at", boot_nanos());
+    send_message(&Message::Event("lost".to_owned(), fields));
+}
+
+/// Emits the `working` event: a `once` job has started with this fencing token.
+pub fn send_working(lease: &str, fence: u64) {
+    let fields = Fields::default().with("lease", lease).with("fence", fence);
+    send_message(&Message::Event("working".to_owned(), fields));
+}
+
+/// Why a `once` job did not complete.
+#[derive(Debug)]
+pub enum JobError {
+    /// The scenario told the job to fail.
+    Failed,
+    /// A lock operation failed.
+    Lock(Error),
+}
+
+impl From<Error> for JobError {
+    fn from(error: Error) -> Self {
+        Self::Lock(error)
+    }
+}
+
+/// Converts the result of `once` into a response.
+///
+/// # Errors
+///
+/// Returns the lock error, or `usage` if the job was told to fail.
+pub fn once_fields(ran: &Result<Option<()>, JobError>) -> Response {
+    match ran {
+        Ok(ran) => Ok(Fields::default().with("ran", u8::from(ran.is_some()))),
+        Err(JobError::Failed) => Err(DriverError::usage("the job has failed")),
+        Err(JobError::Lock(error)) => Err(to_driver_error(error)),
+    }
+}
+
+/// The arguments of `acquire`, `try` and `sections`. Missing ones keep the API's defaults.
+#[derive(Clone, Debug)]
+pub struct AcquireArgs {
+    /// `client=`
+    pub client: String,
+    /// `name=`
+    pub name: String,
+    /// `ttl=`
+    pub ttl: Option<Duration>,
+    /// `renew=`
+    pub renew: Option<bool>,
+    /// `max_hold=`
+    pub max_hold: Option<Duration>,
+    /// `linger=`
+    pub linger: Option<Duration>,
+    /// `confirm_release=`
+    pub confirm_release: Option<bool>,
+    /// `min_replicas=`
+    pub min_replicas: Option<u32>,
+    /// `shared=`
+    pub shared: bool,
+    /// `slots=`
+    pub slots: Option<u32>,
+    /// `label=`
+    pub label: Option<String>,
+    /// `group=`
+    pub group: Option<String>,
+    /// `timeout=`
+    pub timeout: Option<Duration>,
+}
+
+impl AcquireArgs {
+    /// Parses the arguments of a request.
+    ///
+    /// # Errors
+    ///
+    /// Returns `usage` if an argument is missing or malformed.
+    pub fn read(fields: &Fields) -> Result<Self, DriverError> {
+        let read = || {
+            Ok::<_, String>(Self {
+                client: fields.text("client")?.to_owned(),
+                name: fields.text("name")?.to_owned(),
+                ttl: fields.millis("ttl")?,
+                renew: fields.get("renew").map(|renew| renew == "1"),
+                max_hold: fields.millis("max_hold")?,
+                linger: fields.millis("linger")?,
+                confirm_release: fields.get("confirm_release").map(|confirm| confirm == "1"),
+                min_replicas: fields.get("min_replicas").and_then(|count| count.parse().ok()),
+                shared: fields.get("shared").is_some(),
+                slots: fields.get("slots").and_then(|count| count.parse().ok()),
+                label: fields.get("label").map(ToOwned::to_owned),
+                group: fields.get("group").map(ToOwned::to_owned),
+                timeout: fields.millis("timeout")?,
+            })
+        };
+        read().map_err(DriverError::usage)
+    }
+}
+
+/// Builds a `Lock` from a request's arguments. It is a macro so that it serves both Rust APIs.
+#[macro_export]
+macro_rules! build_lock {
+    ($client:expr, $args:expr) => {{
+        let mut lock = $client.lock($args.name.as_str());
+        if let Some(ttl) = $args.ttl {
+            lock = lock.ttl(ttl);
+        }
+        if let Some(renew) = $args.renew {
+            lock = lock.renew(renew);
+        }
+        if let Some(time) = $args.max_hold {
+            lock = lock.max_hold(time);
+        }
+        if let Some(time) = $args.linger {
+            lock = lock.linger(time);
+        }
+        if let Some(confirm) = $args.confirm_release {
+            lock = lock.confirm_release(confirm);
+        }
+        if let Some(count) = $args.min_replicas {
+            lock = lock.min_replicas(count);
+        }
+        if $args.shared {
+            lock = lock.shared(true);
+        }
+        if let Some(count) = $args.slots {
+            lock = lock.slots(count);
+        }
+        if let Some(group) = &$args.group {
+            lock = lock.group(group);
+        }
+        if let Some(label) = &$args.label {
+            lock = lock.label(label.as_str());
+        }
+        lock
+    }};
+}
+
+/// Parses the options of `connect`.
+///
+/// # Errors
+///
+/// Returns `usage` if an option is malformed.
+pub fn client_options(fields: &Fields) -> Result<fencelock::ClientOptions, DriverError> {
+    let mut options = fencelock::ClientOptions::new();
+    if let Some(prefix) = fields.get("prefix") {
+        options = options.prefix(prefix);
+    }
+    if let Some(time) = fields.millis("response_timeout").map_err(DriverError::usage)? {
+        options = options.response_timeout(time);
+    }
+    Ok(options)
+}
+
+/// Encodes a lease for the responses to `acquire`, `try` and `held`. Read `at` before `remaining`,
+/// so that their sum is never later than the lease's end.
+pub fn lease_fields(at: u64, fence: u64, remaining: Duration) -> Fields {
+    Fields::default().with("at", at).with("fence", fence).with("remaining", remaining.as_nanos())
+}
+
+/// Encodes the response to `inspect`.
+pub fn inspection_fields(inspection: &Inspection) -> Fields {
+    let fields = Fields::default()
+        .with("holders", inspection.holders.len())
+        .with("waiters", inspection.waiters);
+    let Some(holder) = inspection.holders.first() else {
+        return fields;
+    };
+    let fields = fields.with("foreign", u8::from(holder.foreign)).with("label", &holder.label);
+    let fields = fields.with("slot", holder.slot);
+    match holder.fence {
+        Some(fence) => fields.with("fence", fence),
+        None => fields,
+    }
+}
+
+/// Encodes an error in the form that all drivers use.
+pub fn to_driver_error(error: &Error) -> DriverError {
+    let mut fields = Fields::default()
+        .with("code", error.kind().code())
+        .with("message", error)
+        .with("retryable", u8::from(error.is_retryable()))
+        .with("ambiguous", u8::from(error.is_ambiguous()));
+    if let Some(reason) = error.loss() {
+        fields = fields.with("loss", reason.name());
+    }
+    DriverError { kind: error.kind().name().to_owned(), fields }
+}
+
+/// Reads every file below `dir`, as a backup in this process would. Errors are ignored: sockets
+/// can't be read, and other processes delete files.
+pub fn read_files(dir: &Path) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        if entry.path().is_dir() {
+            read_files(&entry.path());
+        } else {
+            let _ = std::fs::read(entry.path());
+        }
+    }
+}

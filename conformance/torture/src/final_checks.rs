@@ -1,0 +1,126 @@
+//! The final checks of a run: every lock can still be acquired, nothing is left on the server, and
+//! the drivers have not leaked resources.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fencelock_conformance::history::HoldMode;
+use fencelock_conformance::line::Fields;
+use fencelock_conformance::stage::Stage;
+use fencelock_conformance::support::boot_nanos;
+
+use crate::event::EventKind;
+use crate::log::Log;
+use crate::seat::{Reply, Seat, call_driver, resource_usage};
+use crate::worker::LONGEST_TTL;
+
+/// How long the entries of dead processes may remain on the server.
+const CLEANUP_LIMIT: Duration = Duration::from_secs(10);
+/// The maximum TTL of a fence record, in ms. It is kept for 7 days, plus its lead over the clock.
+const MAX_FENCE_RECORD_TTL: i64 = 8 * 24 * 3600 * 1000;
+
+/// Acquires every lock one last time, and logs what remains on the server.
+pub(crate) fn settle(stage: &Stage, seats: &[Seat], locks: &[String], log: &Log) {
+    // Wait for the last leases to expire.
+    thread::sleep(Duration::from_millis(LONGEST_TTL));
+    for (lock, seat) in locks.iter().zip(seats.iter().cycle()) {
+        acquire_and_release(lock, seat, log);
+    }
+    let give_up = Instant::now() + CLEANUP_LIMIT;
+    let mut left = leftovers(stage);
+    while !left.is_empty() && Instant::now() < give_up {
+        thread::sleep(Duration::from_millis(100));
+        left = leftovers(stage);
+    }
+    for what in left {
+        log.record(EventKind::Leftover { what });
+    }
+    measure(seats, true, log);
+}
+
+/// Logs the descriptors and memory of every running driver.
+pub(crate) fn measure(seats: &[Seat], end: bool, log: &Log) {
+    for driver in seats.iter().filter_map(Seat::current_driver) {
+        if let Some((descriptors, memory_kib)) = resource_usage(&driver) {
+            let driver = driver.name().to_owned();
+            log.record(EventKind::Usage { driver, end, descriptors, memory_kib });
+        }
+    }
+}
+
+fn acquire_and_release(lock: &str, seat: &Seat, log: &Log) {
+    let Some(driver) = seat.current_driver() else {
+        return log
+            .record(EventKind::Leftover { what: format!("no running driver to acquire {lock}") });
+    };
+    let (worker, lease) = ("the-end".to_owned(), format!("the-end.{lock}"));
+    let fields = Fields::default()
+        .with("client", "c")
+        .with("lease", &lease)
+        .with("name", lock)
+        .with("ttl", LONGEST_TTL)
+        .with("renew", 0)
+        .with("timeout", 10_000);
+    let event = EventKind::Request { worker: worker.clone(), lock: lock.to_owned(), waits: true };
+    log.record(event);
+    match call_driver(&driver, "acquire", &fields, Duration::from_secs(10)) {
+        Reply::Received(Ok(response)) => {
+            let number = |key| response.number(key).unwrap_or_default();
+            let event = EventKind::Grant {
+                worker,
+                lock: lock.to_owned(),
+                lease: lease.clone(),
+                driver: driver.name().to_owned(),
+                fence: number("fence"),
+                remaining: number("remaining"),
+                ttl: LONGEST_TTL * 1_000_000,
+                renew: false,
+                sharing: HoldMode::Exclusive,
+            };
+            log.record_at(number("at"), event);
+            let at = boot_nanos();
+            let fields = Fields::default().with("lease", &lease);
+            let _ = call_driver(&driver, "release", &fields, Duration::ZERO);
+            log.record_at(at, EventKind::End { lease, how: "release".to_owned() });
+        }
+        other => {
+            log.record(EventKind::Leftover {
+                what: format!("{lock} can't be acquired: {other:?}"),
+            });
+        }
+    }
+}
+
+/// Describes the entries on the server that should be gone by now.
+fn leftovers(stage: &Stage) -> Vec<String> {
+    if let Some(postgres) = stage.postgres() {
+        return postgres.remaining_entries("%");
+    }
+    if let Some(store) = stage.file_store() {
+        let now = i64::try_from(boot_nanos()).unwrap_or(i64::MAX);
+        let held = "SELECT count(*) FROM lock WHERE token IS NOT NULL AND until > ?1";
+        let counts = [
+            ("holders", store.number(held, [now])),
+            ("waiters", store.number("SELECT count(*) FROM waiter", [])),
+        ];
+        let found = counts.into_iter().filter(|(_, count)| *count != Some(0));
+        return found.map(|(what, count)| format!("{count:?} {what}")).collect();
+    }
+    if let Some(zookeeper) = stage.zookeeper() {
+        let queues = zookeeper.locks().into_iter().map(|lock| (zookeeper.queue(&lock), lock));
+        let found = queues.filter(|(queue, _)| !queue.is_empty());
+        return found.map(|(queue, lock)| format!("{queue:?} in the queue of {lock}")).collect();
+    }
+    let mut left: Vec<String> = match stage.group() {
+        Some(group) => group.keys(),
+        None => stage.redis_with_retry(&["KEYS", "*"]),
+    };
+    left.retain(|key| {
+        let ttl: i64 = match stage.group() {
+            Some(group) => group.query(key, &["PTTL", key]),
+            None => stage.redis_with_retry(&["PTTL", key]),
+        };
+        !(key.ends_with(":fl:f") && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
+    });
+    left
+}

@@ -1,6 +1,0 @@
-//! On Windows a lock belongs to the handle that took it, so `SQLite` can't lose its own.
-
-/// The name of `SQLite`'s interface to files.
-pub(super) const VFS: &str = "win32";
-
-pub(super) fn install() {}

@@ -1,0 +1,70 @@
+//! Done markers record that a `once` job has run. A marker is itself a lock, left to expire. This
+//! module decides a marker's name, its TTL, and which callers it applies to.
+
+use std::time::Duration;
+
+use crate::base::error::{Error, Result};
+use crate::protocol::Holder;
+
+/// How long a finished job is remembered by default.
+pub(crate) const DEFAULT_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The delay before a failed request about a marker is retried.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The suffix of every marker's name.
+pub(crate) const MARKER_SUFFIX: &str = ":done";
+
+pub(crate) fn job_lock_name(job: &str, tick: &str) -> String {
+    format!("{job}@{tick}")
+}
+
+/// The name of the done marker for the job whose lock has this name.
+pub fn mark_of(name: &str) -> String {
+    format!("{name}{MARKER_SUFFIX}")
+}
+
+/// Rejects a tick that could give the lock the name of another job's lock, or of a marker.
+pub(crate) fn check_tick(tick: &str) -> Result<()> {
+    if !tick.is_empty() && !tick.contains('@') && !tick.ends_with(MARKER_SUFFIX) {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        format!("the tick is {tick:?}"),
+        "give the time for which the job was planned, or another text without @ that does not end \
+         in :done",
+    ))
+}
+
+/// The TTL of the marker for a job that ran for `taken`. `keep` counts from the job's start.
+pub(crate) fn marker_ttl(keep: Duration, taken: Duration) -> Duration {
+    match keep.checked_sub(taken) {
+        Some(rest) if !rest.is_zero() => rest.max(keep / 4),
+        // Only callers that waited during the job need to find the marker; see `applies_to`.
+        _ => keep / 5,
+    }
+}
+
+/// Whether a marker applies to a caller that has waited for `wanted_for`. If the job ran for longer
+/// than `keep`, callers that came after its end ignore the marker and run the next job.
+pub(crate) fn applies_to(wanted_for: Duration, mark: &Holder, keep: Duration) -> bool {
+    let (Some(lasts), Some(left)) = (mark.ttl, mark.remaining) else { return true };
+    lasts > keep / 5 + Duration::from_millis(1) || wanted_for >= lasts.saturating_sub(left)
+}
+
+/// The error for a marker that could not be written. It is not retryable, since the job did run.
+pub(crate) fn marker_error(error: &Error) -> Error {
+    let what = format!("the job has run, but could not be marked as done ({})", error.what());
+    Error::unavailable(what)
+        .advise("find out whether it may run again, as this host or another one will repeat it")
+        .maybe_done()
+        .permanent()
+}
+
+/// The error of `mark_done` on a lease that was not acquired for a `once` job.
+pub(crate) fn no_job_error() -> Error {
+    Error::invalid(
+        "the lease does not belong to a job that runs once",
+        "acquire the lock with once",
+    )
+}

@@ -1,0 +1,120 @@
+//! The rules of an acquire of several locks: all of them, or none.
+//!
+//! [`Step::after`] gives the next step, and [`limit_after_restart`] the wait limit after a restart.
+//! The machine applies them to the locks of one client. Locks of different clients share no
+//! machine, so a [`GroupAcquire`] returns the steps to the caller, who takes and releases each
+//! lock.
+
+use crate::base::clock::Moment;
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::machine::{AcquireParams, ONCE};
+
+/// The state of one acquire of locks that belong to different clients.
+#[derive(Clone, Debug)]
+pub(crate) struct GroupAcquire {
+    /// The positions of the locks, in the order in which they are taken.
+    order: Vec<usize>,
+    /// How many locks were requested since the last restart.
+    requested: usize,
+    wait_limit: WaitLimit,
+    /// True for `try_acquire`: a taken lock is no error.
+    is_try: bool,
+    since: Moment,
+}
+
+/// What the caller of an acquire of several locks does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Take the lock at this position.
+    Take(usize),
+    /// Release all leases, as one was lost during the wait for another.
+    Release,
+    /// All locks are held.
+    Done,
+}
+
+impl Step {
+    /// The next step once `taken` of `count` locks are acquired. `are_held` says whether all their
+    /// leases are still held. `position` maps an index in the acquisition order to a lock's
+    /// position.
+    pub(crate) fn after(
+        taken: usize,
+        count: usize,
+        are_held: bool,
+        position: impl FnOnce(usize) -> usize,
+    ) -> Self {
+        match (taken < count, are_held) {
+            (true, _) => Self::Take(position(taken)),
+            (false, true) => Self::Done,
+            (false, false) => Self::Release,
+        }
+    }
+}
+
+/// The wait limit of an acquire that restarts with its first lock, and the moment it counts from.
+/// After the time limit, each lock gets a single attempt.
+pub(crate) fn limit_after_restart(
+    limit: WaitLimit,
+    since: Moment,
+    now: Moment,
+) -> (WaitLimit, Moment) {
+    if now >= limit.until(since) { (ONCE, now) } else { (limit, since) }
+}
+
+impl GroupAcquire {
+    pub(crate) fn new(order: Vec<usize>, wait_limit: WaitLimit, since: Moment) -> Self {
+        Self { order, requested: 0, wait_limit, is_try: !wait_limit.waits(), since }
+    }
+
+    /// Returns the next step. `are_held` says whether all leases taken so far are still held.
+    pub(crate) fn step(&mut self, are_held: bool, now: Moment) -> Step {
+        let step = Step::after(self.requested, self.order.len(), are_held, |at| self.order[at]);
+        match step {
+            Step::Take(_) => self.requested += 1,
+            Step::Release => self.restart(now),
+            Step::Done => {}
+        }
+        step
+    }
+
+    /// The parameters for acquiring the next lock.
+    pub(crate) fn params(&self) -> AcquireParams {
+        AcquireParams::new(self.wait_limit, self.is_try, self.since)
+    }
+
+    /// Whether the caller, who may run long after [`Step::Done`], gets the leases. If not, they are
+    /// released, and the acquire is [restarted](Self::restart).
+    pub(crate) fn accepts(&self, are_held: bool) -> bool {
+        are_held || !self.wait_limit.waits()
+    }
+
+    /// Restarts the acquire with the first lock.
+    pub(crate) fn restart(&mut self, now: Moment) {
+        self.requested = 0;
+        (self.wait_limit, self.since) = limit_after_restart(self.wait_limit, self.since, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_lost_lease_restarts_the_acquire_until_its_time_limit() {
+        let start = Moment::from_nanos(1);
+        let mut group = GroupAcquire::new(vec![1, 0], WaitLimit::For(SECOND), start);
+        let mut round = |are_held, now| [true, true, are_held].map(|held| group.step(held, now));
+        assert_eq!(round(false, start), [Step::Take(1), Step::Take(0), Step::Release]);
+        assert_eq!(round(true, start), [Step::Take(1), Step::Take(0), Step::Done]);
+        assert!(group.accepts(true) && !group.accepts(false));
+
+        group.restart(start + SECOND);
+        assert_eq!(group.step(true, start + SECOND), Step::Take(1));
+        assert_eq!((group.params().wait_limit, group.params().is_try), (ONCE, false));
+        assert!(group.accepts(false), "the last attempt is not repeated");
+    }
+}

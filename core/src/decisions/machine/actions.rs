@@ -1,0 +1,86 @@
+//! The actions that a machine gives its host, and the routing of responses back to the machine.
+
+use std::sync::Arc;
+
+use super::attempts::Caller;
+use crate::base::clock::Moment;
+use crate::base::error::LossReason;
+use crate::decisions::wait_table::WaitTask;
+use crate::protocol::{Claim, Scope, ServerStatus};
+pub(crate) use crate::protocol::{Request, Response, release_outcome, why};
+
+/// An action that the host must perform for the machine.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) enum Action {
+    /// Send a request. Pass its result to
+    /// [`Machine::handle_response`](super::Machine::handle_response), at the latest shortly after
+    /// the deadline.
+    Request {
+        /// The request's id, which is even.
+        request_id: u64,
+        reply_to: ReplyTo,
+        request: Request,
+        deadline: Moment,
+    },
+    /// The response to this attempt is no longer needed.
+    IgnoreResponse(u64),
+    /// Cancel this attempt, on its own connection. The result of the cancel goes to `reply_to`.
+    Cancel { request_id: u64, reply_to: ReplyTo },
+    /// Close every connection, then call
+    /// [`Machine::handle_shutdown`](super::Machine::handle_shutdown).
+    Shutdown { until: Moment },
+}
+
+/// Identifies the part of the machine that handles a request's response.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) enum ReplyTo {
+    /// A caller's attempt at a lock.
+    Attempt { caller: Caller, claim: Arc<Claim> },
+    /// The cancel of an attempt whose caller gave up.
+    Cancel { claim: Arc<Claim> },
+    /// A wait loop's request to join a lock's queue, or to poll its waiters.
+    Wait { name: Arc<str>, task: WaitTask },
+    /// The replication of a new lease.
+    Replicate { caller: Caller, lease: u32 },
+    /// The lookup or removal of the done marker for the job under this lease.
+    DoneMarker { caller: Caller, lease: u32 },
+    /// A request for a new range of fencing tokens for a lingering lock.
+    FenceRefresh { lock: u32, lease: u32, sent: Moment },
+    /// A batch of renewals, which must reach `wanted` replicas.
+    Renew { wanted: u32 },
+    /// A release that the holder waits for.
+    Release { lease: u32 },
+    /// A request that leaves a lock taken until it expires. `call` waits for the response, if set.
+    LetLapse { call: Option<u32> },
+    /// The release of the holder that an acquire replaces.
+    Replace { caller: Caller },
+    /// A request of a call that identifies its lock by an owner token, without a lease.
+    Token { call: u32 },
+    /// A request of a background job.
+    BackgroundJob(u32),
+}
+
+/// The information about the servers that a machine needs from its host.
+pub(crate) trait Servers {
+    /// Whether a lock is within a signal's scope.
+    fn is_in(&self, lock: &str, scope: &Scope) -> bool;
+
+    /// Why the server now refuses a lease that it last confirmed at `confirmed`.
+    fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason;
+}
+
+impl<F: Fn(&str) -> ServerStatus> Servers for F {
+    fn is_in(&self, lock: &str, scope: &Scope) -> bool {
+        match scope {
+            Scope::Lock(name) => lock == name,
+            Scope::Server(server) => self(lock).number == *server,
+            Scope::All => true,
+        }
+    }
+
+    fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason {
+        self(lock).loss_reason_of(confirmed)
+    }
+}

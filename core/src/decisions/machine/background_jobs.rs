@@ -1,0 +1,270 @@
+//! Work that no caller drives: withdrawing abandoned claims, retrying releases until the server
+//! responds, and continuing calls after a delay.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::attempts::Caller;
+use super::numbered::Numbered;
+use super::{Machine, ReplyTo, Request, Response, Servers, earliest, release_outcome};
+use crate::base::clock::Moment;
+use crate::base::error::{ErrorKind, Result};
+use crate::base::log_record::LogRecord;
+use crate::decisions::release::Backoff;
+use crate::decisions::waiter::Waiter;
+use crate::protocol::withdrawal::{Withdrawal, failure};
+use crate::protocol::{Claim, Released};
+
+/// A task that the machine runs when its time comes.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) enum BackgroundJob {
+    Withdraw {
+        claim: Arc<Claim>,
+        withdrawal: Withdrawal,
+        /// Whether the server has confirmed a withdrawal. Further ones only undo late requests.
+        is_confirmed: bool,
+    },
+    /// Releases a lease in the background, with retries.
+    Release {
+        lease: u32,
+        claim: Arc<Claim>,
+        /// When the lease expires, as far as the client knows. A slow server keeps it for longer,
+        /// so one release is sent in any case.
+        until: Moment,
+        /// When the retries stop.
+        retry_until: Moment,
+        was_sent: bool,
+        backoff: Backoff,
+    },
+    /// Cancels the claim of a waiter that timed out, and then fails its acquire.
+    CancelOnTimeout(Box<Waiter<Caller>>),
+    /// Continues a pending acquire after a delay.
+    ContinueAcquire(Caller),
+    /// Retries a single attempt that has waited long enough for its own client's release.
+    RetryAttempt(Caller),
+    /// Retries, after a delay, a call that identifies its lock by an owner token.
+    RetryTokenCall(u32),
+}
+
+#[derive(Debug, Default)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) struct BackgroundJobs {
+    all: Numbered<u32, BackgroundJob>,
+    /// The jobs that wait for their time, by due time. Jobs that wait for a response are not here.
+    due: BTreeSet<(Moment, u64)>,
+    last_id: u32,
+}
+
+impl BackgroundJobs {
+    pub(super) fn add(&mut self, job: BackgroundJob, at: Moment) -> u32 {
+        self.last_id = self.last_id.wrapping_add(1);
+        self.all.insert(self.last_id, job);
+        self.schedule(self.last_id, at);
+        self.last_id
+    }
+
+    fn schedule(&mut self, id: u32, at: Moment) {
+        if at != Moment::NEVER {
+            self.due.insert((at, id.into()));
+        }
+    }
+
+    pub(super) fn get(&self, id: u32) -> Option<&BackgroundJob> {
+        self.all.get(&id)
+    }
+
+    pub(super) fn remove(&mut self, id: u32) -> Option<BackgroundJob> {
+        self.all.remove(&id)
+    }
+
+    pub(super) fn next_deadline(&self) -> Moment {
+        earliest(&self.due)
+    }
+
+    /// Takes the id of a job that is due.
+    pub(super) fn pop_due(&mut self, now: Moment) -> Option<u32> {
+        if self.next_deadline() > now {
+            return None;
+        }
+        self.due.pop_first().and_then(|(_, id)| u32::try_from(id).ok())
+    }
+
+    /// The claims that are still to be withdrawn or released.
+    #[cfg(feature = "model")]
+    pub(super) fn claims(&self) -> impl Iterator<Item = &Claim> {
+        self.all.values().filter_map(|job| match job {
+            BackgroundJob::Withdraw { claim, .. } | BackgroundJob::Release { claim, .. } => {
+                Some(&**claim)
+            }
+            BackgroundJob::CancelOnTimeout(waiter) => Some(&*waiter.claim),
+            BackgroundJob::ContinueAcquire(_)
+            | BackgroundJob::RetryAttempt(_)
+            | BackgroundJob::RetryTokenCall(_) => None,
+        })
+    }
+
+    /// The names of the locks whose release the server has not confirmed.
+    pub(super) fn unreleased(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.all.values().filter_map(|job| match job {
+            BackgroundJob::Release { claim, .. } => Some(&claim.name),
+            _ => None,
+        })
+    }
+
+    /// The leases whose release the server has not confirmed.
+    pub(super) fn unreleased_leases(&self) -> Vec<u32> {
+        let leases = self.all.values().filter_map(|job| match job {
+            BackgroundJob::Release { lease, .. } => Some(*lease),
+            _ => None,
+        });
+        leases.collect()
+    }
+
+    #[cfg(not(target_family = "wasm"))]
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Whether any job has a request that the server has not confirmed yet.
+    pub(super) fn is_busy(&self) -> bool {
+        let waits = |job: &BackgroundJob| {
+            matches!(
+                job,
+                BackgroundJob::Withdraw { is_confirmed: true, .. }
+                    | BackgroundJob::ContinueAcquire(_)
+            )
+        };
+        !self.all.values().all(waits)
+    }
+}
+
+impl Machine {
+    /// Schedules the withdrawal of a claim at `at`. `maybe_in_flight` is true if a request for the
+    /// claim may still reach the server.
+    pub(crate) fn withdraw(&mut self, claim: Arc<Claim>, maybe_in_flight: bool, at: Moment) {
+        let withdrawal = Withdrawal::new(claim.ttl(), maybe_in_flight, at);
+        self.schedule_withdrawal(claim, withdrawal);
+    }
+
+    pub(super) fn schedule_withdrawal(&mut self, claim: Arc<Claim>, withdrawal: Withdrawal) {
+        if let Some(at) = withdrawal.next() {
+            self.background_jobs
+                .add(BackgroundJob::Withdraw { claim, withdrawal, is_confirmed: false }, at);
+        }
+    }
+
+    /// Releases a lease in the background, with retries.
+    pub(super) fn release_unawaited(&mut self, lease: u32) {
+        if let Some((claim, until)) = self.leases.claim_and_expiry(lease) {
+            let backoff = Backoff::default();
+            // A renewal without a response may have extended the lease until a TTL from now.
+            let retry_until =
+                if self.leases.renews(lease) { until.max(self.now + claim.ttl()) } else { until };
+            let job = BackgroundJob::Release {
+                lease,
+                claim,
+                until,
+                retry_until,
+                was_sent: false,
+                backoff,
+            };
+            self.background_jobs.add(job, self.now);
+        }
+    }
+
+    /// Ends a background release, because the server has responded or the lease has expired.
+    fn end_release(&mut self, id: u32) {
+        if let Some(BackgroundJob::Release { lease, claim, .. }) = self.background_jobs.remove(id) {
+            self.finish_release(lease);
+            // Pass the name explicitly: a lost lease is removed before its release ends, so
+            // `finish_release` can't look it up.
+            self.handle_release_confirmed(lease, &claim.name);
+        }
+    }
+
+    pub(super) fn run_job(&mut self, id: u32) {
+        let now = self.now;
+        let (request, deadline) = match self.background_jobs.all.get_mut(&id) {
+            Some(BackgroundJob::Withdraw { claim, withdrawal, .. }) => {
+                (Request::Withdraw { claim: claim.clone() }, withdrawal.deadline(now))
+            }
+            Some(BackgroundJob::Release { claim, retry_until, was_sent, .. })
+                if now < *retry_until || !*was_sent =>
+            {
+                *was_sent = true;
+                (
+                    Request::Release { claim: claim.clone() },
+                    now + self.response_timeout.min(claim.ttl()),
+                )
+            }
+            Some(BackgroundJob::Release { .. }) => return self.end_release(id),
+            Some(&mut BackgroundJob::ContinueAcquire(caller)) => {
+                self.background_jobs.remove(id);
+                return self.continue_acquire(caller);
+            }
+            Some(&mut BackgroundJob::RetryAttempt(caller)) => return self.retry_attempt(caller),
+            Some(&mut BackgroundJob::RetryTokenCall(call)) => {
+                self.background_jobs.remove(id);
+                return self.send_token_request(call);
+            }
+            Some(BackgroundJob::CancelOnTimeout(_)) => return self.send_timeout_cancel(id),
+            None => return,
+        };
+        self.send_request(ReplyTo::BackgroundJob(id), request, deadline);
+    }
+
+    pub(super) fn handle_job_response(
+        &mut self,
+        id: u32,
+        response: Result<Response>,
+        servers: &dyn Servers,
+    ) {
+        let now = self.now;
+        match self.background_jobs.all.get_mut(&id) {
+            Some(BackgroundJob::CancelOnTimeout(_)) => {
+                self.handle_cancel_response(id, response.is_ok());
+            }
+            Some(BackgroundJob::Withdraw { claim, withdrawal, is_confirmed }) => {
+                *is_confirmed |= response.is_ok();
+                let response = response.map(drop);
+                let left = withdrawal.answered(&response, now);
+                let log_record = response.err().map(|error| failure(claim, &error, left));
+                match withdrawal.next() {
+                    Some(at) => self.background_jobs.schedule(id, at),
+                    None => drop(self.background_jobs.remove(id)),
+                }
+                self.log_records.extend(log_record);
+            }
+            Some(BackgroundJob::Release { lease, backoff, until, .. }) => {
+                let (lease, response) = (*lease, release_outcome(response));
+                // "Not held" proves a loss only if no earlier try may have released the lock, and
+                // the lease has not expired meanwhile.
+                let is_conclusive = !backoff.maybe_done() && now < *until;
+                let (is_first, pause) = (backoff.is_first(), backoff.next_retry(&response));
+                match &response {
+                    Ok(Released::NotHeld) if is_conclusive => {
+                        self.warn_of_unconfirmed(lease, servers);
+                    }
+                    Err(error) if error.is_retryable() || error.kind() == ErrorKind::Closed => {}
+                    Err(error) if is_first || pause.is_none() => {
+                        let text = format!("a release in the background failed: {error}");
+                        self.log_record(LogRecord::warning(text));
+                    }
+                    _ => {}
+                }
+                if let Some(pause) = pause {
+                    return self.background_jobs.schedule(id, now + pause);
+                }
+                self.end_release_wait(lease, response.map(drop));
+                self.end_release(id);
+            }
+            Some(
+                BackgroundJob::ContinueAcquire(_)
+                | BackgroundJob::RetryAttempt(_)
+                | BackgroundJob::RetryTokenCall(_),
+            )
+            | None => {}
+        }
+    }
+}

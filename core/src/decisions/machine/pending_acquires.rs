@@ -1,0 +1,591 @@
+//! Drives an acquire through its stages: attempt and wait (`attempts.rs`), replication, and the
+//! check for a finished job. An acquire of several locks goes through them for one lock at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::attempts::{Caller, GrantChannel};
+use super::background_jobs::BackgroundJob;
+use super::meter::{AcquirePart, Unhashed, Wait};
+use super::phases::{Phase, Phases};
+use super::{Event, Lock, Machine, ReplyTo, Request, Response, release_outcome, why};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, LossReason, Result};
+use crate::base::options::LockOptions;
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::done_markers::{self, applies_to, marker_error};
+use crate::decisions::group::{Step, limit_after_restart};
+use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
+use crate::decisions::waiter::timed_out;
+use crate::protocol::ENGINE;
+
+/// A single attempt, limited only by the client's response timeout.
+pub(crate) const ONCE: WaitLimit = WaitLimit::Once(Duration::MAX);
+
+/// The parameters of an acquire call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct AcquireParams {
+    pub(crate) wait_limit: WaitLimit,
+    /// True for `try_acquire`: a taken lock gives `Busy`, not an error.
+    pub(crate) is_try: bool,
+    /// When the acquire began. The wait limit counts from here.
+    pub(crate) since: Moment,
+    /// Which connection is notified of the first attempt's grant.
+    pub(crate) grant_channel: GrantChannel,
+    pub(crate) counted: AcquirePart,
+}
+
+impl AcquireParams {
+    pub(crate) fn new(wait_limit: WaitLimit, is_try: bool, since: Moment) -> Self {
+        Self {
+            wait_limit,
+            is_try,
+            since,
+            grant_channel: GrantChannel::default(),
+            counted: AcquirePart::Whole,
+        }
+    }
+}
+
+/// An acquire of one or several locks that has not ended yet.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(super) struct PendingAcquire {
+    pub(super) lock: Arc<Lock>,
+    pub(super) wait_limit: WaitLimit,
+    pub(super) since: Moment,
+    pub(super) is_try: bool,
+    pub(super) grant_channel: GrantChannel,
+    /// When acquiring a done marker, the lease of the finished job; otherwise 0.
+    job: u32,
+    /// The leases acquired so far, in acquisition order.
+    pub(super) taken: Vec<u32>,
+    /// Set if the acquire is more than one attempt or one wait for each lock.
+    pub(super) phases: Option<Box<Phases>>,
+    pub(super) stage: AcquireStage,
+    /// The backoff for acquiring the current lock again after it reached too few replicas.
+    replica_backoff: ReplicaBackoff,
+    /// Why the last request about the done marker failed.
+    error: Option<Error>,
+    /// Set while the acquire waits in the queue for its current lock.
+    pub(super) wait: Unhashed<Option<Wait>>,
+    pub(super) counted: AcquirePart,
+}
+
+/// The progress of an acquire with its current lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum AcquireStage {
+    /// An attempt is in flight, or the caller waits in the server's queue.
+    Acquiring,
+    /// The caller waits for a lingering lock. The fields are the lock's id and the waiter's id in
+    /// its table.
+    WaitingLocally(u32, u64),
+    /// This lease is granted, and is waiting for replicas.
+    Replicating(u32),
+    /// The acquire is retried after a delay.
+    Delayed,
+    /// This lease is granted, and its job's done marker is being looked up.
+    CheckingMarker(u32),
+    /// This lease is granted, and an earlier job's done marker is being removed.
+    RemovingMarker(u32),
+}
+
+impl PendingAcquire {
+    pub(super) fn new(lock: Arc<Lock>, params: AcquireParams, job: u32) -> Self {
+        let tries_first = job == 0 && lock.options.tries_first();
+        Self {
+            phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
+            lock,
+            wait_limit: params.wait_limit,
+            since: params.since,
+            is_try: params.is_try,
+            grant_channel: params.grant_channel,
+            job,
+            taken: Vec::new(),
+            stage: AcquireStage::Acquiring,
+            replica_backoff: ReplicaBackoff::default(),
+            error: None,
+            wait: Unhashed(None),
+            counted: params.counted,
+        }
+    }
+
+    /// The lock that is being acquired now.
+    pub(super) fn current_lock(&self) -> Arc<Lock> {
+        self.lock.get(self.lock.index_after(self.taken.len()))
+    }
+
+    /// When the caller began the acquire, for measurements.
+    pub(super) fn began(&self) -> Moment {
+        if let AcquirePart::Second(began) = self.counted { began } else { self.since }
+    }
+
+    /// The options of the lock that is being acquired now.
+    fn current_options(&self) -> &LockOptions {
+        self.lock.options_of(self.lock.index_after(self.taken.len()))
+    }
+
+    /// The current lock's lease, if it is granted but not yet in `taken`.
+    fn lease(&self) -> Option<u32> {
+        match self.stage {
+            AcquireStage::Replicating(lease)
+            | AcquireStage::CheckingMarker(lease)
+            | AcquireStage::RemovingMarker(lease) => Some(lease),
+            AcquireStage::Acquiring | AcquireStage::WaitingLocally(..) | AcquireStage::Delayed => {
+                None
+            }
+        }
+    }
+}
+
+/// The host's calls that start or cancel an acquire.
+impl Machine {
+    /// Starts an acquire. The call ends with [`Event::Acquired`] or [`Event::Failed`], or with
+    /// [`Event::Busy`] if `params.is_try` is set.
+    pub(crate) fn acquire(
+        &mut self,
+        call: u32,
+        lock: &Arc<Lock>,
+        params: AcquireParams,
+        now: Moment,
+    ) {
+        self.now = now;
+        self.start_acquire(Caller::Call(call), PendingAcquire::new(lock.clone(), params, 0));
+    }
+
+    /// Marks a lease's job as done, so that no other client runs it again. The call ends with
+    /// [`Event::Done`] or [`Event::Failed`].
+    pub(crate) fn mark_done(&mut self, lease: u32, call: u32, now: Moment) {
+        let held = self.check(lease, now);
+        self.now = now;
+        match held.and_then(|()| self.leases.done_marker(lease, now)) {
+            Ok(marker) => {
+                let acquire = PendingAcquire::new(
+                    Arc::new(marker),
+                    AcquireParams::new(ONCE, true, now),
+                    lease,
+                );
+                self.start_acquire(Caller::DoneMarker(call), acquire);
+            }
+            Err(error) => self.fail(call, error),
+        }
+    }
+
+    /// Cancels an acquire call, and releases any lock that it gets. No event follows.
+    pub(crate) fn give_up(&mut self, call: u32, now: Moment) {
+        self.now = now;
+        if let Some(acquire) = self.cancel_acquire(Caller::Call(call)) {
+            self.note_not_acquired(&acquire, Some(ErrorKind::Cancelled));
+        }
+    }
+}
+
+impl Machine {
+    pub(super) fn start_acquire(&mut self, caller: Caller, mut acquire: PendingAcquire) {
+        if let Err(error) = self.check_open_for(caller) {
+            self.release_offers(&mut acquire);
+            return self.report_outcome(caller, &acquire, Err(error.at(&acquire.lock.name)));
+        }
+        let lingers = (acquire.lock.count() == 1 && self.lingering.may_apply_to(&acquire.lock))
+            .then(|| (acquire.lock.clone(), acquire.wait_limit));
+        self.pending_acquires.insert(caller, acquire);
+        match (caller, lingers) {
+            (Caller::Call(call), Some((lock, wait_limit)))
+                if self.acquire_lingering(call, &lock, wait_limit, self.now) => {}
+            _ => self.acquire_next(caller),
+        }
+    }
+
+    /// Starts to acquire the next lock, or finishes the acquire if all locks are held.
+    pub(super) fn acquire_next(&mut self, caller: Caller) {
+        let Some(PendingAcquire { lock, taken, .. }) = self.pending_acquires.get(&caller) else {
+            return;
+        };
+        let (count, held) = (lock.count(), taken.len());
+        // Offers are checked only when the caller resumes, as an expired offer's lock may still be
+        // free.
+        let checked =
+            (held == count && count > 1 && !lock.options.waits_for_offer()).then(|| taken.clone());
+        let are_held =
+            checked.is_none_or(|all| all.iter().all(|&lease| self.is_held(lease, self.now)));
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        match Step::after(held, count, are_held, |at| acquire.lock.index_after(at)) {
+            Step::Take(index) => {
+                acquire.stage = AcquireStage::Acquiring;
+                if acquire.phases.is_some() {
+                    return self.begin_next_lock_attempt(caller);
+                }
+                let (lock, wait_limit, since) =
+                    (acquire.lock.get(index), acquire.wait_limit, acquire.since);
+                let mut grant_channel = acquire.grant_channel;
+                if count > 1 {
+                    // Have the grant sent to the engine, as the caller's lane may be connected to
+                    // the server of a different lock.
+                    grant_channel.listener = ENGINE;
+                }
+                acquire.grant_channel = grant_channel.for_engine();
+                // For a single lock, `start_acquire` has already checked whether it lingers.
+                let lingers = count > 1
+                    && matches!(caller, Caller::Call(call) if self.acquire_lingering(call, &lock, wait_limit, since));
+                if !lingers {
+                    self.begin_attempt(caller, &lock, wait_limit, since, grant_channel);
+                }
+            }
+            Step::Release => {
+                (acquire.wait_limit, acquire.since) =
+                    limit_after_restart(acquire.wait_limit, acquire.since, self.now);
+                for lease in std::mem::take(&mut acquire.taken) {
+                    self.release_and_forget(lease);
+                }
+                self.acquire_next(caller);
+            }
+            Step::Done => {
+                let first = self.leases.join(&acquire.lock, &std::mem::take(&mut acquire.taken));
+                self.finish_acquire(caller, Ok(first));
+            }
+        }
+    }
+
+    /// Handles the outcome for the current lock: a lease, `None` if the lock is taken, or an error.
+    pub(super) fn handle_lock_outcome(&mut self, caller: Caller, outcome: Result<Option<u32>>) {
+        if let Caller::Outer(lock) = caller {
+            return self.handle_outer_outcome(lock, outcome);
+        }
+        let is_offer = self.is_lease_an_offer(caller);
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            if let Ok(Some(lease)) = outcome {
+                self.release_and_forget(lease);
+            }
+            return;
+        };
+        match outcome {
+            Ok(Some(lease)) if is_offer => {
+                self.leases.make_offer(lease);
+                self.note_offer(caller);
+                update_acquire(&mut self.pending_acquires, caller, |acquire| {
+                    acquire.taken.push(lease);
+                });
+                self.acquire_next(caller);
+            }
+            Ok(Some(lease)) if acquire.current_options().min_replicas > 0 => {
+                acquire.stage = AcquireStage::Replicating(lease);
+                self.request_replication(caller, lease);
+            }
+            Ok(Some(lease)) => self.check_done_marker(caller, lease),
+            Ok(None) if self.wait_after_attempt(caller) => {}
+            Ok(None) => self.finish_acquire(caller, Ok(None)),
+            Err(error) if self.retry_after_error(caller, &error) => {}
+            Err(error) => self.handle_lock_failure(caller, error),
+        }
+    }
+
+    /// Handles a failure to get the current lock. A done marker is retried while its job's lease is
+    /// held.
+    fn handle_lock_failure(&mut self, caller: Caller, error: Error) {
+        let is_marker = matches!(caller, Caller::DoneMarker(_));
+        if is_marker && error.is_retryable() {
+            self.schedule_marker_retry(caller, AcquireStage::Delayed, error);
+        } else {
+            self.finish_acquire(caller, Err(error));
+        }
+    }
+
+    fn request_replication(&mut self, caller: Caller, lease: u32) {
+        let (Some(acquire), Some((claim, _))) =
+            (self.pending_acquires.get(&caller), self.leases.claim_and_expiry(lease))
+        else {
+            return;
+        };
+        let wanted = acquire.current_lock().options.min_replicas;
+        let timeout = self.timeout_for(claim.ttl());
+        let (wait_limit, since) = acquire.limit(self.now);
+        let deadline = replica_tries::deadline(wait_limit, since, self.now, timeout);
+        let request = Request::Replicate { claims: vec![claim], wanted };
+        self.send_request(ReplyTo::Replicate { caller, lease }, request, deadline);
+    }
+
+    /// Handles the response that says how many replicas have a new lease.
+    pub(super) fn handle_replicate_response(
+        &mut self,
+        caller: Caller,
+        lease: u32,
+        response: Result<Response>,
+    ) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        if acquire.stage != AcquireStage::Replicating(lease) {
+            return;
+        }
+        let wanted = acquire.current_lock().options.min_replicas;
+        let counted = match response {
+            Ok(Response::Replicated(mut each)) => {
+                each.pop().map_or_else(|| Err(too_few_replicas(0, wanted)), |(_, counted)| counted)
+            }
+            response => Err(why(response)),
+        };
+        let error = match counted {
+            Ok(counted) if counted.until.is_none() => Error::lost(LossReason::Refused),
+            Ok(counted) if counted.count >= wanted => {
+                self.leases.note_replicas(lease, counted.count);
+                return self.check_done_marker(caller, lease);
+            }
+            Ok(counted) => too_few_replicas(counted.count, wanted),
+            Err(error) => error,
+        };
+        let error = error.at(&acquire.current_lock().name);
+        let retry_at =
+            acquire.replica_backoff.next_retry(&error, acquire.wait_limit, acquire.since, self.now);
+        acquire.stage = AcquireStage::Delayed;
+        self.release_and_forget(lease);
+        match retry_at {
+            Some(at) => drop(self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at)),
+            None => self.handle_lock_failure(caller, error),
+        }
+    }
+
+    /// Continues with a granted lease. For a `once` job, looks up the done marker first.
+    fn check_done_marker(&mut self, caller: Caller, lease: u32) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        // The fast path avoids the `Arc` clone in `current_lock`.
+        if acquire.lock.count() == 1 && acquire.lock.options.once.is_none() {
+            let (since, wait) = (acquire.began(), acquire.wait.0);
+            if let Caller::Call(_) = caller {
+                self.note_acquired(lease, since, wait);
+            }
+            return self.finish_acquire(caller, Ok(Some(lease)));
+        }
+        let lock = acquire.current_lock();
+        if lock.options.once.is_none() {
+            acquire.replica_backoff = ReplicaBackoff::default();
+            return self.add_lease(caller, lease);
+        }
+        acquire.stage = AcquireStage::CheckingMarker(lease);
+        let request = Request::Inspect { name: done_markers::mark_of(&lock.name).into() };
+        self.send_marker_request(caller, lease, request);
+    }
+
+    fn send_marker_request(&mut self, caller: Caller, lease: u32, request: Request) {
+        let deadline = self.now + self.response_timeout;
+        self.send_request(ReplyTo::DoneMarker { caller, lease }, request, deadline);
+    }
+
+    /// Handles the response to the lookup or the removal of a done marker.
+    pub(super) fn handle_marker_response(
+        &mut self,
+        caller: Caller,
+        lease: u32,
+        response: Result<Response>,
+    ) {
+        let now = self.now;
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        if acquire.lease() != Some(lease) {
+            return;
+        }
+        let (lock, stage, wanted_for) =
+            (acquire.current_lock(), acquire.stage, now.since(acquire.since));
+        let keep = lock.options.once.unwrap_or_default();
+        let is_done = match response {
+            Ok(Response::Inspection(seen)) => {
+                let is_done =
+                    seen.holders.iter().any(|marker| applies_to(wanted_for, marker, keep));
+                if !is_done && !seen.holders.is_empty() {
+                    // An earlier job's marker would block the one for this job, so remove it.
+                    acquire.stage = AcquireStage::RemovingMarker(lease);
+                    let request =
+                        Request::ForceRelease { name: done_markers::mark_of(&lock.name).into() };
+                    return self.send_marker_request(caller, lease, request);
+                }
+                is_done
+            }
+            response => match release_outcome(response) {
+                Ok(_) => false,
+                Err(error) if error.is_retryable() => {
+                    return self.schedule_marker_retry(caller, stage, error);
+                }
+                Err(error) => return self.release_and_fail(caller, lease, error),
+            },
+        };
+        self.leases.set_job(lease, is_done, &lock, now);
+        self.add_lease(caller, lease);
+    }
+
+    /// Adds the current lock's lease to the acquire, and continues with the next lock.
+    fn add_lease(&mut self, caller: Caller, lease: u32) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        acquire.taken.push(lease);
+        let (since, wait) = (acquire.began(), acquire.wait.0.take());
+        self.note_acquired(lease, since, wait);
+        self.acquire_next(caller);
+    }
+
+    fn release_and_fail(&mut self, caller: Caller, lease: u32, error: Error) {
+        self.release_and_forget(lease);
+        self.finish_acquire(caller, Err(error));
+    }
+
+    /// Schedules a retry of a request about a done marker. Retries end when the job's lease does.
+    fn schedule_marker_retry(&mut self, caller: Caller, stage: AcquireStage, error: Error) {
+        update_acquire(&mut self.pending_acquires, caller, |acquire| {
+            (acquire.stage, acquire.error) = (stage, Some(error));
+        });
+        self.background_jobs
+            .add(BackgroundJob::ContinueAcquire(caller), self.now + done_markers::RETRY_DELAY);
+    }
+
+    /// Continues an acquire after a delay.
+    pub(super) fn continue_acquire(&mut self, caller: Caller) {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return };
+        let (lease, stage, error) = (acquire.lease(), acquire.stage, acquire.error.take());
+        let (lock, job_lease) = (acquire.current_lock(), lease.unwrap_or(acquire.job));
+        // The marker may be on another server than the lease, and stay unreachable for long.
+        let is_late = lease.is_some()
+            && !acquire.has_time_left(self.now)
+            && self.now.since(acquire.since) >= self.response_timeout;
+        if let Some(error) = error
+            && (is_late || !self.is_held(job_lease, self.now))
+        {
+            if let Some(lease) = lease {
+                self.release_and_forget(lease);
+            }
+            return self.finish_acquire(caller, Err(error));
+        }
+        let name = || done_markers::mark_of(&lock.name).into();
+        match stage {
+            AcquireStage::Delayed => {
+                if let Caller::DoneMarker(_) = caller {
+                    // Each attempt gets a full response timeout.
+                    let now = self.now;
+                    update_acquire(&mut self.pending_acquires, caller, |acquire| {
+                        acquire.since = now;
+                    });
+                }
+                self.acquire_next(caller);
+            }
+            AcquireStage::CheckingMarker(lease) => {
+                self.send_marker_request(caller, lease, Request::Inspect { name: name() });
+            }
+            AcquireStage::RemovingMarker(lease) => {
+                self.send_marker_request(caller, lease, Request::ForceRelease { name: name() });
+            }
+            AcquireStage::Acquiring
+            | AcquireStage::WaitingLocally(..)
+            | AcquireStage::Replicating(_) => {}
+        }
+    }
+
+    /// Starts to release the locks that a timed-out acquire already has, and returns whether there
+    /// are any. They stay in `taken`, whose length identifies the lock that the error names.
+    pub(super) fn release_earlier_locks(&mut self, caller: Caller) -> bool {
+        // An acquire with phases may go on after its wait.
+        let acquire = self.pending_acquires.get(&caller).filter(|acquire| acquire.phases.is_none());
+        let taken = acquire.map(|acquire| acquire.taken.clone()).unwrap_or_default();
+        for &lease in &taken {
+            self.drop_lease(lease, self.now);
+        }
+        !taken.is_empty()
+    }
+
+    /// Ends an acquire with a lease, with `None` if a lock is taken, or with an error.
+    pub(super) fn finish_acquire(&mut self, caller: Caller, outcome: Result<Option<u32>>) {
+        let Some(mut acquire) = self.pending_acquires.remove(&caller) else { return };
+        self.release_offers(&mut acquire);
+        if !matches!(outcome, Ok(Some(_))) {
+            // Track these releases, so that the caller's next single attempt is not blocked by
+            // them.
+            acquire.taken.iter().for_each(|&lease| self.drop_lease(lease, self.now));
+        }
+        self.report_outcome(caller, &acquire, outcome);
+    }
+
+    pub(super) fn report_outcome(
+        &mut self,
+        caller: Caller,
+        acquire: &PendingAcquire,
+        outcome: Result<Option<u32>>,
+    ) {
+        let call = match caller {
+            Caller::Call(call) => call,
+            Caller::DoneMarker(call) => {
+                if outcome.is_ok() {
+                    self.leases.note_marked(acquire.job);
+                }
+                match outcome {
+                    Ok(Some(marker)) => self.let_lapse(marker, Some(call), None),
+                    // The marker exists: an earlier holder lost the lock but still finished the
+                    // job.
+                    Ok(None) => self.done(call),
+                    Err(error) => {
+                        let error = marker_error(&error);
+                        let error =
+                            error.at(self.leases.name(acquire.job).as_deref().unwrap_or_default());
+                        self.fail(call, error);
+                    }
+                }
+                return;
+            }
+            Caller::Outer(_) => return,
+        };
+        match &outcome {
+            Ok(Some(_)) => {}
+            Err(error)
+                if acquire.counted == AcquirePart::First
+                    && error.kind() == ErrorKind::Cancelled => {}
+            outcome => self.note_not_acquired(acquire, outcome.as_ref().err().map(Error::kind)),
+        }
+        let event = match outcome {
+            Ok(Some(lease)) => {
+                let Some(grant) = self.leases.deliver(lease, acquire) else { return };
+                Event::Acquired { call, lease, grant }
+            }
+            Ok(None) if acquire.is_try => Event::Busy { call },
+            Ok(None) => {
+                let waited = acquire.wait_limit.waits().then(|| self.now.since(acquire.since));
+                let error = timed_out(waited.unwrap_or_default()).at(&acquire.current_lock().name);
+                Event::Failed { call, error }
+            }
+            Err(error) if acquire.is_try && error.kind() == ErrorKind::AcquireTimeout => {
+                Event::Busy { call }
+            }
+            Err(error) => Event::Failed { call, error: error.at(&acquire.current_lock().name) },
+        };
+        self.events.push_back(event);
+    }
+
+    /// Cancels an acquire, and releases every lease that it has or would get.
+    pub(super) fn cancel_acquire(&mut self, caller: Caller) -> Option<PendingAcquire> {
+        let mut acquire = self.pending_acquires.remove(&caller)?;
+        match acquire.stage {
+            AcquireStage::Acquiring => drop(self.give_up_attempt(caller)),
+            AcquireStage::WaitingLocally(lock, waiter) => self.give_up_lingering(lock, waiter),
+            _ => {}
+        }
+        self.release_offers(&mut acquire);
+        for lease in acquire.lease().into_iter().chain(acquire.taken.iter().copied()) {
+            self.release_and_forget(lease);
+        }
+        Some(acquire)
+    }
+
+    /// Fails all pending acquires with `Closed`.
+    pub(super) fn fail_acquires(&mut self) {
+        let callers: Vec<_> = self.pending_acquires.keys().copied().collect();
+        // Done markers are still written, or another client would run the job again.
+        for caller in callers.into_iter().filter(|caller| !matches!(caller, Caller::DoneMarker(_)))
+        {
+            if let Some(mut acquire) = self.cancel_acquire(caller) {
+                let error = Error::closed().at(&acquire.current_lock().name);
+                acquire.taken.clear();
+                self.report_outcome(caller, &acquire, Err(error));
+            }
+        }
+    }
+}
+
+fn update_acquire(
+    pending_acquires: &mut super::numbered::Numbered<Caller, PendingAcquire>,
+    caller: Caller,
+    change: impl FnOnce(&mut PendingAcquire),
+) {
+    if let Some(acquire) = pending_acquires.get_mut(&caller) {
+        change(acquire);
+    }
+}

@@ -1,0 +1,213 @@
+//! An open lane with its socket, and how the engine opens one.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::subscription::Subscription;
+use super::{Group, Pool};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::numbered::Numbered;
+use crate::driver::net::socket::{Bytes, Socket};
+use crate::driver::net::tcp::{connect_until, open_tcp};
+use crate::driver::net::{tls, unix};
+use crate::driver::{Delivery, Done, Shared};
+use crate::process::descriptor::AsRawFd;
+use crate::process::fork::Inherited;
+use crate::protocol::lane::{Closing, Connected, Lane, LaneEvent, LaneGroup, LaneReport};
+use crate::protocol::{Address, Dial, ENGINE, RequestId};
+
+/// A lane that has logged in.
+pub(super) struct OpenLane {
+    pub(super) socket: Socket,
+    pub(super) lane: Box<dyn Lane>,
+    pub(super) group: Arc<Group>,
+    /// The requests that have a callback.
+    pub(super) pending: Numbered<RequestId, PendingRequest>,
+    /// Set once a caller of this lane had to wait.
+    pub(super) subscription: Option<Subscription>,
+    /// Whether the socket has to stay subscribed when the lane closes.
+    pub(super) should_retire: bool,
+}
+
+pub(super) struct PendingRequest {
+    pub(super) done: Done,
+    pub(super) deadline: Moment,
+    pub(super) kind: RequestKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    Attempt,
+    Release,
+    /// A release or a withdrawal that no caller waits for.
+    Unawaited,
+}
+
+impl OpenLane {
+    /// Returns the listener id that a claim can use to have its grant message sent to this lane.
+    pub(super) fn listener(&self) -> u32 {
+        self.subscription.as_ref().map_or(ENGINE, Subscription::listener)
+    }
+
+    /// Subscribes, so that the next waiter receives its grant without a hop through the engine.
+    /// Returns false if the group already has the maximum number of subscriptions.
+    pub(super) fn subscribe(&mut self, shared: &Shared) -> bool {
+        self.subscription = shared.lanes.subscriptions.begin(&self.group);
+        let number = self.subscription.as_ref().map(Subscription::number);
+        number.map(|number| self.lane.subscribe(number, Moment::now())).is_some()
+    }
+
+    /// Converts a lane event to deliveries. Returns the kind of the request that the event completed,
+    /// if any.
+    pub(super) fn handle_event(
+        &mut self,
+        event: LaneEvent,
+        deliveries: &mut Vec<Delivery>,
+    ) -> Option<RequestKind> {
+        // Most turns deliver one response, and `push` would allocate room for four.
+        deliveries.reserve_exact(usize::from(deliveries.is_empty()));
+        match event {
+            LaneEvent::Response(id, response) => {
+                let PendingRequest { done, kind, .. } = self.pending.remove(&id)?;
+                deliveries.push(Delivery::Reply(done, response));
+                return Some(kind);
+            }
+            LaneEvent::Redirect(id, request) => {
+                let PendingRequest { done, deadline, kind } = self.pending.remove(&id)?;
+                deliveries.push(Delivery::Redirect(done, request, deadline));
+                return Some(kind);
+            }
+            LaneEvent::Signal(signal) => deliveries.push(Delivery::Signal(signal)),
+            LaneEvent::Subscribed => self.subscription.iter_mut().for_each(Subscription::confirm),
+            LaneEvent::Report(report) => {
+                self.should_retire |= matches!(&report, LaneReport::Unusable(end) if end.how == Closing::KeepSubscription);
+                deliveries.push(Delivery::Report(self.group.id, report));
+            }
+        }
+        None
+    }
+}
+
+impl Shared {
+    /// Where a new lane of this group connects; `None` if the group can't have one now.
+    pub(super) fn dial_lane(&self, id: LaneGroup) -> Option<(Dial, Arc<Group>)> {
+        let mut protocol = self.protocol.lock();
+        let dial = protocol.lanes()?.dial(id, Moment::now())?;
+        // Create the pool while the protocol is still locked, so that the group can't end before
+        // its pool exists.
+        let mut pools = self.lanes.pools.lock();
+        let pool = pools.entry(id).or_insert_with(|| Pool {
+            group: Arc::new(Group {
+                id,
+                aborted: std::sync::OnceLock::new(),
+                subscribers: AtomicU32::new(0),
+            }),
+            idle: Vec::new(),
+            paused_until: Moment::PAST,
+            loops: rustc_hash::FxHashMap::default(),
+        });
+        Some((dial, pool.group.clone()))
+    }
+
+    /// Whether lanes of this group may subscribe to grants.
+    pub(super) fn delivers_grants(&self, group: LaneGroup) -> bool {
+        self.protocol.lock().lanes().is_some_and(|lanes| lanes.delivers_grants(group))
+    }
+
+    /// Connects and logs in, on the engine. `batches` is true if the lane batches its requests.
+    pub(super) async fn open_lane(
+        self: &Arc<Self>,
+        dial: Dial,
+        group: Arc<Group>,
+        batches: bool,
+    ) -> Option<OpenLane> {
+        let opening = self.connect_lane(&dial, group.id, batches);
+        let opened = tokio::time::timeout_at(dial.deadline.to_tokio_instant(), opening).await;
+        match opened.unwrap_or_else(|_| Err(Error::unavailable("the login took too long"))) {
+            Ok((bytes, lane)) => {
+                let (socket, pending) = (Socket::new(bytes), Numbered::default());
+                Some(OpenLane {
+                    socket,
+                    lane,
+                    group,
+                    pending,
+                    subscription: None,
+                    should_retire: false,
+                })
+            }
+            Err(error) => {
+                tracing::debug!("a caller gets no connection of its own to {}: {error}", dial.name);
+                None
+            }
+        }
+    }
+
+    async fn connect_lane(
+        self: &Arc<Self>,
+        dial: &Dial,
+        group: LaneGroup,
+        batches: bool,
+    ) -> Result<(Bytes, Box<dyn Lane>)> {
+        let (name, deadline) = (&dial.name, dial.deadline);
+        let connected = |round_trip, local: Option<_>| Connected {
+            round_trip,
+            local: local.filter(|_| batches),
+        };
+        let (host, port) = match &dial.to {
+            Address::Host(host) => host,
+            Address::Socket(path) => {
+                let mut stream =
+                    connect_until(name, deadline, unix::connect(path.as_ref())).await?;
+                let lane = self.log_in(group, &mut stream, connected(Duration::ZERO, None)).await?;
+                return Ok((Bytes::Unix(stream.into_std().map_err(failed)?), lane));
+            }
+        };
+        let into_error = |failure: crate::protocol::Failure| failure.into_error(name);
+        if let Some(settings) = self.dialer.tls_for(dial, host).map_err(into_error)? {
+            let (mut stream, time) =
+                tls::open(name, &settings, host, *port, deadline).await.map_err(into_error)?;
+            let socket = connected(time, tls::local_address(&stream));
+            let lane = self.log_in(group, &mut stream, socket).await?;
+            return Ok((Bytes::Tls(Box::new(tls::into_socket(stream).map_err(failed)?)), lane));
+        }
+        let (mut stream, time) = open_tcp(name, host, *port, deadline).await?;
+        let socket = connected(time, stream.local_addr().ok());
+        let lane = self.log_in(group, &mut stream, socket).await?;
+        Ok((Bytes::Tcp(stream.into_std().map_err(failed)?), lane))
+    }
+
+    async fn log_in(
+        self: &Arc<Self>,
+        group: LaneGroup,
+        stream: &mut (impl AsyncRead + AsyncWrite + AsRawFd + Unpin + Send),
+        socket: Connected,
+    ) -> Result<Box<dyn Lane>> {
+        let _inherited = Inherited::register(stream.as_raw_fd());
+        let opened =
+            self.protocol.lock().lanes().map(|lanes| lanes.open(group, socket, Moment::now()));
+        let (mut lane, mut buffer) = (opened.ok_or_else(Error::closed)??, vec![0; 1024]);
+        while lane.is_busy() {
+            let login = lane.bytes_to_write().to_vec();
+            stream.write_all(&login).await.and(stream.flush().await).map_err(failed)?;
+            lane.written(login.len());
+            let count = stream.read(&mut buffer).await.map_err(failed)?;
+            lane.receive(&mut &buffer[..count]).map_err(failed)?;
+            while let Some(event) = lane.poll_event(Moment::now()) {
+                if let LaneEvent::Report(report) = event {
+                    self.deliver(Delivery::Report(group, report));
+                }
+            }
+        }
+        if lane.is_usable() { Ok(lane) } else { Err(Error::unavailable("the login failed")) }
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "`map_err` passes it by value")]
+fn failed(error: io::Error) -> Error {
+    Error::unavailable(format!("the connection failed: {error}"))
+}

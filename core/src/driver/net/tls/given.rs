@@ -1,0 +1,137 @@
+//! Verifies servers by the certificates that the user trusts (`tls_ca`). Usually these are CAs, and
+//! one of them has signed the server's certificate. Two more kinds are in use, and OpenSSL accepts
+//! them, too: the server's own certificate, and certificates without extensions, as
+//! `openssl x509 -req` makes them.
+
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::pki_types::CertificateDer;
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, RootCertStore};
+
+use super::verifier::{Policy, Presented, Result};
+use super::x509::Certificate;
+
+/// The certificates of `tls_ca`, for a client without a `TlsPolicy`.
+#[derive(Debug)]
+pub(super) struct GivenRoots {
+    pub(super) roots: RootCertStore,
+    pub(super) certificates: Vec<CertificateDer<'static>>,
+}
+
+/// Whether a certificate was rejected only for being a CA certificate. That implies that it is within
+/// its validity period.
+fn is_ca_used_as_leaf(error: &rustls::Error) -> bool {
+    let rustls::Error::InvalidCertificate(CertificateError::Other(why)) = error else {
+        return false;
+    };
+    why.0.to_string() == "CaUsedAsEndEntity"
+}
+
+impl Policy for GivenRoots {
+    fn check(&self, presented: &Presented<'_>) -> Result<()> {
+        let &Presented { leaf, intermediates, name, now, algorithms } = presented;
+        if let Some(certificate) = Certificate::read(leaf).filter(Certificate::is_version_1) {
+            return self.check_version_1(&certificate, presented);
+        }
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let roots = &self.roots;
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            roots,
+            intermediates,
+            now,
+            algorithms,
+        ) {
+            Err(error)
+                if is_ca_used_as_leaf(&error)
+                    && self.certificates.iter().any(|own| own == leaf) => {}
+            verified => verified?,
+        }
+        verify_server_name(&parsed, name)
+    }
+}
+
+impl GivenRoots {
+    /// A given certificate must have signed this one directly, and its common name must be the host.
+    fn check_version_1(&self, leaf: &Certificate, presented: &Presented<'_>) -> Result<()> {
+        let is_issuer = |issuer: Certificate| {
+            issuer.fields.subject() == leaf.fields.issuer()
+                && issuer.has_signed(&leaf.signed, presented.algorithms) == Some(true)
+        };
+        if !self.certificates.iter().filter_map(Certificate::read).any(is_issuer) {
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+        leaf.check_time(presented.now)?;
+        let host = presented.name.to_str();
+        match leaf.common_names().last() {
+            Some(name) if name.eq_ignore_ascii_case(host.as_bytes()) => Ok(()),
+            _ => Err(CertificateError::NotValidForName.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::crypto::ring;
+    use rustls::pki_types::pem::PemObject;
+    use rustls::pki_types::{ServerName, UnixTime};
+
+    use super::*;
+
+    const OWN: &[u8] = include_bytes!("fixtures/own.pem");
+    const CA: &[u8] = include_bytes!("fixtures/ca.pem");
+    const VERSION_1: &[u8] = include_bytes!("fixtures/version1.pem");
+    /// In 2030: the fixtures are valid for a hundred years.
+    const NOW: u64 = 1_893_456_000;
+
+    /// Verifies the server certificate `presented` against the trusted certificate `given`.
+    fn verify_pem(presented: &[u8], given: &[u8], name: &'static str, now: u64) -> Result<()> {
+        verify_der(&certificate(presented), given, name, now)
+    }
+
+    fn certificate(text: &[u8]) -> CertificateDer<'static> {
+        CertificateDer::from_pem_slice(text).unwrap()
+    }
+
+    fn verify_der(
+        presented: &CertificateDer<'_>,
+        given: &[u8],
+        name: &'static str,
+        now: u64,
+    ) -> Result<()> {
+        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate(given)).unwrap();
+        let given = GivenRoots { roots, certificates: vec![certificate(given)] };
+        let (name, now) = (ServerName::try_from(name).unwrap(), Duration::from_secs(now));
+        let now = UnixTime::since_unix_epoch(now);
+        given.check(&Presented {
+            leaf: presented,
+            intermediates: &[],
+            name: &name,
+            now,
+            algorithms,
+        })
+    }
+
+    #[test]
+    fn self_signed_and_version_1_certificates_are_accepted() {
+        assert_eq!(verify_pem(OWN, OWN, "localhost", NOW), Ok(()));
+        assert_eq!(verify_pem(VERSION_1, CA, "localhost", NOW), Ok(()));
+    }
+
+    #[test]
+    fn a_wrong_name_time_issuer_or_signature_is_rejected() {
+        for (certificate, given, other) in [(OWN, OWN, CA), (VERSION_1, CA, OWN)] {
+            assert!(verify_pem(certificate, given, "elsewhere", NOW).is_err());
+            assert!(verify_pem(certificate, given, "localhost", 1_000_000_000).is_err());
+            assert!(verify_pem(certificate, given, "localhost", 9_000_000_000).is_err());
+            assert!(verify_pem(certificate, other, "localhost", NOW).is_err());
+        }
+        let mut forged = certificate(VERSION_1).to_vec();
+        *forged.last_mut().unwrap() ^= 1;
+        assert!(verify_der(&forged.into(), CA, "localhost", NOW).is_err());
+    }
+}

@@ -1,0 +1,145 @@
+//! Lanes: connections on which a caller's own thread or event loop writes a request and reads its
+//! response. A hop to the engine's thread and back would cost more than the rest of the call.
+//!
+//! A lane carries first attempts, their withdrawals, releases, and messages about grants. It is a
+//! state machine of its own, so that callers encode and parse without the protocol's mutex. It
+//! never routes and never retries: it hands such a request back, for the shared connection.
+
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Claim, Dial, Failure, Request, RequestId, Response, Signal};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+
+/// Identifies the lanes to one server. The group ends when the protocol distrusts that server.
+pub(crate) type LaneGroup = u32;
+
+/// The part of a [`Protocol`](super::Protocol) that makes lanes.
+pub(crate) trait LaneSource {
+    /// Returns the group whose lanes lead to the server of `lock`, or to the only server if `lock`
+    /// is `None`. Returns `None` if the request has to use the shared connection.
+    fn group(&mut self, lock: Option<&str>) -> Option<LaneGroup>;
+
+    /// Where to connect for a new lane; `None` while the shared connection to that server is down.
+    fn dial(&self, group: LaneGroup, now: Moment) -> Option<Dial>;
+
+    /// Makes the lane for a new connection. It is ready once it is not [busy](Lane::is_busy).
+    fn open(&self, group: LaneGroup, socket: Connected, now: Moment) -> Result<Box<dyn Lane>>;
+
+    /// Whether lanes of this group may [subscribe](Lane::subscribe).
+    fn delivers_grants(&self, group: LaneGroup) -> bool;
+
+    /// Handles a report from a lane of this group.
+    fn report(&mut self, group: LaneGroup, report: LaneReport, now: Moment);
+}
+
+/// What a driver knows about a lane's new connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Connected {
+    pub(crate) round_trip: Duration,
+    /// The socket's local address, if the lane batches requests before it writes them.
+    pub(crate) local: Option<SocketAddr>,
+}
+
+/// A caller's own connection. After any input, call [`poll_event`](Self::poll_event) until it
+/// returns `None`, and then write [`bytes_to_write`](Self::bytes_to_write).
+pub(crate) trait Lane: std::fmt::Debug + Send {
+    /// Starts an `Attempt` or a `Release`.
+    fn submit(&mut self, request: Request, deadline: Moment, now: Moment) -> RequestId;
+
+    /// As [`Protocol::cancel`](super::Protocol::cancel). Returns the claim, unless the attempt has
+    /// its response already.
+    fn cancel(&mut self, id: RequestId, now: Moment) -> Option<Arc<Claim>>;
+
+    /// Subscribes this lane to the grant messages of claims that carry this listener id.
+    fn subscribe(&mut self, listener: u32, now: Moment);
+
+    /// Reads once; returns whether there may be more to read.
+    fn receive(&mut self, socket: &mut dyn Read) -> io::Result<bool>;
+
+    fn bytes_to_write(&mut self) -> &[u8];
+
+    fn written(&mut self, count: usize);
+
+    /// Fails all requests, as the connection has broken.
+    fn broken(&mut self, failure: Failure);
+
+    /// Fails all requests with this error.
+    fn end(&mut self, why: Error);
+
+    /// Fails the requests whose deadline has passed.
+    fn expire(&mut self, now: Moment);
+
+    fn poll_event(&mut self, now: Moment) -> Option<LaneEvent>;
+
+    /// When to call [`expire`](Self::expire). This looks at every outstanding request.
+    fn poll_timeout(&self) -> Moment;
+
+    /// When the connection counts as dead if the server stays silent.
+    fn silence_limit(&self) -> Moment;
+
+    /// Whether the server still owes a reply, even one that nobody waits for.
+    fn is_busy(&self) -> bool;
+
+    /// Whether the lane may take a new request.
+    fn is_usable(&self) -> bool;
+
+    /// Whether the lane has failed all its requests, and wants no more bytes.
+    fn has_ended(&self) -> bool;
+}
+
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(crate) enum LaneEvent {
+    Response(RequestId, Result<Response>),
+    /// Submit this request to the protocol, in place of the one with this id.
+    Redirect(RequestId, Request),
+    Signal(Signal),
+    /// Claims may name the lane's listener from now on.
+    Subscribed,
+    /// Pass this to [`LaneSource::report`].
+    Report(LaneReport),
+}
+
+/// What a lane reports to its protocol.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(crate) enum LaneReport {
+    /// The server has released this lease. A replica that takes over may still have it.
+    Released(Arc<Claim>),
+    /// A claim waits for this lock.
+    Waiting(Arc<str>),
+    /// This lock was granted, and further waiters may share it.
+    Shared(Arc<str>),
+    /// The lane has begun to subscribe.
+    Subscribing,
+    /// Locks have moved to another server.
+    Moved,
+    /// A request has failed, and may succeed later.
+    Failed,
+    /// The server is silent, or is the wrong one. Other connections to it may be unusable, too.
+    Unusable(LaneEnd),
+}
+
+/// The reason why a group of lanes ends, and how its connections close.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) struct LaneEnd {
+    pub(crate) why: Error,
+    pub(crate) how: Closing,
+}
+
+/// How the connections of a group of lanes are closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Closing {
+    /// At once, as their responses no longer count.
+    Abort,
+    /// Close each lane once its outstanding responses have arrived.
+    Finish,
+    /// As `Finish`, but a subscribed socket stays open until the client has reconnected: the server
+    /// may still hand locks on, and passes over a waiter without a subscription.
+    KeepSubscription,
+}

@@ -1,0 +1,153 @@
+//! The holders that share a lock: readers, and those with a slot. While there are any, the lock has
+//! no exclusive holder.
+
+use std::ops::ControlFlow;
+
+use rustc_hash::FxHashSet;
+
+use super::{AcquireRequest, ClaimStatus, Grant, Ledger, TransactionError, unsigned};
+use crate::base::token::Token;
+use crate::protocol::{Granted, Mode};
+
+/// The most readers that can hold a lock at a time.
+const MAX_READERS: usize = 10_000;
+
+/// One of the holders that share a lock.
+#[derive(Debug)]
+struct Sharer {
+    mode: Mode,
+    slot: u16,
+}
+
+impl<E: TransactionError> Ledger<'_, E> {
+    /// Returns up to `most` of the holders that share a lock. Removes those that it passes whose
+    /// lease or process has ended.
+    fn sharers(&mut self, name: &str, most: usize) -> Result<Vec<Sharer>, E> {
+        let (mut living, mut dead) = (Vec::new(), Vec::new());
+        self.tables.visit_sharers(name, &mut |lease| {
+            if lease.until >= self.now && self.processes.is_alive(&lease.process) {
+                living.push(Sharer { mode: lease.token.mode(), slot: lease.slot });
+            } else {
+                dead.push(lease.token);
+            }
+            if living.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        for token in dead {
+            self.tables.remove_sharer(name, &token)?;
+        }
+        Ok(living)
+    }
+
+    /// Releases a shared lease. Returns false if it is missing or has expired.
+    pub(super) fn release_shared(&mut self, name: &str, token: &Token) -> Result<bool, E> {
+        let Some(lease) = self.tables.sharer(name, token)? else { return Ok(false) };
+        self.tables.remove_sharer(name, token)?;
+        Ok(lease.until >= self.now)
+    }
+
+    /// Grants a lock without an exclusive holder, if its sharers have the same mode and leave room.
+    pub(super) fn try_grant(
+        &mut self,
+        request: AcquireRequest<'_>,
+        process: &str,
+    ) -> Result<Option<Granted>, E> {
+        let mode = request.token.mode();
+        let most = match mode {
+            Mode::Exclusive => 1,
+            Mode::Shared => MAX_READERS,
+            Mode::Slots(count) => usize::from(count),
+        };
+        let others = self.sharers(request.name, most)?;
+        if others.len() >= most
+            || others.first().is_some_and(|other| !is_same_kind(other.mode, mode))
+        {
+            return Ok(None);
+        }
+        let slot = match mode {
+            Mode::Slots(count) => {
+                let taken: FxHashSet<u16> = others.iter().map(|other| other.slot).collect();
+                (0..count).find(|slot| !taken.contains(slot)).unwrap_or(0)
+            }
+            _ => 0,
+        };
+        self.grant(request, slot, process).map(Some)
+    }
+
+    /// Grants a lock without an exclusive holder to the first waiter, and then to those behind it
+    /// that may share it. Waiters in `mine` learn it by the response, the others by a message.
+    /// Returns whether any waiter was granted the lock.
+    pub(super) fn admit(&mut self, name: &str, mine: &FxHashSet<Token>) -> Result<bool, E> {
+        let mut has_granted = false;
+        while let Some(head) = self.first_live_waiter(name, super::queue::WALK_LIMIT, mine)? {
+            let request = AcquireRequest {
+                name,
+                token: head.token,
+                ttl_ms: unsigned(head.ttl_ms),
+                label: &head.label,
+                ticket: 0,
+            };
+            let Some(granted) = self.try_grant(request, &head.process)? else { break };
+            self.tables.remove_waiter(name, &head.token)?;
+            has_granted = true;
+            let is_exclusive = head.token.mode() == Mode::Exclusive;
+            if !mine.contains(&head.token) {
+                self.granted.push(Grant {
+                    name: name.to_owned(),
+                    token: head.token,
+                    granted,
+                    client: head.client,
+                    process: head.process,
+                });
+            }
+            if is_exclusive {
+                break;
+            }
+        }
+        Ok(has_granted)
+    }
+
+    /// Handles a repeated request of a sharer, and renews its lease. `None` if this token has no
+    /// shared lease.
+    pub(super) fn confirm_sharer(
+        &mut self,
+        name: &str,
+        token: &Token,
+        ttl_ms: u64,
+    ) -> Result<Option<Granted>, E> {
+        if token.mode() == Mode::Exclusive {
+            return Ok(None);
+        }
+        self.lease(name, token)?.map(|lease| self.confirm(name, lease, ttl_ms)).transpose()
+    }
+
+    /// Returns the time in ns until the lock may have room for a waiter, and the sharers'
+    /// processes. The end of any of these may make room earlier.
+    pub(super) fn time_until_vacancy(
+        &mut self,
+        name: &str,
+    ) -> Result<(Option<u64>, Vec<String>), E> {
+        let Some(first) = self.sharers(name, 1)?.pop() else { return Ok((None, Vec::new())) };
+        let Some(all) = self.tables.summarize_sharers(name)? else { return Ok((None, Vec::new())) };
+        let until = if matches!(first.mode, Mode::Slots(_)) { all.first_end } else { all.last_end };
+        Ok((Some(unsigned(until - self.now)), all.processes))
+    }
+
+    /// Returns `OtherKind` if a claim wants a slot of a lock that readers hold, or the other way
+    /// round.
+    pub(super) fn mode_conflict(
+        &mut self,
+        name: &str,
+        wanted: &Token,
+    ) -> Result<Option<ClaimStatus>, E> {
+        if wanted.mode() == Mode::Exclusive {
+            return Ok(None);
+        }
+        let other = self.sharers(name, 1)?.pop().map(|other| other.mode);
+        Ok(other.filter(|&other| !is_same_kind(other, wanted.mode())).map(ClaimStatus::OtherKind))
+    }
+}
+
+/// Whether two modes are of the same kind, whatever their numbers of slots.
+fn is_same_kind(one: Mode, other: Mode) -> bool {
+    std::mem::discriminant(&one) == std::mem::discriminant(&other)
+}

@@ -1,0 +1,43 @@
+//! The backends, as state machines without sockets, threads or a clock. All of this builds for
+//! WebAssembly.
+//!
+//! A backend only responds to [`Request`]s and sends [`Signal`]s. The layers above decide which
+//! callers wait, and when a lease ends.
+
+pub(crate) mod factory;
+pub(crate) mod lane;
+#[cfg(any(feature = "memory", not(target_family = "wasm")))]
+pub(crate) mod ledger;
+#[cfg(any(feature = "memory", not(target_family = "wasm")))]
+pub(crate) mod memory;
+pub(crate) mod poll_times;
+#[cfg(feature = "postgres")]
+pub(crate) mod postgres;
+pub(crate) mod redis;
+pub(crate) mod release;
+mod request;
+mod seam;
+#[cfg(any(feature = "postgres", feature = "zookeeper", not(target_family = "wasm")))]
+pub(crate) mod tasks;
+pub(crate) mod times;
+mod types;
+mod waiter;
+pub(crate) mod withdrawal;
+#[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
+pub(crate) mod zookeeper;
+
+pub(crate) use self::request::{Request, Response, release_outcome, why};
+pub use self::seam::{Address, Handshake};
+pub(crate) use self::seam::{
+    Capabilities, ConnectionId, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
+};
+pub use self::types::{
+    Answer, Claim, Granted, Holder, Inspection, Obstacle, Released, Scope, Signal,
+};
+pub(crate) use self::types::{
+    Change, ENGINE, ExpiryRequest, FenceRefresh, Fixed, Limit, Replicated, SignalSink,
+    mode_conflict, queue_full, unparsable_reply,
+};
+pub(crate) use self::waiter::WAITERS_SHOWN;
+pub use self::waiter::Waiter;
+pub use crate::base::mode::Mode;

@@ -1,0 +1,27 @@
+//! When a waiter polls the backend for its state, unless a message arrives first. Every backend
+//! follows these rules (`docs/protocol.md`, "The client's part", 5).
+
+use std::time::Duration;
+
+/// Returns the heartbeat window: a waiter counts as dead if its client is silent for this long.
+pub(crate) fn window(ttl: Duration) -> Duration {
+    ttl.clamp(Duration::from_secs(3), Duration::from_secs(30))
+}
+
+/// Returns the time until the next heartbeat: a third of the window, minus up to 10 % of that.
+/// `jitter` is between 0 and 1.
+pub(crate) fn heartbeat(ttl: Duration, jitter: f64) -> Duration {
+    (window(ttl) / 3).mul_f64(1.0 - 0.1 * jitter.clamp(0.0, 1.0))
+}
+
+/// Returns the batching window: a waiter whose poll is due within it joins a poll that is sent now.
+pub(crate) fn batch_window(ttl: Duration) -> Duration {
+    window(ttl) / 9
+}
+
+/// Returns when the waiter at this rank polls to notice that the holder's lease has expired. The
+/// first four poll one after the other; the rest wait for their heartbeat (`None`).
+pub(crate) fn at_expiry(remaining: Duration, rank: u64) -> Option<Duration> {
+    let rank = u32::try_from(rank).ok().filter(|&rank| rank <= 3)?;
+    Some(remaining + Duration::from_millis(2) + Duration::from_millis(50) * rank)
+}

@@ -1,0 +1,272 @@
+//! Sends a client's calls, and retries those that the server could not serve yet.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::errors::lacks_schema;
+use super::link::{Link, LinkContext};
+use super::queue::{Failure, Outcome, Pending};
+use super::replies::{Reply, read_claim_status, read_release, unparsable_reply};
+use super::statements::{Call, CommandBuilder};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::options::MAX_TTL;
+use crate::protocol::release::Tries;
+use crate::protocol::tasks::{InFlight, now, sleep, spawn, withdraw};
+use crate::protocol::withdrawal::Withdrawal;
+use crate::protocol::{Answer, Claim, Released};
+
+/// The timeout of a background call, unless the response timeout is longer.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+/// After each `tidy()` call, the cleanup pauses for this many times as long as the call took.
+const TIDY_PAUSE_FACTOR: u32 = 3;
+
+/// The PostgreSQL backend of one client.
+pub(super) struct PostgresService {
+    pub(super) context: Arc<LinkContext>,
+    pub(super) commands: CommandBuilder,
+    /// The link for all ordinary calls and for notifications. On it, a cancel can't overtake its
+    /// acquire.
+    pub(super) main: Link,
+    /// The link for the cleanup, and for renewals while the main link is slow.
+    pub(super) spare: Link,
+    /// The background work that closing the client waits for.
+    pub(super) background: InFlight,
+    is_tidying: AtomicBool,
+}
+
+impl PostgresService {
+    pub(super) fn new(context: LinkContext) -> Self {
+        let context = Arc::new(context);
+        Self {
+            commands: CommandBuilder { prefix: context.prefix.clone() },
+            main: Link::new(context.clone(), true),
+            spare: Link::new(context.clone(), false),
+            context,
+            background: InFlight::default(),
+            is_tidying: AtomicBool::new(false),
+        }
+    }
+
+    /// Sends an idempotent call on the main link, and retries it if the server times it out.
+    pub(super) async fn call_with_retry(
+        &self,
+        call: impl Fn() -> Call,
+        deadline: Moment,
+    ) -> Result<Reply> {
+        loop {
+            match self.main.send(call(), deadline).outcome().await {
+                Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
+                outcome => return outcome.map_err(Failure::into_error),
+            }
+        }
+    }
+
+    /// As [`call_with_retry`](Self::call_with_retry), for a call that only reads. `None` if the client is an
+    /// observer, and the database has no schema yet.
+    pub(super) async fn read_call(
+        &self,
+        call: impl Fn() -> Call,
+        deadline: Moment,
+    ) -> Result<Option<Reply>> {
+        let had_no_schema = || self.context.report.lock().contains("schema_version:0\n");
+        match self.call_with_retry(call, deadline).await {
+            Err(error) if lacks_schema(&error) && had_no_schema() => Ok(None),
+            reply => reply.map(Some),
+        }
+    }
+
+    /// Sends a call that grants or renews leases of this TTL. If the server replies `unready`,
+    /// first has it record on disk that such leases are in use, and retries.
+    pub(super) async fn lease_call(
+        self: &Arc<Self>,
+        link: &Link,
+        call: impl Fn() -> Call,
+        ttl_ms: u64,
+        deadline: Moment,
+    ) -> Outcome {
+        loop {
+            let reply = link.send(call(), deadline).outcome().await?;
+            if reply.text() != "unready" {
+                return Ok(reply);
+            }
+            self.record_ttl_in_use(link, ttl_ms, deadline).await?;
+        }
+    }
+
+    async fn record_ttl_in_use(
+        self: &Arc<Self>,
+        link: &Link,
+        ttl_ms: u64,
+        deadline: Moment,
+    ) -> Result<()> {
+        if now() >= deadline {
+            return Err(Error::unavailable("the server was not ready for locks in time"));
+        }
+        match link.send(Call::record_ttl(ttl_ms), deadline).outcome().await {
+            Ok(is_due) if is_due.text() == "t" => self.tidy(),
+            Ok(_) => {}
+            // Another client's `use()` has locked the row while it waits for the disk.
+            Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
+            Err(failure) => return Err(failure.error.not_done()),
+        }
+        Ok(())
+    }
+
+    /// Returns the deadline for a background call.
+    fn background_deadline(&self) -> Moment {
+        now() + BACKGROUND_TIMEOUT.max(self.context.response_timeout)
+    }
+
+    /// Has the server delete old locks. The calls use the spare link, where no caller waits behind
+    /// them, and pause so that the server and a pooler's sessions are free most of the time.
+    fn tidy(self: &Arc<Self>) {
+        if self.is_tidying.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let service = self.clone();
+        // Closing waits for the first call, so that the cleanup advances even if every client
+        // closes after one lock.
+        let first_call = service.background.guard();
+        spawn(async move {
+            let (mut link, mut begun) = (&service.spare, now());
+            let next = |link: &Link| link.send(Call::tidy(), service.background_deadline());
+            let mut outcome = next(link).outcome().await;
+            // The server or the role's limit may allow no second connection.
+            if outcome.as_ref().is_err_and(|failure| !failure.error.is_ambiguous()) {
+                link = &service.main;
+                outcome = next(link).outcome().await;
+            }
+            drop(first_call);
+            while outcome.is_ok_and(|has_more| has_more.text() == "t") {
+                sleep(now().since(begun) * TIDY_PAUSE_FACTOR).await;
+                begun = now();
+                outcome = next(link).outcome().await;
+            }
+            service.is_tidying.store(false, Ordering::Relaxed);
+        });
+    }
+
+    pub(super) async fn attempt(
+        self: &Arc<Self>,
+        claim: &Arc<Claim>,
+        queue: bool,
+        deadline: Moment,
+    ) -> Result<Answer> {
+        let sent = now();
+        loop {
+            let acquire = self.main.send(self.commands.acquire(claim, queue), deadline);
+            match (CancelOnDrop { service: self, claim, acquire: Some(acquire) }).outcome().await {
+                Ok(reply) if reply.text() == "unready" => {
+                    self.record_ttl_in_use(&self.main, claim.ttl_ms, deadline).await?;
+                }
+                Ok(reply) => return self.read(reply.text(), claim, sent, reply.push),
+                Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
+                Err(failure) => return Err(failure.error),
+            }
+        }
+    }
+
+    pub(super) async fn poll(
+        self: &Arc<Self>,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Result<Vec<Answer>> {
+        let (sent, poll) = (now(), || self.commands.poll(claims));
+        let reply = self.lease_call(&self.main, poll, longest_ttl(claims), deadline).await;
+        let reply = reply.map_err(Failure::into_error)?;
+        if reply.text().split(',').count() != claims.len() {
+            return Err(unparsable_reply("poll"));
+        }
+        let each = reply.text().split(',').zip(claims);
+        each.map(|(text, claim)| self.read(text, claim, sent, reply.push)).collect()
+    }
+
+    fn read(&self, text: &str, claim: &Claim, sent: Moment, push: bool) -> Result<Answer> {
+        let answer = read_claim_status(text, claim, sent, push)?;
+        if let Answer::Granted { grant, .. } = answer {
+            self.context.grants.note(claim.token, grant, claim.ttl());
+        }
+        Ok(answer)
+    }
+
+    /// Releases a lock. `sent` is true for a retry, where "not held" means that an earlier try
+    /// succeeded.
+    pub(super) async fn release(
+        &self,
+        claim: &Claim,
+        sent: bool,
+        deadline: Moment,
+    ) -> Result<Released> {
+        let fence = self.context.grants.take(&claim.token).map_or(0, |grant| grant.fence);
+        let mut tries = Tries::new(sent);
+        loop {
+            let result =
+                self.call_with_retry(|| self.commands.release(claim, fence), deadline).await;
+            if now() >= deadline || !tries.again(&result) {
+                return tries.read(result.and_then(|reply| read_release(&reply)));
+            }
+        }
+    }
+
+    pub(super) async fn cancel(&self, claim: &Claim, deadline: Moment) -> Result<()> {
+        let reply = self.call_with_retry(|| self.commands.cancel(claim), deadline).await;
+        // A grant notification may have arrived just before the reply.
+        self.context.grants.take(&claim.token);
+        reply.map(drop)
+    }
+}
+
+/// Whether there is time for another wait for a row (500 ms), so that a retry fails with the real
+/// reason and not by its deadline.
+fn has_time_for_retry(deadline: Moment) -> bool {
+    deadline.since(now()) > Duration::from_millis(600)
+}
+
+/// Returns the longest TTL in ms, ignoring the claims of done markers.
+pub(super) fn longest_ttl(claims: &[Arc<Claim>]) -> u64 {
+    claims
+        .iter()
+        .filter(|claim| claim.ttl() <= MAX_TTL)
+        .map(|claim| claim.ttl_ms)
+        .max()
+        .unwrap_or(0)
+}
+
+/// An acquire in flight. If it is dropped before its outcome, a cancel follows on the same link.
+struct CancelOnDrop<'a> {
+    service: &'a Arc<PostgresService>,
+    claim: &'a Arc<Claim>,
+    acquire: Option<Pending>,
+}
+
+impl CancelOnDrop<'_> {
+    async fn outcome(mut self) -> Outcome {
+        let Some(acquire) = &mut self.acquire else { return Err(Error::closed().into()) };
+        let outcome = acquire.outcome().await;
+        self.acquire = None;
+        outcome
+    }
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        let Some(mut acquire) = self.acquire.take() else { return };
+        let (service, claim) = (self.service.clone(), self.claim.clone());
+        let guard = service.background.guard();
+        let mut cancel =
+            service.main.send(service.commands.cancel(&claim), service.background_deadline());
+        spawn(async move {
+            let straggles =
+                acquire.outcome().await.is_err_and(|failure| failure.error.is_ambiguous());
+            let is_cancelled = cancel.outcome().await.is_ok();
+            service.context.grants.take(&claim.token);
+            if straggles || !is_cancelled {
+                let withdrawal = Withdrawal::new(claim.ttl(), straggles, now());
+                let cancel = |deadline| Box::pin(service.cancel(&claim, deadline)) as _;
+                withdraw(&claim, withdrawal, guard, cancel).await;
+            }
+        });
+    }
+}

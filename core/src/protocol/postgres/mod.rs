@@ -1,0 +1,213 @@
+//! PostgreSQL: functions on the server decide (`sql/`), and each call is one transaction
+//! (`docs/postgres.md`).
+//!
+//! - `wire` encodes and decodes the messages, and `connection` sends and receives them.
+//! - `login` and `opening` prepare a connection for locks.
+//! - `link` keeps a connection open for the calls in its `queue`, with a `replacement` if it dies.
+//! - `statements` builds the calls, `transaction` frames them, and `replies` parses the results.
+//! - `calls` and `renewals` retry calls, and this file maps requests to them.
+//!
+//! All of it runs on [`tasks`](super::tasks), without a socket, a thread or a clock.
+
+mod calls;
+mod channel_binding;
+mod connection;
+mod database;
+mod errors;
+mod grants;
+mod link;
+mod login;
+mod opening;
+mod passfile;
+mod queue;
+mod renewals;
+mod replacement;
+mod replies;
+pub(crate) mod schema;
+mod scram;
+mod statements;
+#[cfg(test)]
+mod tests;
+mod transaction;
+pub(crate) mod wire;
+
+use std::sync::Arc;
+
+use self::calls::PostgresService;
+pub(crate) use self::database::Database;
+use self::link::LinkContext;
+use self::queue::Failure;
+use self::statements::{Call, unescaped};
+use super::tasks::{Service, Tasks};
+use super::{Capabilities, Inspection, Protocol, Request, Response};
+use crate::base::Boxed;
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::expiry::{ExpirySupport, needs_redis};
+use crate::base::options::{ClientOptions, LockOptions};
+
+const CAPABILITIES: Capabilities = Capabilities {
+    name: "postgresql",
+    lingers: false,
+    expiries: ExpirySupport::Lease,
+    inspects_in_bulk: true,
+    check_options,
+};
+
+/// The protocol for one session of a client. It connects at the first request.
+pub(crate) fn protocol(database: Arc<Database>, options: &ClientOptions) -> Box<dyn Protocol> {
+    Box::new(Tasks::new(Arc::new(PostgresService::new(LinkContext {
+        database,
+        prefix: options.prefix.clone().unwrap_or_default(),
+        connect_timeout: options.connect_timeout,
+        response_timeout: options.response_timeout,
+        grants: grants::Grants::default(),
+        report: crate::base::sync::Mutex::default(),
+    }))))
+}
+
+impl std::fmt::Debug for PostgresService {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Postgres({})", self.context.database)
+    }
+}
+
+impl Service for PostgresService {
+    fn capabilities(&self) -> Capabilities {
+        CAPABILITIES
+    }
+
+    fn call(
+        self: Arc<Self>,
+        request: Request,
+        deadline: Moment,
+    ) -> Boxed<'static, Result<Response>> {
+        Box::pin(async move { self.serve(request, deadline).await })
+    }
+
+    fn close(self: Arc<Self>) -> Boxed<'static, ()> {
+        Box::pin(async move {
+            self.main.close().await;
+            self.spare.close().await;
+        })
+    }
+}
+
+fn check_options(options: &LockOptions) -> Result<()> {
+    if options.linger.is_some() {
+        let advice = "leave it out: callers would share a fence, which check can't tell apart";
+        Err(unsupported("linger", advice))
+    } else if options.min_replicas > 0 {
+        Err(no_replicas())
+    } else {
+        Ok(())
+    }
+}
+
+fn no_replicas() -> Error {
+    unsupported("min_replicas", "leave it out: after a fail-over, holders claim their leases back")
+}
+
+fn unsupported(option: &str, advice: &'static str) -> Error {
+    Error::new(ErrorKind::Unsupported, format!("{option} does not work on PostgreSQL"), advice)
+}
+
+impl PostgresService {
+    async fn serve(self: &Arc<Self>, request: Request, deadline: Moment) -> Result<Response> {
+        Ok(match request {
+            Request::Connect => {
+                self.main.send(None, deadline).outcome().await.map_err(Failure::into_error)?;
+                Response::Done
+            }
+            Request::Attempt { claim, queue } => {
+                Response::Attempt(self.attempt(&claim, queue, deadline).await?)
+            }
+            Request::Poll { claims } => Response::Poll(self.poll(&claims, deadline).await?),
+            Request::Withdraw { claim } => {
+                self.cancel(&claim, deadline).await?;
+                Response::Done
+            }
+            Request::Release { claim } => {
+                Response::Released(self.release(&claim, false, deadline).await?)
+            }
+            Request::RetryRelease { claim } => {
+                Response::Released(self.release(&claim, true, deadline).await?)
+            }
+            Request::Extend { claims } => {
+                let renewed = self.extend(&claims, deadline).await;
+                Response::Extended(claims.into_iter().zip(renewed).collect())
+            }
+            Request::LetLapse { claim, .. } => {
+                self.context.grants.take(&claim.token);
+                Response::Done
+            }
+            Request::ForceRelease { name } => {
+                let reply =
+                    self.call_with_retry(|| self.commands.force_release(&name), deadline).await?;
+                Response::forced(reply.text() == "t")
+            }
+            Request::ReleaseHolder { name, holder } => {
+                let call = || self.commands.release_holder(&name, &holder);
+                Response::forced(self.call_with_retry(call, deadline).await?.text() == "t")
+            }
+            Request::Inspect { name } => Response::Inspection(self.inspect(&name, deadline).await?),
+            Request::InspectAll { names } => {
+                let reply =
+                    self.call_with_retry(|| self.commands.inspect_all(&names), deadline).await?;
+                Response::Inspections(replies::read_inspections(&names, &reply)?)
+            }
+            Request::Waiters { name } => {
+                let reply = self.call_with_retry(|| self.commands.waiters(&name), deadline).await?;
+                Response::Waiters(replies::read_waiters(&reply)?)
+            }
+            Request::Names => Response::Names(self.names(deadline).await?),
+            Request::Info => Response::Info(vec![self.info(deadline).await?]),
+            Request::Drain => {
+                self.background.drained().await;
+                Response::Done
+            }
+            Request::FenceRefresh { .. } => Response::FenceRefresh(None),
+            Request::Replicate { .. } => return Err(no_replicas()),
+            Request::Expire(_) => return Err(needs_redis("an expiry that the server owns")),
+        })
+    }
+
+    async fn inspect(&self, name: &str, deadline: Moment) -> Result<Inspection> {
+        match self.read_call(|| self.commands.inspect(name), deadline).await? {
+            Some(reply) => replies::read_inspect(name, &reply.rows),
+            None => Ok(Inspection::new(name.to_owned(), Vec::new(), 0)),
+        }
+    }
+
+    async fn names(&self, deadline: Moment) -> Result<Vec<String>> {
+        let prefix = self.commands.key("");
+        let (mut names, mut after) = (Vec::new(), prefix.clone());
+        loop {
+            let page = self.read_call(|| Call::names(after.clone()), deadline).await?;
+            let page = page.map(|reply| reply.rows).unwrap_or_default();
+            if page.is_empty() {
+                return Ok(names);
+            }
+            for row in page {
+                let Ok([Some(name), Some(in_use)]) = <[_; 2]>::try_from(row) else {
+                    return Err(replies::unparsable_reply("names"));
+                };
+                if !name.starts_with(&prefix) {
+                    return Ok(names);
+                }
+                names.extend((in_use == "t").then(|| unescaped(&name)));
+                after = name;
+            }
+        }
+    }
+
+    /// The database's name, and a report about its server and its schema.
+    async fn info(&self, deadline: Moment) -> Result<(String, String)> {
+        let reply = self.call_with_retry(Call::report, deadline).await?;
+        let mut report = format!("{}{}\n", self.context.report.lock(), reply.text());
+        if let Some(reply) = self.read_call(Call::schema_report, deadline).await? {
+            report += reply.text();
+        }
+        Ok((self.context.database.to_string(), report))
+    }
+}

@@ -1,0 +1,241 @@
+//! The calls of a link that have no outcome yet: their order, and their deadlines.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::opening::ConnectionInfo;
+use super::replies::Reply;
+use super::statements::Call;
+use super::transaction;
+use super::wire::Output;
+use crate::base::clock::Moment;
+use crate::base::error::Error;
+use crate::protocol::tasks::{Sleep, now, sleep_until};
+
+/// How many calls are pipelined at most. Calls that are not written yet can still be dropped.
+const MAX_IN_FLIGHT: usize = 128;
+/// The longest time between two wake-ups of the queue's timer.
+const TICK: Duration = Duration::from_secs(10);
+
+/// Why a call has no reply.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) error: Error,
+    /// Whether the server timed the call out, usually because a row stayed locked. Nothing was
+    /// changed then.
+    pub(super) timed_out: bool,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { error, timed_out: false }
+    }
+}
+
+impl Failure {
+    /// Returns the error. A `From` impl would break users' code that lets `?` infer `Error`.
+    pub(super) fn into_error(self) -> Error {
+        self.error
+    }
+}
+
+pub(super) type Outcome = Result<Reply, Failure>;
+
+/// The handle of a queued call. If it is dropped before the call is written, the call is skipped.
+pub(super) struct Pending(oneshot::Receiver<Outcome>);
+
+impl Pending {
+    /// Waits for the outcome, which comes by the call's deadline. It is cancel-safe.
+    pub(super) async fn outcome(&mut self) -> Outcome {
+        let dropped = |_| Err(Error::unavailable("the request was dropped").maybe_done().into());
+        (&mut self.0).await.unwrap_or_else(dropped)
+    }
+}
+
+pub(super) struct QueuedCall {
+    /// The call to send. `None` sends nothing, and completes once the link is connected.
+    call: Option<Call>,
+    pub(super) deadline: Moment,
+    /// `None` once the outcome was sent.
+    caller: Option<oneshot::Sender<Outcome>>,
+}
+
+impl QueuedCall {
+    pub(super) fn new(call: Option<Call>, deadline: Moment) -> (Self, Pending) {
+        let (caller, outcome) = oneshot::channel();
+        (Self { call, deadline, caller: Some(caller) }, Pending(outcome))
+    }
+
+    pub(super) fn complete(&mut self, outcome: Outcome) {
+        // Sending fails if the caller has stopped waiting.
+        let _ = self.caller.take().map(|caller| caller.send(outcome));
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.call.as_ref().is_some_and(|call| call.is_urgent)
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.caller.as_ref().is_some_and(|caller| !caller.is_closed())
+    }
+}
+
+/// A link's calls, first unsent and then waiting for their replies. Receiving `None` closes the
+/// queue.
+pub(super) struct Queue {
+    arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>,
+    pub(super) unsent: VecDeque<QueuedCall>,
+    pub(super) sent: VecDeque<QueuedCall>,
+    /// A lower bound of all deadlines. The timer is reset only when this gets earlier, which is
+    /// rare.
+    wake_at: Moment,
+    timer: Sleep,
+    pub(super) is_closed: bool,
+}
+
+impl Queue {
+    pub(super) fn new(arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>) -> Self {
+        let wake_at = now();
+        let timer = sleep_until(wake_at);
+        Self {
+            arriving,
+            unsent: VecDeque::new(),
+            sent: VecDeque::new(),
+            wake_at,
+            timer,
+            is_closed: false,
+        }
+    }
+
+    /// Waits until a call arrives, the link is closed, or the timer fires. If the timer fires,
+    /// fails the overdue calls and returns true. Cancel-safe.
+    pub(super) async fn next_event(&mut self, late: impl Fn() -> Error) -> bool {
+        tokio::select! {
+            biased;
+            () = &mut self.timer => {}
+            request = self.arriving.recv() => {
+                match request.flatten() {
+                    Some(request) => {
+                        self.schedule_wakeup(request.deadline);
+                        if request.is_urgent() {
+                            self.unsent.push_front(request);
+                        } else {
+                            self.unsent.push_back(request);
+                        }
+                    }
+                    None => self.is_closed = true,
+                }
+                return false;
+            }
+        }
+        let now = now();
+        let is_late = |request: &&mut QueuedCall| request.deadline <= now;
+        self.sent
+            .iter_mut()
+            .filter(is_late)
+            .for_each(|sent| sent.complete(Err(late().maybe_done().into())));
+        self.unsent
+            .iter_mut()
+            .filter(is_late)
+            .for_each(|unsent| unsent.complete(Err(late().into())));
+        self.unsent.retain(QueuedCall::is_wanted);
+        let awaited = self.sent.iter().chain(&self.unsent).filter(|request| request.is_wanted());
+        self.wake_at = awaited.map(|request| request.deadline).fold(now + TICK, Moment::min);
+        self.timer = sleep_until(self.wake_at);
+        true
+    }
+
+    pub(super) fn schedule_wakeup(&mut self, at: Moment) {
+        if at < self.wake_at {
+            self.wake_at = at;
+            self.timer = sleep_until(at);
+        }
+    }
+
+    pub(super) fn fail_unsent(&mut self, error: &Error) {
+        self.unsent.drain(..).for_each(|mut request| request.complete(Err(error.clone().into())));
+    }
+
+    pub(super) fn fail_sent(&mut self, error: &Error) {
+        self.sent
+            .drain(..)
+            .for_each(|mut request| request.complete(Err(error.clone().maybe_done().into())));
+    }
+
+    /// Fails every call, including those that are still in the channel.
+    pub(super) fn close(mut self) {
+        self.arriving.close();
+        while let Ok(request) = self.arriving.try_recv() {
+            self.unsent.extend(request);
+        }
+        self.fail_sent(&Error::closed());
+        self.fail_unsent(&Error::closed());
+    }
+
+    /// Requeues the calls in flight, which the server has skipped.
+    pub(super) fn resend(&mut self) {
+        while let Some(request) = self.sent.pop_back() {
+            self.unsent.push_front(request);
+        }
+    }
+
+    /// Writes as many calls as may be in flight, each as a transaction of its own.
+    ///
+    /// After a sync, a pooler may choose another session, where a call could overtake an earlier
+    /// one. So behind a pooler the calls go out in batches with one sync, one batch at a time. A
+    /// batch also waits only once for a session.
+    pub(super) fn write(&mut self, output: &mut Output, info: &ConnectionInfo) {
+        if info.pooled && !self.sent.is_empty() {
+            return;
+        }
+        let most =
+            |next: &QueuedCall| if next.is_urgent() { 2 * MAX_IN_FLIGHT } else { MAX_IN_FLIGHT };
+        while self.unsent.front().is_some_and(|next| self.sent.len() < most(next))
+            && let Some(mut request) = self.unsent.pop_front()
+        {
+            let Some(call) = request.call.as_ref().filter(|_| request.is_wanted()) else {
+                request.complete(Ok(Reply { rows: Vec::new(), push: info.push }));
+                continue;
+            };
+            if info.pooled && !self.sent.is_empty() {
+                transaction::commit_in_batch(output);
+            }
+            transaction::begin(output, !info.pooled);
+            call.write(info, output);
+            if !info.pooled {
+                output.sync();
+            }
+            self.sent.push_back(request);
+        }
+        if info.pooled && !self.sent.is_empty() {
+            output.sync();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::postgres::tests::run;
+
+    #[test]
+    fn a_renewal_is_written_at_once_behind_any_number_of_other_calls() {
+        run(async {
+            let (sender, arriving) = mpsc::unbounded_channel();
+            let (mut queue, mut output) = (Queue::new(arriving), Output::default());
+            let info = ConnectionInfo::default();
+            let mut pending = Vec::new();
+            for call in std::iter::repeat_n(Call::tidy(), 1000).chain([Call::record_ttl(1)]) {
+                let (request, outcome) = QueuedCall::new(Some(call), Moment::NEVER);
+                assert!(sender.send(Some(request)).is_ok());
+                pending.push(outcome);
+                while queue.next_event(Error::closed).await {}
+                queue.write(&mut output, &info);
+            }
+            assert_eq!(queue.sent.len(), MAX_IN_FLIGHT + 1);
+            assert!(String::from_utf8_lossy(&output.0).contains("fencelock.use"));
+        });
+    }
+}

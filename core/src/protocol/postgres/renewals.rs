@@ -1,0 +1,127 @@
+//! Renews leases in bulk, and reclaims those that the server has lost in a crash.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::calls::{PostgresService, longest_ttl};
+use super::link::Link;
+use super::queue::Failure;
+use super::replies::{read_inspect, unparsable_reply};
+use crate::base::clock::{Moment, valid_until};
+use crate::base::error::{Error, Result};
+use crate::protocol::Claim;
+use crate::protocol::tasks::{now, sleep};
+
+/// How many leases one call renews at most. It keeps their rows locked for about 10 ms.
+const MAX_BATCH: usize = 500;
+/// If a renewal has no reply after this time, or after a quarter of its timeout, it is also sent on
+/// the other link. The first link may be dead, or busy with other calls.
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
+
+/// The new end of each lease; `None` if the server refused to renew it.
+type Renewed = Vec<Result<Option<Moment>>>;
+
+impl PostgresService {
+    pub(super) async fn extend(
+        self: &Arc<Self>,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Renewed {
+        let mut links = [&self.main, &self.spare];
+        let mut renewed = Vec::with_capacity(claims.len());
+        for claims in claims.chunks(MAX_BATCH) {
+            let [first, second] = links;
+            let hedge = HEDGE_DELAY.min(deadline.since(now()) / 4);
+            let mut usual = pin!(self.extend_on(first, claims, deadline));
+            let hedged = async {
+                sleep(hedge).await;
+                self.extend_on(second, claims, deadline).await
+            };
+            let reply = tokio::select! {
+                biased;
+                reply = &mut usual => reply,
+                reply = hedged => if reply.is_ok() {
+                    links.reverse();
+                    reply
+                } else {
+                    usual.await
+                },
+            };
+            renewed.extend(reply.unwrap_or_else(|error| vec![Err(error); claims.len()]));
+        }
+        renewed
+    }
+
+    async fn extend_on(
+        self: &Arc<Self>,
+        link: &Link,
+        claims: &[Arc<Claim>],
+        deadline: Moment,
+    ) -> Result<Renewed> {
+        let (sent, grants) = (now(), &self.context.grants);
+        let fences: &[u64] = &self.fences(claims, deadline).await?;
+        let extend = |skip| {
+            self.lease_call(
+                link,
+                move || self.commands.extend(claims, fences, skip),
+                longest_ttl(claims),
+                deadline,
+            )
+        };
+        let reply = match extend(false).await {
+            Err(failure) if failure.timed_out => extend(true).await,
+            outcome => outcome,
+        };
+        let reply = reply.map_err(Failure::into_error)?;
+        if reply.text().len() != claims.len() {
+            return Err(unparsable_reply("extend"));
+        }
+        let mut renewed = Vec::with_capacity(claims.len());
+        for (claim, digit) in claims.iter().zip(reply.text().bytes()) {
+            let is_held = match digit {
+                b'0' => Ok(false),
+                b'1' => Ok(true),
+                b'2' => self.reclaim(link, claim, deadline).await,
+                b'3' => Err(Error::unavailable("another transaction has locked the lease's row")),
+                _ => Err(unparsable_reply("extend")),
+            };
+            match is_held {
+                Ok(true) => grants.prolong(&claim.token, claim.ttl()),
+                Ok(false) => drop(grants.take(&claim.token)),
+                Err(_) => {}
+            }
+            renewed.push(is_held.map(|is_held| is_held.then(|| valid_until(sent, claim.ttl()))));
+        }
+        Ok(renewed)
+    }
+
+    /// Returns the claims' fences, by which the server finds their leases.
+    async fn fences(&self, claims: &[Arc<Claim>], deadline: Moment) -> Result<Vec<u64>> {
+        let known = |claim: &Arc<Claim>| self.context.grants.get(&claim.token);
+        if let [claim] = claims
+            && known(claim).is_none()
+        {
+            // This may be another client's lease, renewed by its token, so look its fence up. The
+            // server checks both the token and the fence.
+            let reply =
+                self.call_with_retry(|| self.commands.inspect(&claim.name), deadline).await?;
+            let holders = read_inspect(&claim.name, &reply.rows)?.holders;
+            return Ok(vec![holders.first().and_then(|holder| holder.fence).unwrap_or(0)]);
+        }
+        Ok(claims.iter().map(|claim| known(claim).map_or(0, |grant| grant.fence)).collect())
+    }
+
+    /// Reclaims a lease that the server has lost, unless it was released or has expired meanwhile.
+    async fn reclaim(
+        self: &Arc<Self>,
+        link: &Link,
+        claim: &Claim,
+        deadline: Moment,
+    ) -> Result<bool> {
+        let Some(grant) = self.context.grants.get(&claim.token) else { return Ok(false) };
+        let reclaim = || self.commands.reclaim(claim, grant);
+        let outcome = self.lease_call(link, reclaim, claim.ttl_ms, deadline).await;
+        outcome.map(|reply| reply.text() == "1").map_err(Failure::into_error)
+    }
+}

@@ -1,0 +1,241 @@
+//! The statements that a client sends, with their values. `sql/calls.sql` says what each does.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::sync::{Arc, LazyLock};
+
+use super::opening::ConnectionInfo;
+use super::schema::{VERSION, missing_parts};
+use super::wire::Output;
+use crate::base::token::Token;
+use crate::protocol::{Claim, Granted, WAITERS_SHOWN};
+
+/// A statement, and the name under which a session has prepared it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Statement {
+    pub(super) name: &'static str,
+    pub(super) sql: &'static str,
+}
+
+const fn statement(name: &'static str, sql: &'static str) -> Statement {
+    Statement { name, sql }
+}
+
+const ACQUIRE: Statement =
+    statement("acquire", "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7)");
+const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
+const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
+const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
+const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
+
+const WAITERS: &str = "SELECT *, fencelock.clock() FROM fencelock.waiters($1, $2)";
+/// Version 1 of the schema has no function for this. The list has no times, and may have dead
+/// waiters.
+const WAITERS_IN_SCHEMA_1: &str = "SELECT left(encode(sha256(convert_to(token, 'UTF8')), 'hex'), 8), \
+    label, 0, 0 FROM fencelock.waiter WHERE name = $1 ORDER BY ticket, token LIMIT $2";
+
+impl Statement {
+    /// The frequent statements, which a private session prepares. The others are unnamed.
+    pub(super) const ALL: [Self; 5] = [ACQUIRE, POLL, RELEASE, CANCEL, EXTEND];
+}
+
+/// A statement with its values.
+#[derive(Clone)]
+pub(super) struct Call {
+    statement: Statement,
+    values: Vec<Option<String>>,
+    /// Whether two more values follow: the connection's client id, and whether it listens.
+    queues: bool,
+    /// Whether a lease may depend on the call, which then overtakes the unsent ones.
+    pub(super) is_urgent: bool,
+}
+
+impl Call {
+    fn new<const N: usize>(statement: Statement, values: [String; N]) -> Self {
+        Self { statement, values: values.map(Some).into(), queues: false, is_urgent: false }
+    }
+
+    fn unprepared<const N: usize>(sql: &'static str, values: [String; N]) -> Self {
+        Self::new(statement("", sql), values)
+    }
+
+    fn urgent(self) -> Self {
+        Self { is_urgent: true, ..self }
+    }
+
+    /// Records on the server that locks of this TTL are in use.
+    pub(super) fn record_ttl(ttl_ms: u64) -> Self {
+        Self::unprepared("SELECT fencelock.use($1)", [ttl_ms.to_string()]).urgent()
+    }
+
+    pub(super) fn tidy() -> Self {
+        Self::unprepared("SELECT fencelock.tidy()", [])
+    }
+
+    /// Terminates an abandoned session, which may still wait for a replica or for this client, and
+    /// occupies a connection slot. The start time is compared too, as process ids are reused.
+    pub(super) fn end_session(session: String) -> Self {
+        let sql = "SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
+            WHERE concat(pid, ' ', date_part('epoch', backend_start)) = $1";
+        Self::unprepared(sql, [session]).urgent()
+    }
+
+    /// Lists the next page of lock names after `after`.
+    pub(super) fn names(after: String) -> Self {
+        Self::unprepared("SELECT * FROM fencelock.names($1)", [after])
+    }
+
+    /// Reports the server's settings and state for `fencelock doctor`, as lines of `name:value`.
+    pub(super) fn report() -> Self {
+        static SQL: LazyLock<String> = LazyLock::new(|| {
+            let sql = include_str!("sql/server_report.sql");
+            sql.replace("@version", &VERSION.to_string()).replace("@missing", &missing_parts())
+        });
+        Self::unprepared(&SQL, [])
+    }
+
+    /// Queries the part of the diagnostic report that requires fencelock's schema.
+    pub(super) fn schema_report() -> Self {
+        Self::unprepared(include_str!("sql/schema_report.sql"), [])
+    }
+
+    /// Writes the statement and its values. The module `transaction` writes the framing around
+    /// them.
+    pub(super) fn write(&self, info: &ConnectionInfo, output: &mut Output) {
+        let Statement { mut name, mut sql } = self.statement;
+        if info.schema == 1 && sql == WAITERS {
+            sql = WAITERS_IN_SCHEMA_1;
+        }
+        if info.pooled {
+            // Use the unnamed statement, as a pooled session does not keep our prepared statements.
+            name = "";
+        }
+        if name.is_empty() {
+            output.parse("", sql);
+        }
+        let own = [Some(info.client.as_str()), Some(if info.push { "t" } else { "f" })];
+        let own = own.into_iter().filter(|_| self.queues);
+        output.execute(name, self.values.iter().map(Option::as_deref).chain(own));
+    }
+}
+
+/// Builds the SQL calls for lock requests, with the client's prefix.
+#[derive(Debug)]
+pub(super) struct CommandBuilder {
+    pub(super) prefix: String,
+}
+
+impl CommandBuilder {
+    /// The name of a lock on the server.
+    pub(super) fn key(&self, name: &str) -> String {
+        [escaped(&self.prefix), escaped(name)].concat()
+    }
+
+    pub(super) fn acquire(&self, claim: &Claim, queues: bool) -> Call {
+        let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
+        let (ttl, ticket) = (claim.ttl_ms.to_string(), claim.ticket.to_string());
+        let mut call = Call::new(ACQUIRE, [name, text(&claim.token), ttl, label, ticket]);
+        if !queues {
+            call.values.extend([None, None]);
+        }
+        Call { queues, ..call }
+    }
+
+    /// Polls claims, which must all be for the same lock.
+    pub(super) fn poll(&self, claims: &[Arc<Claim>]) -> Call {
+        let name = self.key(claims.first().map_or("", |claim| &claim.name));
+        let tokens = array(claims.iter().map(|claim| text(&claim.token)));
+        let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
+        Call { queues: true, ..Call::new(POLL, [name, tokens, ttls]) }
+    }
+
+    pub(super) fn release(&self, claim: &Claim, fence: u64) -> Call {
+        Call::new(RELEASE, [self.key(&claim.name), text(&claim.token), fence.to_string()])
+    }
+
+    pub(super) fn cancel(&self, claim: &Claim) -> Call {
+        Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)])
+    }
+
+    /// Renews leases. With `skip`, leaves out those whose rows are locked.
+    pub(super) fn extend(&self, claims: &[Arc<Claim>], fences: &[u64], skip: bool) -> Call {
+        let names = array(claims.iter().map(|claim| self.key(&claim.name)));
+        let tokens = array(claims.iter().map(|claim| text(&claim.token)));
+        let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
+        Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()]).urgent()
+    }
+
+    pub(super) fn reclaim(&self, claim: &Claim, grant: Granted) -> Call {
+        let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
+        let (fence, ttl, slot) =
+            (grant.fence.to_string(), claim.ttl_ms.to_string(), grant.slot.to_string());
+        let values = [name, text(&claim.token), fence, ttl, label, slot];
+        Call::unprepared("SELECT fencelock.reclaim($1, $2, $3, $4, $5, $6)", values).urgent()
+    }
+
+    pub(super) fn force_release(&self, name: &str) -> Call {
+        Call::unprepared("SELECT fencelock.force_release($1)", [self.key(name)])
+    }
+
+    /// Force-releases a lock if its holder has this id. The row stays locked from the check to the
+    /// release.
+    pub(super) fn release_holder(&self, name: &str, holder: &str) -> Call {
+        let sql = "SELECT coalesce((SELECT fencelock.force_release(held.name) FROM \
+            (SELECT name FROM fencelock.lock WHERE name = $1 \
+            AND left(encode(sha256(convert_to(token, 'UTF8')), 'hex'), 8) = $2 \
+            LIMIT 1 FOR NO KEY UPDATE) held), false)";
+        Call::unprepared(sql, [self.key(name), holder.to_owned()])
+    }
+
+    pub(super) fn inspect(&self, name: &str) -> Call {
+        Call::unprepared("SELECT *, fencelock.clock() FROM fencelock.inspect($1)", [self.key(name)])
+    }
+
+    /// Inspects several locks. Each row of `inspect` gets its lock's number, from 1, as the last
+    /// column.
+    pub(super) fn inspect_all(&self, names: &[Arc<str>]) -> Call {
+        let sql = "SELECT i.*, fencelock.clock(), n.number \
+            FROM unnest($1::text[]) WITH ORDINALITY n (name, number), fencelock.inspect(n.name) i";
+        Call::unprepared(sql, [array(names.iter().map(|name| self.key(name)))])
+    }
+
+    pub(super) fn waiters(&self, name: &str) -> Call {
+        Call::unprepared(WAITERS, [self.key(name), WAITERS_SHOWN.to_string()])
+    }
+}
+
+fn text(token: &Token) -> String {
+    String::from_utf8_lossy(token.as_bytes()).into_owned()
+}
+
+fn array(items: impl Iterator<Item = impl Display>) -> String {
+    let quoted = |item: String| format!("\"{}\"", item.replace('\\', "\\\\").replace('"', "\\\""));
+    format!("{{{}}}", items.map(|item| quoted(item.to_string())).collect::<Vec<_>>().join(","))
+}
+
+/// PostgreSQL's text has no NUL. So U+0000 and U+0001 become U+0001 and a digit. `check` and
+/// `done` in `sql/promises.sql` do the same to the names that programs give them.
+fn escaped(text: &str) -> Cow<'_, str> {
+    if !text.contains(['\0', '\u{1}']) {
+        return text.into();
+    }
+    text.replace('\u{1}', "\u{1}1").replace('\0', "\u{1}0").into()
+}
+
+/// Reverses [`escaped`] for a name or a label from the server.
+pub(super) fn unescaped(text: &str) -> String {
+    text.replace("\u{1}0", "\0").replace("\u{1}1", "\u{1}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escaping_round_trips_any_text() {
+        for text in ["plain", "a\0b", "\u{1}0", "\u{1}\0", "\u{1}1\u{1}", "\u{1}\u{1}00"] {
+            assert!(!escaped(text).contains('\0'));
+            assert_eq!(unescaped(&escaped(text)), text);
+        }
+    }
+}

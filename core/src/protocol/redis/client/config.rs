@@ -1,0 +1,105 @@
+//! The settings of a Redis client.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::base::error::{Error, Result};
+use crate::base::options::ClientOptions;
+use crate::base::tls::handshake;
+use crate::base::url::{self, Host, RedisUrl, parse_password_file};
+use crate::protocol::Address;
+use crate::protocol::redis::command::Command;
+
+/// How many bytes of a password file are read. A file that reaches this size is refused.
+const PASSWORD_LIMIT: usize = 65_537;
+
+/// Reads a file up to the given number of bytes, or returns the reason for the failure.
+pub(crate) type ReadFile = fn(&Path, usize) -> Result<Vec<u8>, String>;
+
+/// The settings that stay the same for the client's lifetime.
+#[derive(Debug)]
+pub(crate) struct Config {
+    pub(crate) url: RedisUrl,
+    /// The id by which the servers know this client.
+    pub(crate) client: String,
+    pub(super) prefix: String,
+    pub(super) connect_timeout: Duration,
+    read: ReadFile,
+}
+
+/// Compares only the client ids, which are unique.
+#[cfg(feature = "model")]
+impl PartialEq for Config {
+    fn eq(&self, other: &Self) -> bool {
+        self.client == other.client
+    }
+}
+
+#[cfg(feature = "model")]
+impl Eq for Config {}
+
+#[cfg(feature = "model")]
+impl std::hash::Hash for Config {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        self.client.hash(state);
+    }
+}
+
+impl Config {
+    pub(crate) fn new(
+        url: RedisUrl,
+        options: &ClientOptions,
+        client: String,
+        read: ReadFile,
+    ) -> Self {
+        let prefix = options.prefix.clone().unwrap_or_default();
+        Self { url, client, prefix, connect_timeout: options.connect_timeout, read }
+    }
+
+    pub(super) fn has_tls(&self) -> bool {
+        matches!(self.url.address, url::Address::Tcp { tls: true, .. })
+    }
+
+    /// The address that the URL names first.
+    pub(super) fn first_address(&self) -> Address {
+        match &self.url.address {
+            url::Address::Unix(path) => Address::Socket(path.display().to_string()),
+            url::Address::Tcp { .. } => {
+                Address::Host(self.hosts().first().cloned().unwrap_or_default())
+            }
+        }
+    }
+
+    /// The hosts that the URL names; none for a Unix socket.
+    pub(super) fn hosts(&self) -> &[Host] {
+        match &self.url.address {
+            url::Address::Tcp { hosts, .. } => hosts,
+            url::Address::Unix(_) => &[],
+        }
+    }
+
+    /// The command that logs a connection in, if one is needed.
+    pub(super) fn login(&self) -> Result<Option<Command>> {
+        self.url.login.auth_command(|path| self.password(path))
+    }
+
+    /// The command that logs in to a Sentinel, if Sentinels have a login of their own.
+    pub(super) fn sentinel_login(&self) -> Result<Option<Command>> {
+        let sentinel = self.url.sentinel.as_ref();
+        let own = sentinel.map(|of| of.login.auth_command(|path| self.password(path)));
+        own.transpose().map(Option::flatten)
+    }
+
+    /// The error of a connection that the driver has not opened in time.
+    pub(super) fn connect_timed_out(&self, server: &str) -> Error {
+        if self.has_tls() {
+            handshake::silent_or_unreachable(server)
+        } else {
+            Error::unavailable(format!("{server} did not accept the connection in time"))
+        }
+    }
+
+    fn password(&self, path: &Path) -> Result<String> {
+        parse_password_file(path, (self.read)(path, PASSWORD_LIMIT))
+    }
+}

@@ -1,0 +1,221 @@
+//! Implements [`Protocol`] for the Redis client: dispatches inputs, events and timeouts.
+
+use super::discovery::{self, Discovery};
+use super::route::Topology;
+use super::{Operation, Phase, RedisProtocol, servers};
+use crate::base::clock::Moment;
+use crate::base::error::Error;
+use crate::base::expiry::ExpirySupport;
+use crate::base::planted_bug::{self, PlantedBug};
+use crate::protocol::lane::LaneSource;
+use crate::protocol::redis::connection::Times;
+use crate::protocol::{
+    Capabilities, ConnectionId, Event, Input, Protocol, Request, RequestId, Scope, ServerStatus,
+    Signal,
+};
+
+impl Protocol for RedisProtocol {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            name: "redis",
+            lingers: true,
+            expiries: ExpirySupport::Stored,
+            inspects_in_bulk: false,
+            check_options: |_| Ok(()),
+        }
+    }
+
+    fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment) {
+        #[cfg(feature = "model")]
+        let Some(request) = self.submit_on_lane(id, request, deadline, now) else { return };
+        self.start(id, request, Times { sent: now, deadline });
+    }
+
+    fn cancel(&mut self, id: RequestId, now: Moment) {
+        #[cfg(feature = "model")]
+        self.cancel_on_lane(id, now);
+        self.cancel_attempt_in_order(id, now);
+    }
+
+    fn handle(&mut self, input: Input<'_>, now: Moment) {
+        #[cfg(feature = "model")]
+        self.handle_on_lanes(&input, now);
+        match input {
+            Input::Connected { connection, .. } if Discovery::owns(connection) => {
+                self.discovery.connected(connection);
+            }
+            Input::Connected { connection, local } => {
+                self.servers.connected(connection, local, now);
+            }
+            Input::Received(id, bytes) if Discovery::owns(id) => self.discovery.received(id, bytes),
+            Input::Received(id, bytes) => self.servers.received(id, bytes, now),
+            Input::Broken(id, failure) if Discovery::owns(id) => {
+                self.discovery.broken(id, failure, now);
+            }
+            Input::Broken(id, failure) => self.servers.broken(id, failure, now),
+            Input::TlsStarted(..) | Input::PeerUser(..) => {}
+            Input::Timeout => self.wake(now),
+            // Send scripts in full from now on: an exiting process writes its releases, but may be
+            // gone before it could react to NOSCRIPT.
+            Input::Closing => self.servers.forget_scripts(),
+            Input::Shutdown { .. } => self.close(now),
+        }
+    }
+
+    fn poll_event(&mut self, now: Moment) -> Option<Event> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                #[cfg(feature = "model")]
+                self.forward_to_lanes(&event, now);
+                return Some(event);
+            }
+            if let Some(event) = self.discovery.events.pop_front() {
+                match event {
+                    discovery::DiscoveryEvent::Connect(id, dial) => {
+                        return Some(Event::Connect(id, dial));
+                    }
+                    discovery::DiscoveryEvent::Close(id) => return Some(Event::Close(id)),
+                    discovery::DiscoveryEvent::Result { query, host, result } => {
+                        self.handle_query_result(query, host, result, now);
+                    }
+                }
+            } else if let Some(event) = self.servers.events.pop_front() {
+                self.handle_server_event(event, now);
+            } else if self.topology.next() <= now {
+                self.run_topology_timers(now);
+            } else if self.inspect_next(now) {
+            } else if self.phase == Phase::Closing {
+                self.phase = Phase::Closed;
+                return Some(Event::Closed);
+            } else {
+                return None;
+            }
+        }
+    }
+
+    fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId> {
+        #[cfg(feature = "model")]
+        if let Some(lane) = self.lanes.poll_transmit(out) {
+            return Some(lane);
+        }
+        self.servers.poll_transmit(out).or_else(|| self.discovery.poll_transmit(out))
+    }
+
+    fn poll_timeout(&self) -> Moment {
+        let waiting = self.waiting.iter().filter_map(|number| self.pending.get(number));
+        let delayed = self.delayed.first().map_or(Moment::NEVER, |(at, _)| *at);
+        #[cfg(feature = "model")]
+        let delayed = delayed.min(self.lanes.poll_timeout());
+        let all = [self.servers.wake_at(), self.discovery.wake_at(), self.topology.next(), delayed];
+        waiting.map(super::Pending::connect_deadline).chain(all).fold(Moment::NEVER, Moment::min)
+    }
+
+    fn status(&self, lock: &str) -> ServerStatus {
+        let number = self.topology.cluster().map_or(0, |cluster| cluster.node_for_lock(lock));
+        let server = self.servers.all.get(&number);
+        ServerStatus {
+            number,
+            is_listening: server.is_some_and(|server| server.link.is_some()),
+            failed_over_at: server.map_or(Moment::PAST, |server| server.failed_over_at),
+        }
+    }
+
+    #[cfg(not(target_family = "wasm"))]
+    fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
+        Some(self)
+    }
+}
+
+impl RedisProtocol {
+    fn signal(&mut self, signal: Signal) {
+        self.events.push_back(Event::Signal(signal));
+    }
+
+    /// Handles an event of a server's shared connection.
+    fn handle_server_event(&mut self, event: servers::ServerEvent, now: Moment) {
+        use servers::ServerEvent;
+        match event {
+            ServerEvent::Connect(id, dial) => self.events.push_back(Event::Connect(id, dial)),
+            ServerEvent::Close(id) => self.events.push_back(Event::Close(id)),
+            ServerEvent::EndLanes(group, end) => self.events.push_back(Event::EndLanes(group, end)),
+            ServerEvent::Opened { server, is_reconnect } => {
+                self.send_waiting(now);
+                if is_reconnect {
+                    // Messages published between the two subscriptions were missed. The server may
+                    // also have lost its data, or been replaced.
+                    self.signal(Signal::Reconnected);
+                    self.signal(Signal::Suspect(Scope::Server(server)));
+                }
+            }
+            ServerEvent::Reopen { server } => {
+                self.topology.suspect_primary();
+                self.open(server, now);
+            }
+            ServerEvent::Failed { server, error } => self.handle_open_failure(server, &error, now),
+            ServerEvent::Lost { server } => self.signal(Signal::Suspect(Scope::Server(server))),
+            ServerEvent::SlotMoved { server } => {
+                if let Some(cluster) = self.topology.cluster_mut() {
+                    cluster.mark_suspect();
+                }
+                self.signal(Signal::Suspect(Scope::Server(server)));
+            }
+            ServerEvent::Reply { request, connection, reply } => {
+                self.handle_reply(request, connection, reply, now);
+            }
+            ServerEvent::Replicated { request, each } => self.handle_replicated(request, each, now),
+            ServerEvent::Message { server, payload } => self.message(server, &payload, now),
+        }
+    }
+
+    fn message(&mut self, server: u32, payload: &[u8], now: Moment) {
+        let commands = self.servers.commands(server);
+        let Some(message) = commands.and_then(|(commands, _)| commands.read_message(payload))
+        else {
+            return;
+        };
+        let admits = message.others_may_enter && !planted_bug::is_active(PlantedBug::NotAdmitted);
+        if let (true, Signal::Granted { name, .. }) = (admits, &message.signal) {
+            let deadline = now + self.servers.config.connect_timeout;
+            let operation = Operation::Admit { name: name.as_str().into() };
+            self.begin(None, operation, Times { sent: now, deadline });
+        }
+        self.signal(message.signal);
+    }
+
+    /// Runs the timers: sends due retries, and fails the operations whose deadline has passed.
+    fn wake(&mut self, now: Moment) {
+        self.servers.wake(now);
+        self.discovery.wake(now);
+        self.run_topology_timers(now);
+        while let Some(&(at, number)) = self.delayed.first()
+            && at <= now
+        {
+            self.delayed.pop_first();
+            self.send(number, now);
+        }
+        let is_late =
+            |number: &u64| self.pending.get(number).is_none_or(|of| of.connect_deadline() <= now);
+        let (late, rest): (Vec<u64>, Vec<u64>) = self.waiting.iter().copied().partition(is_late);
+        self.waiting = rest.into();
+        for number in late {
+            let before = self.pending.get_mut(&number).and_then(|of| of.route.failure.take());
+            let late = || self.servers.config.connect_timed_out("the server");
+            self.handle_reply(number, 0, Err(before.unwrap_or_else(late)), now);
+        }
+    }
+
+    /// Closes every connection. Every request fails from now on.
+    fn close(&mut self, now: Moment) {
+        if self.phase != Phase::Open {
+            return;
+        }
+        self.phase = Phase::Closing;
+        self.servers.close(now);
+        self.discovery.close();
+        self.topology = Topology::One;
+        let delayed = std::mem::take(&mut self.delayed).into_iter().map(|(_, number)| number);
+        for number in std::mem::take(&mut self.waiting).into_iter().chain(delayed) {
+            self.handle_reply(number, 0, Err(Error::closed()), now);
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! The Redis [`Lane`], a caller's own connection, and the protocol's side of [`LaneSource`].
+
+use std::collections::VecDeque;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::servers::{KnownScripts, why_broken};
+use super::{Operation, RedisProtocol};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::log::log;
+use crate::base::planted_bug::{self, PlantedBug};
+use crate::protocol::lane::{
+    Closing, Connected, Lane, LaneEnd, LaneEvent, LaneGroup, LaneReport, LaneSource,
+};
+use crate::protocol::redis::connection::{
+    self, ConnectionState, Event, Times, Undo, UnusableReason, timed_out,
+};
+use crate::protocol::redis::errors::taken_over;
+use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
+use crate::protocol::redis::replies::{Exchange, read_acquire, read_release};
+use crate::protocol::redis::resp::Reply;
+use crate::protocol::{
+    Answer, Claim, Dial, ENGINE, Failure, Request, RequestId, Response, Signal, unparsable_reply,
+};
+
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) struct RedisLane {
+    connection: ConnectionState<Sent>,
+    commands: CommandBuilder,
+    /// How the shared connection is notified of grants.
+    mode: PushMode,
+    scripts: KnownScripts,
+    /// The server's name in error messages; set only if the connection has no TLS.
+    plain_name: Option<String>,
+    connect_timeout: Duration,
+    is_cluster_node: bool,
+    /// Whether a replica may take over from the server.
+    has_replicas: bool,
+    has_reported_unusable: bool,
+    /// The events that `poll_event` has not returned yet.
+    events: VecDeque<LaneEvent>,
+}
+
+/// The request that a reply on a lane belongs to.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+enum Sent {
+    Login,
+    Attempt { id: RequestId, claim: Arc<Claim>, queue: bool, sent: Moment },
+    Release { id: RequestId, claim: Arc<Claim> },
+    Withdrawal { id: RequestId },
+}
+
+impl RedisLane {
+    fn report(&mut self, report: LaneReport) {
+        self.events.push_back(LaneEvent::Report(report));
+    }
+
+    fn handle_reply(&mut self, sent: Sent, reply: Result<Reply>, now: Moment) -> Option<LaneEvent> {
+        let is_redirect = reply.as_ref().is_err_and(|error| error.elsewhere().is_some());
+        if self.is_cluster_node && !is_redirect && reply.as_ref().is_err_and(Error::is_retryable) {
+            self.report(LaneReport::Failed);
+        }
+        Some(match sent {
+            // Ignore the reply: even an error for PING shows that the server has accepted the
+            // login.
+            Sent::Login => return None,
+            Sent::Attempt { id, claim, queue, .. } if is_redirect => {
+                // Have the grant sent to the engine, as this lane is subscribed at the wrong
+                // server.
+                let claim = Arc::new(Claim { listener: ENGINE, ..Claim::clone(&claim) });
+                LaneEvent::Redirect(id, Request::Attempt { claim, queue })
+            }
+            Sent::Attempt { id, claim, sent, .. } => {
+                let exchange = Exchange::new(sent, now, self.mode, sent.nanos());
+                let answer = reply.and_then(|reply| read_acquire(&claim, exchange, &reply));
+                if self.is_cluster_node && matches!(answer, Ok(Answer::Queued { .. })) {
+                    self.report(LaneReport::Waiting(claim.name.clone()));
+                }
+                LaneEvent::Response(id, answer.map(Response::Attempt))
+            }
+            Sent::Release { id, claim } => match reply {
+                Err(error) if error.is_ambiguous() => {
+                    LaneEvent::Redirect(id, Request::RetryRelease { claim })
+                }
+                _ if is_redirect => LaneEvent::Redirect(id, Request::Release { claim }),
+                reply => {
+                    let released = reply.and_then(|reply| read_release(&reply));
+                    if released.is_ok() && self.has_replicas {
+                        self.report(LaneReport::Released(claim));
+                    }
+                    LaneEvent::Response(id, released.map(Response::Released))
+                }
+            },
+            Sent::Withdrawal { id } => LaneEvent::Response(id, reply.map(|_| Response::Done)),
+        })
+    }
+
+    fn message(&mut self, payload: &[u8]) -> Option<LaneEvent> {
+        let message = self.commands.read_message(payload)?;
+        let admits = message.others_may_enter && !planted_bug::is_active(PlantedBug::NotAdmitted);
+        if let (true, Signal::Granted { name, .. }) = (admits, &message.signal) {
+            self.report(LaneReport::Shared(name.as_str().into()));
+        }
+        Some(LaneEvent::Signal(message.signal))
+    }
+
+    /// Returns a report that the lane is unusable, if one is due, and otherwise `then`. The report
+    /// precedes the response that caused it, so that a retry uses another connection.
+    fn report_unusable(&mut self, then: Option<LaneEvent>) -> Option<LaneEvent> {
+        let Some(reason) =
+            self.connection.unusable_reason().filter(|_| !self.has_reported_unusable)
+        else {
+            return then;
+        };
+        self.has_reported_unusable = true;
+        if let Some(then) = then {
+            self.events.push_front(then);
+        }
+        let why = self.connection.why_unusable().unwrap_or_else(timed_out);
+        Some(LaneEvent::Report(LaneReport::Unusable(LaneEnd { why, how: closing_for(reason) })))
+    }
+}
+
+/// Returns how lanes close when their server becomes unusable for this reason.
+pub(super) fn closing_for(reason: UnusableReason) -> Closing {
+    if reason.keeps_subscription() { Closing::KeepSubscription } else { Closing::Finish }
+}
+
+impl Lane for RedisLane {
+    fn submit(&mut self, request: Request, deadline: Moment, now: Moment) -> RequestId {
+        let id = self.connection.last_request().0 + 1;
+        let (call, sent) = match request {
+            Request::Attempt { claim, queue } => (
+                self.commands.acquire(&claim, queue, self.mode),
+                Sent::Attempt { id, claim, queue, sent: now },
+            ),
+            Request::Release { claim } => {
+                (self.commands.release(&claim), Sent::Release { id, claim })
+            }
+            other => {
+                self.events.push_back(LaneEvent::Redirect(0, other));
+                return 0;
+            }
+        };
+        self.connection
+            .call(self.scripts.with_source_once(call), Times { sent: now, deadline }, sent)
+            .0
+    }
+
+    fn cancel(&mut self, id: RequestId, now: Moment) -> Option<Arc<Claim>> {
+        let mut cancelled = None;
+        self.connection.abandon(Some(connection::RequestId(id)), now, |sent| {
+            let Sent::Attempt { claim, .. } = sent else { return None };
+            let call = self.scripts.with_source_once(self.commands.cancel(&claim));
+            let deadline = super::withdrawal_deadline(&claim, now);
+            cancelled = Some(claim);
+            Some(Undo { call, deadline, reply_receiver: Sent::Withdrawal { id } })
+        });
+        cancelled
+    }
+
+    fn subscribe(&mut self, listener: u32, now: Moment) {
+        let times = Times { sent: now, deadline: now + self.connect_timeout };
+        self.connection.subscribe(&self.commands.subscriptions(listener), times);
+        self.report(LaneReport::Subscribing);
+    }
+
+    fn receive(&mut self, mut socket: &mut dyn Read) -> io::Result<bool> {
+        self.connection.receive(&mut socket)
+    }
+
+    fn bytes_to_write(&mut self) -> &[u8] {
+        self.connection.bundle();
+        self.connection.to_write()
+    }
+
+    fn written(&mut self, count: usize) {
+        self.connection.written(count);
+    }
+
+    fn broken(&mut self, failure: Failure) {
+        let why = why_broken(&self.connection, failure, self.plain_name.as_deref());
+        self.connection.end(why);
+    }
+
+    fn end(&mut self, why: Error) {
+        self.connection.end(why);
+    }
+
+    fn expire(&mut self, now: Moment) {
+        for sent in self.connection.expire(now) {
+            if matches!(sent, Sent::Login) {
+                self.connection.end(timed_out());
+            }
+            let event = self.handle_reply(sent, Err(timed_out()), now);
+            self.events.extend(event);
+        }
+    }
+
+    fn poll_event(&mut self, now: Moment) -> Option<LaneEvent> {
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return self.report_unusable(Some(event));
+            }
+            let Some(event) = self.connection.next_event() else {
+                return self.report_unusable(None);
+            };
+            self.connection.measure_round_trip(now);
+            let event = match event {
+                Event::Answer(sent, reply) => self.handle_reply(sent, reply, now),
+                Event::Message(payload) => self.message(&payload),
+                Event::Subscribed => Some(LaneEvent::Subscribed),
+                Event::NotSubscribed(error) => {
+                    log!(debug, "a connection can't subscribe to messages: {error}");
+                    None
+                }
+                Event::SlotMoved => Some(LaneEvent::Report(LaneReport::Moved)),
+            };
+            // Reports go first: a caller that has its response reads no further events.
+            match event {
+                Some(event) if self.events.is_empty() => return self.report_unusable(Some(event)),
+                event => self.events.extend(event),
+            }
+        }
+    }
+
+    fn poll_timeout(&self) -> Moment {
+        self.connection.next_deadline()
+    }
+
+    fn silence_limit(&self) -> Moment {
+        self.connection.silence_limit()
+    }
+
+    fn is_busy(&self) -> bool {
+        self.connection.is_busy()
+    }
+
+    fn is_usable(&self) -> bool {
+        self.connection.is_usable()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.connection.why_ended().is_some()
+    }
+}
+
+impl RedisProtocol {
+    pub(super) fn new_lane(
+        &self,
+        group: LaneGroup,
+        socket: Connected,
+        now: Moment,
+    ) -> Result<RedisLane> {
+        let number = self.servers.server_of_group(group).ok_or_else(taken_over)?;
+        let server = self.servers.all.get(&number).ok_or_else(|| unparsable_reply("a lane"))?;
+        let config = &self.servers.config;
+        let times = Times { sent: now, deadline: now + config.connect_timeout };
+        Ok(RedisLane {
+            connection: self.servers.log_in(number, socket, times, Sent::Login)?,
+            commands: server.commands.clone(),
+            mode: server.mode,
+            scripts: server.scripts.clone(),
+            plain_name: (!config.has_tls()).then(|| server.name.clone()),
+            connect_timeout: config.connect_timeout,
+            is_cluster_node: number != 0,
+            has_replicas: self.topology.has_replicas(),
+            has_reported_unusable: false,
+            events: VecDeque::new(),
+        })
+    }
+}
+
+impl LaneSource for RedisProtocol {
+    fn group(&mut self, lock: Option<&str>) -> Option<LaneGroup> {
+        let server = self.topology.known_server(lock)?;
+        self.servers.lane_group(server)
+    }
+
+    fn dial(&self, group: LaneGroup, now: Moment) -> Option<Dial> {
+        let server =
+            self.servers.server_of_group(group).filter(|&server| self.servers.is_open(server))?;
+        self.servers.dial(server, now + self.servers.config.connect_timeout)
+    }
+
+    fn open(&self, group: LaneGroup, socket: Connected, now: Moment) -> Result<Box<dyn Lane>> {
+        Ok(Box::new(self.new_lane(group, socket, now)?))
+    }
+
+    fn delivers_grants(&self, group: LaneGroup) -> bool {
+        let server =
+            self.servers.server_of_group(group).and_then(|number| self.servers.all.get(&number));
+        server.is_some_and(|of| of.link.is_some() && !of.resp2 && of.mode != PushMode::None)
+    }
+
+    fn report(&mut self, group: LaneGroup, report: LaneReport, now: Moment) {
+        let times = Times { sent: now, deadline: now + self.servers.config.connect_timeout };
+        match (report, self.servers.server_of_group(group)) {
+            (LaneReport::Released(claim), _) => self.recent_releases.note(&claim, now),
+            (LaneReport::Shared(name), _) => self.begin(None, Operation::Admit { name }, times),
+            (_, None) => {}
+            (LaneReport::Waiting(name), Some(server)) => {
+                self.servers.watch_slot(server, &name, times);
+            }
+            // No role check is needed: Sentinels and cluster nodes announce a fail-over.
+            (LaneReport::Subscribing, Some(_)) if self.topology.has_replicas() => {}
+            (LaneReport::Subscribing, Some(server)) => self.servers.check_role(server, times),
+            (LaneReport::Moved, Some(server)) => self.servers.note_moved_slot(server),
+            (LaneReport::Failed, Some(server)) => {
+                if let Some(cluster) = self.topology.cluster_mut() {
+                    cluster.note_silence(server, now);
+                }
+            }
+            (LaneReport::Unusable(end), Some(server)) => {
+                self.topology.suspect_primary();
+                self.servers.distrust(server, end, now);
+                self.open(server, now);
+            }
+        }
+    }
+}

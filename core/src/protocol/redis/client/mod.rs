@@ -1,0 +1,513 @@
+//! The Redis client: a [`Protocol`] for one server, for Sentinels, and for a cluster.
+//!
+//! - This file sends each request to the server that has its lock, and retries where that is safe.
+//! - `route.rs` knows which server that is: the only one, the primary that Sentinels name
+//!   (`sentinels.rs`), or a cluster node (`slot_map.rs`). `discovery.rs` queries them.
+//! - `servers.rs` has the shared connections; `opening.rs` logs in and subscribes;
+//!   `replicating.rs` waits until replicas have a lease.
+//! - `lane.rs` has the connections of callers.
+
+mod calls;
+mod config;
+mod discovery;
+mod events;
+mod lane;
+mod listing;
+#[cfg(feature = "model")]
+pub(crate) mod model_driver;
+mod opening;
+mod replicating;
+mod route;
+mod sentinels;
+mod servers;
+mod slot_map;
+mod stale_leases;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::calls::{read_response, script_call};
+pub(crate) use self::config::Config;
+use self::discovery::Discovery;
+use self::listing::{Listing, Step};
+use self::route::{Route, Topology};
+use self::servers::Servers;
+use self::stale_leases::RecentReleases;
+use super::command::Command;
+use super::connection::{self, Times};
+use super::protocol::PushMode;
+use super::renewal::{MAX_BATCH, batches, is_unreliable};
+use super::replies::{Exchange, read_extend, read_release, split_renewals};
+use super::resp::Reply;
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::numbered::Numbered;
+use crate::protocol::release::Tries;
+use crate::protocol::{Claim, ConnectionId, Event, Replicated, Request, RequestId, Response};
+
+/// Only the native client has listings. The constant keeps their code out of the WebAssembly
+/// module.
+const HAS_LISTINGS: bool = cfg!(not(target_family = "wasm"));
+
+/// A unit of work for one server.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+enum Operation {
+    /// A request about one lock, or about leases on one server.
+    Request(Request),
+    /// Sends nothing, and succeeds once the server is connected.
+    Connect,
+    /// Grants the lock to the next waiters that may share it.
+    Admit { name: Arc<str> },
+    /// A plain command for one server, which is never redirected.
+    Command { server: u32, command: Command },
+}
+
+impl Operation {
+    fn lock(&self) -> Option<&str> {
+        match self {
+            Self::Connect | Self::Command { .. } => None,
+            Self::Admit { name } => Some(name),
+            Self::Request(request) => request.lock(),
+        }
+    }
+}
+
+/// The receiver of an operation's response.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+enum ReplyTo {
+    Caller(RequestId),
+    /// The check whether a new primary still has one of these released leases.
+    StaleLeases(Vec<Arc<Claim>>),
+    Listing(RequestId, Step),
+}
+
+/// An operation that has no response yet.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+struct Pending {
+    /// `None` if nobody waits for the response.
+    reply_to: Option<ReplyTo>,
+    operation: Operation,
+    times: Times,
+    tries: Tries,
+    /// Whether this operation has used its one retry.
+    is_retried: bool,
+    /// Whether this operation renews a single lease again, after an unreliable result in a batch.
+    is_recheck: bool,
+    /// Where the operation was sent; `None` while it waits for a connection.
+    on: Option<(ConnectionId, connection::RequestId)>,
+    route: Route,
+}
+
+impl Pending {
+    fn new(reply_to: Option<ReplyTo>, operation: Operation, times: Times) -> Self {
+        let sent = matches!(operation, Operation::Request(Request::RetryRelease { .. }));
+        let (tries, route) = (Tries::new(sent), Route::default());
+        Self {
+            reply_to,
+            operation,
+            times,
+            tries,
+            is_retried: false,
+            is_recheck: false,
+            on: None,
+            route,
+        }
+    }
+
+    /// When the operation fails if it still has no connection. A `Connect` gets a little longer:
+    /// its connection attempt fails at about the same time, with a more helpful error.
+    fn connect_deadline(&self) -> Moment {
+        let grace = if matches!(self.operation, Operation::Connect) { 20 } else { 0 };
+        self.times.deadline + Duration::from_millis(grace)
+    }
+}
+
+/// The client for a single Redis, a primary behind Sentinels, or a cluster.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(crate) struct RedisProtocol {
+    servers: Servers,
+    topology: Topology,
+    discovery: Discovery,
+    recent_releases: RecentReleases,
+    #[cfg(feature = "model")]
+    pub(crate) own: model_driver::LaneSettings,
+    #[cfg(feature = "model")]
+    lanes: model_driver::Lanes,
+    /// The key is twice the request's id, or an odd number for an internal operation.
+    pending: Numbered<u64, Pending>,
+    last: u64,
+    /// The operations that wait for a connection, in order.
+    waiting: VecDeque<u64>,
+    /// The operations that are retried after a pause.
+    delayed: BTreeSet<(Moment, u64)>,
+    /// The number of outstanding parts of each multi-part response.
+    parts: Numbered<RequestId, usize>,
+    listings: Numbered<RequestId, Listing>,
+    events: VecDeque<Event>,
+    /// Whether a proxy hides several servers behind one address, so that renewals can't be batched.
+    is_behind_proxy: bool,
+    jitter: u32,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Phase {
+    Open,
+    /// [`Event::Closed`] is still to be reported.
+    Closing,
+    Closed,
+}
+
+/// Returns the deadline of the withdrawal that follows a cancelled attempt.
+fn withdrawal_deadline(claim: &Claim, now: Moment) -> Moment {
+    now + claim.ttl().max(Duration::from_secs(1))
+}
+
+impl RedisProtocol {
+    pub(crate) fn new(config: Config) -> Self {
+        let config = Arc::new(config);
+        let topology = Topology::new(&config);
+        let mut servers = Servers::new(config.clone());
+        servers.has_sentinels = topology.has_sentinels();
+        Self {
+            servers,
+            topology,
+            discovery: Discovery::new(config),
+            recent_releases: RecentReleases::default(),
+            #[cfg(feature = "model")]
+            own: model_driver::LaneSettings::default(),
+            #[cfg(feature = "model")]
+            lanes: model_driver::Lanes::default(),
+            pending: Numbered::default(),
+            last: 0,
+            waiting: VecDeque::new(),
+            delayed: BTreeSet::new(),
+            parts: Numbered::default(),
+            listings: Numbered::default(),
+            events: VecDeque::new(),
+            is_behind_proxy: false,
+            jitter: 0,
+            phase: Phase::Open,
+        }
+    }
+
+    /// Whether a command may be about one lock only, as in a cluster.
+    fn needs_single_locks(&self) -> bool {
+        self.is_behind_proxy || self.topology.cluster().is_some()
+    }
+
+    /// Splits a request into operations, and starts them.
+    fn start(&mut self, id: RequestId, request: Request, times: Times) {
+        self.last = self.last.max(2 * id);
+        let operation = match request {
+            Request::Extend { claims } if !claims.is_empty() => {
+                let most = if self.needs_single_locks() { 1 } else { MAX_BATCH };
+                return self.extend(id, &claims, most, false, times);
+            }
+            Request::Replicate { claims, wanted }
+                if claims.len() > 1 && self.needs_single_locks() =>
+            {
+                self.expect_parts(id, claims.len());
+                for claim in claims {
+                    let one = Request::Replicate { claims: vec![claim], wanted };
+                    self.begin(Some(ReplyTo::Caller(id)), Operation::Request(one), times);
+                }
+                return;
+            }
+            Request::Names if HAS_LISTINGS => return self.list(id, Response::Names(vec![]), times),
+            Request::Info if HAS_LISTINGS => return self.list(id, Response::Info(vec![]), times),
+            // Nothing to do: a lease outlives its process anyway, and each cancel has its own
+            // response.
+            Request::LetLapse { .. } | Request::Drain => {
+                return self.respond(id, Ok(Response::Done));
+            }
+            Request::Connect => Operation::Connect,
+            request => Operation::Request(request),
+        };
+        self.begin_with_number(2 * id, Pending::new(Some(ReplyTo::Caller(id)), operation, times));
+    }
+
+    /// Renews leases, in operations of at most `most` leases each.
+    fn extend(
+        &mut self,
+        id: RequestId,
+        claims: &[Arc<Claim>],
+        most: usize,
+        is_recheck: bool,
+        times: Times,
+    ) {
+        self.expect_parts(id, batches(claims, most).count());
+        for batch in batches(claims, most) {
+            let operation = Operation::Request(Request::Extend { claims: batch.to_vec() });
+            let pending =
+                Pending { is_recheck, ..Pending::new(Some(ReplyTo::Caller(id)), operation, times) };
+            let number = self.next_number();
+            self.begin_with_number(number, pending);
+        }
+    }
+
+    fn expect_parts(&mut self, id: RequestId, more: usize) {
+        let before = self.parts.get(&id).copied().unwrap_or(0);
+        self.parts.insert(id, before + more);
+    }
+
+    /// Reports the response to a request, or its next part.
+    fn respond(&mut self, id: RequestId, response: Result<Response>) {
+        let is_last = self.parts.get_mut(&id).is_none_or(|left| {
+            *left -= 1;
+            *left == 0
+        });
+        if is_last {
+            self.parts.remove(&id);
+        }
+        self.events.push_back(Event::Response { id, response, is_last });
+    }
+
+    /// Starts an internal operation.
+    fn begin(&mut self, reply_to: Option<ReplyTo>, operation: Operation, times: Times) {
+        let number = self.next_number();
+        self.begin_with_number(number, Pending::new(reply_to, operation, times));
+    }
+
+    /// Returns an odd number; requests of callers have the even ones.
+    fn next_number(&mut self) -> u64 {
+        self.last = (self.last + 1) | 1;
+        self.last
+    }
+
+    fn begin_with_number(&mut self, number: u64, pending: Pending) {
+        let now = pending.times.sent;
+        self.pending.insert(number, pending);
+        self.send(number, now);
+    }
+
+    /// Sends an operation, or queues it until its server is connected.
+    fn send(&mut self, number: u64, now: Moment) {
+        let Some(pending) = self.pending.get_mut(&number) else { return };
+        pending.on = None;
+        if self.phase != Phase::Open {
+            return self.handle_reply(number, 0, Err(Error::closed()), now);
+        }
+        // Only a renewal keeps its original send time while it waits for a connection.
+        if !matches!(
+            pending.operation,
+            Operation::Request(Request::Extend { .. } | Request::Replicate { .. })
+        ) {
+            pending.times.sent = now;
+        }
+        let server = match self.server_for(number, now) {
+            Ok(Some(server)) => server,
+            Ok(None) => return self.waiting.push_back(number),
+            Err(error) => return self.handle_reply(number, 0, Err(error), now),
+        };
+        let Some(pending) = self.pending.get_mut(&number) else { return };
+        let (times, route) = (pending.times, &pending.route);
+        pending.on = match &pending.operation {
+            Operation::Request(Request::Replicate { claims, wanted }) => {
+                if let Err(error) = self.servers.check_replicas(server) {
+                    return self.handle_reply(number, 0, Err(error), now);
+                }
+                let (claims, migration) = (claims.clone(), route.migration_flags());
+                return self
+                    .servers
+                    .replicate(server, number, claims, *wanted, migration, times, now);
+            }
+            Operation::Command { command, .. } => {
+                self.servers.command(server, command, times, servers::Sent::Request(number))
+            }
+            operation => {
+                let Some((commands, mode)) = self.servers.commands(server) else {
+                    return self.waiting.push_back(number);
+                };
+                let Some(mut call) = script_call(commands, mode, operation, route.is_split) else {
+                    return self.handle_reply(number, 0, Ok(Reply::Nil), now);
+                };
+                call.asking = route.target.is_some();
+                if let Operation::Request(
+                    waits @ (Request::Attempt { queue: true, .. } | Request::Poll { .. }),
+                ) = operation
+                {
+                    self.servers.watch_slot(server, waits.lock().unwrap_or_default(), times);
+                }
+                self.servers.call(server, number, call, times)
+            }
+        };
+        if pending.on.is_none() {
+            // Only this list enforces the deadline of an operation without a connection.
+            self.waiting.push_back(number);
+        }
+    }
+
+    /// Cancels an attempt. If it was sent, its withdrawal follows on the same connection.
+    fn cancel_attempt_in_order(&mut self, id: RequestId, now: Moment) {
+        let number = 2 * id;
+        let Some(Pending {
+            operation: Operation::Request(Request::Attempt { claim, .. }),
+            on,
+            route,
+            ..
+        }) = self.pending.get(&number).cloned()
+        else {
+            return;
+        };
+        self.pending.remove(&number);
+        self.waiting.retain(|&waiting| waiting != number);
+        self.delayed.retain(|&(_, waiting)| waiting != number);
+        let commands = self.servers.commands(route.server.unwrap_or(0));
+        let (Some(sent), Some((commands, _))) = (on, commands) else {
+            return self.respond(id, on.map_or(Ok(Response::Done), |_| Err(not_withdrawn_error())));
+        };
+        let (call, times) = (
+            commands.cancel(&claim),
+            Times { sent: now, deadline: withdrawal_deadline(&claim, now) },
+        );
+        let withdrawal = Pending::new(
+            Some(ReplyTo::Caller(id)),
+            Operation::Request(Request::Withdraw { claim }),
+            times,
+        );
+        let number = self.next_number();
+        // Set `is_retried` to prevent a retry here. On another connection the cancel could overtake
+        // the attempt, so the caller handles a failure.
+        self.pending.insert(number, Pending { is_retried: true, on, route, ..withdrawal });
+        if !self.servers.withdraw_attempt(sent, number, call, times) {
+            self.handle_reply(number, 0, Err(not_withdrawn_error()), now);
+        }
+    }
+
+    /// Handles an operation's reply or error: redirects it, retries it, or delivers the response.
+    fn handle_reply(
+        &mut self,
+        number: u64,
+        connection: ConnectionId,
+        reply: Result<Reply>,
+        now: Moment,
+    ) {
+        if let Err(error) = &reply
+            && self.follow_redirect(number, error, now)
+        {
+            return;
+        }
+        let Some(pending) = self.pending.get_mut(&number) else { return };
+        if let (Ok(_), Some(cluster), Some(server)) =
+            (&reply, self.topology.cluster_mut(), pending.route.server)
+        {
+            cluster.note_response(server);
+        }
+        let is_lost = reply.as_ref().is_err_and(Error::is_ambiguous);
+        let should_retry = match &pending.operation {
+            Operation::Request(Request::Release { .. } | Request::RetryRelease { .. }) => {
+                pending.tries.again(&reply)
+            }
+            // These requests are idempotent, so they are retried once. The server may just have
+            // been replaced, or the connection may have broken earlier without notice.
+            Operation::Request(
+                Request::Withdraw { .. }
+                | Request::Inspect { .. }
+                | Request::Waiters { .. }
+                | Request::Extend { .. },
+            ) => is_lost && !std::mem::replace(&mut pending.is_retried, true),
+            _ => false,
+        };
+        if should_retry && now < pending.times.deadline {
+            return self.send(number, now);
+        }
+        let Some(mut pending) = self.pending.remove(&number) else { return };
+        match pending.reply_to.take() {
+            Some(ReplyTo::Listing(id, step)) if HAS_LISTINGS => {
+                self.handle_listing_reply(id, pending.route.server.unwrap_or(0), step, reply, now);
+            }
+            Some(ReplyTo::Caller(id)) => {
+                let response = self.read(id, &pending, connection, reply, now);
+                self.respond(id, response);
+            }
+            Some(ReplyTo::StaleLeases(claims)) => self.release_if_stale(&claims, reply, now),
+            Some(ReplyTo::Listing(..)) | None => {}
+        }
+    }
+
+    /// Converts a reply into a caller's response.
+    fn read(
+        &mut self,
+        id: RequestId,
+        pending: &Pending,
+        connection: ConnectionId,
+        reply: Result<Reply>,
+        now: Moment,
+    ) -> Result<Response> {
+        self.jitter = self.jitter.wrapping_add(1);
+        let commands = self.servers.commands(pending.route.server.unwrap_or(0));
+        let mode = commands.map_or(PushMode::None, |(_, mode)| mode);
+        let exchange = Exchange::new(pending.times.sent, now, mode, self.jitter.into());
+        let exchange = Exchange { connection: connection.into(), ..exchange };
+        match &pending.operation {
+            Operation::Request(Request::Release { claim } | Request::RetryRelease { claim }) => {
+                let released = pending.tries.read(reply.and_then(|reply| read_release(&reply)));
+                if released.is_ok() && self.topology.has_replicas() {
+                    self.recent_releases.note(claim, now);
+                }
+                released.map(Response::Released)
+            }
+            Operation::Request(Request::Extend { claims }) => {
+                let read = |(claim, reply): (&Arc<Claim>, Result<Reply>)| {
+                    (claim.clone(), reply.and_then(|reply| read_extend(claim, exchange, &reply)))
+                };
+                let results = claims.iter().zip(split_renewals(reply, claims.len())).map(read);
+                // Behind a proxy, a batch reaches only the server of its first lease.
+                let (unreliable, reliable): (Vec<_>, Vec<_>) =
+                    results.partition(|(_, result)| claims.len() > 1 && is_unreliable(result));
+                let unreliable: Vec<_> = unreliable.into_iter().map(|(claim, _)| claim).collect();
+                if !unreliable.is_empty() {
+                    self.extend(id, &unreliable, 1, true, Times { sent: now, ..pending.times });
+                }
+                let is_held = |(_, result): &(_, Result<_>)| matches!(result, Ok(Some(_)));
+                self.is_behind_proxy |= pending.is_recheck && reliable.iter().all(is_held);
+                Ok(Response::Extended(reliable))
+            }
+            Operation::Request(request) => match reply {
+                Ok(reply) => read_response(request, exchange, &reply),
+                Err(error) => request.failed(error),
+            },
+            _ => reply.map(|_| Response::Done),
+        }
+    }
+
+    /// Handles the result of waiting for replicas.
+    fn handle_replicated(
+        &mut self,
+        number: u64,
+        each: Result<Vec<Result<Replicated>>>,
+        now: Moment,
+    ) {
+        // Only the first result can be a redirect: in a cluster, an operation has one lease.
+        let failure = match &each {
+            Ok(each) => each.first().and_then(|one| one.as_ref().err()),
+            Err(error) => Some(error),
+        };
+        if let Some(error) = failure.cloned()
+            && self.follow_redirect(number, &error, now)
+        {
+            return;
+        }
+        if let Some(Pending {
+            reply_to: Some(ReplyTo::Caller(id)),
+            operation: Operation::Request(Request::Replicate { claims, .. }),
+            ..
+        }) = self.pending.remove(&number)
+        {
+            let each = each.unwrap_or_else(|error| vec![Err(error); claims.len()]);
+            self.respond(id, Ok(Response::Replicated(claims.into_iter().zip(each).collect())));
+        }
+    }
+}
+
+fn not_withdrawn_error() -> Error {
+    Error::unavailable("the connection ended before an attempt was withdrawn")
+}

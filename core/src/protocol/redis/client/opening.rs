@@ -1,0 +1,334 @@
+//! Opens a server's shared connection: connects, logs in, subscribes to grant messages, and tests
+//! that they arrive. If the server refuses RESP3, messages use a second connection.
+
+use super::servers::{Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::log::log;
+use crate::protocol::lane::{Closing, LaneEnd};
+use crate::protocol::redis::command::Command;
+use crate::protocol::redis::connection::{Times, broken};
+use crate::protocol::redis::errors::taken_over;
+use crate::protocol::redis::eviction::{warn_if_unsafe, warn_of_hazard};
+use crate::protocol::redis::protocol::{PushMode, channel};
+use crate::protocol::redis::resp::Reply;
+use crate::protocol::redis::server_info::ServerInfo;
+
+/// The script that tests whether a message from a script reaches this client.
+const TEST_SCRIPT: &str = include_str!("../lua/hears.lua");
+
+/// The state of a server whose shared connection is being opened.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(super) struct Opening {
+    requests: u32,
+    /// The second connection, for messages, which RESP2 needs.
+    messages: Option<u32>,
+    resp2: bool,
+    deadline: Moment,
+    /// Whether the server was open before.
+    is_reconnect: bool,
+    /// Whether an earlier try of this reconnect has failed.
+    is_second_try: bool,
+    /// The number of outstanding replies.
+    left: usize,
+    /// Whether the subscription has a reply. Each channel gets one, and only the first counts.
+    is_subscribed: bool,
+    /// Whether messages arrive, according to the tests so far.
+    messages_arrive: bool,
+    /// The error with which the server refused the subscription or a test.
+    refused: Option<Error>,
+}
+
+impl Servers {
+    /// Opens a server, unless it is open or being opened. `Opened` or `Failed` follows.
+    pub(super) fn open(&mut self, server: u32, now: Moment) {
+        let Some(found) = self.all.get(&server) else { return };
+        if found.link.is_some() || found.opening.is_some() {
+            return;
+        }
+        // Close what remains of the last link first, with the error that ended that link.
+        let why = found.why_unlinked.clone().unwrap_or_else(|| broken("it was closed"));
+        let own = self.connections.iter().filter(|(_, connection)| connection.server == server);
+        for number in own.map(|(&number, _)| number).collect::<Vec<_>>() {
+            if self.connections.get(&number).is_some_and(|connection| connection.replicates) {
+                continue;
+            }
+            if !self.keep_for_once_only(number, &why) {
+                self.close_connection(number, why.clone(), now);
+            }
+        }
+        let retry = self.all.get_mut(&server).and_then(|found| found.retry.take());
+        let retry = retry.filter(|&(deadline, _)| now < deadline);
+        let (deadline, is_second_try) = retry.unwrap_or((now + self.config.connect_timeout, false));
+        self.begin(server, deadline, is_second_try, now);
+    }
+
+    fn begin(&mut self, server: u32, deadline: Moment, is_second_try: bool, now: Moment) {
+        let requests = self.connect(server, deadline, now);
+        let Some(server) = self.all.get_mut(&server) else { return };
+        server.opening = Some(Opening {
+            requests,
+            messages: None,
+            resp2: server.resp2,
+            deadline,
+            is_reconnect: server.was_open,
+            is_second_try,
+            left: 0,
+            is_subscribed: false,
+            messages_arrive: true,
+            refused: None,
+        });
+    }
+
+    /// Continues with a connection whose login was accepted.
+    pub(super) fn handle_login(&mut self, number: u32, now: Moment) {
+        if self.probe(number, now) {
+            return;
+        }
+        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let (server_id, deadline) = (connection.server, connection.deadline);
+        if connection.replicates {
+            return self.handle_replication_login(number, now);
+        }
+        let times = Times { sent: now, deadline };
+        let (Some(state), Some(server)) = (&mut connection.state, self.all.get_mut(&server_id))
+        else {
+            return;
+        };
+        (server.is_known, server.is_standalone) = (true, state.is_standalone());
+        let Some(opening) = &mut server.opening else { return };
+        if server.commands.mode == PushMode::None {
+            return self.opened(server_id, PushMode::None, now);
+        }
+        let channels = server.commands.subscriptions(0);
+        opening.left += 1;
+        if opening.messages == Some(number) {
+            state.subscribe_only(&channels, times);
+        } else if opening.resp2 {
+            let messages = self.connect(server_id, deadline, now);
+            if let Some(opening) = self.opening(server_id) {
+                opening.left -= 1;
+                opening.messages = Some(messages);
+            }
+        } else {
+            state.subscribe(&channels, times);
+            self.test_messages(server_id, now);
+        }
+    }
+
+    fn opening(&mut self, server: u32) -> Option<&mut Opening> {
+        self.all.get_mut(&server)?.opening.as_mut()
+    }
+
+    /// Tests whether messages arrive, which they don't behind some proxies. A user who may not
+    /// publish or count subscribers gets an error here, which the scripts would ignore.
+    fn test_messages(&mut self, server: u32, now: Moment) {
+        let found = self.all.get_mut(&server);
+        let Some(Server { commands, test_tags, opening: Some(opening), .. }) = found else {
+            return;
+        };
+        let Some(connection) = self.connections.get_mut(&opening.requests) else { return };
+        let Some(state) = &mut connection.state else { return };
+        let times = Times { sent: now, deadline: opening.deadline };
+        let (channel, messages) = (channel(&commands.client), commands.pub_sub_commands());
+        let mut publish = Command::new(messages.publish);
+        state.command(publish.arg(&channel).arg("T"), times, Sent::Publish);
+        let mut listeners = Command::new("PUBSUB");
+        state.command(listeners.arg(messages.count).arg(&channel), times, Sent::Count);
+        opening.left += 2 + test_tags.len();
+        for tag in test_tags {
+            let mut script = Command::new("EVAL");
+            script.arg(TEST_SCRIPT).arg("1").arg(format!("{}fl:c:{{{tag}}}", commands.prefix));
+            script.arg(messages.count).arg(messages.publish).arg(&channel);
+            state.command(&script, times, Sent::ByScript);
+        }
+    }
+
+    /// Handles the reply to a subscription.
+    pub(super) fn handle_subscription(&mut self, number: u32, result: Result<()>, now: Moment) {
+        let Some(server) = self.connections.get(&number).map(|connection| connection.server) else {
+            return;
+        };
+        let Some(opening) = self.opening(server) else { return };
+        if std::mem::replace(&mut opening.is_subscribed, true) {
+            return;
+        }
+        opening.note(result.map(|()| true));
+        if opening.messages == Some(number) {
+            self.test_messages(server, now);
+        }
+        self.finish_opening_if_ready(server, now);
+    }
+
+    /// Handles the reply to a command that tests or examines the server.
+    pub(super) fn handle_check_reply(
+        &mut self,
+        number: u32,
+        sent: Sent,
+        result: Result<Reply>,
+        now: Moment,
+    ) {
+        let Some(server) = self.connections.get(&number).map(|connection| connection.server) else {
+            return;
+        };
+        match sent {
+            // The PING may be refused, but only by a server that has accepted the login.
+            Sent::Login => return self.handle_login(number, now),
+            // If the user may not run INFO, no warning is logged.
+            Sent::Memory => {
+                let info = result.ok();
+                let info = info.as_ref().and_then(Reply::text);
+                if info.is_some_and(|info| warn_if_unsafe(&self.config.url, info)) {
+                    self.send_info(number, Some("crdt"), Sent::Regions, now);
+                }
+                return;
+            }
+            Sent::Regions => {
+                let info = result.ok();
+                warn_of_hazard(
+                    &self.config.url,
+                    info.as_ref().and_then(Reply::text).unwrap_or_default(),
+                );
+                return;
+            }
+            // The server survived HELLO, so the next connection logs in as usual.
+            Sent::Probe => {
+                if let Some(server) = self.all.get_mut(&server) {
+                    (server.hello_hang_up, server.should_retry_opening) = (HelloHangUp::None, true);
+                }
+                return self.close_connection(number, broken("it was only a probe"), now);
+            }
+            Sent::Role => {
+                if result.is_ok_and(|reply| ServerInfo::read(&reply).role == Some("replica")) {
+                    self.distrust(server, LaneEnd { why: taken_over(), how: Closing::Finish }, now);
+                    self.events.push_back(ServerEvent::Reopen { server });
+                }
+                return;
+            }
+            _ => {}
+        }
+        let Some(opening) = self.opening(server) else { return };
+        opening.note(match sent {
+            Sent::Publish => result.map(|count| matches!(count, Reply::Int(1..))),
+            // An error of this test script does not mean that the other scripts fail.
+            Sent::ByScript => Ok(!matches!(result, Ok(Reply::Int(0)))),
+            _ => result.map(|_| true),
+        });
+        self.finish_opening_if_ready(server, now);
+    }
+
+    fn finish_opening_if_ready(&mut self, server_id: u32, now: Moment) {
+        let Some(server) = self.all.get(&server_id) else { return };
+        let Some(opening) = server.opening.as_ref().filter(|opening| opening.left == 0) else {
+            return;
+        };
+        let url = &self.config.url;
+        let mode = match &opening.refused {
+            // On a reconnect, a missing permission for messages must not cost the leases.
+            Some(error) if opening.is_reconnect && error.kind() == ErrorKind::Denied => {
+                log!(warn, "no messages come from {url}, so waiters poll: {error}");
+                PushMode::None
+            }
+            Some(error) => {
+                let (number, error) = (opening.requests, error.clone());
+                return self.close_connection(number, error, now);
+            }
+            None if opening.messages_arrive => server.commands.mode,
+            None => {
+                log!(
+                    warn,
+                    "{url} does not deliver messages, so the first waiter of each queue polls"
+                );
+                PushMode::None
+            }
+        };
+        self.opened(server_id, mode, now);
+    }
+
+    fn opened(&mut self, server_id: u32, mode: PushMode, now: Moment) {
+        let Some(server) = self.all.get_mut(&server_id) else { return };
+        let Some(Opening { requests, messages, is_reconnect, .. }) = server.opening.take() else {
+            return;
+        };
+        server.link = Some(Link { requests, messages, mode });
+        (server.was_open, server.idle_checks) = (true, 0);
+        let has_new_mode = std::mem::replace(&mut server.mode, mode) != mode;
+        let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
+        if has_new_mode {
+            let why = broken("grants are reported in another way now");
+            self.end_lanes(server_id, &LaneEnd { why, how: Closing::Finish });
+        }
+        if server_id != 0 {
+            self.watch_idleness(now);
+        }
+        self.close_retired_of(server_id);
+        self.events.push_back(ServerEvent::Opened { server: server_id, is_reconnect });
+        if !is_eviction_known {
+            self.send_info(requests, None, Sent::Memory, now);
+        }
+    }
+
+    fn send_info(&mut self, number: u32, section: Option<&str>, sent: Sent, now: Moment) {
+        let times = Times { sent: now, deadline: now + self.config.connect_timeout };
+        let mut info = Command::new("INFO");
+        if let Some(section) = section {
+            info.arg(section);
+        }
+        if let Some(Connection { state: Some(state), .. }) = self.connections.get_mut(&number) {
+            state.command(&info, times, sent);
+        }
+    }
+
+    /// Handles the end of a connection that was being opened: retries, or reports `Failed`.
+    pub(super) fn handle_opening_break(
+        &mut self,
+        server_id: u32,
+        number: u32,
+        why: &Error,
+        now: Moment,
+    ) {
+        let Some(server) = self.all.get_mut(&server_id) else { return };
+        let uses =
+            |opening: &Opening| opening.requests == number || opening.messages == Some(number);
+        let Some(opening) = server.opening.take_if(|opening| uses(opening)) else { return };
+        let should_retry_opening =
+            std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
+        if server.hello_hang_up == HelloHangUp::Probing {
+            server.hello_hang_up = HelloHangUp::Unknown;
+        }
+        for other in [Some(opening.requests), opening.messages].into_iter().flatten() {
+            if other != number {
+                self.close_connection(other, why.clone(), now);
+            }
+        }
+        // A reconnect gets a second try, as what broke the old connection may have broken this one.
+        let is_worth_retrying =
+            why.is_retryable() && opening.is_reconnect && !opening.is_second_try;
+        if now < opening.deadline && (should_retry_opening || is_worth_retrying) {
+            let retry = Some((opening.deadline, opening.is_second_try || !should_retry_opening));
+            if let Some(server) = self.all.get_mut(&server_id) {
+                server.retry = retry;
+            }
+            return self.events.push_back(ServerEvent::Reopen { server: server_id });
+        }
+        self.events
+            .push_back(ServerEvent::Failed { server: server_id, error: why.clone().not_done() });
+    }
+}
+
+impl Opening {
+    /// Records the result of one test of whether messages arrive.
+    fn note(&mut self, arrive: Result<bool>) {
+        self.left = self.left.saturating_sub(1);
+        match arrive {
+            Ok(arrive) => self.messages_arrive &= arrive,
+            // The server, or a proxy before it, does not know the command.
+            Err(error) if error.kind() == ErrorKind::Backend => self.messages_arrive = false,
+            Err(error) => {
+                self.refused.get_or_insert(error);
+            }
+        }
+    }
+}

@@ -1,0 +1,724 @@
+//! The shared connections to the servers: connects, logs in, dispatches replies, and detects dead
+//! connections. The driver has the sockets.
+
+mod disconnect;
+mod idle;
+mod lanes;
+mod proxy;
+mod retiring;
+mod slot_watch;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+pub(super) use self::proxy::HelloHangUp;
+use self::retiring::Retired;
+use super::config::Config;
+use super::opening::Opening;
+use super::replicating::{Replicating, Step};
+use super::slot_map::Tags;
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::base::numbered::Numbered;
+use crate::base::planted_bug::{self, PlantedBug};
+use crate::base::url::Host;
+use crate::protocol::lane::{Connected, LaneEnd, LaneGroup};
+use crate::protocol::redis::command::Command;
+use crate::protocol::redis::connection::{
+    ConnectionState, Event, RequestId, Times, Undo, UnusableReason, broken, timed_out,
+    unexpected_reply,
+};
+use crate::protocol::redis::protocol::{Call, CommandBuilder, PushMode};
+use crate::protocol::redis::resp::Reply;
+use crate::protocol::redis::slots::slot_channel;
+use crate::protocol::{Address, Dial, Failure, Replicated};
+
+/// An event about a server, or about a request to it.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) enum ServerEvent {
+    /// Open a connection.
+    Connect(u32, Dial),
+    Close(u32),
+    EndLanes(LaneGroup, LaneEnd),
+    /// The server is ready for requests. `is_reconnect` is true after a reconnect: the server may
+    /// have lost its data, or been replaced.
+    Opened {
+        server: u32,
+        is_reconnect: bool,
+    },
+    /// Open the server again, after looking up its address.
+    Reopen {
+        server: u32,
+    },
+    /// The server could not be opened.
+    Failed {
+        server: u32,
+        error: Error,
+    },
+    /// The shared connection was lost. If it has ended, its requests have failed before this event.
+    Lost {
+        server: u32,
+    },
+    /// The reply to a request.
+    Reply {
+        request: u64,
+        connection: u32,
+        reply: Result<Reply>,
+    },
+    /// The result of waiting for replicas, for each lease.
+    Replicated {
+        request: u64,
+        each: Result<Vec<Result<Replicated>>>,
+    },
+    /// One of the server's slots has moved to another node.
+    SlotMoved {
+        server: u32,
+    },
+    /// A message has arrived on a subscribed channel.
+    Message {
+        server: u32,
+        payload: Vec<u8>,
+    },
+}
+
+/// Two hash tags whose slots are so far apart that no even split puts both on one server.
+const TEST_TAGS: [&str; 2] = ["2", "0"];
+const ANNOUNCED_ADVICE: &str = "check that the server runs; if its announced address can't be reached \
+    from here (containers, NAT), or has no TLS, map it: ?announced=10.0.0.5:6379=localhost:7001";
+
+/// The receiver of a command's reply on a shared connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Sent {
+    /// A `PING` that marks the end of the login.
+    Login,
+    /// Tests whether a published message reaches a subscriber.
+    Publish,
+    /// Tests whether the user may count subscribers.
+    Count,
+    /// Tests whether a message from a script reaches this client.
+    ByScript,
+    /// Checks whether the server may evict locks. `Regions` checks for an Active-Active database.
+    Memory,
+    Regions,
+    /// Tests whether the server hangs up at `HELLO`.
+    Probe,
+    /// Checks whether the server is still a primary.
+    Role,
+    /// The operation with this number.
+    Request(u64),
+    /// A step of the replication job with this number.
+    Replicating(u64, Step),
+}
+
+/// One Redis, as this client sees it.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(super) struct Server {
+    pub(super) address: Address,
+    /// The server's name in errors.
+    pub(super) name: String,
+    pub(super) commands: CommandBuilder,
+    /// How grants were reported on the last link.
+    pub(super) mode: PushMode,
+    /// The lanes that callers may use.
+    pub(super) lanes: Option<LaneGroup>,
+    /// The group before them, whose lanes may still wait for responses.
+    last_lanes: Option<LaneGroup>,
+    /// How many checks for idle servers have passed since its last use.
+    pub(super) idle_checks: u8,
+    pub(super) link: Option<Link>,
+    pub(super) opening: Option<Opening>,
+    pub(super) was_open: bool,
+    /// Whether to use RESP2, because the URL says so or the server refuses RESP3.
+    pub(super) resp2: bool,
+    /// Whether a login has confirmed the server's kind, so that later ones skip that check.
+    pub(super) is_known: bool,
+    /// Whether the server has reported that it belongs to no cluster.
+    pub(super) is_standalone: bool,
+    /// Hash tags for the message tests. Behind a proxy, their keys may be on other servers than the
+    /// client's channel.
+    pub(super) test_tags: Vec<String>,
+    pub(super) hello_hang_up: HelloHangUp,
+    /// Whether the opening that has just failed has shown how the next one may succeed.
+    pub(super) should_retry_opening: bool,
+    /// Whether the server has reported that it is a Sentinel.
+    is_sentinel: bool,
+    /// Whether the server's eviction policy was checked.
+    pub(super) is_eviction_known: bool,
+    /// The time of the server's last fail-over; [`Moment::PAST`] if there was none.
+    pub(super) failed_over_at: Moment,
+    /// Set while a failed opening is retried: its deadline, and whether this is the second try.
+    pub(super) retry: Option<(Moment, bool)>,
+    /// The channels that are subscribed to notice slot moves, oldest first.
+    watched: VecDeque<String>,
+    pub(super) scripts: KnownScripts,
+    /// The error that ended the last link.
+    pub(super) why_unlinked: Option<Error>,
+}
+
+/// The open shared connections to one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Link {
+    pub(super) requests: u32,
+    /// The separate connection for messages, which RESP2 needs.
+    pub(super) messages: Option<u32>,
+    /// How the client is notified of grants.
+    pub(super) mode: PushMode,
+}
+
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) struct Connection {
+    pub(super) server: u32,
+    /// `None` until the socket is connected.
+    pub(super) state: Option<ConnectionState<Sent>>,
+    /// Whether the connection is dedicated to waiting for replicas.
+    pub(super) replicates: bool,
+    dialed_at: Moment,
+    /// The deadline for connecting and logging in.
+    pub(super) deadline: Moment,
+    /// The earliest time at which a request on this connection may time out.
+    pub(super) next_timeout: Moment,
+}
+
+/// The servers of one client, and its connections to them.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub(super) struct Servers {
+    pub(super) config: Arc<Config>,
+    pub(super) all: Numbered<u32, Server>,
+    pub(super) connections: Numbered<u32, Connection>,
+    retired: Vec<Retired>,
+    /// The last connection id. These ids are even, and `Discovery` uses the odd ones.
+    last: u32,
+    last_group: LaneGroup,
+    /// When to look for idle servers of a cluster next.
+    idle_check_at: Moment,
+    pub(super) replicating: Replicating,
+    /// Whether server 0 is a primary that Sentinels name.
+    pub(super) has_sentinels: bool,
+    pub(super) events: VecDeque<ServerEvent>,
+}
+
+impl Server {
+    fn new(address: Address, name: String, commands: CommandBuilder, config: &Config) -> Self {
+        Self {
+            address,
+            name,
+            mode: commands.mode,
+            lanes: None,
+            last_lanes: None,
+            idle_checks: 0,
+            commands,
+            link: None,
+            opening: None,
+            was_open: false,
+            resp2: config.url.resp2,
+            is_known: false,
+            is_standalone: false,
+            test_tags: TEST_TAGS.map(str::to_owned).to_vec(),
+            hello_hang_up: HelloHangUp::Unknown,
+            should_retry_opening: false,
+            is_sentinel: false,
+            is_eviction_known: false,
+            failed_over_at: Moment::PAST,
+            retry: None,
+            watched: VecDeque::new(),
+            scripts: KnownScripts::default(),
+            why_unlinked: None,
+        }
+    }
+}
+
+impl Servers {
+    pub(super) fn new(config: Arc<Config>) -> Self {
+        let commands = CommandBuilder::new(config.client.clone(), config.prefix.clone());
+        let named = Server::new(config.first_address(), config.url.to_string(), commands, &config);
+        let mut all = Numbered::default();
+        all.insert(0, named);
+        Self {
+            config,
+            all,
+            connections: Numbered::default(),
+            retired: Vec::new(),
+            last: 0,
+            last_group: 0,
+            idle_check_at: Moment::NEVER,
+            replicating: Replicating::default(),
+            has_sentinels: false,
+            events: VecDeque::new(),
+        }
+    }
+
+    /// Adds a node of a cluster, without connecting.
+    pub(super) fn add(&mut self, number: u32, host: Host, tags: Tags) {
+        let (client, mode) = match tags.channel {
+            Some(tag) => (format!("{}{{{tag}}}", self.config.client), PushMode::ShardChannel),
+            None => (self.config.client.clone(), PushMode::None),
+        };
+        let commands =
+            CommandBuilder { mode, ..CommandBuilder::new(client, self.config.prefix.clone()) };
+        let name = format!("{}:{}", host.0, host.1);
+        let server = Server::new(Address::Host(host), name, commands, &self.config);
+        let test_tags = tags.far.into_iter().collect();
+        self.all.insert(number, Server { test_tags, ..server });
+    }
+
+    pub(super) fn remove(&mut self, number: u32) {
+        self.all.remove(&number);
+    }
+
+    /// Sets the address of the primary, as Sentinels have named it.
+    pub(super) fn set_address(&mut self, number: u32, address: Address, name: Option<String>) {
+        if let Some(server) = self.all.get_mut(&number) {
+            server.address = address;
+            server.name = name.unwrap_or_default();
+        }
+    }
+
+    pub(super) fn is_sentinel(&self, number: u32) -> bool {
+        self.all.get(&number).is_some_and(|server| server.is_sentinel)
+    }
+
+    /// Records that the server has just failed over.
+    pub(super) fn note_take_over(&mut self, number: u32, now: Moment) {
+        if let Some(server) = self.all.get_mut(&number) {
+            server.failed_over_at = now;
+        }
+    }
+
+    /// Whether the server's shared connection is open.
+    pub(super) fn is_open(&self, server: u32) -> bool {
+        self.all.get(&server).is_some_and(|server| server.link.is_some())
+    }
+
+    /// Returns the server's command builder, and how the client is notified of grants there.
+    pub(super) fn commands(&self, server: u32) -> Option<(&CommandBuilder, PushMode)> {
+        let server = self.all.get(&server)?;
+        Some((&server.commands, server.mode))
+    }
+
+    /// Sends a request on the open connection; `None` if there is none.
+    pub(super) fn call(
+        &mut self,
+        server: u32,
+        request: u64,
+        call: Call,
+        times: Times,
+    ) -> Option<(u32, RequestId)> {
+        let server = self.all.get_mut(&server)?;
+        let number = server.link?.requests;
+        server.idle_checks = 0;
+        let connection = self.connections.get_mut(&number)?;
+        let state = connection.state.as_mut()?;
+        let id = state.call(server.scripts.with_source_once(call), times, Sent::Request(request));
+        connection.next_timeout =
+            connection.next_timeout.min(times.deadline).min(state.silence_limit());
+        Some((number, id))
+    }
+
+    /// Sends a plain command on the open connection; `None` if there is none.
+    pub(super) fn command(
+        &mut self,
+        server: u32,
+        command: &Command,
+        times: Times,
+        sent: Sent,
+    ) -> Option<(u32, RequestId)> {
+        let number = self.all.get(&server)?.link?.requests;
+        let connection = self.connections.get_mut(&number)?;
+        let state = connection.state.as_mut()?;
+        state.command(command, times, sent);
+        connection.next_timeout = connection.next_timeout.min(times.deadline);
+        Some((number, state.last_request()))
+    }
+
+    /// Abandons an attempt, and sends its withdrawal behind it. Returns false if the attempt is no
+    /// longer outstanding.
+    pub(super) fn withdraw_attempt(
+        &mut self,
+        (number, id): (u32, RequestId),
+        undone: u64,
+        call: Call,
+        times: Times,
+    ) -> bool {
+        let Some(connection) = self.connections.get_mut(&number) else { return false };
+        let Some(state) = &mut connection.state else { return false };
+        let Some(server) = self.all.get_mut(&connection.server) else { return false };
+        let mut call = Some(call);
+        let found = state.abandon(Some(id), times.sent, |_| {
+            // Callers with short timeouts cancel often, so don't send the 9 KB source each time.
+            let call = server.scripts.with_source_once(call.take()?);
+            Some(Undo { call, deadline: times.deadline, reply_receiver: Sent::Request(undone) })
+        });
+        connection.next_timeout = connection.next_timeout.min(times.deadline);
+        found
+    }
+
+    /// Returns an id that no connection has had.
+    pub(super) fn next_connection(&mut self) -> u32 {
+        self.last = self.last.wrapping_add(2);
+        self.last
+    }
+
+    /// Starts to connect to a server, and returns the connection's id.
+    pub(super) fn connect(&mut self, server: u32, deadline: Moment, now: Moment) -> u32 {
+        let number = self.next_connection();
+        let connection = Connection {
+            server,
+            state: None,
+            replicates: false,
+            dialed_at: now,
+            deadline,
+            next_timeout: deadline,
+        };
+        self.connections.insert(number, connection);
+        self.events
+            .extend(self.dial(server, deadline).map(|dial| ServerEvent::Connect(number, dial)));
+        number
+    }
+
+    pub(super) fn dial(&self, server: u32, deadline: Moment) -> Option<Dial> {
+        let Server { address, name, .. } = self.all.get(&server)?;
+        Some(Dial { to: address.clone(), name: name.clone(), tls: self.config.has_tls(), deadline })
+    }
+
+    /// Logs in on a connection that the driver has opened.
+    pub(super) fn connected(&mut self, number: u32, local: Option<SocketAddr>, now: Moment) {
+        let Some(connection) = self.connections.get(&number) else { return };
+        let socket = Connected { round_trip: now.since(connection.dialed_at), local };
+        let times = Times { sent: now, deadline: connection.deadline };
+        let state = match self.log_in(connection.server, socket, times, Sent::Login) {
+            Ok(state) => state,
+            Err(error) => return self.close_connection(number, error, now),
+        };
+        let is_logged_in = !state.is_busy();
+        if let Some(connection) = self.connections.get_mut(&number) {
+            connection.state = Some(state);
+        }
+        if is_logged_in {
+            self.handle_login(number, now);
+        }
+    }
+
+    /// Returns the state of a new connection, with its login commands queued. If it is busy then,
+    /// `logged_in` gets a reply when the login has finished.
+    pub(super) fn log_in<T>(
+        &self,
+        server: u32,
+        socket: Connected,
+        times: Times,
+        logged_in: T,
+    ) -> Result<ConnectionState<T>> {
+        let mut state = ConnectionState::new(&self.login(server)?, socket.round_trip, times);
+        if self.config.url.login.may_change() {
+            state.expect_new_password();
+        }
+        if server != 0 {
+            state.expect_shard();
+        } else if self.has_sentinels {
+            state.expect_primary();
+        } else if self.all.get(&server).is_some_and(|of| of.is_known && of.is_standalone) {
+            state.expect_standalone();
+        }
+        if state.is_busy()
+            || self.all.get(&server).is_some_and(|of| of.hello_hang_up == HelloHangUp::Suspected)
+        {
+            // Requests wait for this reply. After a failed login, they would run as another user or
+            // in another database.
+            state.command(&Command::new("PING"), times, logged_in);
+        }
+        // No bundles in a cluster, where a call must stay within one slot. None with RESP2 either:
+        // such a proxy may close the connection at a command that it does not know.
+        if let (0, Some(local)) = (server, socket.local)
+            && self.all.get(&server).is_some_and(|server| !server.resp2)
+        {
+            state.begin_bundling(local);
+        }
+        Ok(state)
+    }
+
+    /// Returns the login commands: AUTH, then HELLO or INFO if the server's kind is unknown, then
+    /// SELECT.
+    fn login(&self, number: u32) -> Result<Vec<Command>> {
+        let server = self.all.get(&number);
+        // With Sentinels, always send HELLO: its reply shows whether the server is a replica.
+        let has_sentinels = number == 0 && self.has_sentinels;
+        let queries_kind = has_sentinels
+            || server.is_none_or(|of| !of.is_known && of.hello_hang_up.allows_hello());
+        let by_hello = has_sentinels || !server.is_some_and(|server| server.resp2);
+        Ok(self.config.url.login_commands(self.config.login()?, queries_kind, by_hello))
+    }
+
+    /// Handles bytes that a connection has received.
+    pub(super) fn received(&mut self, number: u32, mut bytes: &[u8], now: Moment) {
+        while !bytes.is_empty() {
+            let Some(connection) = self.connections.get_mut(&number) else { return };
+            let Some(state) = &mut connection.state else { return };
+            if state.receive(&mut bytes).is_err() {
+                return;
+            }
+            self.dispatch_events(number, now);
+        }
+    }
+
+    /// Handles a connection that broke, or could not be opened.
+    pub(super) fn broken(&mut self, number: u32, failure: Failure, now: Moment) {
+        self.retired.retain(|retired| retired.connection != number);
+        if matches!(failure, Failure::Broken(_)) && self.note_hang_up(number) {
+            self.all.get_mut(&0).into_iter().for_each(|server| server.should_retry_opening = true);
+        }
+        let Some(connection) = self.connections.get(&number) else { return };
+        let server = self.all.get(&connection.server);
+        let name = server.map_or("the server", |server| &server.name);
+        let error = if let Some(state) = &connection.state {
+            let may_refuse_login = matches!(failure, Failure::Broken(_))
+                && state.is_logging_in()
+                && state.refusal().is_none()
+                && server.is_some_and(|server| !server.was_open);
+            let error = why_broken(state, failure, (!self.config.has_tls()).then_some(name));
+            match proxy::login_advice(&self.config.url).filter(|_| may_refuse_login) {
+                Some(advice) => error.advise(advice),
+                None => error,
+            }
+        } else {
+            let is_announced = self.has_sentinels || connection.server != 0;
+            let is_new = is_announced && server.is_some_and(|server| !server.was_open);
+            let error = failure.into_error(name);
+            if is_new { error.advise(ANNOUNCED_ADVICE) } else { error }
+        };
+        self.close_connection(number, error, now);
+        // The driver has already closed the socket.
+        self.events
+            .retain(|event| !matches!(event, ServerEvent::Close(closed) if *closed == number));
+    }
+
+    /// Closes a connection, and fails its outstanding requests with `why`.
+    pub(super) fn close_connection(&mut self, number: u32, why: Error, now: Moment) {
+        let Some(connection) = self.connections.get_mut(&number) else { return };
+        if let Some(state) = &mut connection.state {
+            state.end(why);
+            return self.dispatch_events(number, now);
+        }
+        let server = connection.server;
+        self.connections.remove(&number);
+        self.events.push_back(ServerEvent::Close(number));
+        self.handle_replication_break(number, &why, now);
+        self.handle_opening_break(server, number, &why, now);
+    }
+
+    /// Dispatches a connection's events, and removes the connection if it has become unusable.
+    pub(super) fn dispatch_events(&mut self, number: u32, now: Moment) {
+        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let (server, Some(state)) = (connection.server, &mut connection.state) else { return };
+        let events: Vec<_> = std::iter::from_fn(|| state.next_event()).collect();
+        if state.needs_round_trip() {
+            state.measure_round_trip(now);
+        }
+        let reason = state.unusable_reason();
+        let retires =
+            state.why_ended().is_none() && reason.is_some_and(UnusableReason::keeps_subscription);
+        let unusable =
+            (!state.is_usable()).then(|| state.why_unusable().unwrap_or_else(unexpected_reply));
+        // Unlink before any reply is delivered, so that retries use another connection.
+        let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
+        if let (Some(_), Some(reason), Some(why)) = (link, reason, &unusable) {
+            self.end_lanes(
+                server,
+                &LaneEnd { why: why.clone(), how: super::lane::closing_for(reason) },
+            );
+        }
+        if let Some(link) = link.filter(|_| retires) {
+            self.retire(server, link, now);
+        }
+        for event in events {
+            match event {
+                Event::Answer(Sent::Request(request), reply) => {
+                    self.events.push_back(ServerEvent::Reply {
+                        request,
+                        connection: number,
+                        reply,
+                    });
+                }
+                Event::Answer(Sent::Replicating(request, step), reply) => {
+                    self.handle_replication_reply(request, step, reply, now);
+                }
+                // These events would continue the opening on a connection that is about to be
+                // closed.
+                Event::Answer(..) | Event::Subscribed | Event::NotSubscribed(_)
+                    if unusable.is_some()
+                        && !planted_bug::is_active(PlantedBug::OpenedDespiteLoading) => {}
+                Event::Answer(sent, reply) => self.handle_check_reply(number, sent, reply, now),
+                // A retired connection is only read for replies. Its replacement gets the messages.
+                Event::Message(_) if retires && link.is_none() => {}
+                Event::Message(payload) => {
+                    self.events.push_back(ServerEvent::Message { server, payload });
+                }
+                Event::Subscribed => self.handle_subscription(number, Ok(()), now),
+                Event::NotSubscribed(error) => self.handle_subscription(number, Err(error), now),
+                Event::SlotMoved => self.note_moved_slot(server),
+            }
+        }
+        if link.is_some() {
+            self.events.push_back(ServerEvent::Lost { server });
+        }
+        let Some(why) = unusable else { return };
+        if let Some(server) = self.all.get_mut(&server) {
+            server.resp2 |= reason == Some(UnusableReason::NoResp3);
+            server.is_sentinel |= reason == Some(UnusableReason::Sentinel);
+            // The host name may resolve to another server by now, so check its kind again.
+            server.is_known &=
+                !matches!(reason, Some(UnusableReason::Silent | UnusableReason::WrongServer));
+        }
+        let is_over = |connection: &Connection| {
+            connection.state.as_ref().is_none_or(|state| !state.is_awaited())
+        };
+        if self.connections.get(&number).is_some_and(is_over) {
+            self.connections.remove(&number);
+            if !self.is_retired(number) {
+                self.events.push_back(ServerEvent::Close(number));
+            }
+        }
+        self.handle_replication_break(number, &why, now);
+        self.handle_opening_break(server, number, &why, now);
+    }
+
+    /// Keeps a retired connection for the replies to requests that must run only once, as the server
+    /// may just be stalled. Other requests fail with `why`. Returns whether the connection is kept.
+    pub(super) fn keep_for_once_only(&mut self, number: u32, why: &Error) -> bool {
+        let state = self.connections.get_mut(&number).and_then(|kept| kept.state.as_mut());
+        let state = state.filter(|state| {
+            state.why_ended().is_none()
+                && state.unusable_reason().is_some_and(UnusableReason::keeps_subscription)
+        });
+        let Some(others) = state.and_then(ConnectionState::abandon_all_but_once_only) else {
+            return false;
+        };
+        for sent in others {
+            if let Sent::Request(request) = sent {
+                let reply = Err(why.clone());
+                self.events.push_back(ServerEvent::Reply { request, connection: number, reply });
+            }
+        }
+        true
+    }
+
+    /// Notes that a slot of this server has gone to another one, and may come back.
+    pub(super) fn note_moved_slot(&mut self, server: u32) {
+        if let Some(server) = self.all.get_mut(&server) {
+            server.watched.clear();
+        }
+        self.events.push_back(ServerEvent::SlotMoved { server });
+    }
+
+    /// Stops sending new requests on this connection. Returns the link that it was a part of.
+    fn unlink(&mut self, server: u32, number: u32, why: &Error) -> Option<Link> {
+        let server = self.all.get_mut(&server)?;
+        let uses = |link: &Link| link.requests == number || link.messages == Some(number);
+        let link = server.link.take_if(|link| uses(link))?;
+        server.watched.clear();
+        server.why_unlinked = Some(why.clone());
+        Some(link)
+    }
+
+    /// Has the next call of each script carry its text, so that it needs no second round trip if
+    /// the server has forgotten the script.
+    pub(super) fn forget_scripts(&mut self) {
+        self.all.values_mut().for_each(|server| server.scripts = KnownScripts::default());
+    }
+
+    /// Runs the timers: fails overdue requests, and closes idle and retired connections.
+    pub(super) fn wake(&mut self, now: Moment) {
+        self.expire_waiting_jobs(now);
+        self.close_idle(now);
+        self.close_retired(|retired| retired.until <= now);
+        let due = self.connections.iter().filter(|(_, connection)| connection.next_timeout <= now);
+        let due: Vec<u32> = due.map(|(&number, _)| number).collect();
+        for number in due {
+            let Some(connection) = self.connections.get_mut(&number) else { continue };
+            let Some(state) = &mut connection.state else {
+                let name = self.all.get(&connection.server).map_or("", |server| &server.name);
+                self.close_connection(number, self.config.connect_timed_out(name), now);
+                continue;
+            };
+            let late = state.expire(now);
+            connection.next_timeout = state.next_deadline();
+            for sent in late {
+                if let Sent::Request(request) = sent {
+                    let reply = Err(timed_out());
+                    self.events.push_back(ServerEvent::Reply {
+                        request,
+                        connection: number,
+                        reply,
+                    });
+                } else if let Sent::Replicating(request, step) = sent {
+                    self.handle_replication_reply(request, step, Err(timed_out()), now);
+                } else if matches!(sent, Sent::Memory | Sent::Regions | Sent::Role) {
+                    // These checks are optional, so their timeout is ignored.
+                } else if let Some(connection) = self.connections.get_mut(&number)
+                    && let Some(state) = &mut connection.state
+                {
+                    state.end(timed_out());
+                }
+            }
+            self.dispatch_events(number, now);
+        }
+    }
+
+    /// When to call [`wake`](Self::wake).
+    pub(super) fn wake_at(&self) -> Moment {
+        let alarms = self.connections.values().map(|connection| connection.next_timeout);
+        let retired = self.retired.iter().map(|retired| retired.until);
+        alarms.chain(retired).fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
+    }
+
+    pub(super) fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<u32> {
+        self.connections.iter_mut().find_map(|(&number, connection)| {
+            let state = connection.state.as_mut().filter(|state| !state.to_write().is_empty())?;
+            state.bundle();
+            out.extend_from_slice(state.to_write());
+            state.written(state.to_write().len());
+            Some(number)
+        })
+    }
+}
+
+/// The error for the requests of a connection that broke. `plain_name` names a server without TLS.
+pub(super) fn why_broken<T>(
+    state: &ConnectionState<T>,
+    failure: Failure,
+    plain_name: Option<&str>,
+) -> Error {
+    match (state.refusal(), failure, plain_name) {
+        (Some(refusal), ..) => refusal.clone(),
+        (None, Failure::Unreachable(error) | Failure::Tls(error), _) => error,
+        (None, Failure::Broken(why), Some(name)) if !state.has_replied() => {
+            Error::unavailable(format!("{name} closed the connection before it answered: {why}"))
+                .advise(
+                    "check that the server runs, and that this is not its TLS port, which needs \
+                     rediss://",
+                )
+                .maybe_done()
+        }
+        (None, Failure::Broken(why), _) => broken(why),
+    }
+}
+
+/// The set of scripts whose source was sent to a server, with one bit for each.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct KnownScripts(u64);
+
+impl KnownScripts {
+    /// Switches the first call of each script to `EVAL` with the source. Trying the hash first
+    /// could cost a round trip.
+    pub(super) fn with_source_once(&mut self, mut call: Call) -> Call {
+        if self.0 & call.script_bit() == 0 {
+            self.0 |= call.script_bit();
+            call.command = call.with_source();
+        }
+        call
+    }
+}

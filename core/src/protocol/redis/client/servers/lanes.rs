@@ -1,0 +1,59 @@
+//! Tracks each server's group of lanes, and ends it when the server becomes suspect.
+
+use super::{Command, Connection, Moment, Sent, ServerEvent, Servers, Times, UnusableReason};
+use crate::base::log::log;
+use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
+
+impl Servers {
+    /// The group of a server's lanes. The first lane needs the shared connection to be open.
+    pub(crate) fn lane_group(&mut self, number: u32) -> Option<LaneGroup> {
+        let server = self.all.get_mut(&number)?;
+        server.idle_checks = 0;
+        if server.lanes.is_none() && server.link.is_some() {
+            self.last_group += 1;
+            server.lanes = Some(self.last_group);
+        }
+        server.lanes
+    }
+
+    /// Returns the server of a group; `None` if the group has ended.
+    pub(crate) fn server_of_group(&self, group: LaneGroup) -> Option<u32> {
+        self.all.iter().find(|(_, server)| server.lanes == Some(group)).map(|(&number, _)| number)
+    }
+
+    pub(crate) fn end_lanes(&mut self, number: u32, end: &LaneEnd) {
+        let Some(server) = self.all.get_mut(&number) else { return };
+        // A server often becomes suspect just before a fail-over, so abort its previous group too.
+        let earlier = server.last_lanes.take_if(|_| end.how == Closing::Abort);
+        let current = server.lanes.take();
+        server.last_lanes = current.filter(|_| end.how != Closing::Abort).or(server.last_lanes);
+        for group in earlier.into_iter().chain(current) {
+            self.events.push_back(ServerEvent::EndLanes(group, end.clone()));
+        }
+    }
+
+    /// Gives up all connections to a server, because one of them is unusable. Each of the others
+    /// would cost its caller a timeout, and the host name may resolve to another server by now.
+    pub(crate) fn distrust(&mut self, number: u32, end: LaneEnd, now: Moment) {
+        log!(debug, "connections to {} are opened again: {}", self.config.url, end.why);
+        let reason = if end.how == Closing::KeepSubscription {
+            UnusableReason::Silent
+        } else {
+            UnusableReason::WrongServer
+        };
+        self.end_lanes(number, &end);
+        let Some(link) = self.all.get(&number).and_then(|server| server.link) else { return };
+        if let Some(Connection { state: Some(state), .. }) =
+            self.connections.get_mut(&link.requests)
+        {
+            state.distrust(reason, end.why);
+            self.dispatch_events(link.requests, now);
+        }
+    }
+
+    /// Asks whether the shared connection still leads to a primary. A lane may have reached another
+    /// server by the same name, and nothing else would show it until the next request.
+    pub(crate) fn check_role(&mut self, number: u32, times: Times) {
+        self.command(number, &Command::new("HELLO"), times, Sent::Role);
+    }
+}

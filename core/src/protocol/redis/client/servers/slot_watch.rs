@@ -1,0 +1,31 @@
+//! Notices when the slot of a lock with waiters moves to another cluster node.
+
+use super::{PushMode, Servers, Times, slot_channel};
+
+/// How many slots are watched at most. Waiters in another slot notice at their next heartbeat.
+const MAX_WATCHED_SLOTS: usize = 100;
+
+impl Servers {
+    /// Subscribes to a channel in the lock's slot, so that the node reports when the slot moves.
+    /// After a move, waiters would get no more messages from this node.
+    pub(crate) fn watch_slot(&mut self, number: u32, lock: &str, times: Times) {
+        let Some(server) = self.all.get_mut(&number) else { return };
+        let Some(link) = server.link.filter(|link| link.mode == PushMode::ShardChannel) else {
+            return;
+        };
+        let channel = slot_channel(&[&*self.config.prefix, lock].concat());
+        if server.watched.contains(&channel) {
+            return;
+        }
+        let messages = link.messages.unwrap_or(link.requests);
+        let Some(connection) = self.connections.get_mut(&messages) else { return };
+        let Some(state) = &mut connection.state else { return };
+        if server.watched.len() >= MAX_WATCHED_SLOTS
+            && let Some(left) = server.watched.pop_front()
+        {
+            state.unwatch_slot(left, times);
+        }
+        state.watch_slot(&channel, times);
+        server.watched.push_back(channel);
+    }
+}

@@ -1,0 +1,157 @@
+//! Tests the client in simulated time, against a fake server.
+
+use super::*;
+use crate::base::options::ClientOptions;
+use crate::base::url::{self, Url};
+use crate::protocol::lane::{Closing, LaneEnd, LaneReport, LaneSource};
+use crate::protocol::redis::resp::{Received, decode};
+use crate::protocol::{Failure, Input, Protocol, Scope, Signal};
+
+/// A client with a fake driver and server, and the events that these did not consume.
+struct TestDriver {
+    client: RedisProtocol,
+    now: Moment,
+    events: Vec<Event>,
+    open: Vec<ConnectionId>,
+    /// How many more times the server hangs up at `HELLO`.
+    hang_ups: u32,
+    commands: Vec<String>,
+}
+
+impl TestDriver {
+    fn new(url: &str) -> Self {
+        let Ok(Url::Redis(parsed)) = url::parse(url) else { panic!("{url}") };
+        let config = Config::new(parsed, &ClientOptions::new(), "c".to_owned(), |_, _| Ok(vec![]));
+        let (client, now) = (RedisProtocol::new(config), Moment::from_nanos(1));
+        Self { client, now, events: vec![], open: vec![], hang_ups: 0, commands: vec![] }
+    }
+
+    fn connect(&mut self) {
+        let request = Request::Connect;
+        self.client.submit(
+            self.commands.len() as u64 + 1,
+            request,
+            self.now + Duration::from_secs(5),
+            self.now,
+        );
+        self.settle();
+    }
+
+    fn advance(&mut self, seconds: u64) {
+        let until = self.now + Duration::from_secs(seconds);
+        while self.client.poll_timeout() <= until {
+            self.now = self.now.max(self.client.poll_timeout());
+            self.client.handle(Input::Timeout, self.now);
+            self.settle();
+        }
+        self.now = until;
+    }
+
+    fn settle(&mut self) {
+        loop {
+            let mut bytes = Vec::new();
+            match self.client.poll_event(self.now) {
+                Some(Event::Connect(connection, _)) => {
+                    self.open.push(connection);
+                    self.client.handle(Input::Connected { connection, local: None }, self.now);
+                }
+                Some(Event::Close(connection)) => self.open.retain(|open| *open != connection),
+                Some(event) => self.events.push(event),
+                None => match self.client.poll_transmit(&mut bytes) {
+                    Some(connection) => self.serve(connection, &bytes),
+                    None => return,
+                },
+            }
+        }
+    }
+
+    fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        for received in decode(bytes, bytes.len()) {
+            let Ok(Received::Reply(command)) = received else { panic!("{received:?}") };
+            let name = command.list().unwrap()[0].text().unwrap();
+            self.commands.push(name.to_owned());
+            let reply = match name {
+                "HELLO" if self.hang_ups > 0 => {
+                    self.hang_ups -= 1;
+                    self.open.retain(|open| *open != connection);
+                    let failure = Failure::Broken("it hung up".to_owned());
+                    return self.client.handle(Input::Broken(connection, failure), self.now);
+                }
+                "SUBSCRIBE" | "SSUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
+                "CLUSTER" => "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$1\r\nh\r\n:1\r\n",
+                "EVAL" | "EVALSHA" => "-ERR the test runs no scripts\r\n",
+                _ => ":1\r\n",
+            };
+            self.client.handle(Input::Received(connection, reply.as_bytes()), self.now);
+        }
+    }
+
+    fn signals(&mut self) -> Vec<Signal> {
+        let signal = |event| if let Event::Signal(signal) = event { Some(signal) } else { None };
+        self.events.drain(..).filter_map(signal).collect()
+    }
+
+    fn has_sent(&self, command: &str) -> bool {
+        self.commands.iter().any(|sent| sent == command)
+    }
+}
+
+#[test]
+fn an_idle_node_is_disconnected() {
+    // The URL has a database, so that `Connect` connects to a node.
+    let mut driver = TestDriver::new("redis+cluster://h:1/1");
+    driver.connect();
+    let group = driver.client.group(Some("a")).unwrap();
+    for _ in 0..5 {
+        driver.advance(59);
+        assert_eq!((driver.client.group(Some("a")), driver.open.len()), (Some(group), 1));
+    }
+    driver.advance(90);
+    assert_eq!(driver.open, []);
+    assert!(
+        driver.events.iter().any(|event| matches!(event, Event::EndLanes(of, _) if *of == group))
+    );
+    assert_eq!(driver.client.poll_timeout(), Moment::NEVER);
+    driver.connect();
+    assert!(driver.client.status("a").is_listening);
+}
+
+#[test]
+fn a_silent_lane_has_the_shared_connection_replaced() {
+    let mut driver = TestDriver::new("redis://h:1");
+    assert_eq!(driver.client.group(None), None, "no lane comes before the shared connection");
+    driver.connect();
+    driver.connect();
+    assert_eq!(driver.signals(), [], "nothing was missed");
+    let (group, first) = (driver.client.group(None).unwrap(), driver.open.clone());
+    let end = LaneEnd { why: connection::timed_out(), how: Closing::KeepSubscription };
+    driver.client.report(group, LaneReport::Unusable(end), driver.now);
+    driver.settle();
+    let suspect = Signal::Suspect(Scope::Server(0));
+    assert_eq!(driver.signals(), [suspect.clone(), Signal::Reconnected, suspect]);
+    assert!(driver.open.len() == 1 && driver.open != first, "{:?}", driver.open);
+    assert!(driver.client.group(None).is_some_and(|new| new != group));
+}
+
+#[test]
+fn a_proxy_that_hangs_up_at_hello_gets_only_scripts() {
+    let mut driver = TestDriver { hang_ups: u32::MAX, ..TestDriver::new("redis://h:1") };
+    driver.connect();
+    assert!(
+        matches!(driver.events[..], [Event::Response { response: Ok(_), .. }]),
+        "{:?}",
+        driver.events
+    );
+    assert_eq!(driver.commands, ["HELLO", "PING", "HELLO"]);
+}
+
+#[test]
+fn a_server_that_hangs_up_once_is_not_taken_for_such_a_proxy() {
+    let mut driver = TestDriver { hang_ups: 1, ..TestDriver::new("redis://h:1") };
+    driver.connect();
+    assert!(
+        driver.client.status("a").is_listening && driver.has_sent("SUBSCRIBE"),
+        "{:?}",
+        driver.commands
+    );
+}

@@ -1,0 +1,142 @@
+//! Warns of servers that can't guarantee mutual exclusion: those that evict locks when their
+//! memory is full, those to which other regions write, and those whose scripts are not atomic.
+
+use crate::base::log::log;
+
+/// Whether a server evicts keys when its memory is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Eviction<'a> {
+    /// The server never evicts keys.
+    Never,
+    /// The server evicts keys, by this policy.
+    By(&'a str),
+    /// The server does not report its policy, like many hosted servers.
+    Untold,
+}
+
+/// Reads from a server's `INFO` whether it evicts keys. CONFIG would say so, too, but is
+/// forbidden in many places.
+pub fn eviction(info: &str) -> Eviction<'_> {
+    let value = |name: &str| {
+        let mut values = info.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        values.next().map(str::trim).filter(|value| !value.is_empty())
+    };
+    match (value("maxmemory"), value("maxmemory_policy")) {
+        (_, Some("noeviction")) | (Some("0"), Some(_)) => Eviction::Never,
+        (_, Some(policy)) => Eviction::By(policy),
+        // Kvrocks keeps its keys on disk.
+        (_, None) if value("kvrocks_version").is_some() => Eviction::Never,
+        (_, None) => Eviction::Untold,
+    }
+}
+
+/// A kind of server that can grant one lock to two clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hazard {
+    /// The start of the `INFO` line that identifies such a server.
+    sign: &'static str,
+    /// What the server is and why it can't exclude, to follow "the server is".
+    pub what: &'static str,
+    /// What the user can do about the hazard.
+    pub remedy: &'static str,
+}
+
+const HAZARDS: [Hazard; 3] = [
+    Hazard {
+        sign: "crdt_",
+        what: "an Active-Active database: each region grants the same lock, so two clients can \
+            hold it",
+        remedy: "use a database of one region for locks",
+    },
+    Hazard {
+        sign: "role:active-replica",
+        what: "an active replica of KeyDB: each replica grants the same lock, so two clients can \
+            hold it",
+        remedy: "use a server with active-replica no for locks",
+    },
+    Hazard {
+        sign: "garnet_version:",
+        what: "a Garnet, whose scripts are not atomic by default, so two clients can hold one lock",
+        remedy: "use a Redis or Valkey for locks",
+    },
+];
+
+/// Why a server can grant one lock to two clients, if its `INFO` shows a reason other than
+/// eviction.
+pub fn hazard(info: &str) -> Option<Hazard> {
+    HAZARDS.into_iter().find(|hazard| info.lines().any(|line| line.starts_with(hazard.sign)))
+}
+
+/// The policy by which a server evicts keys, if it says that it does.
+pub fn evicts(info: &str) -> Option<&str> {
+    match eviction(info) {
+        Eviction::By(policy) => Some(policy),
+        Eviction::Never | Eviction::Untold => None,
+    }
+}
+
+/// Warns if a server's `INFO` shows a [`Hazard`] or eviction. Returns true if it shows neither a
+/// hazard nor a policy: the server may be Active-Active then, which `INFO crdt` reveals.
+pub(crate) fn warn_if_unsafe(server: &dyn std::fmt::Display, info: &str) -> bool {
+    warn_of_hazard(server, info);
+    match eviction(info) {
+        Eviction::Never => {}
+        Eviction::By(policy) => log!(
+            warn,
+            "{server} evicts keys when its memory is full, also locks, so two clients can hold \
+             one lock; set maxmemory-policy to noeviction (now {policy})"
+        ),
+        Eviction::Untold => {
+            log!(
+                warn,
+                "{server} does not report whether it evicts keys when its memory is full, so two \
+                 clients could hold one lock; check that its eviction policy is noeviction"
+            );
+            return hazard(info).is_none();
+        }
+    }
+    false
+}
+
+/// Warns if a server has a [`Hazard`], by its `INFO` or a section of it.
+pub(crate) fn warn_of_hazard(server: &dyn std::fmt::Display, info: &str) {
+    if let Some(Hazard { what, remedy, .. }) = hazard(info) {
+        log!(warn, "{server} is {what}; {remedy}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_evicts_if_it_has_a_limit_and_a_policy() {
+        let info = |limit: u32, policy: &str| {
+            format!("# Memory\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n")
+        };
+        assert_eq!(eviction(&info(1, "volatile-lru")), Eviction::By("volatile-lru"));
+        assert_eq!(eviction(&info(0, "volatile-lru")), Eviction::Never);
+        assert_eq!(eviction(&info(1, "noeviction")), Eviction::Never);
+        assert_eq!(evicts(&info(1, "allkeys-lru")), Some("allkeys-lru"));
+    }
+
+    #[test]
+    fn an_unreported_policy_does_not_count_as_noeviction() {
+        for info in ["used_memory:1", "", "maxmemory:1\r\n", "maxmemory:0", "maxmemory_policy:\r\n"]
+        {
+            assert_eq!(eviction(info), Eviction::Untold, "{info:?}");
+        }
+        assert_eq!(eviction("maxmemory_policy:volatile-lru"), Eviction::By("volatile-lru"));
+    }
+
+    #[test]
+    fn an_active_active_database_is_a_hazard() {
+        assert!(hazard("# CRDT Context\r\ncrdt_config_version:1\r\n").is_some());
+        assert_eq!(hazard("redis_version:7.4.0\r\nrole:master\r\n"), None);
+    }
+
+    #[test]
+    fn kvrocks_has_no_policy_and_never_evicts() {
+        assert_eq!(eviction("kvrocks_version:2.14.0\r\nused_memory_rss:1\r\n"), Eviction::Never);
+    }
+}

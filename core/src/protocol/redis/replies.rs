@@ -1,0 +1,318 @@
+//! Parses the replies of the scripts (`docs/protocol.md`), and computes when a waiter polls next.
+
+use std::time::Duration;
+
+use super::errors;
+use super::protocol::PushMode;
+use super::resp::{Reply, ServerError};
+use crate::base::clock::{Moment, valid_until};
+use crate::base::error::Result;
+use crate::base::planted_bug::{self, PlantedBug};
+use crate::protocol::poll_times::{at_expiry, heartbeat};
+use crate::protocol::{
+    Answer, Claim, Granted, Mode, Obstacle, Released, mode_conflict, queue_full, unparsable_reply,
+};
+
+impl Reply {
+    /// The text, if the reply is one in UTF-8.
+    pub(crate) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Text(bytes) => std::str::from_utf8(bytes).ok(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn int(&self) -> Option<i64> {
+        match self {
+            Self::Int(number) => Some(*number),
+            other => other.text()?.parse().ok(),
+        }
+    }
+
+    pub(super) fn unsigned(&self) -> Option<u64> {
+        self.int().and_then(|number| u64::try_from(number).ok())
+    }
+
+    pub(super) fn list(&self) -> Option<&[Self]> {
+        match self {
+            Self::List(parts) => Some(parts),
+            _ => None,
+        }
+    }
+
+    /// The reply, unless it is an error.
+    pub(crate) fn into_result(self) -> Result<Self> {
+        match self {
+            Self::Error(error) => Err(errors::read(&error)),
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// The inputs that decide when a queued claim polls next (`docs/protocol.md`, "The client's part",
+/// 5).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PollTiming {
+    pub(super) rank: u64,
+    /// How long the holder's lease lasts, in ms; −1 without expiry, −2 if nobody holds the lock.
+    pub(super) remaining: i64,
+    pub(super) foreign: bool,
+    pub(super) mode: PushMode,
+    /// Between 0 and 1: shortens the heartbeat interval by up to 10 %.
+    pub(super) jitter: f64,
+}
+
+impl PollTiming {
+    pub(super) fn after(&self, ttl: Duration) -> Duration {
+        let mut after = heartbeat(ttl, self.jitter);
+        let step = Duration::from_millis(50);
+        let rank = u32::try_from(self.rank).unwrap_or(u32::MAX);
+        if self.remaining == -2 {
+            after = after.min(step.saturating_mul(rank.saturating_add(1)));
+        }
+        if let Ok(remaining) = u64::try_from(self.remaining)
+            && let Some(expiry) = at_expiry(Duration::from_millis(remaining), self.rank)
+        {
+            after = after.min(expiry);
+        }
+        let poll = Duration::from_millis(100);
+        if self.mode == PushMode::None {
+            // No message says that the waiter has come to the head.
+            after = after.min(poll.saturating_mul(rank.saturating_add(1)));
+        }
+        if rank == 0 && self.foreign {
+            after = after.min(poll);
+        }
+        after
+    }
+}
+
+/// The context in which a reply is parsed: its request's times, and the client's settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Exchange {
+    /// When the request was sent: the moment before it entered any queue of ours.
+    pub sent: Moment,
+    /// When the reply came.
+    pub now: Moment,
+    /// How this client is notified of grants.
+    pub mode: PushMode,
+    /// Between 0 and 1: shortens the heartbeat interval by up to 10 %.
+    pub jitter: f64,
+    /// The number of the engine's connection on which the reply came, from 1 on; 0 if that does
+    /// not matter.
+    pub connection: u64,
+}
+
+impl Exchange {
+    /// Derives the jitter from `step`, which differs for each exchange. Multiples of the golden
+    /// ratio are spread evenly, and need no random generator.
+    pub(crate) fn new(sent: Moment, now: Moment, mode: PushMode, step: u64) -> Self {
+        let jitter = (f64::from(u32::try_from(step & 0xFFFF).unwrap_or(0)) * 0.618_034).fract();
+        Self { sent, now, mode, jitter, connection: 0 }
+    }
+
+    /// Returns the end of a lease with this TTL that the reply grants.
+    fn valid_until(&self, ttl: Duration) -> Moment {
+        let counts_from = if planted_bug::is_active(PlantedBug::DeadlineFromReply) {
+            self.now
+        } else {
+            self.sent
+        };
+        valid_until(counts_from, ttl)
+    }
+
+    fn queued(&self, claim: &Claim, ticket: Option<u64>, timing: PollTiming) -> Answer {
+        Answer::Queued {
+            ticket,
+            poll_at: self.now + timing.after(claim.ttl()),
+            granted_until: self.valid_until(claim.ttl()),
+            // Only a foreign holder can lack an expiry: cap_and_read_ttl() in common.lua has just
+            // given one to any lease.
+            obstacle: if timing.foreign && timing.remaining == -1 {
+                Obstacle::Endless
+            } else {
+                Obstacle::Lease
+            },
+        }
+    }
+
+    /// Until when a lock is held that the server keeps for `remaining` ms: −1 without an expiry,
+    /// and −2 if the lock is not held.
+    fn held_until(&self, remaining: i64) -> Option<Moment> {
+        match u64::try_from(remaining) {
+            Ok(0) => Some(Moment::PAST),
+            Ok(ms) => Some(self.valid_until(Duration::from_millis(ms))),
+            Err(_) => (remaining == -1).then_some(Moment::NEVER),
+        }
+    }
+
+    fn granted(&self, claim: &Claim, grant: Granted) -> Answer {
+        Answer::Granted { grant, valid_until: self.valid_until(claim.ttl()) }
+    }
+
+    fn poll_timing(&self, rank: u64, remaining: i64, foreign: bool) -> PollTiming {
+        PollTiming { rank, remaining, foreign, mode: self.mode, jitter: self.jitter }
+    }
+}
+
+/// Reads the reply to an acquire.
+///
+/// # Errors
+///
+/// `Backend` for a full queue, or a reply that can't be parsed.
+pub fn read_acquire(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<Answer> {
+    let read = || {
+        // If an exclusive lock is held, the reply is the fence alone.
+        if let Some(fence) = reply.text() {
+            return Some(exchange.granted(claim, Granted::alone(fence.parse().ok()?)));
+        }
+        let parts = reply.list()?;
+        Some(match parts.first()?.text()? {
+            "held" => exchange.granted(claim, read_grant(parts)?),
+            "fixed" => Answer::Granted {
+                grant: Granted::alone(parts.get(1)?.unsigned()?),
+                valid_until: exchange.held_until(parts.get(2)?.int()?)?,
+            },
+            // The next request joins the queue.
+            "busy" => Answer::Busy { retry_at: exchange.now },
+            "queued" => {
+                let rank = parts.get(1)?.unsigned()?;
+                let timing =
+                    exchange.poll_timing(rank, parts.get(2)?.int()?, parts.get(3)?.int()? != 0);
+                exchange.queued(claim, Some(parts.get(4)?.unsigned()?), timing)
+            }
+            _ => return None,
+        })
+    };
+    match reply.list() {
+        Some([word]) if word.text() == Some("full") => return Err(queue_full()),
+        Some([word, theirs]) if word.text() == Some("kind") => {
+            let theirs = if theirs.text() == Some("r") { Mode::Shared } else { Mode::Slots(0) };
+            return Err(mode_conflict(theirs));
+        }
+        _ => {}
+    }
+    read().ok_or_else(|| unparsable_reply("acquire").maybe_done())
+}
+
+/// Reads `held <fence> <slot>`.
+fn read_grant(parts: &[Reply]) -> Option<Granted> {
+    let slot = parts.get(2)?.unsigned()?;
+    Some(Granted::new(parts.get(1)?.unsigned()?, u16::try_from(slot).ok()?))
+}
+
+/// Reads the reply to a poll, which has one for each of its claims.
+///
+/// # Errors
+///
+/// `Backend` for a reply that can't be parsed.
+pub fn read_poll(
+    claims: &[std::sync::Arc<Claim>],
+    exchange: Exchange,
+    reply: &Reply,
+) -> Result<Vec<Answer>> {
+    let read = || {
+        let parts = reply.list()?;
+        let (remaining, foreign) = (parts.first()?.int()?, parts.get(1)?.int()? != 0);
+        let states = parts.get(2..).filter(|states| states.len() == claims.len())?;
+        claims
+            .iter()
+            .zip(states)
+            .map(|(claim, state)| {
+                let state = state.list()?;
+                Some(match state.first()?.text()? {
+                    "held" => exchange.granted(claim, read_grant(state)?),
+                    "queued" => {
+                        let timing =
+                            exchange.poll_timing(state.get(1)?.unsigned()?, remaining, foreign);
+                        exchange.queued(claim, None, timing)
+                    }
+                    "gone" => Answer::Gone,
+                    _ => return None,
+                })
+            })
+            .collect::<Option<Vec<Answer>>>()
+    };
+    read().ok_or_else(|| unparsable_reply("poll"))
+}
+
+/// Reads the reply to a release.
+///
+/// # Errors
+///
+/// `Backend` for a reply that can't be parsed.
+pub fn read_release(reply: &Reply) -> Result<Released> {
+    match reply.int() {
+        Some(0) => Ok(Released::NotHeld),
+        Some(1) => Ok(Released::Freed),
+        Some(2) => Ok(Released::HandedOn),
+        _ => Err(unparsable_reply("release")),
+    }
+}
+
+/// Reads the reply to a renewal: until when the lease is valid now, `None` if the server
+/// refused.
+///
+/// # Errors
+///
+/// `Backend` for a reply that can't be parsed.
+pub fn read_extend(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<Option<Moment>> {
+    if claim.fixed.is_some() {
+        return read_expire(exchange, reply);
+    }
+    match reply.int() {
+        Some(0) => Ok(None),
+        Some(1) => Ok(Some(exchange.valid_until(claim.ttl()))),
+        _ => Err(unparsable_reply("extend")),
+    }
+}
+
+/// Reads the reply to a request about a lock's expiry: until when the lock is held, `None` if its
+/// key has another value.
+pub(crate) fn read_expire(exchange: Exchange, reply: &Reply) -> Result<Option<Moment>> {
+    Ok(exchange.held_until(number_of_expire(reply)?))
+}
+
+/// Reads the limit for a release by value; `None` if the lock's key has another value.
+pub(crate) fn read_release_limit(reply: &Reply) -> Result<Option<u64>> {
+    Ok(number_of_expire(reply)?.try_into().ok())
+}
+
+fn number_of_expire(reply: &Reply) -> Result<i64> {
+    let number = reply.list().and_then(|parts| parts.first()?.int());
+    number.ok_or_else(|| unparsable_reply("expire").maybe_done())
+}
+
+/// Reads the reply to a fence refresh: the new fence, and whether a client waits; `None` if the
+/// lock is not held.
+///
+/// # Errors
+///
+/// `Backend` for a reply that can't be parsed.
+pub(crate) fn read_fence_refresh(reply: &Reply) -> Result<Option<(u64, bool)>> {
+    if let Some(parts) = reply.list() {
+        let read = || Some((parts.first()?.unsigned()?, parts.get(1)?.int()? != 0));
+        return read().map(Some).ok_or_else(|| unparsable_reply("turn"));
+    }
+    if reply.int() == Some(0) { Ok(None) } else { Err(unparsable_reply("turn")) }
+}
+
+/// Splits the reply to a batch of renewals into one result for each lease.
+pub(crate) fn split_renewals(reply: Result<Reply>, count: usize) -> Vec<Result<Reply>> {
+    let error = match reply {
+        Ok(reply) if count == 1 => return vec![Ok(reply)],
+        Ok(Reply::List(each)) if each.len() == count => {
+            return each.into_iter().map(renewal_result).collect();
+        }
+        Ok(_) => unparsable_reply("extend"),
+        Err(error) => error,
+    };
+    vec![Err(error); count]
+}
+
+fn renewal_result(reply: Reply) -> Result<Reply> {
+    // The server had the lease, but has been replaced. An ambiguous error makes the caller retry,
+    // and reach the new primary.
+    let was_replaced = reply.errors().any(ServerError::is_wrong_server);
+    reply.into_result().map_err(|error| if was_replaced { error.maybe_done() } else { error })
+}

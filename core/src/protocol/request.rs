@@ -1,0 +1,145 @@
+//! The requests that every backend serves, and their responses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{
+    Answer, Claim, ExpiryRequest, FenceRefresh, Inspection, Released, Replicated, Waiter,
+    unparsable_reply,
+};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+
+/// A request to the server that has the locks.
+///
+/// A request without a response by its deadline fails with `Unavailable`. If that error is
+/// ambiguous, the server may still have carried the request out.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) enum Request {
+    /// Connects, as far as that is possible without knowing a lock.
+    Connect,
+    /// Takes the lock if it is free. Otherwise joins the queue, if `queue` is set. Idempotent per
+    /// token.
+    Attempt { claim: Arc<Claim>, queue: bool },
+    /// Returns the state of claims in one lock's queue, and serves as their heartbeat.
+    Poll { claims: Vec<Arc<Claim>> },
+    /// Leaves the queue, and hands the lock on if it was granted meanwhile.
+    Withdraw { claim: Arc<Claim> },
+    /// Releases the lock, and grants it to the first live waiter.
+    Release { claim: Arc<Claim> },
+    /// Repeats a release whose response was lost: a lock that is not held counts as released.
+    RetryRelease { claim: Arc<Claim> },
+    /// Renews leases. The response may come in parts.
+    Extend { claims: Vec<Arc<Claim>> },
+    /// Renews leases, and waits until `wanted` replicas have them. The response may come in parts.
+    Replicate { claims: Vec<Arc<Claim>>, wanted: u32 },
+    /// Asks for a new fence, and whether another client waits, for a lock that lingers.
+    FenceRefresh { claim: Arc<Claim> },
+    /// Makes a lease that is no longer renewed last until its TTL ends, even if this process exits
+    /// first. The session has already extended the lease by `keep`.
+    LetLapse { claim: Arc<Claim>, keep: Option<Duration> },
+    /// Returns the holders, and the number of waiters.
+    Inspect { name: Arc<str> },
+    /// Inspects several locks by one request, if [`Capabilities::inspects_in_bulk`].
+    ///
+    /// [`Capabilities::inspects_in_bulk`]: super::Capabilities::inspects_in_bulk
+    InspectAll { names: Vec<Arc<str>> },
+    /// Returns the first waiters of a lock, in the order of its queue.
+    Waiters { name: Arc<str> },
+    /// Returns the names, with the client's prefix, of the locks that may be held or waited for.
+    Names,
+    /// Returns the name of each server, and its human-readable report about itself.
+    Info,
+    /// Ends whatever holds the lock. Never retried, as that could end the next holder's lease.
+    ForceRelease { name: Arc<str> },
+    /// As `ForceRelease`, but only if the lock's one holder has this id.
+    ReleaseHolder { name: Arc<str>, holder: Arc<str> },
+    /// Checks, changes or ends the expiry of a lock by its value. Never retried.
+    Expire(Arc<ExpiryRequest>),
+    /// Waits until the server has answered the withdrawal of every cancelled attempt.
+    Drain,
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) enum Response {
+    /// The request succeeded, and has no result.
+    Done,
+    Attempt(Answer),
+    Poll(Vec<Answer>),
+    Released(Released),
+    /// The new end of each lease; `None` if the server refused to renew it.
+    Extended(Vec<(Arc<Claim>, Result<Option<Moment>>)>),
+    Replicated(Vec<(Arc<Claim>, Result<Replicated>)>),
+    /// `None` if the lock is not held any more.
+    FenceRefresh(Option<FenceRefresh>),
+    Inspection(Inspection),
+    Inspections(Vec<Inspection>),
+    Waiters(Vec<Waiter>),
+    Names(Vec<String>),
+    Info(Vec<(String, String)>),
+    /// Until when the lock is held; `None` if its key has another value.
+    Expiry(Option<Moment>),
+    /// The limit for a change or a release by value; `None` if the lock's key has another value.
+    Limit(Option<u64>),
+}
+
+impl Request {
+    /// The lock that the request is about.
+    pub(crate) fn lock(&self) -> Option<&str> {
+        match self {
+            Self::Attempt { claim, .. }
+            | Self::Withdraw { claim }
+            | Self::Release { claim }
+            | Self::RetryRelease { claim }
+            | Self::LetLapse { claim, .. }
+            | Self::FenceRefresh { claim } => Some(&claim.name),
+            Self::Poll { claims } | Self::Extend { claims } | Self::Replicate { claims, .. } => {
+                claims.first().map(|claim| &*claim.name)
+            }
+            Self::Inspect { name }
+            | Self::Waiters { name }
+            | Self::ForceRelease { name }
+            | Self::ReleaseHolder { name, .. } => Some(name),
+            Self::Expire(request) => Some(&request.name),
+            Self::Connect | Self::InspectAll { .. } | Self::Names | Self::Info | Self::Drain => {
+                None
+            }
+        }
+    }
+
+    /// The response if the request fails as a whole. A renewal reports the error for each lease.
+    pub(crate) fn failed(&self, error: Error) -> Result<Response> {
+        match self {
+            Self::Extend { claims } => Ok(Response::Extended(each_failed(claims, &error))),
+            Self::Replicate { claims, .. } => Ok(Response::Replicated(each_failed(claims, &error))),
+            _ => Err(error),
+        }
+    }
+}
+
+fn each_failed<T>(claims: &[Arc<Claim>], error: &Error) -> Vec<(Arc<Claim>, Result<T>)> {
+    claims.iter().map(|claim| (claim.clone(), Err(error.clone()))).collect()
+}
+
+impl Response {
+    /// The response to a forced release.
+    pub(crate) fn forced(found_holder: bool) -> Self {
+        Self::Released(if found_holder { Released::Freed } else { Released::NotHeld })
+    }
+}
+
+/// Extracts the outcome of a release from its response.
+pub(crate) fn release_outcome(response: Result<Response>) -> Result<Released> {
+    match response {
+        Ok(Response::Released(released)) => Ok(released),
+        response => Err(why(response)),
+    }
+}
+
+/// The error of a response that failed, or is of the wrong kind.
+pub(crate) fn why<T>(response: Result<T>) -> Error {
+    response.err().unwrap_or_else(|| unparsable_reply("a request"))
+}

@@ -1,0 +1,216 @@
+//! The [`Protocol`] trait: the seam between the backends and the code that moves their bytes.
+
+use std::net::SocketAddr;
+
+use super::lane::{LaneEnd, LaneGroup, LaneSource};
+use super::{Request, Response, Signal};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, LossReason, Result};
+use crate::base::expiry::ExpirySupport;
+use crate::base::options::LockOptions;
+use crate::base::url::Host;
+
+/// Identifies a request. The caller of [`Protocol::submit`] chooses the id.
+pub(crate) type RequestId = u64;
+
+/// Identifies a connection. The protocol chooses the id, and never reuses it.
+pub(crate) type ConnectionId = u32;
+
+/// A backend without sockets, threads or a clock.
+///
+/// Requests, bytes and the time go in; bytes, responses and the next timeout come out. After any
+/// input, the driver calls [`poll_event`](Self::poll_event) and
+/// [`poll_transmit`](Self::poll_transmit) until neither returns anything, and then sets its timer
+/// by [`poll_timeout`](Self::poll_timeout).
+pub(crate) trait Protocol: std::fmt::Debug + Send {
+    fn capabilities(&self) -> Capabilities;
+
+    /// Starts a request. Its last [`Event::Response`] follows soon after the deadline at the
+    /// latest.
+    fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment);
+
+    /// Cancels an attempt that has no response yet, and withdraws its claim behind it on the same
+    /// connection: on another one, the withdrawal could arrive first.
+    ///
+    /// The attempt's response is then `Done`, or an error if the caller has to withdraw the claim
+    /// again.
+    fn cancel(&mut self, id: RequestId, now: Moment);
+
+    fn handle(&mut self, input: Input<'_>, now: Moment);
+
+    fn poll_event(&mut self, now: Moment) -> Option<Event>;
+
+    /// Appends the bytes that one connection has to send, and returns that connection.
+    fn poll_transmit(&mut self, out: &mut Vec<u8>) -> Option<ConnectionId>;
+
+    /// When the protocol needs [`Input::Timeout`]; [`Moment::NEVER`] if it waits for nothing.
+    fn poll_timeout(&self) -> Moment;
+
+    /// Returns what is known about the server of a lock, without sending a request.
+    fn status(&self, _lock: &str) -> ServerStatus {
+        ServerStatus::default()
+    }
+
+    /// Returns the source of lanes; `None` if all requests use the shared connections.
+    fn lanes(&mut self) -> Option<&mut dyn LaneSource> {
+        None
+    }
+}
+
+/// What a backend supports. It is the same for as long as the client lives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capabilities {
+    /// The attribute `fencelock.backend` of measurements.
+    pub(crate) name: &'static str,
+    /// Whether a client may hand a lock on among its own callers.
+    pub(crate) lingers: bool,
+    pub(crate) expiries: ExpirySupport,
+    /// Whether the backend serves [`Request::InspectAll`].
+    pub(crate) inspects_in_bulk: bool,
+    /// Fails if the backend can't serve a lock with these options.
+    pub(crate) check_options: fn(&LockOptions) -> Result<()>,
+}
+
+/// What a client knows about the server of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ServerStatus {
+    /// The server's number in [`Scope::Server`](super::Scope::Server); 0 if there is only one, or
+    /// if it is not known.
+    pub(crate) number: u32,
+    /// Whether signals about the lock arrive, so that a claim may join the queue at its first
+    /// attempt, and a holder is notified of a forced release.
+    pub(crate) is_listening: bool,
+    /// When the server last took over from another one; [`Moment::PAST`] if it never did.
+    pub(crate) failed_over_at: Moment,
+}
+
+impl Default for ServerStatus {
+    fn default() -> Self {
+        Self { number: 0, is_listening: true, failed_over_at: Moment::PAST }
+    }
+}
+
+impl ServerStatus {
+    /// Returns the loss reason for a refused lease that was last confirmed at `confirmed`.
+    pub(crate) fn loss_reason_of(self, confirmed: Moment) -> LossReason {
+        if self.failed_over_at != Moment::PAST && self.failed_over_at >= confirmed {
+            LossReason::FailedOver
+        } else {
+            LossReason::Refused
+        }
+    }
+}
+
+/// The address of a server.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Address {
+    /// A name or an IP address, and a port.
+    Host(Host),
+    /// The path of a Unix socket.
+    Socket(String),
+}
+
+/// A connection that a protocol wants opened.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Dial {
+    pub(crate) to: Address,
+    /// The server's name in error messages. It contains no password.
+    pub(crate) name: String,
+    /// Whether the connection begins with a TLS handshake, by the client's TLS settings.
+    pub(crate) tls: bool,
+    /// When the protocol abandons the connection if it is not open yet.
+    pub(crate) deadline: Moment,
+}
+
+/// An input from the driver to a protocol.
+#[derive(Debug)]
+pub(crate) enum Input<'a> {
+    /// A connection is open; with TLS, after the handshake. `local` is the address of this end, if
+    /// the driver knows it.
+    Connected {
+        connection: ConnectionId,
+        local: Option<SocketAddr>,
+    },
+    Received(ConnectionId, &'a [u8]),
+    /// The handshake of [`Event::StartTls`] is complete. All later bytes are encrypted.
+    TlsStarted(ConnectionId, Handshake),
+    /// The result of [`Event::IdentifyPeer`]: a user name, or `None` if the driver can't get it.
+    PeerUser(ConnectionId, Option<String>),
+    /// A connection has ended or could not be opened. The driver has closed it.
+    Broken(ConnectionId, Failure),
+    /// The time of [`Protocol::poll_timeout`] has come. An early timeout does no harm.
+    Timeout,
+    /// The client is about to release its leases, and the process may end before it reads a reply.
+    Closing,
+    /// Closes every connection, and fails all requests. Withdrawals may finish first, until this
+    /// moment. [`Event::Closed`] follows.
+    Shutdown {
+        until: Moment,
+    },
+}
+
+/// What a driver knows about a finished TLS handshake. The default is that it knows nothing; a
+/// protocol then refuses the settings that depend on the missing facts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Handshake {
+    /// The server's own certificate, in DER.
+    pub certificate: Option<Vec<u8>>,
+    /// Whether the server asked for a client certificate, and got one.
+    pub has_sent_certificate: Option<bool>,
+    /// The application protocol that the server chose (ALPN).
+    pub alpn: Option<Vec<u8>>,
+}
+
+/// Why a connection has ended or could not be opened.
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    /// The server could not be reached.
+    Unreachable(Error),
+    /// The TLS handshake failed, or the server refused the client's certificate after it.
+    Tls(Error),
+    /// An open connection broke, for this reason.
+    Broken(String),
+}
+
+/// An event from a protocol to its driver.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) enum Event {
+    /// Open a connection, and report [`Input::Connected`] or [`Input::Broken`].
+    Connect(ConnectionId, Dial),
+    /// Perform a TLS handshake on an open connection, by the client's TLS settings for the host
+    /// with this name, and report [`Input::TlsStarted`] or [`Input::Broken`]. The failure is
+    /// [`Failure::Broken`] if the server hung up or did not answer in TLS.
+    ///
+    /// The protocol has nothing left to transmit, and limits the time. Bytes that the driver
+    /// reports before the handshake is complete are plain text, and fail the connection.
+    StartTls(ConnectionId, String),
+    /// Report [`Input::PeerUser`]: the user that the other end of an open Unix socket runs as.
+    IdentifyPeer(ConnectionId),
+    /// Close a connection, after writing what fits without blocking. Later input for it is ignored.
+    Close(ConnectionId),
+    /// The response to a request, or a part of it: leases on a healthy server must not wait for a
+    /// silent one.
+    Response {
+        id: RequestId,
+        response: Result<Response>,
+        is_last: bool,
+    },
+    Signal(Signal),
+    /// The lanes of this group take no further requests. An `Abort` may follow an earlier `Finish`.
+    EndLanes(LaneGroup, LaneEnd),
+    /// The shutdown is complete, and no event follows.
+    Closed,
+}
+
+impl Failure {
+    /// Converts the failure into a caller's error that names `server`.
+    pub(crate) fn into_error(self, server: &str) -> Error {
+        match self {
+            Self::Unreachable(error) | Self::Tls(error) => error,
+            Self::Broken(why) => {
+                Error::unavailable(format!("the connection to {server} broke: {why}"))
+            }
+        }
+    }
+}

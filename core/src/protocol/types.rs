@@ -1,0 +1,383 @@
+//! The types of requests, answers and signals between the engine and a backend.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, LossReason};
+use crate::base::expiry::{Expiry, StoredToken};
+use crate::base::mode::Mode;
+use crate::base::token::Token;
+
+/// The fence and the slot of a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Granted {
+    /// The fencing token.
+    pub fence: u64,
+    /// Which of the lock's slots; 0 if it has none.
+    pub slot: u16,
+    /// How long the lease lasts without renewal, if it depends on a backend session instead of its
+    /// own TTL. Such a lease is renewed until it ends, even if it is meant to expire at its TTL.
+    pub lasts: Option<Duration>,
+}
+
+impl Granted {
+    /// The grant of a lock without slots.
+    pub fn alone(fence: u64) -> Self {
+        Self::new(fence, 0)
+    }
+
+    /// The grant of this slot.
+    pub fn new(fence: u64, slot: u16) -> Self {
+        Self { fence, slot, lasts: None }
+    }
+}
+
+/// The number of the engine's connection as a listener: it is notified of a claim's grant unless
+/// the claim names another one ([`Claim::listener`]).
+pub(crate) const ENGINE: u32 = 0;
+
+/// One request for a lock, the same through every retry: a backend grants each token only once.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Claim {
+    /// The lock's name.
+    pub name: Arc<str>,
+    /// The owner token: a client that knows it can release the lock. It also says how the lock is
+    /// to be held.
+    pub token: Token,
+    /// How long a lease lasts without renewal, in ms.
+    pub ttl_ms: u64,
+    /// What `inspect` shows of the holder.
+    pub label: Arc<str>,
+    /// The place in the queue that this waiter had before it got a new token, and that it asks
+    /// for again. 0 for none.
+    pub ticket: u64,
+    /// The listener that is notified of the grant: 0 for the engine's connection, otherwise a lane
+    /// of the caller's thread, event loop or runtime.
+    pub listener: u32,
+    /// Set if the claim asks Redis for a fixed expiry. Such a claim never joins the queue, and its
+    /// TTL only limits the waits for responses.
+    pub fixed: Option<Arc<Fixed>>,
+}
+
+/// What Redis stores for a claim with a fixed expiry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Fixed {
+    pub(crate) value: StoredToken,
+    pub(crate) expiry: Expiry,
+    /// The fence of a grant that the caller already has, which a cancel must not release; 0 for
+    /// none.
+    pub(crate) kept_fence: u64,
+}
+
+impl Fixed {
+    pub(crate) fn new(value: StoredToken, expiry: Expiry) -> Self {
+        Self { value, expiry, kept_fence: 0 }
+    }
+}
+
+/// A request to Redis about the expiry of a lock, if its key has this value.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ExpiryRequest {
+    pub(crate) name: Arc<str>,
+    pub(crate) value: StoredToken,
+    pub(crate) change: Change,
+    pub(crate) limit: Limit,
+}
+
+/// Keeps a late or retried request from acting on the next holder, who may choose the same value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Limit {
+    /// The value alone identifies the lock.
+    None,
+    /// The request changes nothing yet, and only reads the limit. With an `age_ms` above 0, a lock
+    /// that was granted within that time counts as another holder's.
+    Read { age_ms: u64 },
+    /// A grant with this fence or a greater one counts as another holder's.
+    Fence(u64),
+}
+
+impl ExpiryRequest {
+    pub(crate) fn reads_limit(&self) -> bool {
+        matches!(self.limit, Limit::Read { .. })
+    }
+
+    /// Whether a second execution has no effect on any lock, also not on another library's.
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.reads_limit() || !matches!(self.change, Change::Release | Change::Add { .. })
+    }
+
+    /// Whether the request is retried after a lost response. At worst, an addition then counts
+    /// twice, which must not shorten the lock.
+    pub(crate) fn may_be_retried(&self) -> bool {
+        self.reads_limit() || !matches!(self.change, Change::Add { ms: ..0, .. })
+    }
+}
+
+/// What an [`ExpiryRequest`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Change {
+    Check,
+    /// Writes the expiry that the lock has, so that WAIT covers the lock.
+    Touch,
+    Release,
+    /// `number` grows with each call of the client. The server ignores a request that arrives late.
+    Set {
+        expiry: Expiry,
+        number: u64,
+    },
+    /// As `Set`, if the lock has an expiry.
+    Replace {
+        ms: u64,
+        number: u64,
+    },
+    /// Adds `ms` to the expiry. The server recognizes a retry by `number`, if it has a record of
+    /// the lock.
+    Add {
+        ms: i64,
+        number: u64,
+    },
+}
+
+impl Change {
+    pub(crate) fn sets_expiry(self) -> bool {
+        matches!(self, Self::Set { .. } | Self::Replace { .. } | Self::Add { .. })
+    }
+}
+
+impl Claim {
+    /// A new claim.
+    pub fn new(name: Arc<str>, token: Token, ttl_ms: u64, label: Arc<str>) -> Self {
+        Self { name, token, ttl_ms, label, ticket: 0, listener: ENGINE, fixed: None }
+    }
+
+    /// Returns a copy whose cancel keeps the grant with this fence; `None` without a fixed expiry.
+    pub(crate) fn keeping_fence(&self, fence: u64) -> Option<Self> {
+        let fixed = Fixed { kept_fence: fence, ..Fixed::clone(self.fixed.as_ref()?) };
+        Some(Self { fixed: Some(Arc::new(fixed)), ..self.clone() })
+    }
+
+    /// The token that the server stores, as text.
+    pub(crate) fn owner_token(&self) -> String {
+        match &self.fixed {
+            Some(fixed) => String::from_utf8_lossy(fixed.value.as_bytes()).into_owned(),
+            None => self.token.reveal(),
+        }
+    }
+
+    /// How long a lease lasts without renewal.
+    pub fn ttl(&self) -> Duration {
+        Duration::from_millis(self.ttl_ms)
+    }
+
+    /// The same claim with a new token, at the place in the queue that the old one had. The engine
+    /// is notified of its grant.
+    pub(crate) fn with_token(&self, token: Token, ticket: u64) -> Self {
+        let token = token.wanting(self.token.mode());
+        Self { token, ticket, listener: ENGINE, ..self.clone() }
+    }
+}
+
+/// The state of a claim, as the backend reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Answer {
+    /// The claim holds the lock.
+    Granted {
+        /// The fence and the slot.
+        grant: Granted,
+        /// Until when the lease is valid by our clock.
+        valid_until: Moment,
+    },
+    /// Another client holds the lock, and the claim is not in the queue.
+    Busy {
+        /// When to retry: at once if the next request can join the queue, later if the backend has
+        /// no queue.
+        retry_at: Moment,
+    },
+    /// The claim waits in the queue.
+    Queued {
+        /// The ticket of the claim's place; `None` if the answer does not repeat it.
+        ticket: Option<u64>,
+        /// When to poll, if no signal comes before.
+        poll_at: Moment,
+        /// Until when the lease is valid if a signal reports a grant.
+        granted_until: Moment,
+        /// Why the claim has to wait.
+        obstacle: Obstacle,
+    },
+    /// The claim is not in the queue any more. Its token can't be used again.
+    Gone,
+}
+
+/// What keeps a waiter from a lock. A wait that ends without the lock names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "model", target_family = "wasm")),
+    expect(dead_code, reason = "the feature `postgres` uses it")
+)]
+pub enum Obstacle {
+    /// A holder's lease, which ends.
+    Lease,
+    /// The lock never becomes free by itself: its holder has set no expiry, or its key is no lock
+    /// at all.
+    Endless,
+    /// On PostgreSQL: the lock has no holder, but the last holder's transaction is still open, or
+    /// a polling waiter is first in the queue.
+    Transaction,
+    /// PostgreSQL grants nothing for a while, after a crash or a fail-over.
+    Pause,
+}
+
+/// How a release ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Released {
+    /// Nobody holds the lock now.
+    Freed,
+    /// The first waiter holds the lock now.
+    HandedOn,
+    /// The lock was not held with this token.
+    NotHeld,
+}
+
+/// A notification from a backend, which is not the response to a request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Signal {
+    /// A claim was granted.
+    Granted {
+        /// The lock's name.
+        name: String,
+        /// The claim's token.
+        token: Token,
+        /// The fence and the slot.
+        grant: Granted,
+    },
+    /// Signals may have been missed: poll the claims on these locks.
+    Poll(Scope),
+    /// The connection to the server was lost or replaced. Signals may have been missed, and the
+    /// server may have lost its data: poll the claims and renew the leases of these locks.
+    Suspect(Scope),
+    /// The lease with this token has ended.
+    Ended {
+        /// The lease's token.
+        token: Token,
+        /// Why the lease has ended.
+        reason: LossReason,
+    },
+    /// This listener is not notified of grants any more.
+    ListenerLost(u32),
+    /// The shared connection was reopened. This only feeds a metric.
+    Reconnected,
+}
+
+/// Which locks a signal is about.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Scope {
+    /// The lock with this name.
+    Lock(String),
+    /// All locks on the server with this number.
+    Server(u32),
+    /// All locks of the client.
+    All,
+}
+
+/// A function that takes signals. It is called on any thread, and must not block.
+pub(crate) type SignalSink = Arc<dyn Fn(Signal) + Send + Sync>;
+
+/// A lock as an observer sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Inspection {
+    /// The lock's name.
+    pub name: String,
+    /// The holders, 100 at most; empty if the lock is free. An exclusive lock has one holder at
+    /// most.
+    pub holders: Vec<Holder>,
+    /// The first holder, and so the only one of an exclusive lock; `None` if the lock is free.
+    pub holder: Option<Holder>,
+    /// The number of waiters in the queue. Dead waiters count until they are noticed.
+    pub waiters: u64,
+}
+
+impl Inspection {
+    pub(crate) fn new(name: String, holders: Vec<Holder>, waiters: u64) -> Self {
+        Self { name, holder: holders.first().cloned(), holders, waiters }
+    }
+}
+
+/// A current holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Holder {
+    /// A short hash of the owner token, the same for the whole lease. It is not the token.
+    pub id: String,
+    /// Whether the holder is a client of another library.
+    pub foreign: bool,
+    /// The lease's fencing token; `None` for a foreign holder.
+    pub fence: Option<u64>,
+    /// The lease's TTL; `None` for a foreign holder.
+    pub ttl: Option<Duration>,
+    /// The time until the lease ends if it is not renewed; `None` if it has no end, and for a
+    /// foreign holder on `ZooKeeper`.
+    pub remaining: Option<Duration>,
+    /// The time since the lock was granted, by the server's clock; on `ZooKeeper`, by the
+    /// difference to ours, and to within a second. A lock that [lingers](crate::Lock::linger)
+    /// counts from its last fence. `None` for a foreign holder, and if the clock was set back.
+    pub held: Option<Duration>,
+    /// The label that the holder gave.
+    pub label: String,
+    /// The holder's [slot](crate::Lock::slots); 0 for a lock without slots.
+    pub slot: u16,
+}
+
+/// The error for a full queue. It is retryable, as waiters may leave.
+pub(crate) fn queue_full() -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        "the queue is full: it has 10,000 waiters",
+        "reduce the callers that wait for one lock, or split the lock into several",
+    )
+    .retryable()
+}
+
+/// The error for a reader of a lock that others hold by slots, or the other way round.
+pub(crate) fn mode_conflict(theirs: Mode) -> Error {
+    let (theirs, ours) = match theirs {
+        Mode::Shared => ("as readers (shared)", "wants one of its slots"),
+        _ => ("by its slots", "wants to read it (shared)"),
+    };
+    Error::invalid(
+        format!("other clients hold the lock {theirs}, but this one {ours}"),
+        "use the same option (shared or slots) wherever this name is used, or another name",
+    )
+}
+
+/// The error of an answer that can't be parsed.
+pub(crate) fn unparsable_reply(what: &str) -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        format!("the server's answer to {what} could not be parsed"),
+        "check that the URL names a Redis or Valkey, without a proxy that changes answers",
+    )
+}
+
+/// The response to a fence refresh, which a client sends while it hands a lock on among its
+/// callers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FenceRefresh {
+    /// A new fence.
+    pub fence: u64,
+    /// Whether another client waits for the lock.
+    pub wanted: bool,
+    /// The number of the connection on which the answer came, from 1 on.
+    pub connection: u64,
+}
+
+/// The result of waiting for replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Replicated {
+    /// How many replicas have the lease.
+    pub(crate) count: u32,
+    /// Until when the lease is valid if `count` reaches `min_replicas`; `None` if the server does
+    /// not have the lease.
+    pub(crate) until: Option<Moment>,
+}

@@ -1,0 +1,209 @@
+//! Schedules the cancels that withdraw a claim, until the server confirms one.
+
+use std::time::Duration;
+
+use super::Claim;
+use super::release::is_worth_retrying;
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::log_record::LogRecord;
+
+/// The pause between two cancels.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The minimum time to wait for a cancel's response, as the TTL may be only a few ms.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a server may stall, and then still execute a request that it had received before.
+const MAX_STALL: Duration = Duration::from_secs(600);
+
+/// When to send the cancels of a withdrawal (protocol, "The client's part", 6).
+///
+/// A cancel is sent each second until the server answers, or until the claim has surely lapsed by
+/// itself.
+///
+/// If a request for the claim may still be in flight on a broken connection, it could take the
+/// lock after that cancel. Then the withdrawal is `straggling`: two more cancels follow, 1 s later
+/// and a TTL later, and each is retried until it is answered.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Withdrawal {
+    ttl: Duration,
+    step: Step,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Step {
+    /// No cancel was answered yet.
+    First {
+        at: Moment,
+        lapses_at: Moment,
+        straggling: bool,
+    },
+    /// The cancel is repeated, as a delayed request with this token may reach the server after
+    /// the first cancel.
+    Repeat {
+        at: Moment,
+        last: bool,
+        /// When to stop retrying this cancel.
+        until: Moment,
+    },
+    Done,
+}
+
+impl Withdrawal {
+    /// Starts a withdrawal. `straggling` is true if a request for the claim may still be in flight.
+    pub(crate) fn new(ttl: Duration, straggling: bool, now: Moment) -> Self {
+        let unread = if straggling { MAX_STALL } else { PAUSE };
+        Self { ttl, step: Step::First { at: now, lapses_at: now + ttl + unread, straggling } }
+    }
+
+    /// Starts a withdrawal whose first cancel was already answered, but perhaps before the claim's
+    /// last request reached the server.
+    pub(crate) fn late(ttl: Duration, now: Moment) -> Self {
+        let at = now + PAUSE;
+        Self { ttl, step: Step::Repeat { at, last: false, until: at + ttl + MAX_STALL } }
+    }
+
+    /// Returns when to send the next cancel; `None` if the withdrawal is finished.
+    pub(crate) fn next(&self) -> Option<Moment> {
+        match self.step {
+            Step::First { at, .. } | Step::Repeat { at, .. } => Some(at),
+            Step::Done => None,
+        }
+    }
+
+    /// Returns the deadline for a cancel that is sent now.
+    pub(crate) fn deadline(&self, now: Moment) -> Moment {
+        now + self.ttl.max(MIN_TIMEOUT)
+    }
+
+    /// Handles the response to a cancel. Returns true if the retries end without success, so that
+    /// the claim is left to expire.
+    pub(crate) fn answered(&mut self, response: &Result<()>, now: Moment) -> bool {
+        let closed = response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Closed);
+        let again = response.as_ref().is_err_and(is_worth_retrying);
+        // A server that returns an error has not stalled. If each refusal were followed by ten
+        // minutes of cancels, a busy client would flood the server.
+        let is_refused =
+            response.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable);
+        let is_in_time = |until: Moment, allows_stall: bool| {
+            if is_refused && allows_stall { now + MAX_STALL < until } else { now < until }
+        };
+        let mut lapses = false;
+        self.step = match self.step {
+            _ if closed => Step::Done,
+            Step::First { lapses_at, straggling, .. }
+                if again && is_in_time(lapses_at, straggling) =>
+            {
+                Step::First { at: now + PAUSE, lapses_at, straggling }
+            }
+            Step::First { straggling, .. } => {
+                lapses = response.is_err();
+                if straggling { Self::late(self.ttl, now).step } else { Step::Done }
+            }
+            Step::Repeat { last, until, .. } if again && is_in_time(until, true) => {
+                Step::Repeat { at: now + PAUSE, last, until }
+            }
+            Step::Repeat { last: false, .. } => {
+                let at = now + self.ttl;
+                Step::Repeat { at, last: true, until: at + self.ttl + MAX_STALL }
+            }
+            Step::Repeat { last: true, .. } => {
+                lapses = response.is_err();
+                Step::Done
+            }
+            Step::Done => Step::Done,
+        };
+        lapses
+    }
+}
+
+/// Returns the log record for a failed cancel. `lapses` is true if no retry follows.
+pub(crate) fn failure(claim: &Claim, error: &Error, lapses: bool) -> LogRecord {
+    let log_record = if lapses {
+        LogRecord::warning(format!(
+            "an acquire could not be cancelled; if it got the lock, the lock stays taken until that \
+             lease ends: {error}"
+        ))
+    } else {
+        LogRecord::detail(format!("an acquire could not be cancelled yet: {error}"))
+    };
+    log_record.of(&claim.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(10);
+    const START: Moment = Moment::from_nanos(1_000_000_000);
+
+    fn unreachable() -> Result<()> {
+        Err(Error::unavailable("down"))
+    }
+
+    fn after(seconds: u64) -> Moment {
+        START + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_successful_cancel_ends_the_withdrawal() {
+        let mut withdrawal = Withdrawal::new(TTL, false, START);
+        assert_eq!(withdrawal.next(), Some(START));
+        assert!(!withdrawal.answered(&Ok(()), START));
+        assert_eq!(withdrawal.next(), None);
+    }
+
+    #[test]
+    fn a_failed_cancel_is_retried_each_second_until_the_claim_expires() {
+        let mut withdrawal = Withdrawal::new(TTL, false, START);
+        for second in 0..11 {
+            assert_eq!(withdrawal.next(), Some(after(second)));
+            assert!(!withdrawal.answered(&unreachable(), after(second)));
+        }
+        assert!(withdrawal.answered(&unreachable(), after(11)), "left to lapse");
+        assert_eq!(withdrawal.next(), None);
+    }
+
+    #[test]
+    fn a_straggler_is_cancelled_again_after_a_second_and_after_the_ttl() {
+        let mut withdrawal = Withdrawal::new(TTL, true, START);
+        withdrawal.answered(&Ok(()), START);
+        assert_eq!(withdrawal, Withdrawal::late(TTL, START));
+        assert_eq!(withdrawal.next(), Some(after(1)));
+        withdrawal.answered(&Ok(()), after(1));
+        assert_eq!(withdrawal.next(), Some(after(11)));
+        withdrawal.answered(&Ok(()), after(11));
+        assert_eq!(withdrawal.next(), None);
+    }
+
+    #[test]
+    fn a_stragglers_cancel_is_retried_for_ten_minutes_and_a_ttl() {
+        let mut withdrawal = Withdrawal::late(TTL, START);
+        withdrawal.answered(&unreachable(), after(1));
+        assert_eq!(withdrawal.next(), Some(after(2)));
+        withdrawal.answered(&Ok(()), after(2));
+        for second in 12..622 {
+            assert_eq!(withdrawal.next(), Some(after(second)));
+            assert!(!withdrawal.answered(&unreachable(), after(second)));
+        }
+        assert!(withdrawal.answered(&unreachable(), after(622)), "left to lapse");
+        assert_eq!(withdrawal.next(), None);
+    }
+
+    #[test]
+    fn a_denied_cancel_is_repeated_for_the_ttl_only() {
+        let denied = Err(Error::new(ErrorKind::Denied, "NOPERM", "grant it"));
+        let mut withdrawal = Withdrawal::new(TTL, true, START);
+        for second in 0..10 {
+            assert!(!withdrawal.answered(&denied, after(second)));
+            assert_eq!(withdrawal.next(), Some(after(second + 1)));
+        }
+        assert!(withdrawal.answered(&denied, after(10)), "left to lapse");
+    }
+
+    #[test]
+    fn a_closed_client_withdraws_nothing() {
+        let mut withdrawal = Withdrawal::new(TTL, true, START);
+        assert!(!withdrawal.answered(&Err(Error::closed()), START));
+        assert_eq!(withdrawal.next(), None);
+    }
+}

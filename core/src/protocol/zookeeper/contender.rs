@@ -1,0 +1,501 @@
+//! One claim in a lock's queue: creates the claim's node, follows its position, and deletes it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::ensemble::Ensemble;
+use super::errors::{no_chroot, other_layout_error, sequence_exhausted_error};
+use super::fence::checked_fence;
+use super::label::Label;
+use super::names::{fence_node, slot_node};
+use super::protocol::{Code, NodeKind, Reply, Request, Stat};
+use super::queue::{Position, Queue};
+use super::quota::SessionQuota;
+use super::session::{Failure, Session, WatchReason};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, Result};
+use crate::protocol::{Answer, Claim, Granted, Mode, Obstacle, mode_conflict, tasks};
+
+/// A waiter's poll interval. Polling is only a safety net: a watch reports when the waiter is next,
+/// and a broken connection triggers a poll at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause before a contender retries to take a slot, if all were taken although one should be
+/// free.
+const SLOT_PAUSE: Duration = Duration::from_millis(50);
+/// After a wait longer than this, a new holder writes to its node, whose modification time then
+/// shows observers when it got the lock. A quick hand-over costs no extra write.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+
+pub(super) struct Contender {
+    ensemble: Arc<Ensemble>,
+    pub(super) session: Arc<Session>,
+    /// The claim's share of its session's quota, kept for as long as the claim may have a node.
+    _quota: SessionQuota,
+    claim: Arc<Claim>,
+    /// The path of the lock's node, whose children are the queue.
+    lock: String,
+    node: Mutex<Node>,
+    /// Until when the claim has a lease, in ns; 0 if it has none.
+    lease_until: AtomicU64,
+    /// Whether a task in the background deletes the node.
+    is_deleting: AtomicBool,
+}
+
+/// The state of a claim's node.
+#[derive(Debug)]
+pub(super) enum Node {
+    NotCreated,
+    /// The request to create the node was sent, but has no reply, so the node may exist.
+    Unknown,
+    Created {
+        name: String,
+        fence: u64,
+        /// The fence offset from which `fence` was computed.
+        offset: i64,
+        /// When the node was made; `None` once the claim has got the lock.
+        waits_since: Option<Moment>,
+        /// Which of the lock's slots the claim has.
+        slot: Option<u16>,
+        /// The last slot that the claim has tried to take, and may hold if that reply was lost.
+        tried: Option<u16>,
+        /// Whether a request to delete the node was sent, and has no reply.
+        deleting: bool,
+    },
+}
+
+impl Contender {
+    pub(super) fn new(
+        ensemble: &Arc<Ensemble>,
+        quota: SessionQuota,
+        claim: &Arc<Claim>,
+        lock: String,
+    ) -> Self {
+        Self {
+            ensemble: ensemble.clone(),
+            session: quota.session.clone(),
+            _quota: quota,
+            claim: claim.clone(),
+            lock,
+            node: Mutex::new(Node::NotCreated),
+            lease_until: AtomicU64::new(0),
+            is_deleting: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether the claim has no node, and none is being created. False while a task has locked the
+    /// node.
+    pub(super) fn has_no_node(&self) -> bool {
+        self.node.try_lock().is_ok_and(|node| matches!(*node, Node::NotCreated))
+    }
+
+    /// Marks the node as being deleted in the background. Returns false if it already was.
+    pub(super) fn begin_deleting(&self) -> bool {
+        !self.is_deleting.swap(true, Ordering::AcqRel)
+    }
+
+    fn node_prefix(&self) -> String {
+        self.ensemble.url.layout.node_prefix(&self.claim.token)
+    }
+
+    fn path(&self, node: &str) -> String {
+        format!("{}/{node}", self.lock)
+    }
+
+    /// Locks the node, as one task at a time may change it. The task may be dropped at any point.
+    pub(super) async fn node(&self) -> MutexGuard<'_, Node> {
+        self.node.lock().await
+    }
+
+    /// The node's path, if it was made.
+    pub(super) fn path_of(&self, node: &Node) -> Option<String> {
+        match node {
+            Node::Created { name, .. } => Some(self.path(name)),
+            _ => None,
+        }
+    }
+
+    /// Notes until when the claim has a lease; [`Moment::PAST`] if it has none any more.
+    pub(super) fn set_lease(&self, until: Moment) {
+        self.lease_until.store(until.nanos(), Ordering::Release);
+    }
+
+    pub(super) fn lease(&self) -> Option<Moment> {
+        let until = self.lease_until.load(Ordering::Acquire);
+        (until != 0).then_some(Moment::from_nanos(until))
+    }
+
+    /// Converts a failure into a caller's error that names the lock.
+    pub(super) fn error(&self, failure: Failure) -> Error {
+        failure.into_error(&self.lock)
+    }
+
+    /// Reads the lock's queue.
+    pub(super) async fn queue(&self) -> Result<Queue> {
+        self.session.queue(&self.lock).await.map_err(|failure| self.error(failure))
+    }
+
+    /// Tries to get the lock. If it is taken, the claim stays in the queue if `may_queue` is set,
+    /// otherwise its node is deleted.
+    pub(super) async fn attempt(
+        &self,
+        mut node: MutexGuard<'_, Node>,
+        may_queue: bool,
+    ) -> Result<Answer> {
+        let busy = || Ok(Answer::Busy { retry_at: tasks::now() });
+        // Read the queue before creating a node, so that a busy lock costs no write.
+        if !may_queue && matches!(*node, Node::NotCreated) {
+            let queue = self.queue().await?;
+            self.check_queue(&queue, None)?;
+            if queue.would_wait(self.claim.token.mode()) {
+                return busy();
+            }
+        }
+        loop {
+            let queue = match *node {
+                Node::Created { .. } => Some(self.queue().await?),
+                Node::Unknown => {
+                    self.delete(&mut node).await.map_err(|failure| self.error(failure))?;
+                    None
+                }
+                Node::NotCreated => self.join(&mut node).await?,
+            };
+            let Some(queue) = queue else { continue };
+            let name = if let Node::Created { name, .. } = &*node { Some(&**name) } else { None };
+            if let Err(error) = self.check_queue(&queue, name) {
+                self.delete(&mut node).await.map_err(|failure| self.error(failure))?;
+                return Err(error);
+            }
+            match self.check_position(&mut node, &queue).await? {
+                // Another client has deleted the node, so it is made again.
+                Answer::Gone => {}
+                Answer::Queued { .. } if !may_queue => {
+                    self.delete(&mut node).await.map_err(|failure| self.error(failure))?;
+                    return busy();
+                }
+                answer => return Ok(answer),
+            }
+        }
+    }
+
+    /// Fails if other clients use the lock in a conflicting mode or layout, or if its sequence
+    /// numbers are used up. `node` is this claim's node, if it has one.
+    fn check_queue(&self, queue: &Queue, node: Option<&str>) -> Result<()> {
+        if queue.is_used_up(node) {
+            return Err(sequence_exhausted_error(&self.lock));
+        }
+        if queue.node_of_other_layout().is_some() {
+            return Err(other_layout_error(self.ensemble.url.layout));
+        }
+        queue
+            .conflicting_mode(self.claim.token.mode())
+            .map_or(Ok(()), |theirs| Err(mode_conflict(theirs)))
+    }
+
+    /// Makes the node, and then reads the queue. `None` if the caller has to try again.
+    async fn join(&self, node: &mut Node) -> Result<Option<Queue>> {
+        let (session, url) = (&self.session, &self.ensemble.url);
+        session.connected().await.map_err(|failure| self.error(failure))?;
+        let known = session.fence_offset();
+        let offset = known.unwrap_or(session.fences.get());
+        let label = |offset| Label::of(&self.claim, offset).to_string().into_bytes();
+        // The requests are pipelined, as the server executes them in order.
+        let made = session.send(Request::Create {
+            path: self.path(&self.node_prefix()),
+            data: label(offset),
+            kind: NodeKind::InLine,
+            others: self.ensemble.others(),
+        });
+        let read = || Request::Read { path: fence_node(&url.chroot), watch: true };
+        let fences = known.is_none().then(|| session.send(read()));
+        let queue = session.send(Request::Children(self.lock.clone()));
+        *node = Node::Unknown;
+        let (path, stat) = match made.reply().await {
+            Ok(Reply::Created { path, stat }) => (path, stat),
+            Err(Failure::Refused(Code::NO_NODE)) => {
+                *node = Node::NotCreated;
+                self.create_lock_node().await?;
+                return Ok(None);
+            }
+            Ok(_) => return Ok(None),
+            Err(failure) => {
+                if !matches!(failure, Failure::Lost) {
+                    *node = Node::NotCreated;
+                }
+                return Err(self.error(failure));
+            }
+        };
+        let current_offset = match fences {
+            None if session.fence_offset() == known => Some(offset),
+            None => None,
+            Some(fences) => self.read_offset(&stat, fences.reply().await).await?,
+        };
+        // The offset has just been raised, so the caller deletes this node and creates another.
+        let Some(current_offset) = current_offset else { return Ok(None) };
+        let name = path.rsplit_once('/').map_or(path.as_str(), |(_, name)| name).to_owned();
+        *node = Node::Created {
+            name,
+            fence: checked_fence(&stat, current_offset)?,
+            offset: current_offset,
+            waits_since: Some(tasks::now()),
+            slot: None,
+            tried: None,
+            deleting: false,
+        };
+        if current_offset != offset {
+            // Correct the offset in the node's label, for clients that inspect the lock. The reply
+            // is not awaited.
+            let data = label(current_offset);
+            drop(session.send(Request::Write { path, data, version: -1 }));
+        }
+        let queue = session.read_queue(queue.reply().await);
+        queue.map(Some).map_err(|failure| self.error(failure))
+    }
+
+    /// Returns the fence offset for a node, from a read that followed the node's creation; `None`
+    /// if the offset was raised in between.
+    async fn read_offset(
+        &self,
+        node: &Stat,
+        read: std::result::Result<Reply, Failure>,
+    ) -> Result<Option<i64>> {
+        let (session, chroot) = (&self.session, &self.ensemble.url.chroot);
+        match read {
+            Ok(Reply::Data { data, stat }) => {
+                session.fences.for_node(node, &data, &stat).transpose()
+            }
+            Ok(_) => Ok(None),
+            Err(Failure::Refused(Code::NO_NODE)) => {
+                session.fences.read_or_create(session, chroot).await?;
+                Ok(None)
+            }
+            Err(failure) => Err(failure.into_error(&fence_node(chroot))),
+        }
+    }
+
+    async fn create_lock_node(&self) -> Result<()> {
+        match self
+            .session
+            .create(&self.lock, NodeKind::Container, String::new(), self.ensemble.others())
+            .await
+        {
+            Ok(_) | Err(Failure::Refused(Code::NODE_EXISTS)) => Ok(()),
+            Err(Failure::Refused(Code::NO_NODE)) => Err(no_chroot(&self.ensemble.url.chroot)),
+            Err(failure) => Err(self.error(failure)),
+        }
+    }
+
+    /// Acts on the node's position in the queue: takes the lock, or watches the nodes ahead.
+    /// Returns `Gone` if the node is not in the queue.
+    pub(super) async fn check_position(&self, node: &mut Node, queue: &Queue) -> Result<Answer> {
+        let queued = |poll_at| Answer::Queued {
+            ticket: None,
+            poll_at,
+            granted_until: self.session.valid_until(),
+            obstacle: Obstacle::Lease,
+        };
+        let mut newer = None;
+        loop {
+            let queue = newer.as_ref().unwrap_or(queue);
+            let Node::Created { name, fence, offset, waits_since, slot, tried, .. } = node else {
+                return Ok(Answer::Gone);
+            };
+            if queue.is_used_up(Some(name)) {
+                return Err(sequence_exhausted_error(&self.lock));
+            }
+            let place = match (queue.position(name), queue.node_of_other_layout()) {
+                // The owner of a node in another layout does not see this claim, and may hold the
+                // lock.
+                (Position::Holding { .. }, Some(stranger)) => Position::Behind(vec![stranger]),
+                (place, _) => place,
+            };
+            match place {
+                Position::Holding { ahead } => {
+                    let path = self.path(name);
+                    if slot.is_none() {
+                        *slot = self.take_slot(name, ahead, tried).await?;
+                    }
+                    let Some(slot) = *slot else { return Ok(queued(tasks::now() + SLOT_PAUSE)) };
+                    self.note_grant(&path, *offset, waits_since.take());
+                    let lasts = Some(self.session.lease_time());
+                    let grant = Granted { fence: *fence, slot, lasts };
+                    let Some(valid_until) = self.granted_until(&path).await? else {
+                        self.delete(node).await.map_err(|failure| self.error(failure))?;
+                        return Ok(Answer::Gone);
+                    };
+                    self.set_lease(valid_until);
+                    return Ok(Answer::Granted { grant, valid_until });
+                }
+                Position::Behind(ahead) => {
+                    if self.watch_all(&ahead).await? {
+                        return Ok(queued(tasks::now() + POLL_INTERVAL));
+                    }
+                    newer = Some(self.queue().await?);
+                }
+                Position::Absent => {
+                    self.delete(node).await.map_err(|failure| self.error(failure))?;
+                    return Ok(Answer::Gone);
+                }
+            }
+        }
+    }
+
+    /// Rewrites the node's label after a [`LONG_WAIT`], without waiting for the reply.
+    fn note_grant(&self, path: &str, offset: i64, waits_since: Option<Moment>) {
+        if waits_since.is_some_and(|since| tasks::now().since(since) > LONG_WAIT) {
+            let data = Label::of(&self.claim, offset).to_string().into_bytes();
+            drop(self.session.send(Request::Write { path: path.to_owned(), data, version: -1 }));
+        }
+    }
+
+    /// Watches these nodes ahead in the queue. Returns false if one of them is already gone.
+    async fn watch_all(&self, ahead: &[&str]) -> Result<bool> {
+        let watch = |node: &&str| {
+            let path = self.path(node);
+            let sent = self.session.watch(&path, WatchReason::Ahead(self.claim.name.clone()));
+            (path, sent)
+        };
+        let sent: Vec<_> = ahead.iter().map(watch).collect();
+        let (mut all_are_there, mut failed) = (true, None);
+        for (path, sent) in sent {
+            let Some(sent) = sent else { continue };
+            match sent.reply().await {
+                Ok(_) => continue,
+                Err(Failure::Refused(Code::NO_NODE)) => all_are_there = false,
+                Err(failure) => failed = Some(failure),
+            }
+            self.session.forget_watch(&path);
+        }
+        failed.map_or(Ok(all_are_there), |failure| Err(self.error(failure)))
+    }
+
+    /// Takes a free slot, by creating a slot node that names this claim's node. `None` if all are
+    /// taken: after a forced release, the slot stays taken for a moment.
+    async fn take_slot(
+        &self,
+        name: &str,
+        ahead: usize,
+        tried: &mut Option<u16>,
+    ) -> Result<Option<u16>> {
+        let Mode::Slots(count) = self.claim.token.mode() else { return Ok(Some(0)) };
+        // Start at the node's position: usually the first node has the first slot, and so on. A
+        // retry starts at the slot that the claim may have already, or it could take two.
+        let first = tried.unwrap_or_else(|| u16::try_from(ahead).unwrap_or(0));
+        for slot in (first..count).chain(0..first.min(count)) {
+            let path = slot_node(&self.lock, slot);
+            *tried = Some(slot);
+            let made = self.session.send(Request::Create {
+                path: path.clone(),
+                data: name.as_bytes().to_vec(),
+                kind: NodeKind::OfSession,
+                others: self.ensemble.others(),
+            });
+            let read = self.session.send(Request::Read { path, watch: false });
+            match (made.reply().await, read.reply().await) {
+                (Ok(_), _) => return Ok(Some(slot)),
+                // An earlier try created this slot node, and its reply was lost.
+                (Err(Failure::Refused(Code::NODE_EXISTS)), Ok(Reply::Data { data, .. }))
+                    if data == name.as_bytes() =>
+                {
+                    return Ok(Some(slot));
+                }
+                (
+                    Err(Failure::Refused(Code::NODE_EXISTS)),
+                    Ok(_) | Err(Failure::Refused(Code::NO_NODE | Code::NO_AUTH)),
+                ) => {}
+                (Err(Failure::Refused(Code::NODE_EXISTS)), Err(failure)) | (Err(failure), _) => {
+                    return Err(self.error(failure));
+                }
+            }
+        }
+        *tried = None;
+        Ok(None)
+    }
+
+    /// Whether this slot's node names the claim's node.
+    async fn has_slot(&self, name: &str, slot: u16) -> std::result::Result<bool, Failure> {
+        let path = slot_node(&self.lock, slot);
+        // The server may lag behind a write whose reply was lost, until it has confirmed a request.
+        self.session.confirm(std::slice::from_ref(&path)).await?;
+        match self.session.request(Request::Read { path, watch: false }).await {
+            Ok(Reply::Data { data, .. }) => Ok(data == name.as_bytes()),
+            Ok(_) | Err(Failure::Refused(Code::NO_NODE)) => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Returns the end of a lease that begins now; `None` if the node is gone. If less than half of
+    /// a lease is confirmed, as after a long wait, first confirms the session with the ensemble.
+    async fn granted_until(&self, path: &str) -> Result<Option<Moment>> {
+        let known = self.session.valid_until();
+        if known.since(tasks::now()) >= self.session.lease_time() / 2 {
+            return Ok(Some(known));
+        }
+        match self
+            .session
+            .confirm(&[path.to_owned()])
+            .await
+            .map_err(|failure| self.error(failure))?[..]
+        {
+            [None] => Ok(Some(self.session.valid_until())),
+            [Some(code)] if code != Code::NO_NODE => Err(self.error(Failure::Refused(code))),
+            _ => Ok(None),
+        }
+    }
+
+    /// Watches the lease's own node, to notice its deletion. Returns false if it is already gone.
+    pub(super) async fn watch_own_node(&self) -> bool {
+        let Some(path) = self.path_of(&*self.node().await) else { return true };
+        let Some(sent) = self.session.watch(&path, WatchReason::Own(self.claim.token)) else {
+            return true;
+        };
+        !matches!(sent.reply().await, Err(Failure::Refused(Code::NO_NODE)))
+    }
+
+    /// Deletes the node; false if there was none.
+    pub(super) async fn delete(&self, node: &mut Node) -> std::result::Result<bool, Failure> {
+        // From here on, the node's deletion must not be reported as a lost lease.
+        self.set_lease(Moment::PAST);
+        let (name, slot, was_deleting) = match node {
+            Node::NotCreated => return Ok(false),
+            Node::Created { name, slot, tried, deleting, .. } => {
+                // After a lost reply, the slot's node may be this claim's, or already another's.
+                if let Some(maybe) = tried.filter(|_| slot.is_none() || *deleting) {
+                    *slot = self.has_slot(name, maybe).await?.then_some(maybe);
+                }
+                let was_deleting = std::mem::replace(deleting, true);
+                (name.clone(), *slot, was_deleting)
+            }
+            Node::Unknown => {
+                // The current server may not have seen a create that went through another one yet.
+                // It has caught up once it has replied to a quorum request.
+                self.session.confirm(std::slice::from_ref(&self.lock)).await?;
+                let queue = self.session.queue(&self.lock).await?;
+                let Some(name) = queue.find(&self.node_prefix()) else {
+                    *node = Node::NotCreated;
+                    return Ok(false);
+                };
+                (name.to_owned(), None, false)
+            }
+        };
+        // The slot is freed before the place in the queue, so that the next holder finds it free.
+        let slot = slot.filter(|_| matches!(self.claim.token.mode(), Mode::Slots(_)));
+        let freed =
+            slot.map(|slot| self.session.send(Request::Delete(slot_node(&self.lock, slot))));
+        let deleted = match self.session.request(Request::Delete(self.path(&name))).await {
+            Ok(_) => true,
+            Err(Failure::Refused(Code::NO_NODE)) => was_deleting,
+            Err(failure) => return Err(failure),
+        };
+        if let Some(freed) = freed {
+            match freed.reply().await {
+                Ok(_) | Err(Failure::Refused(Code::NO_NODE)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        *node = Node::NotCreated;
+        Ok(deleted)
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads a lock's holders and waiters, and lists the locks.
+
+use super::label;
+use super::names::{lock_name_of_node, slot_node};
+use super::protocol::{Code, Reply, Request};
+use super::queue::Queue;
+use super::session::{Failure, Session};
+use crate::protocol::{Inspection, WAITERS_SHOWN, Waiter};
+
+/// How many holders an inspection shows at most.
+const MAX_HOLDERS_SHOWN: usize = 100;
+
+/// The holders under the node of a lock, and the number of its waiters.
+pub(super) async fn inspect(
+    session: &Session,
+    name: &str,
+    lock: &str,
+) -> Result<Inspection, Failure> {
+    'look: loop {
+        let queue = session.queue(lock).await?;
+        let waiters = queue.len() - queue.holders().count();
+        let read = |node| {
+            let path = format!("{lock}/{node}");
+            (node, session.send(Request::Read { path, watch: false }))
+        };
+        let sent: Vec<_> = queue.holders().take(MAX_HOLDERS_SHOWN).map(read).collect();
+        let mut holders = Vec::new();
+        for (node, sent) in sent {
+            match sent.reply().await {
+                Ok(Reply::Data { data, stat }) => {
+                    holders.push(label::holder(node, &data, &stat, session.unix_time()));
+                }
+                // This holder has just released the lock, so start over.
+                Ok(_) | Err(Failure::Refused(Code::NO_NODE)) => continue 'look,
+                Err(failure) => return Err(failure),
+            }
+        }
+        for (slot, node) in slots(session, lock, &queue).await {
+            let of_node = queue.holders().position(|holder| holder.as_bytes() == node);
+            if let Some(holder) = of_node.and_then(|at| holders.get_mut(at)) {
+                holder.slot = slot;
+            }
+        }
+        let waiters = u64::try_from(waiters).unwrap_or(u64::MAX);
+        return Ok(Inspection::new(name.to_owned(), holders, waiters));
+    }
+}
+
+/// Returns the taken slots, each with its holder's node. An unreadable slot is left out, so that
+/// the inspection still succeeds.
+async fn slots(session: &Session, lock: &str, queue: &Queue) -> Vec<(u16, Vec<u8>)> {
+    let read = |slot| {
+        let path = slot_node(lock, slot);
+        (slot, session.send(Request::Read { path, watch: false }))
+    };
+    let sent: Vec<_> = (0..queue.slots()).map(read).collect();
+    let mut taken = Vec::new();
+    for (slot, sent) in sent {
+        if let Ok(Reply::Data { data, .. }) = sent.reply().await {
+            taken.push((slot, data));
+        }
+    }
+    taken
+}
+
+/// The first waiters under the node of a lock.
+pub(super) async fn waiters(session: &Session, lock: &str) -> Result<Vec<Waiter>, Failure> {
+    let queue = session.queue(lock).await?;
+    let read = |node| {
+        let path = format!("{lock}/{node}");
+        (node, session.send(Request::Read { path, watch: false }))
+    };
+    let sent: Vec<_> = queue.waiters().take(WAITERS_SHOWN).map(read).collect();
+    let mut waiters = Vec::new();
+    for (node, sent) in sent {
+        match sent.reply().await {
+            Ok(Reply::Data { data, stat }) => {
+                waiters.push(label::waiter(node, &data, &stat, session.unix_time()));
+            }
+            // This waiter has just left the queue.
+            Ok(_) | Err(Failure::Refused(Code::NO_NODE)) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(waiters)
+}
+
+/// Returns the names of the locks under `root`.
+pub(super) async fn names(session: &Session, root: &str) -> Result<Vec<String>, Failure> {
+    let Reply::Children(nodes) = session.request(Request::Children(root.to_owned())).await? else {
+        return Ok(Vec::new());
+    };
+    // The node /zookeeper is the server's own.
+    let is_ours = |node: &&String| root != "/" || *node != "zookeeper";
+    Ok(nodes.iter().filter(is_ours).filter_map(|node| lock_name_of_node(node)).collect())
+}

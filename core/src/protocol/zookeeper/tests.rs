@@ -1,0 +1,297 @@
+//! Tests the timing on which a lease's validity relies, with a fake server and a simulated clock.
+
+use std::time::Duration;
+
+use super::jute::{Reader, Writer};
+use super::*;
+use crate::base::clock::valid_until;
+use crate::base::options::ClientOptions;
+use crate::base::token::Token;
+use crate::base::url::{self, Url};
+use crate::protocol::tasks::Tasks;
+use crate::protocol::{ConnectionId, Event, Failure, Input, Protocol, RequestId};
+
+/// The session timeout that the server grants.
+const TIMEOUT: Duration = Duration::from_secs(12);
+const DELETE: i32 = 2;
+const EXISTS: i32 = 3;
+const READ: i32 = 4;
+const CHILDREN: i32 = 8;
+const CHECK: i32 = 14;
+const CREATE: i32 = 15;
+const CLOSE: i32 = -11;
+
+/// Drives a client, and fakes a server that has one lock.
+struct Simulation {
+    client: Tasks<EnsembleClient>,
+    now: Moment,
+    last_request: RequestId,
+    /// The newest connection.
+    connection: ConnectionId,
+    is_greeted: bool,
+    is_reachable: bool,
+    /// The bytes that the client has sent on the newest connection, and the server has not served.
+    unserved: Vec<u8>,
+    /// The names of the nodes in the lock's queue.
+    queue: Vec<String>,
+    events: Vec<Event>,
+}
+
+impl Simulation {
+    fn new(hosts: &str, now: Moment) -> Self {
+        let Ok(Url::ZooKeeper(url)) = url::parse(&format!("zookeeper://{hosts}")) else {
+            panic!("not a URL of ZooKeeper")
+        };
+        let options = ClientOptions::new();
+        let ensemble = Ensemble::new(url, &options, || Duration::from_secs(1_800_000_000)).unwrap();
+        Self {
+            client: Tasks::new(EnsembleClient::new(Arc::new(ensemble), &options)),
+            now,
+            last_request: 0,
+            connection: 0,
+            is_greeted: false,
+            is_reachable: true,
+            unserved: Vec::new(),
+            queue: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+
+    /// A client whose session has just begun.
+    fn connected() -> Self {
+        let mut simulation = Self::new("server", Moment::from_nanos(1_000_000_000));
+        simulation.submit(Request::Connect);
+        simulation.serve();
+        assert!(matches!(simulation.response(), Response::Done));
+        simulation
+    }
+
+    fn submit(&mut self, request: Request) {
+        self.last_request += 1;
+        self.client.submit(self.last_request, request, Moment::NEVER, self.now);
+    }
+
+    /// Submits an attempt with the TTL of the first session.
+    fn attempt(&mut self) -> Arc<Claim> {
+        let claim = Arc::new(Claim::new("x".into(), Token::generate().unwrap(), 10_000, "".into()));
+        self.submit(Request::Attempt { claim: claim.clone(), queue: true });
+        claim
+    }
+
+    fn response(&mut self) -> Response {
+        let last = self.events.iter().find_map(|event| match event {
+            Event::Response { id, response, .. } if *id == self.last_request => Some(response),
+            _ => None,
+        });
+        last.expect("no response").clone().unwrap()
+    }
+
+    /// Takes the client's events and bytes.
+    fn flush(&mut self) {
+        loop {
+            match self.client.poll_event(self.now) {
+                Some(Event::Connect(connection, _)) => {
+                    (self.connection, self.is_greeted) = (connection, false);
+                    self.unserved.clear();
+                    let input = if self.is_reachable {
+                        Input::Connected { connection, local: None }
+                    } else {
+                        Input::Broken(connection, Failure::Unreachable(Error::unavailable("down")))
+                    };
+                    self.client.handle(input, self.now);
+                }
+                Some(event) => self.events.push(event),
+                None if self.client.poll_transmit(&mut self.unserved).is_none() => return,
+                None => {}
+            }
+        }
+    }
+
+    fn fire_next_timer(&mut self) {
+        self.now = self.now.max(self.client.poll_timeout());
+        self.client.handle(Input::Timeout, self.now);
+        self.flush();
+    }
+
+    /// Responds until the client has nothing more to send.
+    fn serve(&mut self) {
+        self.flush();
+        while let Some((length, _)) = self.unserved.split_first_chunk() {
+            let end = 4 + u32::from_be_bytes(*length) as usize;
+            let request: Vec<u8> = self.unserved.drain(..end).skip(4).collect();
+            let response = self.respond(Reader(&request)).finish();
+            self.client.handle(Input::Received(self.connection, &response), self.now);
+            self.flush();
+        }
+    }
+
+    fn respond(&mut self, mut request: Reader<'_>) -> Writer {
+        if !std::mem::replace(&mut self.is_greeted, true) {
+            let timeout_ms = i32::try_from(TIMEOUT.as_millis()).unwrap();
+            return Writer::new().int(0).int(timeout_ms).long(9).bytes(&[1; 16]).flag(false);
+        }
+        let header = Writer::new().int(request.int().unwrap()).long(70).int(0);
+        let stat = |response: Writer| (0..17).fold(response, |response, _| response.int(0));
+        match request.int().unwrap() {
+            CREATE => {
+                let path = format!("{}{:010}", request.text().unwrap(), self.queue.len());
+                self.queue.push(path["/x/".len()..].to_owned());
+                stat(header.text(&path))
+            }
+            DELETE => {
+                let path = request.text().unwrap();
+                self.queue.retain(|node| !path.ends_with(node));
+                header
+            }
+            CHILDREN => {
+                let header = header.int(i32::try_from(self.queue.len()).unwrap());
+                self.queue.iter().fold(header, |response, node| response.text(node))
+            }
+            READ => stat(header.text("1800000001000000")),
+            EXISTS => stat(header),
+            CHECK => header.int(-1).flag(true).int(-1),
+            CLOSE => header,
+            other => panic!("the fake server has no operation {other}"),
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now = self.now + time;
+    }
+}
+
+#[test]
+fn grant_and_renewal_count_from_the_request_and_not_from_its_response() {
+    let mut simulation = Simulation::connected();
+    simulation.pass(TIMEOUT / 12);
+    let (claim, sent) = (simulation.attempt(), simulation.now);
+    simulation.flush();
+    simulation.pass(TIMEOUT / 12);
+    simulation.serve();
+    let Response::Attempt(Answer::Granted { valid_until: until, .. }) = simulation.response()
+    else {
+        panic!("not granted")
+    };
+    assert_eq!(until, valid_until(sent, TIMEOUT / 2), "[broken promise]");
+
+    let sent = simulation.now;
+    simulation.submit(Request::Extend { claims: vec![claim] });
+    simulation.flush();
+    simulation.pass(TIMEOUT / 12);
+    simulation.serve();
+    let Response::Extended(renewed) = simulation.response() else { panic!("not renewed") };
+    let until = renewed[0].1.clone().unwrap();
+    assert_eq!(until, Some(valid_until(sent, TIMEOUT / 2)), "[broken promise]");
+}
+
+#[test]
+fn idle_session_keeps_its_connection_by_heartbeats() {
+    let mut simulation = Simulation::connected();
+    for _ in 0..20 {
+        let before = simulation.now;
+        simulation.fire_next_timer();
+        assert!(!simulation.unserved.is_empty() && simulation.now.since(before) <= TIMEOUT / 4);
+        simulation.serve();
+    }
+    assert_eq!(simulation.connection, 1);
+}
+
+#[test]
+fn connection_without_responses_is_replaced() {
+    let mut simulation = Simulation::connected();
+    simulation.fire_next_timer();
+    let sent = simulation.now;
+    while simulation.connection == 1 {
+        simulation.fire_next_timer();
+        assert!(simulation.now <= sent + TIMEOUT / 3);
+    }
+}
+
+#[test]
+fn request_after_a_long_silence_is_not_sent_on_the_old_connection() {
+    for (silence, connection) in [(TIMEOUT / 4, 1), (TIMEOUT / 4 + Duration::from_millis(1), 2)] {
+        let mut simulation = Simulation::connected();
+        simulation.pass(silence);
+        simulation.attempt();
+        simulation.serve();
+        assert_eq!(simulation.connection, connection, "[broken promise] after {silence:?}");
+        assert_eq!(simulation.queue.is_empty(), connection == 2);
+    }
+}
+
+#[test]
+fn bytes_that_wait_for_the_driver_do_not_end_a_silence() {
+    for (is_flushed, connection) in [(true, 1), (false, 2)] {
+        let mut simulation = Simulation::connected();
+        simulation.pass(TIMEOUT / 5);
+        simulation.submit(Request::Names);
+        if is_flushed {
+            simulation.flush();
+        }
+        simulation.pass(TIMEOUT / 5);
+        simulation.attempt();
+        simulation.flush();
+        assert_eq!(simulation.connection, connection, "[broken promise]");
+    }
+}
+
+#[test]
+fn cancelled_attempt_deletes_the_node_that_was_on_its_way() {
+    let mut simulation = Simulation::connected();
+    simulation.attempt();
+    simulation.flush();
+    assert!(!simulation.unserved.is_empty());
+    simulation.client.cancel(simulation.last_request, simulation.now);
+    simulation.submit(Request::Drain);
+    simulation.serve();
+    assert!(matches!(simulation.response(), Response::Done));
+    assert_eq!(simulation.queue, [""; 0]);
+}
+
+#[cfg(feature = "model")]
+#[test]
+fn attempt_behind_its_withdrawal_leaves_a_node_only_with_the_planted_bug() {
+    use crate::base::planted_bug::{PlantedBug, with_planted_bug};
+
+    let nodes_left = || {
+        let mut simulation = Simulation::connected();
+        let claim = simulation.attempt();
+        simulation.serve();
+        simulation.submit(Request::Withdraw { claim: claim.clone() });
+        simulation.submit(Request::Attempt { claim: claim.clone(), queue: true });
+        simulation.serve();
+        simulation.submit(Request::Withdraw { claim });
+        simulation.serve();
+        simulation.queue.len()
+    };
+    assert_eq!(nodes_left(), 0);
+    assert_eq!(with_planted_bug(Some(PlantedBug::AttemptAfterWithdrawal), nodes_left), 1);
+}
+
+#[test]
+fn shutdown_without_a_deadline_ends_although_a_withdrawal_reaches_no_server() {
+    let mut simulation = Simulation::connected();
+    simulation.attempt();
+    simulation.is_reachable = false;
+    let start = simulation.now;
+    simulation.client.cancel(simulation.last_request, start);
+    simulation.client.handle(Input::Broken(1, Failure::Broken("reset".to_owned())), start);
+    simulation.client.handle(Input::Shutdown { until: Moment::NEVER }, start);
+    while !matches!(simulation.events.last(), Some(Event::Closed)) {
+        simulation.fire_next_timer();
+        assert!(simulation.now <= start + TIMEOUT);
+    }
+}
+
+#[test]
+fn clients_spread_over_the_servers_with_a_clock_of_milliseconds() {
+    let first_server = |ms: u64| {
+        let mut simulation = Simulation::new("a,b,c,d,e", Moment::from_nanos(ms * 1_000_000));
+        simulation.submit(Request::Connect);
+        let Some(Event::Connect(_, dial)) = simulation.client.poll_event(simulation.now) else {
+            panic!("no connection")
+        };
+        dial.name
+    };
+    assert_eq!((1..100).map(first_server).collect::<std::collections::BTreeSet<_>>().len(), 5);
+}

@@ -1,0 +1,401 @@
+"""Base classes of the synchronous and asynchronous APIs, with everything that never waits."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
+from weakref import WeakSet, ref
+
+from fencelock import _ending, _events, _greenlets, _hints, _native, _options, _scopes, _workers
+from fencelock._options import (
+    DEFAULT_GROUP,
+    Duration,
+    TlsParts,
+    check_bool,
+    check_count,
+    check_str,
+    optional_seconds,
+    to_seconds,
+)
+from fencelock._scopes import CallerId, Entries, LockKey
+from fencelock.errors import LossReason
+
+LeaseT = TypeVar("LeaseT", bound="LeaseBase")
+OnLost = Callable[[LeaseT], object]
+
+_callback_ids = itertools.count(1)
+
+_leases_awaiting_callbacks: set[LeaseBase] = set()
+"""Lost leases whose callbacks have not run yet. The program may have dropped these leases."""
+
+live_clients: WeakSet[ClientBase] = WeakSet()
+"""Every client, to be closed at the interpreter's exit."""
+
+
+class ClientBase(metaclass=_hints.HintedMeta):
+    """The state and the non-waiting methods of both `Client` classes."""
+
+    __slots__ = ("__weakref__", "_grace_end", "_native", "_store")
+
+    _display_name: ClassVar[str]
+    """The public name of the class, for `repr` and errors."""
+
+    def __init__(self, native: _native.Client) -> None:
+        """Not for direct use: call `connect`."""
+        if not isinstance(native, _native.Client):
+            raise TypeError(f"write {self._display_name.removesuffix('Client')}connect(url)")
+        self._native = native
+        self._store = native.server, native.prefix
+        self._grace_end: float | None = None
+        live_clients.add(self)
+        _events.start()
+        _workers.register_finalizer()
+
+    @classmethod
+    def _open(
+        cls,
+        url: str,
+        prefix: str | None = None,
+        connect_timeout: Duration | None = None,
+        response_timeout: Duration | None = None,
+        tls: TlsParts | None = None,
+        *,
+        lazy: bool,
+    ) -> Self:
+        # Start the event thread first: connecting may log a warning, such as a fallback to plain
+        # text.
+        _events.start()
+        hub = None if lazy else _greenlets.current_hub()
+        native = _native.Client(
+            url,
+            None if prefix is None else check_str(prefix, "the prefix"),
+            optional_seconds(connect_timeout, "connect_timeout"),
+            optional_seconds(response_timeout, "response_timeout"),
+            tls,
+            lazy or hub is not None,
+        )
+        if hub is not None:
+            hub.run(native.begin_connect)
+        return cls(native)
+
+    def _is_used_by_caller(self) -> bool:
+        """Whether the caller's scope holds a lease of this client, which `close` would await."""
+        return any(lease._lock._client is self for lease in _scopes.enclosing_leases())
+
+    def _begin_close(self, grace: float) -> None:
+        """Starts closing in the background. At exit, Python waits out the grace period."""
+        self._grace_end = time.monotonic() + grace
+        # The result goes to a throwaway port, as no caller waits for it.
+        self._native.begin_close(_native.Port(), 0, grace)
+
+    def _grace_left(self) -> float:
+        """Returns the seconds left of a background close's grace period; 0 if there is none."""
+        return 0 if self._grace_end is None else max(0, self._grace_end - time.monotonic())
+
+    @property
+    def server(self) -> str:
+        """The server's URL, without password."""
+        return self._native.server
+
+    def __reduce__(self) -> NoReturn:
+        """Prevents pickling and copying. Connect in the other process instead.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise TypeError("a Client can't be pickled or copied; connect in the other process")
+
+    def __repr__(self) -> str:
+        """Shows the server, without password."""
+        return f"<{self._display_name} {self.server}>"
+
+
+@_hints.with_hints(_hints.NOT_IN_LOCK)
+class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
+    """The options and the non-waiting methods of both `Lock` classes."""
+
+    __slots__ = (
+        "__weakref__",
+        "_client",
+        "_confirm_release",
+        "_enter_timeout",
+        "_entries",
+        "_group",
+        "_key",
+        "_label",
+        "_linger",
+        "_max_hold",
+        "_min_replicas",
+        "_name",
+        "_native",
+        "_on_lost",
+        "_others",
+        "_renew",
+        "_shared",
+        "_slots",
+        "_ttl",
+    )
+
+    _display_name: ClassVar[str]
+
+    def __init__(
+        self,
+        client: ClientBase,
+        name: str,
+        *,
+        ttl: Duration,
+        renew: bool,
+        max_hold: Duration | None,
+        label: str,
+        group: str = DEFAULT_GROUP,
+        min_replicas: int,
+        shared: bool,
+        slots: int | None,
+        linger: Duration | None,
+        confirm_release: bool = True,
+        on_lost: OnLost[LeaseT] | None,
+    ) -> None:
+        """Not for direct use: call `Client.lock`."""
+        self._name = check_str(name, "the name")
+        self._ttl = to_seconds(ttl, "ttl")
+        self._renew = check_bool(renew, "renew")
+        self._max_hold = optional_seconds(max_hold, "max_hold")
+        self._label = check_str(label, "the label")
+        self._group = check_str(group, "the group")
+        self._on_lost = None if on_lost is None else _options.check_on_lost(on_lost)
+        self._client = client
+        self._entries: Entries[LeaseT] = Entries(name)
+        self._key: LockKey = (*client._store, name)
+        # The locks that `lock_all` acquires together with this one.
+        self._others: tuple[LockBase[Any], ...] = ()
+        self._min_replicas = check_count(min_replicas, "min_replicas")
+        # The timeout of a `with` in seconds. Only `once` sets it.
+        self._enter_timeout: float | None = None
+        self._shared = check_bool(shared, "shared")
+        self._slots = None if slots is None else check_count(slots, "slots", 1)
+        self._linger = optional_seconds(linger, "linger")
+        self._confirm_release = check_bool(confirm_release, "confirm_release")
+        self._native = _native.Lock(
+            client._native,
+            name,
+            self._ttl,
+            renew,
+            self._max_hold,
+            label,
+            self._min_replicas,
+            shared,
+            self._slots,
+            self._linger,
+            confirm_release,
+            group,
+        )
+
+    @property
+    def name(self) -> str:
+        """The lock's name."""
+        return self._name
+
+    @property
+    def ttl(self) -> float:
+        """How many seconds a lease lasts without renewal."""
+        return self._ttl
+
+    @property
+    def renew(self) -> bool:
+        """Whether a lease is renewed in the background."""
+        return self._renew
+
+    @property
+    def max_hold(self) -> float | None:
+        """The longest time that a lease is held, in seconds; None: no limit."""
+        return self._max_hold
+
+    @property
+    def label(self) -> str:
+        """The description of the holder that `Client.inspect` shows."""
+        return self._label
+
+    @property
+    def group(self) -> str:
+        """The group under which the lock's metrics are reported."""
+        return self._group
+
+    @property
+    def min_replicas(self) -> int:
+        """How many replicas must have the lock before it is granted."""
+        return self._min_replicas
+
+    @property
+    def shared(self) -> bool:
+        """Whether others may hold the lock too if they also set `shared`."""
+        return self._shared
+
+    @property
+    def slots(self) -> int | None:
+        """The semaphore's number of slots; None for an exclusive or a `shared` lock."""
+        return self._slots
+
+    @property
+    def linger(self) -> float | None:
+        """How many seconds this client may keep the lock while another one waits; None: never."""
+        return self._linger
+
+    @property
+    def confirm_release(self) -> bool:
+        """Whether the end of a `with` waits for the server's response to its release."""
+        return self._confirm_release
+
+    def _with_native(self, native: _native.Lock) -> Self:
+        """Returns a copy of this lock that acquires `native` instead."""
+        lock = object.__new__(type(self))
+        for known in type(self).__mro__:
+            for slot in vars(known).get("__slots__", ()):
+                if slot != "__weakref__":
+                    setattr(lock, slot, getattr(self, slot))
+        lock._native, lock._name = native, native.name
+        lock._key = (*self._client._store, native.name)
+        lock._entries = Entries(native.name)
+        return lock
+
+    def _take_lingering(self, caller_id: CallerId | None) -> LeaseT | None:
+        """Acquires the lock if this client still has it through `linger` and no caller holds it.
+
+        This never waits, so it needs no check for a deadlock.
+        """
+        native = None if self._linger is None else self._native.take_lingering()
+        return None if native is None else self._wrap_lease(native, caller_id)
+
+    def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> LeaseT:
+        """Wraps the engine's lease. With a `caller_id`, it also begins a scope for that caller."""
+        raise NotImplementedError
+
+    def _allows_many_holders(self) -> bool:
+        return self._shared or self._slots is not None
+
+    if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+
+        def __new__(cls, client: object = None, *_name: object, **options: object) -> Self:
+            """Prevents creating a lock directly.
+
+            Raises:
+                TypeError: The caller is not `Client.lock`.
+            """
+            if not options or not isinstance(client, ClientBase):
+                raise TypeError("write client.lock(name), or DistributedLock(name)")
+            return super().__new__(cls)
+
+    def __reduce__(self) -> NoReturn:
+        """Prevents pickling and copying. Connect and create the lock in the other process instead.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise TypeError("a Lock can't be pickled or copied; describe it anew with client.lock()")
+
+    def __repr__(self) -> str:
+        """Shows name, kind, TTL and server."""
+        kind = " shared" if self.shared else f" slots={self.slots}" if self.slots else ""
+        return (
+            f"<{self._display_name} {self.name!r}{kind} ttl={self.ttl:g} at {self._client.server}>"
+        )
+
+
+@_hints.with_hints(_hints.EXTEND)
+class LeaseBase(metaclass=_hints.HintedMeta):
+    """The state and the non-waiting methods of both `Lease` classes."""
+
+    __slots__ = ("__weakref__", "_callbacks", "_lock", "_native")
+
+    _display_name: ClassVar[str]
+
+    def __init__(self, native: _native.Lease, lock: LockBase[Any]) -> None:
+        """Not for direct use: call `Lock.acquire`."""
+        self._native = native
+        # Keep the lock, and through it the client, alive for as long as the lease exists.
+        self._lock = lock
+        self._callbacks: dict[int, Callable[[Any], object]] = {}
+        _ending.leases.add(ref(self, _ending.leases.discard))
+
+    def _add_callback(self, callback: Callable[[Any], object]) -> int:
+        """Stores an `on_lost` callback for the lifetime of the lease, and returns its id."""
+        callback_id = next(_callback_ids)
+        self._callbacks[callback_id] = callback
+        return callback_id
+
+    def _run_callback(self, callback_id: int) -> None:
+        """Runs the `on_lost` callback with this id, unless it has already run."""
+        callback = self._callbacks.pop(callback_id, None)
+        if not self._callbacks:
+            _leases_awaiting_callbacks.discard(self)
+        if callback is not None:
+            _events.run_callback(callback, self)
+
+    def _keep_until_notified(self) -> None:
+        """Keeps a lost lease alive until its callbacks have run, as its holder may now drop it."""
+        if self._callbacks:
+            _leases_awaiting_callbacks.add(self)
+            # Without the GIL, the last callback may have run between these lines.
+            if not self._callbacks:
+                _leases_awaiting_callbacks.discard(self)
+
+    @property
+    def name(self) -> str:
+        """The lock's name."""
+        return self._native.name
+
+    @property
+    def fence(self) -> int:
+        """The fencing token: larger than that of every earlier lease of this lock, below 2^53."""
+        return self._native.fence
+
+    @property
+    def replicas(self) -> int:
+        """How many replicas had the lock when it was granted; 0 without `min_replicas`."""
+        return self._native.replicas
+
+    @property
+    def slot(self) -> int:
+        """This holder's slot in a semaphore, counted from 0. No other holder has the same slot."""
+        return self._native.slot
+
+    @property
+    def waited(self) -> float:
+        """How many seconds the caller was in the queue; 0 if its first attempt got the lock."""
+        return self._native.waited
+
+    def is_held(self) -> bool:
+        """Whether the lock is held at this moment. It needs no round trip."""
+        return self._native.is_held()
+
+    def remaining(self) -> float:
+        """How many seconds the lease lasts without renewal; 0 if it is not held."""
+        return self._native.remaining()
+
+    def lost_reason(self) -> LossReason | None:
+        """The reason of the loss; None if the lease is not lost."""
+        reason = self._native.lost_reason()
+        return None if reason is None else LossReason(reason)
+
+    def check(self) -> None:
+        """Raises if the lease is not held any more. Call it between the steps of long work.
+
+        Raises:
+            LockLostError: The lease was lost. `reason` says why.
+            NotHeldError: The lease was released.
+        """
+        self._native.check()
+
+    def __reduce__(self) -> NoReturn:
+        """Prevents pickling and copying, as a lease belongs to the process that acquired it.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise TypeError("a Lease can't be pickled or copied; it belongs to its process")
+
+    def __repr__(self) -> str:
+        """Shows name, fence and state."""
+        state = "held" if self.is_held() else (self.lost_reason() or "released")
+        return f"<{self._display_name} {self.name!r} fence={self.fence} {state}>"

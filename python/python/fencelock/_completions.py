@@ -1,0 +1,56 @@
+"""Delivers the results of engine operations to an event loop or a greenlet hub.
+
+Each loop watches one descriptor. It becomes readable when the server responds on the loop's own
+connection, or when the engine has completed an operation.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeAlias, TypeVar
+
+from fencelock import _native
+
+P = ParamSpec("P")
+BeginOperation: TypeAlias = Callable[Concatenate[_native.Port, int, P], object]
+"""A `begin_*` function of the extension. It takes the port and the id to report the result with."""
+
+
+class Receiver(Protocol):
+    """Receives the result of one operation. `asyncio.Future` is an example."""
+
+    def done(self) -> bool:
+        """Whether the receiver has stopped waiting, so that the result should be dropped."""
+
+    def set_result(self, result: Any, /) -> None:  # noqa: ANN401 -- as in Future
+        """Delivers the operation's result."""
+
+    def set_exception(self, exception: Any, /) -> None:  # noqa: ANN401 -- as in Future
+        """Delivers the operation's error."""
+
+
+ReceiverT = TypeVar("ReceiverT", bound=Receiver)
+
+
+class CompletionQueue(Generic[ReceiverT]):
+    """The pending operations of one event loop or hub, with the port on which they complete."""
+
+    __slots__ = ("__weakref__", "native", "operation_ids", "receivers")
+
+    def __init__(self) -> None:
+        self.native = _native.Port()
+        self.operation_ids = itertools.count()
+        self.receivers: dict[int, ReceiverT] = {}
+
+    def deliver(self) -> None:
+        """Passes each result to its receiver. Called when the descriptor is readable."""
+        for operation_id, is_error, result in self.native.fetch():
+            receiver = self.receivers.pop(operation_id, None)
+            # If the result is a lease that has no receiver, dropping it here releases it.
+            if receiver is None or receiver.done():
+                continue
+            if is_error:
+                receiver.set_exception(result)
+            else:
+                receiver.set_result(result)

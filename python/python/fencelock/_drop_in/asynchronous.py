@@ -1,0 +1,147 @@
+"""The asynchronous drop-in for the `Lock` of redis-py and valkey-py."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Literal, Self
+
+from fencelock._drop_in import base, holdings
+from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock.aio._port import run_operation
+from fencelock.aio.client import Client
+from fencelock.client import Inspection
+from fencelock.errors import AcquireTimeoutError, FencelockError
+
+if TYPE_CHECKING:
+    from redis.asyncio.lock import Lock as LibraryLock
+else:
+    LibraryLock = object
+
+
+class AsyncDropIn(DropInBase[Client], LibraryLock):
+    """Like `SyncDropIn`, which documents the methods, with `await`."""
+
+    _client_class = Client
+    _lock_module = ".asyncio.lock"
+
+    async def acquire(
+        self,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+        *,
+        sleep: float | None = None,
+    ) -> bool:
+        """Acquires the lock, and waits in the queue if it is taken. Cancelling leaves the queue.
+
+        The arguments, the result and the errors are those of `fencelock.redis.Lock.acquire`.
+        """
+        self._check_acquire(token)
+        limit = self._wait_timeout(blocking, blocking_timeout)
+        if self._is_fake:
+            # Older versions of the library take no `sleep`.
+            return self._record_fake_acquire(
+                await super().acquire(blocking, blocking_timeout, token)
+            )
+        try:
+            lock = self._apply_expiry_and_token(
+                self._client.lock(self._key(), ttl=base.RENEWED_TTL), token
+            )
+            return self._record_acquire(await lock._acquire(limit, None), token)
+        except AcquireTimeoutError:
+            return False
+        except FencelockError as error:
+            raise await self._failure(error) from error
+
+    if TYPE_CHECKING:
+
+        async def __aenter__(self) -> Self:
+            """Acquires the lock. Redeclared, as the library's return type lacks `fence`."""
+
+    async def locked(self) -> bool:
+        """Whether any client holds the lock at this moment. This queries the server."""
+        if not self._has_explicit_client:
+            return await super().locked()
+        return bool((await self._inspect()).holders)
+
+    async def owned(self) -> bool:
+        """Whether `local.token` holds the lock at this moment. This queries the server."""
+        if not self._has_explicit_client:
+            return await super().owned()
+        if self.local.token is None:
+            return False
+        if (fence := self._lease_fence()) is not None:
+            return any(holder.fence == fence for holder in (await self._inspect()).holders)
+        return await self._run_action(self.local.token, CHECK) is not None
+
+    async def do_release(self, expected_token: str | bytes) -> None:
+        """Releases the lock that has this token, also one of another process.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+        """
+        lease = holdings.take_lease(self._to_bytes(expected_token))
+        if self._runs_script("release"):
+            if lease is not None:
+                lease.abandon()
+            await super().do_release(expected_token)  # type: ignore[arg-type]
+        elif lease is not None:
+            await self._call_engine(lease.begin_release)
+        else:
+            self._check_owned(await self._run_action(expected_token, RELEASE), "release")
+
+    async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Adds `additional_time` seconds to the lock's TTL, or with `replace_ttl` sets the TTL.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock, or the lock has no timeout.
+            UnsupportedError: The lock is not on Redis, and would get shorter or last above 24 h.
+        """
+        self._reject_if_renewed()
+        token = self.local.token
+        if self._runs_script("extend"):
+            if self._may_be_lease():
+                await self._run_action(token, ADD)
+            return await super().do_extend(additional_time, replace_ttl)
+        change = self._expiry_action(REPLACE if replace_ttl else ADD, additional_time)
+        return self._check_extended(await self._run_action(token, *change))
+
+    async def do_reacquire(self) -> Literal[True]:
+        """Sets the lock's expiry to its `timeout`. A timeout of 0 changes nothing.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+            UnsupportedError: The lock is not on Redis, and would get shorter.
+        """
+        token, timeout = self.local.token, self._expiry_seconds()
+        if self._reacquires_by_script(timeout):
+            if self._may_be_lease():
+                await self._run_action(token, ADD)
+            return await super().do_reacquire()
+        return self._check_owned(
+            await self._run_action(token, *self._expiry_action(SET, timeout)), "extend"
+        )
+
+    async def _failure(self, error: FencelockError) -> Exception:
+        """Returns the library's error for one of ours."""
+        if base.is_cut_off_by_exit(error):
+            await asyncio.Event().wait()
+        return self._translate_error(error)
+
+    async def _inspect(self) -> Inspection:
+        try:
+            return await self._client.inspect(self._key())
+        except FencelockError as error:
+            raise await self._failure(error) from error
+
+    async def _run_action(self, token: object, action: int, time: float = 0) -> float | None:
+        """Runs an action by token. Returns the seconds left; None if the token holds no lock."""
+        native, arguments = self._client._native, self._action_arguments(token, action, time)
+        return await self._call_engine(native.begin_token_action, *arguments)
+
+    async def _call_engine(self, begin: Any, *args: object) -> float | None:  # noqa: ANN401
+        try:
+            left: float | None = await run_operation(begin, *args)
+        except FencelockError as error:
+            raise await self._failure(error) from error
+        return left

@@ -1,0 +1,160 @@
+"""The synchronous drop-in for the `Lock` of redis-py and valkey-py."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Any, Literal, Self
+
+from fencelock import _greenlets
+from fencelock._drop_in import base, holdings
+from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
+from fencelock.client import Client, Inspection
+from fencelock.errors import AcquireTimeoutError, FencelockError
+
+if TYPE_CHECKING:
+    from redis.lock import Lock as LibraryLock
+else:
+    LibraryLock = object
+
+
+class SyncDropIn(DropInBase[Client], LibraryLock):
+    """Replaces the methods of the library's `Lock` that talk to the server."""
+
+    _client_class = Client
+    _lock_module = ".lock"
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | None = None,
+    ) -> bool:
+        """Acquires the lock, and waits in the queue if it is taken.
+
+        Args:
+            sleep: Ignored, as the server notifies waiters.
+            blocking: False makes one attempt. Default: the lock's `blocking`.
+            blocking_timeout: The longest wait in seconds. Default: the lock's `blocking_timeout`.
+            token: The value to store in the key. Default: a random one, stored in `local.token`.
+
+        Returns:
+            Whether the lock is held now.
+
+        Raises:
+            ConnectionError: The library's error, if the server can't be reached.
+            InvalidArgumentError: The name, a time or the token can't be used, or `do_acquire` or
+                the client's `set` is replaced.
+            UnsupportedError: The lock is not on Redis, and has a token or a timeout above 24 h.
+        """
+        self._check_acquire(token)
+        limit = self._wait_timeout(blocking, blocking_timeout)
+        if self._is_fake:
+            return self._record_fake_acquire(
+                super().acquire(sleep, blocking, blocking_timeout, token)
+            )
+        try:
+            lock = self._apply_expiry_and_token(
+                self._client.lock(self._key(), ttl=base.RENEWED_TTL), token
+            )
+            # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
+            return self._record_acquire(lock._take(limit, None), token)
+        except AcquireTimeoutError:
+            return False
+        except FencelockError as error:
+            raise self._failure(error) from error
+
+    if TYPE_CHECKING:
+
+        def __enter__(self) -> Self:
+            """Acquires the lock. Redeclared, as the library's return type lacks `fence`."""
+
+    def locked(self) -> bool:
+        """Whether any client holds the lock at this moment. This queries the server."""
+        if not self._has_explicit_client:
+            return super().locked()
+        return bool(self._inspect().holders)
+
+    def owned(self) -> bool:
+        """Whether `local.token` holds the lock at this moment. This queries the server."""
+        if not self._has_explicit_client:
+            return super().owned()
+        if self.local.token is None:
+            return False
+        if (fence := self._lease_fence()) is not None:
+            return any(holder.fence == fence for holder in self._inspect().holders)
+        return self._run_action(self.local.token, CHECK) is not None
+
+    def do_release(self, expected_token: str | bytes) -> None:
+        """Releases the lock that has this token, also one of another process.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+        """
+        lease = holdings.take_lease(self._to_bytes(expected_token))
+        if self._runs_script("release"):
+            if lease is not None:
+                lease.abandon()
+            super().do_release(expected_token)  # type: ignore[arg-type]
+        elif lease is not None:
+            self._call_engine(lease.release, lease.begin_release)
+        else:
+            self._check_owned(self._run_action(expected_token, RELEASE), "release")
+
+    def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Adds `additional_time` seconds to the lock's TTL, or with `replace_ttl` sets the TTL.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock, or the lock has no timeout.
+            UnsupportedError: The lock is not on Redis, and would get shorter or last above 24 h.
+        """
+        self._reject_if_renewed()
+        token = self.local.token
+        if self._runs_script("extend"):
+            if self._may_be_lease():
+                self._run_action(token, ADD)
+            return super().do_extend(additional_time, replace_ttl)
+        change = self._expiry_action(REPLACE if replace_ttl else ADD, additional_time)
+        return self._check_extended(self._run_action(token, *change))
+
+    def do_reacquire(self) -> Literal[True]:
+        """Sets the lock's expiry to its `timeout`. A timeout of 0 changes nothing.
+
+        Raises:
+            LockNotOwnedError: The token does not hold the lock.
+            UnsupportedError: The lock is not on Redis, and would get shorter.
+        """
+        token, timeout = self.local.token, self._expiry_seconds()
+        if self._reacquires_by_script(timeout):
+            if self._may_be_lease():
+                self._run_action(token, ADD)
+            return super().do_reacquire()
+        return self._check_owned(
+            self._run_action(token, *self._expiry_action(SET, timeout)), "extend"
+        )
+
+    def _failure(self, error: FencelockError) -> Exception:
+        """Returns the library's error for one of ours."""
+        if base.is_cut_off_by_exit(error):
+            threading.Event().wait()
+        return self._translate_error(error)
+
+    def _inspect(self) -> Inspection:
+        try:
+            return self._client.inspect(self._key())
+        except FencelockError as error:
+            raise self._failure(error) from error
+
+    def _run_action(self, token: object, action: int, time: float = 0) -> float | None:
+        """Runs an action by token. Returns the seconds left; None if the token holds no lock."""
+        native, arguments = self._client._native, self._action_arguments(token, action, time)
+        return self._call_engine(native.token_action, native.begin_token_action, *arguments)
+
+    def _call_engine(self, run: Any, begin: Any, *args: object) -> float | None:  # noqa: ANN401
+        """Calls `run`, or under gevent and eventlet `begin`, and translates errors."""
+        hub = _greenlets.current_hub()
+        try:
+            left: float | None = run(*args) if hub is None else hub.run(begin, *args)
+        except FencelockError as error:
+            raise self._failure(error) from error
+        return left
