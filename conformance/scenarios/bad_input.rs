@@ -51,7 +51,7 @@ pub(crate) fn connect_error(stage: &Stage, url: &str) -> DriverError {
 /// Asserts that the acquire is rejected as invalid before anything is sent.
 fn assert_refused(stage: &Stage, acquire: AcquireBuilder) {
     let calls = || match stage.backend {
-        Backend::Redis => stage.command_count("evalsha") + stage.command_count("eval"),
+        Backend::Redis => stage.script_calls(),
         _ => 0,
     };
     let before = calls();

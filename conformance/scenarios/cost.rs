@@ -25,12 +25,22 @@ pub(crate) const ALL: &[Scenario] = &[
 /// A TTL so long that no renewal or heartbeat falls due during a scenario.
 const LONG_TTL: u64 = 30_000;
 
+/// Checks the exact number of script calls, and that they name their script by its hash. Only a
+/// connection's first acquire and first release carry the source, and a warm-up can't make sure
+/// that each of the `callers` has used a connection of its own.
+#[track_caller]
+fn assert_script_calls(stage: &Stage, expected: u64, callers: u64) {
+    assert_eq!(stage.script_calls(), expected);
+    let with_source = stage.command_count("eval");
+    assert!(with_source <= 2 * callers, "{with_source} calls carried their script's source");
+}
+
 fn an_uncontended_section_costs_two_calls(stage: &Stage) {
     let party = stage.party(0);
     party.acquire("x").ttl(LONG_TTL).sections(5).finish();
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
     party.acquire("x").ttl(LONG_TTL).sections(100).finish();
-    assert_eq!([stage.command_count("evalsha"), stage.command_count("eval")], [200, 0]);
+    assert_script_calls(stage, 200, 1);
 }
 
 fn a_contended_section_costs_two_calls(stage: &Stage) {
@@ -43,7 +53,7 @@ fn a_contended_section_costs_two_calls(stage: &Stage) {
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
     both(100);
     assert!(stage.command_count("publish") > 0, "the clients never contended for the lock");
-    assert_eq!([stage.command_count("evalsha"), stage.command_count("eval")], [400, 0]);
+    assert_script_calls(stage, 400, 2);
 }
 
 /// With sixteen contenders in two processes, each handover still takes one message.
@@ -58,7 +68,7 @@ fn many_contenders_cost_two_calls_each(stage: &Stage) {
     all(2);
     stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
     all(20);
-    assert_eq!([stage.command_count("evalsha"), stage.command_count("eval")], [640, 0]);
+    assert_script_calls(stage, 640, 16);
     let messages = stage.command_count("publish");
     assert!((160..=320).contains(&messages), "{messages} messages for 320 sections");
 }
@@ -68,12 +78,12 @@ fn a_wait_costs_nothing(stage: &Stage) {
     let lease = holder.acquire("x").ttl(LONG_TTL).lease();
     let waiting = waiter.acquire("x").ttl(LONG_TTL).start();
     stage.await_queue("x", 1);
-    let before = stage.command_count("evalsha");
+    let before = stage.script_calls();
     let begun = boot_nanos();
     while elapsed_between(begun, boot_nanos()) < millis(700) {
         assert!(lease.is_held() && !waiting.is_finished());
     }
-    assert_eq!(stage.command_count("evalsha"), before, "no waiter should poll");
+    assert_eq!(stage.script_calls(), before, "no waiter should poll");
     lease.release().unwrap();
     waiting.lease().release().unwrap();
 }
@@ -88,6 +98,6 @@ fn a_renewal_costs_one_call(stage: &Stage) {
     while elapsed_between(begun, boot_nanos()) < 2 * millis(TTL) {
         assert!(lease.is_held());
     }
-    let calls = stage.command_count("evalsha");
+    let calls = stage.script_calls();
     assert!((4..=7).contains(&calls), "{calls} renewals in two TTLs");
 }

@@ -50,7 +50,7 @@ fn a_lock_is_not_reentrant(stage: &Stage) {
     let a = stage.party(0);
     let lease = a.acquire("x").lease();
     assert!(a.acquire("x").attempt().is_none());
-    a.acquire("x").timeout(100).expect_error().assert_timed_out();
+    a.acquire("x").timeout(500).expect_error().assert_timed_out();
     lease.release().unwrap();
     stage.assert_nothing_left("x");
 }

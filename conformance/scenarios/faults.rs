@@ -134,7 +134,7 @@ fn very_many_waiters(stage: &Stage) {
         stage.await_queue("x", place);
     }
     let calls = || match stage.backend {
-        Backend::Redis => stage.command_count("evalsha") + stage.command_count("eval"),
+        Backend::Redis => stage.script_calls(),
         // Script calls are counted only on a private Redis.
         _ => 0,
     };

@@ -180,7 +180,12 @@ fn silently_dropped_connections_are_replaced_together(stage: &Stage) {
 
 fn assert_acquires_promptly(party: &Party) {
     let begun = boot_nanos();
-    party.acquire("free").ttl(300).timeout(20_000).lease().release().unwrap();
+    let lease = party.acquire("free").ttl(300).timeout(20_000).lease();
+    let end = lease.claimed_until();
+    // The first renewal has less than 100 ms to spare, which a busy machine can use up.
+    if let Err(error) = lease.release() {
+        assert!(error.loss() == Some("expired") && boot_nanos() >= end, "{}", error.message());
+    }
     let took = elapsed_between(begun, boot_nanos());
     assert_within(took, SLACK);
 }

@@ -26,10 +26,10 @@ fn allowed(language: &str, call: &str) -> u64 {
         // These use the runtime's own sockets, so only the number of writes is under our control.
         ("node-wasm" | "go-wasm" | "bun" | "deno", "write") => 2,
         ("node-wasm" | "go-wasm" | "bun" | "deno", _) => u32::MAX.into(),
-        // Two round trips. If strace makes them slow, one more `recvfrom` checks before the release
-        // that the connection is still open.
-        (_, "sendto") => 2,
-        (_, "recvfrom") => 3,
+        // Two round trips.
+        (_, "sendto" | "recvfrom") => 2,
+        // If strace makes the requests slow, each first checks that its connection is still open.
+        (_, "peek") => 2,
         // Generates the owner token.
         (_, "getrandom") => 1,
         // The caller's event loop waits for the response, and polls once more before it resumes the
@@ -43,10 +43,11 @@ fn allowed(language: &str, call: &str) -> u64 {
     }
 }
 
-/// Counts the system calls in an strace log, by name.
+/// Counts the system calls in an strace log, by name. A `recvfrom` that only peeks is a `peek`.
 fn counts(log: &Path) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
-    for line in fs::read_to_string(log).unwrap().lines() {
+    let log = fs::read_to_string(log).unwrap();
+    for line in log.lines() {
         // A line has a thread id and a call with its arguments, or the rest of an interrupted call.
         let call = line.split_whitespace().nth(1).and_then(|call| call.split_once('('));
         let name = match call {
@@ -56,6 +57,10 @@ fn counts(log: &Path) -> BTreeMap<String, u64> {
         };
         *counts.entry(name.to_owned()).or_default() += 1;
     }
+    // The flags of an interrupted call are on a later line than its name.
+    let peeks = log.matches("MSG_PEEK").count() as u64;
+    counts.entry("recvfrom".to_owned()).and_modify(|reads| *reads -= peeks);
+    counts.insert("peek".to_owned(), peeks);
     counts
 }
 

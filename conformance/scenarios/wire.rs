@@ -39,10 +39,6 @@ pub(crate) fn connect_through_proxy(stage: &Stage) -> (Proxy, Party) {
     (proxy, party)
 }
 
-fn script_calls(stage: &Stage) -> u64 {
-    stage.command_count("evalsha") + stage.command_count("eval")
-}
-
 fn last_fence(stage: &Stage, lock: &str) -> u64 {
     let record: Option<String> = stage.redis(&["GET", &format!("{{{lock}}}:fl:f")]);
     let fence = record.as_deref().and_then(|record| record.split(' ').next());
@@ -176,9 +172,9 @@ fn extend_crossing_a_release(stage: &Stage) {
     let releasing = lease.start_release();
     reply.await_caught();
     // ... when the extension arrives, and is refused.
-    let before = script_calls(stage);
+    let before = stage.script_calls();
     extend.forward();
-    eventually("the extension has arrived", || (script_calls(stage) > before).then_some(()));
+    eventually("the extension has arrived", || (stage.script_calls() > before).then_some(()));
     assert_eq!(lease.loss_within(millis(200)), None, "a release should not be reported as a loss");
     reply.forward();
     releasing.outcome().unwrap();
@@ -202,11 +198,11 @@ fn a_late_grant_is_released(stage: &Stage) {
     let kind = waiting.expect_error().kind;
     assert!(["acquire_timeout", "unavailable"].contains(&&*kind), "{kind}");
     // The client withdraws the delayed join at once, and again after 1 s. Deliver it after both.
-    let before = script_calls(stage);
-    eventually("the second cancel has arrived", || (script_calls(stage) > before).then_some(()));
-    let before = script_calls(stage);
+    let before = stage.script_calls();
+    eventually("the second cancel has arrived", || (stage.script_calls() > before).then_some(()));
+    let before = stage.script_calls();
     join.forward();
-    eventually("the delayed join has arrived", || (script_calls(stage) > before).then_some(()));
+    eventually("the delayed join has arrived", || (stage.script_calls() > before).then_some(()));
     lease.release().unwrap();
     let begun = boot_nanos();
     stage.await_free("late");

@@ -371,6 +371,11 @@ impl Stage {
         digits.map_or(0, |digits| digits.parse().unwrap_or_default())
     }
 
+    /// Returns how many scripts the server has run, whether by their hash or by their source.
+    pub fn script_calls(&self) -> u64 {
+        self.command_count("evalsha") + self.command_count("eval")
+    }
+
     /// Describes a driver that exited although the scenario neither killed it nor told it to exit.
     pub(crate) fn find_crash(&self) -> Option<String> {
         let drivers = lock_mutex(&self.drivers);
