@@ -53,8 +53,8 @@ impl Shared {
         Moment::from_nanos(self.state.lock().now)
     }
 
-    fn respond(&self, id: RequestId, response: Result<Response>) {
-        self.state.lock().events.push_back(Event::Response { id, response, is_last: true });
+    fn respond(&self, id: RequestId, response: Result<Response>, is_last: bool) {
+        self.state.lock().events.push_back(Event::Response { id, response, is_last });
     }
 }
 
@@ -91,8 +91,8 @@ pub(crate) fn signal(signal: Signal) {
     current().state.lock().events.push_back(Event::Signal(signal));
 }
 
-pub(super) fn respond(id: RequestId, response: Result<Response>) {
-    current().respond(id, response);
+pub(super) fn respond(id: RequestId, response: Result<Response>, is_last: bool) {
+    current().respond(id, response, is_last);
 }
 
 type ReadyQueue = Arc<Mutex<VecDeque<TaskId>>>;
@@ -184,7 +184,7 @@ impl Executor {
     }
 
     pub(super) fn respond(&mut self, id: RequestId, response: Result<Response>) {
-        self.shared.respond(id, response);
+        self.shared.respond(id, response, true);
     }
 
     pub(super) fn next_event(&mut self) -> Option<Event> {

@@ -6,6 +6,7 @@
 
 mod executor;
 mod in_flight;
+mod join;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -14,10 +15,12 @@ mod withdraw;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use self::executor::{Executor, TaskId, log_panic};
 pub(crate) use self::executor::{now, signal, spawn};
 pub(crate) use self::in_flight::{InFlight, InFlightGuard};
+pub(crate) use self::join::join_all;
 pub(crate) use self::stream::{Stream, connect};
 pub(crate) use self::time::{Sleep, sleep, sleep_until, timeout, timeout_at, yield_now};
 pub(crate) use self::withdraw::withdraw;
@@ -29,6 +32,12 @@ use crate::base::error::{Error, Result};
 /// A backend that is written as sequential code.
 pub(crate) trait Service: std::fmt::Debug + Send + Sync + 'static {
     fn capabilities(&self) -> Capabilities;
+
+    /// Divides a request into at least one part. The parts are served concurrently, and the response
+    /// to each is delivered as soon as it is known.
+    fn split(&self, request: Request) -> Vec<Request> {
+        vec![request]
+    }
 
     /// Serves a request, and returns by its deadline.
     ///
@@ -94,14 +103,20 @@ impl<S: Service> Protocol for Tasks<S> {
         if self.phase != Phase::Open {
             return self.executor.respond(id, request.failed(Error::closed()));
         }
-        let (service, copy) = (self.service.clone(), request.clone());
+        let (service, parts) = (self.service.clone(), self.service.split(request.clone()));
         let task = self.executor.spawn(Box::pin(async move {
-            // Even a panic must count as a response, or the caller would wait for ever.
-            let call = async { service.call(request.clone(), deadline).await };
-            let response = crate::base::panics::caught(call).await.and_then(|response| response);
-            executor::respond(id, response.or_else(|error| request.failed(error)));
+            let (service, left) = (&service, &AtomicUsize::new(parts.len()));
+            let serve = |part: Request| async move {
+                // Even a panic must count as a response, or the caller would wait for ever.
+                let call = async { service.clone().call(part.clone(), deadline).await };
+                let response =
+                    crate::base::panics::caught(call).await.and_then(|response| response);
+                let is_last = left.fetch_sub(1, Ordering::Relaxed) == 1;
+                executor::respond(id, response.or_else(|error| part.failed(error)), is_last);
+            };
+            join_all(parts.into_iter().map(serve)).await;
         }));
-        self.requests.insert(id, (task, copy));
+        self.requests.insert(id, (task, request));
         self.run(now);
     }
 
@@ -139,7 +154,7 @@ impl<S: Service> Protocol for Tasks<S> {
     fn poll_event(&mut self, _now: Moment) -> Option<Event> {
         let event = self.executor.next_event();
         match &event {
-            Some(Event::Response { id, .. }) => drop(self.requests.remove(id)),
+            Some(Event::Response { id, is_last: true, .. }) => drop(self.requests.remove(id)),
             None if self.phase == Phase::Ending && self.executor.streams().is_empty() => {
                 self.phase = Phase::Closed;
                 return Some(Event::Closed);

@@ -15,7 +15,6 @@ mod ensemble;
 mod errors;
 mod fence;
 mod inspect;
-mod join;
 mod jute;
 mod label;
 mod names;
@@ -50,6 +49,17 @@ impl Service for EnsembleClient {
             expiries: ExpirySupport::Session,
             inspects_in_bulk: false,
             check_options,
+        }
+    }
+
+    /// Splits a renewal by session, so that a silent session delays no lease of another.
+    fn split(&self, request: Request) -> Vec<Request> {
+        match request {
+            Request::Extend { claims } if claims.len() > 1 => {
+                let groups = self.group_by_session(&claims);
+                groups.into_iter().map(|claims| Request::Extend { claims }).collect()
+            }
+            request => vec![request],
         }
     }
 

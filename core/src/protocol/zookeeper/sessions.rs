@@ -9,7 +9,6 @@ use rustc_hash::FxHashMap;
 
 use super::contender::{Contender, Node};
 use super::ensemble::Ensemble;
-use super::join::join_all;
 use super::queue::Queue;
 use super::quota::{self, SessionQuota};
 use super::session::{Failure, Session, SessionEvent, WatchReason};
@@ -21,7 +20,7 @@ use crate::base::panics::caught;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::token::Token;
-use crate::protocol::tasks::{self, InFlight, signal, timeout_at};
+use crate::protocol::tasks::{self, InFlight, join_all, signal, timeout_at};
 use crate::protocol::{Answer, Claim, Scope, Signal};
 
 /// How long a closing client waits for the end of its sessions.
@@ -48,8 +47,6 @@ pub(crate) struct EnsembleClient {
     last_expiry_check: AtomicU64,
 }
 
-/// A claim's index in a renewal request, its contender, and the path of its node.
-type Renewal = (usize, Arc<Contender>, String);
 /// A claim's contender and the queue; `None` if the claim has ended.
 type PollState = Option<(Arc<Contender>, Arc<Queue>)>;
 
@@ -192,6 +189,10 @@ impl EnsembleClient {
     pub(super) async fn attempt(&self, claim: &Arc<Claim>, may_queue: bool) -> Result<Answer> {
         let (answer, contender) = loop {
             let contender = self.contender(claim).await?;
+            if planted_bug::is_active(PlantedBug::AttemptAfterWithdrawal) {
+                // The race needs a withdrawal to overtake the attempt, as tasks on several threads can.
+                drop(contender.session.connected().await);
+            }
             let node = contender.node().await;
             // A withdrawal that locked the node first may have removed this contender. A node
             // created for it would be orphaned, and keep the lock taken for as long as the session
@@ -291,47 +292,53 @@ impl EnsembleClient {
         }
     }
 
-    /// Renews leases. Returns the new end of each, or `None` if its node is gone.
+    /// Groups claims by their session. Those without a session form one more group.
+    pub(super) fn group_by_session(&self, claims: &[Arc<Claim>]) -> Vec<Vec<Arc<Claim>>> {
+        let (mut sessions, mut groups) = (Vec::new(), Vec::<Vec<_>>::new());
+        for claim in claims {
+            let session =
+                self.find_contender(&claim.token).map(|known| Arc::as_ptr(&known.session));
+            if let Some(at) = sessions.iter().position(|other| *other == session) {
+                groups[at].push(claim.clone());
+            } else {
+                sessions.push(session);
+                groups.push(vec![claim.clone()]);
+            }
+        }
+        groups
+    }
+
+    /// Renews the leases of one session. Returns the new end of each, or `None` if its node is gone.
     pub(super) async fn extend(
         &self,
         claims: &[Arc<Claim>],
         deadline: Moment,
     ) -> Vec<Result<Option<Moment>>> {
         let mut extended: Vec<Result<Option<Moment>>> = vec![Ok(None); claims.len()];
-        let mut by_session: Vec<(Arc<Session>, Vec<Renewal>)> = Vec::new();
+        let (mut leases, mut paths) = (Vec::new(), Vec::new());
         for (place, claim) in claims.iter().enumerate() {
             let Some(contender) = self.find_contender(&claim.token) else { continue };
             let Some(path) = contender.path_of(&*contender.node().await) else { continue };
-            let session = contender.session.clone();
-            let known = by_session.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &session));
-            match known {
-                Some((_, leases)) => leases.push((place, contender, path)),
-                None => by_session.push((session, vec![(place, contender, path)])),
-            }
+            leases.push((place, contender));
+            paths.push(path);
         }
-        // Each session has its own timeout, so that a silent one does not fail the others'
-        // renewals.
-        let confirm = |(session, leases): (Arc<Session>, Vec<Renewal>)| async move {
-            let paths: Vec<_> = leases.iter().map(|(_, _, path)| path.clone()).collect();
-            let refused = timeout_at(deadline, session.confirm(&paths)).await;
-            (refused.unwrap_or(Err(Failure::Lost)), session, leases)
-        };
-        for (refused, session, leases) in join_all(by_session.into_iter().map(confirm)).await {
-            for (number, (place, contender, path)) in leases.into_iter().enumerate() {
-                extended[place] = match refused.as_ref().map(|refused| refused[number]) {
-                    Ok(None) => {
-                        let until = session.valid_until();
-                        contender.set_lease(until);
-                        self.watch_own_node(&contender, claims[place].token);
-                        Ok(Some(until))
-                    }
-                    Ok(Some(_)) | Err(Failure::Ended) => {
-                        self.delete_in_background(&claims[place].token);
-                        Ok(None)
-                    }
-                    Err(failure) => Err(failure.clone().into_error(&path)),
-                };
-            }
+        let Some((_, first)) = leases.first() else { return extended };
+        let refused = timeout_at(deadline, first.session.confirm(&paths)).await;
+        let refused = refused.unwrap_or(Err(Failure::Lost));
+        for (number, (place, contender)) in leases.into_iter().enumerate() {
+            extended[place] = match refused.as_ref().map(|refused| refused[number]) {
+                Ok(None) => {
+                    let until = contender.session.valid_until();
+                    contender.set_lease(until);
+                    self.watch_own_node(&contender, claims[place].token);
+                    Ok(Some(until))
+                }
+                Ok(Some(_)) | Err(Failure::Ended) => {
+                    self.delete_in_background(&claims[place].token);
+                    Ok(None)
+                }
+                Err(failure) => Err(failure.clone().into_error(&paths[number])),
+            };
         }
         extended
     }

@@ -5,7 +5,7 @@ use std::task::Poll;
 
 /// Runs all these futures, and returns their outputs in the same order. There should be few, as
 /// each wake-up polls all of them.
-pub(super) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
+pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut running: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
     poll_fn(|cx| {
         let mut are_done = true;
