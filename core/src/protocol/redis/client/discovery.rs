@@ -385,6 +385,13 @@ impl RunningQuery {
                 Ok(NextStep::ReportAndListen(QueryResult::Switch))
             }
             Awaiting::Slots => {
+                // A refused login has already ended the query, so this one was accepted at first.
+                if let Reply::Error(error) = &reply
+                    && error.is_auth_error()
+                    && config.login()?.is_some()
+                {
+                    return Err(errors::expired_login(error));
+                }
                 let owners = slots::read(&reply.into_result()?, &self.host);
                 let owners = owners.ok_or_else(|| unparsable_reply("CLUSTER SLOTS"))?;
                 let reached = |(slots, host)| (slots, config.url.map_address(host));

@@ -273,6 +273,7 @@ impl Servers {
                 self.replicating.idle.push(number);
             } else {
                 self.close_connection(number, broken("replicas did not answer"), now);
+                self.close_idle_replication(job.server, now);
             }
         }
         // If the renewal failed too, its error is the more helpful one.
@@ -290,10 +291,21 @@ impl Servers {
         self.replicating.idle.retain(|&idle| idle != number);
         let of = |job: &Job| job.connection == Some(number);
         let found = self.replicating.jobs.iter().find(|(_, job)| of(job));
-        if let Some(request) = found.map(|(&request, _)| request) {
+        if let Some((request, server)) = found.map(|(&request, job)| (request, job.server)) {
             self.replicating.jobs.remove(&request);
+            self.close_idle_replication(server, now);
             self.events.push_back(ServerEvent::Replicated { request, each: Err(why.clone()) });
             self.start_waiting_jobs(now);
+        }
+    }
+
+    /// Closes a server's idle replication connections, as another connection has failed. An expired
+    /// login or a firewall affects them all, and a lease would expire while it tries each in turn.
+    pub(super) fn close_idle_replication(&mut self, server: u32, now: Moment) {
+        for number in self.replicating.idle.clone() {
+            if self.connections.get(&number).is_some_and(|idle| idle.server == server) {
+                self.close_connection(number, broken("another connection has failed"), now);
+            }
         }
     }
 

@@ -563,6 +563,7 @@ impl Servers {
             }
         }
         if link.is_some() {
+            self.close_idle_replication(server, now);
             self.events.push_back(ServerEvent::Lost { server });
         }
         let Some(why) = unusable else { return };

@@ -157,7 +157,9 @@ impl Cluster {
 
     /// Records that a node does not respond, and schedules refreshes to notice its fail-over.
     pub(super) fn note_silence(&mut self, server: u32, now: Moment) {
-        self.is_suspect |= planted_bug::is_active(PlantedBug::SilentNodeBlocksAll);
+        if planted_bug::is_active(PlantedBug::SilentNodeBlocksAll) {
+            self.mark_suspect();
+        }
         if !self.suspect_servers.contains(&server) {
             self.suspect_servers.push(server);
         }
@@ -320,7 +322,9 @@ impl Cluster {
             );
             // Otherwise the next refresh would start at once, and block connections that still
             // work.
-            self.is_suspect &= planted_bug::is_active(PlantedBug::SilentNodeBlocksAll);
+            if !planted_bug::is_active(PlantedBug::SilentNodeBlocksAll) {
+                self.is_suspect = false;
+            }
             self.suspect_servers.clear();
             return RefreshOutcome::Map(Changes::default());
         }
