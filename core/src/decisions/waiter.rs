@@ -292,7 +292,7 @@ impl<C> Waiter<C> {
         });
         let ttl = self.claim.ttl();
         let withdrawal = match (is_confirmed, self.may_be_in_flight()) {
-            (false, maybe_in_flight) => Some(Withdrawal::new(ttl, maybe_in_flight, now)),
+            (false, maybe_in_flight) => Some(Withdrawal::of_waiter(ttl, maybe_in_flight, now)),
             (true, true) => Some(Withdrawal::late(ttl, now)),
             (true, false) => None,
         };

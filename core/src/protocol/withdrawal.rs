@@ -36,6 +36,8 @@ enum Step {
         at: Moment,
         lapses_at: Moment,
         straggling: bool,
+        /// Whether `lapses_at` includes [`MAX_STALL`].
+        allows_stall: bool,
     },
     /// The cancel is repeated, as a delayed request with this token may reach the server after
     /// the first cancel.
@@ -52,7 +54,15 @@ impl Withdrawal {
     /// Starts a withdrawal. `straggling` is true if a request for the claim may still be in flight.
     pub(crate) fn new(ttl: Duration, straggling: bool, now: Moment) -> Self {
         let unread = if straggling { MAX_STALL } else { PAUSE };
-        Self { ttl, step: Step::First { at: now, lapses_at: now + ttl + unread, straggling } }
+        let lapses_at = now + ttl + unread;
+        Self { ttl, step: Step::First { at: now, lapses_at, straggling, allows_stall: straggling } }
+    }
+
+    /// Starts the withdrawal of a waiter, which is retried through a long outage. A place in a queue
+    /// does not end with the TTL: the heartbeats of the client's other waiters keep it alive.
+    pub(crate) fn of_waiter(ttl: Duration, straggling: bool, now: Moment) -> Self {
+        let lapses_at = now + ttl + MAX_STALL;
+        Self { ttl, step: Step::First { at: now, lapses_at, straggling, allows_stall: true } }
     }
 
     /// Starts a withdrawal whose first cancel was already answered, but perhaps before the claim's
@@ -90,10 +100,10 @@ impl Withdrawal {
         let mut lapses = false;
         self.step = match self.step {
             _ if closed => Step::Done,
-            Step::First { lapses_at, straggling, .. }
-                if again && is_in_time(lapses_at, straggling) =>
+            Step::First { lapses_at, straggling, allows_stall, .. }
+                if again && is_in_time(lapses_at, allows_stall) =>
             {
-                Step::First { at: now + PAUSE, lapses_at, straggling }
+                Step::First { at: now + PAUSE, lapses_at, straggling, allows_stall }
             }
             Step::First { straggling, .. } => {
                 lapses = response.is_err();

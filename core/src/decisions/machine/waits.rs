@@ -17,6 +17,7 @@ use crate::decisions::wait_table::{WaitEffect, WaitTable, WaitTask};
 #[cfg(feature = "model")]
 use crate::decisions::waiter::WaitStage;
 use crate::decisions::waiter::{ENDLESS, LONG_WAIT, Waiter};
+use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Claim, Granted};
 
 /// The waiters of one client, and a wait loop for each lock that is waited for.
@@ -138,7 +139,8 @@ impl Machine {
                 }
                 WaitEffect::Expire(waiter) => self.cancel_on_timeout(waiter),
                 WaitEffect::Withdraw { claim, maybe_in_flight } => {
-                    self.withdraw(claim, maybe_in_flight, self.now);
+                    let withdrawal = Withdrawal::of_waiter(claim.ttl(), maybe_in_flight, self.now);
+                    self.schedule_withdrawal(claim, withdrawal);
                 }
                 WaitEffect::StartLoop(name) => {
                     let waits = &mut self.waits;
