@@ -217,8 +217,9 @@ impl Caller {
         let subject = Subject { client: self.id.client, lock: &lock, shard: None };
         let is_disturbed = cx.io.disturbances.affecting(subject, *began, cx.io.now).count() > 0;
         // A request that is sent just before the time limit can't get its response in time.
+        let has_more = !task.is_simple() || cx.profile.waits_for_replicas;
         let is_hasty = matches!(task.wait, Wait::For(time)
-            if time < ms(300) || !task.is_simple() && cx.io.now >= *began + time * 9 / 10);
+            if time < ms(300) || has_more && cx.io.now >= *began + time * 9 / 10);
         let is_explained = match error.kind() {
             _ if process.is_closing() => true,
             _ if self.role == Role::Probe && self.step == Step::Acquire => {
@@ -318,6 +319,7 @@ impl Caller {
             access,
             fence: process.client.fence(lease),
             lingers,
+            fences_on_joining: cx.profile.fences_on_joining,
             began,
             returned: cx.io.now,
             until: process.true_time(moment + remaining),

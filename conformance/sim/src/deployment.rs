@@ -68,4 +68,6 @@ pub struct Profile {
     pub recovery: Duration,
     /// Whether an acquire or a renewal also waits for replicas.
     pub waits_for_replicas: bool,
+    /// Whether a caller gets its fencing token as it joins the queue, and not with its grant.
+    pub fences_on_joining: bool,
 }

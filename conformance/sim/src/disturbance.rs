@@ -75,6 +75,9 @@ impl Disturbances {
 
     /// How long the subject's requests may have gone without a response between two moments.
     pub(crate) fn outage(&self, subject: Subject<'_>, from: Duration, until: Duration) -> Duration {
+        // A connection that broke earlier stays broken for as long as new ones are blocked.
+        let blocks = self.affecting(subject, from, until).filter(|one| one.blocks_connections);
+        let from = blocks.map(|one| one.from).fold(from, Duration::min);
         let mut all = self.affecting(subject, from, until);
         let total =
             all.clone().map(|one| one.outage).fold(Duration::ZERO, Duration::saturating_add);

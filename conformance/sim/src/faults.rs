@@ -14,6 +14,7 @@ pub(crate) const NAMES: &[&str] = &[
     "slow-network",
     "split-packets",
     "reset",
+    "flaky-link",
     "half-open",
     "partition",
     "no-new-connections",
@@ -27,6 +28,8 @@ pub(crate) const NAMES: &[&str] = &[
 const RECONNECT_TIME: Duration = ms(300);
 /// How long a client takes to notice a silent connection, and to replace it.
 const SILENCE_TIME: Duration = ms(2_500);
+/// How long TCP's keepalive probes take to end a dead connection.
+const KEEPALIVE_TIME: Duration = ms(45_000);
 const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];
 
 impl World<'_> {
@@ -57,9 +60,14 @@ impl World<'_> {
                 self.reset(&mut rng, |socket| socket.client == client);
                 Disturbance { outage: RECONNECT_TIME, until: now, ..of_client }
             }
+            "flaky-link" => {
+                self.io.network.holds.push(hold(Some(client), None, HoldKind::Flaky));
+                Disturbance { outage: length + ms(1_000), ..of_client }
+            }
             "half-open" => {
                 self.make_half_open(&mut rng, client);
-                Disturbance { outage: SILENCE_TIME, until: now + SILENCE_TIME, ..of_client }
+                // The outage of an idle connection begins only at its next use.
+                Disturbance { outage: SILENCE_TIME, until: now + KEEPALIVE_TIME, ..of_client }
             }
             "partition" => {
                 let node = Some(node).filter(|_| rng.one_in(2));
@@ -112,11 +120,11 @@ impl World<'_> {
 
     /// Lets both ends find out that a connection is dead, as TCP's keepalive probes do.
     fn expire_by_keepalive(&mut self, socket: SocketId) {
-        let at = self.io.now + ms(45_000);
+        let at = self.io.now + KEEPALIVE_TIME;
         self.dead_connections.push((at, socket));
         let client = Some(self.io.network.socket(socket).client);
         // A connection that only listens is not replaced until then, so grants may get lost.
-        let lasting = Disturbance::outage(self.io.now, ms(45_000));
+        let lasting = Disturbance::outage(self.io.now, KEEPALIVE_TIME);
         self.io.disturb(Disturbance { client, outage: Duration::ZERO, ..lasting });
     }
 

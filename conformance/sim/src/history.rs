@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::disturbance::Subject;
+use crate::disturbance::{Disturbance, Subject};
 use crate::io::Io;
 use crate::ms;
 use crate::violation::Rule;
@@ -55,6 +55,8 @@ pub(crate) struct Holding {
     pub(crate) access: Access,
     pub(crate) fence: u64,
     pub(crate) lingers: bool,
+    /// Whether the fencing token dates from when the caller joined the queue.
+    pub(crate) fences_on_joining: bool,
     /// When the acquire was called, and when it returned.
     pub(crate) began: Duration,
     pub(crate) returned: Duration,
@@ -174,7 +176,15 @@ impl History {
             // With two holders, a later grant may reach its caller first. A lease that was
             // requested after the other had been returned is surely the later one.
             let is_later = new.earliest_grant() > old.returned || !new.may_overlap(old, io);
-            old.access.conflicts_with(new.access) && old.fence >= new.fence && is_later
+            // A documented limit of ZooKeeper: a later waiter can use a slot before a slow one.
+            let was_overtaken = new.fences_on_joining
+                && matches!((old.access, new.access), (Access::Slot(_), Access::Slot(_)))
+                && new.began < old.returned
+                && new.fence != old.fence;
+            old.access.conflicts_with(new.access)
+                && old.fence >= new.fence
+                && is_later
+                && !was_overtaken
         };
         let old =
             greatest.values().find(contradicts).filter(|_| !io.disturbances.may_fences_fall());
@@ -194,13 +204,19 @@ impl History {
         let was_passed = |(caller, waiter): &(&CallerId, &Waiting)| {
             let subject = Subject { client: caller.client, ..new.subject() };
             let (faults, now) = (&io.disturbances, io.now);
+            // A new client asks the node in its URL first, whichever shard has the lock.
+            let joining = Subject { shard: None, ..subject };
+            // A waiter that tolerates no outage waits for replicas, which may take a new connection.
+            let reorders = |one: &Disturbance| {
+                one.reorders || one.blocks_connections && waiter.tolerated_outage.is_zero()
+            };
             waiter.lock == new.lock
                 && (waiter.is_exclusive || new.access == Access::Exclusive)
                 && waiter.began + HEAD_START < new.began
                 && now < waiter.until
-                && faults.affecting(subject, waiter.began, waiter.began + HEAD_START).count() == 0
+                && faults.affecting(joining, waiter.began, waiter.began + HEAD_START).count() == 0
                 && faults.outage(subject, waiter.began, now) <= waiter.tolerated_outage
-                && !faults.affecting(subject, waiter.began, now).any(|one| one.reorders)
+                && !faults.affecting(subject, waiter.began, now).any(reorders)
         };
         if let Some((passed, _)) = self.waiters.iter().find(was_passed).filter(|_| !new.lingers) {
             let message =

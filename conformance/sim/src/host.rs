@@ -197,6 +197,7 @@ impl Host {
         }
         let mut roles = vec![Role::Worker; 1 + self.rng.index(3)];
         roles.extend(plan.has(Feature::Election).then_some(Role::Candidate));
+        roles.extend(plan.has(Feature::LongHolds).then_some(Role::LongHolder));
         if plan.has(Feature::Bursts) && number == 0 {
             roles.extend([Role::Burst; BURST_SIZE]);
         }

@@ -4,11 +4,26 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use fencelock::model::{PlantedBug, with_planted_bug};
 use fencelock_sim::{BACKENDS, Backend, Plan, Search, run_with_timeline, shrink};
+
+// The system's allocator would take a large part of each run, as Lua also allocates through it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
 sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on all cores
-sim --seed SEED [--backend NAME] [--timeline]                      repeats one run";
+sim --seed SEED [--backend NAME] [--timeline]                      repeats one run
+--bug NAME    plants a bug that the client once had";
+
+/// The choices for `--bug`.
+const OLD_BUGS: [PlantedBug; 5] = [
+    PlantedBug::OpenedDespiteLoading,
+    PlantedBug::UnsubscribedInStall,
+    PlantedBug::SilentNodeBlocksAll,
+    PlantedBug::EndedLeaseAccepted,
+    PlantedBug::AttemptAfterWithdrawal,
+];
 
 #[derive(Default)]
 struct Options {
@@ -16,6 +31,7 @@ struct Options {
     from: Option<u64>,
     seconds: Option<u64>,
     backend: Option<Backend>,
+    bug: Option<PlantedBug>,
     /// Whether to print every event of the run.
     timeline: bool,
     /// Whether to list failing seeds without shrinking them, until the time is over.
@@ -30,6 +46,10 @@ fn parse() -> Option<Options> {
             "--from" => options.from = Some(words.next()?.parse().ok()?),
             "--seconds" => options.seconds = Some(words.next()?.parse().ok()?),
             "--backend" => options.backend = Some(Backend::named(&words.next()?)?),
+            "--bug" => {
+                let name = words.next()?;
+                options.bug = Some(OLD_BUGS.into_iter().find(|bug| format!("{bug:?}") == name)?);
+            }
             "--timeline" => options.timeline = true,
             "--keep-going" => options.keep_going = true,
             _ => return None,
@@ -41,11 +61,13 @@ fn parse() -> Option<Options> {
 fn main() -> ExitCode {
     let Some(options) = parse() else {
         let names: Vec<_> = BACKENDS.iter().map(|backend| backend.name).collect();
-        eprintln!("{USAGE}\nbackends: {}", names.join(", "));
+        eprintln!("{USAGE}\nbackends: {}\nbugs: {OLD_BUGS:?}", names.join(", "));
         return ExitCode::from(2);
     };
     let has_passed = match options.seed {
-        Some(seed) => repeat(Plan::new(seed, options.backend), options.timeline),
+        Some(seed) => with_planted_bug(options.bug, || {
+            repeat(Plan::new(seed, options.backend), options.timeline)
+        }),
         None => search(&options),
     };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -91,8 +113,9 @@ fn search(options: &Options) -> bool {
         [search.runs, search.leases, failures]
     };
     let [runs, leases, failures] = std::thread::scope(|scope| {
-        let workers: Vec<_> =
-            (0..threads).map(|offset| scope.spawn(move || work(offset))).collect();
+        let workers: Vec<_> = (0..threads)
+            .map(|offset| scope.spawn(move || with_planted_bug(options.bug, || work(offset))))
+            .collect();
         let counts = workers.into_iter().map(|worker| worker.join().unwrap_or([0, 0, 1]));
         counts.fold([0; 3], |sum, counts| [0, 1, 2].map(|at| sum[at] + counts[at]))
     });

@@ -73,6 +73,9 @@ pub(crate) enum HoldKind {
     Slow(Duration),
     /// Data arrives in small pieces.
     Split,
+    /// Connections break right after a request, and are slow to open. A reset at a random time
+    /// would rarely hit a request in flight.
+    Flaky,
 }
 
 impl Hold {
@@ -89,7 +92,9 @@ impl Hold {
             HoldKind::NodeStalled => is_to_node && !is_open,
             HoldKind::ClientPaused => !is_to_node,
             // The end of a connection must not overtake its start.
-            HoldKind::NoNewConnections | HoldKind::Slow(_) | HoldKind::Split => false,
+            HoldKind::NoNewConnections | HoldKind::Slow(_) | HoldKind::Split | HoldKind::Flaky => {
+                false
+            }
         }
     }
 }
@@ -132,9 +137,14 @@ impl Network {
             last_arrival: [now; 2],
             lag: self.rng.millis(0..2),
         };
-        for hold in self.holds.iter().filter(|hold| hold.kind == HoldKind::NoNewConnections) {
+        for hold in self.holds.iter().filter(|hold| hold.until > now) {
+            let opens_at = match hold.kind {
+                HoldKind::NoNewConnections => hold.until,
+                HoldKind::Flaky => hold.until.min(now + self.rng.millis(0..500)),
+                _ => continue,
+            };
             if hold.applies_to(&socket) {
-                socket.last_arrival[0] = socket.last_arrival[0].max(hold.until);
+                socket.last_arrival[0] = socket.last_arrival[0].max(opens_at);
             }
         }
         self.sockets.push(socket);
@@ -144,11 +154,13 @@ impl Network {
 
     pub(crate) fn send(&mut self, id: SocketId, to: Direction, payload: Payload, now: Duration) {
         let socket = &self.sockets[id as usize];
-        let (mut longest, mut splits) = (self.latency, false);
+        let (mut longest, mut splits, mut breaks) = (self.latency, false, false);
+        let is_request = to == Direction::ToNode && matches!(payload, Payload::Data(_));
         for hold in self.holds.iter().filter(|hold| hold.until > now && hold.applies_to(socket)) {
             match hold.kind {
                 HoldKind::Slow(delay) => longest += delay,
                 HoldKind::Split => splits = true,
+                HoldKind::Flaky => breaks |= is_request && self.rng.one_in(4),
                 _ => {}
             }
         }
@@ -166,6 +178,15 @@ impl Network {
                 }
             }
             payload => self.enqueue(id, to, payload, arrival),
+        }
+        if breaks {
+            // The node may or may not get the request. The client never gets the response.
+            if self.rng.one_in(3) {
+                self.reset(id, &[Direction::ToNode], now);
+            } else {
+                self.enqueue(id, Direction::ToNode, Payload::Close, now);
+            }
+            self.enqueue(id, Direction::ToClient, Payload::Close, now);
         }
     }
 

@@ -79,11 +79,13 @@ pub enum Feature {
     Lanes,
     /// Clients that connect at their first acquire.
     Lazy,
+    /// Uncontended leases that are renewed for most of the run.
+    LongHolds,
 }
 
-const FEATURES: [Feature; 16] = {
+const FEATURES: [Feature; 17] = {
     use Feature::{
-        Bursts, Cancel, ChosenToken, Close, Election, FixedExpiry, Lanes, Lazy, Linger,
+        Bursts, Cancel, ChosenToken, Close, Election, FixedExpiry, Lanes, Lazy, Linger, LongHolds,
         ManualRenewal, MaxHold, Once, Readers, SeveralLocks, Slots, UnconfirmedRelease,
     };
     [
@@ -103,6 +105,7 @@ const FEATURES: [Feature; 16] = {
         Close,
         Lanes,
         Lazy,
+        LongHolds,
     ]
 };
 

@@ -14,8 +14,8 @@ use crate::rng::Rng;
 
 pub(crate) const EXCLUSIVE_LOCKS: [&str; 3] = ["alpha", "beta", "gamma"];
 /// How the names of all locks begin.
-pub(crate) const LOCK_NAMES: [&str; 9] =
-    ["alpha", "beta", "gamma", "catalog", "pool", "report", "leader", "order-", "probe-"];
+pub(crate) const LOCK_NAMES: [&str; 10] =
+    ["alpha", "beta", "gamma", "catalog", "pool", "report", "leader", "order-", "probe-", "shard-"];
 pub(crate) const SLOTS: u16 = 2;
 /// The callers of a burst start at the same multiple of this time.
 const BURST_PERIOD: Duration = ms(7_000);
@@ -27,6 +27,8 @@ pub(crate) enum Role {
     Worker,
     /// Takes a lock of its own, at the same time as the client's other such callers.
     Burst,
+    /// Holds a lock of its own through many renewals.
+    LongHolder,
     /// Campaigns in the election.
     Candidate,
     /// Takes a lock of its own after the last fault.
@@ -83,6 +85,9 @@ impl Task {
         match role {
             Role::Worker => Self::of_worker(caller, plan, ttl, rng, now),
             Role::Burst => Self::plain(&own("order-"), ms(10_000), Wait::For(ms(3_000)), ms(0)),
+            Role::LongHolder => {
+                Self::plain(&own("shard-"), ttl, Wait::Forever, rng.millis(10_000..30_000))
+            }
             Role::Candidate => Self::plain("leader", ttl, Wait::Forever, rng.millis(2_000..20_000)),
             Role::Probe => {
                 Self::plain(&own("probe-"), ms(10_000), Wait::For(profile.recovery), ms(0))

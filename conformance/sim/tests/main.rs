@@ -2,13 +2,18 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "a test names the seed that has found its bug")]
 
+mod directed;
 mod postgres;
 mod redis;
 mod zookeeper;
 
 use fencelock::model::{PlantedBug, with_planted_bug};
-use fencelock_sim::{BACKENDS, Backend, Plan, Rule, Search, run, run_with_timeline, shrink};
+use fencelock_sim::{
+    BACKENDS, Backend, Feature, Plan, Rule, Search, run, run_with_timeline, shrink,
+};
 use fencelock_testserver::report::BROKEN_PROMISE;
+
+use crate::directed::{assert_no_rule_is_broken, plans};
 
 /// The number of random seeds, which take about a minute in an unoptimised build.
 const RANDOM_RUNS: u64 = 150;
@@ -26,6 +31,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("zookeeper", 472, "a retried release deleted the next holder's slot"),
     ("zookeeper", 3654, "a client waited for a hung leader until its leases expired"),
     ("pooler", 1008, "a waiter that a fail-over had brought back blocked its lock for good"),
+    ("cluster", 11269, "a login that expired during a query of the slot map failed the waiters"),
+    ("cluster", 11969, "a connection for replicas kept its expired login after a reconnect"),
 ];
 
 /// The first of the seeds. It is fixed, so that the tests have the same result for the same code.
@@ -48,6 +55,25 @@ fn seeds_that_found_a_bug_break_no_rule() {
             panic!("{BROKEN_PROMISE} {bug}:\n{}", shrink(plan, violation));
         }
     }
+}
+
+#[test]
+fn expired_logins_cost_no_lease_that_waits_for_replicas() {
+    let is_exposed =
+        |plan: &Plan| ["secret", "min_replicas"].iter().all(|part| plan.to_string().contains(part));
+    let plans = plans("sentinel", &[Feature::Bursts, Feature::LongHolds], ("expire-logins", 11));
+    assert_no_rule_is_broken(plans.filter(is_exposed).take(5));
+}
+
+#[test]
+fn a_hung_session_costs_no_lease_of_another_session() {
+    let plans = plans("zookeeper", &[Feature::Election, Feature::LongHolds], ("stall-follower", 4));
+    assert_no_rule_is_broken(plans.take(50));
+}
+
+#[test]
+fn a_wait_that_ends_in_an_outage_blocks_no_polling_waiter() {
+    assert_no_rule_is_broken(plans("proxy", &[], ("no-new-connections", 12)).take(30));
 }
 
 #[test]
@@ -79,17 +105,27 @@ fn find(bug: PlantedBug, backend: &str, seed: u64, rules: &[Rule]) -> fencelock_
 
 #[test]
 fn finds_a_client_that_is_dead_after_loading() {
-    find(PlantedBug::OpenedDespiteLoading, "redis", 4, &[Rule::Recovery, Rule::ErrorHasCause]);
+    find(PlantedBug::OpenedDespiteLoading, "redis", 46, &[Rule::Recovery, Rule::ErrorHasCause]);
 }
 
 #[test]
 fn finds_a_stall_that_skips_the_first_waiter() {
-    find(PlantedBug::UnsubscribedInStall, "redis", 202, &[Rule::Order]);
+    find(PlantedBug::UnsubscribedInStall, "redis", 322, &[Rule::Order]);
+}
+
+#[test]
+fn finds_leases_that_are_lost_in_a_cluster_without_new_connections() {
+    find(PlantedBug::SilentNodeBlocksAll, "cluster", 98, &[Rule::LeaseIsKept]);
+}
+
+#[test]
+fn finds_an_attempt_that_follows_its_own_withdrawal() {
+    find(PlantedBug::AttemptAfterWithdrawal, "zookeeper", 16, &[Rule::NothingLeft]);
 }
 
 #[test]
 fn finds_an_acquire_that_returns_an_expired_lease_and_explains_it() {
-    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 4, &[Rule::LeaseIsHeld]);
+    let failure = find(PlantedBug::EndedLeaseAccepted, "redis", 486, &[Rule::LeaseIsHeld]);
     let text = failure.to_string();
     assert!(failure.plan.faults.len() <= 2, "{text}");
     for part in ["FAULT", "acquires", "HOLDS", "BROKEN LeaseIsHeld", "make sim SEED="] {

@@ -120,7 +120,7 @@ impl Client {
             redis.subscribed_lane(lock).filter(|_| params.wait_limit.waits()).unwrap_or(0);
         AcquireParams {
             grant_channel: GrantChannel {
-                is_subscribed: self.is_connected(),
+                is_subscribed: self.protocol.status(lock).is_listening,
                 listener,
                 ..params.grant_channel
             },

@@ -123,6 +123,7 @@ impl Deployment for Postgres {
             // The pause lasts up to 30 s.
             recovery: ms(38_000),
             waits_for_replicas: false,
+            fences_on_joining: false,
         }
     }
 

@@ -279,6 +279,7 @@ impl Deployment for Redis {
             tolerated_outage: |ttl| ttl / 2,
             recovery: ms(8_000),
             waits_for_replicas: self.settings.has_min_replicas,
+            fences_on_joining: false,
         }
     }
 

@@ -67,6 +67,11 @@ impl Ensemble {
                 }
                 disturbance
             }
+            // Noticing a silent follower costs no lease, but leaves no time for a second fault.
+            "stall" | "cut" if target == "follower" => {
+                self.break_server(io, node, kind, length);
+                Disturbance { outage: Duration::ZERO, blocks_connections: true, ..disturbance }
+            }
             _ => {
                 self.break_server(io, node, kind, length);
                 disturbance
