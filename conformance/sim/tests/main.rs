@@ -33,6 +33,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 1008, "a waiter that a fail-over had brought back blocked its lock for good"),
     ("cluster", 11269, "a login that expired during a query of the slot map failed the waiters"),
     ("cluster", 11969, "a connection for replicas kept its expired login after a reconnect"),
+    ("sentinel", 33114, "a connection that waited for replicas outlasted its client"),
 ];
 
 /// The first of the seeds. It is fixed, so that the tests have the same result for the same code.

@@ -95,7 +95,8 @@ impl Servers {
         times: Times,
         now: Moment,
     ) {
-        let unknown = || Err(Error::unavailable("no lease was asked about"));
+        // A renewal keeps this result if the WAIT behind it times out first.
+        let unknown = || Err(Error::unavailable("the server did not answer in time"));
         let renewed = claims.iter().map(|_| unknown()).collect();
         let job = Job {
             server,
@@ -214,6 +215,13 @@ impl Servers {
         now: Moment,
     ) {
         let Some(job) = self.replicating.jobs.get_mut(&request) else { return };
+        let connection = job.connection.and_then(|number| self.connections.get(&number));
+        let why_ended = connection.and_then(|connection| connection.state.as_ref()?.why_ended());
+        // A further command would keep the ended connection from being closed.
+        if let (Some(why), Err(_), Step::Wait | Step::Count(_)) = (why_ended, &result, step) {
+            let failure = Err(why.clone());
+            return self.finish_job(request, &failure, now);
+        }
         match step {
             Step::Renew(at, count) => {
                 let mode = PushMode::None;
