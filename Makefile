@@ -51,7 +51,7 @@ model:
 
 sim:
 	@cargo run --locked --profile sim -p fencelock-sim -- $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) \
-		$(if $(BACKEND),--backend $(BACKEND))
+		$(if $(BACKEND),--backend $(BACKEND)) $(if $(BUG),--bug $(BUG))
 
 torture: setup
 	@SECONDS_="$(SECONDS)" SEED="$(SEED)" BACKEND="$(BACKEND)" FAULTS="$(FAULTS)" REPORT="$(REPORT)" scripts/test/torture.sh

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use fencelock::model::{PlantedBug, with_planted_bug};
-use fencelock_sim::{BACKENDS, Backend, Plan, Search, run_with_timeline, shrink};
+use fencelock_sim::{BACKENDS, Backend, Failure, Plan, Search, run_with_timeline, shrink};
 
 // The system's allocator would take a large part of each run, as Lua also allocates through it.
 #[global_allocator]
@@ -38,42 +38,65 @@ struct Options {
     keep_going: bool,
 }
 
-fn parse() -> Option<Options> {
+fn parse() -> Result<Options, String> {
     let (mut options, mut words) = (Options::default(), std::env::args().skip(1));
     while let Some(word) = words.next() {
+        let number = |text: &str| text.parse().ok();
+        let bug = |name: &str| OLD_BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
         match word.as_str() {
-            "--seed" => options.seed = Some(words.next()?.parse().ok()?),
-            "--from" => options.from = Some(words.next()?.parse().ok()?),
-            "--seconds" => options.seconds = Some(words.next()?.parse().ok()?),
-            "--backend" => options.backend = Some(Backend::named(&words.next()?)?),
-            "--bug" => {
-                let name = words.next()?;
-                options.bug = Some(OLD_BUGS.into_iter().find(|bug| format!("{bug:?}") == name)?);
-            }
+            "--seed" => options.seed = Some(value(&word, words.next(), number)?),
+            "--from" => options.from = Some(value(&word, words.next(), number)?),
+            "--seconds" => options.seconds = Some(value(&word, words.next(), number)?),
+            "--backend" => options.backend = Some(value(&word, words.next(), Backend::named)?),
+            "--bug" => options.bug = Some(value(&word, words.next(), bug)?),
             "--timeline" => options.timeline = true,
             "--keep-going" => options.keep_going = true,
-            _ => return None,
+            _ => return Err(format!("unknown option {word}")),
         }
     }
-    Some(options)
+    if options.timeline && options.seed.is_none() {
+        return Err("--timeline needs --seed".to_owned());
+    }
+    Ok(options)
+}
+
+/// Parses the value of an option.
+fn value<T>(
+    option: &str,
+    text: Option<String>,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<T, String> {
+    let text = text.ok_or_else(|| format!("{option} needs a value"))?;
+    parse(&text).ok_or_else(|| format!("invalid value {text:?} for {option}"))
+}
+
+impl Options {
+    /// Prints a failure. Its last line is the command that repeats it, which needs the planted bug.
+    fn print(&self, failure: &Failure) {
+        let bug = self.bug.map(|bug| format!(" BUG={bug:?}")).unwrap_or_default();
+        println!("{failure}{bug}\n");
+    }
 }
 
 fn main() -> ExitCode {
-    let Some(options) = parse() else {
-        let names: Vec<_> = BACKENDS.iter().map(|backend| backend.name).collect();
-        eprintln!("{USAGE}\nbackends: {}\nbugs: {OLD_BUGS:?}", names.join(", "));
-        return ExitCode::from(2);
+    let options = match parse() {
+        Ok(options) => options,
+        Err(problem) => {
+            let names: Vec<_> = BACKENDS.iter().map(|backend| backend.name).collect();
+            eprintln!("{problem}\n\n{USAGE}\nbackends: {}\nbugs: {OLD_BUGS:?}", names.join(", "));
+            return ExitCode::from(2);
+        }
     };
     let has_passed = match options.seed {
-        Some(seed) => with_planted_bug(options.bug, || {
-            repeat(Plan::new(seed, options.backend), options.timeline)
-        }),
+        Some(seed) => {
+            with_planted_bug(options.bug, || repeat(Plan::new(seed, options.backend), &options))
+        }
         None => search(&options),
     };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn repeat(plan: Plan, prints_timeline: bool) -> bool {
+fn repeat(plan: Plan, options: &Options) -> bool {
     let outcome = run_with_timeline(&plan);
     println!("{plan}");
     println!(
@@ -81,15 +104,15 @@ fn repeat(plan: Plan, prints_timeline: bool) -> bool {
         outcome.digest, outcome.events, outcome.leases
     );
     let Some(violation) = outcome.violation else {
-        outcome.timeline.iter().filter(|_| prints_timeline).for_each(|line| println!("{line}"));
+        outcome.timeline.iter().filter(|_| options.timeline).for_each(|line| println!("{line}"));
         return true;
     };
     println!("{violation}\n\nAfter shrinking:");
     let failure = shrink(plan, violation);
-    if prints_timeline {
+    if options.timeline {
         println!("{}\n{}", failure.plan, failure.timeline.join("\n"));
     } else {
-        println!("{failure}");
+        options.print(&failure);
     }
     false
 }
@@ -105,7 +128,7 @@ fn search(options: &Options) -> bool {
         while let Some((plan, violation)) = search.next_failure(|_| began.elapsed() < limit) {
             failures += 1;
             if !options.keep_going {
-                println!("{}\n", shrink(plan, violation));
+                options.print(&shrink(plan, violation));
                 break;
             }
             println!("{} {}: {violation}", plan.backend.name, plan.seed);

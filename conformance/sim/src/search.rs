@@ -7,8 +7,8 @@ use crate::timeline::excerpt;
 use crate::violation::{Rule, Violation};
 use crate::world::{run, run_with_timeline};
 
-/// How many lines of the timeline a failure shows.
-const EXCERPT_LINES: usize = 70;
+/// How many lines of the timeline a failure shows about its lock, and how many others.
+const EXCERPT_LINES: usize = 35;
 
 /// Runs seeds one after another.
 #[derive(Clone, Copy, Debug)]

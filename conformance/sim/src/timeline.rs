@@ -36,14 +36,17 @@ impl Timeline {
     }
 }
 
-/// Selects the last `count` lines that are not only about other locks, and the faults before them.
+/// Selects the faults, the last `count` lines about a lock, and the last `count` lines about no
+/// lock. With one limit for both, a series of reconnects would hide the lock's history.
 pub(crate) fn excerpt<'a>(lines: &'a [String], lock: Option<&str>, count: usize) -> Vec<&'a str> {
-    let is_relevant = |line: &&str| {
-        lock.is_none_or(|lock| {
-            line.contains(lock) || !LOCK_NAMES.iter().any(|other| line.contains(other))
-        })
+    let (mut of_lock, mut general) = (0..count, 0..count);
+    let is_shown = |line: &&str| match lock {
+        _ if line.contains("FAULT") => true,
+        Some(lock) if line.contains(lock) => of_lock.next().is_some(),
+        Some(_) if LOCK_NAMES.iter().any(|other| line.contains(other)) => false,
+        _ => general.next().is_some(),
     };
-    let lines: Vec<&str> = lines.iter().map(String::as_str).filter(is_relevant).collect();
-    let (earlier, last) = lines.split_at(lines.len().saturating_sub(count));
-    earlier.iter().filter(|line| line.contains("FAULT")).chain(last).copied().collect()
+    let mut shown: Vec<&str> = lines.iter().rev().map(String::as_str).filter(is_shown).collect();
+    shown.reverse();
+    shown
 }
