@@ -22,6 +22,9 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("cancel_overtaking_an_acquire", cancel_overtaking_an_acquire)
         .needs("cancel")
         .on(Backend::Redis),
+    Scenario::pair("cancel_between_a_grant_and_the_reply", cancel_between_a_grant_and_the_reply)
+        .needs("cancel")
+        .on(Backend::Redis),
     Scenario::solo("extend_crossing_a_release", extend_crossing_a_release)
         .needs("apart")
         .on(Backend::Redis),
@@ -160,6 +163,29 @@ fn cancel_overtaking_an_acquire(stage: &Stage) {
     stage.await_free("overtaken");
     let took = elapsed_between(begun, boot_nanos());
     assert_within(took, SLACK);
+}
+
+/// The message about a grant arrives while the caller still waits for the reply to its attempt. A
+/// cancel withdraws that attempt, so the acquire must not return the message's lease.
+fn cancel_between_a_grant_and_the_reply(stage: &Stage) {
+    let (proxy, waiter) = connect_through_proxy(stage);
+    let first = stage.party(1).acquire("raced").lease();
+    let reply = proxy.hold_reply("raced");
+    let waiting = waiter.acquire("raced").ttl(5_000).unrenewed().cancellable().start();
+    reply.await_caught();
+    first.release().unwrap();
+    // The message has reached the engine once this round trip ends.
+    if stage.has_capability(0, "apart") {
+        waiter.inspect("other");
+    }
+    waiting.cancel();
+    let outcome = waiting.outcome();
+    reply.forward();
+    match outcome {
+        Ok(lease) => lease.release().expect("the acquire returned a withdrawn lease"),
+        Err(error) => assert_eq!(error.kind, "cancelled"),
+    }
+    stage.await_free("raced");
 }
 
 fn extend_crossing_a_release(stage: &Stage) {

@@ -209,20 +209,21 @@ impl Driver {
         // The caller may have dropped the receiver.
         let done = Box::new(move |reply: Reply| drop(send.send(reply.response)));
         let mut cancel = CancelOnDrop::submit(&self.shared, None, request, deadline, done);
-        loop {
+        let response = loop {
             match receive.recv_timeout(INTERRUPT_CHECK) {
-                Ok(response) => {
-                    cancel.claim = None;
-                    return response;
-                }
-                Err(RecvTimeoutError::Disconnected) => return Err(dropped_callback_error()),
+                Ok(response) => break response,
+                Err(RecvTimeoutError::Disconnected) => break Err(dropped_callback_error()),
                 Err(RecvTimeoutError::Timeout) if interrupt() => return Err(interrupted()),
                 Err(RecvTimeoutError::Timeout) if Moment::now() < deadline + engine::OVERDUE => {}
                 Err(RecvTimeoutError::Timeout) => {
-                    return Err(engine::engine_stalled_error());
+                    break Err(engine::engine_stalled_error().maybe_done());
                 }
             }
-        }
+        };
+        // Only an interrupt cancels the attempt. After an error, the machine may retry with the same
+        // token, and a cancel would free the lock that the retry gets.
+        cancel.claim = None;
+        response
     }
 
     /// Sends a release for a caller that does not wait for the response, and never blocks. The
