@@ -89,7 +89,9 @@ fn a_file_keeps_the_invariants_under_faults() {
 
 #[test]
 fn an_ensemble_keeps_the_invariants_under_faults() {
-    let config = config("ensemble", Backend::ZooKeeper, 15);
+    let mut config = config("ensemble", Backend::ZooKeeper, 20);
+    // With shorter pauses, some seeds keep the ensemble from serving for most of the run.
+    config.plan.pauses = [500..=1000, 1500..=2500];
     assert_clean(&config, &run(&config).unwrap());
 }
 
