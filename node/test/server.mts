@@ -175,7 +175,8 @@ export async function run(url: string, code: string, ...flags: string[]): Promis
     const begun = performance.now();
     const env = { ...process.env, FENCELOCK_URL: url };
     const child = spawn(process.execPath, [...flags, "--input-type=module", "-e", code], { cwd: PACKAGE, env });
-    const limit = setTimeout(() => child.kill("SIGKILL"), LIMIT);
+    // The longest program takes 30 s on an idle machine, and over four times as long beside other suites.
+    const limit = setTimeout(() => child.kill("SIGKILL"), 3 * LIMIT);
     let [output, errors] = ["", ""];
     child.stdout.on("data", (data) => {
         output += data;
@@ -185,5 +186,8 @@ export async function run(url: string, code: string, ...flags: string[]): Promis
     });
     const [status, signal] = await once(child, "close");
     clearTimeout(limit);
+    if (child.killed) {
+        throw new Error(`${TIMING} the program did not end: ${output}${errors}`);
+    }
     return { code: status, signal, output, errors, took: performance.now() - begun };
 }
