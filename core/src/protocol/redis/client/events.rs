@@ -155,7 +155,7 @@ impl RedisProtocol {
             ServerEvent::Lost { server } => self.signal(Signal::Suspect(Scope::Server(server))),
             ServerEvent::SlotMoved { server } => {
                 if let Some(cluster) = self.topology.cluster_mut() {
-                    cluster.mark_suspect();
+                    cluster.mark_suspect(server);
                 }
                 self.signal(Signal::Suspect(Scope::Server(server)));
             }

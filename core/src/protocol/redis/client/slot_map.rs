@@ -1,5 +1,6 @@
 //! The slot map of a cluster: which node has a lock, and when to refresh that knowledge.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,8 +39,8 @@ pub(super) struct Cluster {
     refreshed_at: Option<Moment>,
     /// The number of refreshes so far, which rotates the nodes to query.
     refreshes: usize,
-    /// Whether the map has to be refreshed before it is used again.
-    is_suspect: bool,
+    /// The slots that have moved to an unknown node, and need a refresh before they are used again.
+    suspect_slots: BTreeSet<usize>,
     /// The unresponsive nodes, whose slots need a refresh before they are used again. Requests to
     /// other nodes don't wait for the refresh, which may take a second.
     suspect_servers: Vec<u32>,
@@ -108,7 +109,7 @@ impl Cluster {
             last_number: 0,
             refreshed_at: None,
             refreshes: 0,
-            is_suspect: false,
+            suspect_slots: BTreeSet::new(),
             suspect_servers: Vec::new(),
             pending_refresh: None,
             silent: Numbered::default(),
@@ -127,17 +128,20 @@ impl Cluster {
         self.owners.get(self.slot(lock)).copied().unwrap_or(0)
     }
 
-    /// Returns the node that has a lock; `None` if there is none, or the map needs a refresh.
+    /// Returns the node that has a lock; `None` if there is none.
     pub(super) fn known_server(&self, lock: &str) -> Option<u32> {
-        Some(self.node_for_lock(lock)).filter(|&number| number != 0 && !self.is_suspect)
+        Some(self.node_for_lock(lock)).filter(|&number| number != 0)
     }
 
     /// Whether the map can route a request for this lock, or for no lock, without a refresh.
     pub(super) fn is_known(&self, lock: Option<&str>) -> bool {
-        let is_its_server =
-            |server: &u32| lock.is_some_and(|lock| self.node_for_lock(lock) == *server);
+        let is_its_slot = |lock| self.suspect_slots.contains(&self.slot(lock));
+        let is_its_server = |server: &u32| {
+            lock.is_some_and(|lock| self.node_for_lock(lock) == *server)
+                || planted_bug::is_active(PlantedBug::SilentNodeBlocksAll)
+        };
         self.refreshed_at.is_some()
-            && !self.is_suspect
+            && (self.suspect_slots.is_empty() || !lock.is_some_and(is_its_slot))
             && !self.suspect_servers.iter().any(is_its_server)
     }
 
@@ -151,18 +155,16 @@ impl Cluster {
         self.servers.keys().copied()
     }
 
-    pub(super) fn mark_suspect(&mut self) {
-        self.is_suspect = true;
+    /// Makes the requests to this node wait for a refresh.
+    pub(super) fn mark_suspect(&mut self, server: u32) {
+        if !self.suspect_servers.contains(&server) {
+            self.suspect_servers.push(server);
+        }
     }
 
     /// Records that a node does not respond, and schedules refreshes to notice its fail-over.
     pub(super) fn note_silence(&mut self, server: u32, now: Moment) {
-        if planted_bug::is_active(PlantedBug::SilentNodeBlocksAll) {
-            self.mark_suspect();
-        }
-        if !self.suspect_servers.contains(&server) {
-            self.suspect_servers.push(server);
-        }
+        self.mark_suspect(server);
         if !self.silent.contains_key(&server) {
             self.silent.insert(server, (now + PAUSE, PAUSE));
         }
@@ -177,21 +179,23 @@ impl Cluster {
         self.servers.iter().find(|(_, known)| known.host == *host).map(|(&number, _)| number)
     }
 
-    /// Updates the map after a redirect from the node `sender`.
+    /// Updates the map after a redirect from the node `sender`. Only the requests that the redirect
+    /// concerns wait for a refresh: it needs new connections, which may fail while open ones work.
     pub(super) fn learn(&mut self, redirect: &Redirect, sender: u32, now: Moment) {
         let (slot, to) = match redirect {
             Redirect::Moved { slot, to } => (*slot, to),
             // The slot is still migrating, so the map is still right.
             Redirect::Moving(_) | Redirect::Split => return,
-            Redirect::Nowhere | Redirect::InCluster => return self.mark_suspect(),
+            Redirect::Nowhere | Redirect::InCluster => return self.mark_suspect(sender),
         };
         let known = self.node_at_host(&self.map_address(to, sender));
-        if let (Some(owner), Some(number)) = (self.owners.get_mut(slot), known) {
-            *owner = number;
+        match (self.owners.get_mut(slot), known) {
+            (Some(owner), Some(number)) => *owner = number,
+            _ => _ = self.suspect_slots.insert(slot),
         }
-        let is_old =
-            self.refreshed_at.is_none_or(|refreshed_at| now.since(refreshed_at) > MAX_MAP_AGE);
-        self.is_suspect |= known.is_none() || is_old;
+        if self.refreshed_at.is_some_and(|refreshed_at| now.since(refreshed_at) > MAX_MAP_AGE) {
+            self.refresh(now + REFRESH_TIMEOUT, now);
+        }
     }
 
     /// Returns the number of the node that an `ASK` names, and its host if the node is new.
@@ -322,9 +326,7 @@ impl Cluster {
             );
             // Otherwise the next refresh would start at once, and block connections that still
             // work.
-            if !planted_bug::is_active(PlantedBug::SilentNodeBlocksAll) {
-                self.is_suspect = false;
-            }
+            self.suspect_slots.clear();
             self.suspect_servers.clear();
             return RefreshOutcome::Map(Changes::default());
         }
@@ -366,7 +368,7 @@ impl Cluster {
             self.servers.insert(number, Shard { host, tag });
         }
         self.refreshed_at = Some(now);
-        self.is_suspect = false;
+        self.suspect_slots.clear();
         self.suspect_servers.clear();
         for (before, &after) in before.iter().zip(&self.owners) {
             if *before != after && left.contains_key(before) && !changes.successors.contains(&after)
