@@ -18,7 +18,7 @@ use crate::workload::{Role, SLOTS, Task, Wait};
 use crate::world::Context;
 
 /// The client's default limit for a response.
-const RESPONSE_TIMEOUT: Duration = ms(5_000);
+pub(crate) const RESPONSE_TIMEOUT: Duration = ms(5_000);
 /// How long after its time limit a call may end.
 const SLACK: Duration = ms(1_000);
 
@@ -119,8 +119,7 @@ impl Caller {
             Err(error) => panic!("the workload has made an invalid lock: {error}"),
         };
         cx.io.note(|| format!("{} acquires {}", self.id, summary(&task)));
-        // Such an acquire has further requests after its wait.
-        let has_more = !task.is_simple() || cx.profile.waits_for_replicas;
+        let has_more = task.has_requests_after_wait(cx.profile);
         // The lookup of a finished job is retried for one response timeout.
         let extra = RESPONSE_TIMEOUT * (u32::from(has_more) + u32::from(task.tick.is_some()));
         let limit = match task.wait {
@@ -217,7 +216,7 @@ impl Caller {
         let subject = Subject { client: self.id.client, lock: &lock, shard: None };
         let is_disturbed = cx.io.disturbances.affecting(subject, *began, cx.io.now).count() > 0;
         // A request that is sent just before the time limit can't get its response in time.
-        let has_more = !task.is_simple() || cx.profile.waits_for_replicas;
+        let has_more = task.has_requests_after_wait(cx.profile);
         let is_hasty = matches!(task.wait, Wait::For(time)
             if time < ms(300) || has_more && cx.io.now >= *began + time * 9 / 10);
         let is_explained = match error.kind() {

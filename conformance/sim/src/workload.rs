@@ -156,6 +156,10 @@ impl Task {
         self.names.len() == 1 && self.tick.is_none() && expiry.is_none() && linger.is_none()
     }
 
+    pub(crate) fn has_requests_after_wait(&self, profile: &Profile) -> bool {
+        !self.is_simple() || profile.waits_for_replicas
+    }
+
     pub(crate) fn is_renewed(&self) -> bool {
         self.settings.expiry.is_none() && self.settings.renew != Some(false)
     }

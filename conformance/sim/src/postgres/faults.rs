@@ -7,6 +7,7 @@ use super::Postgres;
 use super::server::{State, TERMINATED, micros};
 use super::tables::Tables;
 use super::wal::{MAX_FLUSH_DELAY, MAX_REPLICA_LAG};
+use crate::caller::RESPONSE_TIMEOUT;
 use crate::disturbance::Disturbance;
 use crate::io::Io;
 use crate::ms;
@@ -59,7 +60,12 @@ impl Postgres {
         // Only a waiter that listens loses its place when its session ends.
         let reorders = !self.has_pooler();
         let lasting = Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
-        let delayed = |outage| Disturbance { outage, reorders: false, ..lasting.clone() };
+        // A client closes a connection on which a call has timed out, which ends the session.
+        let delayed = |outage| Disturbance {
+            outage,
+            reorders: reorders && outage >= RESPONSE_TIMEOUT,
+            ..lasting.clone()
+        };
         let (server, pool) = (&mut self.endpoint.server, &mut self.endpoint.pool);
         let disturbance = match (fault.name, pool) {
             ("stall", pool) => {
