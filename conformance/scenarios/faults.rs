@@ -18,6 +18,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("the_servers_clock_steps_back", the_servers_clock_steps_back).on(Backend::Redis),
     Scenario::pair("the_servers_clock_steps_forward", the_servers_clock_steps_forward)
         .on(Backend::Redis),
+    Scenario::pair("a_released_name_is_forgotten", a_released_name_is_forgotten).on(Backend::Redis),
     Scenario::pair("very_many_waiters", very_many_waiters),
 ];
 
@@ -118,6 +119,24 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
     let again = waiter.acquire("x").ttl(TTL).lease();
     assert!(again.fence > next.fence, "the clock is behind the last fence");
     again.release().unwrap();
+}
+
+/// Two minutes after a release only the watermark is left, and fencing tokens still grow after a
+/// step back of the clock.
+fn a_released_name_is_forgotten(stage: &Stage) {
+    let server = TestServer::start_with_clock();
+    let (first, second) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
+    let lease = first.acquire("x").lease();
+    lease.release().unwrap();
+    server.set_clock(120_001);
+    let keys = || redis::cmd("KEYS").arg("*").query::<Vec<String>>(&mut server.connection());
+    eventually("only the watermark is left", || keys().unwrap() == ["watermark:fl:w"]);
+    // Reading the record removes it for good, so that it can't return when the clock steps back.
+    redis::cmd("GET").arg("{x}:fl:f").exec(&mut server.connection()).unwrap();
+    server.set_clock(-HOUR);
+    let next = second.acquire("x").lease();
+    assert!(next.fence > lease.fence, "[broken promise] {} follows {}", next.fence, lease.fence);
+    next.release().unwrap();
 }
 
 /// Waiters are served in order, and the cost of each does not grow with the queue.

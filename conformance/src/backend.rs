@@ -251,7 +251,8 @@ impl Stage {
         } else {
             left = self.keys();
             let own = self.key(lock);
-            left.retain(|key| *key != own && key.contains(&own) && !key.ends_with(":fl:f"));
+            let has_fence = |key: &str| key.ends_with(":fl:f") || key.ends_with("watermark:fl:w");
+            left.retain(|key| *key != own && key.contains(&own) && !has_fence(key));
         }
         left.extend(self.holder_token(lock).map(|_| "a holder".to_owned()));
         assert!(left.is_empty(), "left behind by {lock}: {left:?}");

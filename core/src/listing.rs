@@ -135,7 +135,7 @@ impl Client {
         let mut seen = Vec::with_capacity(names.len());
         while let Some(result) = inspections.join_next().await {
             match result.map_err(|error| Error::unavailable(error.to_string()))? {
-                // The key was a lock within the last week, but holds other data now.
+                // The key was a lock until recently, but holds other data now.
                 Err(error) if is_wrong_type_error(&error) => {}
                 result => seen.push(result?),
             }

@@ -26,10 +26,12 @@ pub use crate::embedded::manual_clock::ManualClockStore;
 pub use crate::protocol::ledger::{
     AcquireRequest, ClaimStatus, Grant, HolderRecord, QueuePosition,
 };
-pub use crate::protocol::redis::protocol::{Call, CommandBuilder, PushMode, channel};
+pub use crate::protocol::redis::call::Call;
+pub use crate::protocol::redis::protocol::{CommandBuilder, PushMode, channel};
 pub use crate::protocol::redis::replies::{
     Exchange, read_acquire, read_extend, read_poll, read_release,
 };
+pub use crate::protocol::redis::watermark::WatermarkScope;
 pub use crate::protocol::{Answer, Claim, Granted, Mode, Obstacle, Released, Scope, Signal};
 
 pub use crate::protocol::redis::connection::{

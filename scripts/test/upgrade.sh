@@ -38,8 +38,10 @@ check_package_is_the_release
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 status=0
-# The last release has the bugs that these two scenarios look for in their first role.
+# The last release has the bugs that these two scenarios look for in their first role. It also has no watermark:
+# `fence_retention` covers that, which core/tests/engine/watermark.rs tests with its scripts.
 known_bugs=(
+    --skip a_released_name_is_forgotten
     --skip a_retried_release_leaves_the_next_holders_slot::last-release
     --skip a_retried_acquire_takes_only_one_slot::last-release
 )

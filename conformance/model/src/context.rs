@@ -87,6 +87,8 @@ pub enum Seen {
     Expiry,
     /// A lock that expired on the server.
     ServerExpiry,
+    /// The record of a released lock that expired within two minutes.
+    RecordExpiry,
     /// A wait that the engine took over when the caller's subscribed connection broke.
     ListenerLost,
     /// A wait that ended by its timeout.
@@ -123,7 +125,7 @@ pub enum Seen {
 
 impl Seen {
     /// All observations.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::GrantByReply,
         Self::GrantByMessage,
         Self::GrantByPoll,
@@ -133,6 +135,7 @@ impl Seen {
         Self::Refusal,
         Self::Expiry,
         Self::ServerExpiry,
+        Self::RecordExpiry,
         Self::ListenerLost,
         Self::Timeout,
         Self::DelayedRequest,

@@ -86,7 +86,7 @@ fn plain_del(_: &str, text: &str) -> String {
 fn fence_by_incr(_: &str, text: &str) -> String {
     let counted = replace(
         text,
-        "math.max((last and tonumber(last.fence) or 0) + 1, now_us)",
+        "math.max((last and tonumber(last.fence) or 0) + 1, watermark + 1, now_us)",
         "(last and tonumber(last.fence) or 0) + 1",
     );
     replace(
@@ -94,6 +94,18 @@ fn fence_by_incr(_: &str, text: &str) -> String {
         "local taken = redis.pcall('SET'",
         "if true then return nil end\n  local taken = redis.pcall('SET'",
     )
+}
+
+fn watermark_not_read(_: &str, text: &str) -> String {
+    replace(text, "+ 1, watermark + 1, now_us)", "+ 1, now_us)")
+}
+
+fn watermark_skipped_by_fast_path(_: &str, text: &str) -> String {
+    replace(text, "is_watermark_raised = not WATERMARK", "is_watermark_raised = true")
+}
+
+fn watermark_skipped_by_slow_path(_: &str, text: &str) -> String {
+    replace(text, "if WATERMARK then call('SET', WATERMARK", "if false then call('SET', WATERMARK")
 }
 
 fn extend_without_owner_check(name: &str, text: &str) -> String {
@@ -127,6 +139,7 @@ pub fn controls() -> Vec<Control> {
     let mut controls = classic_bugs();
     controls.extend(further_single_server_bugs());
     controls.extend(failover_bugs());
+    controls.extend(watermark_bugs());
     controls.extend(sharer_bugs());
     controls.extend(linger_bugs());
     controls.extend(fixed_expiry_bugs());
@@ -168,6 +181,19 @@ fn failover_bugs() -> Vec<Control> {
         )
         .needing(&[Fault::Move, Fault::Reset]),
     ]
+}
+
+/// The bugs that let a fence fall after its record has expired.
+fn watermark_bugs() -> Vec<Control> {
+    use Bug::{Logic, Scripts};
+    [
+        ("records that expire soon without a watermark", Logic(PlantedBug::WatermarkOmitted)),
+        ("a fence that ignores the watermark", Scripts(watermark_not_read)),
+        ("a fast grant that does not raise the watermark", Scripts(watermark_skipped_by_fast_path)),
+        ("a slow grant that does not raise the watermark", Scripts(watermark_skipped_by_slow_path)),
+    ]
+    .map(|(name, bug)| control(name, "records that expire", bug, &[Rule::Fence]))
+    .into()
 }
 
 /// The classic bugs of a lock on a single server.

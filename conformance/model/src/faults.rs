@@ -8,7 +8,7 @@ use fencelock_reference::Keyspace;
 
 use crate::context::{RunContext, Seen};
 use crate::event::{CallerId, Direction, Event};
-use crate::server::{FOREIGN, L, Q};
+use crate::server::{F, FOREIGN, L, Q};
 use crate::setting::Fault;
 use crate::user::{CallerView, Phase};
 use crate::wire::{Conn, Inbound, ScriptCall, Wire};
@@ -16,6 +16,8 @@ use crate::world::World;
 
 /// How far the server's clock steps, in µs.
 const STEP: i64 = 30_000_000;
+/// How long the record of a released lock stays beside a watermark, in µs.
+const RECORD_LIFE: i64 = 120_001_000;
 /// The TTL of a foreign holder's lock.
 const FOREIGN_TTL: Duration = Duration::from_secs(30);
 /// The index of the dead client whose waiters [`Fault::Ghosts`] adds.
@@ -146,6 +148,9 @@ impl World {
             Fault::Ghosts => taken && self.ledger.ghosts == 0,
             Fault::Foreign => !taken,
             Fault::Evict => taken,
+            Fault::BackAfterExpiry => {
+                !taken && keyspace.entry(Q).is_none() && keyspace.entry(F).is_some()
+            }
             Fault::SameToken => self.server.is_fixed() && self.ledger.same_token.is_none(),
             Fault::EvictQueue => keyspace.entry(Q).is_some(),
             Fault::Promote => self.replica.is_some(),
@@ -165,6 +170,14 @@ impl World {
             Fault::Back => {
                 self.ledger.back = true;
                 self.step_clock(-STEP);
+            }
+            Fault::BackAfterExpiry => {
+                self.ledger.back = true;
+                self.step_clock(RECORD_LIFE);
+                if self.server.keyspace().entry(F).is_none() {
+                    ctx.observe(Seen::RecordExpiry);
+                }
+                self.step_clock(-RECORD_LIFE - STEP);
             }
             Fault::Slew => {
                 // A second slew would exceed the allowed clock drift.

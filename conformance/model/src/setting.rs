@@ -116,6 +116,9 @@ pub(crate) enum Fault {
     Slew,
     /// The server's clock is set forward by half a minute.
     Forward,
+    /// The free lock's record expires, and the server's clock is then set back to half a minute
+    /// before the release.
+    BackAfterExpiry,
     /// All keys are deleted.
     Flush,
     /// The lock's key is deleted, evicted or released by force.

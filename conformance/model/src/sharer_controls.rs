@@ -70,7 +70,7 @@ fn turn_without_owner_check(name: &str, text: &str) -> String {
 }
 
 fn turn_unrecorded(name: &str, text: &str) -> String {
-    replace_in("turn", name, text, "call('SET', KEYS[2], text", "tostring(text")
+    replace_in("turn", name, text, "\nrecord_grant(fence, math.max", "\ntostring(fence, math.max")
 }
 
 /// The bugs of locks that linger in a client.

@@ -12,9 +12,9 @@ use crate::setting::{
 };
 
 use Fault::{
-    Abandon, Add, Back, Crash, Cut, Discard, Drop, Evict, EvictQueue, Flush, Foreign, Forward,
-    Full, Ghosts, GiveUp, Move, Persist, Prolong, ProlongOutside, Promote, Renew, Reset, Restart,
-    Return, Shorten, Slew, Slow, Stall, Twice, Vanish,
+    Abandon, Add, Back, BackAfterExpiry, Crash, Cut, Discard, Drop, Evict, EvictQueue, Flush,
+    Foreign, Forward, Full, Ghosts, GiveUp, Move, Persist, Prolong, ProlongOutside, Promote, Renew,
+    Reset, Restart, Return, Shorten, Slew, Slow, Stall, Twice, Vanish,
 };
 
 const FOREVER: &[WaitLimit] = &[WaitLimit::Forever];
@@ -154,6 +154,7 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
         .into_iter()
         .chain(listener_settings())
         .chain(failover_settings())
+        .chain(watermark_settings())
         .chain(sharer_settings())
         .chain(linger_settings())
         .chain(unconfirmed_release_settings())
@@ -371,6 +372,33 @@ fn failover_settings() -> Vec<Setting> {
         },
     ]
 }
+
+/// The settings in which only the watermark keeps the fences from falling.
+fn watermark_settings() -> Vec<Setting> {
+    let plain = ClientConfig { renew: false, ..DEFAULT_CLIENT };
+    let lingers = ClientConfig { callers: 2, lingers: true, ..DEFAULT_CLIENT };
+    let reader = ClientConfig { renew: false, ..READER };
+    let twice = |name, configs| Setting {
+        budget: 2,
+        rounds: 2,
+        ..setting(name, configs, &[BackAfterExpiry, Back])
+    };
+    vec![
+        twice("records that expire", vec![plain, plain]),
+        twice("records of readers that expire", vec![reader, reader]),
+        twice("records of a lingering lock that expire", vec![lingers]),
+        twice("records of locks without an expiry", vec![ENDLESS, plain]),
+    ]
+}
+
+/// The names of the walks that have what the simulator lacks: other libraries on the same key,
+/// messages that are lost or repeated, and locks without an expiry.
+pub(crate) const BEYOND_SIMULATOR: [&str; 4] = [
+    "two clients, all faults within the guarantee",
+    "two callers with their own subscriptions, all faults",
+    "fixed expiries, all faults within the guarantee",
+    "no expiry, all faults within the guarantee",
+];
 
 /// The settings that are walked at random.
 pub(crate) fn walked() -> Vec<Arc<Setting>> {

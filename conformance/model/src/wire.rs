@@ -96,6 +96,8 @@ impl Hash for ScriptCall {
     fn hash<H: Hasher>(&self, state: &mut H) {
         // There is only one lock, so the keys add nothing.
         self.name.hash(state);
+        // The keys differ only in whether the watermark is among them.
+        self.keys.len().hash(state);
         self.args.hash(state);
     }
 }

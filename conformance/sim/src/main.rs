@@ -14,15 +14,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "\
 sim [--seconds N] [--from SEED] [--backend NAME] [--keep-going]    runs seeds on all cores
 sim --seed SEED [--backend NAME] [--timeline]                      repeats one run
---bug NAME    plants a bug that the client once had";
+--bug NAME    plants a bug in the client";
 
 /// The choices for `--bug`.
-const OLD_BUGS: [PlantedBug; 5] = [
+const BUGS: [PlantedBug; 6] = [
     PlantedBug::OpenedDespiteLoading,
     PlantedBug::UnsubscribedInStall,
     PlantedBug::SilentNodeBlocksAll,
     PlantedBug::EndedLeaseAccepted,
     PlantedBug::AttemptAfterWithdrawal,
+    PlantedBug::WatermarkOmitted,
 ];
 
 #[derive(Default)]
@@ -42,7 +43,7 @@ fn parse() -> Result<Options, String> {
     let (mut options, mut words) = (Options::default(), std::env::args().skip(1));
     while let Some(word) = words.next() {
         let number = |text: &str| text.parse().ok();
-        let bug = |name: &str| OLD_BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
+        let bug = |name: &str| BUGS.into_iter().find(|bug| format!("{bug:?}") == name);
         match word.as_str() {
             "--seed" => options.seed = Some(value(&word, words.next(), number)?),
             "--from" => options.from = Some(value(&word, words.next(), number)?),
@@ -83,7 +84,7 @@ fn main() -> ExitCode {
         Ok(options) => options,
         Err(problem) => {
             let names: Vec<_> = BACKENDS.iter().map(|backend| backend.name).collect();
-            eprintln!("{problem}\n\n{USAGE}\nbackends: {}\nbugs: {OLD_BUGS:?}", names.join(", "));
+            eprintln!("{problem}\n\n{USAGE}\nbackends: {}\nbugs: {BUGS:?}", names.join(", "));
             return ExitCode::from(2);
         }
     };

@@ -16,7 +16,7 @@ use crate::worker::LONGEST_TTL;
 
 /// How long the entries of dead processes may remain on the server.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(10);
-/// The maximum TTL of a fence record, in ms. It is kept for 7 days, plus its lead over the clock.
+/// The maximum TTL of a record or a watermark, in ms: 7 days, plus its lead over the clock.
 const MAX_FENCE_RECORD_TTL: i64 = 8 * 24 * 3600 * 1000;
 
 /// Acquires every lock one last time, and logs what remains on the server.
@@ -120,7 +120,8 @@ fn leftovers(stage: &Stage) -> Vec<String> {
             Some(group) => group.query(key, &["PTTL", key]),
             None => stage.redis_with_retry(&["PTTL", key]),
         };
-        !(key.ends_with(":fl:f") && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
+        let has_fence = key.ends_with(":fl:f") || key.ends_with("watermark:fl:w");
+        !(has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
     });
     left
 }

@@ -48,6 +48,8 @@ pub enum PlantedBug {
     /// A silent connection is closed, and its waiters are cancelled, before they have joined again.
     /// So a server that was only stalled passes them over.
     UnsubscribedInStall,
+    /// The records of released locks expire after two minutes, although no watermark is kept.
+    WatermarkOmitted,
 }
 
 #[cfg(feature = "model")]

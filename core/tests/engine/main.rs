@@ -42,5 +42,6 @@ mod tls;
 mod twemproxy;
 mod unix;
 mod waiters;
+mod watermark;
 #[cfg(target_os = "linux")]
 mod without_pidfd;

@@ -116,7 +116,7 @@ fn a_command_that_the_server_lacks_in_scripts_is_named_at_once() {
     }
 }
 
-/// A lock's fence key stays for a week, but `list` inspects only the locks in use.
+/// A lock's fence key stays after its release, but `list` inspects only the locks in use.
 #[test]
 fn list_makes_no_calls_for_free_locks() {
     let stage = Stage::new();

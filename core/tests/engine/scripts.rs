@@ -15,7 +15,7 @@
 //! |  | the limit of 2^53 ⚔ | `fence::at_the_limit_nothing_is_granted`, `fence::at_the_limit_a_waiter_gets_an_error_and_a_release_still_frees` |
 //! |  | remembered while ahead of the clock ⚔ | `fence::a_fence_ahead_of_the_clock_is_remembered_until_the_clock_has_caught_up` |
 //! | acquire | holds and records | `holding::a_free_lock_is_held_and_recorded`, `holding::a_second_acquire_is_busy_or_queued` |
-//! |  | seven commands for an uncontended pair | `cost::an_uncontended_pair_costs_seven_commands` |
+//! |  | nine commands for an uncontended pair | `cost::an_uncontended_pair_costs_nine_commands` |
 //! |  | no barging ⚔ | `walk::nobody_barges_past_a_living_waiter`, `walk::nobody_barges_where_the_walk_ends_early`, `walk::dead_waiters_do_not_block_an_acquire` |
 //! | held | full TTL and the grant's fence at every answer ⚔ | `holding::a_retry_is_answered_with_the_grants_fence_and_a_full_ttl` |
 //! |  | recorded ⚔ | `holding::a_retry_with_another_ttl_is_recorded`, `holding::a_retry_after_the_record_was_lost_gets_a_greater_fence` |
@@ -48,7 +48,7 @@
 //! | extend | only for the holder; pipelined | `holding::extend_is_for_the_holder_only`, `holding::extensions_can_be_pipelined`, `holding::one_call_extends_many_locks_independently` |
 //! |  | never shortens ⚔ | `holding::extend_never_shortens_and_records_what_is_in_force` |
 //! |  | recorded before set, or refused ⚔ | `faults::without_memory_nothing_is_granted_and_no_lease_is_lost`, `faults::a_shorter_extension_needs_no_record` |
-//! |  | renews `…f` below a day | `holding::extend_keeps_the_fence_remembered` |
+//! |  | makes `…f` outlast the lock | `holding::extend_keeps_the_fence_remembered` |
 //! | extend_key, release_key | as extend and release, by the lock's key | `moving::a_lease_is_extended_and_released_by_its_key_alone` |
 //! | turn | greater fences, for the holder only; reports waiters | `turn::each_turn_gives_the_holder_a_greater_fence_and_reports_waiters` |
 //! |  | answers under OOM ⚔ | `turn::without_memory_a_lock_lingers_on` |

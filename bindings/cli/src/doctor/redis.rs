@@ -59,6 +59,14 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
     if info.get("push") == Some("false") {
         findings.push(warning("messages don't arrive, so waiters poll".to_owned(), SUBSCRIBE));
     }
+    if info.get("keeps_names") == Some("true") {
+        findings.push(warning(
+            "each lock's name stays on the server for 7 days, as this may be a proxy for several \
+             servers, or the user may not use the watermark's key"
+                .to_owned(),
+            "if you use many names, set a shorter time in the URL: ?fence_retention=1h",
+        ));
+    }
     findings.push(match eviction(info.0) {
         Eviction::Never => ok_finding("the server never evicts locks".to_owned()),
         Eviction::Untold => warning(
@@ -115,6 +123,7 @@ mod tests {
         let safe = "redis_version:7.0.15\r\nmaxmemory:9\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";
         assert_eq!(warned(safe), 0);
         assert_eq!(warned(&safe.replace("noeviction", "allkeys-lru")), 1);
+        assert_eq!(warned(&format!("{safe}keeps_names:true\r\n")), 1);
         assert_eq!(warned(&safe.replace("maxmemory", "hidden")), 1);
         assert_eq!(warned(&safe.replace("aof_enabled:1", "aof_enabled:0")), 1);
     }

@@ -14,7 +14,7 @@ use crate::plan::Fault;
 use crate::rng::Rng;
 
 /// Each topology has a range of these faults. One that is listed twice is chosen more often.
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 18] = [
     "restart-empty",
     "stall",
     "short-stall",
@@ -26,6 +26,7 @@ const NAMES: [&str; 17] = [
     "evict",
     "clock-back",
     "clock-forward",
+    "clock-jumps",
     "cut-replica",
     "fail-over-crashed",
     "fail-over-stalled",
@@ -37,11 +38,13 @@ const NAMES: [&str; 17] = [
 const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
 /// How long a client may take to go on after an error: its longest pause between retries.
 const BACKOFF: Duration = ms(1_200);
+/// A step of the clock after which the records of all locks have expired, unless they are kept for days.
+const RECORD_LIFE: Duration = ms(240_000);
 
 pub(super) fn names(topology: Topology) -> &'static [&'static str] {
     match topology {
-        Topology::Single | Topology::Proxy => &NAMES[..11],
-        Topology::Sentinel => &NAMES[1..15],
+        Topology::Single | Topology::Proxy => &NAMES[..12],
+        Topology::Sentinel => &NAMES[1..16],
         Topology::Cluster => &NAMES[1..],
     }
 }
@@ -95,7 +98,10 @@ impl Redis {
                 lasting
             }
             "evict" => self.evict(io, &mut rng),
-            "clock-back" | "clock-forward" => self.step_clock(now, fault),
+            "clock-back" => self.step_clock(now, Duration::ZERO, length),
+            "clock-forward" => self.step_clock(now, length, Duration::ZERO),
+            // Only the watermark then keeps the fences from falling.
+            "clock-jumps" => self.step_clock(now, RECORD_LIFE, RECORD_LIFE + length),
             "cut-replica" => {
                 self.shards[shard].cut_until = self.shards[shard].cut_until.max(until);
                 let outage =
@@ -113,7 +119,9 @@ impl Redis {
             }
         };
         self.has_lost_data |= disturbance.loses_data;
-        let breaks_fencing = self.has_lost_data && self.has_clock_stepped;
+        self.has_lost_records |= fault.name == "clock-jumps";
+        let breaks_fencing = self.has_lost_data && self.has_clock_stepped
+            || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
     }
 
@@ -196,14 +204,23 @@ impl Redis {
         }
     }
 
-    /// Steps the clocks of all servers by the fault's length.
-    fn step_clock(&mut self, now: Duration, fault: &Fault) -> Disturbance {
+    /// Steps the clocks of all servers forward, and then back.
+    fn step_clock(&mut self, now: Duration, forward: Duration, back: Duration) -> Disturbance {
+        let micros = |step: Duration| i64::try_from(step.as_micros()).unwrap_or(0);
+        self.clock_offset += micros(forward);
         // Keys that have expired must stay gone.
         (0..self.servers.len()).for_each(|node| _ = self.keyspace(node, now));
-        let step = i64::try_from(fault.length.as_micros()).unwrap_or(0);
-        let is_forward = fault.name == "clock-forward";
-        self.clock_offset += if is_forward { step } else { -step };
+        self.clock_offset -= micros(back);
+        self.stepped_back += back.saturating_sub(forward);
         self.has_clock_stepped = true;
-        Disturbance { breaks_exclusion: is_forward, ..Disturbance::outage(now, Duration::ZERO) }
+        let breaks_exclusion = !forward.is_zero();
+        Disturbance { breaks_exclusion, ..Disturbance::outage(now, Duration::ZERO) }
+    }
+
+    /// Whether some clients may use the watermark, and others not: an error fails a client's proof
+    /// that there is one server.
+    pub(super) fn may_lack_watermark(&self) -> bool {
+        matches!(self.topology, Topology::Single | Topology::Sentinel)
+            && !self.late_errors_until.is_zero()
     }
 }

@@ -78,7 +78,11 @@ pub struct Redis {
     /// How far the servers' clocks are ahead of the true time, in µs.
     clock_offset: i64,
     has_clock_stepped: bool,
+    /// The sum of the clock's steps back, by which keys last longer.
+    stepped_back: Duration,
     has_lost_data: bool,
+    /// Whether the records of released locks have expired early.
+    has_lost_records: bool,
     /// The number of scripts so far, which orders the writes for `WAIT`.
     writes: u64,
     /// Until when some replies are replaced by an error, after their script has run.
@@ -178,7 +182,9 @@ impl Redis {
             timers: Vec::new(),
             clock_offset: 0,
             has_clock_stepped: false,
+            stepped_back: Duration::ZERO,
             has_lost_data: false,
+            has_lost_records: false,
             writes: 0,
             late_errors_until: Duration::ZERO,
         }
@@ -335,10 +341,19 @@ impl Deployment for Redis {
 
     fn leftovers(&mut self, io: &mut Io) -> Vec<String> {
         let mut leftovers = Vec::new();
+        let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
+        let record_life = i64::try_from((ms(120_000) + self.stepped_back).as_millis()).unwrap_or(0);
         for node in 0..self.servers.len() {
-            for (key, entry) in self.keyspace(node, io.now).keys() {
-                // The record of a lock's last grant stays for 7 days.
-                if !key.ends_with(b":f") || entry.expires.is_none() {
+            let keyspace = self.keyspace(node, io.now);
+            for (key, entry) in keyspace.keys() {
+                let may_stay = match entry.expires.map(|expires| expires - keyspace.now_ms()) {
+                    Some(_) if key.ends_with(b"watermark:fl:w") => !has_proxy,
+                    Some(life) if key.ends_with(b":f") => {
+                        has_proxy || keeps_records || life <= record_life
+                    }
+                    _ => false,
+                };
+                if !may_stay {
                     leftovers.push(format!("{} on node {node}", key.escape_ascii()));
                 }
             }

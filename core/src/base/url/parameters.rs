@@ -9,6 +9,7 @@ const OWN_PARAMETERS: &[&str] = &[
     "announced",
     "danger_accept_invalid_certs",
     "db",
+    "fence_retention",
     "master",
     "min_replicas",
     "password",

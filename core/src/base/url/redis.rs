@@ -42,6 +42,8 @@ pub(crate) struct RedisUrl {
     pub(crate) prefix: Option<String>,
     /// How many replicas must have a lock, unless the lock's options override this.
     pub(crate) min_replicas: u32,
+    /// How long the server keeps the last fence of a free lock, in ms, if the user has chosen that.
+    pub(crate) fence_retention_ms: Option<u64>,
     /// Whether to speak only RESP2 (`protocol=2`).
     pub(crate) resp2: bool,
     pub(crate) tls: TlsOptions,
@@ -213,6 +215,7 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
         announced: Vec::new(),
         prefix: None,
         min_replicas: 0,
+        fence_retention_ms: None,
         resp2: false,
         tls: TlsOptions::default(),
         is_unchecked: false,
@@ -348,6 +351,22 @@ fn parse_db(digits: &str) -> Result<u32> {
     })
 }
 
+/// Reads the value of `fence_retention`. It needs a unit, as other clients' times are in s or in ms.
+fn parse_retention_ms(text: &str) -> Result<u64> {
+    const DAY: u64 = 86_400;
+    let in_unit = |(unit, seconds): (char, u64)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds)
+    };
+    let seconds = [('s', 1), ('m', 60), ('h', 3_600), ('d', DAY)].into_iter().find_map(in_unit);
+    let seconds = seconds.filter(|seconds| (120..=366 * DAY).contains(seconds));
+    seconds.map(|seconds| seconds * 1000).ok_or_else(|| {
+        Error::invalid(
+            "the URL's fence_retention is not a time from 2 minutes to 366 days",
+            "write a whole number and one of the units s, m, h and d, such as 10m or 7d",
+        )
+    })
+}
+
 /// Values that a URL may give in several places.
 struct UrlValues {
     db: Option<u32>,
@@ -439,6 +458,7 @@ fn parse_query(
                     )
                 })?;
             }
+            "fence_retention" => parsed.fence_retention_ms = Some(parse_retention_ms(&value)?),
             "protocol" => match value.as_str() {
                 "2" | "resp2" => parsed.resp2 = true,
                 "3" | "resp3" => parsed.resp2 = false,
@@ -474,9 +494,9 @@ fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
     };
     Error::invalid(
         which,
-        "known parameters are db, prefix, min_replicas, protocol, username, password, \
-         password_file, master, announced, sentinel_… and tls_…; docs/reference.md also lists \
-         those of other clients",
+        "known parameters are db, prefix, min_replicas, fence_retention, protocol, username, \
+         password, password_file, master, announced, sentinel_… and tls_…; docs/reference.md also \
+         lists those of other clients",
     )
 }
 

@@ -266,3 +266,16 @@ fn user_and_password_are_never_shown() {
         assert!(!format!("{0:?} {0}", parse(bad).unwrap_err()).contains("canary"), "{bad}");
     }
 }
+
+#[test]
+fn the_fence_retention_needs_a_unit_and_a_sensible_length() {
+    let retention = |text: &str| parse(&format!("redis://host?fence_retention={text}"));
+    for (text, seconds) in [("120s", 120), ("10m", 600), ("2h", 7_200), ("366d", 366 * 86_400)] {
+        assert_eq!(retention(text).unwrap().fence_retention_ms, Some(seconds * 1000));
+    }
+    for text in ["600", "119s", "367d", "1.5h", "-1d", "d", "7days", "500ms", "99999999999999999d"]
+    {
+        let error = retention(text).unwrap_err().to_string();
+        assert!(error.contains("fence_retention") && error.contains("7d"), "{text}: {error}");
+    }
+}

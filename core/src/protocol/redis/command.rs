@@ -41,6 +41,16 @@ impl Command {
         self
     }
 
+    /// Adds one argument that consists of these parts.
+    pub(super) fn joined_arg(&mut self, parts: &[&str]) {
+        self.count += 1;
+        put_line(&mut self.packed, b'$', parts.iter().map(|part| part.len()).sum());
+        for part in parts {
+            self.packed.extend_from_slice(part.as_bytes());
+        }
+        self.packed.extend_from_slice(b"\r\n");
+    }
+
     /// Adds a number as an argument.
     pub(crate) fn number(&mut self, number: u64) -> &mut Self {
         self.arg(itoa::Buffer::new().format(number))

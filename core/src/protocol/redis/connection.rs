@@ -17,10 +17,10 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use self::bundles::Bundles;
+use super::call::{Call, WatermarkKey};
 use super::command::Command;
 use super::correlation::CorrelationId;
 use super::errors::{self, Peer};
-use super::protocol::Call;
 use super::request::{Kind, Request};
 pub use super::request::{RequestId, Times, Undo};
 use super::resp::{Decoder, Garbled, Received, Reply, ServerError, is_message};
@@ -34,6 +34,9 @@ use crate::base::planted_bug::{self, PlantedBug};
 /// A server that is silent for a shorter time is busy, and not gone. New connections would give it
 /// more to do, and cut off renewals that are on their way.
 const SHORTEST_SILENCE: Duration = Duration::from_millis(900);
+
+const WATERMARK_REFUSED: &str = "the server refuses the key that ends in watermark:fl:w, so each \
+    lock's name stays on it for the fence_retention (7 days by default); allow the user that key";
 
 /// The state of one connection, with its outstanding requests. `T` identifies the receiver of a
 /// request's reply, and is returned with that reply.
@@ -78,6 +81,8 @@ pub struct ConnectionState<T> {
     /// When the first answered request was sent. Set until [`ConnectionState::measure_round_trip`]
     /// is called.
     first_sent: Option<Moment>,
+    /// Whether the server has refused a call only because of the watermark's key.
+    refuses_watermark: bool,
     /// `None` unless the connection may send several requests as one call.
     bundles: Option<Box<Bundles>>,
 }
@@ -166,6 +171,7 @@ impl<T> ConnectionState<T> {
             alive_at: times.sent,
             has_received: false,
             first_sent: None,
+            refuses_watermark: false,
             bundles: None,
         };
         for command in login {
@@ -217,6 +223,9 @@ impl<T> ConnectionState<T> {
     pub fn call(&mut self, mut call: Call, times: Times, reply_receiver: T) -> RequestId {
         self.last_id += 1;
         let id = RequestId(self.last_id);
+        if self.refuses_watermark {
+            call.remove_watermark();
+        }
         if let CorrelationId::Number(number) = &mut call.correlation_id {
             let correlation_id = CorrelationId::number(self.last_id, times.sent);
             *number = Some(correlation_id);
@@ -489,7 +498,7 @@ impl<T> ConnectionState<T> {
         &mut self,
         id: RequestId,
         times: Times,
-        call: Call,
+        mut call: Call,
         reply_receiver: T,
         reply: Reply,
         is_own: bool,
@@ -503,10 +512,24 @@ impl<T> ConnectionState<T> {
                 self.send_asking(&call, times);
                 self.send_as(id, &call.with_source(), times, Kind::Script(call, reply_receiver));
             }
+            // A user's ACL may lack the watermark, and a hosted server may get more shards.
+            Reply::Error(error)
+                if call.watermark == WatermarkKey::Present && error.refuses_keys() =>
+            {
+                call.remove_watermark();
+                self.send_asking(&call, times);
+                self.send_as(id, &call.command.clone(), times, Kind::Script(call, reply_receiver));
+            }
             Reply::Error(error) if error.is_unnamed() => {
                 self.send_as(id, &call.diagnosis(), times, Kind::Diagnosis(error, reply_receiver));
             }
             reply => {
+                if call.watermark == WatermarkKey::Removed
+                    && !matches!(reply, Reply::Error(_))
+                    && !std::mem::replace(&mut self.refuses_watermark, true)
+                {
+                    log!(warn, "{WATERMARK_REFUSED}");
+                }
                 let own = if is_own { Some(reply) } else { call.correlation_id.strip_from(reply) };
                 return Some(Event::Answer(reply_receiver, self.script_result(own, call.once)));
             }

@@ -60,6 +60,12 @@ impl ServerError {
         self.code == "NOSCRIPT"
     }
 
+    /// Whether the server has refused a script for one of its keys, without running it.
+    pub(super) fn refuses_keys(&self) -> bool {
+        let is_key_denied = self.code == "NOPERM" && self.detail.contains("key");
+        self.code == "CROSSSLOT" || is_key_denied && self.is_refusal()
+    }
+
     /// Whether the server does not accept the connection's login.
     pub(super) fn is_auth_error(&self) -> bool {
         DENIED.contains(&&*self.code)
@@ -259,7 +265,8 @@ const KNOWN_ERRORS: [KnownError; 15] = [
         words: &[],
         kind: ErrorKind::Backend,
         what: "its fencing tokens have reached 2^53, so the lock was not granted",
-        advice: "find out what wrote such a large token, then delete the key that ends in :f",
+        advice: "find out what wrote such a large token, then delete the lock's key that ends in \
+                 :f, and the key that ends in watermark:fl:w",
     },
     KnownError {
         codes: &[],

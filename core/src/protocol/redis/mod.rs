@@ -3,6 +3,7 @@
 //! `protocol` builds the commands, and `replies` parses the replies. `connection` is one
 //! connection, and `client` is the [`Protocol`](super::Protocol) over all connections.
 
+pub(crate) mod call;
 pub(crate) mod client;
 mod command;
 pub(crate) mod connection;
@@ -22,3 +23,4 @@ pub(crate) mod scripts;
 mod sentinel;
 mod server_info;
 pub(crate) mod slots;
+pub(crate) mod watermark;

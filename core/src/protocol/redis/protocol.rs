@@ -3,14 +3,16 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use super::call::{COMMAND_CAPACITY, Call, WatermarkKey};
 use super::command::Command;
-use super::correlation::CorrelationId;
 use super::scripts;
 use super::scripts::Script;
 use super::slots::tag_in_slot_of;
+use super::watermark::WatermarkScope;
 use crate::base::error::LossReason;
 use crate::base::expiry::Expiry;
 use crate::base::options::{MIN_TTL, hash_tag, whole_ms};
+use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::token::Token;
 use crate::protocol::poll_times::window;
 use crate::protocol::{
@@ -48,6 +50,10 @@ pub struct CommandBuilder {
     pub prefix: String,
     /// How the client is notified of grants.
     pub mode: PushMode,
+    /// Which locks share a watermark.
+    pub watermark: WatermarkScope,
+    /// The user's own time for which the record of a grant is kept, in ms.
+    pub retention_ms: Option<u64>,
 }
 
 /// The channel on which a client is notified of grants.
@@ -76,74 +82,6 @@ const FORCED_CHANNEL: &str = "fl:c:forced";
 /// The suffix letters of an exclusive lock's side keys. `ALL_KEYS` adds those for shared holders.
 const EXCLUSIVE_KEYS: &str = "fqw";
 const ALL_KEYS: &str = "fqwhi";
-
-/// The initial capacity of a command, which avoids reallocation for most of them.
-const COMMAND_CAPACITY: usize = 384;
-
-pub(super) const DIAGNOSE: &str = include_str!("lua/diagnose.lua");
-
-/// A command with the script that it calls.
-#[derive(Debug)]
-#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
-pub struct Call {
-    /// EVALSHA with the script's hash, keys and arguments.
-    pub command: Command,
-    script: &'static Script,
-    /// The id that the reply has to end with.
-    pub(super) correlation_id: CorrelationId,
-    /// Whether the request must not be retried, so that its reply is awaited until the deadline.
-    pub(crate) once: bool,
-    /// Whether ASKING has to precede the call, as the lock's slot is migrating to this node.
-    pub(crate) asking: bool,
-}
-
-impl Call {
-    /// The hash of the script, its keys and its arguments.
-    #[cfg(feature = "model")]
-    pub fn parts(&self) -> (&'static str, Vec<Vec<u8>>, Vec<Vec<u8>>) {
-        // The first two arguments are EVALSHA and the hash.
-        let mut args = self.command.args().skip(2).map(<[u8]>::to_vec);
-        let count = args.next().and_then(|count| std::str::from_utf8(&count).ok()?.parse().ok());
-        let keys = args.by_ref().take(count.unwrap_or(0)).collect();
-        (&self.script.plain.sha1, keys, args.collect())
-    }
-
-    /// Whether this is a call of that script.
-    pub(super) fn calls_script(&self, script: &Script) -> bool {
-        std::ptr::eq(self.script, script)
-    }
-
-    /// Adds the claim's token as an argument, and makes it the correlation id.
-    fn add_owner_token(&mut self, claim: &Claim) -> &mut Command {
-        self.correlation_id = CorrelationId::Owner(claim.token);
-        self.command.arg(claim.token.as_bytes())
-    }
-
-    /// Returns the script's bit in a 64-bit set. A collision is harmless: a server that lacks a
-    /// script replies NOSCRIPT, and then gets the source.
-    pub(crate) fn script_bit(&self) -> u64 {
-        let [first, second, ..] = self.script.marked.sha1.as_bytes() else { return 1 };
-        1 << ((u64::from(*first) * 31 + u64::from(*second)) % 64)
-    }
-
-    /// The command that asks which commands the user may not run in scripts on this lock.
-    pub(super) fn diagnosis(&self) -> Command {
-        let mut eval = Command::new("EVAL");
-        // The first three arguments are EVALSHA, the hash and the number of keys.
-        eval.arg(DIAGNOSE).arg("1").arg(self.command.args().nth(3).unwrap_or_default());
-        eval
-    }
-
-    /// The command with the script's text, for a server that does not know its hash.
-    pub(crate) fn with_source(&self) -> Command {
-        let mut eval = Command::new("EVAL");
-        eval.arg(&self.script.marked.source);
-        for arg in self.command.args().skip(2) {
-            eval.arg(arg);
-        }
-        eval
-    }
-}
 
 /// Adds the lock's key, and the side keys with these suffix letters, all in one hash slot. A name
 /// with a hash tag gets a different infix, as `x` and `{x}` would otherwise share side keys. A name
@@ -174,31 +112,65 @@ fn add_keys(command: &mut Command, lock: &str, suffixes: &str) {
 }
 
 impl CommandBuilder {
-    /// Returns the builder for a server that does not belong to a cluster.
+    /// Returns the builder for a server that does not belong to a cluster, without a watermark.
     pub fn new(client: impl Into<String>, prefix: impl Into<String>) -> Self {
-        Self { client: client.into(), prefix: prefix.into(), mode: PushMode::Channel }
+        Self {
+            client: client.into(),
+            prefix: prefix.into(),
+            mode: PushMode::Channel,
+            watermark: WatermarkScope::None,
+            retention_ms: None,
+        }
     }
 
-    /// Begins the command of a script, with the script's keys.
+    /// Begins the command of a script that grants no lock, with the script's keys.
     fn call(&self, script: &'static Script, name: &str, suffixes: &str) -> Call {
-        let mut command = Command::with_capacity("EVALSHA", COMMAND_CAPACITY);
-        command.arg(&script.marked.sha1).number(1 + suffixes.len() as u64);
-        self.add_keys(&mut command, name, suffixes);
-        Call {
-            command,
-            script,
-            correlation_id: CorrelationId::Number(None),
-            once: false,
-            asking: false,
-        }
+        self.call_with_keys(script, name, suffixes, WatermarkScope::None)
     }
 
-    fn add_keys(&self, command: &mut Command, name: &str, suffixes: &str) {
-        if self.prefix.is_empty() {
-            add_keys(command, name, suffixes);
-        } else {
-            add_keys(command, &[&self.prefix, name].concat(), suffixes);
+    /// Begins the command of a script that may grant the lock, and so needs the watermark. End the
+    /// command by [`with_retention`](Self::with_retention).
+    fn granting_call(&self, script: &'static Script, name: &str, suffixes: &str) -> Call {
+        let is_omitted = planted_bug::is_active(PlantedBug::WatermarkOmitted);
+        let watermark = if is_omitted { WatermarkScope::None } else { self.watermark };
+        self.call_with_keys(script, name, suffixes, watermark)
+    }
+
+    fn call_with_keys(
+        &self,
+        script: &'static Script,
+        name: &str,
+        suffixes: &str,
+        scope: WatermarkScope,
+    ) -> Call {
+        let has_watermark = scope != WatermarkScope::None;
+        let mut command = Command::with_capacity("EVALSHA", COMMAND_CAPACITY);
+        let key_count = 1 + suffixes.len() as u64 + u64::from(has_watermark);
+        command.arg(&script.marked.sha1).number(key_count);
+        let lock = self.key_of(name);
+        add_keys(&mut command, &lock, suffixes);
+        scope.add_key(&mut command, &self.prefix, &lock);
+        let watermark = if has_watermark { WatermarkKey::Present } else { WatermarkKey::Absent };
+        Call { watermark, ..Call::new(script, command) }
+    }
+
+    /// Adds the user's retention, if there is one, after `preceding` arguments. Those that the call
+    /// has left out become empty.
+    fn with_retention(&self, mut call: Call, preceding: usize) -> Call {
+        let is_brief = planted_bug::is_active(PlantedBug::WatermarkOmitted)
+            && self.watermark != WatermarkScope::None;
+        let Some(retention_ms) = self.retention_ms.or(is_brief.then_some(120_000)) else {
+            return call;
+        };
+        for _ in call.command.args().skip(3 + call.key_count()).count()..preceding {
+            call.command.arg("");
         }
+        call.command.number(retention_ms);
+        call
+    }
+
+    fn key_of<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        if self.prefix.is_empty() { name.into() } else { [&self.prefix, name].concat().into() }
     }
 
     /// The commands by which messages to this client are sent and received.
@@ -242,9 +214,9 @@ impl CommandBuilder {
         }
         let mode = if claim.listener == ENGINE { mode } else { self.mode };
         let mut call = match claim.token.mode() {
-            Mode::Exclusive => self.call(scripts::acquire(), &claim.name, EXCLUSIVE_KEYS),
+            Mode::Exclusive => self.granting_call(scripts::acquire(), &claim.name, EXCLUSIVE_KEYS),
             Mode::Shared | Mode::Slots(_) => {
-                self.call(scripts::acquire_shared(), &claim.name, ALL_KEYS)
+                self.granting_call(scripts::acquire_shared(), &claim.name, ALL_KEYS)
             }
         };
         call.add_owner_token(claim).number(claim.ttl_ms);
@@ -260,7 +232,7 @@ impl CommandBuilder {
         if !claim.label.is_empty() {
             call.command.arg(&*claim.label);
         }
-        call
+        self.with_retention(call, 4)
     }
 
     fn acquire_fixed(&self, claim: &Claim, fixed: &Fixed) -> Call {
@@ -268,9 +240,9 @@ impl CommandBuilder {
             Expiry::After(time) => whole_ms(time.max(MIN_TTL)),
             Expiry::Never => 0,
         };
-        let mut call = self.call(scripts::acquire_fixed(), &claim.name, EXCLUSIVE_KEYS);
+        let mut call = self.granting_call(scripts::acquire_fixed(), &claim.name, EXCLUSIVE_KEYS);
         call.add_owner_token(claim).number(expiry).arg(fixed.value.as_bytes()).arg(&*claim.label);
-        call
+        self.with_retention(call, 4)
     }
 
     /// Checks, changes or ends a lock's expiry. `is_split` if the lock's keys are on two servers.
@@ -292,8 +264,11 @@ impl CommandBuilder {
             Change::Replace { ms, number } => ("replace", ms.cast_signed(), number),
             Change::Add { ms, number } => ("add", ms, number),
         };
-        let mut call =
-            self.call(scripts::expire(), &request.name, if is_split { "" } else { EXCLUSIVE_KEYS });
+        let mut call = if is_split {
+            self.call(scripts::expire(), &request.name, "")
+        } else {
+            self.granting_call(scripts::expire(), &request.name, EXCLUSIVE_KEYS)
+        };
         call.command.arg(request.value.as_bytes()).arg(action).arg(itoa::Buffer::new().format(ms));
         call.command.arg(&self.client).number(number);
         if request.change.sets_expiry()
@@ -301,7 +276,7 @@ impl CommandBuilder {
         {
             call.command.number(fence);
         }
-        Call { once: !request.is_idempotent(), ..call }
+        Call { once: !request.is_idempotent(), ..self.with_retention(call, 6) }
     }
 
     /// Polls the state of queued claims, which all have the same lock and listener.
@@ -309,48 +284,50 @@ impl CommandBuilder {
         let (name, longest) = claims.iter().fold(("", Duration::ZERO), |(_, longest), claim| {
             (&*claim.name, longest.max(claim.ttl()))
         });
-        let mut call = self.call(scripts::poll(), name, ALL_KEYS);
+        let mut call = self.granting_call(scripts::poll(), name, ALL_KEYS);
         let listener = claims.first().map_or(ENGINE, |claim| claim.listener);
         call.command.arg(&*self.listener(listener)).number(whole_ms(window(longest)));
         for claim in claims {
             call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         }
-        call
+        self.with_retention(call, 2 + 2 * claims.len())
     }
 
     /// Releases the lock.
     pub fn release(&self, claim: &Claim) -> Call {
         if claim.fixed.is_some() {
             // A later holder may have chosen the same value, so the attempt's token names the lock.
-            let mut call = self.cancel(claim);
+            let mut call = self.begin_cancel(claim);
             call.command.arg("release");
-            return call;
+            return self.with_retention(call, 3);
         }
         let mut call = match claim.token.mode() {
-            Mode::Exclusive => self.call(scripts::release(), &claim.name, EXCLUSIVE_KEYS),
+            Mode::Exclusive => self.granting_call(scripts::release(), &claim.name, EXCLUSIVE_KEYS),
             Mode::Shared | Mode::Slots(_) => {
-                self.call(scripts::release_shared(), &claim.name, ALL_KEYS)
+                self.granting_call(scripts::release_shared(), &claim.name, ALL_KEYS)
             }
         };
         call.add_owner_token(claim);
-        call
+        self.with_retention(call, 1)
     }
 
-    /// Ends whatever holds the lock.
-    pub(crate) fn force_release(&self, name: &str) -> Call {
-        Call { once: true, ..self.call(scripts::force_release(), name, ALL_KEYS) }
-    }
-
-    /// As `force_release`, but only if the lock's one holder has this id.
-    pub(crate) fn release_holder(&self, name: &str, holder: &str) -> Call {
-        let mut call = self.force_release(name);
-        call.command.arg(holder);
-        call
+    /// Ends whatever holds the lock or, with a `holder`, only the lock's one holder with this id.
+    pub(crate) fn force_release(&self, name: &str, holder: Option<&str>) -> Call {
+        let mut call = self.granting_call(scripts::force_release(), name, ALL_KEYS);
+        if let Some(holder) = holder {
+            // The script takes an empty id for none.
+            call.command.arg(if holder.is_empty() { "-" } else { holder });
+        }
+        Call { once: true, ..self.with_retention(call, 1) }
     }
 
     /// Withdraws a claim, whether it is queued or was granted.
     pub fn cancel(&self, claim: &Claim) -> Call {
-        let mut call = self.call(scripts::cancel(), &claim.name, ALL_KEYS);
+        self.with_retention(self.begin_cancel(claim), 3)
+    }
+
+    fn begin_cancel(&self, claim: &Claim) -> Call {
+        let mut call = self.granting_call(scripts::cancel(), &claim.name, ALL_KEYS);
         call.add_owner_token(claim);
         if let Some(fixed) = &claim.fixed {
             call.command.number(fixed.kept_fence);
@@ -360,7 +337,7 @@ impl CommandBuilder {
 
     /// Grants the lock to waiters that may hold it beside its holder.
     pub fn admit(&self, name: &str) -> Call {
-        self.call(scripts::admit(), name, ALL_KEYS)
+        self.with_retention(self.granting_call(scripts::admit(), name, ALL_KEYS), 0)
     }
 
     /// Renews a lease of a lock that others may hold, too.
@@ -389,18 +366,12 @@ impl CommandBuilder {
         let mut command = Command::with_capacity("EVALSHA", COMMAND_CAPACITY * claims.len());
         command.arg(&script.marked.sha1).number(2 * claims.len() as u64);
         for claim in claims {
-            self.add_keys(&mut command, &claim.as_ref().name, "f");
+            add_keys(&mut command, &self.key_of(&claim.as_ref().name), "f");
         }
         for claim in claims.iter().map(AsRef::as_ref) {
             command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         }
-        Call {
-            command,
-            script,
-            correlation_id: CorrelationId::Number(None),
-            once: false,
-            asking: false,
-        }
+        Call::new(script, command)
     }
 
     /// Renews a lease by the lock's own key alone, as its other keys may be on another server.
@@ -419,9 +390,9 @@ impl CommandBuilder {
 
     /// Gets a new fence for a held lock, and whether another client waits for it.
     pub fn refresh_fence(&self, claim: &Claim) -> Call {
-        let mut call = self.call(scripts::turn(), &claim.name, "fq");
+        let mut call = self.granting_call(scripts::turn(), &claim.name, "fq");
         call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
-        call
+        self.with_retention(call, 2)
     }
 
     pub(crate) fn inspect(&self, name: &str) -> Call {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::protocol::{Call, CommandBuilder};
+use super::call::Call;
+use super::protocol::CommandBuilder;
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
 use crate::protocol::{Claim, Mode};

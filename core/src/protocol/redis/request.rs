@@ -1,7 +1,7 @@
 //! The requests on a connection, and the receivers of their replies.
 
+use super::call::Call;
 use super::correlation::CorrelationId;
-use super::protocol::Call;
 use super::resp::ServerError;
 use crate::base::clock::Moment;
 

@@ -61,6 +61,7 @@ impl Script {
 /// does not pay for defining them.
 fn with_shared_functions(script: &str) -> String {
     script
+        .replacen("--@retention", include_str!("lua/retention.lua"), 1)
         .replacen("--@quick", include_str!("lua/quick.lua"), 1)
         .replacen("--@common", include_str!("lua/common.lua"), 1)
         .replacen("--@shared", include_str!("lua/shared.lua"), 1)

@@ -34,21 +34,27 @@ pub(crate) fn find_tag(is_one: impl Fn(usize) -> bool) -> Option<String> {
 /// Returns a hash tag in the same slot as `key`: the key's own tag, or the key itself. If its
 /// braces rule both out, as in `job:{}`, returns the smallest number in that slot.
 pub(super) fn tag_in_slot_of(key: &str) -> Cow<'_, str> {
-    /// A cache of each slot's smallest number, plus one; 0 if not computed yet.
-    static KNOWN: [AtomicU32; SLOTS] = [const { AtomicU32::new(0) }; SLOTS];
     match hash_tag(key) {
-        Some(tag) => return tag.into(),
-        None if !key.contains('}') => return key.into(),
-        None => {}
+        Some(tag) => tag.into(),
+        None if !key.contains('}') => key.into(),
+        None => number_in_slot(slot_of(key)).to_string().into(),
     }
-    let slot = slot_of(key);
-    let known = KNOWN[slot].load(Ordering::Relaxed);
-    if known > 0 {
-        return (known - 1).to_string().into();
+}
+
+/// Returns the smallest number that is in this slot as a hash tag.
+pub(super) fn number_in_slot(slot: usize) -> u32 {
+    /// Each slot's smallest number, plus one; 0 if no search has reached it.
+    static KNOWN: [AtomicU32; SLOTS] = [const { AtomicU32::new(0) }; SLOTS];
+    // A search notes each slot that it passes, so that about ten searches find all slots.
+    let mut number = 0;
+    while KNOWN[slot].load(Ordering::Relaxed) == 0 {
+        let passed = &KNOWN[slot_of(itoa::Buffer::new().format(number))];
+        number += 1;
+        if passed.load(Ordering::Relaxed) == 0 {
+            passed.store(number, Ordering::Relaxed);
+        }
     }
-    let tag = find_tag(|other| other == slot).unwrap_or_default();
-    KNOWN[slot].store(tag.parse().map_or(0, |number: u32| number + 1), Ordering::Relaxed);
-    tag.into()
+    KNOWN[slot].load(Ordering::Relaxed) - 1
 }
 
 /// The prefix of the channels that only serve to notice slot moves. Nothing is published to them.

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod faults;
-mod older_clients;
+pub(crate) mod older_clients;
 mod other_backends;
 mod permits;
 mod releases;
@@ -82,10 +82,7 @@ fn a_free_lock_takes_one_request_and_outlasts_its_client(kind: Kind) {
     client.close();
     assert_eq!(stage.query::<String>("GET a"), token);
     assert!(stage.query::<u64>("TTL a") > 99 * 3600);
-    assert!(
-        stage.query::<u64>("TTL {a}:fl:f") > (7 * 24 + 99) * 3600,
-        "the record outlasts the lock"
-    );
+    assert!(stage.query::<u64>("TTL {a}:fl:f") > 100 * 3600, "the record outlasts the lock");
 }
 
 on_both_clients!(a_lingering_lock_does_not_change_a_fixed_one);

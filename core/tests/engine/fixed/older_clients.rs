@@ -9,14 +9,14 @@ use super::{HOUR, MINUTE, endless, finish, fixed, queue, set, take, with_token};
 use crate::common::Stage;
 use crate::either::{Kind, on_both_clients};
 
-const RELEASES: [&str; 2] = ["f35c339", "ef130c7e"];
+pub(crate) const RELEASES: [&str; 2] = ["f35c339", "ef130c7e"];
 const KEYS: [&str; 6] = ["a", "{a}:fl:f", "{a}:fl:q", "{a}:fl:w", "{a}:fl:h", "{a}:fl:i"];
-const TOKEN: &str = "fl1-0000000000000000000000";
+pub(crate) const TOKEN: &str = "fl1-0000000000000000000000";
 /// The queue argument of a client that polls, and so needs no subscription.
 const PLACE: &str = "old - 30000 0";
 
 /// Runs a script from a released commit, without the suffix that identifies its reply.
-fn run(stage: &Stage, release: &str, script: &str, arguments: &[&str]) -> Value {
+pub(crate) fn run(stage: &Stage, release: &str, script: &str, arguments: &[&str]) -> Value {
     let file = |name: &str| {
         let path = format!("{release}:core/src/backend/redis/lua/{name}.lua");
         let shown = Command::new("git").args(["show", &path]).output().unwrap();

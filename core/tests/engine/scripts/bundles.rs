@@ -81,5 +81,5 @@ fn a_bundle_acquires_as_acquire_does() {
 
 #[test]
 fn a_bundle_releases_as_release_does() {
-    assert_same_outcome(lua::release(), lua::release_bundle(), &[0, 2], &[]);
+    assert_same_outcome(lua::release(), lua::release_bundle(), &[0, 2, 1], &[]);
 }

@@ -23,7 +23,7 @@ fn commands_run(stage: &Stage, work: impl FnOnce()) -> Vec<String> {
 
 /// Loads the scripts, makes "a" hold the lock, and queues a subscribed waiter for each name.
 fn lock_with_waiters(names: &[String]) -> (Stage, Vec<Listener>) {
-    let stage = Stage::new();
+    let stage = Stage::with_watermark();
     stage.acquire(&non_waiting("a")).fence();
     let waiting = names.iter().map(|name| stage.queued(&request(name))).collect();
     stage.release(&request("nobody"));
@@ -35,8 +35,8 @@ fn names(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn an_uncontended_pair_costs_seven_commands() {
-    let stage = Stage::new();
+fn an_uncontended_pair_costs_nine_commands() {
+    let stage = Stage::with_watermark();
     let pair = || {
         stage.acquire(&request("a")).fence();
         assert_eq!(stage.release(&request("a")), 1);
@@ -44,7 +44,7 @@ fn an_uncontended_pair_costs_seven_commands() {
     pair();
     assert_eq!(
         commands_run(&stage, pair),
-        ["del 1", "evalsha 2", "exists 2", "get 1", "set 2", "time 1"]
+        ["del 1", "evalsha 2", "exists 2", "get 1", "pexpire 1", "set 3", "time 1"]
     );
 }
 
@@ -64,7 +64,7 @@ fn a_hand_off_costs_the_same_however_many_wait() {
     for waiting in [2, 10, 100] {
         let (stage, _waiting) = lock_with_waiters(&names(waiting));
         let hand_off = commands_run(&stage, || assert_eq!(stage.release(&non_waiting("a")), 2));
-        let known = "evalsha 1, exists 1, get 1, hdel 1, hget 2, publish 1, pubsub 1, set 2, \
+        let known = "evalsha 1, exists 1, get 1, hdel 1, hget 2, publish 1, pubsub 1, set 3, \
                      time 1, zrange 1, zrem 1";
         assert_eq!(hand_off.join(", "), known, "to one of {waiting}");
     }
@@ -72,7 +72,7 @@ fn a_hand_off_costs_the_same_however_many_wait() {
 
 #[test]
 fn a_renewal_costs_few_commands() {
-    let stage = Stage::new();
+    let stage = Stage::with_watermark();
     stage.acquire(&request("a")).fence();
     let renew = || assert_eq!(stage.extend(&request("a"), TTL), 1);
     renew();

@@ -107,9 +107,9 @@ fn a_fence_ahead_of_the_clock_is_remembered_until_the_clock_has_caught_up() {
     stage.set_record(&format!("{ahead} 10000 token "));
     assert_eq!(stage.acquire(&non_waiting("a")).fence(), ahead + 1);
     let lives: i64 = stage.send("PTTL F");
-    assert!((37 * DAY - 5000..=37 * DAY + 5000).contains(&lives), "{lives}");
+    assert!((37 * DAY - 5000..=37 * DAY + TTL + 5000).contains(&lives), "{lives}");
     // Recording an extension doesn't shorten the key's life.
     assert_eq!(stage.extend(&request("a"), 2 * TTL), 1);
     let lives: i64 = stage.send("PTTL F");
-    assert!((37 * DAY - 5000..=37 * DAY + 5000).contains(&lives), "{lives}");
+    assert!((37 * DAY - 5000..=37 * DAY + TTL + 5000).contains(&lives), "{lives}");
 }

@@ -4,7 +4,7 @@ use redis::{Cmd, ConnectionLike, Value};
 
 use super::lua;
 use super::stage::{AcquireReply, Request, State, TTL, non_waiting, polling, request};
-use super::stage::{DAY, Stage};
+use super::stage::{DAY, MINUTE, Stage};
 
 #[test]
 fn a_free_lock_is_held_and_recorded() {
@@ -15,7 +15,7 @@ fn a_free_lock_is_held_and_recorded() {
     assert_eq!(stage.holder(), Some(request("a").token));
     assert_eq!(stage.record(), Some(format!("{fence} {TTL} {} ", request("a").token)));
     assert!((TTL - 1000..=TTL).contains(&stage.send("PTTL L")));
-    assert!((7 * DAY - 1000..=7 * DAY).contains(&stage.send("PTTL F")));
+    assert!((7 * DAY..=7 * DAY + TTL).contains(&stage.send("PTTL F")));
 }
 
 #[test]
@@ -196,15 +196,14 @@ fn an_extension_under_a_clock_that_stepped_back_is_recorded() {
 fn extend_keeps_the_fence_remembered() {
     let stage = Stage::new();
     stage.acquire(&request("a"));
-    let _: () = stage.send("PEXPIRE F 90000000");
     assert_eq!(stage.extend(&request("a"), TTL), 1);
-    assert!(stage.send::<i64>("PTTL F") <= 90_000_000);
-    let _: () = stage.send("PEXPIRE F 80000000");
+    assert!(stage.send::<i64>("PTTL F") > 7 * DAY - MINUTE, "a long retention is not cut");
+    let _: () = stage.send("PEXPIRE F 20000");
     assert_eq!(stage.extend(&request("a"), TTL), 1);
-    assert!(stage.send::<i64>("PTTL F") > 7 * DAY - 1000);
-    // A new record does not make the key live for ever.
-    assert_eq!(stage.extend(&request("a"), 2 * TTL), 1);
-    assert!((7 * DAY - 1000..=7 * DAY).contains(&stage.send("PTTL F")));
+    assert!(stage.send::<i64>("PTTL F") > TTL + 2 * MINUTE);
+    // The record of a new TTL outlasts the lock, too, but does not live for ever.
+    assert_eq!(stage.extend(&request("a"), DAY), 1);
+    assert!((DAY + 2 * MINUTE..=DAY + 3 * MINUTE).contains(&stage.send("PTTL F")));
 }
 
 #[test]

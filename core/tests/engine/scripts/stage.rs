@@ -10,6 +10,7 @@ use super::lua::{self, Script};
 
 pub(crate) const TTL: i64 = 10_000;
 pub(crate) const WINDOW: i64 = 10_000;
+pub(crate) const MINUTE: i64 = 60_000;
 pub(crate) const DAY: i64 = 86_400_000;
 
 /// The arguments of the acquire script.
@@ -90,6 +91,8 @@ pub(crate) struct PollReply {
 pub(crate) struct Stage {
     pub(crate) server: TestServer,
     pub(crate) lock: Vec<u8>,
+    /// Whether the scripts get a watermark as their last key.
+    has_watermark: bool,
     connection: RefCell<Connection>,
 }
 
@@ -101,7 +104,11 @@ impl Stage {
     pub(crate) fn named(lock: impl Into<Vec<u8>>) -> Self {
         let server = TestServer::start();
         let connection = RefCell::new(server.connection());
-        Self { server, lock: lock.into(), connection }
+        Self { server, lock: lock.into(), has_watermark: false, connection }
+    }
+
+    pub(crate) fn with_watermark() -> Self {
+        Self { has_watermark: true, ..Self::new() }
     }
 
     /// The lock's key and its side keys.
@@ -159,7 +166,10 @@ impl Stage {
         )
         .unwrap();
         let mut cmd = redis::cmd("EVALSHA");
-        cmd.arg(&script.plain.sha1).arg(keys).arg(&self.keys()[..keys]);
+        let may_grant = keys > 2 && !script.plain.source.starts_with("-- inspect");
+        let watermark = self.has_watermark && may_grant;
+        cmd.arg(&script.plain.sha1).arg(keys + usize::from(watermark)).arg(&self.keys()[..keys]);
+        cmd.arg(watermark.then_some("watermark:fl:w"));
         cmd
     }
 

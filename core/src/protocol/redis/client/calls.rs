@@ -2,8 +2,9 @@
 
 use super::Operation;
 use crate::base::error::Result;
+use crate::protocol::redis::call::Call;
 use crate::protocol::redis::inspection::{read_inspect, read_waiters};
-use crate::protocol::redis::protocol::{Call, CommandBuilder, PushMode};
+use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::renewal::{is_exclusive_lease, renewal_call};
 use crate::protocol::redis::replies::{
     Exchange, read_acquire, read_expire, read_fence_refresh, read_poll, read_release,
@@ -40,8 +41,8 @@ pub(super) fn script_call(
         Request::Extend { claims } => renewal_call(commands, claims, is_split),
         Request::FenceRefresh { claim } => commands.refresh_fence(claim),
         Request::Inspect { name } => commands.inspect(name),
-        Request::ForceRelease { name } => commands.force_release(name),
-        Request::ReleaseHolder { name, holder } => commands.release_holder(name, holder),
+        Request::ForceRelease { name } => commands.force_release(name, None),
+        Request::ReleaseHolder { name, holder } => commands.force_release(name, Some(holder)),
         Request::Expire(request) => commands.expire(request, is_split),
         _ => return None,
     })

@@ -1,18 +1,21 @@
 //! Lists the locks that are in use, and describes the servers for `fencelock doctor`.
 //!
-//! A server remembers the last fence of each name for a week, and most of those locks are free. So
+//! A server remembers the last fence of each name for a while, and most of those locks are free. So
 //! the client scans for the fences' keys, and then asks which locks exist, many by one command.
 
 use super::route::Topology;
+use super::servers::Server;
 use super::{Operation, RedisProtocol, ReplyTo};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::url::{self, RedisUrl};
+use crate::protocol::redis::call::DIAGNOSE;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::Times;
-use crate::protocol::redis::protocol::{DIAGNOSE, PushMode};
+use crate::protocol::redis::protocol::PushMode;
 use crate::protocol::redis::redis_cli;
 use crate::protocol::redis::resp::Reply;
+use crate::protocol::redis::watermark::WatermarkScope;
 use crate::protocol::{Address, RequestId, Response, unparsable_reply};
 
 /// How many keys one `SCAN` examines. That takes the server about 0.2 ms.
@@ -177,7 +180,13 @@ impl RedisProtocol {
         });
         let command = redis_cli::command(&self.servers.config.url, host);
         let push = server.is_some_and(|server| server.mode != PushMode::None);
-        format!("\r\n# Advice\r\nredis_cli:{command}\r\nmay_configure:{may}\r\npush:{push}\r\n")
+        let keeps_names = server.is_some_and(|Server { commands, .. }| {
+            commands.watermark == WatermarkScope::None && commands.retention_ms.is_none()
+        });
+        format!(
+            "\r\n# Advice\r\nredis_cli:{command}\r\nmay_configure:{may}\r\npush:{push}\r\n\
+             keeps_names:{keeps_names}\r\n"
+        )
     }
 }
 

@@ -1,5 +1,6 @@
 //! Opens a server's shared connection: connects, logs in, subscribes to grant messages, and tests
-//! that they arrive. If the server refuses RESP3, messages use a second connection.
+//! that they arrive, and that all locks are on one server. If the server refuses RESP3, messages use
+//! a second connection.
 
 use super::servers::{Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers};
 use crate::base::clock::Moment;
@@ -13,6 +14,7 @@ use crate::protocol::redis::eviction::{warn_if_unsafe, warn_of_hazard};
 use crate::protocol::redis::protocol::{PushMode, channel};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::server_info::ServerInfo;
+use crate::protocol::redis::watermark::{PROOF_TAGS, WatermarkScope, proof_commands};
 
 /// The script that tests whether a message from a script reaches this client.
 const TEST_SCRIPT: &str = include_str!("../lua/hears.lua");
@@ -39,6 +41,8 @@ pub(super) struct Opening {
     messages_arrive: bool,
     /// The error with which the server refused the subscription or a test.
     refused: Option<Error>,
+    /// How many commands of the proof of one server have succeeded.
+    proofs: usize,
 }
 
 impl Servers {
@@ -79,6 +83,7 @@ impl Servers {
             is_subscribed: false,
             messages_arrive: true,
             refused: None,
+            proofs: 0,
         });
     }
 
@@ -126,7 +131,8 @@ impl Servers {
     /// publish or count subscribers gets an error here, which the scripts would ignore.
     fn test_messages(&mut self, server: u32, now: Moment) {
         let found = self.all.get_mut(&server);
-        let Some(Server { commands, test_tags, opening: Some(opening), .. }) = found else {
+        let Some(Server { commands, test_tags, is_standalone, opening: Some(opening), .. }) = found
+        else {
             return;
         };
         let Some(connection) = self.connections.get_mut(&opening.requests) else { return };
@@ -143,6 +149,14 @@ impl Servers {
             script.arg(TEST_SCRIPT).arg("1").arg(format!("{}fl:c:{{{tag}}}", commands.prefix));
             script.arg(messages.count).arg(messages.publish).arg(&channel);
             state.command(&script, times, Sent::ByScript);
+        }
+        // The proof is not repeated after it has succeeded. A server that is split into shards later
+        // refuses the watermark, which each connection notices.
+        if *is_standalone && commands.watermark == WatermarkScope::None {
+            opening.left += PROOF_TAGS;
+            for command in proof_commands(&commands.prefix, &channel) {
+                state.command(&command, times, Sent::OneServer);
+            }
         }
     }
 
@@ -210,7 +224,10 @@ impl Servers {
             _ => {}
         }
         let Some(opening) = self.opening(server) else { return };
+        opening.proofs +=
+            usize::from(sent == Sent::OneServer && matches!(result, Ok(Reply::Int(1))));
         opening.note(match sent {
+            Sent::OneServer => Ok(true),
             Sent::Publish => result.map(|count| matches!(count, Reply::Int(1..))),
             // An error of this test script does not mean that the other scripts fail.
             Sent::ByScript => Ok(!matches!(result, Ok(Reply::Int(0)))),
@@ -249,15 +266,20 @@ impl Servers {
 
     fn opened(&mut self, server_id: u32, mode: PushMode, now: Moment) {
         let Some(server) = self.all.get_mut(&server_id) else { return };
-        let Some(Opening { requests, messages, is_reconnect, .. }) = server.opening.take() else {
+        let Some(Opening { requests, messages, is_reconnect, proofs, .. }) = server.opening.take()
+        else {
             return;
         };
         server.link = Some(Link { requests, messages, mode });
         (server.was_open, server.idle_checks) = (true, 0);
         let has_new_mode = std::mem::replace(&mut server.mode, mode) != mode;
         let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
-        if has_new_mode {
-            let why = broken("grants are reported in another way now");
+        let has_new_watermark = proofs == PROOF_TAGS;
+        if has_new_watermark {
+            server.commands.watermark = WatermarkScope::Server;
+        }
+        if has_new_mode || has_new_watermark {
+            let why = broken("grants are made or reported in another way now");
             self.end_lanes(server_id, &LaneEnd { why, how: Closing::Finish });
         }
         if server_id != 0 {

@@ -24,14 +24,16 @@ use crate::base::numbered::Numbered;
 use crate::base::planted_bug::{self, PlantedBug};
 use crate::base::url::Host;
 use crate::protocol::lane::{Connected, LaneEnd, LaneGroup};
+use crate::protocol::redis::call::Call;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{
     ConnectionState, Event, RequestId, Times, Undo, UnusableReason, broken, timed_out,
     unexpected_reply,
 };
-use crate::protocol::redis::protocol::{Call, CommandBuilder, PushMode};
+use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::slots::slot_channel;
+use crate::protocol::redis::watermark::WatermarkScope;
 use crate::protocol::{Address, Dial, Failure, Replicated};
 
 /// An event about a server, or about a request to it.
@@ -99,6 +101,8 @@ pub(super) enum Sent {
     Count,
     /// Tests whether a message from a script reaches this client.
     ByScript,
+    /// A part of the proof that all locks are on one server.
+    OneServer,
     /// Checks whether the server may evict locks. `Regions` checks for an Active-Active database.
     Memory,
     Regions,
@@ -212,7 +216,7 @@ impl Server {
             lanes: None,
             last_lanes: None,
             idle_checks: 0,
-            commands,
+            commands: CommandBuilder { retention_ms: config.url.fence_retention_ms, ..commands },
             link: None,
             opening: None,
             was_open: false,
@@ -259,8 +263,9 @@ impl Servers {
             Some(tag) => (format!("{}{{{tag}}}", self.config.client), PushMode::ShardChannel),
             None => (self.config.client.clone(), PushMode::None),
         };
-        let commands =
-            CommandBuilder { mode, ..CommandBuilder::new(client, self.config.prefix.clone()) };
+        let prefix = &self.config.prefix;
+        let watermark = WatermarkScope::of_cluster(prefix);
+        let commands = CommandBuilder { mode, watermark, ..CommandBuilder::new(client, prefix) };
         let name = format!("{}:{}", host.0, host.1);
         let server = Server::new(Address::Host(host), name, commands, &self.config);
         let test_tags = tags.far.into_iter().collect();

@@ -20,9 +20,9 @@ use super::ConnectionState;
 use crate::base::clock::Moment;
 use crate::base::log::log;
 use crate::base::options::hash_tag;
+use crate::protocol::redis::call::{Call, WatermarkKey};
 use crate::protocol::redis::command::{Command, PackedArgs};
 use crate::protocol::redis::correlation::CorrelationId;
-use crate::protocol::redis::protocol::Call;
 use crate::protocol::redis::request::{Bundle, Kind, Request, RequestId};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::scripts::{self, Script};
@@ -81,13 +81,15 @@ pub(super) enum Allowed {
 const LOCK: usize = 0;
 const RECORD: usize = 1;
 const QUEUE: usize = 2;
-const TOKEN: usize = 4;
+const TOKEN: usize = 3;
 
 /// A request that can join a bundle: an acquire or release of an exclusive lock, still encoded.
 struct Member<'a> {
     is_release: bool,
-    /// The four keys, and the owner token.
-    own: [&'a [u8]; 5],
+    /// Three keys, and the owner token. Each argument costs the server time, so the scripts derive
+    /// the fourth key, which a free lock does not need.
+    own: [&'a [u8]; 4],
+    watermark: Option<&'a [u8]>,
     /// The remaining arguments, which all members of a bundle have in common.
     params: PackedArgs<'a>,
 }
@@ -101,12 +103,16 @@ impl<'a> Member<'a> {
         let Kind::Script(call, _) = &request.kind else { return None };
         let mut args = call.command.packed_args();
         // The first three arguments are EVALSHA, the hash and the number of keys.
-        let own = [args.nth(3)?, args.next()?, args.next()?, args.next()?, args.next()?];
-        Some(Self { is_release: call.calls_script(scripts::release()), own, params: args })
+        let [lock, record, queue, _] = [args.nth(3)?, args.next()?, args.next()?, args.next()?];
+        let watermark = if call.watermark == WatermarkKey::Present { args.next() } else { None };
+        let own = [lock, record, queue, args.next()?];
+        let is_release = call.calls_script(scripts::release());
+        Some(Self { is_release, own, watermark, params: args })
     }
 
     fn is_compatible_with(&self, other: &Self) -> bool {
-        self.is_release == other.is_release && self.params == other.params
+        (self.is_release, self.watermark) == (other.is_release, other.watermark)
+            && self.params == other.params
     }
 }
 
@@ -128,14 +134,13 @@ impl Bundles {
         let (name, script) =
             if has_source { ("EVALSHA", &marked.sha1) } else { ("EVAL", &marked.source) };
         let mut command = Command::with_capacity(name, 160 * members.len());
-        // Each argument costs the server time, so the scripts derive the keys that a free lock does
-        // not need.
-        let keys: &[usize] = if is_release { &[LOCK, QUEUE] } else { &[LOCK, QUEUE, RECORD] };
-        command.arg(script).number((keys.len() * members.len()) as u64);
-        for &place in keys.iter().chain(&[TOKEN]) {
-            for member in members {
-                command.packed_arg(member.own[place]);
-            }
+        let watermark = members[0].watermark;
+        command.arg(script).number((3 * members.len() + usize::from(watermark.is_some())) as u64);
+        let own = |place: usize| members.iter().map(move |member| member.own[place]);
+        for arg in
+            [LOCK, QUEUE, RECORD].into_iter().flat_map(own).chain(watermark).chain(own(TOKEN))
+        {
+            command.packed_arg(arg);
         }
         for param in params {
             command.packed_arg(param);

@@ -1,6 +1,10 @@
--- acquire | KEYS L f q w | ARGV token ttl [place [label]] | fence · {busy remaining foreign} · {queued rank remaining foreign ticket} · {full}
+-- acquire | KEYS L f q w [m] | ARGV token ttl [place [label [retention]]] | fence · {busy remaining foreign} · {queued rank remaining foreign ticket} · {full}
 -- place: 'client mode(P,S,-) window ticket'; '' or left out if the caller does not wait
 local call = redis.call
+local WATERMARK, RETENTION = KEYS[5], ARGV[5]
+
+--@retention
+
 local token, ttl, label = ARGV[1], ARGV[2], ARGV[4] or ''
 local time = call('TIME')
 

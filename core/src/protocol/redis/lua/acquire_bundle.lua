@@ -1,14 +1,17 @@
--- acquire_bundle | KEYS L×n q×n f×n of n different locks | ARGV token×n ttl [place [label]] | a list of acquire's answers; nil: ask alone
-local call, keys, tokens, count = redis.call, KEYS, ARGV, #KEYS / 3
+-- acquire_bundle | KEYS L×n q×n f×n of n different locks [m] | ARGV token×n ttl [place [label [retention]]] | a list of acquire's answers; nil: ask alone
+local call, keys, tokens, count = redis.call, KEYS, ARGV, math.floor(#KEYS / 3)
 local ttl, place, label = tokens[count + 1], tokens[count + 2], tokens[count + 3]
+local WATERMARK, RETENTION = keys[3 * count + 1], tokens[count + 4]
 -- These shadow the globals, and hold one lock's keys and arguments at a time.
-local KEYS, ARGV = {}, {'', ttl, place, label}
+local KEYS, ARGV = {[5] = WATERMARK}, {'', ttl, place, label, RETENTION}
 
 local function acquire()
   -- A server that refuses undeclared keys fails here, before any change.
   call('EXISTS', KEYS[4])
 --@single_request
 end
+
+--@retention
 
 --@quick
 

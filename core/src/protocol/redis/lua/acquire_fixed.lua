@@ -1,6 +1,10 @@
--- acquire_fixed | KEYS L f q w | ARGV token expiry(0: none) value label | {fixed fence remaining} · {busy remaining foreign}
+-- acquire_fixed | KEYS L f q w [m] | ARGV token expiry(0: none) value label [retention] | {fixed fence remaining} · {busy remaining foreign}
 -- Takes a free lock, or claims one that was offered to this token. It never joins the queue.
 local call = redis.call
+local WATERMARK, RETENTION = KEYS[5], ARGV[5]
+
+--@retention
+
 local token, expiry, value, label = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local time = call('TIME')
 
@@ -27,10 +31,11 @@ end
 fence, refusal = next_fence()
 if refusal then return refusal end
 local grant = {fence = fence, ttl = tonumber(expiry), label = label}
-record_fixed(grant, value, token, '', grant.ttl)
+local remaining = expiry == '0' and -1 or grant.ttl
+record_fixed(grant, value, token, '', remaining)
 -- One millisecond less makes the expiry differ from that of every later SET with the same TTL.
 if is_chosen_value(value) and grant.ttl > 1 then expiry = format_integer(grant.ttl - 1) end
 if expiry == '0' then call('SET', L, value) else call('SET', L, value, 'PX', expiry) end
-if is_chosen_value(value) then record_fixed(grant, value, token, expiry_stamp() or '', grant.ttl) end
+if is_chosen_value(value) then record_fixed(grant, value, token, expiry_stamp() or '', remaining) end
 pcall(wake_first_waiter)
 return {'fixed', fence, call('PTTL', L)}

@@ -1,6 +1,10 @@
--- acquire_shared | KEYS L f q w h i | ARGV token ttl [place [label]] | as acquire · {held fence slot} · {kind theirs(r,s)}
+-- acquire_shared | KEYS L f q w h i [m] | ARGV token ttl [place [label [retention]]] | as acquire · {held fence slot} · {kind theirs(r,s)}
 -- Acquires a lock as a reader, or one of its slots.
 local call = redis.call
+local WATERMARK, RETENTION = KEYS[7], ARGV[5]
+
+--@retention
+
 local token, ttl, label = ARGV[1], ARGV[2], ARGV[4] or ''
 local time = call('TIME')
 

@@ -1,8 +1,8 @@
--- The shared functions, which scripts.rs splices in at a script's line `--@common`. They expect `call`, and
--- `time`, the reply to TIME. Keys: L the lock, F its last grant, Q the queue, W the waiters' metadata.
+-- The shared functions, which scripts.rs splices in at a script's line `--@common`. They expect retention.lua,
+-- and `time`, the reply to TIME. Keys: L the lock, F its last grant, Q the queue, W the waiters' metadata.
 local L, F, Q, W = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local WALK_LIMIT, QUEUE_LIMIT, QUEUE_LIFE = 1000, 10000, 120000
-local FENCE_LIFE, FENCE_LIMIT = 604800000, 9007199254740991
+local FENCE_LIMIT = 9007199254740991
 -- The commands that notify a waiter, by its mode. A waiter in any other mode polls. In mode S, the client's id
 -- has a hash tag whose slot is on this server.
 local PUSH = {P = {'PUBLISH', 'NUMSUB'}, S = {'SPUBLISH', 'SHARDNUMSUB'}}
@@ -18,21 +18,32 @@ local function last_grant()
   return fence and {fence = fence, ttl = tonumber(ttl), token = token, label = label}
 end
 
--- Records a grant. A fence ahead of the clock is kept until the clock has caught up, plus the usual time.
-local function record_grant(fence, ttl, token, label)
-  local ahead = math.max(0, math.ceil(fence / 1000 - now))
-  call('SET', F, fence .. ' ' .. ttl .. ' ' .. token .. ' ' .. label, 'PX', FENCE_LIFE + ahead)
+-- Records a grant of a lock that lasts `remaining` ms: by default its TTL, and -1 without an expiry. Unless the
+-- watermark is relied on, a fence ahead of the clock is kept until the clock has caught up, plus the usual time.
+local function record_grant(fence, ttl, token, label, remaining)
+  local record = fence .. ' ' .. ttl .. ' ' .. token .. ' ' .. label
+  if remaining == -1 then return call('SET', F, record) end
+  local life = (remaining or ttl) + retention + (is_brief and 0 or lead_over_clock(fence, time))
+  call('SET', F, record, 'PX', string.format('%.0f', life))
 end
 
--- Returns the next fence, or nil and an error.
+-- Makes the record outlast a lock that was just renewed.
+local function keep_record(remaining)
+  if call('PTTL', F) < remaining + 120000 then call('PEXPIRE', F, remaining + 180000) end
+end
+
+-- Returns the next fence, and raises the watermark to it; or nil and an error.
 local function next_fence()
-  local last = last_grant()
-  local fence = math.max((last and tonumber(last.fence) or 0) + 1, now_us)
+  local last, watermark = last_grant(), WATERMARK and redis.pcall('GET', WATERMARK)
+  watermark = type(watermark) == 'string' and tonumber(string.match(watermark, '^%d+$')) or 0
+  local fence = math.max((last and tonumber(last.fence) or 0) + 1, watermark + 1, now_us)
   if fence > FENCE_LIMIT then
     return nil, redis.error_reply('FENCELIMIT fences have reached 2^53; nothing was granted')
   end
   -- Concatenation would print 14 digits.
-  return string.format('%.0f', fence)
+  fence = string.format('%.0f', fence)
+  if WATERMARK then call('SET', WATERMARK, fence, 'PX', string.format('%.0f', WEEK + lead_over_clock(fence, time))) end
+  return fence
 end
 
 -- Grants the free lock. Returns the fence, or nil and an error.
@@ -191,6 +202,7 @@ local function confirm_sole_holder(token, ttl, label)
   end
   if remaining < ttl then call('PEXPIRE', L, ttl) end
   remove_waiters({token})
+  keep_record(math.max(remaining, ttl))
   return fence
 end
 

@@ -1,6 +1,10 @@
--- expire | KEYS L [f q w] | ARGV value action(check,touch,limit,release,set,replace,add) ms client number [limit] | {remaining}: -2 not held, -1 no expiry
+-- expire | KEYS L [f q w [m]] | ARGV value action(check,touch,limit,release,set,replace,add) ms client number [limit [retention]] | {remaining}: -2 not held, -1 no expiry
 -- Acts on the lock if L has this value. `set` with -1 ms removes the expiry. While the slot migrates, L is the only key.
 local call = redis.call
+local WATERMARK, RETENTION = KEYS[5], ARGV[7]
+
+--@retention
+
 local value, action, ms, client, number = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[4], ARGV[5]
 if call('GET', KEYS[1]) ~= value then return {-2} end
 local remaining, time = call('PTTL', KEYS[1]), call('TIME')
@@ -35,11 +39,14 @@ if action == 'limit' then
   if ms > 0 and last and tonumber(last.fence) > now_us - ms * 1000 then return {-2} end
   return {limit}
 end
-if ARGV[6] and limit > tonumber(ARGV[6]) then return {-2} end
+if tonumber(ARGV[6]) and limit > tonumber(ARGV[6]) then return {-2} end
 if action == 'release' then
   if ms > 0 and limit > ms then return {-2} end
   call('DEL', L)
-  if Q then try_hand_over() end
+  if F then
+    pcall(trim_record, F)
+    try_hand_over()
+  end
   return {0}
 end
 

@@ -23,7 +23,8 @@ local function extend(L, F, token, ttl_text)
   -- Never shorten the lease, as renewals may arrive out of order. Always write, as WAIT counts only its own
   -- connection's writes.
   call('PEXPIRE', L, remaining < ttl and ttl_text or remaining)
-  if call('PTTL', F) < 86400000 then call('PEXPIRE', F, 604800000) end
+  -- The record has to outlast the lock (keep_record in common.lua).
+  if call('PTTL', F) < ttl + 120000 then call('PEXPIRE', F, ttl + 180000) end
   return 1
 end
 

@@ -35,5 +35,6 @@ end
 if score then call('PEXPIRE', I, remaining + 1000) end
 -- Always write, as WAIT counts only its own connection's writes.
 call('PEXPIRE', L, remaining)
-if call('PTTL', F) < 86400000 then call('PEXPIRE', F, 604800000) end
+-- The record has to outlast the lock (keep_record in common.lua).
+if call('PTTL', F) < remaining + 120000 then call('PEXPIRE', F, remaining + 180000) end
 return 1

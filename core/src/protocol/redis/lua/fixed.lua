@@ -5,11 +5,10 @@
 
 local function format_integer(number) return string.format('%.0f', number) end
 
--- Writes the record, and keeps it for longer than the lock, which lasts `remaining` ms.
+-- Writes the record of a lock that lasts `remaining` ms; -1 without an expiry.
 local function record_fixed(grant, value, attempt, stamp, remaining, receipts)
   local head = '~' .. redis.sha1hex(value) .. (receipts or '')
-  record_grant(grant.fence, format_integer(grant.ttl), head .. '~' .. attempt .. '~' .. stamp, grant.label)
-  if remaining > 0 then call('PEXPIRE', F, format_integer(call('PTTL', F) + remaining)) end
+  record_grant(grant.fence, format_integer(grant.ttl), head .. '~' .. attempt .. '~' .. stamp, grant.label, remaining)
 end
 
 local function is_chosen_value(value) return string.sub(value, 1, 4) ~= 'fl1-' end

@@ -1,5 +1,9 @@
--- poll | KEYS L f q w h i | ARGV client window then (token ttl)×1..200 | remaining, foreign, then per token {held fence slot} · {queued rank} · {gone}
+-- poll | KEYS L f q w h i [m] | ARGV client window then (token ttl)×1..200 [retention] | remaining, foreign, then per token {held fence slot} · {queued rank} · {gone}
 local call = redis.call
+local WATERMARK, RETENTION = KEYS[7], #ARGV % 2 == 1 and table.remove(ARGV)
+
+--@retention
+
 local time = call('TIME')
 
 --@common

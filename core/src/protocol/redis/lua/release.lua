@@ -1,8 +1,13 @@
--- release | KEYS L f q w | ARGV token | 0 not held · 1 freed · 2 handed on
+-- release | KEYS L f q w [m] | ARGV token [retention] | 0 not held · 1 freed · 2 handed on
 local call = redis.call
 if call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+local WATERMARK, RETENTION = KEYS[5], ARGV[2]
+
+--@retention
+
 if call('EXISTS', KEYS[3]) == 0 then
   call('DEL', KEYS[1])
+  pcall(trim_record, KEYS[2])
   return 1
 end
 
@@ -37,6 +42,7 @@ if ran and notified then return 2 end
 -- The lock is still ours, or was granted without a message. Delete it before the walk, so that a failure there
 -- can't leave it held. A full server also allows this write, and after it the grant.
 call('DEL', KEYS[1])
+pcall(trim_record, KEYS[2])
 
 local time = call('TIME')
 --@common

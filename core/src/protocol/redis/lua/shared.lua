@@ -60,6 +60,7 @@ local function remove_shared_holder(token, mark)
   end
   if latest < now then
     call('DEL', L, H, I)
+    pcall(trim_record, F)
     return ends >= now
   end
   if mark ~= 'fl1-=:r' then call('ZADD', H, slot, 'free' .. slot) end
@@ -231,5 +232,6 @@ local function confirm_holder(token, ttl, label)
   local remaining = call('PTTL', L)
   set_holder_keys_ttl(math.max(remaining, ttl))
   if remaining < ttl then call('PEXPIRE', L, ttl) end
+  keep_record(math.max(remaining, ttl))
   return fence, score % SLOTS
 end

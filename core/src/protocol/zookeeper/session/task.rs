@@ -171,7 +171,11 @@ impl Session {
                 && reasons.any(|reason| matches!(reason, WatchReason::Ahead(_)))
         };
         let root = "/".to_owned();
-        drop(self.send(if needs_leader { Request::Check(vec![root]) } else { Request::Exists(root) }));
+        drop(self.send(if needs_leader {
+            Request::Check(vec![root])
+        } else {
+            Request::Exists(root)
+        }));
     }
 
     /// Handles bytes from the server. Returns false if the connection has to be closed.

@@ -1,0 +1,114 @@
+//! One call of a script, with what a connection needs to send it again.
+
+use super::command::Command;
+use super::correlation::CorrelationId;
+use super::scripts::Script;
+use crate::protocol::Claim;
+
+/// The initial capacity of a command, which avoids reallocation for most of them.
+pub(super) const COMMAND_CAPACITY: usize = 448;
+
+pub(super) const DIAGNOSE: &str = include_str!("lua/diagnose.lua");
+
+/// A command with the script that it calls.
+#[derive(Debug)]
+#[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+pub struct Call {
+    /// EVALSHA with the script's hash, keys and arguments.
+    pub command: Command,
+    pub(super) script: &'static Script,
+    /// The id that the reply has to end with.
+    pub(super) correlation_id: CorrelationId,
+    /// Whether the request must not be retried, so that its reply is awaited until the deadline.
+    pub(crate) once: bool,
+    /// Whether ASKING has to precede the call, as the lock's slot is migrating to this node.
+    pub(crate) asking: bool,
+    pub(super) watermark: WatermarkKey,
+}
+
+/// Whether a call's last key is a watermark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum WatermarkKey {
+    Absent,
+    Present,
+    /// The key was removed, as the server may refuse it.
+    Removed,
+}
+
+impl Call {
+    pub(super) fn new(script: &'static Script, command: Command) -> Self {
+        Self {
+            command,
+            script,
+            correlation_id: CorrelationId::Number(None),
+            once: false,
+            asking: false,
+            watermark: WatermarkKey::Absent,
+        }
+    }
+
+    pub(super) fn key_count(&self) -> usize {
+        // The first two arguments are EVALSHA and the hash.
+        let count = self.command.args().nth(2).and_then(|count| std::str::from_utf8(count).ok());
+        count.and_then(|count| count.parse().ok()).unwrap_or(0)
+    }
+
+    /// Removes the watermark from the keys, if it is among them.
+    pub(super) fn remove_watermark(&mut self) {
+        if self.watermark != WatermarkKey::Present {
+            return;
+        }
+        let (others, mut args) = (self.key_count() - 1, self.command.args());
+        let name = String::from_utf8_lossy(args.next().unwrap_or_default());
+        let mut command = Command::with_capacity(&name, COMMAND_CAPACITY);
+        command.arg(args.next().unwrap_or_default()).number(others as u64);
+        for (_, arg) in args.skip(1).enumerate().filter(|(index, _)| *index != others) {
+            command.arg(arg);
+        }
+        (self.command, self.watermark) = (command, WatermarkKey::Removed);
+    }
+
+    /// The hash of the script, its keys and its arguments.
+    #[cfg(feature = "model")]
+    pub fn parts(&self) -> (&'static str, Vec<Vec<u8>>, Vec<Vec<u8>>) {
+        let mut args = self.command.args().skip(3).map(<[u8]>::to_vec);
+        let keys = args.by_ref().take(self.key_count()).collect();
+        (&self.script.plain.sha1, keys, args.collect())
+    }
+
+    /// Whether this is a call of that script.
+    pub(super) fn calls_script(&self, script: &Script) -> bool {
+        std::ptr::eq(self.script, script)
+    }
+
+    /// Adds the claim's token as an argument, and makes it the correlation id.
+    pub(super) fn add_owner_token(&mut self, claim: &Claim) -> &mut Command {
+        self.correlation_id = CorrelationId::Owner(claim.token);
+        self.command.arg(claim.token.as_bytes())
+    }
+
+    /// Returns the script's bit in a 64-bit set. A collision is harmless: a server that lacks a
+    /// script replies NOSCRIPT, and then gets the source.
+    pub(crate) fn script_bit(&self) -> u64 {
+        let [first, second, ..] = self.script.marked.sha1.as_bytes() else { return 1 };
+        1 << ((u64::from(*first) * 31 + u64::from(*second)) % 64)
+    }
+
+    /// The command that asks which commands the user may not run in scripts on this lock.
+    pub(super) fn diagnosis(&self) -> Command {
+        let mut eval = Command::new("EVAL");
+        // The first three arguments are EVALSHA, the hash and the number of keys.
+        eval.arg(DIAGNOSE).arg("1").arg(self.command.args().nth(3).unwrap_or_default());
+        eval
+    }
+
+    /// The command with the script's text, for a server that does not know its hash.
+    pub(crate) fn with_source(&self) -> Command {
+        let mut eval = Command::new("EVAL");
+        eval.arg(&self.script.marked.source);
+        for arg in self.command.args().skip(2) {
+            eval.arg(arg);
+        }
+        eval
+    }
+}
