@@ -111,14 +111,26 @@ pub fn searches(
     })
 }
 
-/// Walks `paths` random paths in each of the settings for walks, on two threads.
+/// Which random walks to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Walks {
+    /// The walks of all settings.
+    All,
+    /// Only the walks that the simulator does not cover.
+    BeyondSimulator,
+}
+
+/// Walks `paths` random paths in each of the chosen settings, on two threads.
 pub fn walks(
     clients: Clients,
+    chosen: Walks,
     seed: u64,
     paths: u64,
     on_report: impl Fn(&Report) + Sync,
 ) -> Vec<Report> {
-    in_parallel(supported_settings(clients, suite::walked()), |setting| {
+    let mut settings = supported_settings(clients, suite::walked());
+    settings.retain(|one| chosen == Walks::All || suite::BEYOND_SIMULATOR.contains(&one.name));
+    in_parallel(settings, |setting| {
         let report = clients.walk(&setting, seed, paths);
         if report.found.is_some() {
             report_broken_rule(&report.name, &report, Some(seed));

@@ -3,7 +3,9 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use fencelock_model::{Clients, Report, postgres, report_broken_rule, searches, tally, walks};
+use fencelock_model::{
+    Clients, Report, Walks, postgres, report_broken_rule, searches, tally, walks,
+};
 use fencelock_testserver::report::seed_or;
 
 fn print_line(line: &str) {
@@ -39,7 +41,7 @@ fn search(clients: Clients, enough: usize, seed: u64, paths: u64) -> bool {
     let mut reports = searches(clients, enough, print_report);
     let states: u64 = reports.iter().map(|report| report.states).sum();
     let transitions: u64 = reports.iter().map(|report| report.transitions).sum();
-    reports.extend(walks(clients, seed, paths, print_report));
+    reports.extend(walks(clients, Walks::All, seed, paths, print_report));
     print_line(&format!(
         "{states} states and {transitions} transitions in total, excluding random walks"
     ));

@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use fencelock_model::{
-    Clients, Control, Report, controls, postgres, replay, report_broken_rule, searches, tally,
-    walks,
+    Clients, Control, Report, Walks, controls, postgres, replay, report_broken_rule, searches,
+    tally, walks,
 };
 use fencelock_testserver::report::seed_or;
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -37,8 +37,9 @@ fn log_report(report: &Report) {
 }
 
 fn search_and_walk(clients: Clients) -> Result<(), Failed> {
+    let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
     let (enough, paths) = match clients {
-        _ if std::env::var_os("FENCELOCK_LONG").is_some() => (STATES_LONG, PATHS_LONG),
+        _ if is_long => (STATES_LONG, PATHS_LONG),
         Clients::Native => (STATES, PATHS),
         Clients::Portable => (STATES_PORTABLE, PATHS_PORTABLE),
     };
@@ -46,7 +47,8 @@ fn search_and_walk(clients: Clients) -> Result<(), Failed> {
     let states: u64 = reports.iter().map(|report| report.states).sum();
     let seed = seed_or(1);
     log(&format!("FENCELOCK_SEED={seed}"));
-    reports.extend(walks(clients, seed, paths, log_report));
+    let chosen = if is_long { Walks::All } else { Walks::BeyondSimulator };
+    reports.extend(walks(clients, chosen, seed, paths, log_report));
     check_no_violation(&reports)?;
     log(&format!("{states} states in total, excluding random walks"));
     if states < 25 * enough as u64 {

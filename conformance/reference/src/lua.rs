@@ -71,6 +71,11 @@ impl Scripts {
         Self::compile(&texts)
     }
 
+    /// Creates a Lua state without scripts, as a server has after its start.
+    pub fn empty() -> Self {
+        Self::compile(&[])
+    }
+
     /// Compiles the scripts with a planted bug. `change` gets each script's name (such as
     /// `acquire`) and source, and returns the source to run. The scripts keep their shipped hashes.
     /// Panics if nothing changes, as there would be no bug.

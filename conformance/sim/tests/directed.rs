@@ -6,25 +6,29 @@ use std::time::Duration;
 use fencelock_sim::{Backend, Fault, Feature, Plan, run, shrink};
 use fencelock_testserver::report::BROKEN_PROMISE;
 
-/// Returns plans in which one fault lasts for `seconds`, and returns after each pause of 7 s.
+/// Returns plans that repeat these faults after each pause of 7 s. The faults follow each other at
+/// once, and each lasts for its number of seconds.
 pub(crate) fn plans(
     backend: &str,
     features: &[Feature],
-    (name, seconds): (&'static str, u64),
+    round: &[(&'static str, u64)],
 ) -> impl Iterator<Item = Plan> {
     (0..).map(move |seed: u64| {
-        let starts = (0..60 / (seconds + 7)).map(|round| round * (seconds + 7) + 7);
-        let faults = starts.map(|start| Fault {
-            name,
-            at: Duration::from_secs(start),
-            length: Duration::from_secs(seconds),
-            seed: seed * 60 + start,
-        });
+        let length: u64 = round.iter().map(|(_, seconds)| seconds).sum();
+        let (mut faults, mut start) = (Vec::new(), 7);
+        while start + length <= 60 {
+            for &(name, seconds) in round {
+                let (at, length) = (Duration::from_secs(start), Duration::from_secs(seconds));
+                faults.push(Fault { name, at, length, seed: seed * 60 + start });
+                start += seconds;
+            }
+            start += 7;
+        }
         Plan {
             clients: 4,
             is_crowded: false,
             features: features.to_vec(),
-            faults: faults.collect(),
+            faults,
             ..Plan::new(seed, Some(Backend::named(backend).unwrap()))
         }
     })

@@ -7,6 +7,8 @@ mod postgres;
 mod redis;
 mod zookeeper;
 
+use std::process::Command;
+
 use fencelock::model::{PlantedBug, with_planted_bug};
 use fencelock_sim::{
     BACKENDS, Backend, Feature, Plan, Rule, Search, run, run_with_timeline, shrink,
@@ -34,14 +36,21 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 11269, "a login that expired during a query of the slot map failed the waiters"),
     ("cluster", 11969, "a connection for replicas kept its expired login after a reconnect"),
     ("sentinel", 33114, "a connection that waited for replicas outlasted its client"),
+    ("zookeeper", 83_812_898, "a waiter lost its place when its follower was cut off"),
 ];
 
-/// The first of the seeds. It is fixed, so that the tests have the same result for the same code.
-const FIRST_SEED: u64 = 0;
+/// The first of the random seeds. Each commit tries new ones, and always has the same result.
+/// Outside a repository it is 0.
+fn seed_of_commit() -> u64 {
+    let output = Command::new("git").args(["rev-parse", "HEAD"]).output();
+    let hash = output.map(|output| output.stdout).unwrap_or_default();
+    let digits = String::from_utf8_lossy(hash.get(..8).unwrap_or_default());
+    u64::from_str_radix(&digits, 16).unwrap_or(0)
+}
 
 #[test]
 fn random_seeds_break_no_rule() {
-    let mut search = Search::new(FIRST_SEED, None);
+    let mut search = Search::new(seed_of_commit(), None);
     if let Some((plan, violation)) = search.next_failure(|search| search.runs < RANDOM_RUNS) {
         panic!("{BROKEN_PROMISE} {}", shrink(plan, violation));
     }
@@ -52,9 +61,8 @@ fn random_seeds_break_no_rule() {
 fn seeds_that_found_a_bug_break_no_rule() {
     for &(backend, seed, bug) in REGRESSIONS {
         let plan = Plan::new(seed, Some(Backend::named(backend).unwrap()));
-        if let Some(violation) = run(&plan).violation {
-            panic!("{BROKEN_PROMISE} {bug}:\n{}", shrink(plan, violation));
-        }
+        println!("seed {seed} on {backend} once found that {bug}");
+        assert_no_rule_is_broken(std::iter::once(plan));
     }
 }
 
@@ -62,25 +70,47 @@ fn seeds_that_found_a_bug_break_no_rule() {
 fn expired_logins_cost_no_lease_that_waits_for_replicas() {
     let is_exposed =
         |plan: &Plan| ["secret", "min_replicas"].iter().all(|part| plan.to_string().contains(part));
-    let plans = plans("sentinel", &[Feature::Bursts, Feature::LongHolds], ("expire-logins", 11));
+    let plans = plans("sentinel", &[Feature::Bursts, Feature::LongHolds], &[("expire-logins", 11)]);
     assert_no_rule_is_broken(plans.filter(is_exposed).take(5));
 }
 
 #[test]
 fn a_hung_session_costs_no_lease_of_another_session() {
-    let plans = plans("zookeeper", &[Feature::Election, Feature::LongHolds], ("stall-follower", 4));
+    let plans =
+        plans("zookeeper", &[Feature::Election, Feature::LongHolds], &[("stall-follower", 4)]);
     assert_no_rule_is_broken(plans.take(50));
 }
 
 #[test]
 fn a_wait_that_ends_in_an_outage_blocks_no_polling_waiter() {
-    assert_no_rule_is_broken(plans("proxy", &[], ("no-new-connections", 12)).take(30));
+    assert_no_rule_is_broken(plans("proxy", &[], &[("no-new-connections", 12)]).take(30));
+}
+
+#[test]
+fn a_redirect_to_an_unreachable_node_costs_no_lease_on_another_node() {
+    let round = [("fail-over-split", 1), ("no-new-connections", 6)];
+    assert_no_rule_is_broken(plans("cluster", &[Feature::LongHolds], &round).take(6));
+}
+
+#[test]
+fn a_waiter_keeps_its_place_when_its_follower_is_cut_off() {
+    let plans = plans("zookeeper", &[Feature::Election], &[("cut-follower", 7)]);
+    assert_no_rule_is_broken(plans.take(6));
+}
+
+#[test]
+fn fences_grow_when_the_clock_steps_back_after_the_records_have_expired() {
+    let features = [Feature::Readers, Feature::FixedExpiry, Feature::Linger, Feature::Bursts];
+    for backend in ["redis", "cluster", "proxy"] {
+        let plans = plans(backend, &features, &[("clock-jumps", 10)]);
+        assert_no_rule_is_broken(plans.filter(|plan| !plan.to_string().contains("min_")).take(2));
+    }
 }
 
 #[test]
 fn one_seed_gives_one_digest() {
     for &backend in BACKENDS {
-        let [plan, other] = [0, 1].map(|offset| Plan::new(FIRST_SEED + offset, Some(backend)));
+        let [plan, other] = [0, 1].map(|seed| Plan::new(seed, Some(backend)));
         let digest = run(&plan).digest;
         assert_ne!(run(&other).digest, digest, "{plan}");
         // Another thread has other keys for its hash maps, and no state from earlier runs.
@@ -122,6 +152,11 @@ fn finds_leases_that_are_lost_in_a_cluster_without_new_connections() {
 #[test]
 fn finds_an_attempt_that_follows_its_own_withdrawal() {
     find(PlantedBug::AttemptAfterWithdrawal, "zookeeper", 16, &[Rule::NothingLeft]);
+}
+
+#[test]
+fn finds_records_that_expire_without_a_watermark() {
+    find(PlantedBug::WatermarkOmitted, "redis", 0, &[Rule::Fencing]);
 }
 
 #[test]

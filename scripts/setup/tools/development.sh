@@ -6,6 +6,8 @@ tool apidiff from_go golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eec
 tool cargo-audit from_crates cargo-audit@0.22.2
 tool cargo-deny from_crates cargo-deny@0.20.2
 tool cargo-semver-checks from_crates cargo-semver-checks@0.51.0 --debug
+# The format of coverage data changes with LLVM, so the version has to be that of rustc.
+tool llvm-tools from_conda "llvm-tools=$(rustc -vV 2>/dev/null | sed -nE 's/^LLVM version: ([0-9]+).*/\1/p')"
 # An unoptimised mdBook builds in a third of the time, and still renders our pages in a second.
 tool mdbook from_crates mdbook@0.5.4 --debug --no-default-features --features search
 tool pip-audit from_pypi pip-audit==2.10.1

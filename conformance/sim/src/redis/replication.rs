@@ -55,8 +55,9 @@ impl Redis {
         if let Some(replica) = self.replica_of(primary)
             && self.servers[primary].state == State::Up
         {
-            let data = self.keyspace(primary, io.now).clone();
+            let data = std::mem::take(self.keyspace(primary, io.now));
             self.keyspace(replica, io.now).go_back_to(&data);
+            self.servers[primary].keyspace = data;
             self.shards[shard].synced = self.writes;
             self.end_waits(io);
         }

@@ -12,7 +12,7 @@ use crate::network::{NodeId, SocketId};
 
 thread_local! {
     /// The compiled scripts, which all runs of a thread share. They keep no state.
-    static SCRIPTS: RefCell<Scripts> = RefCell::new(Scripts::new());
+    static SCRIPTS: RefCell<Scripts> = RefCell::new(Scripts::empty());
     /// The hash of each script's source. Comparing a source is quicker than hashing it.
     static HASHES: RefCell<BTreeMap<Vec<u8>, String>> = RefCell::default();
 }
@@ -82,7 +82,8 @@ pub(super) fn describe(words: &[Vec<u8>]) -> String {
         _ => return shown(words),
     };
     let (keys, arguments) = rest.split_at(number(count));
-    let locks: Vec<_> = keys.iter().filter(|key| !key.starts_with(b"{")).cloned().collect();
+    let is_lock = |key: &&Vec<u8>| !key.starts_with(b"{") && !key.starts_with(b"watermark");
+    let locks: Vec<_> = keys.iter().filter(is_lock).cloned().collect();
     format!("{name} {} {}", shown(&locks), shown(arguments))
 }
 
