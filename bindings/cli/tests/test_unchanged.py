@@ -88,14 +88,14 @@ def test_a_missing_file_has_no_locks_and_is_not_created(workdir: Path) -> None:
 def test_a_file_stays_as_it_was(workdir: Path, terminal: Terminal) -> None:
     url = os.environ["FENCELOCK_URL"]
     take_a_lock(url)
-    # A client would replace the record of another boot, and delete a lock that is a week old.
+    # A client would replace the record of another boot, and delete an unused lock.
     change = "UPDATE meta SET value = 'x' || value; UPDATE lock SET fence = 1, until = 0"
     with closing(sqlite3.connect(workdir / "locks")) as store:
         store.executescript(change)
     fencelock("show", "a")
     with closing(sqlite3.connect(f"file:{workdir}/locks?mode=ro", uri=True)) as store:
         assert store.execute("SELECT fence FROM lock").fetchall() == [(1,)]
-        assert store.execute("SELECT substr(value, 1, 1) FROM meta").fetchall() == [("x",)]
+        assert store.execute("SELECT DISTINCT substr(value, 1, 1) FROM meta").fetchall() == [("x",)]
     before = files(workdir)
     look(url, terminal)
     assert files(workdir) == before

@@ -132,6 +132,8 @@ impl StoreConnection {
         )]
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, file_locks::VFS)?;
         connection.busy_handler(Some(handle_busy))?;
+        // The store's only trigger checks the grants of older clients, and would slow down ours.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
         Ok(Self { connection, _counted: counted })
     }
 
@@ -167,7 +169,10 @@ impl StoreConnection {
             Kind::Ours => {}
             Kind::Older(_) => return Err(Fault::OlderFormat),
             // Rows are short, so small pages reduce what `SQLite` writes for each lock operation.
-            Kind::Empty => connection.execute_batch("PRAGMA page_size = 1024")?,
+            // `auto_vacuum` shrinks the file when rows are deleted, and can't be set later.
+            Kind::Empty => {
+                connection.execute_batch("PRAGMA page_size = 1024; PRAGMA auto_vacuum = FULL")?;
+            }
         }
         // Otherwise the last process to close the store would run a checkpoint, which waits for the disk.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;

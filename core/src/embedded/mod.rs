@@ -39,6 +39,7 @@ mod tables;
 #[cfg(windows)]
 #[path = "windows/tests.rs"]
 mod tests;
+mod tidying;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -22,7 +22,7 @@ use super::process_watcher::{Liveness, ProcessWatcher};
 use super::registry::Registry;
 use super::store_file::{Identity, StoreFile};
 use super::tables::SqlTables;
-use super::try_spawn_thread;
+use super::{MAX_BACKOFF, SHORT_WAIT, tidying, try_spawn_thread};
 use crate::base::clock::{Moment, unix_time};
 use crate::base::error::LossReason;
 use crate::base::sync::{Mutex, MutexGuard};
@@ -39,9 +39,8 @@ const CHECKPOINT_LOG_BYTES: u64 = LOG_BYTES;
 const TRUNCATE_LOG_BYTES: u64 = 4 << 20;
 /// The log's length is checked once in this many transactions.
 const LOG_CHECK_INTERVAL: u64 = 512;
-/// How long the store remembers a free lock's last fence. By then the clock, which gives the next
-/// one, has passed it.
-const FENCE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The pause between two transactions of a round of tidying, which leaves the store to others.
+const TIDY_PAUSE: Duration = Duration::from_millis(1);
 /// When a thread that must not block finds the store in use, no such thread tries again for this
 /// time.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
@@ -65,6 +64,7 @@ pub(super) struct OpenStore {
     /// Until when threads that must not block fail fast, after one found the store busy; boot clock ns.
     busy_until: AtomicU64,
     receive_task: OnceLock<AbortHandle>,
+    tidy_task: OnceLock<AbortHandle>,
     generation: u64,
     weak_self: Weak<OpenStore>,
 }
@@ -153,6 +153,7 @@ impl OpenStore {
             has_unreleased_locks: AtomicBool::new(false),
             busy_until: AtomicU64::new(0),
             receive_task: OnceLock::new(),
+            tidy_task: OnceLock::new(),
             generation: fork::generation(),
             weak_self: weak_self.clone(),
         });
@@ -164,10 +165,14 @@ impl OpenStore {
             return Ok(store);
         }
         store.clean_up();
+        // Tidy here as well, as a short-lived program would exit before its task has run.
+        let pause = store.tidy(Moment::now() + CLEANUP_TIMEOUT);
         // A short-lived program would exit before a background checkpoint has finished.
         if store.has_long_log() {
             store.checkpoint();
         }
+        let tidy_task = engine::handle()?.spawn(keep_tidying(Arc::downgrade(&store), pause));
+        let _ = store.tidy_task.set(tidy_task.abort_handle());
         Ok(store)
     }
 
@@ -416,18 +421,16 @@ impl OpenStore {
         self.has_unreleased_locks.store(true, Ordering::Release);
     }
 
-    /// Removes what dead processes left behind, and locks that have long been unused.
+    /// Removes what dead processes left behind.
     fn clean_up(&self) {
         let file = &self.file;
         let dead: Vec<String> =
             file.process.all().filter(|process| self.liveness(process) == Liveness::Dead).collect();
-        let deadline = Moment::now() + CLEANUP_TIMEOUT;
-        let cleaned = self.with_tables(deadline, |tables| {
-            for process in &dead {
-                tables.remove_process(process)?;
-            }
-            tables
-                .forget(Moment::now().nanos(), micros(unix_time().saturating_sub(FENCE_RETENTION)))
+        if dead.is_empty() {
+            return;
+        }
+        let cleaned = self.with_tables(Moment::now() + CLEANUP_TIMEOUT, |tables| {
+            dead.iter().try_for_each(|process| tables.remove_process(process))
         });
         match cleaned {
             Ok(()) => dead.iter().for_each(|process| file.process.remove_files(process)),
@@ -439,18 +442,40 @@ impl OpenStore {
         }
     }
 
+    /// Deletes some unused locks, if that is due. Returns the pause until the next call.
+    fn tidy(&self, deadline: Moment) -> Duration {
+        let work = |tables: &mut SqlTables<'_>| {
+            tidying::tidy(tables.0, Moment::now().nanos(), unix_time())
+        };
+        match self.with_tables(deadline, work) {
+            Ok(true) => TIDY_PAUSE,
+            Ok(false) => tidying::INTERVAL,
+            Err(Fault::Busy) => MAX_BACKOFF,
+            Err(fault) => {
+                let error = fault.into_error(&self.display_path);
+                tracing::debug!("unused locks could not be deleted: {error}");
+                tidying::INTERVAL
+            }
+        }
+    }
+
     fn has_long_log(&self) -> bool {
         std::fs::metadata(&self.file.log).is_ok_and(|log| log.len() > CHECKPOINT_LOG_BYTES)
     }
 
+    /// Counts a transaction, and checks the log's length now and then.
+    fn checkpoint_if_needed(&self) {
+        if self.transactions.fetch_add(1, Ordering::Relaxed).is_multiple_of(LOG_CHECK_INTERVAL) {
+            self.checkpoint_long_log();
+        }
+    }
+
     /// Copies the log into the file if it is long. That waits for the disk, so it is done in the
     /// background.
-    fn checkpoint_if_needed(&self) {
-        let count = self.transactions.fetch_add(1, Ordering::Relaxed);
-        if !count.is_multiple_of(LOG_CHECK_INTERVAL) || !self.has_long_log() {
-            return;
-        }
-        if let Some(store) = self.weak_self.upgrade() {
+    fn checkpoint_long_log(&self) {
+        if self.has_long_log()
+            && let Some(store) = self.weak_self.upgrade()
+        {
             // If no thread can be started, the next check of the log tries again.
             try_spawn_thread(move || store.checkpoint());
         }
@@ -486,12 +511,24 @@ impl OpenStore {
     }
 }
 
+/// Tidies a store for as long as it is open, the first time after `pause`.
+async fn keep_tidying(store: Weak<OpenStore>, mut pause: Duration) {
+    loop {
+        tokio::time::sleep(pause).await;
+        let Some(store) = store.upgrade() else { return };
+        // This is the engine's thread, which must not block.
+        pause = store.tidy(Moment::now() + SHORT_WAIT);
+        store.checkpoint_long_log();
+    }
+}
+
 impl Drop for OpenStore {
     fn drop(&mut self) {
         let file = &self.file;
         if self.generation == fork::generation() {
-            if let Some(receive_task) = self.receive_task.get() {
-                receive_task.abort();
+            for task in [&self.receive_task, &self.tidy_task].into_iter().filter_map(OnceLock::get)
+            {
+                task.abort();
             }
             let registry = Registry::current();
             // Keep the files if a release failed: other processes detect our exit through them, and

@@ -4,6 +4,7 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::boot_clock::BootClock;
 use super::fault::{self, Fault};
+use super::tidying::FLOOR_TRIGGER;
 use crate::base::error::{Error, ErrorKind};
 
 /// "flck": the application id in `SQLite`'s file header.
@@ -12,11 +13,12 @@ const APPLICATION_ID: i64 = 0x666c_636b;
 /// newer one refused.
 pub(super) const VERSION: i64 = 3;
 
-/// A lock's row stays after the release, for its last fence: `token` is NULL then. Moments
-/// (`until`, `heard`) are ns of the boot clock, TTLs ms. `process` names a file of the directory
-/// beside the store. Readers and owners of slots have rows in `sharer`. Waiters are served by
-/// ticket. For a client that waits for a lock, `client` says until when its last heartbeat counts,
-/// and how many of its waiters there are: a heartbeat writes one row, however many wait.
+/// A lock's row stays after the release until [`tidying`](super::tidying) deletes it, for its last
+/// fence: `token` is NULL then. Moments (`until`, `heard`) are ns of the boot clock, TTLs ms.
+/// `process` names a file of the directory beside the store. Readers and owners of slots have rows
+/// in `sharer`. Waiters are served by ticket. For a client that waits for a lock, `client` says
+/// until when its last heartbeat counts, and how many of its waiters there are: a heartbeat writes
+/// one row, however many wait.
 const TABLES: &str = "
 CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE lock (
@@ -103,6 +105,7 @@ pub(super) fn set_up(connection: &Connection, store: &str, boot: &BootClock) -> 
             ))?;
         }
     }
+    connection.execute_batch(FLOOR_TRIGGER)?;
     let known: Option<String> = connection
         .query_row("SELECT value FROM meta WHERE key = 'boot'", [], |row| row.get(0))
         .optional()?;

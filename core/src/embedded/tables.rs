@@ -7,7 +7,7 @@ use rusqlite::{CachedStatement, Connection, OptionalExtension, Params, Row, para
 use super::fault::{self, Fault};
 use crate::base::token::Token;
 use crate::protocol::ledger::{
-    LeaseRow, SharerSummary, Tables, TransactionError, WaiterRow, WaiterVisitor, int, unsigned,
+    LeaseRow, SharerSummary, Tables, TransactionError, WaiterRow, WaiterVisitor, unsigned,
 };
 
 type Result<T> = std::result::Result<T, Fault>;
@@ -72,27 +72,15 @@ impl SqlTables<'_> {
         }
         Ok(())
     }
-
-    /// Deletes the locks that are free at `now` (boot clock ns), and whose last fence is less than
-    /// `fence`. Their next fence comes from the clock alone.
-    pub(super) fn forget(&self, now: u64, fence: u64) -> Result<()> {
-        self.run("DELETE FROM sharer WHERE until < ?1", [int(now)])?;
-        self.run(
-            "DELETE FROM lock WHERE fence < ?1 AND (token IS NULL OR until <= ?2)
-             AND NOT EXISTS (SELECT 1 FROM waiter WHERE waiter.name = lock.name)",
-            [int(fence), int(now)],
-        )?;
-        self.run(
-            "DELETE FROM client WHERE NOT EXISTS (SELECT 1 FROM waiter
-             WHERE waiter.name = client.name AND waiter.client = client.client)",
-            [],
-        )
-    }
 }
 
 impl Tables<Fault> for SqlTables<'_> {
     fn last_fence(&self, name: &str) -> Result<Option<i64>> {
-        self.number("SELECT fence FROM lock WHERE name = ?1", [name])
+        self.number(
+            "SELECT coalesce((SELECT fence FROM lock WHERE name = ?1),
+                (SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'floor'))",
+            [name],
+        )
     }
 
     fn set_fence(&mut self, name: &str, fence: i64) -> Result<()> {

@@ -337,3 +337,43 @@ fn tasks_wait_for_a_transaction_without_threads_and_leave_nothing_when_they_are_
         }
     });
 }
+
+/// Adds locks that were released three minutes ago, and makes tidying due. Returns the connection.
+fn add_released_locks(folder: &Folder, count: u32) -> rusqlite::Connection {
+    Client::connect(&folder.url()).unwrap().close();
+    let store = rusqlite::Connection::open(folder.file()).unwrap();
+    let sql = format!(
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count})
+         INSERT INTO lock SELECT 'order-' || i, (unixepoch() - 180) * 1000000 + i, NULL, 0, 0, '', ''
+         FROM n;
+         DELETE FROM meta WHERE key = 'tidy_due'"
+    );
+    store.execute_batch(&sql).unwrap();
+    store
+}
+
+fn number(store: &rusqlite::Connection, sql: &str) -> i64 {
+    store.query_row(sql, [], |row| row.get(0)).unwrap()
+}
+
+#[test]
+fn the_size_after_tidying_does_not_depend_on_the_number_of_released_names() {
+    let pages_after = |count| {
+        let folder = Folder::new();
+        let store = add_released_locks(&folder, count);
+        let _client = Client::connect(&folder.url()).unwrap();
+        eventually("the locks are deleted", || number(&store, "SELECT count(*) FROM lock") == 0);
+        number(&store, "PRAGMA page_count")
+    };
+    assert_eq!(pages_after(3000), pages_after(1));
+}
+
+#[test]
+fn released_names_are_deleted_by_clients_that_close_at_once() {
+    let folder = Folder::new();
+    let store = add_released_locks(&folder, 1000);
+    for _ in 0..4 {
+        Client::connect(&folder.url()).unwrap().close();
+    }
+    assert_eq!(number(&store, "SELECT count(*) FROM lock"), 0);
+}
