@@ -34,6 +34,9 @@ pub(super) struct PostgresService {
     /// The background work that closing the client waits for.
     pub(super) background: InFlight,
     is_tidying: AtomicBool,
+    /// Whether an acquire was sent. The first one asks whether the cleanup is due: `use()` says so
+    /// to only one client in a minute, and short-lived clients make just one `tidy()` call each.
+    has_attempted: AtomicBool,
 }
 
 impl PostgresService {
@@ -46,6 +49,7 @@ impl PostgresService {
             context,
             background: InFlight::default(),
             is_tidying: AtomicBool::new(false),
+            has_attempted: AtomicBool::new(false),
         }
     }
 
@@ -156,12 +160,18 @@ impl PostgresService {
     ) -> Result<Answer> {
         let sent = now();
         loop {
-            let acquire = self.main.send(self.commands.acquire(claim, queue), deadline);
+            let is_first = !self.has_attempted.swap(true, Ordering::Relaxed);
+            let acquire = self.main.send(self.commands.acquire(claim, queue, is_first), deadline);
             match (CancelOnDrop { service: self, claim, acquire: Some(acquire) }).outcome().await {
                 Ok(reply) if reply.text() == "unready" => {
                     self.record_ttl_in_use(&self.main, claim.ttl_ms, deadline).await?;
                 }
-                Ok(reply) => return self.read(reply.text(), claim, sent, reply.push),
+                Ok(reply) => {
+                    if reply.is_tidying_due() {
+                        self.tidy();
+                    }
+                    return self.read(reply.text(), claim, sent, reply.push);
+                }
                 Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
                 Err(failure) => return Err(failure.error),
             }

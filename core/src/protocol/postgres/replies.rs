@@ -34,6 +34,11 @@ impl Reply {
     pub(super) fn text(&self) -> &str {
         self.rows.first().and_then(|row| row.first()?.as_deref()).unwrap_or_default()
     }
+
+    /// Whether the reply to a client's first acquire says that `tidy()` is due.
+    pub(super) fn is_tidying_due(&self) -> bool {
+        self.rows.first().and_then(|row| row.get(1)?.as_deref()) == Some("t")
+    }
 }
 
 pub(super) fn unparsable_reply(what: &str) -> Error {

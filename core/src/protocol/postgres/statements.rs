@@ -23,6 +23,12 @@ const fn statement(name: &'static str, sql: &'static str) -> Statement {
 
 const ACQUIRE: Statement =
     statement("acquire", "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7)");
+/// As [`ACQUIRE`], with a second column that says whether `tidy()` is due.
+const FIRST_ACQUIRE: Statement = statement(
+    "",
+    "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7), \
+    (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one)",
+);
 const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
 const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
@@ -131,10 +137,12 @@ impl CommandBuilder {
         [escaped(&self.prefix), escaped(name)].concat()
     }
 
-    pub(super) fn acquire(&self, claim: &Claim, queues: bool) -> Call {
+    /// Acquires a lock. With `is_first`, the call also asks whether `tidy()` is due.
+    pub(super) fn acquire(&self, claim: &Claim, queues: bool, is_first: bool) -> Call {
+        let statement = if is_first { FIRST_ACQUIRE } else { ACQUIRE };
         let (name, label) = (self.key(&claim.name), escaped(&claim.label).into_owned());
         let (ttl, ticket) = (claim.ttl_ms.to_string(), claim.ticket.to_string());
-        let mut call = Call::new(ACQUIRE, [name, text(&claim.token), ttl, label, ticket]);
+        let mut call = Call::new(statement, [name, text(&claim.token), ttl, label, ticket]);
         if !queues {
             call.values.extend([None, None]);
         }

@@ -170,6 +170,26 @@ fn old_locks_are_deleted_by_a_client_that_closes_at_once_or_has_one_connection()
     }
 }
 
+/// Only one client in a minute has to call `use()`, which is too few to keep up with the others.
+#[test]
+fn every_short_lived_client_deletes_old_locks() {
+    let stage = Stage::new();
+    stage.client().lock("a").acquire().unwrap().release().unwrap();
+    let mut session = stage.session();
+    session.run(
+        "INSERT INTO fencelock.lock (name, fence) SELECT 'old' || i, i FROM generate_series(1, 1200) i;
+         UPDATE fencelock.tidying SET due = 0",
+    );
+    for _ in 0..3 {
+        let client = stage.client();
+        client.lock("a").acquire().unwrap().release().unwrap();
+        client.close();
+        // A second call may still be running, and would make the next client skip its own.
+        eventually("the connections are closed", || session.number(CONNECTIONS) == 0);
+    }
+    assert_eq!(session.text("SELECT string_agg(name, ' ') FROM fencelock.lock"), "a");
+}
+
 /// Makes `count` calls of each kind, and returns how many rows and index entries the server read.
 fn reads_for(count: u32) -> i64 {
     let stage = Stage::new();
