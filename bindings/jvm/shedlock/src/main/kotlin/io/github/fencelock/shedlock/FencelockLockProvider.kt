@@ -36,6 +36,9 @@ private val MAX_RENEWED_TTL: Duration = Duration.ofHours(1)
 /** The longest group that fencelock accepts, in bytes. */
 private const val MAX_GROUP_BYTES = 64
 
+/** How many jobs get the warning about a renewed lock. A program may use a new name for each order. */
+private const val MAX_WARNED_JOBS = 1000
+
 /** The default key prefix, as in ShedLock's providers for Redis. */
 private const val DEFAULT_PREFIX = "job-lock:default:"
 
@@ -130,7 +133,7 @@ public class FencelockLockProvider private constructor(
                 // Fall back to a renewed lock below. That throws again if the server can't keep lockAtLeastFor either.
             }
         }
-        if (warnedJobs.add(name)) {
+        if (warnedJobs.size < MAX_WARNED_JOBS && warnedJobs.add(name)) {
             val line = "the server can't keep the lock of the job $name for its lockAtMostFor, so another host may " +
                 "run the job earlier if this one is cut off; give the provider a ttl to accept that, or use Redis"
             log.log(System.Logger.Level.WARNING, line)
