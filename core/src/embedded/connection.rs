@@ -165,7 +165,10 @@ impl StoreConnection {
 
     fn prepare_file(&self, store: &str, deadline: Moment) -> Result<(), Fault> {
         let connection = &self.connection;
-        match schema::identify(&*connection.unchecked_transaction()?, store)? {
+        // End the transaction before the pragmas. In it, `page_size` would be ignored, and
+        // `auto_vacuum` would not wait for another process that creates the store.
+        let kind = schema::identify(&*connection.unchecked_transaction()?, store)?;
+        match kind {
             Kind::Ours => {}
             Kind::Older(_) => return Err(Fault::OlderFormat),
             // Rows are short, so small pages reduce what `SQLite` writes for each lock operation.
@@ -288,6 +291,33 @@ mod tests {
             checkpoint_modes(rusqlite::version_number(), false) == ["PASSIVE"],
             "ours is fixed"
         );
+    }
+
+    #[test]
+    fn concurrent_creators_make_a_file_that_shrinks_and_has_small_pages() {
+        let folder = std::env::temp_dir().join(format!("fl-creators-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        for round in 0..5 {
+            let (path, start) = (folder.join(round.to_string()), std::sync::Barrier::new(4));
+            std::fs::write(&path, "").unwrap();
+            let create = || {
+                start.wait();
+                let deadline = Moment::now() + std::time::Duration::from_secs(60);
+                let open = StoreConnection::open_file(&path, "x", &BootClock::read(), deadline);
+                let open = open.unwrap();
+                let read = |sql| {
+                    let work = |it: &Connection| Ok(it.query_row(sql, [], |row| row.get(0))?);
+                    open.transact::<i64>(deadline, work).unwrap()
+                };
+                assert_eq!(["PRAGMA page_size", "PRAGMA auto_vacuum"].map(read), [1024, 1]);
+            };
+            std::thread::scope(|scope| {
+                for _ in 0..4 {
+                    scope.spawn(create);
+                }
+            });
+        }
+        std::fs::remove_dir_all(folder).unwrap();
     }
 
     #[test]
