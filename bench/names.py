@@ -153,7 +153,8 @@ def zookeeper() -> Iterator[Store]:
     with private_server("zookeeper") as url:
 
         def size() -> Size:
-            reply = request_all(url, b"mntr")
+            # Retry once, as an overloaded server may close the connection without a reply.
+            reply = request_all(url, b"mntr") or request_all(url, b"mntr")
             nodes = number(r"zk_znode_count\s+(\d+)", reply)
             return Size(nodes, number(r"zk_approximate_data_size\s+(\d+)", reply))
 
