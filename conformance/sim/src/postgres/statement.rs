@@ -43,7 +43,9 @@ impl Statement {
         let call = sql.strip_prefix("SELECT fencelock.");
         let call = call.or_else(|| sql.strip_prefix("SELECT *, fencelock.clock() FROM fencelock."));
         if let Some((function, _)) = call.and_then(|call| call.split_once('(')) {
-            return Self::Function(function.into());
+            // A client's first acquire has a second column, which says whether `tidy()` is due.
+            let is_first = sql.contains("FROM fencelock.tidying");
+            return Self::Function(if is_first { "first_acquire" } else { function }.into());
         }
         match BEGINNINGS.into_iter().find(|(beginning, _)| sql.starts_with(beginning)) {
             Some((_, statement)) => statement,

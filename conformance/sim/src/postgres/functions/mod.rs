@@ -65,6 +65,12 @@ impl<'a> Transaction<'a> {
                 let client = values[5].as_deref().map(|id| (id, truth(6)));
                 self.acquire(text(0), &claim(2, 3), integer(4), client)?
             }
+            "first_acquire" => {
+                let is_due = self.tables.tidying.map(|_| boolean(self.due_tidying().is_some()));
+                let mut rows = self.run("acquire", values)?;
+                rows[0].push(is_due);
+                return Ok(rows);
+            }
             "poll" => {
                 self.poll(text(0), &parse_array(text(1)), &integers(2), (text(3), truth(4)))?
             }
